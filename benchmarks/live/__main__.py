@@ -46,7 +46,7 @@ LOADS = (0.5, 0.75, 1.0)
 FIRST_SEED = 5_000_000
 """Of the plays: no training and no choice of a rule has seen their episodes."""
 TRAINING = (
-    *("agents=ppo", "tracking=none", "agents.networks=384", "agents.minibatch=4096"),
+    *("agents=ppo", "tracking=none", "agents.networks=128"),  # of two providers each
     *("agents.decision_interval_s=4", "agents.gamma=0.9", "agents.reward_scale=0.1"),  # its requests take seconds, not minutes
 )
 STEPS, QUICK_STEPS = 4_000_000, 100_000
