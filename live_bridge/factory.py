@@ -20,7 +20,7 @@ from live_bridge.engine.pool import EnginePool
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
-from live_bridge.http.types import Headers, Limits
+from live_bridge.http.types import ConnectFailed, Headers, Limits
 from live_bridge.ledger.api import LedgerApi
 from live_bridge.ledger.chain import ChainError
 from live_bridge.ledger.client import LedgerClient
@@ -195,7 +195,9 @@ async def ledger_of(
         local = await open_ledger(replace(settings, data_dir=str(data_dir)), time.time, count)
         return LedgerHandle(local, "", LedgerApi(local, count))
     except (StoreError, ChainError) as error:
-        raise UserError(f"ledger: {error}") from None
+        is_advertised = joined is not None and settings.ledger.url is None and isinstance(error.__cause__, ConnectFailed)
+        advice = "; the node to join names this address: start the ledger, or correct `advertise` or `ledger.url` of that node"
+        raise UserError(f"ledger: {error}{advice if is_advertised else ''}") from None
 
 
 def next_incarnation(data_dir: Path) -> int:

@@ -269,12 +269,7 @@ class Node:
             await self.membership.read_ledger()
         except StoreError as error:
             raise UserError(f"ledger: {error}") from None
-        for peer in peers:
-            self.directory.introduce(peer["id"], peer["address"])
-        answers = [await self.membership.exchange(peer["id"], JOIN_S) for peer in peers]
-        if peers and not any(answers):
-            silent = ", ".join(peer["address"] for peer in peers)
-            raise UserError(f"join: {silent}: no answer to signed messages; is peers.allowed_networks right there?")
+        await self.membership.join(peers, JOIN_S)
 
     # -- running
 

@@ -2,6 +2,7 @@
 
 POST transactions   {"transactions": [...]} or one transaction  ->  {"receipts": [...]}, in the same order, with rejections
 GET  accounts       balances of all accounts, signed, with the head of the journal that they follow from
+                    ?since=CURSOR: only those that have changed since the answer with this `cursor`; 0 = all
 GET  head           the genesis (network, key, terms) and the last entry
 GET  entries        ?from=HEIGHT&limit=N: entries of the journal
 """
@@ -12,10 +13,12 @@ from urllib.parse import parse_qs
 
 import orjson
 
+from live_bridge.encoding import canonical_bytes
 from live_bridge.http.server import Response, send_error
 from live_bridge.http.types import JSON, Headers, Request
 from live_bridge.identity import Identity
-from live_bridge.ledger.chain import HEAD, TransactionReceipt, genesis_entry, refusal, to_json, view_payload
+from live_bridge.ledger.chain import CHANGES, HEAD, TransactionReceipt, genesis_entry, refusal, to_json, view_payload
+from live_bridge.ledger.changes import AccountChanges
 from live_bridge.ledger.client import PREFIX
 from live_bridge.ledger.local import LocalLedger
 from live_bridge.ledger.store import StoreError
@@ -39,6 +42,7 @@ class LedgerApi:
         self._ledger = ledger
         self._identity: Identity = ledger.identity
         self._count = count
+        self._changes = AccountChanges(ledger)
         self._answers = {
             ("POST", "transactions"): self._transactions,
             ("GET", "accounts"): self._accounts,
@@ -82,11 +86,14 @@ class LedgerApi:
             return refusal("", "", f"{error.code}: {error}")
 
     async def _accounts(self, request: Request) -> dict[str, Any]:
-        view = await self._ledger.view()
+        since = parse_qs(request.query).get("since", [""])[-1]
+        view, cursor = await self._changes.since(since) if since else (await self._ledger.view(), "")
         payload = view_payload(self._ledger.domain, view.head, view.at_us, view.accounts)
         accounts = {name: list(row) for name, row in view.accounts.items()}
-        signature = self._identity.sign(HEAD, payload).hex()
-        return {"head": to_json(view.head), "at_us": view.at_us, "accounts": accounts, "signature": signature}
+        answer = {"head": to_json(view.head), "at_us": view.at_us, "accounts": accounts}
+        if not since:
+            return answer | {"signature": self._identity.sign(HEAD, payload).hex()}
+        return answer | {"cursor": cursor, "signature": self._identity.sign(CHANGES, canonical_bytes(since, cursor, payload)).hex()}
 
     async def _head(self, request: Request) -> dict[str, Any]:
         genesis = genesis_entry(self._ledger.genesis).body.decode()

@@ -14,6 +14,7 @@ from wwwserve.market.market_config import MICRO, MarketConfig, to_record
 RECEIPT = "wwwserve/1/ledger-receipt"
 GENESIS = "wwwserve/1/ledger-founding"
 HEAD = "wwwserve/1/ledger-head"
+CHANGES = "wwwserve/1/ledger-changes"
 MICROSECONDS = 1_000_000
 NOWHERE = -1
 """Height in a receipt whose transaction is not in the journal: it had no effect and is not stored."""
@@ -80,6 +81,10 @@ class TransactionReceipt(NamedTuple):
     def code(self) -> str:
         """Return the reason without its explanation."""
         return self.reason.partition(":")[0]
+
+    @property
+    def balances(self) -> Balances:
+        return Balances(self.credit_micro, self.stake_micro, self.unbonding_micro, self.escrow_micro)
 
 
 def receipt_of(entry: ChainEntry) -> TransactionReceipt:

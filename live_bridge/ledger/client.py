@@ -4,13 +4,16 @@ import asyncio
 import time
 from collections.abc import Sequence
 from typing import Any, NamedTuple, Self
+from urllib.parse import quote
 
 import orjson
 
+from live_bridge.encoding import canonical_bytes
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import JSON, HttpError
 from live_bridge.identity import verify
 from live_bridge.ledger.chain import (
+    CHANGES,
     HEAD,
     Balances,
     ChainError,
@@ -52,6 +55,11 @@ class LedgerClient:
         self._patience_s = patience_s
         self._ledger = bytes.fromhex(genesis.public)
         self._height = 0
+        self._cursor = "0"
+        self._accounts: dict[str, Balances] = {}
+        self._receipts: dict[str, TransactionReceipt] = {}  # the latest of each account, until a reading includes it
+        self._reading = asyncio.Lock()
+        self._clock: tuple[int, float] | None = None  # the ledger's time at the latest reading, and time.monotonic then
         self._waiting: asyncio.Queue[_Waiting] = asyncio.Queue()
         self._open: set[asyncio.Future[TransactionReceipt]] = set()
         self._sender = asyncio.create_task(self._send_forever())
@@ -95,18 +103,34 @@ class LedgerClient:
         return await done
 
     async def accounts(self) -> dict[str, Balances]:
-        """See Ledger.
+        """See Ledger. Only changes cross the network, unless the ledger is of release 0.1.0.
 
         errors   StoreError
         """
+        async with self._reading:
+            await self._read_changes()
+        self._receipts = {name: receipt for name, receipt in self._receipts.items() if receipt.place > self._height}
+        return self._accounts | {name: receipt.balances for name, receipt in self._receipts.items()}
+
+    async def _read_changes(self) -> None:
         try:
-            view = read_view(await read_json(self._client, "GET", f"{self._url}{PREFIX}accounts", b""), self.genesis)
+            value = await read_json(self._client, "GET", f"{self._url}{PREFIX}accounts?since={quote(self._cursor)}", b"")
+            view = read_view(value, self.genesis, self._cursor)
         except (HttpError, ChainError) as error:
             raise StoreError(f"{self._url}: {error}") from error
         if view.head.place < self._height:
             raise StoreError(f"{self._url}: shows accounts of entry {view.head.place}, and has shown entry {self._height} before")
-        self._height = view.head.place
-        return view.accounts
+        self._height, self._cursor = view.head.place, str(value.get("cursor", "0"))
+        self._accounts |= view.accounts
+        if self._clock is None or view.at_us > self._clock[0]:  # a repeated answer must not stop the clock
+            self._clock = view.at_us, time.monotonic()
+
+    def now_us(self) -> int:
+        """See Ledger. It counts on from the latest reading of the accounts, since this host's wall clock may be off."""
+        if self._clock is None:
+            return self.genesis.at_us(time.time())
+        at_us, read_s = self._clock
+        return at_us + int((time.monotonic() - read_s) * self.genesis.speed_micro)
 
     def signed(self, receipt: TransactionReceipt) -> TransactionReceipt:
         """See Ledger: the receipt was signed by the remote ledger."""
@@ -156,6 +180,8 @@ class LedgerClient:
             raise ChainError("the ledger's response must have one receipt per transaction")
         for each, raw in zip(group, receipts, strict=True):
             receipt = self._verified(each.transaction, raw)
+            if receipt.place >= self._receipts.get(receipt.account, receipt).place and receipt.accepted:
+                self._receipts[receipt.account] = receipt
             if not each.done.done():
                 each.done.set_result(receipt)
 
@@ -188,23 +214,25 @@ async def read_json(client: HttpClient, method: str, url: str, body: bytes) -> A
         raise ChainError(f"{url}: the response is not JSON: {error}") from None
 
 
-def read_view(value: Any, genesis: Genesis) -> View:
+def read_view(value: Any, genesis: Genesis, since: str = "") -> View:
     """Parse accounts and verify the ledger's signature.
 
+    since    the cursor that was asked with: the signature binds changes to it, so that they cannot pass for all accounts
     errors   ChainError
     """
     try:
         head, at_us = from_json(value["head"]), value["at_us"]
         accounts = {str(name): Balances(*row) for name, row in value["accounts"].items()}
         view = View(head, at_us, accounts)
-        good = verify(
-            bytes.fromhex(genesis.public),
-            HEAD,
-            view_payload(genesis.domain, head, at_us, accounts),
-            bytes.fromhex(value["signature"]),
-        )
+        domain, payload = HEAD, view_payload(genesis.domain, head, at_us, accounts)
+        if "cursor" in value:
+            domain, payload = CHANGES, canonical_bytes(since, value["cursor"], payload)
+        good = verify(bytes.fromhex(genesis.public), domain, payload, bytes.fromhex(value["signature"]))
     except (KeyError, TypeError, ValueError, AttributeError) as error:
         raise ChainError(f"accounts cannot be read: {error!r}") from None
     if not good:
-        raise ChainError("accounts are not signed by the ledger")
+        raise ChainError(
+            f"accounts are not signed by the ledger {genesis.domain.ledger[:8]}; if it was replaced by a new one, these are two "
+            "networks of one name: restore its data_dir, or restart this node to join the new one without its credit"
+        )
     return view

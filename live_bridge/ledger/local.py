@@ -54,6 +54,9 @@ class Ledger(Protocol):
     async def accounts(self) -> dict[str, Balances]:
         """Read all accounts."""
 
+    def now_us(self) -> int:
+        """Return the time of the ledger's clock, on which deadlines and escrows run: market microseconds since the genesis."""
+
     def signed(self, receipt: TransactionReceipt) -> TransactionReceipt:
         """Add the ledger's signature to a receipt, so that peers can verify it."""
 
@@ -155,7 +158,6 @@ class LocalLedger:
         return self.genesis.domain
 
     def now_us(self) -> int:
-        """Return the market microseconds since the genesis."""
         return self.genesis.at_us(self._unix_s())
 
     async def submit(self, transaction: Transaction) -> TransactionReceipt:

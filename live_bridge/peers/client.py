@@ -10,6 +10,7 @@ import re
 import socket
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from email.utils import parsedate_to_datetime
 from typing import NamedTuple
 
 import orjson
@@ -22,6 +23,8 @@ from live_bridge.peers.signing import MessageSigner
 ANSWER_BYTES = 8 << 20
 CONNECT_S = 5.0
 """Wall-clock seconds to connect; independent of the response time, since the peer has answered an offer just before."""
+DATE_ERROR_S = 2.0
+"""The header Date counts whole seconds, and is renewed by a timer."""
 
 IpAddress = ipaddress.IPv4Address | ipaddress.IPv6Address
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
@@ -178,6 +181,18 @@ class PeerUnavailableError(OSError):
     """A peer did not answer, or its response is not authentic; the text names the peer and the reason."""
 
 
+class ClockError(PeerUnavailableError):
+    """A peer rejects messages, and its clock differs from this node's by more than signatures last."""
+
+
+def clock_lead_s(reply: ClientResponse) -> float | None:
+    """Return by how much this host's clock is ahead of the server's, to a second or two; None when the server does not say."""
+    try:
+        return time.time() - parsedate_to_datetime((reply.header(b"date") or b"").decode("latin-1")).timestamp()
+    except (ValueError, OverflowError):
+        return None
+
+
 class PeerClient:
     """Sends signed requests to peers."""
 
@@ -219,6 +234,12 @@ class PeerClient:
         except HttpError as error:
             raise PeerUnavailableError(f"peer {peer[:8]}: {error}") from None
         if not self._signer.verify_response(sent, peer, reply.status, reply.headers, answer):
+            lead_s, most_s = clock_lead_s(reply), self._signer.ttl_s
+            if reply.status == 401 and lead_s is not None and abs(lead_s) > most_s - DATE_ERROR_S:
+                raise ClockError(
+                    f"this host's clock differs by {lead_s:+.0f} s from that of {self._address_of(peer)}, and "
+                    f"peers.signature_ttl_s allows {most_s:g} s; synchronise both by NTP"
+                )
             raise PeerUnavailableError(f"peer {peer[:8]}: {path}: the answer ({reply.status}) is not signed by it")
         return reply.status, answer
 

@@ -2,7 +2,6 @@
 
 import asyncio
 import heapq
-import time
 from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple
@@ -75,12 +74,14 @@ class UsedEscrows:
     def __init__(self) -> None:
         self._ids: set[str] = set()
         self._ends: list[tuple[int, str]] = []
+        self._forgotten_us = -1  # the latest end of an escrow that is forgotten: the clock may step back
 
     def add(self, hold_id: str, lapses_us: int, now_us: int) -> bool:
         """Use an escrow as payment; return False if it was used before. Times are market microseconds of the ledger."""
         while self._ends and self._ends[0][0] <= now_us:
-            self._ids.remove(heapq.heappop(self._ends)[1])
-        if hold_id in self._ids:
+            self._forgotten_us, forgotten = heapq.heappop(self._ends)
+            self._ids.remove(forgotten)
+        if hold_id in self._ids or lapses_us <= self._forgotten_us:
             return False
         self._ids.add(hold_id)
         heapq.heappush(self._ends, (lapses_us, hold_id))
@@ -219,9 +220,9 @@ class DelegationServer:
         """Use a verified escrow to pay for one request; on failure return the reason."""
         if hold.amount_micro != price_micro:  # a larger escrow would raise the fee for a late answer
             return f"{hold.amount_micro} micro-credits are set aside, the price is {price_micro}"
-        lapses_us, now_us = held_us + hold.ttl_us, self._genesis.at_us(time.time())
+        lapses_us, now_us = held_us + hold.ttl_us, self._wallet.ledger.now_us()
         if lapses_us < now_us + HOLD_LEFT_S * 1e6:
-            return f"the hold lapses in {(lapses_us - now_us) / 1e6:g} s, it must last for {HOLD_LEFT_S:g} s; compare the clocks"
+            return f"the hold lapses in {(lapses_us - now_us) / 1e6:g} s, it must last for {HOLD_LEFT_S:g} s"
         return "" if self._spent.add(hold.hold_id, lapses_us, now_us) else "the hold has paid for other work already"
 
     async def work(self, message: SignedRequest, response: Response) -> None:
@@ -242,7 +243,7 @@ class DelegationServer:
             return
         job = InFlightRequest.of(offer.id, request, facts, self._runner.clock.now())
         encoder = Encoder(self._identity, self.ledger, hold_id)
-        now_us = max(self._genesis.at_us(time.time()), held_us)  # by this node's clock, which may be slower than the ledger's
+        now_us = max(self._wallet.ledger.now_us(), held_us)  # the former lags by the delay of the network
         until_us = now_us + round(offer.remaining_s * 1e6)
         response.start(200, [*FRAMES, (DEADLINE, encoder.deadline(until_us, offer.forecast_tokens))])
         sink = FrameWriter(response, encoder, job, self._runner.clock.now, offer.remaining_s, partial(self._deliver, hold_id))

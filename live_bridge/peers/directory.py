@@ -4,13 +4,14 @@ Only a newer record replaces an older one; all others are dropped before their s
 """
 
 import math
+import zlib
 from collections.abc import Callable, Collection, Iterator
 from typing import Any, NamedTuple
 
 import orjson
 
 from live_bridge.encoding import canonical_bytes, parse_json_or_none
-from live_bridge.identity import KEY_BYTES, SIGNATURE_BYTES, Identity, node_id, verify
+from live_bridge.identity import ID_BYTES, KEY_BYTES, SIGNATURE_BYTES, Identity, node_id, verify
 from live_bridge.peers.client import AddressError
 from wwwserve.market.action import TIERS
 
@@ -34,6 +35,10 @@ CHECKS = 64
 PAST = 4  # versions of removed records to remember, as a multiple of the directory's size
 REASONS = ("row_form", "row_oversize", "row_address", "row_signature", "row_full", "row_early", "row_later")
 """Reasons for dropping records, as metric labels."""
+PACKED = b"z"
+"""First byte of a payload that names its ledger and is compressed. Release 0.1.0 knows only plain JSON."""
+MOST_INFLATION = 64
+"""Signatures cannot be compressed, so no honest payload shrinks more than this."""
 
 
 class PeerRecord(NamedTuple):
@@ -121,6 +126,25 @@ def read(text: str) -> PeerRecord | None:
     return PeerRecord(**(fields | floats | tuples | {"public": public}))
 
 
+def pack(payload: bytes, ledger: str) -> bytes:
+    """Compress a payload, and name the ledger (id) of its sender: it tells two networks of one name apart."""
+    return PACKED + bytes.fromhex(ledger) + zlib.compress(payload, 1)
+
+
+def unpack(body: bytes, most: int) -> tuple[bytes, str | None]:
+    """Return the payload and the ledger's id, or a plain body and None. A damaged or oversized payload is returned incomplete.
+
+    most   peers that the directory holds
+    """
+    if not body.startswith(PACKED):
+        return body, None
+    ledger, compressed = body[1 : 1 + ID_BYTES].hex(), body[1 + ID_BYTES :]
+    try:
+        return zlib.decompressobj().decompress(compressed, min(MOST_INFLATION * len(body), (most + 1) * ENTRY_BYTES)), ledger
+    except zlib.error:
+        return b"", ledger
+
+
 class PeerDirectory:
     """The newest record of each provider; limited in number, without providers that have been silent for long."""
 
@@ -148,6 +172,7 @@ class PeerDirectory:
         self._count = count
         self._rows: dict[str, _Held] = {}
         self._past: dict[str, int] = {}  # versions of removed records, so that they do not return as new
+        self._past_addresses: dict[str, str] = {}  # of these: a partition ends when one of them answers
         self._outsiders: dict[str, None] = {}  # ids in the directory that had no account when they were added
         self._newcomers = float(bounds.most)
         self._refilled_s = -math.inf
@@ -168,10 +193,12 @@ class PeerDirectory:
     def introduce(self, peer: str, address: str) -> None:
         """Note the address of a node that this one joins: it holds while there is no record of it."""
         self._introduced[peer] = address
+        self._past_addresses.pop(peer, None)
 
     def address_of(self, peer: str) -> str | None:
+        """Return the last known address of a peer, even of one that has been silent for long."""
         row = self.get(peer)
-        return self._introduced.get(peer) if row is None else row.address
+        return self._past_addresses.get(peer) or self._introduced.get(peer) if row is None else row.address
 
     def models_of(self, peer: str) -> Collection[str]:
         row = self.get(peer)
@@ -199,7 +226,7 @@ class PeerDirectory:
         """
         return orjson.dumps(
             [
-                (peer, held.row.version, held.age_s + now_s - held.heard_s, held.text, held.signature)
+                (peer, held.row.version, round(held.age_s + now_s - held.heard_s, 3), held.text, held.signature)
                 for peer, held in self._rows.items()
                 if held.row.version > known.get(peer, -1)
             ]
@@ -231,6 +258,10 @@ class PeerDirectory:
             self._begin = begin + CHECKS
         return news
 
+    def allow_silence(self, silence_s: float) -> None:
+        """Change `Bounds.silence_s`: news takes longer to cross a larger network."""
+        self._bounds = self._bounds._replace(silence_s=silence_s)
+
     def evict_silent(self, now_s: float) -> list[str]:
         """Remove providers without an update for `silence_s`; return their ids."""
         late = [peer for peer, held in self._rows.items() if peer != self._me and now_s - held.heard_s > self._bounds.silence_s]
@@ -246,8 +277,11 @@ class PeerDirectory:
             return
         self._past.pop(peer, None)
         self._past[peer] = held.row.version
+        self._past_addresses[peer] = held.row.address
         while len(self._past) > PAST * self._bounds.most:
-            del self._past[next(iter(self._past))]
+            oldest = next(iter(self._past))
+            del self._past[oldest]
+            self._past_addresses.pop(oldest, None)
 
     def _take(self, entry: Any, now_s: float, news: GossipUpdate) -> str:
         """Merge one entry; return the reason if it is dropped."""
@@ -285,11 +319,12 @@ class PeerDirectory:
         return row if verify(row.public, DOMAIN, canonical_bytes(self._network, text), raw) else None
 
     def _store(self, held: _Held, news: GossipUpdate) -> str:
+        peer = held.row.id
         try:
-            self._check(held.row.address)
+            if peer not in self._rows or self._rows[peer].row.address != held.row.address:
+                self._check(held.row.address)
         except AddressError:
             return "row_address"
-        peer = held.row.id
         if peer not in self._rows:
             self._newcomers -= 1.0
             if self._others() >= self._bounds.most:

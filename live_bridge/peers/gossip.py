@@ -1,8 +1,12 @@
-"""Membership of a node: it joins the network, exchanges gossip with peers and reads all accounts from the ledger."""
+"""Membership of a node: it joins the network, exchanges gossip with peers and reads accounts from the ledger."""
 
 import asyncio
 import logging
+import math
+import random
+import time
 from collections.abc import Awaitable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +21,7 @@ from live_bridge.http.types import HttpError
 from live_bridge.ledger.chain import TransactionReceipt
 from live_bridge.ledger.store import StoreError
 from live_bridge.ledger.wallet import Wallet
-from live_bridge.peers.client import AddressError, AddressPolicy, PeerClient, PeerUnavailableError
+from live_bridge.peers.client import AddressError, AddressPolicy, ClockError, PeerClient, PeerUnavailableError
 from live_bridge.peers.directory import (
     LONGEST_MODEL,
     LONGEST_NAME,
@@ -27,6 +31,8 @@ from live_bridge.peers.directory import (
     GossipUpdate,
     PeerRecord,
     PeerUpdate,
+    pack,
+    unpack,
 )
 from live_bridge.peers.signing import SignedRequest
 from live_bridge.scheduler.events import (
@@ -36,6 +42,7 @@ from live_bridge.scheduler.events import (
     PeerEvicted,
     PeerLeaving,
     PeerLost,
+    PeersHeard,
     PeersUpdated,
     PeerUnresponsive,
     SendGossip,
@@ -52,10 +59,18 @@ MET_FILE, MOST_MET = "peers", 100
 """File of peers' addresses, and how many it has: after a restart, the node that created the network finds it again."""
 MODELS_CHARACTERS = 1000
 """Maximum length of all model names in a record."""
+UNCALLED_EXCHANGES = 15
+"""Answered gossip without a call from any peer, before the node doubts its address. A node is called once a round on average."""
+WARN_S = 600.0
+"""Wall-clock seconds until a warning of the same kind is repeated."""
 
 
 class NodeUnreachableError(UserError):
     """No node answers at an address."""
+
+
+class OtherNetworkError(PeerUnavailableError):
+    """A peer has the same name of the network, and another ledger."""
 
 
 class Membership:
@@ -71,13 +86,18 @@ class Membership:
         self._wallet = wallet
         self._models = models
         self._address = address
+        self._most_peers = node.settings.peers.max_peers
+        self._ledger = wallet.domain.ledger
         self._left: set[str] = set()
+        self._plain: set[str] = set()  # peers of release 0.1.0
+        self._uncalled = 0
+        self._warned_s: dict[str, float] = {}
         self._moving = False
         self._kept: list[str] = []
         self.leaving = False
         self.cut_off = False
         """Whether the ledger is unreachable."""
-        node.runner.register(SendGossip, lambda gossip: node.spawn(self.exchange(gossip.peer)))
+        node.runner.register(SendGossip, lambda gossip: node.spawn(self._gossip_with(gossip.peer)))
         node.runner.register(PeerLost, lambda lost: self.lost(lost.peer))
         node.runner.register(MoveStake, lambda move: self.move_stake(move.amount_micro))
 
@@ -85,10 +105,45 @@ class Membership:
 
     async def round(self) -> None:
         """Start a gossip round: the scheduler publishes a record and chooses a peer."""
-        self._runner.dispatch(GossipRound())
+        runner = self._runner
+        runner.dispatch(GossipRound())
         self._post()
-        for peer in self._directory.evict_silent(self._runner.clock.now()):
-            self._runner.dispatch(PeerEvicted(peer))
+        self._directory.allow_silence(runner.terms.suspect_s + runner.terms.gone_s)
+        for peer in self._directory.evict_silent(runner.clock.now()):
+            runner.dispatch(PeerEvicted(peer))
+        self._left &= runner.scheduler.peers.index.keys()
+        self._plain &= runner.scheduler.peers.index.keys()
+        self._call_lost_peer()
+
+    def _call_lost_peer(self) -> None:
+        """Now and then call a peer that counts as dead, or the sides of a partition would never meet again.
+
+        The chance is such that all live nodes together call each lost one about once a round, as in HashiCorp's Serf.
+        """
+        scheduler = self._runner.scheduler
+        dead = scheduler.peers.with_status(membership.DEAD)
+        lost = [peer for peer in dead if peer not in self._left and self._directory.address_of(peer)]
+        drawn = random.randrange(max(len(lost), scheduler.node.peers_alive + 1))  # noqa: S311 - no secret
+        if drawn < len(lost):
+            self._spawn(self.exchange(lost[drawn]))
+
+    async def _gossip_with(self, peer: str) -> None:
+        """Exchange the gossip of a round; warn when peers keep answering and none ever calls."""
+        if await self.exchange(peer):
+            self._uncalled += 1
+        if self._uncalled >= UNCALLED_EXCHANGES:
+            self._warn(
+                "address",
+                f"no peer reaches this node at {self._address}; set `advertise` to an address that they can reach, "
+                "and check the firewall and their peers.allowed_networks",
+            )
+
+    def _warn(self, kind: str, text: str) -> None:
+        """Tell the operator in the log and on the dashboard; rarely, since peers can cause it at will."""
+        if time.monotonic() - self._warned_s.get(kind, -math.inf) >= WARN_S:
+            self._warned_s[kind] = time.monotonic()
+            LOG.warning(text)
+            self._history.event(text)
 
     def _post(self) -> None:
         """Sign the record that the scheduler publishes."""
@@ -107,7 +162,7 @@ class Membership:
             row.duels_won,
             row.duels_lost,
             tuple(0 if self.leaving else hosted for hosted in row.hosts),
-            tuple(_within(demand, MOST) for demand in row.demand_tps),
+            tuple(round(_within(demand, MOST), 3) for demand in row.demand_tps),  # an average would never reach 0
             self.leaving,
         )
         self._directory.post(self._identity, mine, self._runner.clock.now())
@@ -117,23 +172,72 @@ class Membership:
 
         least_s   wall-clock seconds that it has for an answer, also where the market's terms grant less
         """
+        try:
+            await self._exchange(peer, least_s)
+        except PeerUnavailableError as error:
+            if isinstance(error, (ClockError, OtherNetworkError)):
+                self._warn(type(error).__name__, str(error))
+            self._runner.dispatch(PeerUnresponsive(peer))
+            return False
+        return True
+
+    async def join(self, peers: list[dict[str, str]], patience_s: float) -> None:
+        """Exchange gossip with the nodes to join, as `fetch_peer_info` returns them.
+
+        errors   UserError when none answers, or one has another ledger
+        """
+        reasons = []
+        for peer in peers:
+            self._directory.introduce(peer["id"], peer["address"])
+            try:
+                await self._exchange(peer["id"], patience_s)
+            except OtherNetworkError as error:
+                raise UserError(f"join: {error}") from None
+            except ClockError as error:
+                reasons.append(str(error))
+            except PeerUnavailableError as error:
+                advice = "are `advertise` of that node and peers.allowed_networks of this one right?"
+                reasons.append(f"{peer['address']}: no answer to signed messages ({error}); {advice}")
+        if peers and len(reasons) == len(peers):
+            raise UserError(f"join: {'; '.join(reasons)}")
+
+    async def _exchange(self, peer: str, least_s: float) -> None:
         runner = self._runner
         if self._directory.get(runner.me) is None:
             self._post()
         patience_s = max(runner.clock.to_wall_seconds(runner.terms.offer_timeout_s), least_s)
-        try:
-            rows = self._directory.export(runner.clock.now(), {})
-            _, answer = await self._peer_client.call_raw(peer, GOSSIP, rows, patience_s, complete_s=GOSSIP_S)
-        except PeerUnavailableError:
-            runner.dispatch(PeerUnresponsive(peer))
-            return False
+        call = partial(self._peer_client.call_raw, peer, GOSSIP, patience_s=patience_s, complete_s=GOSSIP_S)
+        rows = self._directory.export(runner.clock.now(), {})
+        answer, ledger = b"", None
+        if peer not in self._plain:
+            answer, ledger = unpack((await call(pack(rows, self._ledger)))[1], self._most_peers)
+        if ledger is None:
+            self._plain.add(peer)
+            _, answer = await call(rows)
+        elif ledger != self._ledger:
+            self._left.add(peer)
+            raise OtherNetworkError(self._other_network(self._directory.address_of(peer) or peer[:8], ledger))
         self._merge(answer)
-        return True
+
+    def _other_network(self, peer: str, ledger: str) -> str:
+        return (
+            f"two networks are named {self._signer.network}: {peer} has the ledger {ledger[:8]}, this node {self._ledger[:8]}; "
+            "let `join` and `ledger.url` name only one of them, and rename the other by `network`"
+        )
 
     async def receive(self, message: SignedRequest, response: Response) -> None:
-        """Merge a peer's gossip, and reply with the records that it lacks."""
-        update = self._merge(message.body)
-        body = self._directory.export(self._runner.clock.now(), update.known)
+        """Merge a peer's gossip, and reply in the same form with the records that it lacks."""
+        payload, ledger = unpack(message.body, self._most_peers)
+        if ledger in {None, self._ledger}:
+            self._uncalled = 0
+            known = self._merge(payload).known
+            body = self._directory.export(self._runner.clock.now(), known)
+        else:
+            self._warn(OtherNetworkError.__name__, self._other_network(f"peer {message.sender[:8]}", str(ledger)))
+            body = b"[]"
+        if ledger is not None:
+            self._plain.discard(message.sender)
+            body = pack(body, self._ledger)
         response.send(200, self._signer.reply(message, 200, body), body)
 
     def _merge(self, payload: bytes) -> GossipUpdate:
@@ -142,8 +246,11 @@ class Membership:
         for one in update.rows:
             if one.row.id not in runner.scheduler.peers.index:
                 self._history.event(f"{one.row.name} ({one.row.id[:8]}) has joined")
-        if update.rows:
-            runner.dispatch(PeersUpdated([_as_event(one) for one in update.rows]))
+        changed, ages = runner.scheduler.peers.split_news([_as_event(one) for one in update.rows])
+        if changed:
+            runner.dispatch(PeersUpdated(changed))
+        if ages:
+            runner.dispatch(PeersHeard(ages))
         for one in update.rows:
             peer = one.row.id
             if one.row.leaving:
@@ -238,8 +345,7 @@ def record_receipt(node: NodeContext, kind: str, receipt: TransactionReceipt | N
     """Count an own transaction, and tell the scheduler the new balances; None = the ledger has not answered."""
     node.metrics.transaction(kind, "unanswered" if receipt is None else "accepted" if receipt.accepted else "rejected")
     if receipt is not None and receipt.accepted:
-        balances = [receipt.credit_micro, receipt.stake_micro, receipt.unbonding_micro, receipt.escrow_micro]
-        node.runner.dispatch(BalancesUpdated([[receipt.account, *balances]]))
+        node.runner.dispatch(BalancesUpdated([[receipt.account, *receipt.balances]]))
 
 
 def load_known_peers(data_dir: Path) -> list[str]:

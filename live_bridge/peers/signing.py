@@ -118,9 +118,11 @@ class ReplayCache:
             return
         folder.mkdir(parents=True, exist_ok=True)
         paths = sorted(folder.glob(f"{PREFIX}*{SUFFIX}"))
-        for path in paths[:-2]:
+        # without a message there is nothing to protect: a start that has failed for a wrong clock must not leave its time behind
+        latest = paths[-2:] if any(path.stat().st_size for path in paths) else []
+        for path in paths[: len(paths) - len(latest)]:
             path.unlink()
-        kept = [_read(path) for path in paths[-2:]]
+        kept = [_read(path) for path in latest]
         if kept:
             self._new = kept.pop()
         if kept:
@@ -248,6 +250,7 @@ class MessageSigner:
         self._me = identity.id.encode()
         self.network = network
         self._network = network.encode()
+        self.ttl_s = ttl_s
         self._ttl_ms = int(ttl_s * 1000)
         self._replays = replays
         self._count = count

@@ -160,6 +160,13 @@ class PeersUpdated:
 
 
 @dataclass(slots=True)
+class PeersHeard:
+    """Peers have published the same as before, which proves that they are alive. It is most of what an idle node hears."""
+
+    ages: str  # a character for each index of the PeerTable: the age of its record (AGES in tables.py), or a space without news
+
+
+@dataclass(slots=True)
 class PeerUnresponsive:
     peer: str
 
@@ -205,8 +212,8 @@ Event = (
     RequestArrived | OfferReceived | WorkReceived | OfferAnswered | ExecutorFailed | RequestFinished
     | EngineLoad | EngineSize | MetricsStale | EngineDown | EngineUp | Tick
     | PolicyQueried | PolicyDecided | FallbackActive
-    | GossipRound | PeersUpdated | PeerUnresponsive | PeerLeaving | PeerEvicted | BalancesUpdated | VoteReceived | DuelFinished
-    | Message
+    | GossipRound | PeersUpdated | PeersHeard | PeerUnresponsive | PeerLeaving | PeerEvicted
+    | BalancesUpdated | VoteReceived | DuelFinished | Message
 )  # fmt: skip
 
 

@@ -26,6 +26,9 @@ from wwwserve.market.engine_model import BLOCK_TOKENS
 from wwwserve.market.membership import ALIVE
 
 LOG = logging.getLogger(__name__)
+CALM_S, IDLE_DECISION_S = 30.0, 300.0
+"""Market seconds after which a market without demand counts as idle, and between decisions then."""
+NO_DEMAND_TPS = 0.001
 Round = Callable[[], Awaitable[None]]
 
 
@@ -59,6 +62,8 @@ class PeriodicTasks:
         self._ticked_s = node.runner.clock.now()
         self._seen: bool | None = None
         self._counted: dict[str, int] = {}
+        self._situation: object = None
+        self._stirred_s = self._decided_s = self._ticked_s
         node.policy_runner.late = self._follow
         engines.when_down(self.look)
 
@@ -108,8 +113,19 @@ class PeriodicTasks:
             self._runner.dispatch(EngineSize(blocks, context))
 
     async def decide(self) -> None:
-        """Query the policy and apply its decision; if it fails, apply the paper's rules."""
-        self._follow(await self._policy_runner.decide(self._observe))
+        """Query the policy and apply its decision; if it fails, apply the paper's rules.
+
+        An idle market keeps a decision for longer: a policy draws its levels, and each draw would move stake in the ledger, and be
+        news to every peer.
+        """
+        scheduler, now = self._runner.scheduler, self._runner.clock.now()
+        node, situation = scheduler.node, (self._policy_runner.loads, scheduler.node.peers_alive, self._seen)
+        has_work = scheduler.slots or scheduler.engine.record.running or sum(node.market_demand) > NO_DEMAND_TPS
+        if has_work or node.paper_rules or situation != self._situation:
+            self._situation, self._stirred_s = situation, now
+        if now - self._stirred_s < CALM_S or now - self._decided_s >= IDLE_DECISION_S:
+            self._decided_s = now
+            self._follow(await self._policy_runner.decide(self._observe))
 
     def _observe(self) -> Seen:
         """Return the current observation as an event, so that a replay queries its policy at the same point."""

@@ -166,6 +166,9 @@ class Scheduler:
             case on.PeersUpdated(rows):
                 self.peers.merge(rows, now)
                 protocol.aggregate_peers(self.world, SELF, now)
+            case on.PeersHeard(ages):
+                self.peers.refresh(ages, now)
+                protocol.aggregate_peers(self.world, SELF, now)
             case on.PeerUnresponsive(peer):
                 self.peers.suspect(peer, now)
             case on.PeerLeaving(peer) if peer == self.config.me:

@@ -1,6 +1,7 @@
 """What a live node enters into the tables of `market`, and the simulator knows: load of the engine, peers, order of the queue."""
 
 import operator
+import string
 from collections.abc import Sequence
 from typing import Any
 
@@ -15,6 +16,9 @@ from wwwserve.market.tables import World
 
 SELF = 0
 """Index of the node itself among the providers that it knows."""
+AGES, AGES_A_ROUND = string.digits + string.ascii_letters, 8
+"""Characters for the age of a record in `PeersHeard`, in eighths of a gossip round."""
+_POSTED = operator.attrgetter(*membership.POSTED)
 
 
 class EngineLoadEstimate:
@@ -209,6 +213,26 @@ class PeerTable:
             for name, value in zip(membership.POSTED, posted, strict=True):
                 setattr(update, name, value)
             membership.merge(self._world.row[index], update, now)
+
+    def split_news(self, rows: Sequence[list[Any]]) -> tuple[list[list[Any]], str]:
+        """Split records as in `PeersUpdated` into those with new content, and the ages of the others as in `PeersHeard`."""
+        changed, ages = [], [" "] * len(self.ids)
+        for row in rows:
+            peer, version, age_s, *posted = row
+            index, age = self.index.get(peer, SELF), round(AGES_A_ROUND * age_s / self._terms.gossip_s)
+            known = self._world.row[index]
+            if index != SELF and version > known.version and age < len(AGES) and tuple(posted) == _POSTED(known):
+                ages[index] = AGES[age]
+            else:
+                changed.append(row)
+        return changed, "".join(ages).rstrip()
+
+    def refresh(self, ages: str, now: float) -> None:
+        """Record heartbeats without new content: ages as in `PeersHeard`."""
+        for row, age in zip(self._world.row, ages, strict=False):
+            if age != " ":
+                row.status, row.changed_s = membership.ALIVE, now
+                row.heartbeat_s = now - AGES.index(age) * self._terms.gossip_s / AGES_A_ROUND
 
     def suspect(self, peer: str, now: float) -> None:
         """Record that `peer` did not answer."""

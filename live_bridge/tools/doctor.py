@@ -3,8 +3,6 @@
 import argparse
 import asyncio
 import sys
-import time
-from email.utils import parsedate_to_datetime
 from pathlib import Path
 from typing import Any
 
@@ -18,7 +16,7 @@ from live_bridge.http.types import ConnectFailed, HttpError
 from live_bridge.ledger.chain import ChainError
 from live_bridge.ledger.client import LedgerClient, read_json
 from live_bridge.ledger.store import StoreError
-from live_bridge.peers.client import AddressError, AddressPolicy
+from live_bridge.peers.client import AddressError, AddressPolicy, clock_lead_s
 from live_bridge.peers.gossip import INFO, fetch_peer_info, load_known_peers
 from live_bridge.scheduler.policy_runner import load_policy
 
@@ -141,10 +139,11 @@ class Doctor:
                 with await self._client.request(
                     "GET", f"{pinned.url}/health", address=pinned.ip, first_byte_timeout_s=5.0
                 ) as reply:
-                    date = parsedate_to_datetime((reply.header(b"date") or b"").decode("latin-1"))
-            except (AddressError, HttpError, ValueError):
+                    ahead_s = clock_lead_s(reply)
+            except (AddressError, HttpError):
                 continue  # `peers` tells of it
-            ahead_s = time.time() - date.timestamp()
+            if ahead_s is None:
+                continue
             if abs(ahead_s) > most_s:
                 raise UserError(
                     f"differs by {ahead_s:+.0f} s from {url}, at most {most_s:g} s are allowed; synchronise both by NTP"

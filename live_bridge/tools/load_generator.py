@@ -92,15 +92,15 @@ class Stream:
         return int(found[-1]) if found else -1
 
 
-def body_of(ask: RequestSpec, model: str | None, number: int) -> bytes:
+def body_of(ask: RequestSpec, model: str | None, number: int, *, stream: bool = True) -> bytes:
     """Return a request for exactly `output_tokens` tokens; its prompt is unique, so that no prefix cache helps."""
     draw = random.Random(number)  # noqa: S311 - the prompt need not be secret
     prompt = draw.choices(TOKEN_IDS, k=ask.prompt_tokens)
     length = {"max_tokens": ask.output_tokens, "min_tokens": ask.output_tokens, "ignore_eos": True}
-    stream = {"stream": True, "stream_options": {"include_usage": True}}
+    streamed = {"stream": True, "stream_options": {"include_usage": True}} if stream else {}
     named = {} if model is None else {"model": model}
     tier = {"service_tier": TIER_NAMES[ask.tier]}
-    return orjson.dumps(named | tier | {"prompt": prompt, "temperature": 1.0, "seed": number} | length | stream)
+    return orjson.dumps(named | tier | {"prompt": prompt, "temperature": 1.0, "seed": number} | length | streamed)
 
 
 class LoadGenerator:
@@ -109,12 +109,20 @@ class LoadGenerator:
     targets   target of each provider's clients
     clock     market seconds
     on_done   called with each final result
+    stream    False = answers come whole, so that the time to the first token is the latency
     """
 
     def __init__(
-        self, targets: Sequence[Target], client: HttpClient, clock: Clock, on_done: Callable[[RequestResult], None] = lambda _: None
+        self,
+        targets: Sequence[Target],
+        client: HttpClient,
+        clock: Clock,
+        on_done: Callable[[RequestResult], None] = lambda _: None,
+        *,
+        stream: bool = True,
     ) -> None:
         self._targets, self._client, self._clock, self._on_done = targets, client, clock, on_done
+        self._stream = stream
         self._delays_ms: list[float] = []
         self.outcomes: list[RequestResult] = []
 
@@ -131,7 +139,7 @@ class LoadGenerator:
         try:
             async with asyncio.timeout(end_s), asyncio.TaskGroup() as users:
                 for number, ask in enumerate(asks):
-                    body = body_of(ask, self._targets[ask.provider].model, number)
+                    body = body_of(ask, self._targets[ask.provider].model, number, stream=self._stream)
                     await self._clock.sleep(zero_s + ask.arrival_s - self._clock.now())
                     self.outcomes.append(SENT)
                     users.create_task(self._ask(number, ask, body, zero_s + ask.arrival_s))
@@ -170,12 +178,12 @@ class LoadGenerator:
         stream = Stream()
         async for chunk in reply:
             stream.feed(chunk)
-            if stream.begun and math.isinf(self.outcomes[number].ttft_s):
+            if (stream.begun or not self._stream) and math.isinf(self.outcomes[number].ttft_s):
                 self._note(number, ttft_s=self._clock.now() - due_s)
         self._note(number, tokens=stream.tokens)
         if stream.error:
             return f"the stream ended with an error: {stream.error}"
-        if not stream.done:
+        if self._stream and not stream.done:
             return "the stream ended without [DONE]"
         if stream.tokens not in {-1, ask.output_tokens}:
             return f"the answer has {stream.tokens} tokens, {ask.output_tokens} were asked for"

@@ -213,7 +213,7 @@ async def test_balances_that_the_ledger_has_not_signed_or_that_are_old_are_rejec
 
     def richer(path, value) -> None:
         if path == "accounts" and kept == ["lie"]:
-            next(iter(value["accounts"].values()))[0] += 1
+            value["accounts"][person(0).id] = [1000 * MICRO, 0, 0, 0]
 
     def older(path, value) -> None:
         if path == "accounts":
@@ -229,7 +229,13 @@ async def test_balances_that_the_ledger_has_not_signed_or_that_are_old_are_rejec
             with pytest.raises(StoreError, match="accounts are not signed by the ledger"):
                 await remote.accounts()
         kept.clear()
-        async with reached(lying(ledger, older), 0.1) as (remote, *_):
+        liar = lying(ledger, older)
+
+        async def without_cursors(request, response) -> None:  # a cursor would give the old answer away, too
+            request.query = ""
+            await liar(request, response)
+
+        async with reached(without_cursors, 0.1) as (remote, *_):
             await remote.accounts()
             await accepted(ledger, ann, Pay(bob.identity.id, 1))
             await remote.accounts()

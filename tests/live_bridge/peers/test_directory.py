@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from live_bridge.identity import Identity
 from live_bridge.peers import directory
 from live_bridge.peers.client import AddressPolicy
-from live_bridge.peers.directory import Bounds, GossipUpdate, PeerDirectory, PeerRecord, read, sign, write
+from live_bridge.peers.directory import Bounds, GossipUpdate, PeerDirectory, PeerRecord, pack, read, sign, unpack, write
 
 NET = "test"
 BOUNDS = Bounds(most=1000, silence_s=60.0, beat_s=1.0)
@@ -56,6 +56,15 @@ def test_a_row_is_written_and_read_back() -> None:
     for kept in (row(ALICE), row(BOB, 7 << 32, models={}, name="Bäcker 🥐", wait_s=0.0, leaving=True)):
         assert read(write(kept)) == kept
     assert row(ALICE).id == ALICE.id
+
+
+def test_a_packed_payload_names_its_ledger_and_cannot_inflate_without_limit() -> None:
+    payload = orjson.dumps([entry(dead_peer(k)) for k in range(50)])
+    packed, bomb = pack(payload, ALICE.id), pack(b" " * 5_000_000, ALICE.id)
+    assert unpack(packed, 1000) == (payload, ALICE.id) and len(packed) < len(payload) / 3
+    assert unpack(payload, 1000) == (payload, None)
+    assert len(unpack(bomb, 1000)[0]) <= 64 * len(bomb) < 5_000_000
+    assert unpack(packed[:21] + b"damaged", 1000) == (b"", ALICE.id)
 
 
 def test_records_are_forwarded_unchanged() -> None:

@@ -1,6 +1,7 @@
 """Membership and gossip of one node: the rows that it sends and receives, joining, and accounts."""
 
 import asyncio
+import random
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
@@ -19,12 +20,13 @@ from live_bridge.observability.status import History
 from live_bridge.peers.client import AddressPolicy, PeerUnavailableError
 from live_bridge.peers.directory import Bounds, PeerDirectory
 from live_bridge.peers.gossip import GOSSIP, INFO, MOST_MET, Membership, fetch_peer_info, load_known_peers, record_receipt, shown
-from live_bridge.scheduler.events import BalancesUpdated
+from live_bridge.scheduler.events import EVENTS, BalancesUpdated
 from live_bridge.scheduler.state_machine import Scheduler
 from tests.live_bridge.real_nodes import JSON
 from tests.live_bridge.schedulers import CREDIT, STAKE, config, context, runner_of
 from tests.live_bridge.serving import serving
 from wwwserve.market import membership
+from wwwserve.market.rng import derive_key
 
 NETWORK = "test"
 
@@ -34,19 +36,24 @@ class Member:
 
     network = NETWORK
 
-    def __init__(self, number: int, world: dict[str, "Member"]) -> None:
+    def __init__(self, number: int, world: dict[str, "Member"], ledger: str = "ab") -> None:
         self.identity = Identity(bytes([number]) * 32)
         self.now_s = 0.0
         self.lines: list[Any] = []
-        self.runner = runner_of(Scheduler(config(me=self.identity.id)), Clock(1.0, lambda: self.now_s), write=self.lines.append)
+        self.runner = runner_of(
+            Scheduler(config(me=self.identity.id, key=derive_key(number, 0))),
+            Clock(1.0, lambda: self.now_s),
+            write=self.lines.append,
+        )
         bounds = Bounds(100, 60.0, 0.0)
         self.directory = PeerDirectory(self.identity.id, NETWORK, bounds, lambda _: None, lambda _: True, lambda _: None)
         self.recent = History(lambda: self.now_s)
         self.beside: list[Any] = []
         self.world = world
         self.asked: list[str] = []
-        self.silent = False
+        self.silent, self.side = False, 0
         self.wallet, self.models = FakeWallet(), {}
+        self.wallet.domain = SimpleNamespace(ledger=ledger * 20)
         self.node = context(
             name=f"n{number}",
             identity=self.identity,
@@ -73,15 +80,15 @@ class Member:
         self.asked.append(peer)
         await asyncio.sleep(0)
         other = self.world.get(peer)
-        if other is None or other.silent:
+        if other is None or other.silent or other.side != self.side:
             raise PeerUnavailableError(f"peer {peer[:8]}: is silent")
         assert path == GOSSIP and patience_s >= 0.25
-        return 200, await other.answer(body)
+        return 200, await other.answer(body, self.id)
 
-    async def answer(self, body: bytes) -> bytes:
+    async def answer(self, body: bytes, sender: str) -> bytes:
         recorded: list[bytes] = []
         response = SimpleNamespace(send=lambda status, headers, raw: recorded.append(raw))
-        await self.membership.receive(SimpleNamespace(body=body), response)  # type: ignore[arg-type]
+        await self.membership.receive(SimpleNamespace(body=body, sender=sender), response)  # type: ignore[arg-type]
         [raw] = recorded
         return raw
 
@@ -158,6 +165,71 @@ async def test_a_peer_that_answers_again_is_alive_again() -> None:
     await b.round()
     await b.membership.exchange(a.id)
     assert a.alive() == [b.id]
+
+
+async def rounds(all_of: list[Member], count: int) -> None:
+    for _ in range(count):
+        for one in all_of:
+            await one.round()
+
+
+async def network(count: int) -> list[Member]:
+    random.seed(0)
+    all_of = members(count)
+    for one in all_of:
+        one.runner.dispatch(BalancesUpdated([[other.id, CREDIT, STAKE, 0, 0] for other in all_of]))
+    for one in all_of[1:]:
+        await one.membership.exchange(all_of[0].id)
+    await rounds(all_of, 10)
+    return all_of
+
+
+async def test_the_sides_of_a_long_partition_find_each_other_again() -> None:
+    all_of = await network(6)
+    all_of[4].side = all_of[5].side = 1
+    await rounds(all_of, 60)
+    assert [(len(one.alive()), len(one.directory)) for one in all_of] == [(3, 4)] * 4 + [(1, 2)] * 2
+    all_of[4].side = all_of[5].side = 0
+    await rounds(all_of, 5)
+    assert [len(one.alive()) for one in all_of] == [5] * 6
+
+
+async def test_a_record_is_kept_as_long_as_a_network_of_its_size_waits_for_news() -> None:
+    first, *others, last = await network(16)
+    first.directory.allow_silence(12.0)  # as for a node without peers
+    last.silent = True
+    await rounds([first, *others], 30)
+    assert first.directory.get(last.id) is not None
+
+
+async def test_a_heartbeat_without_new_content_is_one_character_of_the_event_log_and_replays() -> None:
+    a, *_ = all_of = await network(8)
+    begun = len(a.lines)
+    await rounds(all_of, 40)
+    heard = [event for _, event, _ in a.lines[begun:] if event != ["GossipRound"]]
+    assert heard and all(name == "PeersHeard" and len(ages) <= 8 for name, ages in heard)
+    assert len(a.alive()) == 7 and 0.0 < a.runner.scheduler.node.news_s < 5.0
+    replayed = Scheduler(a.runner.scheduler.config)
+    for now, (name, *fields), _ in orjson.loads(orjson.dumps(a.lines)):
+        replayed.handle(EVENTS[name](*fields), now)
+    assert (replayed.observe(a.now_s)[0] == a.runner.scheduler.observe(a.now_s)[0]).all()
+
+
+async def test_a_node_that_no_peer_reaches_says_so_once() -> None:
+    *others, hidden = all_of = await network(4)
+    hidden.silent = True
+    await rounds(all_of, 30)
+    assert sum("no peer reaches this node at http://127.0.0.1:9004; set `advertise`" in text for text in hidden.events()) == 1
+    assert not any("reaches" in text for one in others for text in one.events())
+
+
+async def test_two_networks_of_one_name_stay_apart_and_both_say_so() -> None:
+    a, b = await network(2)
+    stranger = Member(9, a.world, ledger="cd")
+    with pytest.raises(UserError, match="join: two networks are named test: http://a has the ledger abababab, this node cdcdcdcd"):
+        await stranger.membership.join([{"id": a.id, "address": "http://a"}], 1.0)
+    assert (a.alive(), stranger.alive()) == ([b.id], [])
+    assert a.events()[-1].startswith("two networks are named test")
 
 
 async def test_a_leaving_peer_counts_as_dead_at_once_and_is_logged_once() -> None:

@@ -548,3 +548,8 @@ def test_a_reply_that_could_not_be_written_takes_no_later_message_with_it(tmp_pa
     replays.close()
     again = ReplayCache(tmp_path, BOUNDS, NOW)
     assert again.find(b"b" * 36) is not None and again.find(SENDER + bytes(16)).reply is None
+
+
+def test_a_start_with_a_wrong_clock_that_got_no_message_leaves_no_time_behind(tmp_path: Path) -> None:
+    ReplayCache(tmp_path, BOUNDS, NOW + 3600).close()
+    assert ReplayCache(tmp_path, BOUNDS, NOW).floor_s == NOW

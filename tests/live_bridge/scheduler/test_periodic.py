@@ -1,13 +1,16 @@
 """What a node does from time to time."""
 
 import logging
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from live_bridge.clock import Clock
 from live_bridge.engine.metrics import EngineLoad
+from live_bridge.scheduler.events import PeersUpdated
 from live_bridge.scheduler.periodic import PeriodicTasks
-from tests.live_bridge.schedulers import PROFILE, context, runner_of, scheduler
+from live_bridge.scheduler.policy_runner import PolicyDecision
+from tests.live_bridge.schedulers import PROFILE, context, news, runner_of, scheduler
 
 
 def test_what_an_engine_tells_of_itself_replaces_its_profile_and_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
@@ -28,3 +31,22 @@ def test_what_an_engine_tells_of_itself_replaces_its_profile_and_is_logged_once(
         assert told(places + 44, 1000) == told(5, 1000) == (places + 44, 1000, 16_000, 2)
         contexts["model"] = 4096
         assert told(1, 1000) == told(1, 1000) == (places + 44, 1000, 4096, 3)
+
+
+async def test_an_idle_market_keeps_its_decision_until_there_is_demand_or_another_policy() -> None:
+    now = Mock(return_value=0.0)
+    runner, policy = runner_of(scheduler(), Clock(1.0, now)), Mock(loads=0)
+    tasks = PeriodicTasks(context(runner=runner, policy_runner=policy), Mock(), Mock())
+
+    async def decisions(span_s: int) -> int:
+        policy.decide = AsyncMock(return_value=PolicyDecision((4, 2, 2), None))
+        for _ in range(span_s // 5):
+            now.return_value += 5.0
+            await tasks.decide()
+        return policy.decide.await_count
+
+    assert [await decisions(30), await decisions(600)] == [6, 2]
+    policy.loads += 1
+    assert await decisions(100) == 6
+    runner.dispatch(PeersUpdated([[*news("ann", 6)[:-1], (0.0, 0.0, 50.0)]]))
+    assert await decisions(100) == 20
