@@ -374,7 +374,7 @@ class Node:
         self.history.event(f"the event log cannot be written: {error}")
 
     async def _publish_status(self) -> None:
-        self.dashboard.publish(self.node_status.snapshot())
+        self.dashboard.publish_if_watched(self.node_status.snapshot)
         self.membership.keep(self._data_dir)
 
     async def _prune_logs(self) -> None:

@@ -1,4 +1,6 @@
-"""The examples that Hypothesis tries."""
+"""The examples that Hypothesis tries, and less time in the garbage collector."""
+
+import gc
 
 from hypothesis import settings
 
@@ -6,3 +8,8 @@ from hypothesis import settings
 settings.register_profile("same", deadline=None, max_examples=25, derandomize=True)
 settings.register_profile("explore", deadline=None, max_examples=1000)
 settings.load_profile("same")
+gc.set_threshold(50_000, 10, 10)
+
+
+def pytest_collection_finish() -> None:
+    gc.freeze()  # else each full collection walks through torch, numba and all tests

@@ -6,6 +6,7 @@ import tempfile
 from collections.abc import Mapping, Sequence
 from contextlib import redirect_stderr
 from dataclasses import asdict, dataclass, replace
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -41,7 +42,7 @@ class Task:
     train: list[str] | None = None  # overrides of a training; null = `set`
     best_constant: str | None = None  # of all constant actions, found on other episodes
 
-    @property
+    @cached_property
     def simulation(self) -> Settings:
         return configure(Settings, self.set, "evaluate")
 

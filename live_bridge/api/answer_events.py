@@ -51,7 +51,7 @@ class AnswerError(Exception):
 
 def error_in(text: bytes) -> AnswerError | None:
     """Return the error that an answer or the content of an event reports, if it is one."""
-    found = parse_json_or_none(text) if len(text) <= ERROR_BYTES and b'"error"' in text else None
+    found = parse_json_or_none(text) if len(text) <= ERROR_BYTES and text.find(b'"error"') >= 0 else None
     if not isinstance(found, dict):
         return None
     response = found.get("response")
@@ -110,10 +110,12 @@ class AnswerEvents:
 
     def feed(self, chunk: bytes) -> bytes:
         """Return what the client gets of the events that `chunk` completes; nothing until there is output."""
-        events = self._complete(chunk)
-        if self.began and len(events) == 1 and events[0].find(b"error") < 0 and self._job.keep is None:  # as usual, and faster
-            return self._count(events[0])
-        return self._pass(events)
+        return self.count(chunk) if self.is_usual(chunk) else self._pass(self._complete(chunk))
+
+    def is_usual(self, chunk: bytes) -> bool:
+        """Return whether a chunk is one event amid a sound answer, so that `count` is all that it needs."""
+        is_one = not self._rest and chunk.find(b"\n\n") + 2 == len(chunk) > 1
+        return is_one and self.began and chunk.find(b"error") < 0 and self._job.keep is None
 
     def finish(self) -> bytes:
         """Return what the client gets at the end of the stream; without any output, that is an error."""
@@ -153,7 +155,7 @@ class AnswerEvents:
                     self._job.tokens = 0
                     return b""
                 break
-            out += self._count(event)
+            out += self.count(event)
             has_begun = has_begun or has_output(event) or len(out) > ERROR_BYTES
             if not has_begun and not self._used:  # what shows nothing is no token, such as the role of a message
                 self._job.tokens = 0
@@ -166,7 +168,7 @@ class AnswerEvents:
             keep += out
         return out
 
-    def _count(self, event: bytes) -> bytes:
+    def count(self, event: bytes) -> bytes:
         """Count the tokens of an event; return it as the client gets it."""
         job, at = self._job, event.rfind(b'"usage":')
         usage = USAGE.search(event, max(at - 2, 0)) if at >= 0 else None

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import time
+from collections.abc import Awaitable
 from typing import Any
 
 from live_bridge.api.auth import ApiKey, retry_after
@@ -35,7 +36,8 @@ class RetryBudget:
 
     def earn(self) -> None:
         """Count a request."""
-        self._saved = min(self._saved + RETRY_SHARE, RETRY_SAVED)
+        if self._saved < RETRY_SAVED:
+            self._saved = min(self._saved + RETRY_SHARE, RETRY_SAVED)
 
     def spend(self) -> bool:
         """Take one retry from the budget; return whether there was one."""
@@ -131,20 +133,21 @@ class CompletionsHandler:
             runner.dispatch(RequestFinished(job.id, outcome == SUCCESS, latency_s, job.tokens))
             if job.answered_s and job.answerer != job.id:  # the client received the duplicate's answer
                 outcome, latency_s = SUCCESS, job.answered_s - job.arrived_s
-            elif job.answerer not in {"", job.id} and outcome != "cancelled":  # or a part of it
+            elif job.answerer not in ("", job.id) and outcome != "cancelled":  # or a part of it
                 outcome = INTERRUPTED
             if bucket:
                 bucket.give_back(_unused(job, outcome))
             name = facts.model if facts.model in self._models.own or peers else next(iter(self._models.own), "unknown")
             self._status.ended(outcome, latency_s, facts.tier, job.executor, name, job.tokens)
             prompt_tokens = facts.prompt if job.executions else 0
-            used = Usage(user.name if user else "", name, prompt_tokens, job.tokens, job.executor not in {"", runner.me})
+            used = Usage(user.name if user else "", name, prompt_tokens, job.tokens, job.executor not in ("", runner.me))
             self._metrics.request(outcome, latency_s, ttft_s, slo_s, TIER_NAMES[facts.tier], used)
 
-    async def _serve(self, job: InFlightRequest, sink: ResponseWriter, response: Response) -> str:
+    def _serve(self, job: InFlightRequest, sink: ResponseWriter, response: Response) -> Awaitable[str]:
         """Execute the scheduler's assignments until the request has ended."""
-        if not (self._resumes and job.facts.stream):
-            return await self._execute(job, sink, response)
+        return (self._execute_resumably if self._resumes and job.facts.stream else self._execute)(job, sink, response)
+
+    async def _execute_resumably(self, job: InFlightRequest, sink: ResponseWriter, response: Response) -> str:
         stream = ResumableWriter(sink, job)
         try:
             return await self._execute(job, stream, response, stream)

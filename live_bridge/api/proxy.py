@@ -3,14 +3,13 @@
 import asyncio
 import sys
 from collections.abc import Awaitable, Callable
-from http import HTTPStatus
 from typing import Any, Protocol
 
 import orjson
 
 from live_bridge.api.answer_events import USED_TOKENS, AnswerError, AnswerEvents, error_in
 from live_bridge.api.request import ALL_USAGE, InFlightRequest, passed_out, with_fields
-from live_bridge.engine.monitor import EngineMonitor
+from live_bridge.engine.monitor import EngineMonitor, Execution
 from live_bridge.engine.pool import EnginePool
 from live_bridge.http.client import ClientResponse, HttpClient
 from live_bridge.http.server import Response
@@ -79,6 +78,10 @@ class ClientWriter:
     def for_duplicate(self, duplicate: InFlightRequest) -> "ClientWriter":
         """Allow a second execution to answer, too."""
         return ClientWriter(self._response, duplicate, self._me, self._now, self._job)
+
+    def direct_response(self) -> Response | None:
+        """Return the client's response, if this execution answers it and a write need not wait."""
+        return self._response if self._user.answerer == self._job.id and self._response.is_writable() else None
 
     def _is_first(self) -> bool:
         user = self._user
@@ -149,6 +152,14 @@ class StreamWriter:
             await self._sink.write(events)
         else:
             await self._write(events, is_due=not chunk)
+
+    def write_now(self, chunk: bytes) -> bool:
+        """Write a usual chunk to a client that keeps up; return False, with nothing done, where it needs `write`."""
+        response = self._sink.direct_response() if type(self._sink) is ClientWriter else None
+        if response is None or not self._events.is_usual(chunk):
+            return False
+        response.write_now(self._events.count(chunk))
+        return True
 
     async def end(self) -> None:
         """End the answer; for errors see `write`."""
@@ -239,20 +250,21 @@ class EngineClient:
             engine = self._engines.pick(job.body)
             engine.in_flight += 1
             job.is_answered = False
+            execution = engine.executions[job] = Execution()
             try:
-                async with asyncio.timeout(None) as patience:
-                    engine.executions[job] = patience
-                    try:
-                        outcome = await self._run(engine, job, sink, now)
-                    finally:
-                        del engine.executions[job]
+                try:
+                    outcome = await self._run(engine, job, sink, now)
+                finally:  # first, since dropping an engine recalls its executions
+                    del engine.executions[job]
             except ConnectFailed as error:
                 job.failure = f"engine: {error}"
                 if self._engines.drop(engine) and engine not in refused:  # its monitor may reach it all the same
                     refused.add(engine)
                     continue
                 outcome = FAILED_BEFORE_OUTPUT
-            except TimeoutError:
+            except asyncio.CancelledError:
+                if not execution.was_recalled():
+                    raise
                 job.failure = f"engine: {engine.root} has stopped answering"
                 if job.is_answered:  # its answer has begun in this very moment
                     await sink.cut("executor_failed", job.tokens)
@@ -263,7 +275,7 @@ class EngineClient:
                 return FAILED_BEFORE_OUTPUT
             finally:
                 engine.in_flight -= 1
-            if outcome in {FAILED_BEFORE_OUTPUT, INTERRUPTED}:
+            if outcome in (FAILED_BEFORE_OUTPUT, INTERRUPTED):
                 engine.wake()
             if outcome != FAILED_BEFORE_OUTPUT or is_retry or not self._engines.healthy:
                 return outcome
@@ -282,7 +294,7 @@ class EngineClient:
                 "POST",
                 engine.root + job.path,
                 job.headers + self._headers,
-                with_fields(job.body, *fields),
+                with_fields(job.body, *fields) if fields else job.body,
                 connect_timeout_s=self._connect_s,
                 first_byte_timeout_s=self._first_byte_s,
                 idle_timeout_s=self._idle_timeout_s,
@@ -300,9 +312,10 @@ class EngineClient:
 async def forward(reply: ClientResponse, job: InFlightRequest, sink: ResponseWriter, now: Now, usage: int = ALL_USAGE) -> str:
     """Forward an engine's response to `sink`; for `usage` see AnswerEvents."""
     status, headers = reply.status, passed_out(reply.headers)
-    stream = StreamWriter(sink, job, now, status, headers, usage)
+    stream = StreamWriter(sink, job, now, status, headers, usage) if status < 400 and is_streamed(reply.headers) else None
     try:
-        if status < 400 and is_streamed(reply.headers):
+        if stream:
+            reply.shortcut = stream.write_now
             async for chunk in reply:
                 await stream.write(chunk)
             await stream.end()
@@ -313,13 +326,13 @@ async def forward(reply: ClientResponse, job: InFlightRequest, sink: ResponseWri
         error = found
     except HttpError as broken:
         job.failure = f"engine: {broken}"
-        return await stream.cut(broken) if stream.began else FAILED_BEFORE_OUTPUT
+        return await stream.cut(broken) if stream and stream.began else FAILED_BEFORE_OUTPUT
     if error is not None:  # what follows is as if the engine had answered with that status
-        if stream.began:
+        if stream and stream.began:
             job.failure = f"engine: {error}"
             return await stream.cut(error)
         status, headers, body = error.status, as_json(headers), error.body
-    is_refused = status == HTTPStatus.UNAUTHORIZED  # the node's own key: the engine never gets those of clients
+    is_refused = status == 401  # the node's own key: the engine never gets those of clients
     if status >= 500 or is_refused:
         job.failure = f"engine: status {status}: {body[:200]!r}"
         if not is_refused:

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 import orjson
 
-from live_bridge.http.types import JSON, Headers, Request
+from live_bridge.http.types import JSON, Headers, Request, header_of
 from wwwserve.market.action import TIER_NAMES
 
 LOCAL, PEER, FAIL, REJECT = "local", "peer", "fail", "reject"
@@ -154,11 +154,13 @@ def estimate_prompt(prompt: Any, body: bytes) -> int:
     """Return the tokens of a prompt: the number of token ids, or an estimate from the size of its request without files."""
     if isinstance(prompt, list) and prompt and isinstance(prompt[0], int):
         return len(prompt)
-    escapes = body.count(b"\\u") - body.count(b"\\\\u")  # the latter stands for a backslash and a u
-    size = len(body) - ESCAPE_BYTES * escapes
+    size = len(body)
+    if escapes := body.count(b"\\u"):
+        size -= ESCAPE_BYTES * (escapes - body.count(b"\\\\u"))  # the latter stands for a backslash and a u
     is_chat = isinstance(prompt, list) and prompt and isinstance(prompt[0], dict)
-    files = list(_files(prompt)) if is_chat and MAY_HAVE_MEDIA.search(body) else []
-    return max(MEDIA_TOKENS * len(files) + (size - sum(files)) // BYTES_PER_TOKEN, 1)
+    if is_chat and MAY_HAVE_MEDIA.search(body):
+        size += sum(MEDIA_TOKENS * BYTES_PER_TOKEN - file for file in _files(prompt))
+    return max(size // BYTES_PER_TOKEN, 1)
 
 
 def _files(messages: list[Any]) -> Iterator[int]:
@@ -184,7 +186,7 @@ def _texts(file: Any) -> list[str]:
 
 def _hint(request: Request) -> int | None:
     """Return the client's estimate of the answer's length, if it has sent one."""
-    hint = request.header(FORECAST_HEADER)
+    hint = header_of(request.headers, FORECAST_HEADER)
     if hint is None:
         return None
     if not (hint.isdigit() and len(hint) < 9 and 1 <= int(hint) <= MOST_TOKENS):
@@ -199,19 +201,28 @@ def _most(body: dict[str, Any], limits: tuple[str, ...], default_max_tokens: int
         return 1  # an embedding takes one step of the engine
     tokens = 0
     for name in limits:  # engines differ in which field they use, if there are two
-        limit = whole_number(body.get(name))
+        limit = whole_number(body[name]) if name in body else None
         if limit is not None and limit >= 0:  # -1 is no limit for llama.cpp; 0 with `echo` asks for the prompt alone
             tokens = max(tokens, limit, 1)
     tokens = tokens or default_max_tokens
     prompt = body.get("prompt")
     prompts = len(prompt) if isinstance(prompt, list) and prompt and not isinstance(prompt[0], int) else 1
-    return min(tokens * prompts * max(whole_number(body.get("n")) or 1, 1), MOST_TOKENS)
+    choices = max(whole_number(body["n"]) or 1, 1) if "n" in body else 1
+    return min(tokens * prompts * choices, MOST_TOKENS)
 
 
-def _named(headers: Headers) -> set[bytes]:
-    """Return the headers that `Connection` names: they are for the next hop alone (RFC 9110, 7.6.1)."""
-    values = [value for header, value in headers if header == b"connection"]
-    return {name.strip().lower() for value in values for name in value.split(b",")}
+def _passed(headers: Headers, withheld: frozenset[bytes], prefixes: tuple[bytes, ...]) -> Headers:
+    """Drop headers by name or prefix, and those that `Connection` names: they are for the next hop alone (RFC 9110, 7.6.1)."""
+    passed, named = [], b""
+    for pair in headers:
+        if pair[0] == b"connection":
+            named += b"," + pair[1]
+        elif pair[0] not in withheld and not pair[0].startswith(prefixes):
+            passed.append(pair)
+    if not named:
+        return passed
+    names = {name.strip() for name in named.lower().split(b",")}
+    return [pair for pair in passed if pair[0] not in names]
 
 
 def passed_in(headers: Headers) -> Headers:
@@ -220,16 +231,12 @@ def passed_in(headers: Headers) -> Headers:
     Compression is not requested either: the node counts tokens in the response, and judges read it. curl calls JSON a form unless
     it is told otherwise, which engines refuse.
     """
-    named, out = _named(headers), [*JSON]
-    out += [pair for pair in headers if pair[0] not in _NOT_PASSED_IN and pair[0] not in named and pair[0][:7] != b"x-peer-"]
-    return out
+    return JSON + _passed(headers, _NOT_PASSED_IN, (b"x-peer-",))
 
 
 def passed_out(headers: Headers) -> Headers:
     """Headers of an engine's response that the client receives; which websites may read it is for the node to say."""
-    named = _named(headers)
-    passed = [pair for pair in headers if pair[0] not in _OF_ONE_HOP and pair[0] not in named]
-    return [pair for pair in passed if not pair[0].startswith((b"x-peer-", b"access-control-"))]
+    return _passed(headers, _OF_ONE_HOP, (b"x-peer-", b"access-control-"))
 
 
 def from_peer(headers: Headers) -> Headers:

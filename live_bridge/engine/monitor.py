@@ -19,6 +19,26 @@ STEP_S = 60.0
 """Market seconds that one step of an engine can take, on a CPU and with a long prompt."""
 
 
+class Execution:
+    """The task that waits for an engine's answer, and can be called back. asyncio.timeout costs several times as much."""
+
+    __slots__ = ("_is_recalled", "_task")
+
+    def __init__(self) -> None:
+        task = asyncio.current_task()
+        assert task is not None
+        self._task, self._is_recalled = task, False
+
+    def recall(self) -> None:
+        """Cancel the wait; for other tasks."""
+        if not self._is_recalled:
+            self._is_recalled = self._task.cancel()
+
+    def was_recalled(self) -> bool:
+        """Return whether `recall` alone has cancelled the task, which may then go on."""
+        return self._is_recalled and self._task.uncancel() == 0
+
+
 class EngineMonitor:
     """The latest load of the engine at one URL, and whether it answers."""
 
@@ -48,8 +68,8 @@ class EngineMonitor:
         """Requests of this node that the engine is executing."""
         self.requests = 0
         """Requests of this node that were sent to it, where there are several."""
-        self.executions: dict[InFlightRequest, asyncio.Timeout] = {}
-        """These requests, and the timeouts that call them back."""
+        self.executions: dict[InFlightRequest, Execution] = {}
+        """Requests that it is executing, and their tasks."""
         self.adapter = adapter = ADAPTERS[kind]
         self.url = root + (adapter.load_path or adapter.models_path)
         self._health = adapter.health_path and root + adapter.health_path

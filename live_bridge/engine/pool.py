@@ -85,9 +85,9 @@ class EnginePool:
         elsewhere = elsewhere or self.healthy
         for engine in self._engines:
             has_spoken = engine.has_spoken()
-            for job, patience in () if engine.alive or has_spoken else engine.executions.items():
+            for job, execution in () if engine.alive or has_spoken else engine.executions.items():
                 if not job.is_answered and (elsewhere or job.sink is None):  # a peer's: the peer finds somebody
-                    patience.reschedule(0.0)
+                    execution.recall()
 
     def load(self) -> EngineLoad | None:
         """Return the load of all engines; None when no metrics are recent. An engine that does not answer counts as full."""

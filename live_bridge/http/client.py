@@ -48,7 +48,7 @@ Route = tuple[str, str | None]
 class ClientResponse:
     """A server's response, whose body may still be arriving. Iterate over it or call `body`; close it if you do not read it all."""
 
-    __slots__ = ("_line", "buffered", "done", "error", "headers", "method", "pieces", "status", "url", "waiter")
+    __slots__ = ("_line", "buffered", "done", "error", "headers", "method", "pieces", "shortcut", "status", "url", "waiter")
 
     def __init__(self, line: "ClientConnection", method: str, url: str) -> None:
         self.status = 0  # until the head has arrived
@@ -60,6 +60,8 @@ class ClientResponse:
         self.done = False  # complete, or failed with `error`
         self.error: HttpError | None = None
         self.waiter: asyncio.Future[None] | None = None
+        self.shortcut: Callable[[bytes], bool] | None = None
+        """Is offered a piece for which the caller waits; if it takes it, the caller sleeps on. Waking costs more than a token."""
 
     def header(self, name: bytes) -> bytes | None:
         """Find the first header of this name (lower case)."""
@@ -115,7 +117,8 @@ class ClientResponse:
         return self
 
     def __exit__(self, *error: object) -> None:
-        self.close()
+        if not self.done:
+            self.close()
 
     def finish(self, error: HttpError | None = None) -> None:
         """Mark the response as complete, or as failed; called by the connection."""
@@ -125,7 +128,12 @@ class ClientResponse:
 
     def wake(self) -> None:
         """Let the caller look at what there is; called by the connection."""
-        if self.waiter is not None and not self.waiter.done():
+        if self.waiter is None or self.waiter.done():
+            return
+        is_offered = not self.done and len(self.pieces) == 1 and self.buffered <= AHEAD_BYTES
+        if is_offered and self.shortcut is not None and self.shortcut(self.pieces[0]):
+            self.pieces, self.buffered = [], 0
+        else:
             self.waiter.set_result(None)
 
 
@@ -135,6 +143,7 @@ class ClientConnection(asyncio.Protocol):
     def __init__(self, client: "HttpClient", route: Route) -> None:
         self._client = client
         self.route = route
+        self.loop = asyncio.get_running_loop()  # which makes a system call each time
         self.url = ""  # of the last request
         self.response_began = False  # a byte has arrived since
         self.deadline_s = self._idle_s = NEVER
@@ -159,7 +168,7 @@ class ClientConnection(asyncio.Protocol):
         is_at_work: Callable[[], bool],
     ) -> None:
         """Send a request. The response's body must begin within `first_byte_timeout_s`, and then must not pause for `idle_s`."""
-        loop = asyncio.get_running_loop()
+        loop = self.loop
         self._is_at_work = is_at_work
         self._reply, self.url, self.response_began = reply, reply.url, False
         self.deadline_s, self._idle_s = loop.time() + first_byte_timeout_s, idle_s
@@ -174,7 +183,7 @@ class ClientConnection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
         self._client.add(self)
-        self.deadline_s = asyncio.get_running_loop().time() + UNUSED_S
+        self.deadline_s = self.loop.time() + UNUSED_S
 
     def data_received(self, data: bytes) -> None:
         """Parse, then wake the caller once for all that has arrived."""
@@ -195,9 +204,10 @@ class ClientConnection(asyncio.Protocol):
             if isinstance(error, httptools.HttpParserCallbackError) and not isinstance(cause, ConnectionBroken):
                 raise
             self._fail(cause if isinstance(cause, ConnectionBroken) else self._broken("what came is not HTTP/1.1"))
-        reply.wake()
-        if self._reply is None:
+        if self._reply is None:  # complete or failed, which has woken the caller
             self._release()
+        else:
+            reply.wake()
 
     def eof_received(self) -> bool:
         """Complete a response that ends with its connection."""
@@ -369,7 +379,7 @@ class HttpClient:
             connection.send(reply, request, first_byte_timeout_s or NEVER, idle_s, is_at_work)
             try:
                 while not reply.status and not reply.done:
-                    reply.waiter = asyncio.get_running_loop().create_future()
+                    reply.waiter = connection.loop.create_future()
                     await reply.waiter
             except asyncio.CancelledError:
                 reply.close()

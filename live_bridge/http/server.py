@@ -70,14 +70,20 @@ class Response:
 
     async def write(self, data: bytes) -> bool:
         """Send a piece of the body; waits while the client reads too slowly, and returns whether it did."""
+        return self.write_now(data) and not self.is_writable() and await self._connection.writable.wait()
+
+    def is_writable(self) -> bool:
+        """Return whether the client reads fast enough."""
+        return self._connection.writable.is_set()
+
+    def write_now(self, data: bytes) -> bool:
+        """Send a piece of the body without waiting; return whether anything was sent."""
         if not self.started:
             raise RuntimeError("write: the response has not been started")
         if not data or self._no_body or self.ended:
             return False
         self._connection.transport.write(b"%x\r\n%b\r\n" % (len(data), data) if self._chunked else data)
-        if self._connection.writable.is_set():
-            return False
-        return await self._connection.writable.wait()
+        return True
 
     def end(self) -> None:
         if not self.started:
@@ -479,7 +485,8 @@ class HttpServer:
 
 def fixed_headers(asked: Headers, origins: Collection[bytes]) -> Headers:
     """Return headers of every response to a request, errors included: the client's own id for it, and CORS."""
-    found = [pair for pair in asked if pair[0] == b"x-request-id"][:1]
+    request_id = header_of(asked, b"x-request-id")
+    found = [] if request_id is None else [(b"x-request-id", request_id)]
     if not origins:
         return found
     found.append((b"vary", b"origin"))

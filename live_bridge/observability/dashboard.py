@@ -5,6 +5,7 @@ import base64
 import hashlib
 import re
 from collections import deque
+from collections.abc import Callable
 from importlib import resources
 from typing import Any
 
@@ -67,6 +68,7 @@ class DashboardStream:
     def __init__(self) -> None:
         self._viewers: set[_Viewer] = set()
         self._latest: bytes | None = None
+        self._unwatched: Callable[[], dict[str, Any]] | None = None  # makes the snapshot for the next browser
         self._serial = 0
         self._closed = False
         self._words = b"retry: 2000\nevent: words\ndata: %b\n\n" % orjson.dumps(label_tables())
@@ -91,6 +93,12 @@ class DashboardStream:
         for viewer in self._viewers:
             viewer.offer(self._latest)
 
+    def publish_if_watched(self, snapshot: Callable[[], dict[str, Any]]) -> None:
+        """Make and publish a snapshot, or leave that until a browser comes: its cost grows with the network."""
+        self._unwatched = snapshot
+        if self._viewers:
+            self.publish(snapshot())
+
     async def handle(self, request: Request, response: Response) -> None:
         """Handle GET and HEAD for EVENTS_PATH and PAGE_PATH."""
         if request.path == EVENTS_PATH and request.method == "HEAD":
@@ -107,6 +115,8 @@ class DashboardStream:
             why = "this node is stopping" if self._closed else f"{MAX_VIEWERS} browsers watch already"
             send_error(response, 503, why, "busy", [(b"retry-after", b"5")])
             return
+        if self._unwatched is not None and not self._viewers:
+            self.publish(self._unwatched())
         viewer = _Viewer()
         if self._latest is not None:
             viewer.offer(self._latest)

@@ -3,26 +3,17 @@
 Durations are market seconds, which equal real seconds unless the node's time_scale is not 1.
 """
 
-from collections.abc import Callable, Iterable, Mapping
-from functools import cache
-from itertools import product
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from itertools import accumulate, product
 from typing import NamedTuple
 
-from prometheus_client import (
-    CollectorRegistry,
-    Counter,
-    Gauge,
-    GCCollector,
-    Histogram,
-    PlatformCollector,
-    ProcessCollector,
-    disable_created_metrics,
-    generate_latest,
-)
+from prometheus_client import CollectorRegistry, Gauge, GCCollector, PlatformCollector, ProcessCollector, generate_latest
+from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily
+from prometheus_client.registry import Collector
 
 from wwwserve.market.action import TIER_NAMES
-
-disable_created_metrics()  # disable the additional creation-time series of each counter
 
 CONTENT_TYPE = b"text/plain; version=0.0.4; charset=utf-8"
 MICRO = 1e-6
@@ -63,6 +54,37 @@ class GaugeValues(NamedTuple):
     peers: Mapping[str, int]  # status -> number of peers
 
 
+class _Counter(Collector):
+    """Counts by label values. A node counts on one thread, and the library's locks would be a tenth of a request's cost."""
+
+    def __init__(self, name: str, meaning: str, labels: Mapping[str, Iterable[str]]) -> None:
+        self._name, self._meaning, self._labels = name, meaning, tuple(labels)
+        self.counts = defaultdict(int, dict.fromkeys(product(*labels.values()), 0))
+
+    def collect(self) -> list[CounterMetricFamily]:
+        family = CounterMetricFamily(self._name, self._meaning, labels=self._labels)
+        for values, count in self.counts.items():
+            family.add_metric(values, count)
+        return [family]
+
+
+class _Histogram(Collector):
+    """A histogram without locks, likewise."""
+
+    def __init__(self, name: str, meaning: str, buckets: tuple[float, ...], registry: CollectorRegistry) -> None:
+        self._name, self._meaning, self._bounds = name, meaning, buckets
+        self._counts, self._sum = [0] * (len(buckets) + 1), 0.0
+        registry.register(self)
+
+    def observe(self, value: float) -> None:
+        self._counts[bisect_left(self._bounds, value)] += 1
+        self._sum += value
+
+    def collect(self) -> list[HistogramMetricFamily]:
+        buckets = zip([*map(str, self._bounds), "+Inf"], accumulate(self._counts), strict=True)
+        return [HistogramMetricFamily(self._name, self._meaning, list(buckets), self._sum)]
+
+
 class NodeMetrics:
     """All metrics of one node, in a separate registry."""
 
@@ -76,12 +98,11 @@ class NodeMetrics:
         self._declare_guards()
         self._declare_levels()
 
-    def _counter(self, name: str, meaning: str, labels: Mapping[str, Iterable[str]]) -> Callable[..., Counter]:
-        """Create a counter that starts at 0 for all known label values; return a function from label values to their counter."""
-        counter_of = cache(Counter(name, meaning, tuple(labels), registry=self.registry).labels)  # slower than the counting itself
-        for values in product(*labels.values()):
-            counter_of(*values)
-        return counter_of
+    def _counter(self, name: str, meaning: str, labels: Mapping[str, Iterable[str]]) -> dict[tuple[str, ...], int]:
+        """Create a counter that starts at 0 for all known label values; return its counts."""
+        counter = _Counter(name, meaning, labels)
+        self.registry.register(counter)
+        return counter.counts
 
     def _declare_requests(self) -> None:
         self._requests = self._counter("wwwserve_requests", "Own clients' requests by outcome.", {"outcome": OUTCOMES})
@@ -101,13 +122,13 @@ class NodeMetrics:
             "Tokens of these requests. Those of prompts are estimated.",
             {"key": (), "model": (), "type": ("prompt", "completion")},
         )
-        self._latency = Histogram(
+        self._latency = _Histogram(
             "wwwserve_e2e_request_latency_seconds",
             "Time from arrival to the last token of complete answers.",
             buckets=LATENCY_BUCKETS,
             registry=self.registry,
         )
-        self._ttft = Histogram(
+        self._ttft = _Histogram(
             "wwwserve_time_to_first_token_seconds",
             "Time from arrival to the first byte of the answer.",
             buckets=TTFT_BUCKETS,
@@ -140,10 +161,10 @@ class NodeMetrics:
             "Failed decisions of the policy, replaced by the paper's rules. Alert on any increase.",
             {"reason": FAILURES},
         )
-        self._bugs = Counter(
+        self._bugs = self._counter(
             "wwwserve_unexpected_errors",
             "Unexpected errors in background tasks; the log has their tracebacks. Alert on any increase.",
-            registry=self.registry,
+            {},
         )
         self._ignored = self._counter(
             "wwwserve_ignored_events",
@@ -201,7 +222,7 @@ class NodeMetrics:
         tier        service tier, one of TIER_NAMES
         usage       None = of no account
         """
-        self._requests(outcome).inc()
+        self._requests[(outcome,)] += 1
         if outcome == "success":
             self._latency.observe(latency_s)
         if ttft_s is not None:
@@ -210,58 +231,58 @@ class NodeMetrics:
         result = "abandoned"
         if late or outcome not in ABANDONED:
             result = "missed" if late or outcome != "success" else "attained"
-            self._slo(tier, result).inc()
+            self._slo[tier, result] += 1
         if usage is not None:
             if len(self._models) < MOST_MODELS:
                 self._models.add(usage.model)
             model = usage.model if usage.model in self._models else "other"
-            self._key_requests(usage.key, model, result, "peer" if usage.is_delegated else "self").inc()
-            self._key_tokens(usage.key, model, "prompt").inc(usage.prompt_tokens)
-            self._key_tokens(usage.key, model, "completion").inc(usage.completion_tokens)
+            self._key_requests[usage.key, model, result, "peer" if usage.is_delegated else "self"] += 1
+            self._key_tokens[usage.key, model, "prompt"] += usage.prompt_tokens
+            self._key_tokens[usage.key, model, "completion"] += usage.completion_tokens
 
     def retry(self, after: str) -> None:
         """Count a retry; `after` is where the first execution failed, local or peer."""
-        self._retries(after).inc()
+        self._retries[(after,)] += 1
 
     def offer(self, direction: str, result: str) -> None:
         """Count an offer: direction sent or received, result one of ANSWERS."""
-        self._offers(direction, result).inc()
+        self._offers[direction, result] += 1
 
     def decision(self, controller: str, failure: str | None) -> None:
         """Count a decision by `controller` (policy or paper); `failure` is why the policy made none, if it should have."""
-        self._decisions(controller).inc()
+        self._decisions[(controller,)] += 1
         if failure is not None:
-            self._policy_failures(failure).inc()
+            self._policy_failures[(failure,)] += 1
 
     def bug(self) -> None:
-        self._bugs.inc()
+        self._bugs[()] += 1
 
     def reload(self, result: str) -> None:
         """Count a reload of policy and settings: success, rejected."""
-        self._reloads(result).inc()
+        self._reloads[(result,)] += 1
 
     def duel(self, result: str) -> None:
         """Count a duel of this node: settled, undecided or cancelled."""
-        self._duels(result).inc()
+        self._duels[(result,)] += 1
 
     def transaction(self, kind: str, result: str) -> None:
         """Count a transaction: accepted, rejected or unanswered."""
-        self._transactions(kind, result).inc()
+        self._transactions[kind, result] += 1
 
     def ignored(self, reason: str) -> None:
         """Count an event that did not fit the state."""
-        self._ignored(reason).inc()
+        self._ignored[(reason,)] += 1
 
     def refused(self, reason: str) -> None:
         """Count a rejected message or record of a peer."""
-        self._refused(reason).inc()
+        self._refused[(reason,)] += 1
 
     def http_error(self, reason: str) -> None:
         """Count a request or connection that the HTTP server rejected or closed."""
-        self._http_errors(reason).inc()
+        self._http_errors[(reason,)] += 1
 
     def reading(self, result: str) -> None:
-        self._readings(result).inc()
+        self._readings[(result,)] += 1
 
     def engine(self, alive: bool, age_s: float) -> None:
         """Set whether the engine answers, and the age of its latest metrics (infinite before the first)."""

@@ -3,7 +3,7 @@
 In a snapshot, times are market seconds, money is credits, and shares lie in [0, 1].
 """
 
-from collections import Counter, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
@@ -35,7 +35,7 @@ LONGEST_EVENT = 200
 class _Slot(NamedTuple):
     number: int
     flows: Counter[tuple[str, str, str]]
-    ended: Counter[tuple[str, str]]
+    ended: defaultdict[tuple[str, str], int]
 
 
 class _Point(NamedTuple):
@@ -67,14 +67,15 @@ class History:
         """Record the end of an own client's request; `tokens` are those of its answer."""
         ended = self._slot().ended
         ended[model, "requests"] += 1
-        ended[model, "failed"] += is_failed
+        if is_failed:
+            ended[model, "failed"] += 1
         ended[model, "tokens"] += tokens
 
     def _slot(self) -> _Slot:
         """Return the slot of this moment."""
         number = int(self._now() * FLOW_SLOTS / FLOW_S)
         if not self._slots or self._slots[-1].number != number:
-            self._slots.append(_Slot(number, Counter(), Counter()))
+            self._slots.append(_Slot(number, Counter(), defaultdict(int)))
             self._forget(number)
         return self._slots[-1]
 
@@ -209,7 +210,7 @@ class NodeStatus:
         self._history = history
         self._name = name
         self._arrived = self._delegated = self._for_others = 0
-        self._results: Counter[tuple[str, int]] = Counter()  # by result and service tier
+        self._results: defaultdict[tuple[str, int], int] = defaultdict(int)  # by result and service tier
         self.actions: Counter[str] = Counter()
         self.draining = False
 

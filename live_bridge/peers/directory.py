@@ -313,7 +313,9 @@ class PeerDirectory:
 
     def _verified(self, peer: str, version: int, text: Any, signature: Any) -> PeerRecord | None:
         raw = _unhex(signature, SIGNATURE_BYTES)
-        row = read(text) if raw is not None and _is_text(text, LONGEST_TEXT) else None
+        row = self._rows[peer].row._replace(version=version) if peer in self._rows else None
+        if row is None or write(row) != text:  # more than a heartbeat
+            row = read(text) if raw is not None and _is_text(text, LONGEST_TEXT) else None
         if raw is None or row is None or row.version != version or row.id != peer:
             return None
         return row if verify(row.public, DOMAIN, canonical_bytes(self._network, text), raw) else None

@@ -4,7 +4,10 @@ Both are plain values, written to the event log as [name, ...fields]. Ids of req
 seconds; sizes are tokens; money is in micro-credits.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import cache
+from operator import attrgetter
 from typing import Any, Literal
 
 Answer = Literal["accepted", "declined", "timeout", "busy"]
@@ -350,4 +353,10 @@ EVENTS: dict[str, type[Event]] = {kind.__name__: kind for kind in Event.__args__
 
 def to_json(value: Event | Command) -> list[object]:
     """Return an event or a command as in the event log: its name, then its fields."""
-    return [value.__class__.__name__, *[getattr(value, name) for name in value.__match_args__]]
+    kind: type = type(value)
+    return list(_fields_of(kind)(value))
+
+
+@cache
+def _fields_of(kind: Any) -> Callable[[Any], tuple[object, ...]]:
+    return attrgetter("__class__.__name__", *kind.__match_args__) if kind.__match_args__ else lambda _: (kind.__name__,)

@@ -30,6 +30,7 @@ class SchedulerRunner:
     ) -> None:
         """`failed` gets the error of a command; the commands after it still run, since other requests wait for them."""
         self.scheduler = scheduler
+        self.me = scheduler.config.me
         self.clock = clock
         self.jobs: dict[str, InFlightRequest] = {}
         self._log = log
@@ -57,11 +58,6 @@ class SchedulerRunner:
                 raise NotImplementedError(f"no part executes the command {kind.__name__}; one must call runner.register for it")
 
     @property
-    def me(self) -> str:
-        """Id of this node."""
-        return self.scheduler.config.me
-
-    @property
     def terms(self) -> Any:
         """The market's terms, as a record: money in micro-credits."""
         return self.scheduler.world.terms[0]
@@ -81,7 +77,7 @@ class SchedulerRunner:
         try:
             commands = self.scheduler.handle(event, now)
         finally:
-            logged = None if commands is None else [to_json(command) for command in commands]
+            logged = None if commands is None else [*map(to_json, commands)]
             self._log.write([now, to_json(event), logged])
         for command in commands:
             try:

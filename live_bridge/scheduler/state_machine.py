@@ -126,6 +126,8 @@ class Scheduler:
         match event:
             case on.RequestArrived():
                 out += self._arrive(event, now)
+            case on.RequestFinished():
+                out += self._finish(event.request, event.answered, event.latency_s, event.tokens, now)
             case on.OfferReceived():
                 out.append(self._consider(event, now))
             case on.WorkReceived(request):
@@ -134,8 +136,6 @@ class Scheduler:
                 out += self._offer_answered(request, peer, answer, now)
             case on.ExecutorFailed(request, refused):
                 out += self._reroute(request, now, refused=refused)
-            case on.RequestFinished(request, answered, latency_s, tokens):
-                out += self._finish(request, answered, latency_s, tokens, now)
             case on.EngineLoad(running, waiting, kv_usage):
                 self.engine.read(running, waiting, kv_usage)
                 protocol.admit_to_engine(self.world, SELF, now)
@@ -404,8 +404,9 @@ class Scheduler:
         if answered and tokens:
             mean = self._answer_tokens[record.tier]
             self._answer_tokens[record.tier] += (provider.EMA_WEIGHT if mean else 1.0) * (tokens - mean)
-        used = tokens or (int(record.generated) if record.state == RUNNING else 0)  # the latter is an estimate
-        self._shares[record.tier].end(r, record.prompt_tokens + used if record.state in {RUNNING, REMOTE} else 0)
+        if r in self._shares[record.tier].tags:
+            used = tokens or (int(record.generated) if record.state == RUNNING else 0)  # the latter is an estimate
+            self._shares[record.tier].end(r, record.prompt_tokens + used if record.state in {RUNNING, REMOTE} else 0)
         self._remove(r)
         out: list[on.Command] = []
         if record.origin != SELF:
@@ -417,7 +418,7 @@ class Scheduler:
             protocol.answer_received(self.world, SELF, r, now)
             if record.duel in self._duels and self.world.duel[record.duel].open == 0:  # there are too few judges
                 out.append(on.CancelDuel(self._duels.pop(record.duel)))
-        else:
+        elif record.duel != NONE:
             out = self._cancel_duel(r)
         self._close(r)
         if not was_remote and node.queue_head != NONE:

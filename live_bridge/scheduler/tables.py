@@ -283,7 +283,8 @@ class FairQueue:
 
     def start(self, r: int) -> None:
         """Record that a request is served: a key that has been idle gets no credit for that time."""
-        self._now = max(self._now, self.tags.get(r, 0.0))
+        if r in self.tags:
+            self._now = max(self._now, self.tags[r])
 
     def end(self, r: int, tokens: int) -> None:
         """Charge the key for the tokens that a request has used."""

@@ -98,7 +98,7 @@ def test_requests_leave_a_silent_engine_if_others_can_do_them_and_it_sends_no_to
     answered.is_answered, answered.tokens = True, tokens
     monitor.executions = {waiting: Mock(), answered: Mock()}
     EnginePool([monitor], 8).rescue(elsewhere=elsewhere)
-    assert [cast(Mock, patience).reschedule.called for patience in monitor.executions.values()] == [left, False]
+    assert [cast(Mock, execution).recall.called for execution in monitor.executions.values()] == [left, False]
 
 
 async def test_an_error_ends_all_monitors_so_that_a_restart_doubles_none() -> None:
