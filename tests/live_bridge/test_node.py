@@ -138,7 +138,8 @@ def test_a_node_starts_when_one_of_the_nodes_that_it_joins_answers_and_finds_the
             await cluster.start([joining])
             [warning] = [line for line in joining.log.read_text().splitlines() if '"warning"' in line]
             assert urls[0] in warning
-            await cluster.start([node("late", tmp_path / "late", late, settings)])  # it knows of nobody, and joins nobody
+            alone = settings | {"ledger": {"url": urls[1]}}  # it knows of no peer, and joins nobody
+            await cluster.start([node("late", tmp_path / "late", late, alone)])
             nodes = RunningNodes([joining], [], cluster, HttpClient())
 
             async def both() -> bool:

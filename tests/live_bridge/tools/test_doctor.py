@@ -42,7 +42,7 @@ async def test_each_check_says_what_to_do(
     server = HttpServer(handle)
     url = f"http://127.0.0.1:{await server.listen('127.0.0.1', 0)}"
     fast_s = time.time() + 60.0
-    monkeypatch.setattr(doctor.time, "time", lambda: fast_s)
+    monkeypatch.setattr(time, "time", lambda: fast_s)
     settings = {
         "engine.url": url,
         "listen": url.replace("http://127.0.0.1", "0.0.0.0"),

@@ -1,0 +1,1 @@
+"""A market and a sweep across many hosts, on one machine."""

@@ -1,0 +1,105 @@
+"""The table and the figure of `benchmarks.scale`, and what follows from them for larger networks."""
+
+import math
+from collections.abc import Mapping
+from typing import Any
+
+from matplotlib.figure import Figure
+
+from live_bridge.peers.directory import CHECKS
+from wwwserve.agents.benchmark.reports import markdown
+from wwwserve.agents.evaluation.plots import BLUE, GREEN, INK, ORANGE, RED
+
+Found = Mapping[str, Any]
+SIZE = (12, 3.4)
+COSTS = {
+    "cpu": ("% of a core", 100.0),
+    "memory_bytes": ("memory, MB", 1e-6),
+    "connections": ("connections", 1.0),
+    "peer_bytes": ("from peers, kB/s", 1e-3),
+    "ledger_bytes": ("from the ledger, kB/s", 1e-3),
+    "log_bytes": ("event log, MB a day", 86_400e-6),
+}
+"""Of a node: label, and the factor for its unit."""
+ROWS = (
+    ("busy: settlements a second", "busy", "{settlements:.1f}"),
+    ("busy: ledger and PostgreSQL, of a core", "busy", "{ledger_cpu:.0%}"),
+    ("**SLO attainment** (requests)", "busy", "{attainment:.3f} ({requests:,})"),
+    ("in the simulator (range of its replays)", "busy", "{simulated:.3f} ({simulated_least:.2f} to {simulated_most:.2f})"),
+    ("half of the nodes start at once: all know all after", "flood", "{members_s:.0f} s"),
+    ("a join is known everywhere after", "churn", "{join_s:.0f} s"),
+    ("a crash", "churn", "{crash_s:.0f} s"),
+    ("a partition", "partition", "{known_s:.0f} s"),
+    ("its end", "partition", "{healed_s:.0f} s"),
+    ("partition: requests answered, and in time", "partition", "{answered:.1%}, {in_time:.1%}"),
+    ("ledger's host off: requests answered, and in time", "outage", "{answered:.1%}, {in_time:.1%}"),
+    ("micro-credits lost (entries audited)", "audit", "{lost_micro} ({entries:,})"),
+)
+"""Label, experiment, and the form of its figures."""
+LARGER = (1000, 10_000)
+
+
+def table(found: Found) -> str:
+    markets = found["markets"]
+    rows = [["hosts", *(str(market["hosts"]) for market in markets)]]
+    rows += [
+        [f"{state} node: {label}", *(_number(factor * market[state][name]) for market in markets)]
+        for state in ("idle", "busy")
+        for name, (label, factor) in COSTS.items()
+    ]
+    rows += [[label, *(form.format(**market[name]) if name in market else "-" for market in markets)] for label, name, form in ROWS]
+    text = markdown(["nodes", *(str(market["nodes"]) for market in markets)], rows)
+    return f"{text}\n\n{found['host']}; one run, with the clock at {found['time_scale']:g} times real time. `{found['command']}`"
+
+
+def projection(found: Found) -> str:
+    """Extend the line through the smallest and the largest market, as if each node kept all others in its table."""
+    first, *_, last = found["markets"]
+
+    def line(state: str, name: str, factor: float) -> list[str]:
+        slope = (last[state][name] - first[state][name]) / (last["nodes"] - first["nodes"])
+        return [_number(factor * (last[state][name] + slope * (nodes - last["nodes"]))) for nodes in LARGER]
+
+    rows = [[f"idle node: {COSTS[name][0]}", *line("idle", name, COSTS[name][1])] for name in ("cpu", "peer_bytes", "log_bytes")]
+    rows.append(["busy: settlements a second", *line("busy", "settlements", 1.0)])
+    rows.append(["live peers that a node suspects", *(f"{suspected(nodes, last['suspect_rounds']):.0%}" for nodes in LARGER)])
+    return markdown(["nodes, calculated", *(f"{nodes:,}" for nodes in LARGER)], rows)
+
+
+def suspected(nodes: int, suspect_rounds: float) -> float:
+    """Return the chance that a live peer seems silent too long: a round has two exchanges, and each verifies CHECKS records."""
+    return math.pow(max(1.0 - 2 * CHECKS / nodes, 0.0), suspect_rounds * math.log2(nodes + 1))
+
+
+def _number(value: float) -> str:
+    return f"{value:,.{0 if value >= 10 else 1 if value >= 1 else 2}f}"
+
+
+def draw(figure: Figure, found: Found) -> None:
+    """Idle costs, the time that news takes, and SLO attainment, over the number of nodes."""
+    markets = found["markets"]
+    nodes = [market["nodes"] for market in markets]
+
+    def series(experiment: str, name: str) -> list[float]:
+        return [market.get(experiment, {}).get(name, math.nan) for market in markets]
+
+    costs, news, attainment = figure.subplots(1, 3)
+    names = {"peer_bytes": "bytes from peers", "cpu": "processor", "log_bytes": "event log"}
+    names |= {"ledger_bytes": "bytes from the ledger", "memory_bytes": "memory"}
+    for (name, label), color in zip(names.items(), (RED, BLUE, GREEN, ORANGE, INK), strict=True):
+        costs.plot(nodes, [value / markets[0]["idle"][name] for value in series("idle", name)], "o-", color=color, label=label)
+    costs.set(ylabel=f"cost of an idle node, over that at {nodes[0]}", ylim=(0, None))
+    events = {"crash": ("churn", "crash_s"), "partition": ("partition", "known_s")}
+    events |= {"its end": ("partition", "healed_s"), "join": ("churn", "join_s")}
+    for (label, key), color in zip(events.items(), (RED, ORANGE, GREEN, BLUE), strict=True):
+        news.plot(nodes, series(*key), "o-", color=color, label=label)
+    news.set(ylabel="known everywhere after, s", ylim=(0, None))
+    replays = series("busy", "simulated_least"), series("busy", "simulated_most")
+    attainment.vlines(nodes, *replays, color=BLUE, alpha=0.3, linewidth=12, label="simulator, range of replays")
+    attainment.plot(nodes, series("busy", "attainment"), "o", color=RED, label="nodes")
+    attainment.set(ylabel="SLO attainment")
+    for axes in figure.axes:
+        axes.set_xscale("log", base=2)
+        axes.set_xticks(nodes, [str(number) for number in nodes])
+        axes.set_xlabel("nodes")
+        axes.legend(frameon=False, fontsize=8)
