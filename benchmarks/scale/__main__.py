@@ -4,6 +4,7 @@ import argparse
 import shutil
 import sys
 import tempfile
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -27,8 +28,9 @@ from wwwserve.conf.run_folder import new_folder
 COMMAND = "python -m benchmarks.scale"
 HOSTS = {4: 1, 8: 3, 16: 4, 64: 8}
 """By number of nodes."""
-EPISODE = ("env=wwwserve", "env.arrivals_until_s=150", "env.horizon_s=450", "stay=true", "replays=20", "seed=6000000")
-"""The beginning of an episode of the default market, which no training has seen."""
+EPISODE = ("env=wwwserve", "stay=true", "replays=20", "seed=6000000")
+"""An episode of the default market that no training has seen."""
+BEGINNING = ("env.arrivals_until_s=150", "env.horizon_s=450")
 
 
 def main() -> int:
@@ -36,16 +38,17 @@ def main() -> int:
     parser.add_argument("--quick", action="store_true", help="8 nodes at 5 times real time: to see that all works")
     parser.add_argument("--nodes", type=int, nargs="+", choices=HOSTS, help="default: 4 16 64")
     parser.add_argument("--time-scale", type=int, choices=range(1, 9), metavar="1..8", help="times real time (default: 1)")
+    parser.add_argument("--whole", action="store_true", help="play all 900 s of the episode, and not only the first 150")
     parser.add_argument("--out", type=Path, metavar="FOLDER", help="for results, figure and logs (default: in runs/scale)")
     args = parser.parse_args()
     time_scale = args.time_scale or (5 if args.quick else 1)
-    found: dict[str, Any] = {"command": " ".join([COMMAND, *sys.argv[1:]]), "source": source()._asdict(), "host": host()}
+    found: dict[str, Any] = {"command": " ".join([COMMAND, *sys.argv[1:]]), "host": host()}
     found |= {"time_scale": time_scale, "markets": []}
     try:
         isolate()
         out = args.out or new_folder("runs/scale")
         for nodes in sorted(set(args.nodes or ([8] if args.quick else [4, 16, 64]))):
-            found["markets"].append(uvloop.run(measure(nodes, time_scale, out / f"{nodes}-nodes")))
+            found["markets"].append(uvloop.run(measure(nodes, time_scale, out / f"{nodes}-nodes", () if args.whole else BEGINNING)))
             write_results(out / "scale.json", found)
     except UserError as error:
         parser.exit(1, f"{COMMAND}: {error}\n")
@@ -56,13 +59,14 @@ def main() -> int:
     return 0
 
 
-async def measure(nodes: int, time_scale: float, logs: Path) -> dict[str, Any]:
+async def measure(nodes: int, time_scale: float, logs: Path, part: Sequence[str]) -> dict[str, Any]:
     """Run all experiments on one market; what its processes have said is kept in `logs`."""
     with tempfile.TemporaryDirectory(prefix="scale_", dir="/tmp") as name:  # PostgreSQL's user must get there
         folder = Path(name)
         folder.chmod(0o711)
-        episode = simulate(nodes, folder / "episode.json")
+        episode = simulate(nodes, folder / "episode.json", part)
         found = {"nodes": nodes, "hosts": HOSTS[nodes], "suspect_rounds": episode.terms["suspect_rounds"]}
+        found["source"] = source()._asdict()
         try:
             with World(folder) as world:
                 async with HttpClient() as client:
@@ -77,8 +81,9 @@ async def measure(nodes: int, time_scale: float, logs: Path) -> dict[str, Any]:
     return found
 
 
-def simulate(nodes: int, file: Path) -> Episode:
-    child([sys.executable, "-m", "wwwserve", "record", *EPISODE, f"providers={nodes}", f"policies=[{POLICY}]", f"out={file}"])
+def simulate(nodes: int, file: Path, part: Sequence[str] = BEGINNING) -> Episode:
+    settings = *EPISODE, *part, f"providers={nodes}", f"policies=[{POLICY}]", f"out={file}"
+    child([sys.executable, "-m", "wwwserve", "record", *settings])
     return load(file)
 
 

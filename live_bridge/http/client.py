@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import socket
 import ssl
 from collections.abc import AsyncIterator, Callable
 from typing import Self, cast
@@ -34,6 +35,9 @@ KEPT = 512
 """Limit of idle connections to one server."""
 UNUSED_S = 1.0
 """A new connection without a request is closed after this time: its caller was cancelled while it connected."""
+KEEPALIVE = {"TCP_KEEPIDLE": 5, "TCP_KEEPALIVE": 5, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 3}
+"""A silent connection fails after 20 s if the server's host is cut off or has forgotten it; a slow server's kernel still answers.
+The second option is the first on macOS."""
 NEVER = float("inf")
 LENGTHS = frozenset({b"content-length", b"transfer-encoding"})
 """Headers that say where a body ends."""
@@ -183,6 +187,8 @@ class ClientConnection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
         self._client.add(self)
+        with contextlib.suppress(OSError):  # it has been reset already
+            _probe_when_silent(transport.get_extra_info("socket"))
         self.deadline_s = self.loop.time() + UNUSED_S
 
     def data_received(self, data: bytes) -> None:
@@ -463,6 +469,13 @@ class HttpClient:
         idle = self._idle.get(line.route, [])
         if line in idle:
             idle.remove(line)
+
+
+def _probe_when_silent(connection: socket.socket) -> None:
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for option, value in KEEPALIVE.items():
+        if hasattr(socket, option):
+            connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
 
 
 def _head(method: str, parsed: ParsedUrl, headers: Headers, length: int) -> bytes:

@@ -198,7 +198,7 @@ class PeerDirectory:
     def address_of(self, peer: str) -> str | None:
         """Return the last known address of a peer, even of one that has been silent for long."""
         row = self.get(peer)
-        return self._past_addresses.get(peer) or self._introduced.get(peer) if row is None else row.address
+        return self._past_addresses.get(peer, self._introduced.get(peer)) if row is None else row.address
 
     def models_of(self, peer: str) -> Collection[str]:
         row = self.get(peer)
@@ -313,10 +313,12 @@ class PeerDirectory:
 
     def _verified(self, peer: str, version: int, text: Any, signature: Any) -> PeerRecord | None:
         raw = _unhex(signature, SIGNATURE_BYTES)
+        if raw is None or not _is_text(text, LONGEST_TEXT):
+            return None
         row = self._rows[peer].row._replace(version=version) if peer in self._rows else None
         if row is None or write(row) != text:  # more than a heartbeat
-            row = read(text) if raw is not None and _is_text(text, LONGEST_TEXT) else None
-        if raw is None or row is None or row.version != version or row.id != peer:
+            row = read(text)
+        if row is None or row.version != version or row.id != peer:
             return None
         return row if verify(row.public, DOMAIN, canonical_bytes(self._network, text), raw) else None
 
