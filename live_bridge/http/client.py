@@ -187,8 +187,6 @@ class ClientConnection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
         self._client.add(self)
-        with contextlib.suppress(OSError):  # it has been reset already
-            _probe_when_silent(transport.get_extra_info("socket"))
         self.deadline_s = self.loop.time() + UNUSED_S
 
     def data_received(self, data: bytes) -> None:
@@ -418,7 +416,7 @@ class HttpClient:
             self._trust = ssl.create_default_context()
         try:
             async with asyncio.timeout(connect_timeout_s):
-                _, connection = await asyncio.get_running_loop().create_connection(
+                transport, connection = await asyncio.get_running_loop().create_connection(
                     lambda: ClientConnection(self, route),
                     route[1] or parsed.host,
                     parsed.port,
@@ -429,6 +427,9 @@ class HttpClient:
             raise ConnectFailed(f"{url}: no connection within {connect_timeout_s:g} s") from None
         except (OSError, UnicodeError) as error:
             raise ConnectFailed(f"{url}: no connection: {error}") from error
+        if not transport.is_closing():
+            with contextlib.suppress(OSError):  # it has been reset already
+                _probe_when_silent(transport.get_extra_info("socket"))
         return connection
 
     def _take(self, route: Route) -> ClientConnection | None:
