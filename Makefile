@@ -3,7 +3,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help train evaluate suite results up test test-slow test-live test-adapters test-newest gpu-proof vllm clients adapters compile lint format docs site lock clean
+.PHONY: help train evaluate suite results up test test-e2e test-slow test-live test-adapters test-newest gpu-proof vllm clients adapters compile lint format docs site lock clean
 
 VENV ?= .venv
 VLLM_VENV ?= .venv-vllm
@@ -17,8 +17,9 @@ RUN := $(VENV)/bin/python
 # tests run side by side, and each computes on one core; those of live nodes wait most of the time.
 # `--dist loadgroup` runs those that share a browser or a market in one process
 PYTEST := -m pytest --dist worksteal -n
+USUAL := not slow and not live and not adapters
 # tests start hundreds of processes: where bytecode is not to be written, each would compile all sources anew
-test test-slow test-live: export PYTHONDONTWRITEBYTECODE =
+test test-e2e test-slow test-live: export PYTHONDONTWRITEBYTECODE =
 # exact versions of everything that is installed; PINS=/dev/null takes the newest that pyproject.toml allows
 PINS ?= constraints/dev.txt
 # older versions of pip apply the first to build tools as well, newer ones the second
@@ -53,10 +54,13 @@ results: $(VENV)/.run ## write the tables and pictures of the results from bench
 up: $(VENV)/.live ## a market on this machine: live_bridge up ARGS
 	$(VENV)/bin/live_bridge up $(ARGS)
 
-test: ## lint, types and the tests that are not marked slow; ARGS go to pytest
+test: ## lint, types and the tests that are marked neither slow nor e2e; ARGS go to pytest
 	$(MAKE) -j 2 lint compile
-	$(RUN) $(PYTEST) auto --ignore tests/live_bridge $(ARGS)
-	$(RUN) $(PYTEST) 4 --dist loadgroup tests/live_bridge $(ARGS)
+	$(RUN) $(PYTEST) auto -m "$(USUAL) and not e2e" --ignore tests/live_bridge $(ARGS)
+	$(RUN) $(PYTEST) 4 -m "$(USUAL) and not e2e" --dist loadgroup tests/live_bridge $(ARGS)
+
+test-e2e: compile clients ## the page in a browser, other people's clients, the examples of the docs, whole commands; ARGS go to pytest
+	$(RUN) $(PYTEST) 3 -m "$(USUAL) and e2e" --dist loadgroup $(ARGS)
 
 test-slow: $(VENV)/.dev ## the tests that take more than 20 s; ARGS go to pytest
 	$(RUN) -m pytest -m slow $(ARGS)
@@ -65,7 +69,7 @@ test-live: $(VENV)/.dev ## the tests that need a real vLLM; without `make vllm` 
 	$(RUN) -m pytest tests/live_bridge/vllm -m live $(ARGS)
 
 test-adapters: $(VENV)/.dev ## Ray, RLlib, TorchRL and BenchMARL, each in its environment; without `make adapters` they skip and say why
-	$(RUN) -m pytest tests/test_adapters.py -m adapters $(ARGS)
+	$(RUN) -m pytest tests/test_adapters.py tests/benchmarks/test_scale.py -m adapters $(ARGS)
 
 test-newest: ## `make test` with the newest versions that pyproject.toml allows, and which of them are not the pinned ones
 	rm -rf .venv-newest

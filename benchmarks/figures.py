@@ -12,6 +12,7 @@ from matplotlib.figure import Figure
 
 from benchmarks import published
 from benchmarks.live.summary import LEARNED, OVERALL
+from benchmarks.scale import report as scale
 from wwwserve.agents.benchmark.reports import REPORTS
 from wwwserve.agents.evaluation.metrics import TIME_BINS
 from wwwserve.agents.evaluation.plots import BLUE, GREEN, INK, ORANGE, RED, STYLES, draw_figure
@@ -171,6 +172,7 @@ DRAWINGS: dict[str, tuple[Callable[[Figure], None], tuple[float, float]]] = {
     "behaviour": (behaviour, (10, 3.6)),
     "constants": (constants, (4.6, 4.2)),
     "live": (live, (10, 3.4)),
+    "scale": (lambda figure: scale.draw(figure, published.kept("live/scale")), scale.SIZE),
 }
 
 

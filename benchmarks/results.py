@@ -11,13 +11,14 @@ from benchmarks import figures
 from benchmarks.live import tables
 from benchmarks.measure import ROOT
 from benchmarks.published import LEARNED, SETTINGS, Found, benchmark, kept, most
+from benchmarks.scale import report as scale
 from wwwserve.agents.benchmark.reports import REPORTS, markdown
 from wwwserve.agents.evaluation.results import SCALE
 from wwwserve.agents.evaluation.statistics import cell
 
-PAGES = (*(ROOT / "docs" / f"{page}.md" for page in ("results", "tables", "leaderboard", "trust")), ROOT / "README.md")
+PAGES = (*(ROOT / "docs" / f"{page}.md" for page in ("results", "tables", "leaderboard", "trust", "live")), ROOT / "README.md")
 FIGURES = ROOT / "docs" / "figures"
-KINDS = "table|groups|best|plays|claims|headline|gains|benchmark"
+KINDS = "table|groups|best|plays|scale|projection|claims|headline|gains|benchmark"
 MARK = re.compile(rf"<!-- (?P<kind>{KINDS})(?:: (?P<name>[\w/-]+))? -->\n.*?<!-- end -->", re.DOTALL)
 METRICS = {
     "slo_attainment": ("SLO attainment", ".3f"),
@@ -158,7 +159,7 @@ WRITERS: dict[str, Callable[[], str]] = {
     "gains": gains,
 }
 TABLES: dict[str, Callable[[Found], str]] = {"table": table, "groups": groups, "best": best}
-TABLES |= {"plays": tables.plays}
+TABLES |= {"plays": tables.plays, "scale": scale.table, "projection": scale.projection}
 
 
 def fill(page: str) -> str:

@@ -1,8 +1,8 @@
 """The documentation is true: its examples run, its links lead somewhere, a measured number has its command beside it.
 
 A comment above a fenced example tells the tests what to do with it: `<!-- not run: WHY -->`, `<!-- slow: WHY -->` (run by
-`make test-slow`), `<!-- exit: 2 -->`, `<!-- example: FILE -->` (it writes FILE, which docs/ shows). Of what `make test` leaves
-out, it checks the words of train.py and the targets of make. The examples of a tutorial run one after another in one folder.
+`make test-slow`), `<!-- exit: 2 -->`, `<!-- example: FILE -->` (it writes FILE, which docs/ shows). Of the first two kinds,
+the words of train.py and the targets of make are checked. The examples of a tutorial run one after another in one folder.
 `python -m tests.test_docs` writes what in docs/ programs make.
 """
 
@@ -124,6 +124,7 @@ def play(example: Example, folder: Path) -> subprocess.CompletedProcess[str]:
     [pytest.param(one, marks=[pytest.mark.slow] * (one.note[0] == "slow")) for one in RUNNABLE if one.page not in TUTORIALS],
     ids=str,
 )
+@pytest.mark.e2e
 def test_an_example_runs(example: Example, tmp_path: Path) -> None:
     prepare(tmp_path)
     done = play(example, tmp_path)

@@ -25,14 +25,14 @@ ROWS = (
     ("busy: settlements a second", "busy", "{settlements:.1f}"),
     ("busy: ledger and PostgreSQL, of a core", "busy", "{ledger_cpu:.0%}"),
     ("**SLO attainment** (requests)", "busy", "{attainment:.3f} ({requests:,})"),
-    ("in the simulator (range of its replays)", "busy", "{simulated:.3f} ({simulated_least:.2f} to {simulated_most:.2f})"),
+    ("in the simulator (range of its replays)", "busy", "{simulated:.3f} ({simulated_least:.3f} to {simulated_most:.3f})"),
     ("half of the nodes start at once: all know all after", "flood", "{members_s:.0f} s"),
     ("a join is known everywhere after", "churn", "{join_s:.0f} s"),
     ("a crash", "churn", "{crash_s:.0f} s"),
     ("a partition", "partition", "{known_s:.0f} s"),
     ("its end", "partition", "{healed_s:.0f} s"),
-    ("partition: requests answered, and in time", "partition", "{answered:.1%}, {in_time:.1%}"),
-    ("ledger's host off: requests answered, and in time", "outage", "{answered:.1%}, {in_time:.1%}"),
+    ("partition: requests answered, and in time", "partition", "{answered:.2%}, {in_time:.2%}"),
+    ("ledger's host off: requests answered, and in time", "outage", "{answered:.2%}, {in_time:.2%}"),
     ("micro-credits lost (entries audited)", "audit", "{lost_micro} ({entries:,})"),
 )
 """Label, experiment, and the form of its figures."""
@@ -49,7 +49,7 @@ def table(found: Found) -> str:
     ]
     rows += [[label, *(form.format(**market[name]) if name in market else "-" for market in markets)] for label, name, form in ROWS]
     text = markdown(["nodes", *(str(market["nodes"]) for market in markets)], rows)
-    return f"{text}\n\n{found['host']}; one run, with the clock at {found['time_scale']:g} times real time. `{found['command']}`"
+    return f"{text}\n\n{found['host']}; one run of each, at time scale {found['time_scale']:g}. `{found['command']}`"
 
 
 def projection(found: Found) -> str:
@@ -97,9 +97,9 @@ def draw(figure: Figure, found: Found) -> None:
     replays = series("busy", "simulated_least"), series("busy", "simulated_most")
     attainment.vlines(nodes, *replays, color=BLUE, alpha=0.3, linewidth=12, label="simulator, range of replays")
     attainment.plot(nodes, series("busy", "attainment"), "o", color=RED, label="nodes")
-    attainment.set(ylabel="SLO attainment")
+    attainment.set(ylabel="SLO attainment", ylim=(attainment.get_ylim()[0] - 0.05, 1.005))
     for axes in figure.axes:
         axes.set_xscale("log", base=2)
         axes.set_xticks(nodes, [str(number) for number in nodes])
         axes.set_xlabel("nodes")
-        axes.legend(frameon=False, fontsize=8)
+        axes.legend(frameon=False, fontsize=8, loc="lower left" if axes is attainment else "upper left")

@@ -47,6 +47,7 @@ def benchmark(*words):
     return run.main(["benchmark=mine.yaml", "output=.", *words])
 
 
+@pytest.mark.e2e
 def test_a_benchmark_goes_on_after_a_full_disk_and_its_entries_can_be_trained_again(done, tmp_path, monkeypatch, capsys):
     write = entries.write_results
 

@@ -20,7 +20,7 @@ from wwwserve.agents.evaluation.results import SCALE
 from wwwserve.agents.policies.policy import load
 from wwwserve.conf.compose import configure
 
-LIVE = ("live/plays",)
+LIVE = ("live/plays", "live/scale")
 SUITES = ("learning", "paper", "extended")
 EVERY = sorted(f"{suite}/{path.stem}" for suite in SUITES for path in (KEPT / suite).glob("*.json") if path != behaviour.KEPT)
 ESTIMATE = re.compile(r"[-+]?\d+\.\d+ \[[-+]?\d+\.\d+, [-+]?\d+\.\d+\]")

@@ -19,6 +19,7 @@ from wwwserve.market.observation import OBSERVATION_SIZE
 
 pytestmark = [
     pytest.mark.skipif(found() is None, reason=MISSING),
+    pytest.mark.e2e,
     pytest.mark.xdist_group("browser"),  # one browser, and one processor, for all of them
 ]
 READY = "document.querySelector('.node.me .name') && words !== null"

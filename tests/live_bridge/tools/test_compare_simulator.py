@@ -73,6 +73,7 @@ def marked(mark: str) -> set[int]:
 
 
 @pytest.mark.promise("V1")
+@pytest.mark.e2e
 def test_the_same_demand_gives_the_same_figures_in_both_worlds(
     stub_nodes: None, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -104,6 +105,7 @@ def test_engines_that_are_slower_than_their_profile_are_found_out(
 
 
 @pytest.mark.promise("V1")
+@pytest.mark.e2e
 def test_real_nodes_trade_as_simulated_ones_do(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Every request is offered to peers: offers, escrow, answers across nodes and payment, against the simulator's."""
     monkeypatch.setenv("MARK", tmp_path.name)

@@ -45,6 +45,7 @@ def market(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
 @pytest.mark.parametrize("nodes", [1, 2])
 @pytest.mark.parametrize("client", COMMANDS)
 @pytest.mark.promise("V2")
+@pytest.mark.e2e
 def test_a_client_chats_through_nodes(market: tuple[str, RunningNodes], client: str, nodes: int) -> None:
     command = COMMANDS[client]
     if shutil.which(command[0]) is None:
