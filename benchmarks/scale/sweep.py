@@ -43,6 +43,7 @@ def sweep(hosts: list[Host], programs: Path, out: Path, scratch: str) -> None:
     head, *_, victim = hosts
     environment = {"RAY_USAGE_STATS_ENABLED": "0", "RAY_TMPDIR": scratch}
     environment |= {"RAY_AUTH_MODE": "token", "RAY_AUTH_TOKEN": secrets.token_hex()}
+    environment |= {"RAY_grpc_client_keepalive_time_ms": "30000", "RAY_grpc_client_keepalive_timeout_ms": "30000"}
     for host in hosts:
         role = ["--head", "--port=6379", "--include-dashboard=false"] if host is head else [f"--address={head.address}:6379"]
         words = [str(programs / "ray"), "start", *role, f"--node-ip-address={host.address}", "--num-cpus=1"]
