@@ -164,7 +164,7 @@ def test_a_long_example_says_why_and_names_what_exists(example: Example) -> None
     if example.language == "python":
         compile(example.text, str(example), "exec")
         return
-    targets = re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE)
+    targets = re.findall(r"^([a-z0-9-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE)
     for line in example.text.splitlines():
         words = [word for word in shlex.split(line, comments=True) if not word.startswith("resume=")]
         if words[:1] == ["make"]:
