@@ -7,7 +7,9 @@
 A provider that hosts a single tier has specialised: it offers its own work of the other tiers, unless forward is "never".
 """
 
-from wwwserve.market.jit import jit, record_dtype
+from typing import Annotated
+
+from wwwserve.market.jit import fields_of, jit, record_dtype
 
 TIER_NAMES = ("priority", "default", "flex")
 """Service tiers of requests, the most urgent first."""
@@ -31,18 +33,21 @@ MASK_SIZE = sum(ACTION_NVEC)
 NOOP = (0, 0, 0)
 """Host nothing, never forward: the only action of a provider that is offline."""
 
-PARTICIPATION_FIELDS = dict(
-    hosts=(int, TIERS),  # 1: takes others' work of this tier
-    forward_above=(float, TIERS),  # offer own work when forecast completion > this x remaining time, by tier
-    commit=float,  # share of places up to which others' work is taken
-    stake_target_micro=int,  # < 0: collateral for the places committed
-    usage_target=float,  # offer when KV use >= this
-    accept_usage=float,  # accept only when KV use < this
-    accept_queue=int,  # accept only when own queue is no longer than this
-    p_offload=float,  # chance to offer when the rules above say so
-    p_accept=float,  # chance to accept when the rules above say so
-    p_queue=float,  # probability to run a request locally that was not offered; otherwise it is held and reconsidered
-)
+
+class Participation:
+    hosts: Annotated[list[int], TIERS]  # 1: takes others' work of this tier
+    forward_above: Annotated[list[float], TIERS]  # offer own work when forecast completion > this x remaining time, by tier
+    commit: float  # share of places up to which others' work is taken
+    stake_target_micro: int  # < 0: collateral for the places committed
+    usage_target: float  # offer when KV use >= this
+    accept_usage: float  # accept only when KV use < this
+    accept_queue: int  # accept only when own queue is no longer than this
+    p_offload: float  # chance to offer when the rules above say so
+    p_accept: float  # chance to accept when the rules above say so
+    p_queue: float  # probability to run a request locally that was not offered; otherwise it is held and reconsidered
+
+
+PARTICIPATION_FIELDS = fields_of(Participation)
 PARTICIPATION = record_dtype(**PARTICIPATION_FIELDS)
 _ANY_QUEUE = 1 << 40
 

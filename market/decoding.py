@@ -5,9 +5,10 @@ source   vLLM V1 scheduler: 16-token blocks, recompute preemption of the last ru
 """
 
 import math
+from typing import Annotated
 
 from wwwserve.market import linked_list
-from wwwserve.market.jit import INT32, jit, record_dtype
+from wwwserve.market.jit import Int32, dtype_of, jit
 from wwwserve.market.profile import MAX_BATCH
 
 BLOCK_SHIFT = 4
@@ -19,47 +20,52 @@ ORDER_BITS = 32
 """Bits of an admission number: of requests that finish with the same iteration, the one admitted first comes first."""
 _ORDER = (1 << ORDER_BITS) - 1
 
-ENGINE = record_dtype(
-    clock_s=float,  # start of the next iteration = end of the last one committed
-    iteration=int,  # iterations committed
-    admissions=int,  # requests admitted so far: their order is the order of preemption
-    running=int,  # decoding requests = size of the finish heap
-    kv_tokens=int,  # KV tokens that decoding requests hold
-    blocks_used=int,  # KV blocks held by all admitted requests
-    remaining_tokens=int,  # forecast output tokens still to come from decoding requests
-    executed_tokens=int,  # tokens computed so far, prefill and decode
-    observed=int,  # 1: this record estimates a real engine; its clock is NEVER, so that no rule advances it
-    prefilling=int,  # request whose prefill is under way, or NONE
-    waiting=int,  # requests handed to the engine, not yet admitted
-    waiting_head=int,
-    waiting_tail=int,
-    waiting_prompt=int,  # tokens
-    waiting_output=int,  # tokens, forecast
-    finished_head=int,  # finished and not yet collected, in order of finishing
-    finished_tail=int,
-    sure_steps=int,  # coming iterations known to do nothing but decode; 0 = not worked out
-    below=(INT32, BLOCK_TOKENS + 1),  # [k]: decoding requests with r < k, where iterations -r (mod 16) take a new block for them
-    heap=(INT32, MAX_BATCH),  # decoding requests, the first to finish first
-    finish=(
-        int,
-        MAX_BATCH,
-    ),  # finish iteration << ORDER_BITS | admission number, of each request of the heap
-)
 
-REQUEST = record_dtype(
-    prompt_tokens=INT32,
-    output_tokens=INT32,  # truth; no forecast may read it
-    forecast_tokens=INT32,  # a node's forecast of output_tokens
-    generated=INT32,  # output tokens made before the last admission
-    prefill_left=INT32,  # tokens of prompt (and of answer, after preemption) still to compute
-    context=INT32,  # tokens in the KV cache when decoding began
-    joined=INT32,  # iteration after which decoding began
-    order=INT32,  # admission number
-    next=INT32,  # link in whichever queue the request stands in
-    preemptions=INT32,
-    first_token_s=float,  # NEVER until known
-    finish_s=float,  # NEVER until known
-)
+class Engine:
+    clock_s: float  # start of the next iteration = end of the last one committed
+    iteration: int  # iterations committed
+    admissions: int  # requests admitted so far: their order is the order of preemption
+    running: int  # decoding requests = size of the finish heap
+    kv_tokens: int  # KV tokens that decoding requests hold
+    blocks_used: int  # KV blocks held by all admitted requests
+    remaining_tokens: int  # forecast output tokens still to come from decoding requests
+    executed_tokens: int  # tokens computed so far, prefill and decode
+    observed: int  # 1: this record estimates a real engine; its clock is NEVER, so that no rule advances it
+    prefilling: int  # request whose prefill is under way, or NONE
+    waiting: int  # requests handed to the engine, not yet admitted
+    waiting_head: int
+    waiting_tail: int
+    waiting_prompt: int  # tokens
+    waiting_output: int  # tokens, forecast
+    finished_head: int  # finished and not yet collected, in order of finishing
+    finished_tail: int
+    sure_steps: int  # coming iterations known to do nothing but decode; 0 = not worked out
+    below: Annotated[
+        list[Int32], BLOCK_TOKENS + 1
+    ]  # [k]: decoding requests with r < k, where iterations -r (mod 16) take a new block for them
+    heap: Annotated[list[Int32], MAX_BATCH]  # decoding requests, the first to finish first
+    finish: Annotated[list[int], MAX_BATCH]  # finish iteration << ORDER_BITS | admission number, of each request of the heap
+
+
+ENGINE = dtype_of(Engine)
+
+
+class EngineRequest:
+    prompt_tokens: Int32
+    output_tokens: Int32  # truth; no forecast may read it
+    forecast_tokens: Int32  # a node's forecast of output_tokens
+    generated: Int32  # output tokens made before the last admission
+    prefill_left: Int32  # tokens of prompt (and of answer, after preemption) still to compute
+    context: Int32  # tokens in the KV cache when decoding began
+    joined: Int32  # iteration after which decoding began
+    order: Int32  # admission number
+    next: Int32  # link in whichever queue the request stands in
+    preemptions: Int32
+    first_token_s: float  # NEVER until known
+    finish_s: float  # NEVER until known
+
+
+REQUEST = dtype_of(EngineRequest)
 
 
 @jit

@@ -6,8 +6,9 @@ differs  judges are never duellists; a tie moves nothing, as in the paper; a sha
 """
 
 import math
+from typing import Annotated
 
-from wwwserve.market.jit import INT32, jit, record_dtype
+from wwwserve.market.jit import Int32, dtype_of, jit
 from wwwserve.market.ledger import slash, take_stake
 
 JUDGES = 3
@@ -19,25 +20,28 @@ PENDING = 3
 MOST_ODDS = 700.0
 """Log-odds beyond this are certain; exp would overflow."""
 
-DUEL = record_dtype(
-    origin=int,  # provider whose request it is; NONE = free slot
-    open=int,  # 1 until it is settled; the slot stays taken until duel_timeout_s is over
-    request=int,  # index of the duelled request; NONE after its slot is freed
-    executor_a=int,
-    executor_b=int,
-    careless_a=int,  # 1: answered with little effort
-    careless_b=int,
-    answers=int,  # answers in: judges are drawn at 2
-    prompt_tokens=int,  # of the judge's prompt: question and both answers
-    judges=int,  # drawn
-    pending=int,  # votes still out
-    fee_micro=int,  # escrowed for each judge
-    opened_s=float,
-    generation=int,  # incremented each time the slot is used, so that late messages are ignored
-    judge=(int, JUDGES),
-    vote=(int, JUDGES),
-    excluded=(INT32, 3 + JUDGES),  # providers that may not judge: origin, executors, judges drawn before
-)
+
+class Duel:
+    origin: int  # provider whose request it is; NONE = free slot
+    open: int  # 1 until it is settled; the slot stays taken until duel_timeout_s is over
+    request: int  # index of the duelled request; NONE after its slot is freed
+    executor_a: int
+    executor_b: int
+    careless_a: int  # 1: answered with little effort
+    careless_b: int
+    answers: int  # answers in: judges are drawn at 2
+    prompt_tokens: int  # of the judge's prompt: question and both answers
+    judges: int  # drawn
+    pending: int  # votes still out
+    fee_micro: int  # escrowed for each judge
+    opened_s: float
+    generation: int  # incremented each time the slot is used, so that late messages are ignored
+    judge: Annotated[list[int], JUDGES]
+    vote: Annotated[list[int], JUDGES]
+    excluded: Annotated[list[Int32], 3 + JUDGES]  # providers that may not judge: origin, executors, judges drawn before
+
+
+DUEL = dtype_of(Duel)
 
 
 @jit

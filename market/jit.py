@@ -11,7 +11,7 @@ import os
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Annotated, Any, TypeVar, get_args, get_origin, get_type_hints
 
 import numpy as np
 
@@ -24,6 +24,8 @@ COMPILED = _mode == "compiled"
 
 INT32 = np.int32
 INT8 = np.int8
+Int32 = Annotated[int, INT32]
+Int8 = Annotated[int, INT8]
 CACHE_LINE_BYTES = 64
 """Bytes of a cache line: tables begin on one."""
 F = TypeVar("F", bound=Callable[..., Any])
@@ -156,3 +158,23 @@ def record_dtype(**fields: Any) -> np.dtype:
         [(name, kinds[kind[0]], (kind[1],)) if isinstance(kind, tuple) else (name, kinds[kind]) for name, kind in fields.items()],
         align=True,
     )
+
+
+def fields_of(record: type) -> dict[str, Any]:
+    """Read the annotations of a record's class, those of its bases first, as the arguments of `record_dtype`."""
+
+    def kind(hint: Any) -> Any:
+        if get_origin(hint) is not Annotated:
+            return hint
+        base, detail = get_args(hint)
+        return (kind(get_args(base)[0]), detail) if get_origin(base) is list else detail
+
+    return {name: kind(hint) for name, hint in get_type_hints(record, include_extras=True).items()}
+
+
+def dtype_of(record: type) -> np.dtype:
+    """Lay out a record that a class declares; the class is its type in the annotations of rules.
+
+    A field is `int`, `float`, `Int32`, `Int8`, or an array of these: `Annotated[list[float], 8]`.
+    """
+    return record_dtype(**fields_of(record))

@@ -5,20 +5,25 @@ source   WWW.Serve, credit-based transactions (arXiv 2603.20661)
 differs  money is escrowed before work starts, stake unbonds with a delay, and no balance can fall below zero
 """
 
-from wwwserve.market.jit import jit, record_dtype
+from typing import Annotated
+
+from wwwserve.market.jit import dtype_of, jit
 
 TRANCHES = 8
 """Releases of stake that an account can have under way; a further one joins the last."""
 
-ACCOUNT = record_dtype(
-    credit_micro=int,  # free
-    stake_micro=int,  # committed: draws work and can be slashed
-    escrow_micro=int,  # set aside for work under way
-    unbonding_micro=int,  # sum of the tranches
-    tranches=int,
-    tranche_micro=(int, TRANCHES),  # stake on its way to credit: can be slashed, draws nothing
-    tranche_s=(float, TRANCHES),  # when it is free, ascending
-)
+
+class Account:
+    credit_micro: int  # free
+    stake_micro: int  # committed: draws work and can be slashed
+    escrow_micro: int  # set aside for work under way
+    unbonding_micro: int  # sum of the tranches
+    tranches: int
+    tranche_micro: Annotated[list[int], TRANCHES]  # stake on its way to credit: can be slashed, draws nothing
+    tranche_s: Annotated[list[float], TRANCHES]  # when it is free, ascending
+
+
+ACCOUNT = dtype_of(Account)
 
 
 @jit

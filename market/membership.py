@@ -1,7 +1,9 @@
 """Gossip membership: each provider keeps a table of all peers, exchanges versioned rows, and detects failed peers."""
 
+from typing import Annotated
+
 from wwwserve.market.action import TIERS
-from wwwserve.market.jit import INT32, jit, record_dtype
+from wwwserve.market.jit import Int32, dtype_of, jit
 from wwwserve.market.tables import copy_record
 
 ALIVE = 0
@@ -9,21 +11,24 @@ SUSPECT = 1
 DEAD = 2
 NONE = -1
 
-MEMBER = record_dtype(
-    version=int,  # grows with every heartbeat of its subject; a restart adds a large step
-    changed_s=float,  # when the observer last heard something newer, or began to suspect
-    heartbeat_s=float,  # when the subject wrote this row, on its own clock of seconds since the start
-    wait_s=float,  # forecast wait there
-    usage=float,  # share of its KV blocks in use
-    hosts=(int, TIERS),  # 1: takes others' work of this service tier
-    free_places=float,  # places committed to others that none of them has
-    demand_tps=(float, TIERS),  # tokens per s that its own users ask for, by tier
-    capacity_tps=float,  # output tokens per s of a full batch
-    pace_s=float,  # duration of an iteration of a middling batch on its hardware
-    status=INT32,  # ALIVE, SUSPECT, DEAD: the observer's own belief
-    duels_won=INT32,
-    duels_lost=INT32,
-)
+
+class Member:
+    version: int  # grows with every heartbeat of its subject; a restart adds a large step
+    changed_s: float  # when the observer last heard something newer, or began to suspect
+    heartbeat_s: float  # when the subject wrote this row, on its own clock of seconds since the start
+    wait_s: float  # forecast wait there
+    usage: float  # share of its KV blocks in use
+    hosts: Annotated[list[int], TIERS]  # 1: takes others' work of this service tier
+    free_places: float  # places committed to others that none of them has
+    demand_tps: Annotated[list[float], TIERS]  # tokens per s that its own users ask for, by tier
+    capacity_tps: float  # output tokens per s of a full batch
+    pace_s: float  # duration of an iteration of a middling batch on its hardware
+    status: Int32  # ALIVE, SUSPECT, DEAD: the observer's own belief
+    duels_won: Int32
+    duels_lost: Int32
+
+
+MEMBER = dtype_of(Member)
 POSTED = ("wait_s", "usage", "free_places", "capacity_tps", "pace_s", "duels_won", "duels_lost", "hosts", "demand_tps")
 """Fields that a provider publishes about itself; the last two by service tier."""
 INCARNATION = 1 << 32

@@ -4,10 +4,11 @@ The simulator and live nodes call the same rules. Time and random numbers are ar
 """
 
 import math
+from typing import Annotated
 
-from wwwserve.market.action import PARTICIPATION_FIELDS, TIERS
+from wwwserve.market.action import TIERS, Participation
 from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s, estimate_completion_after_s, estimate_queue_delay_s, kv_cache_usage
-from wwwserve.market.jit import jit, record_dtype
+from wwwserve.market.jit import dtype_of, jit
 from wwwserve.market.queues import RNG_STREAMS
 
 LOCAL = 0
@@ -28,64 +29,66 @@ REFERENCE_BATCH = 30.0, 60_000.0
 INITIAL_OUTPUT_TOKENS = 1000.0
 """Assumed tokens of an answer before the first request of its tier."""
 
-PROVIDER = record_dtype(
-    **PARTICIPATION_FIELDS,
-    network=int,  # to which it belongs
-    first=int,  # index of that network's first provider
-    region=int,
-    first_stream=int,  # of its random numbers, in the streams of the network
-    draws=(int, RNG_STREAMS),  # random numbers drawn so far, by stream
-    paper_rules=int,  # 1: follows the paper's rules and ignores actions
-    decision_s=float,  # when the last decision was taken
-    engine_next_s=float,  # when the engine finishes something, or begins an iteration that prefills
-    dispatch_next_s=float,  # time of the next decision about an own request, when dispatch_interval_s > 0
-    review_next_s=float,  # time of the next review of waiting requests
-    online=int,
-    slo_s=float,  # s, strictest objective of its own users
-    tier_slo_s=(float, TIERS),  # s, objective of each service tier; 0 where its users have none
-    places=float,  # requests like its own that run side by side in a full batch
-    queue_head=int,  # own queue in front of the engine: urgent tiers first, first come first served within one
-    queue_tail=(int, TIERS),  # last waiting request of each tier, -1 where there is none
-    queued=int,  # requests in it
-    tier_queued=(int, TIERS),
-    tier_queued_prompt=(int, TIERS),  # tokens
-    tier_queued_output=(int, TIERS),  # tokens, forecast
-    tier_running=(int, TIERS),  # requests handed to the engine and not finished
-    arrivals=int,  # own requests since the last tick
-    tier_arrivals=(int, TIERS),
-    tier_rate=(float, TIERS),  # own requests per s, averaged over FAST_S
-    tier_output=(float, TIERS),  # tokens, mean forecast answer of own requests, averaged over events
-    rate_fast=float,  # own requests per s, averaged over FAST_S
-    rate_slow=float,  # over SLOW_S
-    mean_prompt=float,  # tokens, of own requests
-    mean_forecast=float,
-    offer_success=float,  # share of own offers that found an executor, averaged over events
-    delegated_ratio=float,  # latency of own delegated work over its SLO, averaged over events
-    income_rate=float,  # micro-credits per s earned, averaged over SLOW_S
-    spend_rate=float,
-    income_micro=int,  # earned since the last tick
-    spend_micro=int,
-    delegated_out=int,  # own requests at peers
-    delegated_in=int,  # delegated requests here
-    capacity_tps=float,  # output tokens per s at a full batch of requests like its own
-    news_s=float,  # mean age of the rows about peers, s
-    peers_alive=int,
-    peers_stake_micro=int,
-    peers_wait_mean_s=float,  # weighted by stake
-    peers_wait_min_s=float,
-    peers_wait_max_s=float,
-    peers_accept=float,  # share of stake that takes work of any tier
-    market_demand=(float, TIERS),  # tokens per s that all users ask for, by tier
-    market_capacity=float,  # tokens per s of all full batches
-    free_places=(float, TIERS),  # that peers have committed to a tier, over own places
-    faster=float,  # share of peers whose hardware is faster
-    offers_made=int,
-    offers_accepted=int,  # own offers that found an executor
-    offers_received=int,
-    offers_declined=int,  # received and declined here
-    duels_won=int,
-    duels_lost=int,
-)
+
+class Provider(Participation):
+    network: int  # to which it belongs
+    first: int  # index of that network's first provider
+    region: int
+    first_stream: int  # of its random numbers, in the streams of the network
+    draws: Annotated[list[int], RNG_STREAMS]  # random numbers drawn so far, by stream
+    paper_rules: int  # 1: follows the paper's rules and ignores actions
+    decision_s: float  # when the last decision was taken
+    engine_next_s: float  # when the engine finishes something, or begins an iteration that prefills
+    dispatch_next_s: float  # time of the next decision about an own request, when dispatch_interval_s > 0
+    review_next_s: float  # time of the next review of waiting requests
+    online: int
+    slo_s: float  # s, strictest objective of its own users
+    tier_slo_s: Annotated[list[float], TIERS]  # s, objective of each service tier; 0 where its users have none
+    places: float  # requests like its own that run side by side in a full batch
+    queue_head: int  # own queue in front of the engine: urgent tiers first, first come first served within one
+    queue_tail: Annotated[list[int], TIERS]  # last waiting request of each tier, -1 where there is none
+    queued: int  # requests in it
+    tier_queued: Annotated[list[int], TIERS]
+    tier_queued_prompt: Annotated[list[int], TIERS]  # tokens
+    tier_queued_output: Annotated[list[int], TIERS]  # tokens, forecast
+    tier_running: Annotated[list[int], TIERS]  # requests handed to the engine and not finished
+    arrivals: int  # own requests since the last tick
+    tier_arrivals: Annotated[list[int], TIERS]
+    tier_rate: Annotated[list[float], TIERS]  # own requests per s, averaged over FAST_S
+    tier_output: Annotated[list[float], TIERS]  # tokens, mean forecast answer of own requests, averaged over events
+    rate_fast: float  # own requests per s, averaged over FAST_S
+    rate_slow: float  # over SLOW_S
+    mean_prompt: float  # tokens, of own requests
+    mean_forecast: float
+    offer_success: float  # share of own offers that found an executor, averaged over events
+    delegated_ratio: float  # latency of own delegated work over its SLO, averaged over events
+    income_rate: float  # micro-credits per s earned, averaged over SLOW_S
+    spend_rate: float
+    income_micro: int  # earned since the last tick
+    spend_micro: int
+    delegated_out: int  # own requests at peers
+    delegated_in: int  # delegated requests here
+    capacity_tps: float  # output tokens per s at a full batch of requests like its own
+    news_s: float  # mean age of the rows about peers, s
+    peers_alive: int
+    peers_stake_micro: int
+    peers_wait_mean_s: float  # weighted by stake
+    peers_wait_min_s: float
+    peers_wait_max_s: float
+    peers_accept: float  # share of stake that takes work of any tier
+    market_demand: Annotated[list[float], TIERS]  # tokens per s that all users ask for, by tier
+    market_capacity: float  # tokens per s of all full batches
+    free_places: Annotated[list[float], TIERS]  # that peers have committed to a tier, over own places
+    faster: float  # share of peers whose hardware is faster
+    offers_made: int
+    offers_accepted: int  # own offers that found an executor
+    offers_received: int
+    offers_declined: int  # received and declined here
+    duels_won: int
+    duels_lost: int
+
+
+PROVIDER = dtype_of(Provider)
 
 
 @jit

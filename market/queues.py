@@ -4,14 +4,14 @@ A world `w` holds tables of records. Providers, requests, duels and peer rows ar
 `w.node[g].first` is the first provider of the network that provider g belongs to.
 """
 
-from typing import Any
+from typing import Annotated, Any
 
 import numpy as np
 
 from wwwserve.market import linked_list
 from wwwserve.market.action import TIERS
-from wwwserve.market.decoding import REQUEST
-from wwwserve.market.jit import INT8, INT32, jit, record_dtype
+from wwwserve.market.decoding import EngineRequest
+from wwwserve.market.jit import INT8, INT32, Int8, Int32, dtype_of, jit, record_dtype
 from wwwserve.market.rng import uniform
 
 NONE = -1
@@ -41,49 +41,66 @@ def extend_dtype(dtype: np.dtype, **more: Any) -> np.dtype:
     return record_dtype(**fields, **more)
 
 
-LIMITS = record_dtype(
-    providers=int,  # of a network
-    events=int,  # message slots of a network
-    duels=int,  # duel slots of a network
-    regions=int,
-)
+class Limits:
+    providers: int  # of a network
+    events: int  # message slots of a network
+    duels: int  # duel slots of a network
+    regions: int
 
-NETWORK = record_dtype(
-    key=int,  # of all random numbers
-    free_head=int,  # unused request slots
-    free=int,
-    events=int,  # messages under way
-    order=int,  # messages sent so far
-    duels=int,
-    max_prompt=int,  # KV tokens of the smallest engine: every request fits in it, so that any provider can execute it
-)
 
-REQUEST_STATE = extend_dtype(
-    REQUEST,
-    arrival_s=float,
-    deadline_s=float,
-    offered_s=float,  # when it was offered for the last time
-    held_micro=int,  # in escrow for it, or promised where there is no escrow
-    origin=INT32,
-    executor=INT32,
-    incarnation=INT32,  # of the executor when it took the work
-    duel=INT32,
-    generation=INT32,  # of the duel
-    state=INT8,
-    kind=INT8,
-    tier=INT8,  # service tier, 0 = the most urgent
-    slot=INT8,  # of the judge
-    waited=INT8,  # has stood in its origin's queue before
-    placed=INT8,  # 1: the provider decided to run it locally
-    asked=INT8,  # peers asked in this offer
-    careless=INT8,  # HONEST, or how the executor answers with little effort, in simulations that allow it
-    spared_tokens=INT32,  # of the answer, by that
-    spared_forecast=INT32,
-    excluded_count=INT8,
-    excluded=(INT32, EXCLUDED),  # peers that are not asked (again)
-)
+LIMITS = dtype_of(Limits)
 
-MESSAGE = record_dtype(time_s=float, order=INT32, kind=INT32, request=INT32, peer=INT32, content=float)
+
+class Network:
+    key: int  # of all random numbers
+    free_head: int  # unused request slots
+    free: int
+    events: int  # messages under way
+    order: int  # messages sent so far
+    duels: int
+    max_prompt: int  # KV tokens of the smallest engine: every request fits in it, so that any provider can execute it
+
+
+NETWORK = dtype_of(Network)
+
+
+class Request(EngineRequest):
+    arrival_s: float
+    deadline_s: float
+    offered_s: float  # when it was offered for the last time
+    held_micro: int  # in escrow for it, or promised where there is no escrow
+    origin: Int32
+    executor: Int32
+    incarnation: Int32  # of the executor when it took the work
+    duel: Int32
+    generation: Int32  # of the duel
+    state: Int8
+    kind: Int8
+    tier: Int8  # service tier, 0 = the most urgent
+    slot: Int8  # of the judge
+    waited: Int8  # has stood in its origin's queue before
+    placed: Int8  # 1: the provider decided to run it locally
+    asked: Int8  # peers asked in this offer
+    careless: Int8  # HONEST, or how the executor answers with little effort, in simulations that allow it
+    spared_tokens: Int32  # of the answer, by that
+    spared_forecast: Int32
+    excluded_count: Int8
+    excluded: Annotated[list[Int32], EXCLUDED]  # peers that are not asked (again)
+
+
+REQUEST_STATE = dtype_of(Request)
+
+
+class Message:
+    time_s: float
+    order: Int32
+    kind: Int32
+    request: Int32
+    peer: Int32
+    content: float
+
+
+MESSAGE = dtype_of(Message)
 
 
 @jit

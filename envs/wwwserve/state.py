@@ -4,7 +4,7 @@ Every table is flat: provider p of network n stands at n * providers + p, its pe
 providers + q, request slot r of network n at n * requests + r. An index into `request` is always absolute.
 """
 
-from typing import Any
+from typing import Annotated, Any
 
 import numpy as np
 
@@ -12,145 +12,191 @@ from wwwserve.envs.scenario import SEGMENTS
 from wwwserve.market.action import TIERS
 from wwwserve.market.duel import DUEL
 from wwwserve.market.engine_model import ENGINE
-from wwwserve.market.jit import COMPILED, INT8, INT32, allocate_records, record_dtype
+from wwwserve.market.jit import COMPILED, Int8, Int32, allocate_records, dtype_of
 from wwwserve.market.ledger import ACCOUNT
 from wwwserve.market.membership import MEMBER
 from wwwserve.market.profile import PROFILE
 from wwwserve.market.provider import PROVIDER
-from wwwserve.market.queues import LIMITS, MESSAGE, NETWORK, REQUEST_STATE, extend_dtype
+from wwwserve.market.queues import MESSAGE, Limits, Network, Request
 from wwwserve.market.tables import World
 
 MARKET_DISPATCH, PAPER_CENTRAL, CENTRAL, OMNISCIENT = range(4)
 """Dispatchers: the providers themselves, the paper's central scheduler, a request-aware central scheduler."""
 
 
-SIM_CONFIG = extend_dtype(
-    LIMITS,
-    networks=int,
-    requests=int,  # request slots of a network
-    log=int,  # outcome rows of a network; 0 = not recorded
-    kinds=int,  # of demand
-    length_rows=int,  # rows of each quantile table
-    steps=int,  # control steps of an episode
-    ticks=int,  # ticks of upkeep in a control step
-    tick_s=float,
-    horizon_s=float,
-    arrivals_until_s=float,
-    length_forecast_sigma=float,  # sigma of the length predictor's log error; < 0: the forecast is max_tokens
-    engine_jitter=float,  # engine coefficients vary by +- this share an episode
-    slo_met=float,
-    slo_missed=float,
-    credit=float,
-    token_cost=float,
-    team_share=float,
-    min_providers=int,  # fewest that take part in an episode
-    mix_s=float,  # time in which the mix of kinds moves from one draw to the next
-    dispatch=int,
-    autoreset=int,
-    low_effort=int,  # 1: providers can answer others' requests with little effort
-    low_tokens=float,  # share of an answer's tokens that it takes
-    low_right=float,  # share of such answers that are right
-    low_quality=float,  # by which a judge finds them worse
-)
+class SimConfig(Limits):
+    networks: int
+    requests: int  # request slots of a network
+    log: int  # outcome rows of a network; 0 = not recorded
+    kinds: int  # of demand
+    length_rows: int  # rows of each quantile table
+    steps: int  # control steps of an episode
+    ticks: int  # ticks of upkeep in a control step
+    tick_s: float
+    horizon_s: float
+    arrivals_until_s: float
+    length_forecast_sigma: float  # sigma of the length predictor's log error; < 0: the forecast is max_tokens
+    engine_jitter: float  # engine coefficients vary by +- this share an episode
+    slo_met: float
+    slo_missed: float
+    credit: float
+    token_cost: float
+    team_share: float
+    min_providers: int  # fewest that take part in an episode
+    mix_s: float  # time in which the mix of kinds moves from one draw to the next
+    dispatch: int
+    autoreset: int
+    low_effort: int  # 1: providers can answer others' requests with little effort
+    low_tokens: float  # share of an answer's tokens that it takes
+    low_right: float  # share of such answers that are right
+    low_quality: float  # by which a judge finds them worse
 
-PROVIDER_SPEC = record_dtype(  # the choices of a provider; one of each is drawn at the start of an episode
-    profile_first=int,
-    profile_count=int,
-    region_first=int,
-    region_count=int,
-    class_first=int,
-    class_count=int,
-    segments=int,
-    until_s=(float, SEGMENTS),
-    low=(float, SEGMENTS),
-    high=(float, SEGMENTS),
-    of_capacity=int,  # 1: rates are shares of own capacity, 0: requests per s
-    shift_s=float,  # the schedule is rotated by a random time up to this
-    gap_shape=float,  # Gamma shape of gaps between arrivals; 1 = Poisson
-    burst_factor=float,  # rate while bursting over rate while calm; 1 = no bursts
-    burst_s=float,  # mean length of a burst
-    calm_s=float,  # mean time between bursts
-    trace_first=int,
-    trace_count=int,  # > 0: arrivals come from the trace
-    join_s=float,
-    leave_s=float,
-    mtbf_s=float,  # mean time online before a crash; NEVER = no churn
-    mttr_s=float,  # mean time offline
-    credit_micro=int,  # at the start
-    stake_micro=int,
-    engine=float,  # share of the profile's engine; 0 = none
-    coalition=int,  # 0 = none
-)
 
-WORKLOAD_CLASS = record_dtype(table=int, slo_s=float, max_tokens=int, tier=int)
+SIM_CONFIG = dtype_of(SimConfig)
 
-MIX = record_dtype(key=int, draw=int, here=float, there=float)
+
+class ProviderSpec:
+    """The choices of a provider; one of each is drawn at the start of an episode."""
+
+    profile_first: int
+    profile_count: int
+    region_first: int
+    region_count: int
+    class_first: int
+    class_count: int
+    segments: int
+    until_s: Annotated[list[float], SEGMENTS]
+    low: Annotated[list[float], SEGMENTS]
+    high: Annotated[list[float], SEGMENTS]
+    of_capacity: int  # 1: rates are shares of own capacity, 0: requests per s
+    shift_s: float  # the schedule is rotated by a random time up to this
+    gap_shape: float  # Gamma shape of gaps between arrivals; 1 = Poisson
+    burst_factor: float  # rate while bursting over rate while calm; 1 = no bursts
+    burst_s: float  # mean length of a burst
+    calm_s: float  # mean time between bursts
+    trace_first: int
+    trace_count: int  # > 0: arrivals come from the trace
+    join_s: float
+    leave_s: float
+    mtbf_s: float  # mean time online before a crash; NEVER = no churn
+    mttr_s: float  # mean time offline
+    credit_micro: int  # at the start
+    stake_micro: int
+    engine: float  # share of the profile's engine; 0 = none
+    coalition: int  # 0 = none
+
+
+PROVIDER_SPEC = dtype_of(ProviderSpec)
+
+
+class WorkloadRow:
+    table: int
+    slo_s: float
+    max_tokens: int
+    tier: int
+
+
+WORKLOAD_CLASS = dtype_of(WorkloadRow)
+
+
+class Mix:
+    key: int
+    draw: int
+    here: float
+    there: float
+
+
+MIX = dtype_of(Mix)
 """The two draws between which the weight of a kind of demand moves in a network: a cache, and no part of a saved state."""
 
-QUANTILE = record_dtype(p=float, prompt_tokens=float, output_tokens=float)
 
-TRACE = record_dtype(arrival_s=float, prompt_tokens=int, output_tokens=int)
+class Quantile:
+    p: float
+    prompt_tokens: float
+    output_tokens: float
 
-PROVIDER_SIM = record_dtype(
-    arrival_next_s=float,
-    gossip_next_s=float,
-    churn_next_s=float,
-    kind=int,  # index into the kinds of demand
-    due_head=(int, TIERS),  # own unanswered requests with a future deadline, by tier, sorted by it
-    due_tail=(int, TIERS),
-    due_s=float,  # no deadline is earlier
-    attained=int,  # since the last step
-    missed=int,
-    careless=int,  # 1: answers others' requests with little effort
-    careless_answers=int,  # requests that it has taken so
-    tokens_mark=int,
-    balance_mark=int,
-    lost_head=int,  # own requests whose executor crashed undetected, the oldest first
-    segments=int,
-    bursting=int,
-    toggle_s=float,
-    trace_place=int,
-    until_s=(float, SEGMENTS + 1),
-    rate=(float, SEGMENTS + 1),  # requests per s
-)
 
-NETWORK_SIM = extend_dtype(
-    NETWORK,
-    base_key=int,
-    present=int,  # providers that take part in this episode
-    episode=int,
-    step=int,
-    end_step=int,
-    logged=int,
-    arrived=int,  # user requests
-    answered=int,
-    failed=int,
-)
+QUANTILE = dtype_of(Quantile)
 
-REQUEST_SIM = extend_dtype(
-    REQUEST_STATE,
-    due_previous=INT32,
-    due_next=INT32,
-    log_row=INT32,
-    answered=INT8,
-    missed=INT8,  # already counted as a miss
-)
 
-REQUEST_LOG = record_dtype(
-    network=int,
-    origin=int,
-    executor=int,
-    arrival_s=float,
-    prompt_tokens=int,
-    output_tokens=int,
-    forecast_tokens=int,  # the providers' forecast of output_tokens
-    latency_s=float,
-    ttft_s=float,
-    slo_s=float,
-    status=int,  # 0 unfinished, 1 finished, 2 failed
-    delegated=int,
-    tier=int,
-)
+class TraceRow:
+    arrival_s: float
+    prompt_tokens: int
+    output_tokens: int
+
+
+TRACE = dtype_of(TraceRow)
+
+
+class Driver:
+    arrival_next_s: float
+    gossip_next_s: float
+    churn_next_s: float
+    kind: int  # index into the kinds of demand
+    due_head: Annotated[list[int], TIERS]  # own unanswered requests with a future deadline, by tier, sorted by it
+    due_tail: Annotated[list[int], TIERS]
+    due_s: float  # no deadline is earlier
+    attained: int  # since the last step
+    missed: int
+    careless: int  # 1: answers others' requests with little effort
+    careless_answers: int  # requests that it has taken so
+    tokens_mark: int
+    balance_mark: int
+    lost_head: int  # own requests whose executor crashed undetected, the oldest first
+    segments: int
+    bursting: int
+    toggle_s: float
+    trace_place: int
+    until_s: Annotated[list[float], SEGMENTS + 1]
+    rate: Annotated[list[float], SEGMENTS + 1]  # requests per s
+
+
+PROVIDER_SIM = dtype_of(Driver)
+
+
+class SimNetwork(Network):
+    base_key: int
+    present: int  # providers that take part in this episode
+    episode: int
+    step: int
+    end_step: int
+    logged: int
+    arrived: int  # user requests
+    answered: int
+    failed: int
+
+
+NETWORK_SIM = dtype_of(SimNetwork)
+
+
+class SimRequest(Request):
+    due_previous: Int32
+    due_next: Int32
+    log_row: Int32
+    answered: Int8
+    missed: Int8  # already counted as a miss
+
+
+REQUEST_SIM = dtype_of(SimRequest)
+
+
+class Outcome:
+    network: int
+    origin: int
+    executor: int
+    arrival_s: float
+    prompt_tokens: int
+    output_tokens: int
+    forecast_tokens: int  # the providers' forecast of output_tokens
+    latency_s: float
+    ttft_s: float
+    slo_s: float
+    status: int  # 0 unfinished, 1 finished, 2 failed
+    delegated: int
+    tier: int
+
+
+REQUEST_LOG = dtype_of(Outcome)
 
 
 STATIC = (
