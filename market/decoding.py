@@ -57,7 +57,7 @@ class EngineRequest:
     generated: Int32  # output tokens made before the last admission
     prefill_left: Int32  # tokens of prompt (and of answer, after preemption) still to compute
     context: Int32  # tokens in the KV cache when decoding began
-    joined: Int32  # iteration after which decoding began
+    joined: Int32  # iteration after which decoding began; before that, the last one planned ahead without this request
     order: Int32  # admission number
     next: Int32  # link in whichever queue the request stands in
     preemptions: Int32
@@ -75,7 +75,7 @@ def blocks_for(tokens):
 
 
 @jit
-def reset_engine(engine, now):
+def reset_engine(engine: Engine, now: float) -> None:
     """Empty an engine, in place; its clock starts at `now` (s)."""
     engine.clock_s = now
     engine.iteration = 0

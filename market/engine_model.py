@@ -6,6 +6,7 @@ source   vLLM V1 scheduler: FCFS, running first, chunked prefill, 16-token block
 """
 
 import math
+from collections.abc import Sequence
 
 from wwwserve.market import linked_list
 from wwwserve.market.decoding import (
@@ -15,6 +16,8 @@ from wwwserve.market.decoding import (
     NEVER,
     NONE,
     REQUEST,
+    Engine,
+    EngineRequest,
     blocks_for,
     blocks_taken,
     finish_due,
@@ -25,7 +28,7 @@ from wwwserve.market.decoding import (
     start_decoding,
 )
 from wwwserve.market.jit import jit
-from wwwserve.market.profile import MAX_BATCH, PROFILE
+from wwwserve.market.profile import MAX_BATCH, PROFILE, EngineProfile
 
 __all__ = [
     "BLOCK_TOKENS",
@@ -53,7 +56,7 @@ __all__ = [
 
 
 @jit
-def enqueue(engine, requests, index, now):
+def enqueue(engine: Engine, requests: Sequence[EngineRequest], index: int, now: float) -> None:
     """Hand request `index` to the engine at `now` (s); the engine must have been advanced to `now`.
 
     requests   records with the fields of REQUEST; prompt + output must fit in the engine's KV blocks
@@ -64,6 +67,7 @@ def enqueue(engine, requests, index, now):
     request.preemptions = 0
     request.first_token_s = NEVER
     request.finish_s = NEVER
+    request.joined = engine.iteration + (engine.clock_s > now)
     engine.clock_s = max(engine.clock_s, now)
     engine.waiting_head = linked_list.append(requests, engine.waiting_head, engine.waiting_tail, index)
     engine.waiting_tail = index
@@ -89,6 +93,15 @@ def expect_start(engine, profile, request):
 
 
 @jit
+def _missed_plan(engine: Engine, profile: EngineProfile, request: EngineRequest) -> bool:
+    """Whether a waiting request arrived after the next iteration was planned.
+
+    source   vLLM's asynchronous scheduler works one step ahead of the GPU (vllm-project/vllm, pull request 19970)
+    """
+    return profile.async_scheduling == 1 and request.joined > engine.iteration
+
+
+@jit
 def _admissible(engine, profile, requests):
     """Whether the request at the head of the waiting ones could be admitted by the next iteration."""
     if engine.waiting == 0 or engine.running >= profile.max_num_seqs:
@@ -108,7 +121,7 @@ def decode_s(profile, decodes, kv_tokens):
 
 
 @jit
-def _stretch_s(first, growth, steps):
+def _stretch_s(first: float, growth: float, steps: int) -> float:
     """Duration (s) of `steps` iterations that only decode: the first takes `first`, each next 2 x `growth` more."""
     return steps * (first + growth * (steps - 1.0))
 
@@ -188,7 +201,7 @@ def _iteration_s(profile, decodes, kv_tokens, prefill, attention):
 
 
 @jit
-def iterate(engine, profile, requests):
+def iterate(engine: Engine, profile: EngineProfile, requests: Sequence[EngineRequest]) -> None:
     """Commit one iteration of any kind: decodes first, then the prefill under way, then admissions in order."""
     admitting = True
     while blocks_taken(engine, 1) > profile.kv_blocks - engine.blocks_used:
@@ -208,7 +221,7 @@ def iterate(engine, profile, requests):
             if not admitting or engine.waiting == 0 or decodes + joining >= profile.max_num_seqs:
                 break
             needed = blocks_for(requests[engine.waiting_head].prefill_left)
-            if needed > free:
+            if needed > free or (decodes + prefill > 0 and _missed_plan(engine, profile, requests[engine.waiting_head])):
                 break
             free -= needed
             _admit(engine, requests)
@@ -239,10 +252,13 @@ def iterate(engine, profile, requests):
 
 
 @jit
-def _only_decodes(engine, profile, requests):
+def _only_decodes(engine: Engine, profile: EngineProfile, requests: Sequence[EngineRequest]) -> int:
     """How many iterations from here on only decode, at least; 0 when the next one does anything else."""
-    if engine.sure_steps == 0 and engine.running > 0 and engine.prefilling == NONE and not _admissible(engine, profile, requests):
-        engine.sure_steps = _steps_to_change(engine, profile)
+    if engine.sure_steps == 0 and engine.running > 0 and engine.prefilling == NONE:
+        if not _admissible(engine, profile, requests):
+            engine.sure_steps = _steps_to_change(engine, profile)
+        elif _missed_plan(engine, profile, requests[engine.waiting_head]):
+            engine.sure_steps = 1
     return engine.sure_steps
 
 
@@ -253,7 +269,7 @@ def is_idle(engine):
 
 
 @jit
-def advance(engine, profile, requests, until):
+def advance(engine: Engine, profile: EngineProfile, requests: Sequence[EngineRequest], until: float) -> None:
     """Commit every iteration that starts before `until` (s). `pop_finished` returns the requests that they finish."""
     if engine.clock_s < until and not is_idle(engine):
         _catch_up(engine, profile, requests, until)
@@ -279,7 +295,7 @@ def _catch_up(engine, profile, requests, until):
 
 
 @jit
-def schedule_next(engine, profile, requests, now):
+def schedule_next(engine: Engine, profile: EngineProfile, requests: Sequence[EngineRequest], now: float) -> float:
     """Schedule the engine's next work at `now` (s), after `advance` to `now`; returns the time of the next call (s), or NEVER.
 
     An iteration that prefills is committed when it starts: nothing that arrives later can change it. A stretch that
@@ -299,7 +315,7 @@ def schedule_next(engine, profile, requests, now):
 
 
 @jit
-def pop_finished(engine, requests, now):
+def pop_finished(engine: Engine, requests: Sequence[EngineRequest], now: float) -> int:
     """Remove and return the next request that finished at or before `now` (s), or NONE."""
     index = engine.finished_head
     if index == NONE or requests[index].finish_s > now:

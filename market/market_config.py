@@ -73,6 +73,7 @@ class MarketConfig:
     duellists_judge: Switch  # executors of a duel may judge it
     min_judges: Annotated[int, Range(1, 3, "judges")]  # a duel with fewer judges has no verdict
     most_losses: Annotated[float, Range(0.0, 1000.0, "deadlines")] = 0.0  # work is declined that would cost more here; 0 = no limit
+    engine_model: Annotated[int, Range(1, 2, "version")] = 1  # 2 applies the corrections of the serving profiles
 
 
 _MONEY = {field.name for field in fields(MarketConfig) if field.type == Credits}

@@ -5,6 +5,7 @@
 
 import itertools
 import math
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +13,8 @@ import numpy as np
 import pytest
 import yaml
 
+from benchmarks import fidelity
+from wwwserve.envs.config_files import profiles
 from wwwserve.market import engine_model
 from wwwserve.market.jit import allocate_records, copy_into
 
@@ -19,6 +22,7 @@ ROOT = Path(__file__).parent.parent
 PAGE = ROOT / "docs" / "serving.md"
 MARKS = ("<!-- profiles: written by `python -m tests.test_profiles` -->\n", "<!-- end of profiles -->\n")
 NAMES = sorted(path.stem for path in (ROOT / "conf" / "serving").glob("*.yaml"))
+MEASURED = {row["profile"] for row in fidelity._measurements()}
 
 
 def read(name: str) -> dict[str, Any]:
@@ -46,17 +50,19 @@ def prefill_rate(values: dict[str, Any]) -> float:
 
 
 def table() -> str:
-    """Make the table of all profiles."""
+    """Make the table of the profiles with a measured error, and the list of the others."""
     lines = [
         "| profile | prefill, tokens/s | decode ms, batch 1 | batch 32 | KV tokens | quality | kind | error |",
         "|---|---:|---:|---:|---:|---:|---|---:|",
     ]
-    for name in NAMES:
-        values = read(name)
+    for name, profile in profiles(MEASURED).items():
+        values = asdict(profile.for_engine_model(2))
         lines.append(
             f"| `{name}` | {prefill_rate(values):,.0f} | {decode_ms(values, 1):.1f} | {decode_ms(values, 32):.1f} "
             f"| {16 * values['kv_blocks']:,} | {values['quality']:.2f} | {values['provenance']} | {values['error']:.0%} |"
         )
+    lines += ["", "No error has been measured for the others:"]
+    lines.append(", ".join(f"`{name}`" for name in NAMES if name not in MEASURED) + ".")
     return "\n".join(lines) + "\n"
 
 
@@ -74,6 +80,8 @@ def test_the_page_shows_the_profiles_as_they_are() -> None:
 @pytest.mark.parametrize("name", NAMES)
 def test_a_profile_is_whole_and_plausible(name: str) -> None:
     values = read(name)
+    corrections = values.pop("corrections", {})
+    assert all(values[field] == old != new for field, (old, new) in corrections.items()), "a correction does not apply"
     assert list(values) == [*(engine_model.PROFILE.names or ()), "provenance", "error", "source"]
     for field in engine_model.PROFILE.names or ():
         kind = int if engine_model.PROFILE[field].kind == "i" else float
@@ -85,10 +93,20 @@ def test_a_profile_is_whole_and_plausible(name: str) -> None:
     )
     assert 1 <= values["max_num_seqs"] <= min(engine_model.MAX_BATCH, values["max_num_batched_tokens"])
     assert values["kv_blocks"] >= 512
-    assert values["provenance"] in ("measured", "derived", "roofline") and 0 < values["error"] <= 0.5 and len(values["source"]) > 20
+    assert values["provenance"] in ("measured", "derived", "roofline") and len(values["source"]) > 20
     assert 1.0 < decode_ms(values, 1) < decode_ms(values, 32) < 150.0
     text = (ROOT / "conf" / "serving" / f"{name}.yaml").read_text(encoding="utf-8")
-    assert text.startswith("# ") and all("  # " in line for line in text.splitlines()[1:-1]), "every line needs its unit"
+    lines = [line for line in text.splitlines()[1:] if not line.startswith("source:")]
+    assert text.startswith("# ") and all("  # " in line for line in lines), "every line needs its unit"
+    assert ("not measured" in text and 0 < values["error"] <= 0.5) == (name not in MEASURED)
+
+
+def test_corrections_apply_in_engine_model_2_and_keep_what_a_user_has_overridden() -> None:
+    [profile] = profiles({"l4_qwen3_8b"}).values()
+    assert profile.for_engine_model(1) == profile
+    assert (profile.kv_blocks, profile.for_engine_model(2).kv_blocks) == (2187, 1698)
+    own = replace(profile, kv_blocks=3000).for_engine_model(2)
+    assert (own.kv_blocks, own.async_scheduling) == (3000, 1)
 
 
 @pytest.mark.parametrize(("model", "win_rate"), [("qwen3_8b", 0.57), ("qwen3_4b", 0.53), ("qwen3_0_6b", 0.39)])

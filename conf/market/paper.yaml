@@ -36,3 +36,4 @@ escrow: 1                     # 1 = yes                           differs: relea
 duellists_judge: 0            # 1 = yes                           differs: released code draws judges among all but the origin
 min_judges: 1                 # judges a verdict needs            differs: released code drops a duel with fewer than 3
 most_losses: 0                # deadlines                         0 = no limit on what taking work may be forecast to cost
+engine_model: 1               # version                           2 applies the corrections of the serving profiles

@@ -11,6 +11,10 @@ kv_blocks: 56180                # 16-token blocks
 max_num_seqs: 256               # requests running at once
 max_num_batched_tokens: 2048    # tokens an iteration may compute
 quality: 0.58                   # log-odds against the mean opponent; extrapolated: 0.15 a doubling of size above 8B, as from 4B to 8B
+async_scheduling: 0             # 1 = an iteration is planned a step ahead
 provenance: roofline                  # measured | derived | roofline
-error: 0.25                     # share, expected error of an iteration time
+error: 0.25                     # share, not measured: an estimate
 source: "a100_qwen3_32b scaled: a, a2, b, d, e by 1/4 at a parallel efficiency of 0.75 (assumed, for the all-reduce), c kept; KV: 4 x (0.9 of memory - 2 GB) - weights"
+corrections:                    # [in engine_model 1, in engine_model 2]
+  prefill_attention_s: [0.0, 2.53e-09]    # token_s x 2 x 64 layers x 64 heads x 128 / 31.2 G weights
+  async_scheduling: [0, 1]                # vLLM's default since 0.14

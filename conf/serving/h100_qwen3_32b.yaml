@@ -11,6 +11,10 @@ kv_blocks: 2312                 # 16-token blocks
 max_num_seqs: 256               # requests running at once
 max_num_batched_tokens: 2048    # tokens an iteration may compute
 quality: 0.58                   # log-odds against the mean opponent; extrapolated: 0.15 a doubling of size above 8B, as from 4B to 8B
+async_scheduling: 0             # 1 = an iteration is planned a step ahead
 provenance: derived                   # measured | derived | roofline
-error: 0.07                     # share, expected error of an iteration time
+error: 0.79                     # share, measured by benchmarks.fidelity: median in throughput or TPOT, the larger
 source: "aiconfigurator 0.12, vLLM tables measured on this card; max form fitted to its step times"
+corrections:                    # [in engine_model 1, in engine_model 2]
+  prefill_attention_s: [0.0, 3.06e-09]    # token_s x 2 x 64 layers x 64 heads x 128 / 31.2 G weights
+  async_scheduling: [0, 1]                # vLLM's default since 0.14

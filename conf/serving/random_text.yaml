@@ -11,6 +11,7 @@ kv_blocks: 100000               # 16-token blocks: there is no KV cache, so room
 max_num_seqs: 256               # requests running at once
 max_num_batched_tokens: 2048    # tokens an iteration may compute
 quality: -4.0                   # log-odds against the mean opponent; guess: a careful judge prefers random words once in fifty times
+async_scheduling: 0             # 1 = an iteration is planned a step ahead
 provenance: derived                   # measured | derived | roofline
-error: 0.5                      # share, expected error of an iteration time
+error: 0.5                      # share, not measured: an estimate
 source: "what it stands for: WWW.Serve's random responders, which answer at once and lose their duels; the paper states no figures for them"

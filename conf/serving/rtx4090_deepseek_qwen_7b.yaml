@@ -11,6 +11,12 @@ kv_blocks: 6867                 # 16-token blocks
 max_num_seqs: 256               # requests running at once
 max_num_batched_tokens: 2048    # tokens an iteration may compute
 quality: 0.0                    # log-odds against the mean opponent; guess: below Qwen3-4B in mathematics
+async_scheduling: 0             # 1 = an iteration is planned a step ahead
 provenance: roofline                  # measured | derived | roofline
-error: 0.2                      # share, expected error of an iteration time
+error: 0.2                      # share, not measured: an estimate
 source: "rtx4090_qwen3_8b scaled: a, a2, b by parameters (7.62/8.19 G), d by KV bytes a token (56/144 KiB), KV blocks by the bytes left"
+corrections:                    # [in engine_model 1, in engine_model 2]
+  sequence_s: [0.0, 2.85e-05]             # 0.17 % of weight_read_s, as on profiled cards
+  kv_read_s: [6.738e-08, 6.18e-08]        # 56 KiB at 0.92 of 1008 GB/s
+  prefill_attention_s: [0.0, 2.65e-09]    # token_s x 2 x 28 layers x 28 heads x 128 / 6.53 G weights
+  async_scheduling: [0, 1]                # vLLM's default since 0.14

@@ -11,6 +11,12 @@ kv_blocks: 13722                # 16-token blocks
 max_num_seqs: 256               # requests running at once
 max_num_batched_tokens: 2048    # tokens an iteration may compute
 quality: -0.3                   # log-odds against the mean opponent; guess: answers without thinking, above Qwen3-0.6B
+async_scheduling: 0             # 1 = an iteration is planned a step ahead
 provenance: roofline                  # measured | derived | roofline
-error: 0.2                      # share, expected error of an iteration time
+error: 0.2                      # share, not measured: an estimate
 source: "rtx6000ada_qwen3_8b scaled: a, a2, b by parameters (8.03/8.19 G), d by KV bytes a token (128/144 KiB), KV blocks by the bytes left"
+corrections:                    # [in engine_model 1, in engine_model 2]
+  sequence_s: [0.0, 3.14e-05]             # 0.17 % of weight_read_s, as on profiled cards
+  kv_read_s: [1.624e-07, 1.48e-07]        # 128 KiB at 0.92 of 960 GB/s
+  prefill_attention_s: [0.0, 3.41e-09]    # token_s x 2 x 32 layers x 32 heads x 128 / 6.98 G weights
+  async_scheduling: [0, 1]                # vLLM's default since 0.14

@@ -11,6 +11,12 @@ kv_blocks: 23750                # 16-token blocks
 max_num_seqs: 256               # requests running at once
 max_num_batched_tokens: 2048    # tokens an iteration may compute
 quality: -0.45                  # log-odds against the mean opponent; log-odds of the published duel win rate 0.39
+async_scheduling: 0             # 1 = an iteration is planned a step ahead
 provenance: roofline                  # measured | derived | roofline
-error: 0.3                      # share, expected error of an iteration time
+error: 0.3                      # share, not measured: an estimate
 source: "roofline: 0.90 of memory bandwidth for weights, 0.92 for KV, 0.9 ms + 12 us a layer, 150 TFLOP/s bf16; through its decode steps at batch 1 and 32 (context 1024) and its prefill rate"
+corrections:                    # [in engine_model 1, in engine_model 2]
+  sequence_s: [0.0, 5.1e-06]              # 0.17 % of weight_read_s, as on profiled cards
+  kv_read_s: [1.449e-07, 1.3e-07]         # 112 KiB at 0.92 of 960 GB/s
+  prefill_attention_s: [0.0, 1.53e-09]    # token_s x 2 x 28 layers x 16 heads x 128 / 0.44 G weights
+  async_scheduling: [0, 1]                # vLLM's default since 0.14

@@ -11,6 +11,11 @@ kv_blocks: 12062                # 16-token blocks
 max_num_seqs: 256               # requests running at once
 max_num_batched_tokens: 2048    # tokens an iteration may compute
 quality: 0.28                   # log-odds against the mean opponent; log-odds of the published duel win rate 0.57
+async_scheduling: 0             # 1 = an iteration is planned a step ahead
 provenance: derived                   # measured | derived | roofline
-error: 0.5                      # share, expected error of an iteration time
+error: 0.5                      # share, not measured: an estimate
 source: "rtx6000ada_qwen3_8b, taken for FlashInfer; SGLang's torch_native_backend.py loops over the requests of a batch in Python and gathers each one's KV before attention; time of a launch is a guess; nothing fitted to the 426 executions of WWW.Serve"
+corrections:                    # [in engine_model 1, in engine_model 2]
+  kv_read_s: [5.48e-07, 5.01e-07]         # 3 x 144 KiB at 0.92 of 960 GB/s
+  prefill_attention_s: [0.0, 3.93e-09]    # token_s x 2 x 36 layers x 32 heads x 128 / 6.95 G weights
+  async_scheduling: [0, 1]                # vLLM's default since 0.14

@@ -27,6 +27,7 @@ class Oracle:
 
     profile: object
     clock: float = 0.0
+    last_start: float = 0.0  # of an iteration: an asynchronous scheduler plans the next one then
     waiting: list[Job] = field(default_factory=list)
     running: list[Job] = field(default_factory=list)
 
@@ -69,6 +70,8 @@ class Oracle:
             job = self.waiting[0]
             if -(-job.total // 16) > self.free:
                 break
+            if p.async_scheduling and scheduled and self.last_start < job.arrival_s < self.clock:
+                break
             self.waiting.pop(0)
             job.blocks = -(-job.total // 16)
             job.prefill = job.total
@@ -76,6 +79,7 @@ class Oracle:
             tokens = min(job.total, budget)
             scheduled.append((job, tokens))
             budget -= tokens
+        self.last_start = self.clock
         self.charge(scheduled)
 
     def charge(self, scheduled: list[tuple[Job, int]]) -> None:

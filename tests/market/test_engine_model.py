@@ -40,6 +40,7 @@ def profiles(draw_: st.DrawFn) -> dict[str, float]:
         "max_num_seqs": seqs,
         "max_num_batched_tokens": draw_(st.integers(seqs, 256)),
         "quality": 0.0,
+        "async_scheduling": draw_(st.integers(0, 1)),
     }
 
 
@@ -92,6 +93,13 @@ def test_jumping_equals_stepping_in_a_long_run(kv_blocks: int, seqs: int, gap_s:
     assert_close(requests, jobs)
     assert (sum(job.preemptions for job in jobs) > 0) == preempts
     assert (most > 0.9 * kv_blocks) == preempts
+
+
+@pytest.mark.parametrize(("async_scheduling", "first_tokens_s"), [(0, [1.0, 3.0, 10.5]), (1, [1.0, 4.0, 10.5])])
+def test_async_scheduling_delays_an_arrival_at_a_busy_engine_by_a_step(async_scheduling: int, first_tokens_s: list[float]) -> None:
+    profile = sizes(100, 8, 256) | {"weight_read_s": 1.0, "async_scheduling": async_scheduling}
+    requests, _, _, _ = served(Workload(profile, [0.0, 1.5, 9.5], [10] * 3, [5] * 3, [5] * 3))
+    assert requests["first_token_s"] == pytest.approx(first_tokens_s, abs=0.01)
 
 
 @given(workloads(), st.integers(0, 2**32))

@@ -120,4 +120,4 @@ COEFFICIENTS = {
 def sizes(kv_blocks: int, max_num_seqs: int, max_num_batched_tokens: int) -> dict[str, float]:
     """Make a profile: an A100's coefficients with an engine of other sizes."""
     engine = {"kv_blocks": kv_blocks, "max_num_seqs": max_num_seqs, "max_num_batched_tokens": max_num_batched_tokens}
-    return {**COEFFICIENTS, **engine, "quality": 0.0}
+    return {**COEFFICIENTS, **engine, "quality": 0.0, "async_scheduling": 0}
