@@ -13,10 +13,11 @@ from concurrent.futures.process import BrokenProcessPool
 from dataclasses import dataclass
 from functools import wraps
 from importlib.resources import files
-from multiprocessing import get_context
+from multiprocessing import active_children, get_context
 from pathlib import Path
 from typing import Any
 
+from wwwserve.agents._signals import exit_status, interrupt_on_sigterm
 from wwwserve.agents.progress import progress_bar
 from wwwserve.conf import ConfigError
 
@@ -32,21 +33,22 @@ class Job:
 
 
 def resumable(main: Callable[[Sequence[str]], int]) -> Callable[[Sequence[str]], int]:
-    """Let a command that continues where it was stopped end without a traceback on Ctrl-C or wrong settings."""
+    """Let a command that continues where it was stopped end without a traceback on Ctrl-C, SIGTERM or wrong settings."""
 
     @wraps(main)
     def run(arguments: Sequence[str]) -> int:
         try:
-            return main(arguments)
+            with interrupt_on_sigterm():
+                return main(arguments)
         except ConfigError as error:
             print(error, file=sys.stderr)
             return 2
         except (OSError, BrokenProcessPool) as error:  # a full disk, or a process that the system has killed
             print(f"{error}\nwhat was finished is kept; run the same command again to continue", file=sys.stderr)
             return 1
-        except KeyboardInterrupt:
+        except KeyboardInterrupt as stop:
             print("stopped; run the same command again to continue", file=sys.stderr)
-            return 130
+            return exit_status(stop)
 
     return run
 
@@ -68,6 +70,7 @@ def run_jobs(title: str, jobs: Iterable[Job], workers: int | None = None) -> Non
     missing = sorted({job.path: job for job in jobs if not job.path.exists()}.values(), key=lambda job: -job.weight)
     if not missing:
         return
+    others = set(active_children())
     pool = ProcessPoolExecutor(workers or min(os.cpu_count() or 1, 8), mp_context=get_context("spawn"))
     try:
         with progress_bar(title, sum(job.weight for job in missing)) as advance:
@@ -76,5 +79,9 @@ def run_jobs(title: str, jobs: Iterable[Job], workers: int | None = None) -> Non
                 done.result()
                 advance(running[done].weight)
                 print(f"done: {running[done].label}", file=sys.stderr, flush=True)
+    except KeyboardInterrupt:
+        for worker in set(active_children()) - others:
+            worker.terminate()
+        raise
     finally:
         pool.shutdown(cancel_futures=True)

@@ -43,10 +43,10 @@ def default(*, every_tick: bool) -> Scenario:
 
 
 def crowd(scenario: Scenario) -> Scenario:
-    """Make the same market of 64 providers, with the same capacity for requests and duels per provider."""
+    """Make the same market of 64 providers."""
     more = CROWD // scenario.population
     groups = [replace(group, count=group.count * more) for group in scenario.providers]
-    return replace(scenario, providers=groups, max_requests=scenario.max_requests * more, max_duels=scenario.max_duels * more)
+    return replace(scenario, providers=groups)
 
 
 def batch_of(scenario: Scenario, networks: int, threads: int = 1) -> BatchedMarket:

@@ -2,6 +2,7 @@
 
 import os
 import re
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -69,6 +70,8 @@ WRONG = {
     "name=../up": "command line: name must be letters, digits, '.', '_' and '-', since it names a folder; got ../up",
     "seed=${nowhere}": "command line: Interpolation key 'nowhere' not found",
     "~agents.gamma": "conf/agents/ppo.yaml: gamma is missing",
+    "env.providers.0.demand.schedule=[[900,0,0]]": "demand brings no request",
+    "agents.networks=65536 agents.rollout=65536": "agents.networks=65536 needs about",
     "seed=1,2": "To sweep over it, add --multirun to your command line",
     "resume=nowhere": "command line: resume must be a checkpoint or a run's folder, and nowhere does not exist",
     "-m market.duel_rate=0.1,7": "command line: market.duel_rate must be less than or equal to 1, got 7",
@@ -175,7 +178,7 @@ def weights(result: program.Result) -> bytes:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("agents", ["ppo", "maskable_ppo", "mappo", "league"])
+@pytest.mark.parametrize("agents", ["ppo", "maskable_ppo", "recurrent_ppo", "mappo", "league"])
 def test_a_learner_is_trained_exported_judged_and_resumed(tmp_path: Path, agents: str) -> None:
     words = [f"agents={agents}", "agents.schedule=constant"]
     whole = run(tmp_path / "whole", *words)
@@ -195,7 +198,7 @@ def test_a_learner_is_trained_exported_judged_and_resumed(tmp_path: Path, agents
 def test_the_default_command_trains_offline_and_leaves_no_stray_files(tmp_path: Path) -> None:
     temporary = tmp_path / "temporary"
     temporary.mkdir()
-    done = call(*SMALL, *TINY, cwd=tmp_path, TMPDIR=str(temporary))
+    done = call(*SMALL, *TINY, cwd=tmp_path, TMPDIR=str(temporary), MPLBACKEND="module://matplotlib_inline.backend_inline")
     assert done.returncode == 0, done.stderr
     assert "W&B: offline; to upload this run later: wandb login && wandb sync" in done.stderr
     assert re.search(r"ppo: 128 of 256 agent-steps +[\d,]+ agent-steps/s", done.stderr)
@@ -247,10 +250,11 @@ def test_a_failed_run_is_marked_so_in_its_tracker(tmp_path: Path, monkeypatch: p
     assert ended == [True]
 
 
-def test_a_run_that_is_stopped_can_be_resumed_where_it_was(tmp_path: Path) -> None:
+def test_a_run_that_gets_sigterm_can_be_resumed_where_it_was(tmp_path: Path) -> None:
     def stop(_values: object, step: int) -> None:
         if step == 256:
-            raise KeyboardInterrupt
+            assert callable(signal.getsignal(signal.SIGTERM))
+            signal.raise_signal(signal.SIGTERM)
 
     threads = torch.get_num_threads()
     with pytest.raises(KeyboardInterrupt):
@@ -258,6 +262,7 @@ def test_a_run_that_is_stopped_can_be_resumed_where_it_was(tmp_path: Path) -> No
             configure(program.RunConfig, [*SMALL, *TINY, "agents.checkpoint_every=1_000_000", "tracking=none"]), tmp_path, stop
         )
     assert read_checkpoint(tmp_path).steps == 256 and torch.get_num_threads() == threads
+    assert signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
 
 
 @pytest.mark.slow

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from wwwserve.agents.evaluation.evaluate import evaluate
     from wwwserve.agents.policies.export import export
-    from wwwserve.agents.policies.policy import ConstantPolicy, LoadedPolicy, Policy, load, load_trained
+    from wwwserve.agents.policies.policy import ConstantPolicy, LoadedPolicy, Policy, load, load_trained, mix_policies
     from wwwserve.agents.policies.registry import PolicyError
     from wwwserve.agents.training.provider_env import ProviderEnv
     from wwwserve.agents.training.run import RunConfig, train
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 _MODULES = {
     "agents.evaluation.evaluate": ["evaluate"],
     "agents.policies.export": ["export"],
-    "agents.policies.policy": ["ConstantPolicy", "LoadedPolicy", "Policy", "load", "load_trained"],
+    "agents.policies.policy": ["ConstantPolicy", "LoadedPolicy", "Policy", "load", "load_trained", "mix_policies"],
     "agents.policies.registry": ["PolicyError"],
     "agents.training.provider_env": ["ProviderEnv"],
     "agents.training.run": ["RunConfig", "train"],
@@ -39,6 +39,7 @@ _MODULES = {
 }
 _HOMES = {name: module for module, names in _MODULES.items() for name in names}
 __all__ = list(_HOMES)
+_V0: dict[str, Any] = {"fixed_tables": True}
 
 
 def __getattr__(name: str) -> Any:
@@ -59,7 +60,7 @@ try:
 except ModuleNotFoundError:  # a node needs none
     pass
 else:
-    pettingzoo.register("parallel", "wwwserve/market-v0", "wwwserve.envs.env:parallel_env")
-    pettingzoo.register("aec", "wwwserve/market-v0", "wwwserve.envs.env:env")
+    pettingzoo.register("parallel", "wwwserve/market-v0", "wwwserve.envs.env:parallel_env", kwargs=_V0)
+    pettingzoo.register("aec", "wwwserve/market-v0", "wwwserve.envs.env:env", kwargs=_V0)
     if "wwwserve/provider-v0" not in gymnasium.registry:
-        gymnasium.register("wwwserve/provider-v0", "wwwserve.agents.training.provider_env:ProviderEnv")
+        gymnasium.register("wwwserve/provider-v0", "wwwserve.agents.training.provider_env:ProviderEnv", kwargs=_V0)

@@ -26,6 +26,7 @@ def explained(program: str) -> Iterator[None]:
         oldest, newest, got = (".".join(map(str, version)) for version in (*PYTHON, found))
         sys.stderr.write(f"{program}: needs Python {oldest} to {newest}, got {got}\n")
         raise SystemExit(2)
+    os.environ.pop("MPLBACKEND", None)  # commands draw into files, and the backend of a notebook may not be installed here
     try:
         try:
             yield
@@ -34,6 +35,9 @@ def explained(program: str) -> Iterator[None]:
                 sys.stdout.flush()
     except KeyboardInterrupt:
         raise SystemExit(130) from None
+    except MemoryError as error:
+        sys.stderr.write(f"{program}: out of memory ({error}); use fewer seeds, networks or providers\n")
+        raise SystemExit(2) from None
     except BrokenPipeError:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # or Python complains when it flushes at its end
         raise SystemExit(141) from None

@@ -3,6 +3,7 @@
 import io
 import shlex
 import tempfile
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import redirect_stderr
 from dataclasses import asdict, dataclass, replace
@@ -13,9 +14,10 @@ from typing import TYPE_CHECKING, Annotated, Any
 import numpy as np
 
 from wwwserve.agents.atomic_io import write_results
-from wwwserve.agents.evaluation.episodes import Settings, play_episodes
+from wwwserve.agents.evaluation.episodes import Settings, Simulation, _batch, _chunks, play_episodes
 from wwwserve.agents.evaluation.metrics import FIRST_SEED, PROTOCOL_VERSION
 from wwwserve.agents.evaluation.results import rounded
+from wwwserve.agents.evaluation.suite import _input_digests
 from wwwserve.agents.git_info import source
 from wwwserve.agents.jobs import digest
 from wwwserve.agents.training.run import RunConfig, learner_of
@@ -49,14 +51,23 @@ class Task:
 
 def settings_digest(simulation: Settings, episodes: int, entrant: object) -> str:
     """Name the settings of an entry, so that entries of other settings are never mixed with it."""
-    return digest([PROTOCOL_VERSION, asdict(simulation.env), asdict(simulation.market), episodes, entrant], ())
+    return digest([PROTOCOL_VERSION, *_world(simulation), episodes, entrant], ())
+
+
+def _world(simulation: Simulation) -> list[Any]:
+    """List what results in a market depend on; max_requests and max_duels stand for the slots."""
+    env = {key: value for key, value in asdict(simulation.env).items() if key not in {"request_slots", "duel_slots"}}
+    return [env, asdict(simulation.market), *_input_digests(simulation)]
 
 
 def play(simulation: Settings, policy: "LoadedPolicy", episodes: int) -> dict[str, Any]:
     """Play the first episodes of the protocol; returns the welfare of each, and sums over all."""
-    market = simulation.batch(networks=episodes, seed=FIRST_SEED, dispatch=policy.dispatch, autoreset=False)
-    welfare = play_episodes(market, policy).rewards.sum(axis=1)
-    counts = {name: int(values.sum()) for name, values in market.counters().items()}
+    welfare: list[float] = []
+    counts: Counter[str] = Counter()
+    for chunk in _chunks(simulation, episodes):
+        market = _batch(simulation, policy, FIRST_SEED, chunk, record=False)
+        welfare.extend(play_episodes(market, policy).rewards.sum(axis=1))
+        counts.update({name: int(values.sum()) for name, values in market.counters().items()})
     return {
         "welfare": rounded(np.round(welfare, 3)),
         "hosted": counts["offers_received"] - counts["offers_declined"],
@@ -76,7 +87,8 @@ def enter_training(
     overrides: Sequence[str], entries: Mapping[Path, tuple[Task, Mapping[str, Any]]], threads: int, curves: bool, _first: Path
 ) -> None:
     """Train once, and write an entry for each task that has this training."""
-    stages = _train(configure(RunConfig, overrides), threads, CURVE_POINTS if curves else 1)
+    run = configure(RunConfig, overrides)
+    stages = _train(run, threads, CURVE_POINTS if curves else 1)
     training = {
         "commit": source().commit,
         "command": shlex.join(["wwwserve", "train", *overrides]),
@@ -85,8 +97,8 @@ def enter_training(
     }
     for path, (task, facts) in entries.items():
         simulation, few = task.simulation, max(2, round(CURVE_SHARE * task.episodes))
-        played = play(simulation, _policy_of(stages[-1]), task.episodes)
-        curve = [play(simulation, _policy_of(stage), few)["welfare"] for stage in stages[:-1]]
+        played = play(simulation, _policy_of(stages[-1], run), task.episodes)
+        curve = [play(simulation, _policy_of(stage, run), few)["welfare"] for stage in stages[:-1]]
         write_results(path, {**facts, **training, **played, "curve": [*curve, played["welfare"][:few]]})
 
 
@@ -108,8 +120,8 @@ def _train(run: RunConfig, threads: int, points: int) -> "list[Trained]":
     return stages
 
 
-def _policy_of(stage: "Trained") -> "LoadedPolicy":
+def _policy_of(stage: "Trained", run: RunConfig) -> "LoadedPolicy":
     from wwwserve.agents.policies.export import ActorPolicy
     from wwwserve.agents.policies.policy import LoadedPolicy
 
-    return LoadedPolicy("learner", "policy", "market", ActorPolicy(stage.policy, FIRST_SEED))
+    return LoadedPolicy("learner", "policy", "market", ActorPolicy(stage.policy, FIRST_SEED, run.training_env.decision_interval_s))

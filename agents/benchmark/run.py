@@ -1,6 +1,7 @@
 """Trains every learner of a benchmark on every task from several seeds: `wwwserve benchmark --help`.
 
-Each training and each policy leaves an entry, OUTPUT/BENCHMARK/TASK/NAME.json. A rerun makes only the entries that are missing.
+Each training and each policy leaves an entry, OUTPUT/BENCHMARK/TASK/NAME.json. A rerun makes only the entries that are missing,
+and those of policy classes.
 """
 
 import os
@@ -16,9 +17,9 @@ from typing import Annotated, Any, Literal
 
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.benchmark import scores
-from wwwserve.agents.benchmark.entries import Task, enter_policy, enter_training, settings_digest
+from wwwserve.agents.benchmark.entries import Task, _world, enter_policy, enter_training, settings_digest
 from wwwserve.agents.evaluation.results import SCALE
-from wwwserve.agents.evaluation.suite import Entrant, file_digests
+from wwwserve.agents.evaluation.suite import Entrant, _has_class, file_digests
 from wwwserve.agents.jobs import Job, resumable, run_jobs
 from wwwserve.agents.training.run import RunConfig
 from wwwserve.agents.training.settings import Learner
@@ -118,6 +119,8 @@ def policy_jobs(settings: Settings) -> Iterator[Job]:
             if planned.setdefault(path, name) != name:
                 raise ConfigError(f"policies: {name} and {planned[path]} have the same name, {path.stem}; rename your folder")
             facts = {"name": policy.name, "settings": settings_digest(simulation, task.episodes, file_digests(Entrant(name)))}
+            if _has_class(Entrant(name)):
+                path.unlink(missing_ok=True)
             if _is_missing(path, facts):
                 yield Job(f"{task_name}: {name}", path, partial(enter_policy, name, task, facts))
 
@@ -133,7 +136,7 @@ def training_jobs(settings: Settings, threads: int) -> Iterator[Job]:
         run = configure(RunConfig, overrides)
         if not isinstance(run.agents, Learner):
             raise ConfigError(f"benchmark.learners.{learner}: agents={run.agents.name} learns nothing; name it under policies")
-        made_by = settings_digest(task.simulation, task.episodes, [asdict(part) for part in (run.env, run.market, run.agents)])
+        made_by = settings_digest(task.simulation, task.episodes, [*_world(run), asdict(run.agents)])
         for seed in range(settings.seeds or benchmark.seeds):
             path = settings.folder / task_name / f"{_file_name(learner)}.seed_{seed}.json"
             facts = {"name": learner, "seed": seed, "settings": made_by}

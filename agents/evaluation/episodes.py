@@ -1,8 +1,8 @@
 """Plays one policy in a batch of episodes, and measures them."""
 
 import sys
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Annotated
 
 import numpy as np
@@ -12,6 +12,7 @@ from wwwserve.agents.evaluation import metrics
 from wwwserve.agents.evaluation.results import Evaluation, PolicyResult
 from wwwserve.agents.policies.registry import task_difference
 from wwwserve.conf import ConfigError
+from wwwserve.envs import _memory, tables
 from wwwserve.envs.config_files import Simulation
 from wwwserve.market.market_config import Range
 
@@ -20,6 +21,8 @@ if TYPE_CHECKING:  # policies and environments are slow to import, and wait unti
     from wwwserve.envs.batch import BatchedMarket
 
 WEALTH_SAMPLES = 150
+_CHUNK_PROVIDERS, _CHUNK_REQUESTS = 8192, 8_000_000
+"""Most that are simulated at once. They do not depend on the machine, because a policy's random draws depend on the chunks."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -40,13 +43,72 @@ def run_episodes(
 
     errors   ConfigError for an episode without a due request, and for actions that the market refuses
     """
+    return _run_chunk(market, policy, first_seed, on_step, None)
+
+
+def _chunks(simulation: Simulation, seeds: int) -> list[range]:
+    """Split the seeds of an evaluation into batches of bounded memory."""
+    requests = max(tables._mean_requests(simulation.env, simulation.profiles), 1.0)
+    size = max(1, min(_CHUNK_PROVIDERS // simulation.env.population, int(_CHUNK_REQUESTS / requests)))
+    return [range(first, min(first + size, seeds)) for first in range(0, seeds, size)]
+
+
+def _check_size(simulation: Simulation, key: str, seeds: int, policies: int) -> None:
+    """Raise ConfigError for an evaluation without demand, or with more results than fit in memory; `key` names the seeds."""
+    env = simulation.env
+    requests = tables._mean_requests(env, simulation.profiles)
+    if not requests:
+        raise ConfigError(f"env={env.name}: providers.*.demand brings no request; give a schedule a rate above 0, or name a trace")
+    network = tables._network_bytes(env, simulation.market, simulation.profiles, record=True)
+    kept = 8 * (requests + 2 * WEALTH_SAMPLES * env.population)  # latencies and wealth; the report copies those of one policy
+    each, chunk = (policies + 2) * kept + 48 * metrics.RESAMPLES, len(_chunks(simulation, seeds)[0])
+    if chunk * (each + network) > _memory.limit_bytes():
+        _memory.require(key, seeds, each + network)
+    _memory.require(key, seeds, each, chunk * network)
+
+
+def _batch(simulation: Simulation, policy: "LoadedPolicy", seed: int, chunk: range, *, record: bool) -> "BatchedMarket":
+    return simulation.batch(
+        networks=len(chunk), first_network=chunk.start, seed=seed, dispatch=policy.dispatch, record=record, autoreset=False
+    )
+
+
+def _run_seeds(
+    simulation: Simulation, policy: "LoadedPolicy", seeds: int, first_seed: int, on_step: Callable[[], None] | None = None
+) -> Evaluation:
+    """Do what `run_episodes` does, chunk by chunk."""
+    parts: list[Evaluation] = []
+    for chunk in _chunks(simulation, seeds):
+        first = parts[0] if parts else None
+        parts.append(_run_chunk(_batch(simulation, policy, first_seed, chunk, record=True), policy, first_seed, on_step, first))
+    return replace(parts[0], seeds=seeds, played={policy.name: _join([part.played[policy.name] for part in parts])})
+
+
+def _join(parts: Sequence[PolicyResult]) -> PolicyResult:
+    return replace(
+        parts[0],
+        metrics={name: np.concatenate([part.metrics[name] for part in parts]) for name in parts[0].metrics},
+        providers={name: np.concatenate([part.providers[name] for part in parts]) for name in parts[0].providers},
+        curve=np.concatenate([part.curve for part in parts]),
+        latencies_s=tuple(row for part in parts for row in part.latencies_s),
+        over_time=np.concatenate([part.over_time for part in parts]),
+        wealth=np.concatenate([part.wealth for part in parts], axis=1),
+    )
+
+
+def _run_chunk(
+    market: "BatchedMarket", policy: "LoadedPolicy", first_seed: int, on_step: Callable[[], None] | None, first: Evaluation | None
+) -> Evaluation:
+    """See run_episodes; later chunks take the thresholds of the `first`."""
     trajectory = play_episodes(market, policy, on_step)
     outcomes, horizon_s = market.outcomes(), market.scenario.horizon_s
+    if not len(outcomes):
+        raise ConfigError(f"env={market.scenario.name}: no request arrived; raise providers.*.demand or arrivals_until_s")
     # thresholds are shares of the SLO, in seconds where all requests share one; all of them fall due
     shares, longest_s = np.linspace(*metrics.THRESHOLDS), float(outcomes["slo_s"].max())
-    relative = bool(outcomes["slo_s"].min() < longest_s)
+    relative = first.relative if first else bool(outcomes["slo_s"].min() < longest_s)
     slo = 1.0 if relative else longest_s
-    thresholds = shares[shares * longest_s < 0.9 * horizon_s] * slo
+    thresholds = first.thresholds if first else shares[shares * longest_s < 0.9 * horizon_s] * slo
     try:
         result = _measure(market, policy, trajectory, outcomes, thresholds, relative=relative)
     except ValueError as error:  # no request is due within the horizon
@@ -75,9 +137,10 @@ class Trajectory:
 
 def play_episodes(market: "BatchedMarket", policy: "LoadedPolicy", on_step: Callable[[], None] | None = None) -> Trajectory:
     """Run a policy for all providers of all networks for one episode."""
-    card = getattr(policy.policy, "card", None)
-    if card and (difference := task_difference(card, market.scenario.name, low_effort=market.scenario.low_effort is not None)):
-        print(f"{policy.name}: {difference}", file=sys.stderr)
+    parties = [getattr(policy.policy, "_default", policy.policy), *(one.policy for one in policy.overrides.values())]
+    for name, card in {getattr(one, "name", policy.name): getattr(one, "card", None) for one in parties}.items():
+        if card and (difference := task_difference(card, market.scenario.name, low_effort=market.scenario.low_effort is not None)):
+            print(f"{name}: {difference}", file=sys.stderr)
     market.set_controller(policy.controller)
     for provider, override in policy.overrides.items():
         market.set_controller(override.controller, [provider])
@@ -115,8 +178,7 @@ def _measure(
     horizon, accounts, counters = market.scenario.horizon_s, market.accounts(), market.counters()
     found: list[dict[str, float]] = []
     curves, latencies, each, times = [], [], [], []
-    for n in range(market.networks):
-        mine = outcomes[outcomes["network"] == n]
+    for n, mine in enumerate(np.split(outcomes, np.searchsorted(outcomes["network"], range(1, market.networks)))):
         each.append(metrics.measure_providers(mine, market.providers, horizon_s=horizon))
         times.append(metrics.latency_over_time(mine, horizon))
         counts = {name: values[n] for name, values in counters.items()}

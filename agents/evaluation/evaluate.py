@@ -9,14 +9,13 @@ import math
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import asdict
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
 from wwwserve.agents.atomic_io import write_results, write_whole
-from wwwserve.agents.evaluation.episodes import Settings, play_episodes, run_episodes
+from wwwserve.agents.evaluation.episodes import Settings, _check_size, _chunks, _run_seeds, play_episodes, run_episodes
 from wwwserve.agents.evaluation.results import Evaluation, ResultsTable, marl_eval, merge, show, to_json
 from wwwserve.agents.progress import progress_bar
 from wwwserve.conf import ConfigError
@@ -58,11 +57,7 @@ def evaluate(
     on_step     called after each step of each policy, for a progress bar
     errors      ConfigError for fewer than 2 seeds and for two policies of one name; others as in run_episodes
     """
-    names = [policy.name for policy in policies]
-    if not names or len(set(names)) < len(names):
-        raise ConfigError(f"policies: must name at least one, such as paper, and each once, got {', '.join(names) or 'none'}")
-    if seeds < 2:
-        raise ConfigError(f"seeds: must be >= 2 for an interval, got {seeds}")
+    _check(policies, seeds)
     played = []
     for policy in policies:
         market = make(networks=seeds, seed=first_seed, dispatch=policy.dispatch)
@@ -70,14 +65,23 @@ def evaluate(
     return merge(played)
 
 
+def _check(policies: "Sequence[LoadedPolicy]", seeds: int) -> None:
+    names = [policy.name for policy in policies]
+    if not names or len(set(names)) < len(names):
+        raise ConfigError(f"policies: must name at least one, such as paper, and each once, got {', '.join(names) or 'none'}")
+    if seeds < 2:
+        raise ConfigError(f"seeds: must be >= 2 for an interval, got {seeds}")
+
+
 def evaluate_in(simulation: Simulation, policies: "Sequence[LoadedPolicy]", seeds: int, first_seed: int) -> Evaluation:
-    """Evaluate policies in the market of `simulation`, with a progress bar; the rest as in `evaluate`."""
-    make = partial(simulation.batch, record=True, autoreset=False)
+    """Evaluate policies in the market of `simulation`, in chunks of seeds and with a progress bar; the rest as in `evaluate`."""
+    _check(policies, seeds)
+    _check_size(simulation, "seeds", seeds, len(policies))
     from wwwserve.envs.batch import announce_compilation
 
     announce_compilation()
-    with progress_bar("evaluate", len(policies) * simulation.env.steps) as advance:
-        return evaluate(make, policies, seeds, first_seed, on_step=advance)
+    with progress_bar("evaluate", len(policies) * len(_chunks(simulation, seeds)) * simulation.env.steps) as advance:
+        return merge([_run_seeds(simulation, policy, seeds, first_seed, advance) for policy in policies])
 
 
 def write(evaluation: Evaluation, folder: Path, **more: Any) -> list[Path]:

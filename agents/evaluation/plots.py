@@ -113,8 +113,9 @@ def _latency(axes: Axes, evaluation: Evaluation) -> None:
     for name, played in evaluation.played.items():
         pooled = np.sort(np.concatenate(played.latencies_s))
         answered = pooled[np.isfinite(pooled)]
-        share = np.arange(1, len(answered) + 1) / len(pooled)
         end = len(answered) / len(pooled)
+        ranks = np.linspace(0, len(answered) - 1, min(len(answered), 4000), dtype=int)  # more points than pixels
+        answered, share = answered[ranks], (ranks + 1) / len(pooled)
         axes.step(np.r_[0.0, answered, evaluation.horizon_s], np.r_[0.0, share, end], where="post", **_style(evaluation, name))
         longest = max(longest, float(answered[-1]) if len(answered) else 0.0)
     if not evaluation.relative:

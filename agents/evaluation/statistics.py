@@ -135,13 +135,15 @@ def probability_of_improvement(x: ArrayLike, y: ArrayLike, *, resamples: int = R
             f"probability_of_improvement: x has {first.shape[1]} tasks and y {second.shape[1]}; give both the same tasks"
         )
     random = np.random.default_rng(seed)
-    draws = np.zeros(resamples)
-    for task in range(first.shape[1]):
-        wins = 0.5 + 0.5 * np.sign(first[:, None, task] - second[None, :, task])
-        # A resample only repeats rows and columns of `wins`: with how often each is drawn, its mean is one product.
-        mine, theirs = (_drawn(len(matrix), resamples, random) for matrix in (first, second))
-        draws += ((mine @ wins) * theirs).sum(axis=1) / wins.size / first.shape[1]
-    return _percentiles(float(improvement(first, second)), draws)
+    draws = np.zeros(1 + resamples)  # the first is the sample itself
+    for x_task, y_task in zip(first.T, second.T, strict=True):
+        # A resample only repeats seeds: each x beats as many of y as were drawn below it, and half of those equal to it.
+        mine, theirs = (np.vstack([np.ones(len(one)), _drawn(len(one), resamples, random)]) for one in (first, second))
+        order = np.argsort(y_task)
+        below = np.pad(theirs[:, order].cumsum(axis=1), ((0, 0), (1, 0)))
+        beaten = below[:, np.searchsorted(y_task[order], x_task)] + below[:, np.searchsorted(y_task[order], x_task, "right")]
+        draws += (mine * beaten).sum(axis=1) / (2 * first.size * len(second))
+    return _percentiles(float(draws[0]), draws[1:])
 
 
 def ratio_of_means(x: ArrayLike, y: ArrayLike, *, resamples: int = RESAMPLES, seed: int = 0) -> Estimate | None:

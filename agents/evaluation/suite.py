@@ -23,7 +23,7 @@ from wwwserve.agents.evaluation import episodes, statistics
 from wwwserve.agents.evaluation.metrics import FIRST_SEED, PROTOCOL_VERSION, SEEDS
 from wwwserve.agents.evaluation.results import Evaluation, PolicyResult, comparison, merge, rounded
 from wwwserve.agents.jobs import Job, digest, resumable, run_jobs
-from wwwserve.conf import ConfigError, load, suggest, validate
+from wwwserve.conf import YAML, ConfigError, import_named, load, suggest, validate
 from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import configure
 from wwwserve.market.action import LEVELS
@@ -149,6 +149,7 @@ def plan(suite: str, name: str, experiment: Experiment, folder: Path, seeds: int
         try:
             market = _market(overrides)
             _load(key, entrant, market.env.population)
+            episodes._check_size(market, "seeds", seeds, len(entrants(experiment)))
         except ValueError as error:
             raise ConfigError(f"{label}: {error}") from None
         engines = [asdict(market.profiles[name]) for name in sorted(market.env.profile_names)]
@@ -160,8 +161,11 @@ def plan(suite: str, name: str, experiment: Experiment, folder: Path, seeds: int
             asdict(market.market),
             engines,
             file_digests(entrant),
+            _input_digests(market),
         ]
         path = folder / f"{name}.{key}.{digest(depends, SOURCES)}.npz"
+        if _has_class(entrant):
+            path.unlink(missing_ok=True)
         jobs[key] = Job(
             label, path, partial(_play, key, entrant, overrides, seeds), market.env.steps * market.env.population * seeds
         )
@@ -208,12 +212,38 @@ def file_digests(entrant: Entrant) -> list[str]:
     return [hashlib.sha256(file.read_bytes()).hexdigest() for file in files]
 
 
+def _has_class(entrant: Entrant) -> bool:
+    """Whether a class takes part: it can load weights from anywhere, so its results are never reused."""
+    from wwwserve.agents.policies.registry import CLASS
+
+    return any(map(CLASS.fullmatch, (entrant.policy, *entrant.overrides)))
+
+
+def _input_digests(simulation: episodes.Simulation) -> list[str]:
+    """Digest the user's files that settings name: traces, profiles, functions, and the policies that a learner loads."""
+    from wwwserve.agents.policies.registry import CLASS, FOLDER, POLICY_FILE, ROOT, folder_of
+
+    env, learner = simulation.env, getattr(simulation, "agents", None)
+    files = [Path(group.demand.trace) for group in env.providers if group.demand.trace]
+    names = [env.reward.function, getattr(learner, "observation", None), getattr(learner, "warm_start", None)]
+    for name in filter(None, [*names, *getattr(getattr(learner, "league", None), "pool", ())]):
+        if CLASS.fullmatch(name):
+            import_named("settings", name)
+            files.append(Path(str(sys.modules[name.partition(":")[0]].__file__)))
+        elif (folder := folder_of(name)) and folder.resolve().parent != ROOT / FOLDER:
+            files.append(folder / POLICY_FILE)
+    digests = [digest(asdict(simulation.profiles[name]), ()) for name in sorted(env.profile_names) if name.endswith(YAML)]
+    for file in filter(Path.is_file, files):
+        with file.open("rb") as content:
+            digests.append(hashlib.file_digest(content, "sha256").hexdigest())
+    return digests
+
+
 def _play(name: str, entrant: Entrant, overrides: tuple[str, ...], seeds: int, path: Path) -> None:
     """Run all seeds of one entrant, and write the result."""
     market = _market(overrides)
     who = _load(name, entrant, market.env.population)
-    batch = market.batch(networks=seeds, seed=FIRST_SEED, dispatch=who.dispatch, record=True, autoreset=False)
-    write_cell(path, episodes.run_episodes(batch, who, FIRST_SEED))
+    write_cell(path, episodes._run_seeds(market, who, seeds, FIRST_SEED))
 
 
 FACTS = ("scenario", "first_seed", "seeds", "horizon_s", "relative", "slo")

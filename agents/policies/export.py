@@ -6,6 +6,7 @@ The folder is written and checked before it gets its name. `put_start` loads an 
 import copy
 import hashlib
 import logging
+import math
 import os
 import tempfile
 import warnings
@@ -21,11 +22,21 @@ import torch
 import yaml
 from gymnasium.spaces import Box, MultiDiscrete
 from sb3_contrib.common.maskable.policies import MaskableActorCriticPolicy
+from sb3_contrib.common.recurrent.policies import RecurrentActorCriticPolicy
 from stable_baselines3.common.policies import ActorCriticPolicy
 
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.git_info import Source
-from wwwserve.agents.policies.policy import INPUT, OUTPUT, Actions, OnnxPolicy, choose_levels
+from wwwserve.agents.policies.policy import (
+    _MEMORY_INPUT,
+    _MEMORY_OUTPUT,
+    INPUT,
+    OUTPUT,
+    Actions,
+    OnnxPolicy,
+    _Memory,
+    choose_levels,
+)
 from wwwserve.agents.policies.registry import ACTION_LEVELS, CARD_FILE, CARD_VERSION, POLICY_FILE, PolicyError, folder_of
 from wwwserve.agents.training.settings import Learner
 from wwwserve.market.action import ACTION_NVEC, ACTION_VERSION
@@ -71,25 +82,58 @@ class Actor(torch.nn.Module):
         return logits
 
 
+class _RecurrentActor(torch.nn.Module):
+    """One step of RecurrentPPO's actor; its memory is the hidden and cell states of all LSTM layers side by side."""
+
+    def __init__(self, policy: RecurrentActorCriticPolicy) -> None:
+        super().__init__()
+        lstm = policy.lstm_actor
+        self.features, self.hidden, self.heads = policy.pi_features_extractor, policy.mlp_extractor.policy_net, policy.action_net
+        self.units, self.memory_size = lstm.hidden_size, 2 * lstm.num_layers * lstm.hidden_size
+        self.cells = torch.nn.ModuleList()
+        for layer in range(lstm.num_layers):
+            cell = torch.nn.LSTMCell(self.units if layer else lstm.input_size, self.units, lstm.bias, device="meta")
+            cell.load_state_dict({name: getattr(lstm, f"{name}_l{layer}") for name in cell.state_dict()}, assign=True)
+            self.cells.append(cell)
+
+    def forward(self, observation: torch.Tensor, memory: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
+        latent, before, after = self.features(observation), memory.split(self.units, 1), []  # type: ignore[no-untyped-call]
+        for layer, cell in enumerate(self.cells):
+            latent, state = cell(latent, before[2 * layer : 2 * layer + 2])
+            after += [latent, state]
+        return self.heads(self.hidden(latent)), torch.cat(after, 1)
+
+
 class ActorPolicy:
     """Plays an actor as its exported policy would, without the seconds that an export takes."""
 
-    def __init__(self, actor: torch.nn.Module, sample_seed: int) -> None:
+    def __init__(self, actor: torch.nn.Module, sample_seed: int, memory_interval_s: float = 0.0) -> None:
         self._actor, self._seed, self._draws = actor, sample_seed, 0
+        self._memory = _Memory(getattr(actor, "memory_size", 0), memory_interval_s)
 
     def reset(self, decision_interval_s: float) -> None:
-        """Nothing is remembered, and the draws go on."""
+        """The memory is cleared, and the draws go on."""
+        self._memory.reset(decision_interval_s)
 
     def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
         self._draws += 1
-        with torch.inference_mode():
-            return choose_levels(self._actor(torch.from_numpy(observation)).numpy(), mask, (self._seed, self._draws))
+        return choose_levels(self._step(observation), mask, (self._seed, self._draws))
+
+    @torch.inference_mode()
+    def _step(self, observation: np.ndarray) -> np.ndarray:
+        if not self._memory.size:
+            return np.asarray(self._actor(torch.from_numpy(observation)).numpy())
+        logits, memory = self._actor(torch.from_numpy(observation), torch.from_numpy(self._memory.read(len(observation))))
+        self._memory.proposed = memory.numpy()
+        self._memory.advance()
+        return np.asarray(logits.numpy())
 
 
 def export(policy: torch.nn.Module, folder: str | Path, origin: Origin) -> Path:
     """Write policy.onnx and card.yaml into a temporary folder, check them, and only then put them under `folder`.
 
-    policy   of PPO or MaskablePPO with "MlpPolicy", or an actor: observation -> logits of all heads; left as it is
+    policy   of PPO, MaskablePPO or RecurrentPPO, or an actor: observation -> logits of all heads; left as it is.
+             A recurrent actor has the attribute `memory_size`, and maps (observation, memory) to (logits, next memory)
     folder   policies_trained/NAME; its last part becomes the policy's name; a former policy there is replaced
     returns  folder
     errors   PolicyError for a policy of another layout, weights that are not finite, or an ONNX file that computes anything else
@@ -102,7 +146,7 @@ def export(policy: torch.nn.Module, folder: str | Path, origin: Origin) -> Path:
         staging = Path(outer) / target.name
         staging.mkdir()
         (staging / POLICY_FILE).write_bytes(content)
-        (staging / CARD_FILE).write_text(_card(target.name, origin, hashlib.sha256(content).hexdigest()), encoding="utf-8")
+        (staging / CARD_FILE).write_text(_card(target.name, origin, hashlib.sha256(content).hexdigest(), actor), encoding="utf-8")
         found = gap(OnnxPolicy(staging), actor)
         if not found <= TOLERANCE:
             raise PolicyError(f"{target.name}: ONNX and torch must agree to {TOLERANCE:g}, got {found:g}; report this network")
@@ -126,18 +170,20 @@ def add_scores(folder: str | Path, scores: Scores) -> None:
 
 def to_onnx(actor: torch.nn.Module) -> bytes:
     """Translate an actor to one self-contained ONNX file with any number of rows; the same actor gives the same bytes."""
+    widths = [OBSERVATION_SIZE, *filter(None, [getattr(actor, "memory_size", 0)])]
     logger = logging.getLogger("torch.onnx")
     level = logger.level
     logger.setLevel(logging.ERROR)  # it warns that torchvision is not there
     try:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore", FutureWarning)  # of torch about itself
+            warnings.filterwarnings("ignore", ".*The axis name")  # both inputs have n rows
             program = torch.onnx.export(
                 actor,
-                (torch.zeros(2, OBSERVATION_SIZE),),
-                input_names=[INPUT],
-                output_names=[OUTPUT],
-                dynamic_shapes=({0: torch.export.Dim("n", min=1)},),
+                tuple(torch.zeros(2, width) for width in widths),
+                input_names=[INPUT, _MEMORY_INPUT][: len(widths)],
+                output_names=[OUTPUT, _MEMORY_OUTPUT][: len(widths)],
+                dynamic_shapes=({0: torch.export.Dim("n", min=1)},) * len(widths),
                 dynamo=True,
                 verbose=False,
             )
@@ -163,7 +209,14 @@ def actor_of(policy: torch.nn.Module, name: str) -> torch.nn.Module:
     """Copy the actor out of a policy, after checking its layout and weights."""
     if isinstance(policy, ActorCriticPolicy | MaskableActorCriticPolicy):
         _check_layout(policy, name)
-        policy = Actor(policy)
+        policy = _RecurrentActor(policy) if isinstance(policy, RecurrentActorCriticPolicy) else Actor(policy)
+    if not hasattr(policy, "memory_size") and any(
+        isinstance(one, torch.nn.RNNBase | torch.nn.RNNCellBase) for one in policy.modules()
+    ):
+        raise PolicyError(
+            f"{name}: a recurrent actor needs the attribute memory_size, and forward(observation, memory) -> (logits, memory); "
+            "set memory_size = 0 if it keeps no state between decisions"
+        )
     actor = copy.deepcopy(policy).to("cpu", torch.float32).eval()
     for key, weight in actor.state_dict().items():
         if not torch.isfinite(weight).all():
@@ -180,8 +233,9 @@ def _check_layout(policy: SB3Policy, name: str) -> None:
         raise PolicyError(f"{name}: the policy must map {expected}, got {spaces[0]} to {spaces[1]}")
 
 
-def _card(name: str, origin: Origin, digest: str) -> str:
+def _card(name: str, origin: Origin, digest: str, actor: torch.nn.Module) -> str:
     """Write the card of a policy as YAML."""
+    memory_size = getattr(actor, "memory_size", 0)
     return _dump(
         {
             "format": CARD_VERSION,
@@ -196,9 +250,16 @@ def _card(name: str, origin: Origin, digest: str) -> str:
             "scores": plain(origin.scores),
             "observation": {"version": OBSERVATION_VERSION, "names": list(OBSERVATION_NAMES)},
             "action": {"version": ACTION_VERSION, "levels": plain(ACTION_LEVELS)},
+            **({"memory": {"size": memory_size, "interval_s": _interval_s(origin.config)}} if memory_size else {}),
             "config": plain(origin.config),
         }
     )
+
+
+def _interval_s(config: Mapping[str, Any]) -> float:
+    """Return the decision interval of a training; 0 where its config names none."""
+    parts = [part for part in (config.get("agents"), config.get("env"), config) if isinstance(part, Mapping)]
+    return float(next(filter(None, (part.get("decision_interval_s") for part in parts)), 0.0))
 
 
 def _dump(card: Mapping[str, Any]) -> str:
@@ -208,9 +269,13 @@ def _dump(card: Mapping[str, Any]) -> str:
 def gap(policy: OnnxPolicy, actor: torch.nn.Module) -> float:
     """Find the largest difference of a logit from torch's, on random observations."""
     rows = np.random.default_rng(0).random((CHECKED_ROWS, OBSERVATION_SIZE)).astype(np.float32)
-    with torch.inference_mode():
-        expected = actor(torch.from_numpy(rows)).numpy()
-    return float(np.abs(policy.logits(rows) - expected).max())
+    expected, largest = ActorPolicy(actor, 0), []
+    policy.reset(math.inf)
+    for step in np.split(rows, 4):  # in sequence, so that a memory counts
+        largest.append(np.abs(policy.logits(step) - expected._step(step)).max())
+        if policy._memory:
+            policy._memory.advance()
+    return float(np.max(largest))
 
 
 def put_start(settings: Learner, hidden: torch.nn.Module, heads: torch.nn.Module) -> None:
@@ -221,6 +286,8 @@ def put_start(settings: Learner, hidden: torch.nn.Module, heads: torch.nn.Module
     folder = folder_of(str(settings.warm_start))
     assert folder is not None, "the settings refuse a policy that is not there"
     policy, actor = OnnxPolicy(folder), torch.nn.Sequential(OrderedDict(hidden=hidden, heads=heads))
+    if "memory" in policy.card:
+        raise PolicyError(f"agents.warm_start: {policy.name} is recurrent, and this learner is not; continue its run with resume=")
     stored = onnx.load(folder / POLICY_FILE).graph.initializer  # named by wwwserve.agents.policies.export as in `actor`
     weights = {weight.name: torch.from_numpy(onnx.numpy_helper.to_array(weight).copy()) for weight in stored}
     if {name: weight.shape for name, weight in weights.items()} != {name: own.shape for name, own in actor.state_dict().items()}:

@@ -34,6 +34,7 @@ from wwwserve.market.action import ACTION_NAMES, ACTION_NVEC, LEVELS, MASK_SIZE,
 from wwwserve.market.observation import OBSERVATION_NAMES, OBSERVATION_SIZE
 
 INPUT, OUTPUT = "observation", "logits"
+_MEMORY_INPUT, _MEMORY_OUTPUT = "memory", "next_memory"
 HEADS = len(ACTION_NVEC)
 CERTAIN = 1e4
 """A logit far above all others."""
@@ -177,11 +178,41 @@ class UniformPolicy:
         return _best(np.random.default_rng((self._seed, self.state)).random(allowed.shape), allowed)
 
 
+class _Memory:
+    """Hidden state of a recurrent network, one row per provider.
+
+    It advances once per `interval_s`, as in training, even if the policy is asked more often; 0: at every decision.
+    """
+
+    def __init__(self, size: int, interval_s: float) -> None:
+        self.size, self._interval_s = size, interval_s
+        self.proposed: np.ndarray | None = None  # by the latest pass through the network
+        self.reset(interval_s)
+
+    def reset(self, decision_interval_s: float) -> None:
+        self._stride = max(1, round(self._interval_s / decision_interval_s)) if decision_interval_s else 1
+        self.decisions = 0
+        self.rows: np.ndarray | None = None
+
+    def read(self, count: int) -> np.ndarray:
+        if self.rows is not None and len(self.rows) != count:
+            raise PolicyError(
+                f"observation must have a row for each of the {len(self.rows)} providers that the policy remembers, got {count}; "
+                "call reset() before a new episode"
+            )
+        return np.zeros((count, self.size), np.float32) if self.rows is None else self.rows
+
+    def advance(self) -> None:
+        if self.decisions % self._stride == 0:
+            self.rows = self.proposed
+        self.decisions += 1
+
+
 class OnnxPolicy:
     """A trained policy on disk: FOLDER/NAME/{policy.onnx, card.yaml}.
 
     Actions are sampled, as in training: the learned policy is a mixed strategy, and always taking the most probable levels performs
-    worse.
+    worse. A recurrent policy remembers each row from one `act` to the next, until `reset`.
     """
 
     def __init__(self, folder: str | Path, *, sample_seed: int | None = 0) -> None:
@@ -194,15 +225,40 @@ class OnnxPolicy:
         self.folder = Path(folder)
         self.name = self.folder.resolve().name
         self.card = read_card(self.folder)
-        self.state = 0  # draws so far: all that is remembered from one answer to the next
+        self._draws = 0
         self._seed = sample_seed
-        self._session = _open(self.folder / POLICY_FILE, self.card)
+        memory = self.card.get("memory")
+        self._memory = _Memory(memory["size"], memory["interval_s"]) if memory else None
+        self._model = _read_model(self.folder / POLICY_FILE, self.card)
+        self._session = _open(self.folder / POLICY_FILE, self.card, self._model)
         corners = [np.full(OBSERVATION_SIZE, value) for value in (0.0, 1.0, -1.0, 0.5)]
         slopes = [np.linspace(-1, 1, OBSERVATION_SIZE), np.linspace(1, -1, OBSERVATION_SIZE)]
         self.logits(np.stack([*corners, *slopes]))  # a weight that is not a number shows here
 
+    def __getstate__(self) -> dict[str, Any]:
+        """A pickle holds the network, so that a worker does not need the folder."""
+        return self.__dict__ | {"_session": None}
+
+    def __setstate__(self, attributes: dict[str, Any]) -> None:
+        self.__dict__.update(attributes)
+        self._session = _open(self.folder / POLICY_FILE, self.card, self._model)
+
+    @property
+    def state(self) -> Any:
+        """All that is remembered between two decisions: the number of draws, and the memory if there is one."""
+        return (self._draws, self._memory.decisions, self._memory.rows) if self._memory else self._draws
+
+    @state.setter
+    def state(self, state: Any) -> None:
+        if self._memory:
+            self._draws, self._memory.decisions, self._memory.rows = state
+        else:
+            self._draws = state
+
     def reset(self, decision_interval_s: float) -> None:
-        """See Policy.reset: nothing is remembered, and the draws go on."""
+        """See Policy.reset: the memory is cleared, and the draws go on."""
+        if self._memory:
+            self._memory.reset(decision_interval_s)
 
     def logits(self, observation: np.ndarray) -> NDArray[np.float32]:
         """Compute the logits of all three heads.
@@ -219,7 +275,11 @@ class OnnxPolicy:
             raise PolicyError(
                 f"{self.name}: observation must be finite, got {rows[row, entry]} in row {row}, {OBSERVATION_NAMES[entry]}"
             )
-        out: NDArray[np.float32] = self._session.run([OUTPUT], {INPUT: rows})[0]
+        out: NDArray[np.float32]
+        if self._memory:
+            out, self._memory.proposed = self._session.run(None, {INPUT: rows, _MEMORY_INPUT: self._memory.read(len(rows))})
+        else:
+            out = self._session.run([OUTPUT], {INPUT: rows})[0]
         if not np.isfinite(out).all():
             bad = out[~np.isfinite(out)][0]
             raise PolicyError(f"{self.folder / POLICY_FILE}: {OUTPUT} must be finite, got {bad}; export it again")
@@ -227,8 +287,10 @@ class OnnxPolicy:
 
     def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
         """See Policy.act; errors as in `logits`."""
-        levels = choose_levels(self.logits(observation), mask, None if self._seed is None else (self._seed, self.state + 1))
-        self.state += self._seed is not None
+        levels = choose_levels(self.logits(observation), mask, None if self._seed is None else (self._seed, self._draws + 1))
+        self._draws += self._seed is not None
+        if self._memory:
+            self._memory.advance()
         return levels
 
 
@@ -272,7 +334,7 @@ class MixedPolicy:
 
     def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
         """See Policy.act; the rows of all providers of all networks."""
-        out = self._default.act(observation, mask)
+        out = np.array(self._default.act(observation, mask))
         first = np.arange(0, len(observation), self._providers)[:, None]
         for policy, providers in self._parties:
             rows = (first + providers).reshape(-1)
@@ -355,8 +417,7 @@ def load_trained(folder: str | Path, *, sample_seed: int | None = 0) -> LoadedPo
     return LoadedPolicy(policy.name, "policy", "market", policy)
 
 
-def _open(path: Path, card: Mapping[str, Any]) -> Any:
-    """Open an ONNX file in one thread: a policy is too small for more, and a node has other work."""
+def _read_model(path: Path, card: Mapping[str, Any]) -> bytes:
     if not path.is_file():
         raise PolicyError(
             f"{path}: does not exist; a policy is a folder with {POLICY_FILE} and {CARD_FILE}, written by wwwserve train"
@@ -368,6 +429,11 @@ def _open(path: Path, card: Mapping[str, Any]) -> Any:
         raise PolicyError(
             f"{path}: is cut off or not the file of its card (sha256 {found[:12]}, card {str(expected)[:12]}); export it again"
         )
+    return content
+
+
+def _open(path: Path, card: Mapping[str, Any], content: bytes) -> Any:
+    """Open an ONNX file in one thread: a policy is too small for more, and a node has other work."""
     options = onnxruntime.SessionOptions()
     options.intra_op_num_threads = options.inter_op_num_threads = 1
     options.log_severity_level = 4
@@ -375,14 +441,16 @@ def _open(path: Path, card: Mapping[str, Any]) -> Any:
         session = onnxruntime.InferenceSession(content, options, providers=["CPUExecutionProvider"])
     except ORT_ERRORS as error:
         raise PolicyError(f"{path}: is not a whole ONNX file ({str(error).splitlines()[0]}); export it again") from error
-    for kind, nodes, name, width in (
-        ("input", session.get_inputs(), INPUT, OBSERVATION_SIZE),
-        ("output", session.get_outputs(), OUTPUT, MASK_SIZE),
+    for kind, nodes, name, width, memory in (
+        ("input", session.get_inputs(), INPUT, OBSERVATION_SIZE, _MEMORY_INPUT),
+        ("output", session.get_outputs(), OUTPUT, MASK_SIZE, _MEMORY_OUTPUT),
     ):
         shapes = [(node.name, node.type, node.shape[1:], isinstance(node.shape[0], int)) for node in nodes]
-        if shapes != [(name, "tensor(float)", [width], False)]:
+        widths = {name: width} | ({memory: card["memory"]["size"]} if "memory" in card else {})
+        if shapes != [(key, "tensor(float)", [size], False) for key, size in widths.items()]:
+            wanted = " and ".join(f"{key}, float of shape (n, {size})" for key, size in widths.items())
             got = ", ".join(f"{node.name} {node.type} {node.shape}" for node in nodes)
-            raise PolicyError(f"{path}: {kind} must be {name}, float of shape (n, {width}), got {got}; export it again")
+            raise PolicyError(f"{path}: {kind} must be {wanted}, got {got}; export it again")
     return session
 
 

@@ -129,7 +129,9 @@ def read_card(folder: Path) -> dict[str, Any]:
     for head in ACTION_NAMES:
         _expect(path, card, f"action.levels.{head}", list(ACTION_LEVELS[head]), way_out)
     if "memory" in card:
-        raise PolicyError(f"{path}: names a memory, and this build has no policies that remember; {way_out}")
+        size, interval_s = (entry_of(path, card, f"memory.{key}") for key in ("size", "interval_s"))
+        if not (isinstance(size, int) and 0 < size <= 65_536 and isinstance(interval_s, int | float) and 0 <= interval_s <= 1e7):
+            raise PolicyError(f"{path}: memory needs a size in [1, 65536] and interval_s >= 0, got {card['memory']}; {way_out}")
     return dict(card)
 
 

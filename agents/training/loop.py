@@ -149,7 +149,7 @@ class TrainingLoop:
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
         self._progress.__exit__(kind, error, trace)
-        if kind is KeyboardInterrupt and self.steps > self._saved_at:
+        if isinstance(error, KeyboardInterrupt) and (self.steps > self._saved_at or not self._path.exists()):
             self._save()
 
     def note(self, reward: float) -> None:
@@ -179,9 +179,9 @@ class TrainingLoop:
             self._save()
 
     def _save(self) -> None:
-        self._saved_at = self.steps
         states = {name: part.state_dict() for name, part in self._parts.items()}
         write_checkpoint(self._path, Checkpoint(self.steps, self.wall_s, self._tracker.id, states))
+        self._saved_at = self.steps
         self._on_save(self.steps, self.wall_s)
 
     def diverged(self) -> LearningError:

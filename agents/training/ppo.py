@@ -1,14 +1,17 @@
-"""Trains one policy for all providers with Stable-Baselines3's PPO or sb3-contrib's MaskablePPO."""
+"""Trains one policy for all providers with Stable-Baselines3's PPO or sb3-contrib's MaskablePPO and RecurrentPPO."""
 
 from collections.abc import Callable, Generator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 import torch
 from gymnasium import Space
-from sb3_contrib import MaskablePPO
+from sb3_contrib import MaskablePPO, RecurrentPPO
 from sb3_contrib.common.maskable.buffers import MaskableRolloutBuffer
+from sb3_contrib.common.recurrent.buffers import RecurrentRolloutBuffer
+from sb3_contrib.common.recurrent.type_aliases import RecurrentRolloutBufferSamples, RNNStates
 from stable_baselines3 import PPO
 from stable_baselines3.common.buffers import RolloutBuffer
 from stable_baselines3.common.callbacks import BaseCallback
@@ -21,14 +24,14 @@ from wwwserve.agents.policies.export import put_start
 from wwwserve.agents.training.advantages import above_copies
 from wwwserve.agents.training.levels import LevelsDistribution
 from wwwserve.agents.training.loop import Checkpoint, Probe, Trained, TrainingLoop, minibatch_rows, restore
-from wwwserve.agents.training.settings import SB3Learner
+from wwwserve.agents.training.settings import RecurrentLearner, SB3Learner
 from wwwserve.agents.training.tanh import Tanh
 from wwwserve.agents.training.tracker import Tracker
 from wwwserve.agents.training.view import View
 from wwwserve.agents.training.whitening import whitened
 from wwwserve.market.observation import AT
 
-Model = PPO | MaskablePPO
+Model = PPO | MaskablePPO | RecurrentPPO
 
 
 def learn(
@@ -78,10 +81,16 @@ def build(vec_env: VecEnv, settings: SB3Learner, seed: int) -> Model:
     start = settings.learning_rate
     masked = settings.name == "maskable_ppo"
     batch = getattr(vec_env, "batch", None)  # of a MarketVecEnv
-    kind: Any = MaskablePPO if masked else PPO
+    layout = {name: getattr(batch, name, 1) for name in ("networks", "copies")}
+    network = {"net_arch": list(settings.hidden), "activation_fn": Tanh, **_features(settings.observation)}
+    kind: Any
+    if isinstance(settings, RecurrentLearner):
+        kind, network["lstm_hidden_size"] = partial(RecurrentPPO, "MlpLstmPolicy"), settings.lstm_size
+    else:
+        kind, rollouts = (MaskablePPO, PresentMaskedRollouts) if masked else (PPO, PresentRollouts)
+        kind = partial(kind, "MlpPolicy", rollout_buffer_class=rollouts, rollout_buffer_kwargs=layout)
     rewards = ScaledRewards(vec_env, settings.reward_scale, settings.gamma)
     model: Model = kind(
-        "MlpPolicy",
         rewards,
         learning_rate=start if settings.schedule == "constant" else lambda left: max(0.0, left) * start,
         n_steps=settings.rollout,
@@ -93,13 +102,17 @@ def build(vec_env: VecEnv, settings: SB3Learner, seed: int) -> Model:
         ent_coef=settings.ent_coef,
         vf_coef=settings.vf_coef,
         max_grad_norm=settings.max_grad_norm,
-        rollout_buffer_class=PresentMaskedRollouts if masked else PresentRollouts,
-        rollout_buffer_kwargs={name: getattr(batch, name, 1) for name in ("networks", "copies")},
-        policy_kwargs={"net_arch": list(settings.hidden), "activation_fn": Tanh, **_features(settings.observation)},
+        policy_kwargs=network,
         seed=seed,
         device="cpu",
     )
-    rewards.policy = model.policy
+    if isinstance(settings, RecurrentLearner):  # RecurrentPPO takes no buffer class
+        spaces, states = (model.observation_space, model.action_space), (settings.rollout, 1, model.n_envs, settings.lstm_size)
+        model.rollout_buffer = _PresentSequences(
+            settings.rollout, *spaces, states, "cpu", settings.gae_lambda, settings.gamma, model.n_envs, **layout
+        )
+    else:
+        rewards.policy = model.policy
     model.policy.action_dist = LevelsDistribution()
     model.set_logger(Logger(folder=None, output_formats=[]))  # SB3's own would make a folder in the temporary directory
     return model
@@ -180,6 +193,23 @@ class PresentRollouts(RolloutBuffer):
 
 class PresentMaskedRollouts(PresentRollouts, MaskableRolloutBuffer):
     """The same with action masks."""
+
+
+class _PresentSequences(PresentRollouts, RecurrentRolloutBuffer):
+    """The same for an LSTM: a minibatch holds whole rollouts of providers, with the steps of absence masked."""
+
+    def get(self, batch_size: int | None = None) -> Generator[Any, None, None]:
+        present = self.observations[..., AT.online] > 0.0
+        if present.sum(axis=0).max() < 2:
+            present[:] = True
+        slots = np.flatnonzero(present.sum(axis=0) > 1)  # advantages are normalised, which takes two
+        parts = self.buffer_size * self.n_envs // batch_size if batch_size else 1
+        columns = self.observations, self.actions, self.values, self.log_probs, self.advantages, self.returns, self.episode_starts
+        states = self.hidden_states_pi, self.cell_states_pi, self.hidden_states_vf, self.cell_states_vf
+        for part in np.array_split(slots[torch.randperm(len(slots)).numpy()], min(parts, len(slots))):
+            *rows, starts, mask = (torch.from_numpy(one[:, part]).transpose(0, 1).flatten(0, 1) for one in (*columns, present))
+            first = tuple(torch.from_numpy(state[0][:, part]) for state in states)
+            yield RecurrentRolloutBufferSamples._make([*rows, RNNStates(first[:2], first[2:]), starts, mask])
 
 
 class _Watch(BaseCallback):

@@ -22,6 +22,8 @@ from hydra.core.hydra_config import HydraConfig
 from hydra.errors import CompactHydraException
 from omegaconf import DictConfig
 
+from wwwserve.agents._signals import exit_status, interrupt_on_sigterm
+from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.training.settings import Agents, Fixed, Learner, MappoLearner, Tracking
 from wwwserve.conf import FOLDER, ConfigError, read_yaml
 from wwwserve.conf.command_line import parser
@@ -131,6 +133,8 @@ def main(arguments: Sequence[str] | None = None, command: str = "wwwserve train"
     try:
         overrides = resumed(given.overrides)
         runs = list(configure_each(RunConfig, overrides)) if given.multirun else [configure(RunConfig, overrides)]
+        for run in () if given.cfg else runs:
+            _check_fits(run)
     except ConfigError as error:
         line.exit(2, f"{error}\n")
     if given.cfg:
@@ -203,10 +207,10 @@ def job(config: DictConfig) -> float:
         return train(checked(RunConfig, config, HydraConfig.get()), folder, command=shlex.join(["wwwserve", "train", *words])).score
     except (ConfigError, CheckpointError, LearningError) as error:
         raise CompactHydraException(str(error)) from None
-    except KeyboardInterrupt:
+    except KeyboardInterrupt as stop:
         way_on = f"; go on by: wwwserve train {shlex.quote(f'resume={folder}')}" if (folder / CHECKPOINT_FILE).exists() else ""
         sys.stderr.write(f"stopped{way_on}\n")
-        sys.exit(STOPPED)
+        sys.exit(exit_status(stop))
 
 
 def train(
@@ -222,6 +226,7 @@ def train(
     command  that does this run again, for the policy's card
     errors   ConfigError, CheckpointError, LearningError; a failed run is marked so in its tracker
     """
+    _check_fits(run)
     resumed = None
     if run.resume:
         from wwwserve.agents.training.loop import read_checkpoint
@@ -238,12 +243,26 @@ def train(
         tracker = WatchedTracker(tracker, watch)
     failed = True
     try:
-        with _torch_cache(folder / "torch"):
+        with interrupt_on_sigterm(), _torch_cache(folder / "torch"):
             result = _run(run, folder, tracker, resumed, command)
         failed = False
         return result
     finally:
         tracker.finish(failed=failed)
+
+
+def _check_fits(run: RunConfig) -> None:
+    """Refuse, before it trains, a run that has no demand or does not fit in memory."""
+    from wwwserve.agents.evaluation.episodes import _check_size
+    from wwwserve.agents.policies.registry import KINDS
+    from wwwserve.envs import _memory, tables
+    from wwwserve.market.observation import OBSERVATION_SIZE
+
+    _check_size(run, "eval_seeds", run.eval_seeds, 1 + len(KINDS))
+    if isinstance(run.agents, Learner):
+        rollout = 3 * 4 * OBSERVATION_SIZE * run.agents.rollout * run.env.population  # float32, copied twice for minibatches
+        network = tables._network_bytes(run.env, run.market, run.profiles, record=False)
+        _memory.require(f"with agents.rollout={run.agents.rollout}, agents.networks", run.agents.networks, network + rollout)
 
 
 @contextmanager
@@ -283,7 +302,7 @@ def _run(run: RunConfig, folder: Path, tracker: "Tracker", resumed: "Checkpoint 
     from wwwserve.agents.policies.policy import load, load_trained
     from wwwserve.agents.policies.registry import KINDS
 
-    (folder / "config.yaml").write_text(yaml.safe_dump(asdict(run), sort_keys=False), encoding="utf-8")
+    write_whole(folder / "config.yaml", yaml.safe_dump(asdict(run), sort_keys=False).encode())
     policy, steps, wall_s = None, 0, 0.0
     if isinstance(run.agents, Learner):
         policy, steps, wall_s = _learn(run, run.agents, folder, tracker, resumed, command)

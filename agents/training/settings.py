@@ -72,6 +72,19 @@ class SB3Learner(Learner):
 
 
 @dataclass(frozen=True)
+class RecurrentLearner(SB3Learner):
+    """RecurrentPPO of sb3-contrib."""
+
+    name: Literal["recurrent_ppo"]  # type: ignore[assignment]
+    lstm_size: Annotated[int, Range(1, 4096, "units")]
+
+    def __post_init__(self) -> None:
+        if self.warm_start is not None:
+            raise ValueError(f"warm_start must be null for recurrent_ppo, got {self.warm_start}; continue a run with resume=")
+        super().__post_init__()
+
+
+@dataclass(frozen=True)
 class LeagueSettings:
     """Opponents in the training: past selves and named policies."""
 
@@ -141,7 +154,7 @@ class LocalTracking:
     name: Literal["tensorboard", "none"]
 
 
-Agents = Annotated[SB3Learner | MappoLearner | Baseline | Fixed, Field(discriminator="name")]
+Agents = Annotated[SB3Learner | RecurrentLearner | MappoLearner | Baseline | Fixed, Field(discriminator="name")]
 """One file of conf/agents; its `name` says which kind it is."""
 Tracking = Annotated[Wandb | LocalTracking, Field(discriminator="name")]
 """One file of conf/tracking."""
@@ -153,14 +166,15 @@ def _check_opponent(name: str) -> None:
 
     try:
         found = find(name)
-        if found.folder:
-            read_card(found.folder)
+        card = read_card(found.folder) if found.folder else {}
     except PolicyError as error:
         raise ValueError(f"pool names {name}: {str(error).removeprefix('policies: ')}") from None
     if found.dispatch != "market":
         raise ValueError(
             f"pool names {name}, a central scheduler, which cannot control single providers; name a policy, such as paper"
         )
+    if "memory" in card:
+        raise ValueError(f"pool names {name}, which is recurrent, and a league keeps no memory for opponents; name another policy")
     if name == "time_only":
         raise ValueError(
             "pool names time_only, which needs the time of the episode, and a league does not provide it; name another policy"

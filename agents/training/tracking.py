@@ -72,9 +72,12 @@ class MetricsFile:
     def __init__(self, path: Path) -> None:
         """Continue the file at `path`, if a run that is resumed there has left one."""
         self._path, self._columns = path, ["agent_steps"]
-        if path.exists():
-            with path.open(newline="", encoding="utf-8") as text:
-                self._columns = next(csv.reader(text))
+        content = path.read_bytes() if path.exists() else b""
+        if whole := content.rfind(b"\n") + 1:  # a killed run may have left half a line
+            os.truncate(path, whole)
+            self._columns = next(csv.reader(content[:whole].decode().splitlines()))
+        else:
+            path.unlink(missing_ok=True)
 
     def log(self, values: Mapping[str, float], step: int) -> None:
         """Append a row; new names become new columns, empty in the rows before."""

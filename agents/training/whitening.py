@@ -24,15 +24,16 @@ SLOWEST = 0.1
 class _Whitening:
     """Statistics of one layer's inputs, and the change of coordinates around a gradient step."""
 
-    def __init__(self, layer: nn.Linear) -> None:
-        self.layer, self.steps = layer, 0
-        self.mean = torch.zeros(layer.in_features)
-        self.square = torch.zeros(layer.in_features, layer.in_features)
-        self.matrix = torch.eye(layer.in_features)  # white inputs are (inputs - mean) @ matrix
-        self.before = layer.weight.detach().clone()
+    def __init__(self, weight: Tensor, bias: Tensor) -> None:
+        self.weight, self.bias, self.steps = weight, bias, 0
+        inputs = weight.shape[1]
+        self.mean = torch.zeros(inputs)
+        self.square = torch.zeros(inputs, inputs)
+        self.matrix = torch.eye(inputs)  # white inputs are (inputs - mean) @ matrix
+        self.before = weight.detach().clone()
 
-    def observe(self, _layer: nn.Module, arguments: tuple[Tensor]) -> None:
-        (inputs,) = arguments
+    def observe(self, _layer: nn.Module, arguments: tuple[Tensor, ...]) -> None:
+        inputs = arguments[0]
         if not torch.is_grad_enabled() or self.steps % EVERY or not inputs.isfinite().all():
             return
         rows = inputs.detach().flatten(0, -2)
@@ -47,16 +48,16 @@ class _Whitening:
 
     @torch.no_grad()
     def before_step(self, *_: object) -> None:
-        weight, bias = self.layer.weight, self.layer.bias
+        weight, bias = self.weight, self.bias
         assert weight.grad is not None and bias.grad is not None
         weight.grad = (weight.grad - bias.grad.outer(self.mean)) @ self.matrix
         self.before.copy_(weight)
 
     @torch.no_grad()
     def after_step(self, *_: object) -> None:
-        step = (self.layer.weight - self.before) @ self.matrix.T
-        self.layer.weight.copy_(self.before + step)
-        self.layer.bias.sub_(step @ self.mean)
+        step = (self.weight - self.before) @ self.matrix.T
+        self.weight.copy_(self.before + step)
+        self.bias.sub_(step @ self.mean)
         self.steps += 1
 
 
@@ -69,11 +70,12 @@ def _eigh(matrix: Tensor) -> list[Tensor]:
 
 @contextmanager
 def whitened(network: nn.Module, optimizer: torch.optim.Optimizer, *, enabled: bool = True) -> Iterator[None]:
-    """Whiten the steps that `optimizer` takes for the linear layers of `network`."""
+    """Whiten the steps that `optimizer` takes for the linear layers and LSTM inputs of `network`."""
     with ExitStack() as hooks:
         for layer in network.modules():
-            if enabled and isinstance(layer, nn.Linear) and layer.bias is not None:
-                one = _Whitening(layer)
+            if enabled and isinstance(layer, nn.Linear | nn.LSTM) and layer.bias is not None:
+                names = ("weight", "bias") if isinstance(layer, nn.Linear) else ("weight_ih_l0", "bias_ih_l0")
+                one = _Whitening(*map(layer.get_parameter, names))
                 hooks.enter_context(layer.register_forward_pre_hook(one.observe))
                 hooks.enter_context(optimizer.register_step_pre_hook(one.before_step))
                 hooks.enter_context(optimizer.register_step_post_hook(one.after_step))

@@ -5,8 +5,10 @@ decision_interval_s: 5      # s between decisions; training may use another inte
 min_providers: null         # fewest in an episode, drawn anew each time; null = all
 mix_s: 450                  # s in which the mix of kinds of requests moves to another
 tick_s: 1                   # s between periodic updates of stake, deadlines and waiting requests
-max_requests: 8192          # requests that a network can hold; more are refused, which counts as a failure
-max_duels: 256              # duels within duel_timeout_s
+request_slots: 8192         # requests that a network can hold at least; the table is larger where the demand needs it
+duel_slots: 256             # the same for duels within duel_timeout_s
+max_requests: null          # another, fixed size instead of request_slots; further requests fail, with a warning
+max_duels: null             # the same for duel_slots; further duels are skipped, with a warning
 length_forecast_sigma: 0.5  # sigma of the length predictor's log error; null = forecasts are max_tokens
 engine_jitter: 0.1          # engine coefficients vary by +- this an episode: the gap between simulator and hardware
 reward:

@@ -10,7 +10,7 @@
 defaults: [_paper]
 name: ablation
 arrivals_until_s: 800
-max_duels: 512
+duel_slots: 512
 providers:
   - count: 1                             # asks only: one request every 4 s, 200 in all
     profiles: [rtx6000ada_qwen3_8b]

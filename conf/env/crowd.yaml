@@ -1,8 +1,8 @@
 # 64 providers of the default market, on hardware that it does not have: for policies that have learned elsewhere
 defaults: [_base, _world, _tiers]
 name: crowd
-max_requests: 32768
-max_duels: 64
+request_slots: 32768
+duel_slots: 64
 providers:
   - count: 64
     profiles: [h100_qwen3_8b, h100_qwen3_32b, h200_qwen3_32b, rtxpro6000_qwen3_32b, l4_qwen3_4b, l40s_qwen3_8b]

@@ -5,7 +5,7 @@ defaults: [_paper]
 name: duel-quality
 horizon_s: 1500
 arrivals_until_s: 1200
-max_duels: 512
+duel_slots: 512
 providers:
   - count: 1  # the asker: twice what it could answer itself
     profiles: [rtx3090_qwen3_8b]

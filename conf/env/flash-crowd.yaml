@@ -1,7 +1,7 @@
 # A flash crowd: everybody's load is light, but for two minutes in which two of eight are asked far more than they can do
 defaults: [_base, _lab, _tiers]
 name: flash-crowd
-max_duels: 128
+duel_slots: 128
 providers:
   - count: 2  # struck by the crowd
     profiles: &hardware [a100_qwen3_8b, a100_qwen3_4b, l40s_qwen3_4b, rtx6000ada_qwen3_4b, rtxpro6000_qwen3_8b, rtx4090_qwen3_4b, rtx3090_qwen3_4b]

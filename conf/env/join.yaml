@@ -3,8 +3,8 @@
 defaults: [_paper]
 name: join
 arrivals_until_s: 900
-max_requests: 512
-max_duels: 64
+request_slots: 512
+duel_slots: 64
 providers:
   - count: 1  # too much for one
     profiles: [rtx6000ada_qwen3_8b]

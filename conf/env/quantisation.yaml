@@ -7,8 +7,8 @@ defaults: [_paper]
 name: quantisation
 horizon_s: 1500
 arrivals_until_s: 1200
-max_requests: 2048
-max_duels: 1024
+request_slots: 2048
+duel_slots: 1024
 providers:
   - count: 1                             # the asker: it only asks
     profiles: [rtx6000ada_qwen3_8b]

@@ -2,7 +2,7 @@
 defaults: [_base, _world]
 name: three-tiers
 min_providers: 3
-max_duels: 64
+duel_slots: 64
 workloads:                        # the first kind that a provider names is the one by whose size its load is stated
   interactive: {lengths: reasoning, slo_s: 35, max_tokens: 2048, service_tier: priority}
   standard: {lengths: reasoning, slo_s: 120, max_tokens: 4096, service_tier: default}

@@ -4,8 +4,8 @@ name: tiny
 horizon_s: 60
 arrivals_until_s: 45
 decision_interval_s: 1
-max_requests: 256
-max_duels: 32
+request_slots: 256
+duel_slots: 32
 reward: {credit: 0.5}
 workloads: {reasoning: {lengths: reasoning, slo_s: 10, max_tokens: 2048, service_tier: default}}
 providers:

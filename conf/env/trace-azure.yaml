@@ -5,7 +5,7 @@ defaults: [_base, _lab]
 name: trace-azure
 horizon_s: 720
 arrivals_until_s: 600
-max_requests: 2048
+request_slots: 2048
 reward: {credit: 0.5}
 workloads: {chat: {lengths: chat, slo_s: 40, max_tokens: 1024, service_tier: default}}  # 1,000 tokens is the longest answer of the trace
 providers:

@@ -6,8 +6,8 @@ defaults: [_base, _lab]
 name: trace-servegen
 horizon_s: 2000
 arrivals_until_s: 1800
-max_requests: 4096
-max_duels: 512
+request_slots: 4096
+duel_slots: 512
 reward: {credit: 0.5}
 workloads: {reasoning: {lengths: reasoning, slo_s: 60, max_tokens: 8192, service_tier: default}}  # lengths come from the trace
 providers:

@@ -3,7 +3,7 @@
 #           are none, priority, priority with little effort, flex, flex with little effort
 defaults: [wwwserve]
 name: trust
-max_duels: 4096  # so that a market fights all the duels that its rate asks for
+duel_slots: 4096
 low_effort:
   tokens: 0.2   # share of an answer's tokens that it takes
   right: 0.2    # share of such answers that are right; a wrong one counts as missed

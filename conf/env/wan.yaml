@@ -5,7 +5,7 @@ defaults: [_base]
 name: wan
 horizon_s: 720
 arrivals_until_s: 600
-max_requests: 4096
+request_slots: 4096
 reward: {credit: 0.5}
 delay_s:  # s, one way: half of a round trip between cloud regions of these places, to about a tenth
   virginia: {virginia: 0.001, oregon: 0.0325, frankfurt: 0.045, singapore: 0.11, sydney: 0.1, saopaulo: 0.0575}

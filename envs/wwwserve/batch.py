@@ -4,8 +4,10 @@ Rewards, observations and masks are written into arrays that stay the same from 
 """
 
 import sys
+import warnings
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from itertools import pairwise
 from typing import Any
 
@@ -13,7 +15,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from wwwserve.conf import ConfigError, import_named
-from wwwserve.envs import tables
+from wwwserve.envs import _memory, tables
 from wwwserve.envs.scenario import Scenario, check
 from wwwserve.envs.state import NETWORK_SIM, REQUEST_LOG, STATE, World, allocate
 from wwwserve.envs.step import PARTS, first_illegal_action, reset_networks, step_networks
@@ -23,6 +25,7 @@ from wwwserve.market.jit import compiled as compile_rule
 from wwwserve.market.market_config import MICRO, MarketConfig, put
 from wwwserve.market.observation import OBSERVATION_SIZE
 from wwwserve.market.profile import EngineProfile
+from wwwserve.market.protocol import SPARE
 from wwwserve.market.rng import derive_key
 
 COUNTERS = ("offers_made", "offers_accepted", "offers_received", "offers_declined", "duels_won", "duels_lost")
@@ -41,7 +44,8 @@ class BatchedMarket:
     copies     as many networks in a row meet the same users, crashes and delays; it divides `networks`
     threads    threads that share the networks of a step; 1 is fastest unless measured otherwise (benchmarks.simulator)
     compiled   False runs the rules as plain Python, which a debugger can follow: the same results, some hundred times slower
-    errors     ValueError for impossible arguments
+    first_network  index i of the first network, to run the networks of a seed in several batches
+    errors     ValueError for impossible arguments, and for more networks than fit in memory
     """
 
     def __init__(
@@ -59,33 +63,33 @@ class BatchedMarket:
         copies: int = 1,
         threads: int = 1,
         compiled: bool = COMPILED,
+        first_network: int = 0,
     ) -> None:
         for name, value, low in (("networks", networks, 1), ("seed", seed, 0), ("threads", threads, 1), ("copies", copies, 1)):
             if value < low:
                 raise ValueError(f"Batch: {name} must be >= {low}, got {value}")
+        if first_network < 0 or first_network % copies:
+            raise ValueError(f"Batch: first_network must be >= 0 and a multiple of copies = {copies}, got {first_network}")
         if networks % copies:
             raise ValueError(f"Batch: copies must divide networks, got {copies} and {networks}")
         check(scenario, profiles)
-        self._made_of = {"scenario": scenario, "terms": terms, "profiles": profiles, "networks": networks, "record": record}
+        self._made_of: dict[str, Any] = {"scenario": scenario, "terms": terms, "profiles": profiles, "networks": networks}
         self._made_of |= {
+            "record": record,
             "dispatch": dispatch,
             "autoreset": autoreset,
             "stagger": stagger,
             "copies": copies,
             "threads": threads,
             "compiled": compiled,
+            "first_network": first_network,
         }
         self.scenario, self.terms = scenario, terms
         self.networks, self.providers = networks, scenario.population
         self.steps_per_episode = scenario.steps
         self.autoreset, self.stagger, self.copies = autoreset, stagger, copies
-        log = tables.most_requests(scenario, profiles) if record else 0
-        static = tables.static_tables(scenario, terms, profiles, networks, dispatch, log, compiled)
-        sizes = {"requests": scenario.max_requests, "events": 2 * scenario.max_requests + scenario.max_duels}
-        self.world: World = allocate(
-            static, networks=networks, providers=self.providers, duels=scenario.max_duels, log=log, compiled=compiled, **sizes
-        )
-        put(self.world.setting[0], "autoreset", int(autoreset))
+        self._copied = False  # and not seeded since
+        self._allocate(scenario)
         rules: list[Any] = [reset_networks, step_networks, first_illegal_action]
         self._reset_networks, self._step_networks, self._first_illegal_action = map(compile_rule, rules) if compiled else rules
         function = scenario.reward.function
@@ -95,6 +99,32 @@ class BatchedMarket:
         bounds = np.linspace(0, networks, min(threads, networks) + 1).astype(int).tolist()
         self._shares = list(pairwise(bounds))
         self.reset(seed)
+
+    def _allocate(self, scenario: Scenario) -> None:
+        profiles, record, dispatch, compiled = (self._made_of[key] for key in ("profiles", "record", "dispatch", "compiled"))
+        terms, networks = self.terms, self.networks
+        _memory.require("networks", networks, tables._network_bytes(scenario, terms, profiles, record))
+        log = tables.most_requests(scenario, profiles) if record else 0
+        static = tables.static_tables(scenario, terms, profiles, networks, dispatch, log, compiled)
+        sizes = tables._sizes(scenario, terms, profiles)
+        self.world: World = allocate(static, networks=networks, providers=self.providers, log=log, compiled=compiled, **sizes)
+        put(self.world.setting[0], "autoreset", int(self.autoreset))
+        # Slots are first used in order, so the last usable one holds a prompt only if its table has been full.
+        self._last_slots = {
+            name: (sizes[name], table[sizes[name] - 1 - spare :: sizes[name]])
+            for name, table, spare in (("requests", self.world.request, SPARE), ("duels", self.world.duel, 0))
+        }
+
+    def _warn_of_full_tables(self) -> None:
+        for name, (size, last) in list(self._last_slots.items()):
+            if np.count_nonzero(last["prompt_tokens"] if hasattr(last, "dtype") else [slot.prompt_tokens for slot in last]):
+                del self._last_slots[name]
+                warnings.warn(
+                    f"env={self.scenario.name}: the simulator's table of {size} {name} is full, so further {name} are dropped "
+                    f"and results are biased; raise env.max_{name}, for example to {4 * size}",
+                    RuntimeWarning,
+                    stacklevel=3,
+                )
 
     def _make_arrays(self) -> None:
         everyone = self.networks * self.providers
@@ -113,9 +143,16 @@ class BatchedMarket:
 
     def reset(self, seed: int | None = None) -> None:
         """Start new episodes: the first ones of `seed`, or, without a seed, the next ones of the seed in use."""
+        if seed is None and self._copied:
+            warnings.warn(
+                "reset: all copies of a seeded environment play the same episodes; call reset(seed=...) with a different seed "
+                "for each copy, or copy the environment before you seed it",
+                stacklevel=2,
+            )
+        self._copied = False
         if seed is not None:
             for n in range(self.networks):
-                put(self.world.net[n], "base_key", derive_key(seed, n // self.copies))
+                put(self.world.net[n], "base_key", derive_key(seed, (self._made_of["first_network"] + n) // self.copies))
                 put(self.world.net[n], "episode", 0)
         self._reset_networks(self.world, 0, self.networks, self._observations, self._masks)
         if self.stagger and seed is not None:
@@ -153,6 +190,7 @@ class BatchedMarket:
         else:
             for done in [self._pool.submit(self._step_share, first, last, flat) for first, last in self._shares]:
                 done.result()
+        self._warn_of_full_tables()
         if self._reward_function is not None:
             self._reward_by(self._reward_function)
 
@@ -225,6 +263,10 @@ class BatchedMarket:
 
         errors   ValueError naming the first array that does not fit
         """
+        slots = [len(state.get(name, ())) // self.networks for name in ("request", "duel")]
+        sized = len(self.world.request) + len(self.world.duel) > self.networks * sum(slots)
+        if sized and slots == [self.scenario.max_requests, self.scenario.max_duels] and len(state["node"]) == self._rewards.size:
+            self._allocate(replace(self.scenario, request_slots=None, duel_slots=None))  # saved with fixed tables, as by 0.2.0
         mine = self.save()
         state = {name: _with_new_fields(array, mine[name].dtype) if name in mine else array for name, array in state.items()}
         for name, array in mine.items():
@@ -270,4 +312,5 @@ def _revive(made_of: dict[str, Any], state: dict[str, NDArray[Any]]) -> BatchedM
     """Make a batch from its arguments and a saved state."""
     batch = BatchedMarket(**made_of)
     batch.restore(state)
+    batch._copied = True
     return batch

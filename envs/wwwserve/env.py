@@ -72,6 +72,10 @@ profile, region and rates from the scenario's choices, and how the mix of kinds 
 coefficients. `reset(seed=s)` starts the first episode of seed s, the same on every machine and in every interface;
 `reset()` starts the next episode of the current seed, or of a random seed if none was given. `options` are ignored.
 
+A copy or pickle of a seeded environment has the same future, and warns when it is reset without a seed. With SuperSuit's
+`concat_vec_envs_v1`, which makes such copies, call `reset(seed=s)` on the vector environment (for Stable-Baselines3, on its
+`venv`), or do not seed the original.
+
 The scenario sets an `endowment` for each group of providers. `wealth` multiplies the initial credit and stake of the market's
 terms. `engine` is the share of the profile's engine that a provider has. Providers of the same `coalition` vote for each other as
 judges. A share below 1 models one of several identities with a common engine: it gets that share of the KV blocks, requests and
@@ -116,9 +120,15 @@ while env.agents:
 
 `render_mode`: None, "ansi" (a table as text), "human" (the table, live in the terminal), "rgb_array" (a picture of 960 x 640)
 
+`fixed_tables`: True keeps the simulator's tables of requests and duels at the scenario's `request_slots` and `duel_slots`; False
+sizes them by the demand. A full table biases results and raises a `RuntimeWarning`
+
 ### Version history
 
-* v0: first version
+An id keeps its episodes: the same seed and actions give the same rewards in every release.
+
+* v0 (0.2.0): `fixed_tables=True`. For the episodes that this id had in 0.1.0 (commit 2a9b608), pass
+  `market=dataclasses.replace(wwwserve.terms("wwwserve"), most_losses=0)`
 """
 
 import math
@@ -179,6 +189,7 @@ class MarketView:
         invalid_action: str = "noop",
         max_cycles: int | None = None,
         render_mode: str | None = None,
+        fixed_tables: bool = False,
     ) -> None:
         for name, value in (("actions", actions), ("mask", mask), ("invalid_action", invalid_action)):
             if value not in CHOICES[name]:
@@ -192,6 +203,8 @@ class MarketView:
                 chosen = replace(chosen, decision_interval_s=decision_interval_s)
             except ValueError as error:
                 raise ValueError(f"wwwserve/market-v0: {error}") from None
+        if fixed_tables:
+            chosen = replace(chosen, request_slots=None, duel_slots=None)
         profiles = config_files.profiles(chosen.profile_names)
         self.batch = BatchedMarket(chosen, terms, profiles, networks=1, autoreset=False)
         self.render_mode = render_mode
@@ -256,10 +269,11 @@ class MarketView:
         """Start the first episode of a seed; without a seed, the next episode of the current or of a random one."""
         if seed is not None and seed < 0:
             raise ValueError(f"wwwserve/market-v0: seed must be >= 0, got {seed}")
-        if seed is None and not self._seeded:
+        self._seeded = self._seeded or seed is not None
+        if not self._seeded:
             seed = secrets.randbits(31)
         self.batch.reset(seed)
-        self._seeded, self._cycles = True, 0
+        self._cycles = 0
         self._invalid = [False] * len(self.possible_agents)
         self.agents = self.possible_agents[:]
         if self._renderer is not None:

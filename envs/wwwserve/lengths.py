@@ -1,5 +1,6 @@
 """Request lengths as quantile tables: the files of the folder `lengths`, which tests check."""
 
+from functools import cache
 from importlib import resources
 
 import numpy as np
@@ -17,6 +18,11 @@ def load(name: str) -> np.ndarray:
 
     returns   (rows, 3) float64: p (share of requests, from 0 to 1, rising), prompt tokens, output tokens (quantiles, >= 1)
     """
+    return _read(name).copy()
+
+
+@cache
+def _read(name: str) -> np.ndarray:
     lines = (FOLDER / f"{name}.csv").read_text(encoding="utf-8").splitlines()
     _header, *rows = (line for line in lines if not line.startswith("#"))
     return np.loadtxt(rows, delimiter=",")

@@ -16,6 +16,7 @@ Share = Annotated[float, Range(0.0, 1.0, "share")]
 Weight = Annotated[float, Range(0.0, 1e6, "reward")]
 Rate = Annotated[float, Range(0.0, 1000.0, "rate")]
 Count = Annotated[int, Range(1, 100_000, "count")]
+_Slots = Annotated[int, Range(4, 100_000_000, "requests")]
 SEGMENTS = 24
 """Most segments of constant rate in a provider's schedule."""
 LEAST_BLOCKS = 8
@@ -150,8 +151,8 @@ class Scenario:
     min_providers: Annotated[int, Range(1, 4096, "providers")] | None  # fewest in an episode, drawn anew each time; null = all
     mix_s: Span  # time in which the mix of workloads moves to the next random mix
     tick_s: Span  # interval of periodic work: stake, deadlines, queue reviews, the paper's rules
-    max_requests: Annotated[int, Range(4, 1_000_000, "requests")]  # requests that a network can hold
-    max_duels: Count  # duels a network can have within duel_timeout_s
+    max_requests: _Slots | None  # requests that a network can hold; null = request_slots
+    max_duels: Count | None  # duels a network can have within duel_timeout_s; null = duel_slots
     length_forecast_sigma: Annotated[float, Range(0.0, 3.0, "sigma")] | None  # of the length predictor; null: forecast = max_tokens
     engine_jitter: Share  # engine coefficients vary by +- this an episode
     reward: Reward
@@ -159,6 +160,8 @@ class Scenario:
     workloads: dict[str, WorkloadClass]
     providers: list[Group]
     low_effort: LowEffort | None = None
+    request_slots: _Slots | None = None  # least size of a table that is sized by the demand, unless max_requests differs
+    duel_slots: Count | None = None  # likewise, for max_duels
 
     @property
     def steps(self) -> int:
@@ -176,6 +179,9 @@ class Scenario:
         return {name for group in self.providers for name in group.profiles}
 
     def __post_init__(self) -> None:
+        for key, slots in (("max_requests", "request_slots"), ("max_duels", "duel_slots")):
+            object.__setattr__(self, key, getattr(self, key) or getattr(self, slots))
+            require(getattr(self, key) is not None, f"{key} must be a number where {slots} is null, got null")
         horizon_s, decision_interval_s, tick_s = self.horizon_s, self.decision_interval_s, self.tick_s
         require(
             _divides(tick_s, decision_interval_s) and _divides(decision_interval_s, horizon_s),
@@ -218,7 +224,7 @@ def check(scenario: Scenario, profiles: Mapping[str, EngineProfile]) -> None:
         _check_names(f"providers.{i}.profiles", group.profiles, profiles)
         if group.demand.trace is not None:
             try:
-                traces.deal(group.demand.trace, group.count)
+                traces._played(group.demand.trace, group.count, until_s)
             except ValueError as error:
                 raise ValueError(f"providers.{i}.demand.trace cannot be used: {error}") from None
         owned = [profiles[name] for name in group.profiles]

@@ -8,7 +8,7 @@ import numpy as np
 
 from wwwserve.envs import lengths, traces
 from wwwserve.envs.scenario import Burst, Group, LowEffort, Scenario, WorkloadClass
-from wwwserve.envs.state import PROVIDER_SPEC, QUANTILE, SIM_CONFIG, TRACE, WORKLOAD_CLASS
+from wwwserve.envs.state import PROVIDER_SPEC, QUANTILE, SIM_CONFIG, STATE, TRACE, WORKLOAD_CLASS
 from wwwserve.market import provider
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.jit import COMPILED, allocate_records, copy_into, to_array
@@ -19,6 +19,8 @@ from wwwserve.market.provider import PROVIDER
 from wwwserve.market.queues import NEVER
 
 DISPATCHES = ("market", "paper_central", "central", "omniscient")
+_BACKLOG = 8192
+"""Most slots per provider that demand adds to a table: a longer episode does not need larger ones."""
 
 
 def static_tables(
@@ -44,14 +46,13 @@ def static_tables(
         for key, table, wanted in options:
             values |= {f"{key}_first": len(choice), f"{key}_count": len(wanted)}
             choice += [table.index(name) for name in wanted]
-        dealt = traces.deal(group.demand.trace, group.count) if group.demand.trace else [np.zeros((0, 3))] * group.count
-        for mine in dealt:
+        for mine in _trace_rows(scenario, group):
             values |= {"trace_first": sum(map(len, trace_rows)), "trace_count": len(mine)}
             _fill_spec(spec[len(trace_rows)], values, group.demand.schedule)
             trace_rows.append(mine)
     tables = _length_tables([scenario.workloads[name].lengths for name in kinds])
     made = {
-        "setting": _setting(scenario, networks, dispatch, log, tables.shape[1]),
+        "setting": _setting(scenario, networks, dispatch, log, tables.shape[1], _sizes(scenario, terms, profiles)),
         "terms": to_array(to_record(terms, scenario.population), TERMS),
         "spec": spec,
         "choice": np.array(choice, np.int64),
@@ -133,7 +134,7 @@ def _fill_spec(spec: Any, values: dict[str, Any], schedule: list[tuple[float, fl
             spec[name][i] = value
 
 
-def _setting(scenario: Scenario, networks: int, dispatch: str, log: int, length_rows: int) -> Any:
+def _setting(scenario: Scenario, networks: int, dispatch: str, log: int, length_rows: int, sizes: dict[str, int]) -> Any:
     if dispatch not in DISPATCHES:
         raise ValueError(f"dispatch must be one of {', '.join(DISPATCHES)}, got {dispatch!r}")
     reward = {name: float(weight) for name, weight in asdict(scenario.reward).items() if name != "function"}
@@ -143,9 +144,7 @@ def _setting(scenario: Scenario, networks: int, dispatch: str, log: int, length_
         **{f"low_{name}": float(value) for name, value in asdict(low).items()},
         "networks": networks,
         "providers": scenario.population,
-        "requests": scenario.max_requests,
-        "events": 2 * scenario.max_requests + scenario.max_duels,
-        "duels": scenario.max_duels,
+        **sizes,
         "log": log,
         "regions": len(scenario.delay_s),
         "kinds": len(scenario.workloads),
@@ -165,12 +164,54 @@ def _setting(scenario: Scenario, networks: int, dispatch: str, log: int, length_
     return _table(SIM_CONFIG, [row | reward])
 
 
+def _trace_rows(scenario: Scenario, group: Group) -> list[np.ndarray]:
+    trace = group.demand.trace
+    return traces._played(trace, group.count, scenario.arrivals_until_s) if trace else [np.zeros((0, 3))] * group.count
+
+
+def _mean_requests(scenario: Scenario, profiles: dict[str, EngineProfile]) -> float:
+    """Estimate the user requests of an episode in which all providers take part."""
+    total = 0.0
+    for group in scenario.providers:
+        if group.demand.trace:
+            total += sum(map(len, _trace_rows(scenario, group)))
+            continue
+        unit = 1.0
+        if group.demand.unit == "share_of_capacity":
+            kind = scenario.workloads[group.workloads[0]]
+            unit = float(np.mean([_requests_per_s(profiles[name], kind, 0.0) for name in group.profiles]))
+        until_s, low, high = np.array(group.demand.schedule).T
+        total += group.count * unit * float(np.diff(until_s, prepend=0.0) @ (low + high)) / 2
+    return total
+
+
+def _sizes(scenario: Scenario, terms: MarketConfig, profiles: dict[str, EngineProfile]) -> dict[str, int]:
+    """Size the tables of a network so that all requests of a mean episode, and their duels, fit at once."""
+    requests, duels = scenario.max_requests, scenario.max_duels
+    assert requests and duels, "a scenario fills in its slots"
+    demand = min(_mean_requests(scenario, profiles), _BACKLOG * scenario.population)
+    duelled = terms.duel_rate * demand
+    if duels == scenario.duel_slots:
+        duels = max(duels, math.ceil(duelled + 6.0 * math.sqrt(duelled)))
+    if requests == scenario.request_slots:
+        requests = max(requests, math.ceil(demand + 6.0 * math.sqrt(demand) + duelled * (1 + terms.judges)))
+    return {"requests": requests, "events": 2 * requests + duels, "duels": duels}
+
+
+def _network_bytes(scenario: Scenario, terms: MarketConfig, profiles: dict[str, EngineProfile], record: bool) -> float:
+    """Estimate the resident memory of one network; reading its record makes two copies."""
+    sizes, providers = _sizes(scenario, terms, profiles), scenario.population
+    rows = {"net": 1, "row": providers**2, "request": sizes["requests"], "event": sizes["events"], "duel": sizes["duels"]}
+    rows["log"] = 3 * round(_mean_requests(scenario, profiles)) if record else 0
+    return sum(rows.get(name, providers) * dtype.itemsize for name, dtype in STATE.items())
+
+
 def most_requests(scenario: Scenario, profiles: dict[str, EngineProfile]) -> int:
     """Bound the user requests of an episode from above with a margin that Poisson noise does not cross (8 sigma)."""
     total = 0.0
     for group in scenario.providers:
         if group.demand.trace:
-            total += len(traces.load(group.demand.trace))
+            total += sum(map(len, _trace_rows(scenario, group)))
             continue
         unit = 1.0
         if group.demand.unit == "share_of_capacity":
@@ -183,7 +224,8 @@ def most_requests(scenario: Scenario, profiles: dict[str, EngineProfile]) -> int
         for until, _, high in group.demand.schedule:
             total += group.count * unit * high * (until - begin)
             begin = until
-    return int(1.2 * total + 50.0 * math.sqrt(total) + 100)
+    spread = max(50.0, *(8.0 * group.demand.interarrival_cv for group in scenario.providers))
+    return int(1.2 * total + spread * math.sqrt(total) + 100)
 
 
 def _requests_per_s(profile: EngineProfile, kind: WorkloadClass, error: float) -> float:

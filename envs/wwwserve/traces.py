@@ -1,25 +1,32 @@
 """Reads recorded request traces, and distributes their requests to providers; docs/traces.md describes the files."""
 
+import codecs
 import csv
 import gzip
 import io
 import itertools
 import json
+import logging
 import math
 import re
 import zlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack
 from datetime import UTC, datetime
+from functools import lru_cache
 from importlib import import_module, resources
 from pathlib import Path
+from typing import Any, TextIO
 
 import numpy as np
+
+from wwwserve.envs import _load_generators
 
 COLUMNS = ("arrival_s", "prompt_tokens", "output_tokens")
 PROVIDER = "provider"
 """Column with the index of the provider within its group; without it, requests are distributed in turn."""
 NAMES = {
-    "arrival_s": ("arrival_s", "arrival_ms", "timestamp"),
+    "arrival_s": ("arrival_s", "arrival_ms", "arrival_days", "timestamp"),
     "prompt_tokens": ("prompt_tokens", "input_tokens", "input_length", "contexttokens", "request_tokens"),
     "output_tokens": ("output_tokens", "completion_tokens", "output_length", "generatedtokens", "response_tokens"),
     PROVIDER: (PROVIDER,),
@@ -30,6 +37,17 @@ SPREADSHEET_ERROR = re.compile(r"#([^\W\d_]/[^\W\d_]|NV|[^a-z\s,;]+[!?])[,;\t]")
 DATE = re.compile(r"\d{4}-")
 Row = tuple[int, list[str]]
 """Number of a row in its file, and its cells."""
+_BLOCK = 16_384
+"""Rows that are always read; then the number doubles until they cover an episode."""
+_DAYS = 36_526, 73_051
+"""The years 2000 to 2099 as day numbers of a spreadsheet."""
+_LOG = logging.getLogger(__name__)
+# columns and numbers are the same in all 8-bit encodings of spreadsheets
+codecs.register_error("wwwserve.latin-1", lambda error: (error.object[error.start : error.end].decode("latin-1"), error.end))  # type: ignore[attr-defined]
+
+
+class _AmbiguousError(ValueError):
+    """The rows so far can be read in two ways; later rows may decide."""
 
 
 def names() -> list[str]:
@@ -45,7 +63,32 @@ def deal(path: str | Path, count: int) -> list[np.ndarray]:
     returns   as `load`, for each provider
     errors    as `load`; ValueError when the column names others than these providers
     """
-    rows, whose = _read(path)
+    return _deal(path, count, *_read(path))
+
+
+def _played(path: str, count: int, until_s: float) -> list[np.ndarray]:
+    """Deal the requests of an episode as `deal` does; a file is read once, and only as far as needed."""
+    status = Path(path).stat() if Path(path).is_file() else None
+    return _read_played(path, count, until_s, status and (status.st_ino, status.st_ctime_ns, status.st_size))
+
+
+@lru_cache(maxsize=64)
+def _read_played(path: str, count: int, until_s: float, _version: object) -> list[np.ndarray]:
+    def covers(values: np.ndarray) -> bool:
+        everyone = values.shape[1] == len(COLUMNS) or len(np.unique(values[:, -1])) >= count
+        return everyone and bool(values[-1, 0] - values[0, 0] >= until_s)
+
+    rows, whose = _read(path, covers)
+    if (first_s := rows[0, 0]) >= until_s:
+        _LOG.warning(
+            "%s: starts at %.12g s, after arrivals_until_s = %g; playing it from its first request", path, first_s, until_s
+        )
+        rows[:, 0] -= first_s
+    # each provider keeps a row: one without rows would follow the schedule
+    return [mine[: max(1, int(np.searchsorted(mine[:, 0], until_s)))].copy() for mine in _deal(path, count, rows, whose)]
+
+
+def _deal(path: str | Path, count: int, rows: np.ndarray, whose: np.ndarray | None) -> list[np.ndarray]:
     if whose is None:
         return [rows[k::count] for k in range(count)]
     if set(whose.tolist()) != set(range(count)):
@@ -63,58 +106,95 @@ def load(path: str | Path) -> np.ndarray:
     return _read(path)[0]
 
 
-def _read(path: str | Path) -> tuple[np.ndarray, np.ndarray | None]:
-    """Read a trace as `load` does, and the provider of each request if the file has that column."""
+def _read(path: str | Path, enough: Callable[[np.ndarray], bool] | None = None) -> tuple[np.ndarray, np.ndarray | None]:
+    """Read a trace as `load` does, or until the rows are `enough`, and the provider of each request if the file has that column."""
     source = f"envs/wwwserve/traces/{path}.csv" if str(path) in names() else str(path)
     try:
-        header, rows, separator = _table(_text(path))
-        found = _find_columns(header)
-        labels = [header[i].strip() for i in found.values()]
-        table = [(number, _pick(number, row, len(header), found)) for number, row in rows]
-        if not table:
-            raise ValueError("holds no request")  # noqa: TRY301  # gets the name of the file as all others
-        values = _values(table, labels, separator)
-        values[:, 0] = _seconds(table, values[:, 0], labels[0], header)
+        with ExitStack() as files:
+            text = _open(path, files)
+            is_json = re.match(r"(.*\n)?\s*\{|\s*\[", text.read(1 << 16)) is not None
+            try:
+                table = _table(text, is_json)
+            except ValueError:
+                if not is_json or not any(map(_load_generators.MARKS.search, _lines(text))):
+                    raise
+                values, failed = _load_generators.read(_documents(text))
+                if failed:
+                    _LOG.warning("%s: %d of %d requests have no answer and are left out", source, failed, failed + len(values))
+            else:
+                values = _parse(*table, enough)
+    except (OSError, EOFError, zlib.error) as error:
+        raise ValueError(f"{source}: cannot be read: {error}") from None
     except (ValueError, csv.Error) as error:
         raise ValueError(f"{source}: {error}") from None
-    return values[:, :3], values[:, 3].astype(int) if PROVIDER in found else None
+    return values[:, :3], values[:, 3].astype(int) if values.shape[1] > 3 else None
 
 
-def _text(path: str | Path) -> str:
-    """Read a shipped trace or a file, which may be packed by gzip, be a parquet table, and be in any usual encoding."""
-    if str(path) in names():
-        return (resources.files("wwwserve.envs") / "traces" / f"{path}.csv").read_text(encoding="utf-8")
-    file = Path(path)
+def _parse(header: list[str], rows: Iterator[Row], separator: str, enough: Callable[[np.ndarray], bool] | None) -> np.ndarray:
+    found = _find_columns(header)
+    labels = [header[i].strip() for i in found.values()]
+    table: list[Row] = []
+    while True:
+        wanted = max(_BLOCK, 2 * len(table))
+        block = itertools.islice(rows, wanted - len(table) if enough else None)
+        table += [(number, _pick(number, row, len(header), found)) for number, row in block]
+        if not table:
+            raise ValueError("holds no request")
+        try:
+            values = _values(table, labels, separator)
+            values[:, 0] = _seconds(table, values[:, 0], labels[0], header)
+        except _AmbiguousError:
+            if len(table) != wanted:
+                raise
+        else:
+            if enough is None or len(table) != wanted or enough(values):
+                return values
+
+
+def _open(path: str | Path, files: ExitStack) -> TextIO:
+    """Open a shipped trace or a file, which may be packed by gzip, be a parquet table, and be in any usual encoding."""
+    file = resources.files("wwwserve.envs") / "traces" / f"{path}.csv" if str(path) in names() else Path(path)
     if not file.is_file():
         raise ValueError(
             f"no such trace; give one of {', '.join(names())}, or the path of a file with columns {', '.join(COLUMNS)}"
         )
-    try:
-        data = file.read_bytes()
-        data = gzip.decompress(data) if data.startswith(b"\x1f\x8b") else data
-    except (OSError, EOFError, zlib.error) as error:
-        raise ValueError(f"cannot be read: {error}") from None
-    if data.startswith(b"PK"):
+    data: Any = files.enter_context(file.open("rb"))
+    if data.peek(2).startswith(b"\x1f\x8b"):
+        data = files.enter_context(gzip.GzipFile(fileobj=data))
+    head = data.peek(4)
+    if head.startswith(b"PK"):
         raise ValueError("is a workbook or a zip archive; save its table as CSV")
-    if data.startswith(b"PAR1"):
+    if head.startswith(b"PAR1"):
         try:
-            return str(import_module("pandas").read_parquet(io.BytesIO(data)).to_csv(index=False))
+            return io.StringIO(import_module("pandas").read_parquet(io.BytesIO(data.read())).to_csv(index=False))
         except ImportError as error:
             raise ValueError(
                 f"a parquet file needs pandas and pyarrow (pip install pandas pyarrow), or save it as CSV: {error}"
             ) from None
-    if data.startswith((b"\xff\xfe", b"\xfe\xff")):
-        return data.decode("utf-16")
-    try:
-        return data.decode("utf-8-sig")
-    except UnicodeDecodeError:
-        return data.decode("latin-1")  # columns and numbers are the same in all other encodings of spreadsheets
+    encoding = "utf-16" if head.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig"
+    return files.enter_context(io.TextIOWrapper(data, encoding, "wwwserve.latin-1"))
 
 
-def _table(text: str) -> tuple[list[str], Iterator[Row], str]:
+def _lines(text: TextIO) -> Iterator[str]:
+    """Lines from the start of a file, which is rewound when the first one is asked for."""
+    text.seek(0)
+    yield from iter(text.readline, "")
+
+
+def _documents(text: TextIO) -> Iterator[Any]:
+    """The JSON values of a file: one on each line, or one on many lines."""
+    content, decoder, end, token = "".join(_lines(text)), json.JSONDecoder(), 0, re.compile(r"\S")
+    while start := token.search(content, end):
+        try:
+            document, end = decoder.raw_decode(content, start.start())
+        except json.JSONDecodeError as error:
+            raise ValueError(f"must be JSON: {error}; is the file cut off?") from None
+        yield document
+
+
+def _table(text: TextIO, is_json: bool) -> tuple[list[str], Iterator[Row], str]:
     """Find the row that names the columns, below a title if there is one; returns it, the rows below, and the separator."""
-    is_json = re.match(r"(.*\n)?\s*\{|\s*\[", text) is not None
-    forms = [(",", _objects(text))] if is_json else [(separator, _rows(text, separator)) for separator in ",;\t"]
+    forms = [(",", _objects(_lines(text)))] if is_json else [(separator, _rows(_lines(text), separator)) for separator in ",;\t"]
     best: dict[str, int] = {}
     for separator, rows in forms:
         for _, header in itertools.islice(rows, 100):
@@ -126,19 +206,18 @@ def _table(text: str) -> tuple[list[str], Iterator[Row], str]:
     raise ValueError(f"needs the columns {', '.join(COLUMNS)}; {missing} missing")
 
 
-def _rows(text: str, separator: str) -> Iterator[Row]:
+def _rows(lines: Iterable[str], separator: str) -> Iterator[Row]:
     """Rows of a CSV file that are neither blank nor comments."""
-    lines = io.StringIO(text, newline=None)
     reader = csv.reader(
         ("\n" if line.startswith("#") and not SPREADSHEET_ERROR.match(line) else line for line in lines), delimiter=separator
     )
     return ((reader.line_num, row) for row in reader if any(cell.strip() for cell in row))
 
 
-def _objects(text: str) -> Iterator[Row]:
+def _objects(lines: Iterable[str]) -> Iterator[Row]:
     """Rows of a JSON Lines file, below one with the names that its first object has."""
     keys: list[str] = []
-    for number, line in enumerate(io.StringIO(text, newline=None), 1):
+    for number, line in enumerate(lines, 1):
         if not line.strip():
             continue
         try:
@@ -192,7 +271,7 @@ def _values(table: list[Row], labels: list[str], separator: str) -> np.ndarray:
     if len(fits) == 2 and (fits[0] != fits[1]).any():
         i, k = np.argwhere(fits[0] != fits[1])[0]
         less, more = sorted(float(values[i, k]) for values in fits)
-        raise ValueError(
+        raise _AmbiguousError(
             f"row {table[i][0]}: {labels[k]} can be {less:.12g} or {more:.12g}, got {cells[i][k]!r}; write {more:.12g}, "
             f"or separate the columns by commas and write {less:.12g}"
         )
@@ -219,13 +298,20 @@ def _seconds(table: list[Row], times: np.ndarray, label: str, header: list[str])
     if DATE.match(table[0][1][0]):
         dates = [_date(number, label, row[0]) for number, row in table]
         times = np.array([(date - dates[0]).total_seconds() for date in dates])
+    elif name == "arrival_days":
+        times = np.round((times - first) * 86_400.0, 4)
     elif first >= 1e9:  # Unix time in s, ms, us or ns
         times = np.round((times - first) / 1000.0 ** (int(math.log10(first)) // 3 - 3), 6)
     elif name == "arrival_ms" or (name == "timestamp" and "hash_ids" in others and is_whole):
         times = times / 1000.0
+    elif _DAYS[0] <= first < _DAYS[1] and not is_whole and (name == "timestamp" or np.ptp(times) < 0.01 * (len(times) - 1)):
+        raise ValueError(
+            f"row {table[0][0]}: {label} can be seconds or a spreadsheet's day number, got {table[0][1][0]!r}; "
+            "call the column arrival_days, or count the seconds from 0"
+        )
     elif name == "timestamp" and "request_tokens" not in others and is_whole and times.any():
         number, row = table[int(times.argmax())]
-        raise ValueError(
+        raise _AmbiguousError(
             f"row {number}: {label} can be in seconds or milliseconds, got {row[0]!r}; call the column arrival_s or arrival_ms"
         )
     for i in np.flatnonzero(np.diff(times) < 0.0)[:1]:

@@ -10,7 +10,7 @@ from fake_batch import FakeBatch
 
 from wwwserve.agents.training.loop import Trained
 from wwwserve.agents.training.run import learner_of
-from wwwserve.agents.training.settings import LeagueSettings, Learner, MappoLearner, SB3Learner
+from wwwserve.agents.training.settings import LeagueSettings, Learner, MappoLearner, RecurrentLearner, SB3Learner
 from wwwserve.agents.training.tracking import NoTracker
 
 NETWORKS, PROVIDERS, ROLLOUT = 4, 2, 16
@@ -49,6 +49,7 @@ SHARED = {field.name: getattr(MAPPO, field.name) for field in fields(Learner)}
 SETTINGS: dict[str, Learner] = {
     "ppo": SB3Learner(**SHARED | {"name": "ppo"}, reward_scale=0.5, vf_coef=0.5),
     "maskable_ppo": SB3Learner(**SHARED | {"name": "maskable_ppo"}, reward_scale=0.5, vf_coef=0.5),
+    "recurrent_ppo": RecurrentLearner(**SHARED | {"name": "recurrent_ppo"}, reward_scale=0.5, vf_coef=0.5, lstm_size=16),
     "mappo": MAPPO,
     "league": replace(MAPPO, name="league", league=LEAGUE),
 }

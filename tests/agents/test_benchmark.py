@@ -81,6 +81,22 @@ def test_a_folder_and_a_class_are_scored_and_never_mixed_with_other_settings(don
     assert "specialist.json: is no entry of a benchmark; delete it" in capsys.readouterr().err
 
 
+def test_a_class_is_scored_again_since_its_weights_may_have_changed(done):
+    for _ in range(2):
+        done.clear()
+        assert benchmark("learners=[]", "tasks=[tiny]", "policies=[examples.own_policy:Backlog]") == 0
+    assert done == ["tiny: examples.own_policy:Backlog"]
+
+
+def test_another_content_of_a_trace_is_another_setting(tmp_path):
+    trace, digests = tmp_path / "trace.csv", set()
+    for tokens in (5, 50):
+        trace.write_text(f"arrival_s,prompt_tokens,output_tokens\n0,5,{tokens}\n")
+        task = entries.Task("?", ["env=trace-azure", f"env.providers.0.demand.trace={trace}"], 2)
+        digests.add(entries.settings_digest(task.simulation, 2, None))
+    assert len(digests) == 2
+
+
 @pytest.mark.parametrize(
     ("word", "error"),
     [

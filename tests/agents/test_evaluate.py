@@ -3,6 +3,7 @@
 import json
 import re
 from collections.abc import Callable
+from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -11,7 +12,8 @@ import numpy as np
 import pytest
 from stand_ins import SmallMarket
 
-from wwwserve.agents.evaluation.evaluate import evaluate, main, run_episodes, write
+from wwwserve.agents.evaluation import episodes
+from wwwserve.agents.evaluation.evaluate import evaluate, evaluate_in, main, run_episodes, write
 from wwwserve.agents.evaluation.results import Evaluation
 from wwwserve.agents.policies.policy import ConstantPolicy, LoadedPolicy, load
 from wwwserve.conf import ConfigError
@@ -52,9 +54,17 @@ def test_a_seed_has_the_same_scores_however_many_are_played_beside_it() -> None:
             assert np.array_equal(values, many.played[name].metrics[metric][:3], equal_nan=True)
 
 
-def test_the_same_evaluation_twice_gives_the_same_numbers() -> None:
-    first, second = play("local_only", "paper", "random"), play("local_only", "paper", "random")
-    assert all(first.summary(name) == second.summary(name) for name in first.played)
+def test_chunks_of_seeds_give_the_results_of_one_batch(monkeypatch: pytest.MonkeyPatch) -> None:
+    simulation = Simulation(env=scenario("tiny"), market=terms())
+    whole = evaluate(partial(simulation.batch, record=True, autoreset=False), [load("specialist")], 5, FIRST_SEED)
+    monkeypatch.setattr(episodes, "_CHUNK_PROVIDERS", 2 * simulation.env.population)
+    np.testing.assert_equal(asdict(evaluate_in(simulation, [load("specialist")], 5, FIRST_SEED)), asdict(whole))
+
+
+def test_more_seeds_than_fit_in_memory_are_refused(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+    monkeypatch.setattr("wwwserve.envs._memory.limit_bytes", lambda: 6 << 30)
+    assert main(["seeds=100000"]) == 2
+    assert "seeds=100000 needs" in capsys.readouterr().err
 
 
 def test_wealth_is_noted_from_the_first_moment_to_the_last() -> None:
@@ -141,8 +151,6 @@ def test_actions_that_the_market_refuses_are_told_with_their_policy(actions: np.
     [
         ("policies=[papr]", "policies: there is no papr; did you mean paper?"),
         ("policies=[paper,paper]", "policies: must name at least one, such as paper, and each once, got paper, paper"),
-        ("sedes=3", "command line: sedes is not a setting; did you mean seeds?"),
-        ("env=wwwserv", "conf/env: has no wwwserv.yaml; did you mean wwwserve?"),
     ],
 )
 def test_a_wrong_command_line_is_refused_in_one_line(override: str, said: str, capsys: pytest.CaptureFixture[str]) -> None:

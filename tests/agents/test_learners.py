@@ -30,7 +30,7 @@ def test_the_same_seed_gives_the_same_weights_and_another_seed_others(tmp_path: 
     assert same(first, again) and not same(first, weights(train(tmp_path / "c", name, seed=4)))
 
 
-@pytest.mark.parametrize("name", ["ppo", "maskable_ppo", "mappo"])
+@pytest.mark.parametrize("name", ["ppo", "maskable_ppo", "recurrent_ppo", "mappo"])
 def test_absent_providers_teach_nothing(tmp_path: Path, name: str) -> None:
     absent = np.zeros((NETWORKS, PROVIDERS), bool)
     absent[:, 1] = absent[0] = True  # also where all of a network are absent

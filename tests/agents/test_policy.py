@@ -184,7 +184,7 @@ def test_a_file_that_is_no_onnx_is_refused_even_when_its_card_vouches_for_it(wri
             r"action.levels.commit\[4\] is 0.9, this build makes",
         ),
         (lambda card: card.update(format=7), "format is 7, this build makes 1"),
-        (lambda card: card.update(memory={"units": 32}), "names a memory, .* `reproduce` or check out 1f2c9ab"),
+        (lambda card: card.update(memory={"size": 0, "interval_s": 5}), "memory needs a size .* `reproduce` or check out 1f2c9ab"),
         (lambda card: card.pop("observation"), "has no observation.version; export the policy again"),
         (lambda card: card.pop("policy_sha256"), "has no policy_sha256; export the policy again"),
         (lambda card: card["observation"].update(names="all"), "names has 0 entries"),

@@ -259,3 +259,11 @@ def test_code_inside_another_project_has_no_commit_of_its_own(tmp_path: Path) ->
 def test_without_git_there_is_no_commit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     assert git_info.source() == Source(None, dirty=False)
+
+
+@pytest.mark.parametrize(("left", "kept"), [("", []), ("agent_st", []), ("agent_steps,a\n1,2\n2,3e", ["1,2"])])
+def test_metrics_continue_after_the_last_whole_line_of_a_killed_run(tmp_path: Path, left: str, kept: list[str]) -> None:
+    file = tmp_path / "metrics.csv"
+    file.write_text(left)
+    MetricsFile(file).log({"a": 4}, 3)
+    assert file.read_text().split() == ["agent_steps,a", *kept, "3,4"]

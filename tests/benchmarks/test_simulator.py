@@ -19,12 +19,10 @@ def test_a_decision_every_tick_is_all_that_differs_from_the_shipped_scenario() -
     assert every_tick.decision_interval_s == shipped.tick_s and every_tick.population == 16
 
 
-def test_the_crowd_is_the_same_market_with_more_of_everything() -> None:
+def test_the_crowd_is_the_same_market_with_more_providers() -> None:
     small = simulator.default(every_tick=True)
     large = simulator.crowd(small)
     assert large.population == simulator.CROWD == 64
-    assert large.max_requests / large.population == small.max_requests / small.population
-    assert large.max_duels / large.population == small.max_duels / small.population
 
 
 def test_play_takes_the_levels_that_the_masks_allow_and_counts_agent_steps() -> None:

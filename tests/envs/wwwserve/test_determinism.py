@@ -240,6 +240,19 @@ def test_a_copied_view_has_the_same_future() -> None:
     assert same(env.save(), copied_env.save())
 
 
+def test_copies_play_different_episodes_or_warn() -> None:
+    env = parallel_env("tiny")
+    env.reset()
+    copies = [pickle.loads(pickle.dumps(env)) for _ in range(2)]
+    for one in copies:
+        one.reset()
+    assert not same(*(one.save() for one in copies))
+    env.reset(seed=SEED)
+    copy.deepcopy(env).reset(seed=SEED + 1)
+    with pytest.warns(UserWarning, match="same episodes"):
+        copy.deepcopy(env).reset()
+
+
 def test_the_tables_alone_are_not_copied() -> None:
     with pytest.raises(TypeError, match="World: cannot be copied"):
         copy.deepcopy(make("tiny").world)

@@ -1,6 +1,7 @@
 """Traces: all forms in which people have them are read as meant, or refused with file, row, column, value and rule."""
 
 import gzip
+import json
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -39,6 +40,15 @@ def times(first: str, second: str, third: str) -> str:
     return f"timestamp,prompt_tokens,output_tokens\n{first},374,44\n{second},4077,59\n{third},181,169\n"
 
 
+SENT = [(52_000.08, 4077, 59), (52_000.0, 374, 44), (52_001.0, 9, 0), (53_234.5, 181, 169)]
+"""As load generators have them: by a monotonic clock, not sorted, and with a failure."""
+VLLM = dict(zip(("start_times", "input_lens", "output_lens"), zip(*SENT, strict=True), strict=True))
+GUIDELLM = [dict(zip(("request_start_time", "prompt_tokens", "output_tokens"), row, strict=True)) for row in SENT]
+AIPERF = [
+    {"metadata": {"request_start_ns": int(start * 1e9)}, "error": None if output else {"code": 500}}
+    | {"metrics": {"input_sequence_length": {"value": prompt}, "output_sequence_length": {"value": output or None}}}
+    for start, prompt, output in SENT
+]
 FORMS: dict[str, str | bytes] = {
     "as documented": SAMPLE,
     "Windows line ends": SAMPLE.replace("\n", "\r\n"),
@@ -65,6 +75,13 @@ FORMS: dict[str, str | bytes] = {
     "columns of Azure's traces": times("2024-05-10", "2024-05-10 00:00:00.080000+00:00", "2024-05-10 00:20:34.5").replace(
         "timestamp,prompt_tokens,output_tokens", "TIMESTAMP,ContextTokens,GeneratedTokens"
     ),
+    "day numbers": times(*(str(45_300.5 + row[0] / 86_400) for row in READ)).replace("timestamp", "arrival_days"),
+    "vllm bench serve": json.dumps(VLLM),
+    "AIPerf": "\n".join(map(json.dumps, AIPERF)),
+    "GuideLLM": json.dumps({"benchmarks": [{"requests": {"successful": GUIDELLM, "errored": [{}]}}]}),
+    "inference-perf": json.dumps(
+        [{"start_time": s, "info": {"input_tokens": p, "output_tokens": o}} for s, p, o in SENT], indent=2
+    ),
     "Mooncake": MOONCAKE,
     "JSON Lines in seconds": MOONCAKE.replace(" 80,", " 0.08,").replace("1234500", "1234.5"),
 }
@@ -75,6 +92,18 @@ def test_a_trace_is_read_as_meant(tmp_path: Path, form: str) -> None:
     content, file = FORMS[form], tmp_path / "trace"
     file.write_bytes(content if isinstance(content, bytes) else content.encode())
     assert traces.load(file).tolist() == READ
+
+
+@pytest.mark.parametrize(("first_s", "arrivals"), [(5, range(5, 20)), (8_640_000, range(20))])
+def test_a_trace_is_read_once_as_far_as_it_is_played_and_a_late_one_from_its_start(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first_s: int, arrivals: range
+) -> None:
+    monkeypatch.setattr(traces, "_BLOCK", 4)
+    file = str(write(tmp_path, HEAD + "".join(f"{first_s + i},1,1\n" for i in range(40)) + "never,read\n"))
+    [rows] = traces._played(file, 1, 20.0)
+    assert rows[:, 0].tolist() == list(arrivals) and traces._played(file, 1, 20.0)[0] is rows
+    write(tmp_path, SAMPLE)
+    assert traces._played(file, 1, 20.0)[0].tolist() == READ[:2]
 
 
 def test_whole_seconds_of_burstgpt_are_seconds(tmp_path: Path) -> None:
@@ -127,6 +156,11 @@ def test_a_parquet_file_is_read_or_says_what_it_needs(tmp_path: Path) -> None:
             "row 2: timestamp must be .* a date such as 2024-05-10 09:30:00, got '05/10/2024 09:30'",
         ),
         (times("2024-05-10", "10.05.2024", ""), "row 3: timestamp must be a date such as .*, got '10.05.2024'"),
+        (times("45300.5", "45300.6", "45301"), "row 2: timestamp can be seconds or a spreadsheet's day number"),
+        (HEAD + "45300.5,1,1\n45300.5001,1,1\n", "row 2: arrival_s .* call the column arrival_days"),
+        ('{"total_input_tokens": 9}', "needs start_times.*--save-detailed"),
+        (json.dumps(VLLM)[:-9], "must be JSON"),
+        (json.dumps(VLLM).replace("374", "-1"), "request 2: prompt_tokens must be a number >= 1, got -1"),
         (MOONCAKE + "[]", r"row 4: must be one JSON object, got \[\]"),
         (f"[{MOONCAKE}]", "row 1: must be one JSON object"),
         (MOONCAKE.replace("4077", "null"), "row 2: input_length must be a number >= 1, got 'None'"),

@@ -1,0 +1,100 @@
+"""Plays different policies in one market, and tabulates what each earns among the others: `wwwserve crossplay --help`."""
+
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass
+from itertools import product
+from pathlib import Path
+from typing import Annotated
+
+import numpy as np
+from rich.table import Table
+
+from wwwserve.agents.atomic_io import write_results
+from wwwserve.agents.evaluation import statistics
+from wwwserve.agents.evaluation.episodes import Simulation, _batch, _check_size, _chunks, play_episodes
+from wwwserve.agents.evaluation.results import Array, rounded, show
+from wwwserve.agents.git_info import source
+from wwwserve.agents.policies.policy import LoadedPolicy, load, mix_policies
+from wwwserve.agents.progress import progress_bar
+from wwwserve.conf.command_line import parser
+from wwwserve.conf.compose import configure
+from wwwserve.conf.run_folder import new_folder
+from wwwserve.market.market_config import Range
+
+ABOUT = "Play different policies in one market: what does a provider earn with each policy among each of the others?"
+EXAMPLES = {
+    "policies=[ppo_wwwserve,specialist,paper]": "one provider plays the row's policy, all others the column's",
+    "env=paper-2 policies=[runs/mine,mine:Policy] focal=[0,1]": "two of four providers; policies of your own",
+}
+MIXED = "(mixed)"
+"""The column in which the other providers take all policies in turn."""
+TITLES = {"reward": "Episode reward of a focal provider", "gain": "Gain over playing the column's policy, seed by seed"}
+
+
+@dataclass(frozen=True, kw_only=True)
+class Settings(Simulation):
+    """conf/crossplay.yaml and the files of its groups."""
+
+    policies: list[str]
+    focal: list[int]
+    seeds: Annotated[int, Range(2, 100_000, "seeds")]
+    first_seed: Annotated[int, Range(0, 2**31, "")]
+    output: str | None
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if not 2 <= len(self.policies) == len(set(self.policies)):
+            raise ValueError(f"policies must name at least two, each once, got {self.policies}")
+        present = self.env.min_providers or self.env.population
+        if not 0 < len(self.focal) == len(set(self.focal)) or not set(self.focal) < set(range(present)):
+            raise ValueError(
+                f"focal must name some but not all of the providers 0 to {present - 1}, which take part in every episode "
+                f"(env.min_providers), each once; got {self.focal}"
+            )
+
+
+def lineup(settings: Settings, row: str, column: str) -> LoadedPolicy:
+    """Load the policies of a cell, each with its own random draws and memory."""
+    names = settings.policies if column == MIXED else [column]
+    focal, *others = (load(name, seed=settings.first_seed + i) for i, name in enumerate([row, *names]))
+    rest = [provider for provider in range(settings.env.population) if provider not in settings.focal]
+    places = {provider: others[i % len(others)] for i, provider in enumerate(rest) if i % len(others)}
+    return mix_policies(others[0], places | dict.fromkeys(settings.focal, focal), settings.env.population)
+
+
+def play(settings: Settings) -> dict[tuple[str, str], Array]:
+    """Return the mean reward of the focal providers in each episode, by row and column."""
+    _check_size(settings, "seeds", settings.seeds, 0)
+    cells = {cell: lineup(settings, *cell) for cell in product(settings.policies, [*settings.policies, MIXED])}
+    chunks, rewards = _chunks(settings, settings.seeds), {cell: np.zeros(settings.seeds) for cell in cells}
+    with progress_bar("crossplay", len(cells) * len(chunks) * settings.env.steps) as advance:
+        for (cell, policy), chunk in product(cells.items(), chunks):
+            played = play_episodes(_batch(settings, policy, settings.first_seed, chunk, record=False), policy, advance)
+            rewards[cell][chunk] = played.rewards[:, settings.focal].mean(axis=1)
+    return rewards
+
+
+def main(arguments: Sequence[str]) -> int:
+    given = parser("wwwserve crossplay", ABOUT, EXAMPLES, "crossplay").parse_args(arguments)
+    settings = configure(Settings, given.overrides, "crossplay")
+    rewards = play(settings)
+    tables: dict[str, dict[str, dict[str, list[float] | None]]] = {
+        name: {row: {} for row in settings.policies} for name in (*TITLES, "per_seed")
+    }
+    for (row, column), reward in rewards.items():
+        tables["per_seed"][row][column] = reward.tolist()
+        tables["reward"][row][column] = rounded(statistics.estimate(reward, statistics.mean))
+        if column != MIXED:
+            tables["gain"][row][column] = rounded(statistics.paired_difference(reward, rewards[column, column], statistics.mean))
+    for name, title in TITLES.items():
+        table = Table()
+        for header in ("focal / others", *tables[name][settings.policies[0]]):
+            table.add_column(header, overflow="fold")
+        for row, cells in tables[name].items():
+            table.add_row(row, *(statistics.cell(estimate, ".1f") for estimate in cells.values()))
+        print(f"{title}: mean of {settings.seeds} seeds of {settings.env.name}, and its 95 % interval")
+        show(table)
+    path = Path(settings.output or new_folder(f"runs/{settings.env.name}/crossplay")) / "crossplay.json"
+    write_results(path, {**tables, "config": asdict(settings), "source": source()._asdict()})
+    print(f"wrote {path}")
+    return 0

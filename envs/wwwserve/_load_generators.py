@@ -1,0 +1,61 @@
+"""Reads the per-request results of vllm bench serve, AIPerf, GuideLLM and inference-perf."""
+
+import re
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+import numpy as np
+
+START = ("start_time", "request_start_time", "metadata.request_start_ns")
+PROMPT = ("prompt_tokens", "metrics.input_sequence_length.value", "info.input_tokens", "info.request_metrics.text.input_tokens")
+OUTPUT = ("output_tokens", "metrics.output_sequence_length.value", "info.output_tokens", "info.response_metrics.output_tokens")
+MARKS = re.compile(r'"(total_input_tokens|input_lens|request_start_ns|benchmarks|start_time)"\s*:')
+"""Keys that occur in such results."""
+
+
+def read(documents: Iterable[Any]) -> tuple[np.ndarray, int]:
+    """Return the answered requests as a trace that starts at 0, and the number of failed ones; ValueError."""
+    rows, failed = [], 0
+    for number, record in enumerate((record for document in documents for record in _records(document)), 1):
+        if _lookup(record, "error") or not _field(number, record, OUTPUT, 0):
+            failed += 1
+        else:
+            rows.append([_field(number, record, START, 0), _field(number, record, PROMPT, 1), _field(number, record, OUTPUT, 1)])
+    if not rows:
+        raise ValueError(f"holds no answered request, and {failed} failed ones; run the load generator again")
+    trace = np.array(sorted(rows, key=lambda row: row[0]))
+    trace[:, 0] = np.round(trace[:, 0] - trace[0, 0], 6)
+    return trace, failed
+
+
+def _records(document: Any) -> Iterator[Any]:
+    if isinstance(document, list):  # inference-perf
+        yield from document
+    elif isinstance(benchmarks := _lookup(document, "benchmarks"), list):  # GuideLLM
+        for benchmark in benchmarks:
+            yield from _lookup(benchmark, "requests.successful") or ()
+            for status in ("errored", "incomplete"):
+                yield from ({"error": status} for _ in _lookup(benchmark, f"requests.{status}") or ())
+    elif _lookup(document, "total_input_tokens") is not None or _lookup(document, "input_lens"):  # vLLM
+        names = ("start_times", "input_lens", "output_lens")
+        columns = [document.get(name) for name in names]
+        if not all(isinstance(column, list) and len(column) == len(columns[0]) for column in columns):
+            raise ValueError(f"needs {', '.join(names)} of every request; run `vllm bench serve --save-result --save-detailed`")
+        yield from ({START[0]: start, PROMPT[0]: prompt, OUTPUT[0]: output} for start, prompt, output in zip(*columns, strict=True))
+    else:  # a line of AIPerf
+        yield document
+
+
+def _lookup(value: Any, path: str) -> Any:
+    for key in path.split("."):
+        value = value.get(key) if isinstance(value, dict) else None
+    return value
+
+
+def _field(number: int, record: Any, paths: tuple[str, ...], least: int) -> float:
+    for path in paths:
+        if (value := _lookup(record, path)) is not None:
+            if not isinstance(value, int | float) or not least <= value < 1e20:
+                raise ValueError(f"request {number}: {path} must be a number >= {least}, got {value!r}; correct or remove it")
+            return value / (1e9 if path.endswith("_ns") else 1.0)
+    raise ValueError(f"request {number}: needs one of {', '.join(paths)}; docs/traces.md lists the files that are read")

@@ -1,0 +1,38 @@
+"""`wwwserve crossplay`: each cell is the market in which its policies meet."""
+
+import json
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from wwwserve import Simulation, cli, load, scenario, terms
+from wwwserve.agents.evaluation.episodes import play_episodes
+from wwwserve.agents.policies.policy import mix_policies
+
+BOLD = "constant:4-4-4"
+
+
+def test_a_cell_is_the_reward_of_the_focal_provider_among_the_others(tmp_path: Path) -> None:
+    words = ["env=tiny", "market=wwwserve", f"policies=[{BOLD},paper]", "focal=[1]", "seeds=3", "first_seed=7"]
+    assert cli.main(["crossplay", *words, f"output={tmp_path}"]) == 0
+    tables = json.loads((tmp_path / "crossplay.json").read_text())
+    simulation = Simulation(env=scenario("tiny"), market=terms("wwwserve"))
+
+    def reward(*names: str) -> np.ndarray:
+        lineup = mix_policies(load("local_only"), dict(enumerate(map(load, names))), 3)
+        return play_episodes(simulation.batch(networks=3, seed=7, autoreset=False), lineup).rewards[:, 1]
+
+    deviating = reward(BOLD, "paper", BOLD)
+    assert tables["per_seed"]["paper"][BOLD] == deviating.tolist() != tables["per_seed"][BOLD]["paper"]
+    assert tables["per_seed"][BOLD]["(mixed)"] == reward(BOLD, BOLD, "paper").tolist()
+    assert tables["gain"]["paper"][BOLD][0] == pytest.approx((deviating - reward(BOLD, BOLD, BOLD)).mean(), rel=1e-5)
+
+
+@pytest.mark.parametrize(
+    ("word", "error"),
+    [("policies=[paper]", "at least two"), ("policies=[paper,central]", "central"), ("focal=[9]", "min_providers")],
+)
+def test_an_impossible_table_is_refused(word: str, error: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert cli.main(["crossplay", word]) == 2
+    assert error in capsys.readouterr().err

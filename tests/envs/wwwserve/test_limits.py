@@ -1,0 +1,56 @@
+"""The simulator's tables follow the scenario, a full one warns, and what does not fit in memory is refused."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+import wwwserve
+from wwwserve.envs import _memory
+
+
+def played(compiled: bool = True, **changes) -> wwwserve.BatchedMarket:
+    env, terms = replace(wwwserve.scenario("tiny"), **changes), replace(wwwserve.terms("paper"), duel_rate=1)
+    batch = wwwserve.BatchedMarket(
+        env, terms, wwwserve.profiles(env.profile_names), record=True, autoreset=False, compiled=compiled
+    )
+    for _ in range(batch.steps_per_episode):
+        batch.step(np.full((1, 3, 3), 4) * batch.masks.reshape(1, 3, 3, 5)[..., 4])
+    return batch
+
+
+def test_tables_that_are_sized_by_the_demand_give_the_results_of_ample_ones() -> None:
+    sized = played(request_slots=8, duel_slots=1, max_requests=None, max_duels=None)
+    assert np.array_equal(sized.outcomes(), played(max_requests=9000, max_duels=9000).outcomes())
+
+
+@pytest.mark.parametrize("compiled", [True, False])
+@pytest.mark.parametrize("key", ["max_requests", "max_duels"])
+def test_a_full_table_warns_once_and_names_its_setting(key: str, compiled: bool) -> None:
+    with pytest.warns(RuntimeWarning, match=key) as warned:
+        played(compiled, **{key: 8})
+    assert len(warned) == 1
+
+
+def test_a_state_that_was_saved_with_fixed_tables_is_restored() -> None:
+    fixed, sized = wwwserve.parallel_env(fixed_tables=True), wwwserve.parallel_env()
+    assert len(fixed.batch.world.request) < len(sized.batch.world.request)
+    fixed.reset(seed=1)
+    sized.restore(fixed.save())
+    for env in (fixed, sized):
+        env.step(dict.fromkeys(env.agents, (4, 2, 4)))
+    assert np.array_equal(fixed.state(), sized.state())
+
+
+def test_a_batch_that_cannot_fit_is_refused() -> None:
+    with pytest.raises(wwwserve.ConfigError, match="networks=1000000000 needs"):
+        wwwserve.Simulation(env=wwwserve.scenario("tiny"), market=wwwserve.terms()).batch(networks=10**9)
+
+
+@pytest.mark.parametrize(("line", "file"), [("0::/job/a", "job/memory.max"), ("4:memory:/job/a", "memory/memory.limit_in_bytes")])
+def test_the_limit_of_an_enclosing_cgroup_counts(tmp_path: Path, line: str, file: str) -> None:
+    for name, text in {"proc/self/cgroup": line, f"sys/fs/cgroup/{file}": "4096", "sys/fs/cgroup/job/a/memory.max": "max"}.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(f"{text}\n")
+    assert _memory.limit_bytes(tmp_path) == 4096
