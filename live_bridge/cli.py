@@ -26,7 +26,7 @@ JOBS = {
     ),
     "doctor": Command(
         "live_bridge.tools.doctor",
-        "check engine, peers, ledger, clock and policy of a node, with the arguments of `serve`",
+        "check engine, peers, ledger, credit, clock and policy of a node, with the arguments of `serve`",
         ("live_bridge doctor --config node.yaml", "live_bridge doctor --engine http://127.0.0.1:8000 --policy paper"),
     ),
     "up": Command(
@@ -56,7 +56,7 @@ JOBS = {
     ),
     "ledger": Command(
         "live_bridge.ledger.cli",
-        "serve a standalone ledger, audit one, copy one, or list its accounts",
+        "serve a standalone ledger, audit one, copy one, list its accounts, or send credit",
         ("live_bridge ledger audit .live_bridge/ledger.sqlite", "live_bridge ledger backup .live_bridge monday"),
     ),
     "keys": Command(

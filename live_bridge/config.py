@@ -47,6 +47,8 @@ class EngineSettings:
     fake_seed: Annotated[int, Range(0, 2**53, "")]
     max_num_seqs: Some | None = None
     max_num_batched_tokens: Some | None = None
+    stream_usage: Literal["final", "continuous", "none"] = "final"
+    learn_profile: bool = True
 
 
 @dataclass(frozen=True)
@@ -55,6 +57,7 @@ class ApiSettings:
     default_max_tokens: Some
     resume_streams: bool
     cors_origins: list[str] = field(default_factory=list)
+    max_silence_s: Positive | None = 30.0
 
 
 @dataclass(frozen=True)
@@ -90,6 +93,8 @@ class LimitSettings:
     max_connections: Some
     max_waiting: Some | None
     shutdown_grace_s: Seconds
+    max_queue_mb: Some = 1024
+    reject_late: bool | None = None
 
 
 @dataclass(frozen=True)
@@ -203,7 +208,11 @@ def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettin
         layers.add_file(file)
     for key, value in overrides.items():
         layers.override(key, value, merges=True)
-    return layers.check(NodeSettings)
+    settings = layers.check(NodeSettings)
+    chosen = {key for values in (read_yaml(file) if file else {}, dict(overrides)) for key, _ in flatten(values)}
+    if settings.limits.reject_late is None and chosen & {"service_tier", f"slo_s.{settings.service_tier}"}:
+        return replace(settings, limits=replace(settings.limits, reject_late=True))
+    return settings
 
 
 SAFE = {"dispatch_interval_s": 0.0, "escrow": 1, "duellists_judge": 0, "min_judges": 1}
@@ -219,6 +228,12 @@ def load_terms(name: str) -> MarketConfig:
         rule = "{}: {} must be {:g} on a node, got {:g}: only the simulator supports others"
         raise ConfigError("\n".join(rule.format(source, *one) for one in unsafe))
     return terms
+
+
+def _is_pool(terms: MarketConfig) -> bool:
+    """Return whether no credit ever moves in a market, so that its nodes need no shared ledger."""
+    prices = [getattr(terms, f"price_{tier}") for tier in TIER_NAMES]
+    return not any([*prices, terms.price_per_ktoken, terms.duel_rate, terms.stake_rate])
 
 
 def load_profile(name: str) -> EngineProfile:

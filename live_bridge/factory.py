@@ -7,6 +7,7 @@ import ssl
 import time
 from collections.abc import Callable
 from dataclasses import replace
+from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -14,17 +15,18 @@ from live_bridge.api.auth import ApiKeys
 from live_bridge.api.completions import CompletionsHandler
 from live_bridge.api.proxy import EngineClient
 from live_bridge.clock import Clock
-from live_bridge.config import NodeSettings, load_profile
+from live_bridge.config import NodeSettings, _is_pool, load_profile, load_terms
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.pool import EnginePool
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
 from live_bridge.http.types import ConnectFailed, Headers, Limits
+from live_bridge.identity import Identity
 from live_bridge.ledger.api import LedgerApi
 from live_bridge.ledger.chain import ChainError
 from live_bridge.ledger.client import LedgerClient
-from live_bridge.ledger.local import Ledger, open_ledger
+from live_bridge.ledger.local import Ledger, open_ledger, start_ledger
 from live_bridge.ledger.store import StoreError
 from live_bridge.observability import json_logs
 from live_bridge.peers.delegation_client import DelegationClient
@@ -41,6 +43,8 @@ LAUNCH_S = 900.0
 """Wall-clock seconds until an engine must be healthy: a large model takes minutes to load."""
 LEDGER_PATIENCE_S = 30.0
 INCARNATION_FILE = "incarnation"
+_EPOCH_S = 1_735_689_600
+"""The year 2025. The seconds since then fit into the 31 bits of an incarnation for 60 years."""
 FORMER_FILES = {"lives": INCARNATION_FILE, "journal.jsonl": "event_log.jsonl"}
 """Files of a data folder that an earlier version has written, and their names now."""
 
@@ -103,6 +107,7 @@ def limits_of(settings: NodeSettings) -> Limits:
         body_timeout_s=limits.body_timeout_s,
         keepalive_timeout_s=limits.keepalive_timeout_s,
         max_connections=limits.max_connections,
+        max_queue_bytes=limits.max_queue_mb * MB,
     )
 
 
@@ -189,6 +194,10 @@ async def ledger_of(
     """
     url = settings.ledger.url or joined
     try:
+        if _is_pool(load_terms(settings.market)):  # nothing is paid: each node has a ledger of its own, all with the same id
+            private = replace(settings, ledger=replace(settings.ledger, storage="memory"))
+            identity = Identity(sha256(f"pool {settings.network}".encode()).digest())
+            return LedgerHandle(await start_ledger(private, identity, time.time, count), "", None)
         if url is not None:
             ledger = await LedgerClient.connect(client, url, network=settings.network, patience_s=LEDGER_PATIENCE_S)
             return LedgerHandle(ledger, url, None)
@@ -200,15 +209,18 @@ async def ledger_of(
         raise UserError(f"ledger: {error}{advice if is_advertised else ''}") from None
 
 
-def next_incarnation(data_dir: Path) -> int:
-    """Increment and return the node's start counter: peers prefer messages of the latest start."""
+def next_incarnation(data_dir: Path, unix_s: float = 0.0) -> int:
+    """Increase and return the number of the node's start: peers prefer messages of the latest start.
+
+    unix_s   the number follows this clock, so that a node that is restored from any copy outranks its earlier runs
+    """
     path = data_dir / INCARNATION_FILE
     text = path.read_text(encoding="ascii", errors="replace").strip() if path.exists() else "0"
     if not text.isdecimal():
         raise UserError(
             f"{path}: must hold the number of this node's starts, found {text[:20]!r}; write a number greater than any before"
         )
-    incarnation = int(text) + 1
+    incarnation = max(int(text) + 1, int(unix_s - _EPOCH_S) if unix_s - _EPOCH_S < 2e9 else 0)
     part = path.with_suffix(".next")
     with part.open("w", encoding="ascii") as file:
         file.write(f"{incarnation}\n")

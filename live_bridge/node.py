@@ -22,6 +22,7 @@ from live_bridge.config import NodeSettings, engine_profile, load_terms, needs_r
 from live_bridge.context import NodeContext
 from live_bridge.duels.coordinator import DuelCoordinator
 from live_bridge.duels.judge_server import JudgeServer
+from live_bridge.engine._learner import ProfileLearner, learns
 from live_bridge.engine.pool import EnginePool, combined
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
@@ -152,7 +153,7 @@ class Node:
             profile=combined(engine_profile(settings.engine), 1 + len(settings.engine.replicas)),
             slo_s=tuple(getattr(settings.slo_s, tier) or 0.0 for tier in TIER_NAMES),
             key=derive_key(secrets.randbits(63), 0),
-            incarnation=factory.next_incarnation(self._data_dir),
+            incarnation=factory.next_incarnation(self._data_dir, time.time()),
             max_waiting=settings.limits.max_waiting,
         )
         scheduler, seed = Scheduler(config), config.key & 0x7FFF_FFFF
@@ -217,10 +218,16 @@ class Node:
         self.engines = EnginePool(monitors, engine_profile(engine).max_num_seqs)
         timeouts = engine.connect_timeout_s, engine.first_byte_timeout_s, engine.idle_timeout_s
         self.engine_client = self._classes.engine_client(
-            self.client, self.engines, factory.engine_key(settings), *timeouts, has_priorities=engine.priority_scheduling
+            self.client,
+            self.engines,
+            factory.engine_key(settings),
+            *timeouts,
+            has_priorities=engine.priority_scheduling,
+            stream_usage=engine.stream_usage,
         )
         self.models = ModelCatalog(node, self.engine_client)
         self.periodic = PeriodicTasks(node, self.engines, self.models)
+        self._learner = ProfileLearner(settings, self.runner, monitors) if learns(settings) else None
         await self.engines.poll()
         if self.engines.alive:  # otherwise the node waits for it, and peers answer meanwhile
             await self.models.refresh()
@@ -292,6 +299,10 @@ class Node:
             (self.settings.tick_s, self.engines.run),
             (self.settings.tick_s, self._reload_on_signal),
         ]
+        if self._learner:
+            rounds.append((self.settings.tick_s, self._learner.learn))
+        if silence_s := self.settings.api.max_silence_s:
+            rounds.append((silence_s / 2.0 * self.clock.time_scale, self.completions._keep_alive))
         parts = [asyncio.create_task(every(self.runner, span_s, work, self._failed)) for span_s, work in rounds]
         self.ready = True
         self.router.report_ready(self.address)

@@ -2,6 +2,8 @@
 
 import argparse
 import gc
+import resource
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -68,6 +70,10 @@ def run(args: argparse.Namespace) -> int:
     from live_bridge.node import Node
 
     node = Node(settings, lambda: node_settings(args.config, overrides(args)))
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    needed = 2 * settings.limits.max_connections  # most shells allow 1,024 files, and a request takes two
+    with suppress(ValueError, OSError):
+        resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, needed) if hard == resource.RLIM_INFINITY else hard, hard))
     gc.freeze()  # exclude loaded modules from garbage collection
     gc.set_threshold(*COLLECT)
     return uvloop.run(node.run())

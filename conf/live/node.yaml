@@ -17,10 +17,12 @@ decision_interval_s: 5                        # s between decisions of the polic
 tick_s: 1                                     # s between updates of stake, waiting requests and averages
 time_scale: 1                                 # market seconds per wall-clock second; other than 1 only with a fake engine
 engine:
-  kind: vllm                                  # vllm | sglang | openai | fake
+  kind: auto                                  # vllm | sglang | llamacpp | openai | fake; auto = ask the engine
   url: http://127.0.0.1:8000                  # URL of the engine; a fake one is started inside the node
   replicas: []                                # URLs of further engines with the same model and profile; a conversation stays where its prompt is cached
-  profile: l4_qwen3_8b                        # speed and size of the engine: a name in conf/serving, or a YAML file by `live_bridge calibrate`
+  profile: l4_qwen3_8b                        # first guess of the engine's speed and size: a name in conf/serving, or a YAML file
+  learn_profile: true                         # correct the profile by the requests that the engine serves, and keep it in data_dir
+  stream_usage: final                         # token counts that the node asks for in a stream: final | continuous (in each event) | none
   api_key_file: null                          # file with the API key that the engine asks for
   metrics_interval_s: 1                       # s (wall clock) between readings of the engine's metrics
   metrics_max_age_s: 5                        # s (wall clock) after which a reading is no longer used
@@ -38,6 +40,7 @@ api:
   keys_file: null                             # file of API keys, made by `live_bridge keys add`; null = no key needed
   default_max_tokens: 1024                    # expected length of an answer whose request states no limit
   resume_streams: false                       # let another provider finish a streamed answer that breaks off; chats need vLLM or SGLang everywhere
+  max_silence_s: 30                           # s (wall clock) within which a silent stream gets a comment, so that proxies keep it; null = never
   cors_origins: []                            # websites whose scripts may use the node, such as https://chat.example.org; "*" = all
 peers:
   allowed_networks: [127.0.0.0/8, "::1/128"]  # networks in which addresses of peers may lie
@@ -53,12 +56,14 @@ duels:
   judging_enabled: true                       # judge duels of peers with the engine's model; very small models cannot tell which answer is better
 limits:
   max_header_kb: 32                           # of a request's headers
-  max_body_mb: 8                              # of a request's body
+  max_body_mb: 64                             # of a request's body
+  max_queue_mb: 1024                          # of the bodies of all requests that arrive, wait or run
   header_timeout_s: 10                        # s (wall clock) to send the headers
   body_timeout_s: 30                          # s (wall clock) in which a body must grow by 1 kB/s
   keepalive_timeout_s: 75                     # s (wall clock) for which an idle connection is kept
-  max_connections: 4096                       # connections at once
-  max_waiting: 1000                           # requests of a tier and more urgent ones that wait for an engine; null = reject none, not even late ones
+  max_connections: 32768                      # connections at once
+  max_waiting: 30000                          # requests of a tier and more urgent ones that wait for an engine; null = reject none, not even late ones
+  reject_late: null                           # slo_s is a deadline also for requests that name no tier; null = if you set service_tier or its slo_s
   shutdown_grace_s: 27                        # s (wall clock) for unfinished answers after SIGTERM; the node ends 3 s later at the latest
 tls:
   cert_file: null                             # PEM file of the certificate; null = plain HTTP

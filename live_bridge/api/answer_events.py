@@ -6,18 +6,23 @@ the status nor the number of events says what a client has received.
 
 import re
 from http import HTTPStatus
+from typing import Any
 
 import orjson
 
-from live_bridge.api.request import ALL_USAGE, KEEP_BYTES, LAST_USAGE, RESPONSES, InFlightRequest
+from live_bridge.api.request import (
+    _MESSAGES,
+    _NO_LAST_USAGE,
+    ALL_USAGE,
+    KEEP_BYTES,
+    LAST_USAGE,
+    NO_USAGE,
+    RESPONSES,
+    InFlightRequest,
+)
 from live_bridge.encoding import parse_json_or_none
 
-USAGE = re.compile(rb',\s*"usage":\s*\{[^{}]*(?:\{[^{}]*\}[^{}]*)*\}')
-"""The token counts of an event. Quotes within an answer's text are escaped, so text never matches."""
 USED_TOKENS = re.compile(rb'"(?:completion|output)_tokens"\s*:\s*([0-9]{1,9})\b')
-CHOICE = re.compile(rb'"choices":\s*\[\s*\{(?:\s*"index":\s*([0-9]+))?')
-FIRST_CHOICE = b'"choices":[{"index":0,'
-"""The same as most engines write it, which is found faster."""
 EVENT = re.compile(rb"(?:[^\n]+\n)*?\r?\n")
 """Lines up to the first blank one."""
 DATA = re.compile(rb"^data:(?! ?\[DONE\])(.*)$", re.MULTILINE)
@@ -28,13 +33,24 @@ DELTA = re.compile(rb"^event:[^\r\n]*\.delta\r?$", re.MULTILINE)
 NO_OUTPUT = frozenset({"response.created", "response.queued", "response.in_progress"})
 """Events of /v1/responses that come before an engine has begun."""
 ERROR_BYTES = 65_536
-"""What is longer is no error message, and no mere greeting before an answer."""
+"""What is longer is no mere greeting before an answer."""
 MOST_EVENT = 16 << 20
 """What is longer is passed on in pieces."""
 MOST_CHOICES = 1024
 """Choices of an answer whose tokens are told apart: a peer can name any number."""
+_PARSED_BYTES = 1 << 20
+"""A longer event is passed on unread: a peer could send one that takes seconds to parse."""
+_LAST = re.compile(rb'^data: ?\[DONE\]|(?:^event: ?|"type": ?")(?:response\.(?:completed|incomplete)|message_stop)', re.MULTILINE)
+"""The event that ends a complete answer."""
+_OF_THE_LAST = ("system_fingerprint", "timings")
+"""Fields that vLLM and llama.cpp put into the last event, which is the one with usage if that is asked for."""
 
 NO_ANSWER = b'{"error":{"message":"the stream ended without an answer","type":"server_error","param":null,"code":502}}'
+
+# for programs that import them; a node parses events
+USAGE = re.compile(rb',\s*"usage":\s*\{[^{}]*(?:\{[^{}]*\}[^{}]*)*\}')
+CHOICE = re.compile(rb'"choices":\s*\[\s*\{(?:\s*"index":\s*([0-9]+))?')
+FIRST_CHOICE = b'"choices":[{"index":0,'
 
 
 class AnswerError(Exception):
@@ -47,11 +63,12 @@ class AnswerError(Exception):
     def __init__(self, status: int, body: bytes) -> None:
         super().__init__(f"status {status}: {body[:200]!r}")
         self.status, self.body = status, body
+        self._stream = b""  # the events up to this error, as the engine has sent them, if it came before any output
 
 
 def error_in(text: bytes) -> AnswerError | None:
     """Return the error that an answer or the content of an event reports, if it is one."""
-    found = parse_json_or_none(text) if len(text) <= ERROR_BYTES and text.find(b'"error"') >= 0 else None
+    found = parse_json_or_none(text) if len(text) <= _PARSED_BYTES and text.find(b'"error"') >= 0 else None
     if not isinstance(found, dict):
         return None
     response = found.get("response")
@@ -80,7 +97,7 @@ def has_output(event: bytes) -> bool:
         return bool(content.strip())
     choices = found.get("choices")
     if not isinstance(choices, list):
-        return found.get("type") not in NO_OUTPUT
+        return found.get("type") not in (*NO_OUTPUT, "message_start", "ping")
     for choice in choices:
         if not isinstance(choice, dict) or choice.get("finish_reason"):
             return True
@@ -101,12 +118,14 @@ class AnswerEvents:
         self._job, self._usage = job, usage
         self._rest = bytearray()  # an event that is incomplete
         self._held = b""  # events before the first output
-        self._used: dict[bytes, int] = {}  # tokens of each choice by the engine's count
+        self._used: dict[int, int] = {}  # tokens of each choice by the engine's count
+        self._open: set[int] = set()  # choices that have begun, and have no finish reason yet
+        self._closing = b""  # an event with a finish reason, which waits for the fields _OF_THE_LAST
         self.began = False
         """Whether the client has got anything."""
         self.error: AnswerError | None = None
         """What the engine has reported instead of the rest."""
-        job.tokens = 0
+        job.tokens, job._error_event = 0, b""
 
     def feed(self, chunk: bytes) -> bytes:
         """Return what the client gets of the events that `chunk` completes; nothing until there is output."""
@@ -118,13 +137,17 @@ class AnswerEvents:
         return is_one and self.began and chunk.find(b"error") < 0 and self._job.keep is None
 
     def finish(self) -> bytes:
-        """Return what the client gets at the end of the stream; without any output, that is an error."""
-        out = self._pass([bytes(self._rest)])
+        """Return what the client gets at the end of the stream; without output or without an end, that is an error."""
+        rest = bytes(self._rest)
+        is_torn = self._open and not _LAST.search(rest) and parse_json_or_none(_content(rest[:_PARSED_BYTES])) is None
+        out = self._pass([] if is_torn else [rest]) + self._release()
         if not self.began and self.error is None:
             if b"[DONE]" not in self._held:
                 self.error = AnswerError(HTTPStatus.BAD_GATEWAY, NO_ANSWER)
                 return b""
             out, self.began = self._held, True
+        if self._open and self.error is None:
+            self.error = AnswerError(HTTPStatus.BAD_GATEWAY, NO_ANSWER)
         return out
 
     def _complete(self, chunk: bytes) -> list[bytes]:
@@ -152,8 +175,9 @@ class AnswerEvents:
                 self.error = error_in(_content(event))
             if self.error is not None:
                 if not self.began:  # another engine may start anew
-                    self._job.tokens = 0
+                    self._job.tokens, self.error._stream = 0, out + event
                     return b""
+                self._job._error_event = event
                 break
             out += self.count(event)
             has_begun = has_begun or has_output(event) or len(out) > ERROR_BYTES
@@ -170,31 +194,93 @@ class AnswerEvents:
 
     def count(self, event: bytes) -> bytes:
         """Count the tokens of an event; return it as the client gets it."""
-        job, at = self._job, event.rfind(b'"usage":')
-        usage = USAGE.search(event, max(at - 2, 0)) if at >= 0 else None
-        tokens = USED_TOKENS.search(usage[0]) if usage else None
-        if usage is None or tokens is None:
-            if not self._used and (DELTA if job.path == RESPONSES else HAS_DATA).search(event):
-                job.tokens += 1
+        content: Any = parse_json_or_none(_content(event)) if len(event) <= _PARSED_BYTES else None
+        choices = content.get("choices") if isinstance(content, dict) else None
+        if not isinstance(choices, list):
+            self._count_other(event, content if isinstance(content, dict) else {})
+            return self._release() + event
+        index, is_closing = self._follow(choices)
+        usage = content.get("usage")
+        if not usage:
+            self._job.tokens += not self._used
+        elif choices:
+            self._take(usage, index)
+            if self._usage in (NO_USAGE, LAST_USAGE):
+                del content["usage"]
+                event = _with_content(event, content)
+        else:  # an engine that counts in each event unasked would have sent this one, too
+            is_unasked = self._usage == NO_USAGE or (self._usage == _NO_LAST_USAGE and not self._used)
+            self._take(usage, None)
+            if is_unasked:
+                return self._release({name: content[name] for name in _OF_THE_LAST if content.get(name)})
+        if is_closing and self._usage in (NO_USAGE, _NO_LAST_USAGE):
+            event, self._closing = self._closing, event
             return event
-        index: bytes | None = b"0"
-        if event.find(FIRST_CHOICE) < 0:  # for bytes, `in` is slower
-            choice = CHOICE.search(event)
-            index = choice and (choice[1] or b"0")
-        used = self._used
-        if index is None or not used:  # the last event counts the tokens of all choices; what was counted before was estimated
+        return self._release() + event if self._closing else event
+
+    def _follow(self, choices: list[Any]) -> tuple[int, bool]:
+        """Note which choices are unfinished; return the index of the last one in an event, and whether it ends there."""
+        index, is_closing = 0, False
+        for choice in choices:
+            if isinstance(choice, dict):
+                index = named if isinstance(named := choice.get("index"), int) else 0
+                is_closing = bool(choice.get("finish_reason"))
+                if is_closing:
+                    self._open.discard(index)
+                elif len(self._open) < MOST_CHOICES:
+                    self._open.add(index)
+        return index, is_closing
+
+    def _count_other(self, event: bytes, content: dict[str, Any]) -> None:
+        """Count an event without choices: of /v1/responses, of /v1/messages, [DONE], or one that is not understood."""
+        job, kind = self._job, content.get("type")
+        is_named = job.path in (RESPONSES, _MESSAGES)
+        if kind == "content_block_delta" or (DELTA if is_named else HAS_DATA).search(event):
+            job.tokens += not self._used
+        elif _LAST.search(event):
+            self._open.clear()
+        if kind in ("response.created", "message_start"):
+            self._open.add(0)
+        elif isinstance(holder := content.get("response", content), dict) and kind != "response.in_progress":
+            self._take(holder.get("usage"), None)
+
+    def _take(self, usage: Any, index: int | None) -> None:
+        """Replace the estimate by the engine's count of one choice, or of all."""
+        job, used = self._job, self._used
+        count = _tokens(usage, "completion_tokens", "output_tokens")
+        if count is None:
+            return
+        job._prompt_tokens = _tokens(usage, "prompt_tokens", "input_tokens") or 0
+        if index is None or not used:
             used.clear()
             job.tokens = 0
-        key = index or b""
+        key = -1 if index is None else index
         if key in used or len(used) < MOST_CHOICES:
-            count = int(tokens[1])
             job.tokens += count - used.get(key, 0)
             used[key] = count
-        if self._usage == ALL_USAGE or (self._usage == LAST_USAGE and index is None):
-            return event
-        return b"" if index is None else event[: usage.start()] + event[usage.end() :]
+
+    def _release(self, fields: dict[str, Any] | None = None) -> bytes:
+        """Return the event with a finish reason that has waited, if any, with further fields."""
+        event, self._closing = self._closing, b""
+        return _with_content(event, orjson.loads(_content(event)) | fields) if event and fields else event
+
+
+def _tokens(usage: Any, name: str, other_name: str) -> int | None:
+    count = usage.get(name, usage.get(other_name)) if isinstance(usage, dict) else None
+    return count if type(count) is int and 0 <= count < 10**9 else None
+
+
+def _with_content(event: bytes, content: dict[str, Any]) -> bytes:
+    """Replace the data of an event; its other lines stay."""
+    others = [line for line in event.splitlines() if line and not line.startswith(b"data:")]
+    try:
+        return b"\n".join([*others, b"data: " + orjson.dumps(content), b"\n"])
+    except orjson.JSONEncodeError:  # nested too deeply
+        return event
 
 
 def _content(event: bytes) -> bytes:
     """Return the JSON of an event; llama.cpp has written errors as a field of their own."""
+    if event.startswith(b"data: {") and event.find(b"\n") + 2 == len(event):  # as usual, and faster
+        return event[6:]
     return b'{"error":%b}' % event[6:] if event.startswith(b"error:") else b"".join(DATA.findall(event))

@@ -160,7 +160,7 @@ class ApiKeys:
         """
         key = _bearer(headers)
         if key is None:
-            return _denied("key_missing", 401, "send an API key: Authorization: Bearer KEY", 0.0)
+            return _denied("key_missing", 401, "send an API key: Authorization: Bearer KEY, or x-api-key: KEY", 0.0)
         digest = sha256(key).digest()
         user = self._users.get(self._lookup_key(digest))
         if not hmac.compare_digest(digest, user.digest if user else bytes(32)) or user is None:
@@ -260,6 +260,7 @@ def _ends(text: str, source: str) -> date | None:
 
 def _bearer(headers: Headers) -> bytes | None:
     found = [value for name, value in headers if name == b"authorization"]
+    found = found or [b"Bearer " + value for name, value in headers if name == b"x-api-key"]  # as Anthropic's clients send it
     if len(found) != 1 or found[0][:7].lower() != b"bearer ":
         return None
     key = found[0][7:].strip()

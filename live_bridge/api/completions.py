@@ -6,18 +6,29 @@ import time
 from collections.abc import Awaitable
 from typing import Any
 
-from live_bridge.api.auth import ApiKey, retry_after
+from live_bridge.api.auth import ApiKey, TokenBucket, retry_after
 from live_bridge.api.models import ModelCatalog
 from live_bridge.api.proxy import FAILED_BEFORE_OUTPUT, INTERRUPTED, SUCCESS, ClientWriter, EngineClient, ResponseWriter
-from live_bridge.api.request import LOCAL, PEER, REJECT, BadRequestError, InFlightRequest, parse_request
+from live_bridge.api.request import (
+    ALL_USAGE,
+    LOCAL,
+    PEER,
+    REJECT,
+    BadRequestError,
+    InFlightRequest,
+    RequestInfo,
+    _ask_usage,
+    parse_request,
+)
 from live_bridge.api.resume import ResumableWriter
 from live_bridge.context import NodeContext
-from live_bridge.http.server import Response, send_error
-from live_bridge.http.types import Request
+from live_bridge.http.server import Response, _error, send_error
+from live_bridge.http.types import Headers, Request
 from live_bridge.observability.metrics import Usage
 from live_bridge.peers.delegation_client import DelegationClient
 from live_bridge.scheduler.events import ExecutorFailed, RequestArrived, RequestFinished
-from live_bridge.scheduler.state_machine import TOO_LATE
+from live_bridge.scheduler.state_machine import EXPECTED_LATE, QUEUE_FULL, TOO_LATE
+from wwwserve.market import provider
 from wwwserve.market.action import TIER_NAMES
 
 LOG = logging.getLogger(__name__)
@@ -47,10 +58,23 @@ class RetryBudget:
         return True
 
 
-def _send_again(response: Response, text: str, code: str, wait_s: float) -> None:
-    """Reject a request that can be sent again in `wait_s` (wall clock)."""
-    text = f"{text}; send the request again after the seconds in retry-after"
-    send_error(response, 429, text, code, retry_after(wait_s))
+_AGAIN = "send the request again after the seconds in retry-after"
+_TEMPLATE_TOKENS = 4096
+"""By how many tokens a peer may count a prompt longer than its request has bytes."""
+
+
+def _refuse(job: InFlightRequest, response: Response, status: int, text: str, code: str, more: Headers | None = None) -> None:
+    """Send an error; as an event, if comments have kept the stream alive."""
+    if response.started:
+        job.sink._fail(_error(job.path, status, text, code))
+    else:
+        send_error(response, status, text, code, more)
+
+
+def _prompt_tokens(job: InFlightRequest) -> int:
+    """Return the tokens of a prompt as its engine has counted them, or else the estimate."""
+    tokens = job._prompt_tokens or job.facts.prompt
+    return min(tokens, len(job.body) + _TEMPLATE_TOKENS) if job.executor else tokens
 
 
 def _unused(job: InFlightRequest, outcome: str) -> int:
@@ -60,7 +84,9 @@ def _unused(job: InFlightRequest, outcome: str) -> int:
         return facts.prompt + facts.most
     if outcome == "cancelled" and not facts.stream:  # nobody knows how much was computed
         return 0
-    return facts.most - job.tokens
+    if facts.needs_store and not job.tokens:  # it runs in the background
+        return 0
+    return facts.prompt + facts.most - _prompt_tokens(job) - job.tokens
 
 
 class CompletionsHandler:
@@ -80,6 +106,56 @@ class CompletionsHandler:
         self._max_executions = 1 + node.settings.peers.max_retries
         self._resumes = node.settings.api.resume_streams
         self._budget = RetryBudget()
+        self._settings = node.settings
+
+    def _parse(self, request: Request, user: ApiKey | None) -> RequestInfo:
+        """Parse a request as this node serves it.
+
+        errors   BadRequestError
+        """
+        tier = self._default_tier if user is None or user.tier is None else user.tier
+        facts = parse_request(request, self._default_max_tokens, tier)
+        if self._runner.scheduler.config.slo_s[facts.tier] == 0.0:  # not offered: as at OpenAI, the response says which tier it had
+            facts = facts._replace(tier=tier, names_tier=False)
+        if facts.forecast != facts.most and self._runner.terms.price_per_ktoken_micro > 0:  # the price covers the longest answer
+            facts = facts._replace(forecast=facts.most)
+        if facts.usage == ALL_USAGE:
+            return facts
+        if self._settings.engine.stream_usage == "continuous":  # peers compare the size of an offer with the body that they get
+            body, _ = _ask_usage(request.body, facts.usage, "continuous")
+            return facts._replace(prompt=parse_request(Request("POST", request.path, "", [], body), 1, tier).prompt)
+        if facts.choices > 1 and not (user and user.tokens):  # asking for usage changes the last event of each choice
+            return facts._replace(usage=ALL_USAGE)
+        return facts
+
+    async def _providers(self, facts: RequestInfo) -> list[str]:
+        """As ModelCatalog.providers, and refuse at once what no peer will execute."""
+        peers = await self._models.providers(facts)
+        if peers and facts.needs_store:
+            text = "previous_response_id, background: peers serve this model and store no response; send the whole conversation"
+            raise BadRequestError(400, text)
+        account = self._runner.scheduler.world.account[0]
+        if peers and account.credit_micro + account.unbonding_micro < self._price(facts):
+            raise BadRequestError(402, f"only peers serve this model, and {self._status._lack_of_credit()}", "no_credit")
+        return peers
+
+    def _price(self, facts: RequestInfo) -> int:
+        return int(provider.price(self._runner.terms, facts.prompt, facts.forecast, facts.tier))
+
+    def _reserve(self, bucket: TokenBucket, tokens: int, response: Response) -> bool:
+        """Reserve tokens of an API key, or reject the request and return False."""
+        wait_s = bucket.take(tokens, time.monotonic())
+        if wait_s > 0.0:
+            self._metrics.http_error("key_tokens")
+            left = f"too few of the {bucket.per_minute} tokens per minute of this API key are left"
+            send_error(response, 429, f"{left}: prompt and max_tokens need {tokens}; {_AGAIN}", "key_tokens", retry_after(wait_s))
+        return wait_s == 0.0
+
+    async def _keep_alive(self) -> None:
+        """Send a comment in each stream that has been silent since the last call."""
+        for job in self._runner.jobs.values():
+            if job.facts.stream and isinstance(job.sink, ClientWriter):
+                job.sink._keep_alive()
 
     async def answer(self, request: Request, response: Response, user: ApiKey | None = None) -> None:
         """Handle one completion request from arrival to end, or reject it if its user has no tokens left."""
@@ -87,35 +163,28 @@ class CompletionsHandler:
             send_error(response, 503, "this node is shutting down", "draining", [(b"retry-after", b"1")])
             return
         try:
-            tier = self._default_tier if user is None or user.tier is None else user.tier
-            facts = parse_request(request, self._default_max_tokens, tier)
-            objectives = self._runner.scheduler.config.slo_s
-            if objectives[facts.tier] == 0.0:  # not offered here: as at OpenAI, the response says which tier it had
-                facts = facts._replace(tier=tier)
-            slo_s = objectives[facts.tier]
-            own = self._models.own
-            peers = await self._models.providers(facts) if facts.model and own and facts.model not in own else []
+            facts, own = self._parse(request, user), self._models.own
+            peers = await self._providers(facts) if facts.model and own and facts.model not in own else []
         except BadRequestError as error:
             self._metrics.http_error(error.code)
             send_error(response, error.status, str(error), error.code)
             return
-        bucket, reserved = user.tokens if user else None, facts.prompt + facts.most
-        if bucket and (wait_s := bucket.take(reserved, time.monotonic())) > 0.0:
-            self._metrics.http_error("key_tokens")
-            left = f"too few of the {bucket.per_minute} tokens per minute of this API key are left"
-            _send_again(response, f"{left}: prompt and max_tokens need {reserved}", "key_tokens", wait_s)
+        runner, bucket = self._runner, user.tokens if user else None
+        is_pinned = facts.needs_store or (facts.store and not peers and await self._engine_client._stores_responses())
+        if bucket and not self._reserve(bucket, facts.prompt + facts.most, response):
             return
-        runner = self._runner
-        if facts.forecast != facts.most and runner.terms.price_per_ktoken_micro > 0:  # the price covers the longest answer
-            facts = facts._replace(forecast=facts.most)
+        slo_s = runner.scheduler.config.slo_s[facts.tier]
         job = InFlightRequest.of(runner.next_id(), request, facts, runner.clock.now())
+        job._is_pinned = is_pinned
+        job._is_patient = not (facts.names_tier or self._settings.limits.reject_late or (user and user.tier is not None))
         sink = job.sink = ClientWriter(response, job, runner.me, runner.clock.now)
         self._budget.earn()
         runner.jobs[job.id] = job
         self._status.arrived()
         outcome = "failed"
         try:
-            runner.dispatch(RequestArrived(job.id, facts.tier, facts.prompt, facts.forecast, peers, user.pseudonym if user else ""))
+            client = user.pseudonym if user else ""
+            runner.dispatch(RequestArrived(job.id, facts.tier, facts.prompt, facts.forecast, peers, client, job._is_patient))
             outcome = "cancelled"
             outcome = await self._serve(job, sink, response)
             if job.duplicate is not None and job.answerer not in {"", job.id}:
@@ -139,7 +208,7 @@ class CompletionsHandler:
                 bucket.give_back(_unused(job, outcome))
             name = facts.model if facts.model in self._models.own or peers else next(iter(self._models.own), "unknown")
             self._status.ended(outcome, latency_s, facts.tier, job.executor, name, job.tokens)
-            prompt_tokens = facts.prompt if job.executions else 0
+            prompt_tokens = _prompt_tokens(job) if job.executions else 0
             used = Usage(user.name if user else "", name, prompt_tokens, job.tokens, job.executor not in ("", runner.me))
             self._metrics.request(outcome, latency_s, ttft_s, slo_s, TIER_NAMES[facts.tier], used)
 
@@ -154,16 +223,23 @@ class CompletionsHandler:
         finally:
             stream.restore()
 
-    def _send_failure(self, response: Response, kind: str, rest: list[Any]) -> str:
-        """Tell the client why nobody executes its request; return the outcome."""
-        reason = str(rest[0])
+    def _send_failure(self, job: InFlightRequest, response: Response, kind: str, rest: list[Any]) -> str:
+        """Tell the client why nobody executes its request, and which setting says so; return the outcome."""
+        scheduler, tier = self._runner.scheduler, job.facts.tier
+        text = reason = str(rest[0])
+        if reason == QUEUE_FULL:
+            text += f" (limits.max_waiting is {scheduler.config.max_waiting})"
+        elif reason in (EXPECTED_LATE, TOO_LATE):
+            text += f" (slo_s.{TIER_NAMES[tier]} is {scheduler.config.slo_s[tier]:g})"
+        if scheduler.node.peers_alive and scheduler.world.account[0].credit_micro < self._price(job.facts):
+            text += f"; {self._status._lack_of_credit()}"
         if kind == REJECT:
-            _send_again(response, reason, OVERLOADED, self._runner.clock.to_wall_seconds(rest[1]))
+            _refuse(job, response, 429, f"{text}; {_AGAIN}", OVERLOADED, retry_after(self._runner.clock.to_wall_seconds(rest[1])))
             return OVERLOADED
         if reason == TOO_LATE:  # an automatic retry by the client would add load to an overloaded node
-            send_error(response, 504, reason, "too_late", [(b"x-should-retry", b"false")])
+            _refuse(job, response, 504, text, "too_late", [(b"x-should-retry", b"false")])
         else:
-            send_error(response, 503, reason, "no_executor", [(b"retry-after", b"1")])
+            _refuse(job, response, 503, text, "no_executor", [(b"retry-after", b"1")])
         return "failed"
 
     async def _execute(
@@ -179,7 +255,7 @@ class CompletionsHandler:
             elif stream is not None and stream.began:
                 return await stream.give_up()
             else:
-                return self._send_failure(response, kind, rest)
+                return self._send_failure(job, response, kind, rest)
             refused = job.executions == executions  # nobody works on it: to ask another adds no load
             if stream is not None and stream.began and outcome != SUCCESS:
                 if job.duplicate is not None or not (refused or self._may_retry(job)) or not stream.resume():
@@ -204,7 +280,7 @@ class CompletionsHandler:
         if job.answerer:
             return FAILED_BEFORE_OUTPUT
         if job.error is None:
-            send_error(response, 502, "no provider could answer", "executor_failed")
+            _refuse(job, response, 502, "no provider could answer", "executor_failed")
         else:
             await sink.whole(*job.error)
         return "failed"

@@ -66,7 +66,7 @@ class ModelCatalog:
             long_enough = [peer for peer, context in found if context == 0 or context > facts.prompt]
             return long_enough or [peer for peer, _ in found]
         await self.refresh()  # engines load LoRA adapters while they run
-        if name in self.own:
+        if name in self.own or self._engine._engines.adapter.takes_other_names:
             return []
         names = dict.fromkeys([*self.own, *(name for row in self._peers() for name in row.models)])
         raise BadRequestError(404, no_model(name, names), "model_not_found")

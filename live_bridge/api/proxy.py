@@ -1,19 +1,22 @@
 """Forwards an engine's response to a client, peer or duel: streams its events, and detects answers that fail or are incomplete."""
 
 import asyncio
+import json
+import math
+import re
 import sys
+import time
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Any, Protocol
 
-import orjson
-
-from live_bridge.api.answer_events import USED_TOKENS, AnswerError, AnswerEvents, error_in
-from live_bridge.api.request import ALL_USAGE, InFlightRequest, passed_out, with_fields
+from live_bridge.api.answer_events import ERROR_BYTES, USED_TOKENS, AnswerError, AnswerEvents, error_in
+from live_bridge.api.request import ALL_USAGE, RESPONSES, InFlightRequest, _ask_usage, passed_out, read_object, with_fields
 from live_bridge.engine.monitor import EngineMonitor, Execution
 from live_bridge.engine.pool import EnginePool
 from live_bridge.http.client import ClientResponse, HttpClient
-from live_bridge.http.server import Response
-from live_bridge.http.types import JSON, ConnectFailed, Headers, HttpError, header_of
+from live_bridge.http.server import Response, _error
+from live_bridge.http.types import JSON, ConnectFailed, Headers, HttpError, Request, header_of
 from wwwserve.market.action import TIER_NAMES
 
 SUCCESS = "success"
@@ -29,13 +32,19 @@ MOST_BODY = 64 << 20
 PAGE_S = 3.0
 """Time limit (wall clock) of such a page: users wait for it."""
 ASK_USAGE = b'"stream_options":{"include_usage":1,"continuous_usage_stats":1}'
-"""Asks vLLM and SGLang to count the tokens in each event of a stream. Peers compare the length of a body with the prompt that they
-were offered, and allow for 16 tokens, or 64 bytes.
-"""
+"""What nodes of release 0.2.0 append to the work that they send. Strict engines refuse it."""
 PRIORITY = b'"priority":%d'
 """A lower one is served first, so it is the tier."""
 USAGE_BYTES = 1000
 """Maximum length of `usage` that is searched."""
+_PROMPT_TOKENS = re.compile(rb'"(?:prompt|input)_tokens"\s*:\s*([0-9]{1,9})\b')
+_EVENTS: Headers = [(b"content-type", b"text/event-stream; charset=utf-8"), (b"cache-control", b"no-cache")]
+_NO_SUCH_RESPONSE = b'{"input":"","max_output_tokens":1,"background":true,"previous_response_id":"resp_none"}'
+"""An engine that stores responses finds none by this id. Any other refuses the request for another reason."""
+_STORES_S = 600.0
+"""Wall-clock seconds until the engine is asked that again."""
+_MOST_REFUSALS = 3
+"""How often a request waits for an engine that refuses its connection, before that counts as a failed execution."""
 Now = Callable[[], float]
 """Returns market seconds."""
 
@@ -61,6 +70,8 @@ class ResponseWriter(Protocol):
 
 class ClientWriter:
     """A client's connection as seen by one execution of its request: the execution that starts first answers the client."""
+
+    _tokens_seen = -1  # at the last call of `_keep_alive`
 
     def __init__(self, response: Response, job: InFlightRequest, me: str, now: Now, user: InFlightRequest | None = None) -> None:
         """Take the connection.
@@ -100,10 +111,17 @@ class ClientWriter:
     async def whole(self, status: int, headers: Headers, body: bytes) -> None:
         if self._is_first():
             self._user.answered_s = self._now()
-            self._response.send(status, self._headers(headers), body)
+            if not self._response.started:
+                self._response.send(status, self._headers(headers), body)
+            elif is_streamed(headers):
+                self._end_with(body)
+            else:
+                text = body[:ERROR_BYTES].decode(errors="replace")
+                error = read_object(body[:ERROR_BYTES])
+                self._fail(error if "error" in error else _error(self._job.path, status, text, "executor_failed"))
 
     async def head(self, status: int, headers: Headers) -> None:
-        if self._is_first():
+        if self._is_first() and not self._response.started:
             self._response.start(status, self._headers(headers))
 
     async def write(self, chunk: bytes) -> None:
@@ -116,21 +134,34 @@ class ClientWriter:
             self._response.end()
 
     async def cut(self, code: str, tokens: int) -> None:
-        """Send an error event without [DONE] to a streaming client. Blank lines before it end an unfinished event."""
+        """End a stream without [DONE]: with the engine's own error event, or else with one that says how many tokens came."""
         if self._user.answerer != self._job.id:
             return
-        event = orjson.dumps(
-            {
-                "error": {
-                    "message": f"the answer broke off after {tokens} tokens",
-                    "type": "server_error",
-                    "code": code,
-                    "tokens_delivered": tokens,
-                }
-            }
-        )
-        await self._response.write(b"\n\nevent: error\ndata: " + event + b"\n\n")
+        if self._job._error_event:
+            self._end_with(self._job._error_event)
+            return
+        content = _error(self._job.path, 502, f"the answer broke off after {tokens} tokens", code)
+        content["error"]["tokens_delivered"] = tokens
+        self._fail(content)
+
+    def _fail(self, content: dict[str, Any]) -> None:
+        """End a stream with an error in the form of its API. Blank lines before it end an unfinished event."""
+        if self._job.path == RESPONSES and isinstance(content["error"], dict):
+            content = content["error"] | content | {"type": "error"}
+        self._end_with(b"\n\nevent: error\ndata: %b\n\n" % json.dumps(content, separators=(",", ":")).encode())
+
+    def _end_with(self, events: bytes) -> None:
+        self._response.write_now(events)
         self._response.end()
+
+    def _keep_alive(self) -> None:
+        """Send a comment if no token has come since the last call: proxies cut silent connections. Later errors are events."""
+        response, is_silent = self._response, self._tokens_seen == self._job.tokens
+        self._tokens_seen = self._job.tokens
+        if is_silent and response.is_writable():
+            if not response.started:  # another executor may still take over
+                response.start(200, [pair for pair in self._headers(_EVENTS) if pair[0] != b"x-served-by"])
+            response.write_now(b": keep-alive\n\n")
 
 
 class StreamWriter:
@@ -179,6 +210,8 @@ class StreamWriter:
     async def cut(self, error: Exception) -> str:
         """End an answer that has begun and cannot be completed; return the outcome. Nobody else can do what is the user's fault."""
         is_rejected = isinstance(error, AnswerError) and error.status < 500
+        if last := self._events._release():
+            await self._sink.write(last)
         await self._sink.cut(REJECTED if is_rejected else "executor_failed", self._job.tokens)
         return INTERRUPTED
 
@@ -194,10 +227,12 @@ class EngineClient:
         idle_timeout_s: float,
         *,
         has_priorities: bool = False,
+        stream_usage: str = "final",
     ) -> None:
         """Take the engines and the headers of every request to them (their API key).
 
         has_priorities   the engine schedules by the field `priority` of a request, as vLLM can
+        stream_usage     the setting engine.stream_usage
         """
         self._client = client
         self._engines = engines
@@ -206,6 +241,8 @@ class EngineClient:
         self._first_byte_s = first_byte_timeout_s
         self._idle_timeout_s = idle_timeout_s
         self._has_priorities = has_priorities
+        self._stream_usage = stream_usage
+        self._stores, self._stores_until_s = False, -math.inf
 
     async def get(self, path: str) -> tuple[int, bytes]:
         """Fetch a small page of the engine.
@@ -237,6 +274,31 @@ class EngineClient:
         ) as reply:
             return reply.status, await reply.body(MOST_BODY)
 
+    async def _send(self, request: Request, headers: Headers) -> ClientResponse:
+        """Send a client's request as it is. The first engine holds the stored responses.
+
+        errors   HttpError
+        """
+        engine = self._engines._engines[0] if request.path.startswith(RESPONSES) else self._engines.pick(b"")
+        return await self._client.request(
+            request.method,
+            f"{engine.root}{request.path}?{request.query}",
+            headers + self._headers,
+            request.body,
+            connect_timeout_s=self._connect_s,
+            first_byte_timeout_s=self._first_byte_s,
+            is_at_work=engine.is_at_work,
+        )
+
+    async def _stores_responses(self) -> bool:
+        """Return whether the engine stores responses. Then only it can continue them, so it must execute them."""
+        if time.monotonic() >= self._stores_until_s and self._engines.alive:
+            self._stores, self._stores_until_s = True, time.monotonic() + 2 * PAGE_S  # the safe guess, until it answers
+            with suppress(HttpError, TimeoutError):
+                status, body = await asyncio.wait_for(self.post(RESPONSES, _NO_SUCH_RESPONSE), PAGE_S)
+                self._stores, self._stores_until_s = status == 404 and b"resp_none" in body, time.monotonic() + _STORES_S
+        return self._stores
+
     async def run(self, job: InFlightRequest, sink: ResponseWriter, now: Now) -> str:
         """Let the engine execute `job` into `sink`; return SUCCESS, REJECTED, FAILED_BEFORE_OUTPUT or INTERRUPTED.
 
@@ -247,20 +309,28 @@ class EngineClient:
         refused: set[EngineMonitor] = set()
         is_retry = False
         while True:
-            engine = self._engines.pick(job.body)
+            engine = self._engines._engines[0] if job._is_pinned else self._engines.pick(job.body)
             engine.in_flight += 1
             job.is_answered = False
             execution = engine.executions[job] = Execution()
+            outcome, execution._start_s = INTERRUPTED, now()
             try:
                 try:
                     outcome = await self._run(engine, job, sink, now)
                 finally:  # first, since dropping an engine recalls its executions
                     del engine.executions[job]
+                    if outcome in (SUCCESS, INTERRUPTED):
+                        is_whole = outcome == SUCCESS and job.facts.choices == 1
+                        engine._served.append(
+                            (execution._start_s, now(), job._prompt_tokens or job.facts.prompt, job.tokens, is_whole)
+                        )
             except ConnectFailed as error:
                 job.failure = f"engine: {error}"
                 if self._engines.drop(engine) and engine not in refused:  # its monitor may reach it all the same
                     refused.add(engine)
                     continue
+                job._refusals += 1
+                job.executions -= job._refusals <= _MOST_REFUSALS  # nobody works on it: it can wait for an engine that restarts
                 outcome = FAILED_BEFORE_OUTPUT
             except asyncio.CancelledError:
                 if not execution.was_recalled():
@@ -269,7 +339,7 @@ class EngineClient:
                 if job.is_answered:  # its answer has begun in this very moment
                     await sink.cut("executor_failed", job.tokens)
                     return INTERRUPTED
-                if self._engines.alive:
+                if self._engines.alive and not job._is_pinned:
                     continue
                 job.executions -= 1  # nobody works on it: to ask a peer adds no load
                 return FAILED_BEFORE_OUTPUT
@@ -283,18 +353,17 @@ class EngineClient:
             job.executions += 1
 
     async def _run(self, engine: EngineMonitor, job: InFlightRequest, sink: ResponseWriter, now: Now) -> str:
-        usage, fields = ALL_USAGE, []
+        body, usage = job.body, ALL_USAGE
+        if job.facts.usage != ALL_USAGE and engine.adapter.counts_tokens:
+            body, usage = _ask_usage(body, job.facts.usage, self._stream_usage)
         if self._has_priorities:
-            fields.append(PRIORITY % job.facts.tier)
-        if engine.adapter.counts_tokens and job.facts.usage != ALL_USAGE:
-            usage = job.facts.usage
-            fields.append(ASK_USAGE)
+            body = with_priority(body, job.facts.tier)
         try:
             reply = await self._client.request(
                 "POST",
                 engine.root + job.path,
                 job.headers + self._headers,
-                with_fields(job.body, *fields) if fields else job.body,
+                body,
                 connect_timeout_s=self._connect_s,
                 first_byte_timeout_s=self._first_byte_s,
                 idle_timeout_s=self._idle_timeout_s,
@@ -327,23 +396,29 @@ async def forward(reply: ClientResponse, job: InFlightRequest, sink: ResponseWri
     except HttpError as broken:
         job.failure = f"engine: {broken}"
         return await stream.cut(broken) if stream and stream.began else FAILED_BEFORE_OUTPUT
+    answer = _as_sent(error, status, headers) if error else (status, headers, body)
     if error is not None:  # what follows is as if the engine had answered with that status
         if stream and stream.began:
             job.failure = f"engine: {error}"
             return await stream.cut(error)
-        status, headers, body = error.status, as_json(headers), error.body
+        status, body = error.status, error.body
     is_refused = status == 401  # the node's own key: the engine never gets those of clients
     if status >= 500 or is_refused:
         job.failure = f"engine: status {status}: {body[:200]!r}"
         if not is_refused:
-            job.error = status, headers, body
+            job.error = answer
         return FAILED_BEFORE_OUTPUT
     job.first_s = job.first_s or now()
-    job.tokens = answer_tokens(body)
+    job._prompt_tokens, job.tokens = _usage_of(body)
     if job.keep is not None:
         job.keep += body
-    await sink.whole(status, headers, body)
+    await sink.whole(*answer)
     return SUCCESS if status < 400 else REJECTED
+
+
+def _as_sent(error: AnswerError, status: int, headers: Headers) -> tuple[int, Headers, bytes]:
+    """Return the response for an error behind a status of 200: the engine's own stream, or else the error with its status."""
+    return (status, headers, error._stream) if error._stream else (error.status, as_json(headers), error.body)
 
 
 def with_priority(body: bytes, tier: int) -> bytes:
@@ -364,6 +439,13 @@ def answer_tokens(body: bytes | bytearray) -> int:
 
     The body is not parsed: a peer could send one that takes seconds and gigabytes.
     """
+    return _usage_of(body)[1]
+
+
+def _usage_of(body: bytes | bytearray) -> tuple[int, int]:
+    """Return the tokens of prompt and answer, likewise."""
     start = body.rfind(b'"usage":')
-    found = USED_TOKENS.search(body, start, start + USAGE_BYTES) if start >= 0 else None
-    return int(found[1]) if found else 0
+    if start < 0:
+        return 0, 0
+    prompt, answer = _PROMPT_TOKENS.search(body, start, start + USAGE_BYTES), USED_TOKENS.search(body, start, start + USAGE_BYTES)
+    return int(prompt[1]) if prompt else 0, int(answer[1]) if answer else 0

@@ -1,6 +1,6 @@
 """A completion request at a node: its size and service tier, the headers that are forwarded, its assignment and its progress.
 
-The body is forwarded unchanged.
+The body is forwarded unchanged, except for the fields that `with_fields` sets.
 """
 
 import asyncio
@@ -18,11 +18,13 @@ from wwwserve.market.action import TIER_NAMES
 LOCAL, PEER, FAIL, REJECT = "local", "peer", "fail", "reject"
 """What the scheduler can assign a request to."""
 RESPONSES, EMBEDDINGS = "/v1/responses", "/v1/embeddings"
+_MESSAGES = "/v1/messages"
 PATHS = {
     "/v1/chat/completions": ("messages", ("max_tokens", "max_completion_tokens")),
     "/v1/completions": ("prompt", ("max_tokens", "max_completion_tokens")),
     RESPONSES: ("input", ("max_output_tokens",)),
     EMBEDDINGS: ("input", ()),
+    _MESSAGES: ("messages", ("max_tokens",)),
 }
 """Endpoints that an engine executes: the field that holds the prompt, and those that limit the answer."""
 FORECAST_HEADER = b"x-expected-output-tokens"
@@ -55,6 +57,8 @@ _OF_AN_ANSWER = frozenset(
 """Response headers that a peer may set for a client: no cookies, redirects, browser policies or connection headers."""
 NO_USAGE, LAST_USAGE, ALL_USAGE = range(3)
 """Which of the engine's token counts a client has asked for: none, that at the end of the stream, or all there are."""
+_NO_LAST_USAGE = 3
+"""The node has asked for the count at the end alone, and the client for none."""
 KEEP_BYTES = 4 << 20
 """Part of an answer that is kept for a judge."""
 
@@ -77,6 +81,10 @@ class RequestInfo(NamedTuple):
     most: int  # maximum length of the answer
     tier: int  # service tier, an index of TIER_NAMES in market/action.py
     usage: int = ALL_USAGE  # NO_USAGE or LAST_USAGE of a stream in which engines can be asked for more
+    choices: int = 1  # answers that it asks for, over all prompts
+    names_tier: bool = False
+    store: bool = False  # the engine is to keep the response, if it keeps any
+    needs_store: bool = False  # it continues a stored response, or runs in the background
 
 
 def parse_request(request: Request, default_max_tokens: int, default_tier: int) -> RequestInfo:
@@ -87,15 +95,18 @@ def parse_request(request: Request, default_max_tokens: int, default_tier: int) 
     """
     body = read_object(request.body)
     stream = is_true(body.get("stream"))
-    if request.path == RESPONSES and (body.get("previous_response_id") or body.get("background")):
-        raise BadRequestError(400, "previous_response_id, background: no response is stored; send the whole conversation as input")
     prompt, limits = PATHS[request.path]
-    most = _most(body, limits, default_max_tokens)
-    forecast, tier = _hint(request) or most, _tier(body, default_tier)
-    model = body.get("model")
-    usage = _usage(body) if stream and prompt != "input" else ALL_USAGE
+    choices = _choices(body)
+    most = min(_most(body, limits, default_max_tokens) * choices, MOST_TOKENS) if limits else 1  # an embedding takes one step
+    tier, model = _tier(body), body.get("model")
+    usage = _usage(body) if stream and request.path.endswith("completions") else ALL_USAGE
     size = estimate_prompt([body] if "prompt_embeds" in body else body.get(prompt), request.body)
-    return RequestInfo(size, forecast, stream, model if isinstance(model, str) else "", most, tier, usage)
+    model, level = model if isinstance(model, str) else "", default_tier if tier is None else tier
+    facts = RequestInfo(size, _hint(request) or most, stream, model, most, level, usage, choices, tier is not None)
+    if request.path != RESPONSES:
+        return facts
+    store = is_true(body.get("store", True))
+    return facts._replace(store=store, needs_store=bool(body.get("previous_response_id") or body.get("background")))
 
 
 def read_object(body: bytes) -> dict[str, Any]:
@@ -126,9 +137,11 @@ def whole_number(value: Any) -> int | None:
 
 def _usage(body: dict[str, Any]) -> int:
     options = body.get("stream_options")
-    if not options:
+    if options is None:
         return NO_USAGE
-    if not isinstance(options, dict):  # the engine shall refuse it
+    if not isinstance(options, dict) or any(
+        flag not in (None, True, False) for flag in options.values()
+    ):  # for the engine to judge
         return ALL_USAGE
     if not options.get("include_usage"):
         return NO_USAGE
@@ -136,18 +149,37 @@ def _usage(body: dict[str, Any]) -> int:
 
 
 def with_fields(body: bytes, *fields: bytes) -> bytes:
-    """Add fields to a JSON object; the last of equal names counts. What an engine refuses in any case stays as it is."""
-    rest, brace, behind = body.rpartition(b"}")
-    if not fields or not brace or behind.strip() or rest.rstrip().endswith(b"{"):
+    """Set fields, each `"name":value`, of a JSON object. What an engine refuses in any case stays as it is.
+
+    New names are appended, so that the client's bytes stay. Otherwise the object is written again: no name may occur twice.
+    """
+    content, added = read_object(body), b",".join(fields)
+    if not content or not fields:
         return body
-    return b"%b}" % b",".join([rest, *fields])
+    values = read_object(b"{%b}" % added)
+    if content.keys().isdisjoint(values) and json.detect_encoding(body) == "utf-8":
+        return b"%b,%b}" % (body.rpartition(b"}")[0], added)
+    try:
+        return json.dumps(json.loads(body) | values, separators=(",", ":")).encode()  # orjson loses NaN and long integers
+    except (ValueError, RecursionError):
+        return body
 
 
-def _tier(body: dict[str, Any], default: int) -> int:
+def _ask_usage(body: bytes, usage: int, mode: str) -> tuple[bytes, int]:
+    """Ask for the token counts of a stream, as `engine.stream_usage` says; return the body, and which counts its client gets."""
+    if usage == ALL_USAGE or mode == "none" or (mode == "final" and usage == LAST_USAGE):
+        return body, ALL_USAGE
+    options = (read_object(body).get("stream_options") or {}) | {"include_usage": True, "continuous_usage_stats": True}
+    if mode == "final":
+        del options["continuous_usage_stats"]
+    return with_fields(body, b'"stream_options":' + json.dumps(options).encode()), _NO_LAST_USAGE if mode == "final" else usage
+
+
+def _tier(body: dict[str, Any]) -> int | None:
     name = body.get("service_tier")
     if name in TIER_NAMES:
         return TIER_NAMES.index(name)
-    return 0 if name == "fast" else default  # OpenAI's other name for the most urgent tier
+    return 0 if name == "fast" else None  # OpenAI's other name for the most urgent tier
 
 
 def estimate_prompt(prompt: Any, body: bytes) -> int:
@@ -158,7 +190,7 @@ def estimate_prompt(prompt: Any, body: bytes) -> int:
     if escapes := body.count(b"\\u"):
         size -= ESCAPE_BYTES * (escapes - body.count(b"\\\\u"))  # the latter stands for a backslash and a u
     is_chat = isinstance(prompt, list) and prompt and isinstance(prompt[0], dict)
-    if is_chat and MAY_HAVE_MEDIA.search(body):
+    if is_chat and (MAY_HAVE_MEDIA.search(body) or body.find(b'"media_type"') >= 0):
         size += sum(MEDIA_TOKENS * BYTES_PER_TOKEN - file for file in _files(prompt))
     return max(size // BYTES_PER_TOKEN, 1)
 
@@ -172,7 +204,7 @@ def _files(messages: list[Any]) -> Iterator[int]:
             below += [part for part in one if isinstance(part, (dict, list))]
             continue
         for name, part in one.items():
-            if name in MEDIA and part:
+            if (name in MEDIA and part) or (name == "data" and one.get("type") == "base64"):  # the latter is Anthropic's
                 files = part if isinstance(part, list) else [part]
                 yield from (sum(len(text) for text in _texts(file)) for file in files)
             elif isinstance(part, (dict, list)):
@@ -196,19 +228,19 @@ def _hint(request: Request) -> int | None:
 
 
 def _most(body: dict[str, Any], limits: tuple[str, ...], default_max_tokens: int) -> int:
-    """Return the maximum tokens of the answer, over all choices and prompts."""
-    if not limits:
-        return 1  # an embedding takes one step of the engine
+    """Return the maximum tokens of one choice."""
     tokens = 0
     for name in limits:  # engines differ in which field they use, if there are two
         limit = whole_number(body[name]) if name in body else None
         if limit is not None and limit >= 0:  # -1 is no limit for llama.cpp; 0 with `echo` asks for the prompt alone
             tokens = max(tokens, limit, 1)
-    tokens = tokens or default_max_tokens
+    return tokens or default_max_tokens
+
+
+def _choices(body: dict[str, Any]) -> int:
     prompt = body.get("prompt")
     prompts = len(prompt) if isinstance(prompt, list) and prompt and not isinstance(prompt[0], int) else 1
-    choices = max(whole_number(body["n"]) or 1, 1) if "n" in body else 1
-    return min(tokens * prompts * choices, MOST_TOKENS)
+    return prompts * max(whole_number(body["n"]) or 1, 1) if "n" in body else prompts
 
 
 def _passed(headers: Headers, withheld: frozenset[bytes], prefixes: tuple[bytes, ...]) -> Headers:
@@ -270,6 +302,11 @@ class InFlightRequest:
     keep: bytearray | None = None  # the answer, if a judge will read it
     _pending: tuple[Any, ...] | None = None
     _waiter: asyncio.Future[tuple[Any, ...]] | None = None
+    _error_event: bytes = b""  # by which the engine has ended the stream of the present execution
+    _prompt_tokens: int = 0  # by the engine's count; 0 = unknown
+    _refusals: int = 0  # of connections to the own engine
+    _is_patient: bool = False  # nobody has asked for a deadline
+    _is_pinned: bool = False  # to the own engine that stores responses
 
     @classmethod
     def of(cls, job_id: str, request: Request, facts: RequestInfo, arrived_s: float) -> "InFlightRequest":

@@ -6,17 +6,18 @@ from functools import partial
 
 import orjson
 
+from live_bridge.api._engine_routes import CLOSED, PASSED, pass_on, route_of
 from live_bridge.api.auth import ApiKey, ApiKeys, AuthFailure
 from live_bridge.api.completions import CompletionsHandler
 from live_bridge.api.models import ModelCatalog
-from live_bridge.api.request import PATHS
+from live_bridge.api.request import _MESSAGES, PATHS
 from live_bridge.context import NodeContext
 from live_bridge.duels.coordinator import DUEL_RESULT, JUDGE
 from live_bridge.duels.judge_server import JudgeServer
 from live_bridge.engine.pool import EnginePool
 from live_bridge.factory import LedgerHandle
 from live_bridge.http.server import Response, send_error
-from live_bridge.http.types import JSON, Request
+from live_bridge.http.types import JSON, LIMITS, Request
 from live_bridge.ledger.client import PREFIX
 from live_bridge.observability.dashboard import EVENTS_PATH, PAGE_PATH, DashboardStream
 from live_bridge.observability.metrics import CONTENT_TYPE
@@ -52,6 +53,7 @@ class Router:
         self._users: dict[tuple[str, str], Callable[[Request, Response, ApiKey | None], Awaitable[None]]] = {
             ("POST", path): completions.answer for path in PATHS
         }
+        self._users |= dict.fromkeys(PASSED, partial(pass_on, completions))
         self._users["GET", MODELS] = lambda request, response, _: models.send(request, response)
         self._peers: dict[str, Callable[[SignedRequest, Response], Awaitable[None]]] = {}
         self._open: dict[tuple[str, str], Answer] = {
@@ -84,18 +86,34 @@ class Router:
 
     async def handle(self, request: Request, response: Response) -> None:
         """Handle one request; those of clients need an API key, if the node has a file of them."""
-        path = MODELS if request.path.startswith(f"{MODELS}/") else request.path
-        node, key = self._node, ("GET" if request.method == "HEAD" else request.method, path)
+        path = request.path
+        if path not in PATHS:
+            path = MODELS if path.startswith(f"{MODELS}/") else route_of(path)
+        key = "GET" if request.method == "HEAD" else request.method, path
         answer = self._users.get(key)
         if answer is not None:
             keys = self._api_keys
             user = None if keys is None else keys.authenticate(request.headers, time.monotonic(), time.time())
             if isinstance(user, AuthFailure):
-                node.metrics.http_error(user.reason)
-                response.send(user.status, user.headers, user.body)
+                self._deny(path, response, user)
             else:
                 await answer(request, response, user)
-            return
+        elif len(request.body) > LIMITS.max_body_bytes and path not in (EXECUTE, JUDGE):  # anybody can send these
+            send_error(response, 413, f"only a request for an engine may exceed {LIMITS.max_body_bytes} bytes", "body_too_large")
+        else:
+            await self._handle_others(request, response, key)
+
+    def _deny(self, path: str, response: Response, failure: AuthFailure) -> None:
+        self._node.metrics.http_error(failure.reason)
+        if path.startswith(_MESSAGES):
+            send_error(
+                response, failure.status, orjson.loads(failure.body)["error"]["message"], failure.reason, failure.headers[1:]
+            )
+        else:
+            response.send(failure.status, failure.headers, failure.body)
+
+    async def _handle_others(self, request: Request, response: Response, key: tuple[str, str]) -> None:
+        node, path = self._node, key[1]
         peer = self._peers.get(request.path)
         if peer is not None and request.method == "POST":
             message = node.signer.verify_request(request, time.time())
@@ -112,15 +130,24 @@ class Router:
         elif self._ledger is None or not path.startswith(PREFIX):
             self._unknown(request, response, path)
         elif self._ledger.routes is None:
-            send_error(response, 404, f"the ledger of this network is at {self._ledger.url}", "not_the_ledger")
+            text = (
+                f"the ledger of this network is at {self._ledger.url}"
+                if self._ledger.url
+                else "a pool has no ledger; join it with market=pool"
+            )
+            send_error(response, 404, text, "not_the_ledger")
         else:
             await self._ledger.routes.handle(request, response)
 
     def _unknown(self, request: Request, response: Response, path: str) -> None:
         """Say which methods or paths there are."""
-        methods = {known: method for method, known in (*self._users, *self._open)} | dict.fromkeys(self._peers, "POST")
-        if path in methods:
-            allowed = "GET, HEAD, OPTIONS" if methods[path] == "GET" else "POST, OPTIONS"
+        methods = [method for method, known in (*self._users, *self._open) if known == path] + ["POST"] * (path in self._peers)
+        if path in CLOSED:
+            send_error(
+                response, 403, f"{path} administers the engine, so a node does not pass it on; ask the engine itself", "closed"
+            )
+        elif methods:
+            allowed = ", ".join([*methods, "OPTIONS"]).replace("GET", "GET, HEAD")
             allow = [(b"allow", allowed.encode())]
             if request.method == "OPTIONS":
                 response.send(204, allow, b"")

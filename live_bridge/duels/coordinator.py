@@ -56,6 +56,7 @@ class DuelCoordinator:
         runner = self._runner
         first = runner.jobs[job_id]
         copy = InFlightRequest(copy_id, first.path, first.headers, first.body, first.facts, first.arrived_s)
+        copy._is_patient = first._is_patient
         first.keep, copy.keep = bytearray(), bytearray()
         runner.jobs[copy_id] = copy
         case = self._duels[job_id] = DuelRun(first, copy, {}, [])
@@ -237,6 +238,8 @@ def _choice_text(raw: bytes) -> str:
             return text_of(content)
         case {"type": "response.output_text.delta", "delta": str(text)}:
             return text
+        case {"type": "content_block_delta", "delta": {"text": content}} | {"type": "message", "content": content}:
+            return text_of(content)
         case {"output": [*items]}:
             messages = [item for item in items if isinstance(item, dict) and item.get("type") == "message"]
             return "".join(text_of(message.get("content")) for message in messages)

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 import orjson
 
+from live_bridge.encoding import parse_json_or_none
 from live_bridge.engine.prometheus import BadMetricError, MetricsPage
 from wwwserve.market.engine_model import BLOCK_TOKENS
 
@@ -36,8 +37,9 @@ class Adapter:
     health_path: str | None = "/health"  # decides whether the engine is up when `load_path` fails
     models_path = "/v1/models"
     version_path = "/version"
-    counts_tokens = False  # in each event of a stream, if a request has stream_options.continuous_usage_stats
+    counts_tokens = False  # of a stream, if `stream_options` of a request asks for it
     has_priorities = False  # it can schedule by the field `priority` of a request
+    takes_other_names = False  # of models than those that it lists
 
     def __init_subclass__(cls) -> None:
         if "kind" not in vars(cls) or cls.kind in ADAPTERS:
@@ -131,11 +133,49 @@ class Sglang(Adapter):
         )
 
 
+class LlamaCpp(Adapter):
+    """llama-server. It lists its slots by default, and exports metrics only on request."""
+
+    kind = "llamacpp"
+    load_path = "/slots"
+    version_path = "/props"
+    counts_tokens = takes_other_names = True
+
+    def load(self, text: str, url: str, now_s: float) -> EngineLoad:
+        try:
+            slots = orjson.loads(text)
+            running, tokens = sum(bool(slot["is_processing"]) for slot in slots), sum(int(slot["n_ctx"]) for slot in slots)
+        except (ValueError, KeyError, TypeError):
+            raise BadMetricError(f"{url}: must list slots with is_processing and n_ctx; is this a llama-server?") from None
+        return EngineLoad(running, 0, None, tokens // BLOCK_TOKENS or None, now_s)
+
+    def version(self, page: Any) -> str:
+        return f"llama.cpp {page.get('build_info')}" if isinstance(page, dict) else super().version(page)
+
+
 class OpenAi(Adapter):
     """Any other server: the node goes by its own requests in flight."""
 
     kind = "openai"
     load_path = health_path = None
+    takes_other_names = True
+
+
+class _Auto(Vllm):
+    """Stands for an engine until it has told its kind."""
+
+    kind = "auto"
+
+
+def _detect(metrics: bytes, models: bytes) -> Adapter:
+    """Tell the kind of an engine by the prefix of its metrics, or else by the owner of its models."""
+    for kind, adapter in ADAPTERS.items():
+        if f"\n{kind}:".encode() in b"\n" + metrics:
+            return adapter
+    match parse_json_or_none(models):
+        case {"data": [{"owned_by": str(owner)}, *_]} if owner in ADAPTERS and owner != "vllm":  # a router has vLLM's models only
+            return ADAPTERS[owner]
+    return ADAPTERS["openai"]
 
 
 class Fake(Vllm):

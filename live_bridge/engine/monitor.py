@@ -3,11 +3,13 @@
 import asyncio
 import logging
 import math
+from collections import deque
 from collections.abc import Callable
 
 from live_bridge.api.request import InFlightRequest
 from live_bridge.clock import Clock
-from live_bridge.engine.adapters import ADAPTERS, EngineLoad
+from live_bridge.engine._speed import Served
+from live_bridge.engine.adapters import ADAPTERS, Adapter, EngineLoad, _detect
 from live_bridge.engine.prometheus import BadMetricError, MissingMetricError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import ConnectFailed, EventCounter, Headers
@@ -17,12 +19,15 @@ ANSWER_BYTES = 16 * 2**20
 """Maximum size of a metrics page."""
 STEP_S = 60.0
 """Market seconds that one step of an engine can take, on a CPU and with a long prompt."""
+_REMEMBERED = 2048
+"""Latest requests from which an engine's speed is learned."""
 
 
 class Execution:
     """The task that waits for an engine's answer, and can be called back. asyncio.timeout costs several times as much."""
 
-    __slots__ = ("_is_recalled", "_task")
+    __slots__ = ("_is_recalled", "_start_s", "_task")
+    _start_s: float
 
     def __init__(self) -> None:
         task = asyncio.current_task()
@@ -63,16 +68,16 @@ class EngineMonitor:
         count       called with ok, unreachable, timeout, status, missing or bad after each scrape, and with
                     silent when /health does not answer either
         """
-        self.root = root = url.rstrip("/").removesuffix("/v1")
+        self.root = url.rstrip("/").removesuffix("/v1")
         self.in_flight = 0
         """Requests of this node that the engine is executing."""
         self.requests = 0
         """Requests of this node that were sent to it, where there are several."""
         self.executions: dict[InFlightRequest, Execution] = {}
         """Requests that it is executing, and their tasks."""
-        self.adapter = adapter = ADAPTERS[kind]
-        self.url = root + (adapter.load_path or adapter.models_path)
-        self._health = adapter.health_path and root + adapter.health_path
+        self._served: deque[Served] = deque(maxlen=_REMEMBERED)
+        self._use(ADAPTERS[kind])
+        self._detects = self._is_unknown = kind == "auto"
         self.error: str | None = None
         self._client, self._clock = client, clock
         self._period_s, self._stale_s = period_s, max_age_s
@@ -85,6 +90,18 @@ class EngineMonitor:
         self._wake = asyncio.Event()
         self.turned: Callable[[], None] = lambda: None
         """Called when the engine stops answering."""
+
+    def _use(self, adapter: Adapter) -> None:
+        self.adapter = adapter
+        self.url = self.root + (adapter.load_path or adapter.models_path)
+        self._health = adapter.health_path and self.root + adapter.health_path
+
+    async def _detect(self) -> None:
+        """Ask the engine what it is. While it loads its model, it may not say."""
+        (metrics_status, metrics), (status, models) = [await self._ask(self.root + path) for path in ("/metrics", "/v1/models")]
+        adapter = _detect(metrics, models)
+        self._is_unknown = adapter.load_path is None and (status != 200 or metrics_status >= 500)
+        self._use(adapter)
 
     def load(self) -> EngineLoad | None:
         """Return the latest load; None when it is missing or stale: then only own requests in flight count."""
@@ -132,7 +149,7 @@ class EngineMonitor:
             if self.alive != told:
                 told = self.alive
                 level, what = (logging.INFO, "the engine answers") if told else (logging.WARNING, "waiting for the engine")
-                LOG.log(level, what, extra={"engine": self.root, "reason": None if told else self.error})
+                LOG.log(level, what, extra={"engine": self.root, "kind": self.adapter.kind, "reason": None if told else self.error})
             try:
                 async with asyncio.timeout(self._clock.to_wall_seconds(self._period_s)):
                     await self._wake.wait()
@@ -147,6 +164,8 @@ class EngineMonitor:
         """
         asked_s = self._clock.now()
         try:
+            if self._is_unknown:
+                await self._detect()
             status, body = await self._ask(self.url)
             self._refused = False
             if status < 500:
@@ -200,6 +219,7 @@ class EngineMonitor:
 
     def gone(self) -> None:
         """Record that nobody accepts connections, until a scrape is answered."""
+        self._is_unknown = self._detects  # another engine may come up there
         if not self._refused:
             self._refused = True
             self.turned()

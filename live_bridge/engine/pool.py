@@ -68,9 +68,8 @@ class EnginePool:
 
     def drop(self, engine: EngineMonitor) -> bool:
         """Use an engine that refuses connections no more until its monitor reaches it; return whether another one is there."""
-        if len(self._engines) > 1:
-            engine.gone()
-        return len(self._engines) > 1 and self.alive
+        engine.gone()
+        return self.alive
 
     @property
     def healthy(self) -> bool:

@@ -472,11 +472,13 @@ class HttpClient:
             idle.remove(line)
 
 
-def _probe_when_silent(connection: socket.socket) -> None:
+def _probe_when_silent(connection: socket.socket, limit_s: int = 20) -> None:
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for option, value in KEEPALIVE.items():
         if hasattr(socket, option):
             connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
+    if hasattr(socket, "TCP_USER_TIMEOUT"):  # there are no probes while sent data is unacknowledged
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, limit_s * 1000)
 
 
 def _head(method: str, parsed: ParsedUrl, headers: Headers, length: int) -> bytes:

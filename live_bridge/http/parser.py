@@ -173,11 +173,15 @@ class RequestParser:
 
     def _check_head(self, size: int) -> None:
         if size > self._limits.max_header_bytes:
-            raise Refusal(431, "header_too_large", f"the head is longer than {self._limits.max_header_bytes} bytes")
+            raise Refusal(
+                431, "header_too_large", f"the head is longer than {self._limits.max_header_bytes} bytes (limits.max_header_kb)"
+            )
 
     def _check_body(self, size: int) -> None:
         if size > self._limits.max_body_bytes:
-            raise Refusal(413, "body_too_large", f"the body is longer than {self._limits.max_body_bytes} bytes")
+            raise Refusal(
+                413, "body_too_large", f"the body is longer than {self._limits.max_body_bytes} bytes (limits.max_body_mb)"
+            )
 
 
 @lru_cache(maxsize=256)

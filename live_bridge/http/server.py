@@ -14,6 +14,7 @@ from typing import Any, cast
 
 import orjson
 
+from live_bridge.http.client import _probe_when_silent
 from live_bridge.http.parser import SLICE_BYTES, Refusal, RequestParser
 from live_bridge.http.types import BODILESS, JSON, LIMITS, EventCounter, Headers, Limits, Request, header_bytes, header_of
 
@@ -25,16 +26,25 @@ client would never read the reason."""
 SWEEPS = 10
 """Checks of all deadlines within the shortest limit; at least one a second."""
 DRAIN_POLL_S = 0.01
+_GONE_S = 120
+"""A client whose host acknowledges nothing for this long is disconnected, and its request cancelled."""
 BACKLOG = 4096
 NEVER = float("inf")
 STATUS_LINES = {int(status): f"HTTP/1.1 {int(status)} {status.phrase}\r\n".encode() for status in HTTPStatus}
+_ANTHROPIC_ERRORS = {
+    401: "authentication_error",
+    402: "billing_error",
+    403: "permission_error",
+    404: "not_found_error",
+    413: "request_too_large",
+}
 LOG = logging.getLogger(__name__)
 
 
 class Response:
     """The response to one request. After the client has disconnected all methods do nothing; the handler is being cancelled."""
 
-    __slots__ = ("_chunked", "_connection", "_fixed", "_http_1_0", "_keep_alive", "_no_body", "ended", "started")
+    __slots__ = ("_chunked", "_connection", "_fixed", "_http_1_0", "_keep_alive", "_no_body", "_path", "ended", "started")
 
     def __init__(self, connection: "Connection", method: str, asked: Headers, *, keep_alive: bool, http_1_0: bool) -> None:
         """Prepare the response to a request with the headers `asked`."""
@@ -42,6 +52,7 @@ class Response:
         self._keep_alive, self._http_1_0 = keep_alive, http_1_0
         self._no_body = method == "HEAD"
         self._chunked = False
+        self._path = ""  # of the request: it decides the format of errors
         self._fixed = fixed_headers(asked, connection.server.origins)  # instead of a handler's of the same name
         self.started = False  # the head has been written
         self.ended = False  # complete or aborted
@@ -150,6 +161,7 @@ class Connection(asyncio.Protocol):
         self._reading_paused = False
         self._discarding = False  # ignore all further input
         self._progress = 0  # bytes received, or left to write, when the deadline was set
+        self._arriving = 0  # bytes of an incomplete body that the server has counted
 
     # -- callbacks of asyncio
 
@@ -159,7 +171,13 @@ class Connection(asyncio.Protocol):
         self._parser = RequestParser(self.server.limits, self._on_request)
         self._set_deadline()
         if not self.server.add(self):
-            self._reject(Refusal(503, "connections_full", "too many connections; try again later"))
+            self._reject(
+                Refusal(
+                    503,
+                    "connections_full",
+                    f"more than {self.server.limits.max_connections} connections (limits.max_connections); try again later",
+                )
+            )
             self.transport.close()  # no lingering: that would hold even more connections
 
     def data_received(self, data: bytes) -> None:
@@ -206,13 +224,32 @@ class Connection(asyncio.Protocol):
                     self._unparsed += data[start:]
                     break
                 self._parser.feed(data[start : start + SLICE_BYTES])
+                if self._arriving or self._parser.in_body:
+                    self._count_body()
         except Refusal as refusal:
             self._reject(refusal)
         if self._response is None and not self._discarding:
             self._await_client()
 
+    def _count_body(self) -> None:
+        """Count the body so far in the memory of all requests. Small ones always pass, such as those of peers and monitoring.
+
+        errors   Refusal
+        """
+        server, size = self.server, self._parser.body_bytes
+        server._body_bytes += size - self._arriving
+        self._arriving, whole, limit = size, max(size, self._parser._content_length), server.limits.max_queue_bytes
+        if whole > SLICE_BYTES and server._body_bytes - size + whole > limit:
+            raise Refusal(429, "queue_full", f"requests would hold more than {limit} bytes (limits.max_queue_mb); try again later")
+
+    def _drop_body(self) -> None:
+        self._parser._body = bytearray()
+        self.server._body_bytes -= self._arriving
+        self._arriving = 0
+
     def _on_request(self, request: Request, keep_alive: bool, http_1_0: bool) -> None:
         response = Response(self, request.method, request.headers, keep_alive=keep_alive, http_1_0=http_1_0)
+        response._path = request.path
         if self._response is None:
             self._handle(request, response)
         else:
@@ -228,6 +265,7 @@ class Connection(asyncio.Protocol):
         """Send an error after the responses to earlier requests, and ignore all further input."""
         self._discarding = True
         self._unparsed.clear()
+        self._drop_body()
         self.server.count(refusal.code)
         if self._response is None:
             self._send_error(refusal)
@@ -236,11 +274,16 @@ class Connection(asyncio.Protocol):
 
     def _send_error(self, refusal: Refusal) -> None:
         response = Response(self, "GET", self._parser.headers, keep_alive=False, http_1_0=False)
-        send_error(response, refusal.status, refusal.message, refusal.code)
+        response._path = self._parser._target.decode("latin-1")
+        send_error(
+            response, refusal.status, refusal.message, refusal.code, [(b"retry-after", b"1")] if refusal.status == 429 else None
+        )
 
     def response_ended(self, *, keep_alive: bool) -> None:
         """Go on to the next request, or close."""
         self._response = self._task = None
+        if not keep_alive:  # the client may still be sending (RFC 9112, 9.6)
+            self._discarding = True
         if not keep_alive or self.server.draining:
             self._close()
         elif self.writable.is_set():  # else resume_writing goes on: responses that nobody reads would fill the memory
@@ -311,7 +354,9 @@ class Connection(asyncio.Protocol):
             else:
                 self._reject(Refusal(408, "slow_body", f"the body arrives at less than {limits.min_body_bytes_s} bytes a second"))
         elif self._phase is HEAD and self._parser.in_head:
-            self._reject(Refusal(408, "slow_header", f"the head has taken more than {limits.header_timeout_s:g} s"))
+            self._reject(
+                Refusal(408, "slow_header", f"the head has taken more than {limits.header_timeout_s:g} s (limits.header_timeout_s)")
+            )
         else:
             self._close()
 
@@ -350,6 +395,7 @@ class Connection(asyncio.Protocol):
         """Drop all requests and cancel the handler; `event` is counted if one was running."""
         self._discarding = True
         self._unparsed.clear()
+        self._drop_body()
         self._pipelined.clear()
         response, task = self._response, self._task
         self._response = self._task = None
@@ -383,6 +429,7 @@ class HttpServer:
         self.date = b""  # the header Date, updated by the timer
         self._connections: set[Connection] = set()
         self._handlers: dict[asyncio.Task[None], tuple[Request, Response]] = {}
+        self._body_bytes = 0  # of all requests that arrive or are handled
         self._listeners: list[asyncio.Server] = []
         self._timer: asyncio.TimerHandle | None = None
         self._period_s = min(1.0, min(limits.header_timeout_s, limits.body_timeout_s, limits.keepalive_timeout_s) / SWEEPS)
@@ -404,6 +451,8 @@ class HttpServer:
             backlog=BACKLOG,
             ssl_handshake_timeout=self.limits.header_timeout_s if tls else None,
         )
+        for listening in listener.sockets:  # connections inherit the options
+            _probe_when_silent(listening, _GONE_S)
         self._listeners.append(listener)
         return int(listener.sockets[0].getsockname()[1])
 
@@ -463,12 +512,14 @@ class HttpServer:
     def start_handler(self, request: Request, response: Response) -> "asyncio.Task[None]":
         task = self._loop.create_task(self._handler(request, response))
         self._handlers[task] = request, response
+        self._body_bytes += len(request.body)
         task.add_done_callback(self._handler_done)
         return task
 
     def _handler_done(self, task: "asyncio.Task[None]") -> None:
         """Send a 500, or abort the stream, when the handler failed or returned without a complete response."""
         request, response = self._handlers.pop(task)
+        self._body_bytes -= len(request.body)
         if task.cancelled():
             response.abort()
             return
@@ -501,10 +552,16 @@ def fixed_headers(asked: Headers, origins: Collection[bytes]) -> Headers:
 
 
 def send_error(response: Response, status: int, message: str, code: str, more: Headers | None = None) -> None:
-    """Send an error in the JSON format of OpenAI's API; `more` are further headers."""
+    """Send an error in the JSON format of OpenAI's API, or of Anthropic's on its routes; `more` are further headers."""
+    response.send(status, [*JSON, *(more or [])], orjson.dumps(_error(getattr(response, "_path", ""), status, message, code)))
+
+
+def _error(path: str, status: int, message: str, code: str) -> dict[str, Any]:
     kind = "rate_limit_error" if status == 429 else "invalid_request_error" if status < 500 else "server_error"
-    body = orjson.dumps({"error": {"message": message, "type": kind, "param": None, "code": code}})
-    response.send(status, [*JSON, *(more or [])], body)
+    if not path.startswith("/v1/messages"):
+        return {"error": {"message": message, "type": kind, "param": None, "code": code}}
+    kind = _ANTHROPIC_ERRORS.get(status, kind if status < 500 else "api_error")
+    return {"type": "error", "error": {"type": kind, "message": message, "code": code}}
 
 
 def failure(error: BaseException | None) -> str:

@@ -26,6 +26,7 @@ class Limits(NamedTuple):
     min_body_bytes_s: int = 1000
     keepalive_timeout_s: float = 75.0
     max_connections: int = 4096
+    max_queue_bytes: int = 2**30  # of the bodies of all requests that arrive or are handled
 
 
 LIMITS = Limits()

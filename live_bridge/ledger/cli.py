@@ -1,4 +1,4 @@
-"""`live_bridge ledger`: serve a standalone ledger, audit one, copy one, or list its accounts."""
+"""`live_bridge ledger`: serve a standalone ledger, audit one, copy one, list its accounts, or send credit."""
 
 import argparse
 import asyncio
@@ -9,19 +9,24 @@ from pathlib import Path
 from shutil import copy2
 from typing import Any
 
-from live_bridge.config import NodeSettings, node_settings
+from live_bridge.config import NodeSettings, _is_url, node_settings
 from live_bridge.errors import UserError
 from live_bridge.factory import certificates, limits_of
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
 from live_bridge.http.types import HttpError
+from live_bridge.identity import load
 from live_bridge.ledger.api import LedgerApi
 from live_bridge.ledger.audit import AuditFailure, AuditReport, audit_store, audit_url
 from live_bridge.ledger.chain import Balances, ChainError, read_genesis
-from live_bridge.ledger.client import PREFIX, read_json, read_view
+from live_bridge.ledger.client import PREFIX, LedgerClient, read_json, read_view
 from live_bridge.ledger.local import FILE, KEY, open_ledger, with_unbonded_stake
+from live_bridge.ledger.rules import REASONS
 from live_bridge.ledger.sqlite import SqliteStore, backup
 from live_bridge.ledger.store import Store, StoreError
+from live_bridge.ledger.transactions import Pay, TransactionSigner
+from live_bridge.peers.gossip import INFO
+from live_bridge.tools.doctor import _node_url
 from wwwserve.market.market_config import MICRO
 
 OPTIONS = {
@@ -38,7 +43,7 @@ DRAIN_S = 5.0
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    jobs = parser.add_subparsers(dest="ledger_job", required=True, metavar="serve | audit | accounts | backup")
+    jobs = parser.add_subparsers(dest="ledger_job", required=True, metavar="serve | audit | accounts | backup | pay")
     serve = jobs.add_parser("serve", help="run a standalone ledger for nodes whose ledger.url is its address")
     serve.add_argument("--config", type=Path, metavar="FILE", help="YAML file of settings that differ from conf/live/node.yaml")
     for option, key in OPTIONS.items():
@@ -56,6 +61,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     copy = jobs.add_parser("backup", help="copy a ledger with its keys, also while its node runs; a node can start on the copy")
     copy.add_argument("where", type=Path, metavar="DATA_DIR", help="folder of the ledger, or its file ledger.sqlite")
     copy.add_argument("to", type=Path, metavar="NEW_FOLDER", help="receives the copy, and is a complete data_dir")
+    pay = jobs.add_parser("pay", help="send credit from a node's account to another one")
+    pay.add_argument("payee", metavar="ACCOUNT", help="id of the receiving node, or its first 8 characters or more")
+    pay.add_argument("credits", type=float, metavar="CREDITS")
+    pay.add_argument("--config", type=Path, metavar="FILE", help="settings of the paying node")
+    pay.add_argument("--data-dir", metavar="FOLDER", help="holds its node.key (default: the setting data_dir)")
+    pay.add_argument("--url", help="of any node of the network (default: ledger.url, or else the paying node)")
 
 
 def run(args: argparse.Namespace) -> int:
@@ -63,7 +74,7 @@ def run(args: argparse.Namespace) -> int:
 
     errors   UserError, ConfigError, IdentityError
     """
-    jobs = {"serve": _serve, "audit": _audit, "accounts": _accounts, "backup": _backup}
+    jobs = {"serve": _serve, "audit": _audit, "accounts": _accounts, "backup": _backup, "pay": _pay}
     try:
         return asyncio.run(jobs[args.ledger_job](args))
     except (StoreError, ChainError, HttpError) as error:
@@ -81,7 +92,9 @@ async def _serve(args: argparse.Namespace) -> int:
     settings = _settings(args)
     tls, _ = certificates(settings)
     ledger = await open_ledger(settings, time.time, _ignore)
-    server = HttpServer(LedgerApi(ledger, _ignore).handle, limits_of(settings))
+    server = HttpServer(
+        LedgerApi(ledger, _ignore).handle, limits_of(settings)._replace(max_body_bytes=min(settings.limits.max_body_mb, 8) << 20)
+    )
     stop = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
@@ -179,6 +192,44 @@ async def _backup(args: argparse.Namespace) -> int:
         _say(f"{to}: {(await store.head()).place + 1} entries; `live_bridge ledger audit {to}` verifies them")
     finally:
         await store.close()
+    return 0
+
+
+async def _pay(args: argparse.Namespace) -> int:
+    settings = node_settings(args.config, {})
+    key = Path(args.data_dir or settings.data_dir) / "node.key"
+    if not 1 / MICRO <= args.credits <= 1e9:
+        raise UserError(f"command line: CREDITS must be between 0.000001 and 1e9, got {args.credits:g}")
+    if args.url and not _is_url(args.url):
+        raise UserError(f"command line: --url must be http://HOST[:PORT] or https://HOST[:PORT], got {args.url!r}")
+    if not key.is_file():
+        raise UserError(f"{key}: is not there; name the paying node's folder by --data-dir, or its settings by --config")
+    async with HttpClient(trust=certificates(settings)[1]) as client:
+        url, network = settings.ledger.url, settings.network
+        if args.url or url is None:
+            info = await read_json(client, "GET", (args.url or _node_url(settings)).rstrip("/") + INFO, b"")
+            url, network = info["ledger"], info["network"]
+        ledger = await LedgerClient.connect(client, url, network=network, patience_s=DRAIN_S)
+        try:
+            payees = [name for name in await ledger.accounts() if name.startswith(args.payee)]
+            if len(payees) != 1 or len(args.payee) < 8:
+                raise UserError(
+                    f"command line: ACCOUNT must be at least 8 characters that begin one account, got {args.payee!r}, "
+                    f"which begins {len(payees)}; `live_bridge ledger accounts {url}` lists them"
+                )
+            order = TransactionSigner(load(key), ledger.genesis.domain).write(Pay(payees[0], round(args.credits * MICRO)))
+            try:
+                receipt = await ledger.submit(order)
+            except StoreError:
+                raise UserError(
+                    f"{url}: has not answered, and may have paid; see `live_bridge ledger accounts` before you pay again"
+                ) from None
+        finally:
+            await ledger.close()
+    left = f"{receipt.account[:8]} has {receipt.balances[0] / MICRO:g} credits free"
+    if not receipt.accepted:
+        raise UserError(f"{url}: refuses to pay {args.credits:g} credits: {REASONS.get(receipt.code, receipt.code)}; {left}")
+    _say(f"paid {args.credits:g} credits to {payees[0]}; {left}")
     return 0
 
 

@@ -119,7 +119,10 @@ class LedgerClient:
         except (HttpError, ChainError) as error:
             raise StoreError(f"{self._url}: {error}") from error
         if view.head.place < self._height:
-            raise StoreError(f"{self._url}: shows accounts of entry {view.head.place}, and has shown entry {self._height} before")
+            raise StoreError(
+                f"{self._url}: shows accounts of entry {view.head.place}, and has shown entry {self._height} before; "
+                "if it was restored from a backup, restart this node to accept that"
+            )
         self._height, self._cursor = view.head.place, str(value.get("cursor", "0"))
         self._accounts |= view.accounts
         if self._clock is None or view.at_us > self._clock[0]:  # a repeated answer must not stop the clock

@@ -39,6 +39,8 @@ from live_bridge.ledger.transactions import VerifiedTransaction
 CONNECTIONS = 4
 COMMAND_S = 60.0
 """Wall-clock seconds for a statement, including the wait for locks."""
+_DEAD = "20s"
+"""After which the server ends the transaction of a silent host, and so frees the journal's lock."""
 _FAULTS = (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError, TimeoutError)
 """Errors of a lost connection; the driver reports some of them as the third."""
 
@@ -78,7 +80,12 @@ class PostgresStore:
         """
         if _NAME.fullmatch(schema) is None:
             raise StoreError(f"ledger: a schema's name must be a to z, 0 to 9 and _, got {schema!r}")
-        settings = {"search_path": schema, "synchronous_commit": "on"}
+        settings = {
+            "search_path": schema,
+            "synchronous_commit": "on",
+            "idle_in_transaction_session_timeout": _DEAD,
+            "tcp_user_timeout": _DEAD,
+        }
         try:
             pool = await asyncpg.create_pool(
                 dsn, min_size=1, max_size=CONNECTIONS, command_timeout=COMMAND_S, server_settings=settings

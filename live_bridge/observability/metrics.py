@@ -119,7 +119,7 @@ class NodeMetrics:
         )
         self._key_tokens = self._counter(
             "wwwserve_key_tokens",
-            "Tokens of these requests. Those of prompts are estimated.",
+            "Tokens of these requests, as engines count them, or else estimated.",
             {"key": (), "model": (), "type": ("prompt", "completion")},
         )
         self._latency = _Histogram(

@@ -3,6 +3,8 @@
 In a snapshot, times are market seconds, money is credits, and shares lie in [0, 1].
 """
 
+import logging
+import math
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
@@ -15,7 +17,7 @@ from live_bridge.scheduler.events import Verdict
 from live_bridge.scheduler.policy_runner import PolicyDecision, PolicyRunner
 from live_bridge.scheduler.runner import SchedulerRunner
 from live_bridge.scheduler.state_machine import DUPLICATE_SUFFIX
-from wwwserve.market import membership
+from wwwserve.market import membership, provider
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.ledger import total_balance
 from wwwserve.market.market_config import MICRO
@@ -30,6 +32,10 @@ MOST_POINTS = 300
 MOST_LATENCIES = 2000
 MOST_DECISIONS, MOST_DUELS, MOST_EVENTS, MOST_MODELS = 20, 10, 30, 8
 LONGEST_EVENT = 200
+_LOW_CREDIT = 0.1
+"""Share of the initial credit below which a node warns."""
+_WARN_S = 600.0
+_LOG = logging.getLogger(__name__)
 
 
 class _Slot(NamedTuple):
@@ -192,6 +198,13 @@ def _attainment(totals: dict[str, int]) -> float | None:
     return totals["attained"] / due if due else None
 
 
+def _credit_advice(account: str, balances: dict[str, float]) -> str:
+    return (
+        f"the node has {balances['credit']:g} credits left to pay peers ({balances['stake']:g} are staked); "
+        f"send it credit with `live_bridge ledger pay {account[:8]} CREDITS`, or run your own nodes with market=pool"
+    )
+
+
 class NodeStatus:
     @former_arguments(core="runner", recent="history")
     def __init__(
@@ -213,6 +226,19 @@ class NodeStatus:
         self._results: defaultdict[tuple[str, int], int] = defaultdict(int)  # by result and service tier
         self.actions: Counter[str] = Counter()
         self.draining = False
+        self._warned_s: dict[str, float] = {}
+
+    def _credit(self) -> str:
+        """Return ok, low, or exhausted: the node cannot pay for a usual request. A node without peers needs no credit."""
+        scheduler, terms = self._runner.scheduler, self._runner.terms
+        node, credit = scheduler.node, scheduler.world.account[0].credit_micro
+        price = max(provider.price(terms, int(node.mean_prompt), int(node.mean_forecast), k) for k in range(len(TIER_NAMES)))
+        if not price or not node.peers_alive:
+            return "ok"
+        return "exhausted" if credit < price else "low" if credit < _LOW_CREDIT * terms.initial_credit_micro else "ok"
+
+    def _lack_of_credit(self) -> str:
+        return _credit_advice(self._runner.me, self._balances(0))
 
     def arrived(self) -> None:
         self._arrived += 1
@@ -305,6 +331,7 @@ class NodeStatus:
             "counters": {name: getattr(node, name) for name in names},
             "actions": dict(self.actions),
             "balances": self._balances(0),
+            "credit_status": self._credit(),
             "alive": scheduler.peers.with_status(membership.ALIVE),
             "works": len(scheduler.slots),
             "duels": scheduler.duels_open(),
@@ -321,10 +348,15 @@ class NodeStatus:
         }
 
     async def sample(self) -> None:
-        """Add a point to the dashboard's curves."""
+        """Add a point to the dashboard's curves, and warn when credit runs out."""
         scheduler, totals = self._runner.scheduler, self.totals()
         row, wealth = scheduler.world.row[0], total_balance(scheduler.world.account[0]) / MICRO
         self._history.sample(row.wait_s, row.usage, wealth, _attainment(totals))
+        credit, now = self._credit(), self._runner.clock.now()
+        if credit != "ok" and now - self._warned_s.get(credit, -math.inf) >= _WARN_S:
+            self._warned_s[credit], text = now, f"credit is {credit}: {self._lack_of_credit()}"
+            _LOG.warning(text)
+            self._history.event(text)
 
     def snapshot(self) -> dict[str, Any]:
         scheduler = self._runner.scheduler
@@ -337,6 +369,7 @@ class NodeStatus:
             "controller": self._controller,
             "time_scale": self._runner.clock.time_scale,
             "draining": self.draining,
+            "credit_status": self._credit(),
             "uptime_s": now,
             "tiers": self.tiers(),
         }

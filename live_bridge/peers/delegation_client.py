@@ -9,7 +9,6 @@ import orjson
 
 from live_bridge.api.answer_events import AnswerError, error_in
 from live_bridge.api.proxy import (
-    ASK_USAGE,
     FAILED_BEFORE_OUTPUT,
     INTERRUPTED,
     MOST_BODY,
@@ -17,14 +16,25 @@ from live_bridge.api.proxy import (
     SUCCESS,
     ResponseWriter,
     StreamWriter,
+    _as_sent,
+    _usage_of,
     answer_tokens,
     is_streamed,
 )
-from live_bridge.api.request import ALL_USAGE, EMBEDDINGS, KEEP_BYTES, InFlightRequest, from_peer, with_fields
+from live_bridge.api.request import (
+    ALL_USAGE,
+    BYTES_PER_TOKEN,
+    EMBEDDINGS,
+    KEEP_BYTES,
+    InFlightRequest,
+    _ask_usage,
+    from_peer,
+    parse_request,
+)
 from live_bridge.context import NodeContext
 from live_bridge.http.client import ClientResponse
-from live_bridge.http.types import JSON, HttpError
-from live_bridge.ledger.transactions import Side
+from live_bridge.http.types import JSON, HttpError, Request
+from live_bridge.ledger.transactions import LARGEST, Side
 from live_bridge.ledger.wallet import Escrow, Wallet, escrow_proof
 from live_bridge.peers.client import PeerClient, PeerUnavailableError
 from live_bridge.peers.delegation_server import RESERVATION_S, RESERVATION_WALL_S
@@ -32,6 +42,7 @@ from live_bridge.peers.framing import DEADLINE, Deadline, Decoder, Delivery, Err
 from live_bridge.scheduler.events import AbandonPeer, Answer, OfferAnswered, PeerUnresponsive, SendOffer
 from live_bridge.scheduler.state_machine import DUPLICATE_SUFFIX
 from wwwserve.market.action import TIER_NAMES
+from wwwserve.market.engine_model import BLOCK_TOKENS
 
 MOST_EMBEDDINGS = 4 * MOST_BODY
 """A batch of embeddings is larger than any text."""
@@ -57,6 +68,7 @@ class DelegationClient:
         self._wallet = wallet
         engine = node.settings.engine
         self._limits = engine.first_byte_timeout_s + GRACE_S, engine.idle_timeout_s + GRACE_S
+        self._stream_usage = engine.stream_usage
         self._held: dict[str, Escrow] = {}
         self._away: dict[str, asyncio.Timeout] = {}
         self.delivered: dict[str, Side] = {}
@@ -79,10 +91,11 @@ class DelegationClient:
             in_vain.callback(self._runner.dispatch, OfferAnswered(job_id, peer, "declined"))
             answer = await self._answer(job, peer)
             request = job_id.removesuffix(DUPLICATE_SUFFIX)  # both escrows of a duel have the same
-            held = await self._wallet.result().hold(peer, price_micro, "work", request) if answer == "accepted" else None
+            is_due = answer == "accepted" and price_micro > 0
+            held = await self._wallet.result().hold(peer, price_micro, "work", request) if is_due else None
             in_vain.pop_all()
         is_wanted = self._runner.jobs.get(job_id) is job  # otherwise the client has left, or the duel is over
-        if answer == "accepted" and not (is_wanted and isinstance(held, Escrow)):
+        if answer == "accepted" and not (is_wanted and (isinstance(held, Escrow) or not is_due)):
             answer = "declined"
             self._spawn(self._withdraw(job_id, peer))
         if is_wanted:
@@ -102,7 +115,7 @@ class DelegationClient:
 
     async def _answer(self, job: InFlightRequest, peer: str) -> Answer:
         runner = self._runner
-        if not self._serves(peer, job.facts.model):
+        if job._is_pinned or not self._serves(peer, job.facts.model):
             return "declined"
         if job.path == EMBEDDINGS and job.id.endswith(DUPLICATE_SUFFIX):
             return "declined"  # no duel: judges compare texts
@@ -126,8 +139,9 @@ class DelegationClient:
         return "accepted" if answer.get("accept") is True else "busy" if answer.get("busy") is True else "declined"
 
     def _remaining_s(self, job: InFlightRequest) -> float:
-        """Return the market seconds until a request's deadline."""
-        return job.arrived_s + self._runner.scheduler.config.slo_s[job.facts.tier] - self._runner.clock.now()
+        """Return the market seconds until a request's deadline; without one, a peer gets the whole time of the tier."""
+        slo_s = self._runner.scheduler.config.slo_s[job.facts.tier]
+        return slo_s if job._is_patient else job.arrived_s + slo_s - self._runner.clock.now()
 
     def _latest_us(self, job: InFlightRequest, held: Escrow) -> int:
         """Return the latest deadline that an executor may sign, on the ledger's clock; it counts from the arrival of the work."""
@@ -142,19 +156,21 @@ class DelegationClient:
     async def execute(self, job: InFlightRequest, sink: ResponseWriter, rest: tuple[object, ...]) -> str:
         """Let the peer that has accepted `job` execute it into `sink`; see EngineClient.run."""
         peer = str(rest[0])
-        held = self._held.pop(job.id)
+        held = self._held.pop(job.id, None)  # free work has no escrow
         record = self._directory.get(peer)
         job.executions += 1
         job.executor = peer
         if record is None:
-            self._pay(held, 0, 0, None)
+            if held:
+                self._pay(held, 0, 0, None)
             return FAILED_BEFORE_OUTPUT
-        decoder = Decoder(self._wallet.result().domain.ledger, held.hold_id, record.public, MOST_ANSWER)
-        response = PeerResponse(job, sink, self._runner.clock.now, decoder, self._latest_us(job, held))
+        decoder = Decoder(self._wallet.result().domain.ledger, held.hold_id if held else job.id, record.public, MOST_ANSWER)
+        response = PeerResponse(job, sink, self._runner.clock.now, decoder, self._latest_us(job, held) if held else LARGEST)
+        body, response._usage = _body_for_peer(job, self._stream_usage)
         outcome = INTERRUPTED
         try:
             async with asyncio.timeout(None) as self._away[job.id]:
-                reply = await self._peer_client.stream(peer, EXECUTE, encode_work(job, held), *self._limits)
+                reply = await self._peer_client.stream(peer, EXECUTE, encode_work(job, held, body), *self._limits)
                 with reply:
                     outcome = await response.run(reply)
         except TimeoutError:
@@ -164,7 +180,8 @@ class DelegationClient:
             outcome = await response.cut("executor_failed", str(error))
         finally:
             del self._away[job.id]
-            self._settle(job, held, response, outcome)
+            if held:
+                self._settle(job, held, response, outcome)
             self._status.sent(peer, job.id)
         return outcome
 
@@ -215,6 +232,7 @@ class PeerResponse:
         self._head: Head | None = None
         self._whole = bytearray()
         self._bytes = 0
+        self._usage = job.facts.usage  # which token counts the client gets
         self._stream: StreamWriter | None = None
         self.delivery: Delivery | None = None
         self.claimed: int | None = None  # tokens by the executor's signed receipt or error; None until it arrives
@@ -250,7 +268,8 @@ class PeerResponse:
             if self._stream is not None and self._stream.began:
                 self._job.failure = f"peer: its engine: {error}"
                 return await self._stream.cut(error)
-            self._head, self._whole, self._stream = Head(error.status, JSON), bytearray(error.body), None
+            self._stream = None
+            return await self._done(error)
         return await self._done()
 
     async def _take(self, frame: Head | bytes | Delivery) -> None:
@@ -258,7 +277,7 @@ class PeerResponse:
             self._head, job = frame, self._job
             if is_streamed(frame.headers) and frame.status < 400:
                 head = frame.status, from_peer(frame.headers)
-                self._stream = StreamWriter(self._sink, job, self._now, *head, job.facts.usage)
+                self._stream = StreamWriter(self._sink, job, self._now, *head, self._usage)
         elif isinstance(frame, Delivery):
             self.delivery, self.claimed = frame, frame.tokens
         else:
@@ -279,27 +298,39 @@ class PeerResponse:
         await self._sink.cut(code, self._job.tokens)
         return INTERRUPTED
 
-    async def _done(self) -> str:
+    async def _done(self, error: AnswerError | None = None) -> str:
         head = self._head
         if head is None:
             return FAILED_BEFORE_OUTPUT
         job, body = self._job, bytes(self._whole)
-        error = error_in(body) if head.status < 400 else None
+        error = error or (error_in(body) if head.status < 400 else None)
+        headers = from_peer(head.headers)
+        answer = _as_sent(error, head.status, headers) if error else (head.status, headers, body)
         if error is not None:
             head, body = Head(error.status, JSON), error.body
         # 404: it lacks the model or the endpoint, whatever it announced; 401: its engine refuses its key
         if head.status >= 500 or head.status in {HTTPStatus.NOT_FOUND, HTTPStatus.UNAUTHORIZED}:
             if head.status != HTTPStatus.UNAUTHORIZED:  # else users would take their own key for wrong
-                job.error = head.status, from_peer(head.headers), body
+                job.error = answer
             return await self.cut("executor_failed", f"its engine: status {head.status}: {body[:200]!r}")
-        job.tokens = self.counted()
+        job._prompt_tokens, job.tokens = _usage_of(body)[0], self.counted()
         if job.keep is not None:
             job.keep += body[:KEEP_BYTES]
-        await self._sink.whole(head.status, from_peer(head.headers), body)
+        await self._sink.whole(*answer)
         return SUCCESS if head.status < 400 else REJECTED
 
 
-def encode_work(job: InFlightRequest, held: Escrow) -> bytes:
+def _body_for_peer(job: InFlightRequest, mode: str) -> tuple[bytes, int]:
+    """As `_ask_usage`, unless the peer would refuse the body since its size is no longer that of the offer."""
+    body, usage = _ask_usage(job.body, job.facts.usage, mode)
+    if usage == ALL_USAGE:
+        return body, usage
+    prompt = parse_request(Request("POST", job.path, "", [], body), 1, 0).prompt
+    body += b" " * BYTES_PER_TOKEN * (job.facts.prompt - prompt)  # the client's white space may be gone
+    return (body, usage) if prompt - job.facts.prompt <= BLOCK_TOKENS else (job.body, ALL_USAGE)
+
+
+def encode_work(job: InFlightRequest, held: Escrow | None, body: bytes | None = None) -> bytes:
     """Encode work for an executor: 4 bytes of length, the header as JSON, and the client's body, which asks to count tokens.
 
     A peer receives no header of the client but the content type: others, such as traceparent, show which requests belong together.
@@ -309,8 +340,7 @@ def encode_work(job: InFlightRequest, held: Escrow) -> bytes:
             "id": job.id,
             "path": job.path,
             "headers": [["content-type", value.decode("latin-1")] for name, value in job.headers if name == b"content-type"],
-            "proof": escrow_proof(held),
+            "proof": escrow_proof(held) if held else {},
         }
     )
-    body = job.body if job.facts.usage == ALL_USAGE else with_fields(job.body, ASK_USAGE)
-    return len(head).to_bytes(4, "big") + head + body
+    return len(head).to_bytes(4, "big") + head + (body or _body_for_peer(job, "final")[0])

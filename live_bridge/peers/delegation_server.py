@@ -10,7 +10,7 @@ import orjson
 
 from live_bridge.api import request as reading
 from live_bridge.api.models import ModelCatalog
-from live_bridge.api.proxy import FAILED_BEFORE_OUTPUT, SUCCESS, EngineClient
+from live_bridge.api.proxy import ASK_USAGE, FAILED_BEFORE_OUTPUT, SUCCESS, EngineClient
 from live_bridge.api.request import ALL_USAGE, LOCAL, BadRequestError, InFlightRequest, RequestInfo, passed_in
 from live_bridge.context import NodeContext
 from live_bridge.encoding import parse_json_or_none
@@ -205,6 +205,9 @@ class DelegationServer:
         if reservation is None or (reservation.origin, reservation.purpose) != (message.sender, purpose):
             self.refuse(message, response, 409, "not_accepted", "this work was not accepted here, or too long ago")
             return None
+        if purpose == "work" and reservation.price_micro == 0:
+            self._reservations.pop(work_id).timer.cancel()
+            return PaidWork(reservation.offer, work_id, 0)
         found = verify_escrow(proof, self._genesis, message.sender, self._identity.id, purpose)
         unfit = found if isinstance(found, str) else self._unfit(*found, reservation.price_micro)
         if isinstance(found, str) or unfit:
@@ -241,12 +244,15 @@ class DelegationServer:
             self._runner.dispatch(RequestFinished(offer.id, answered=False, latency_s=0.0))
             self.refuse(message, response, 400, "wrong_size", facts)
             return
+        if request.body.endswith(ASK_USAGE + b"}"):
+            request.body, _ = reading._ask_usage(request.body, reading.NO_USAGE, "final")
         job = InFlightRequest.of(offer.id, request, facts, self._runner.clock.now())
         encoder = Encoder(self._identity, self.ledger, hold_id)
         now_us = max(self._wallet.ledger.now_us(), held_us)  # the former lags by the delay of the network
         until_us = now_us + round(offer.remaining_s * 1e6)
         response.start(200, [*FRAMES, (DEADLINE, encoder.deadline(until_us, offer.forecast_tokens))])
-        sink = FrameWriter(response, encoder, job, self._runner.clock.now, offer.remaining_s, partial(self._deliver, hold_id))
+        deliver = partial(self._deliver, hold_id) if proof else lambda _: None  # free work is not in the ledger
+        sink = FrameWriter(response, encoder, job, self._runner.clock.now, offer.remaining_s, deliver)
         await self.run(job, sink, message.sender)
 
     async def run(self, job: InFlightRequest, sink: "FrameWriter", origin: str) -> None:
@@ -342,6 +348,8 @@ class FrameWriter:
         self._response.end()
 
     async def cut(self, code: str, tokens: int) -> None:
+        if self._job._error_event:
+            await self._response.write(self._encoder.data(self._job._error_event))
         await self._response.write(self._encoder.error(code, tokens))
         self._response.end()
 
@@ -375,6 +383,8 @@ def _facts(request: Request, offer: Offer) -> RequestInfo | str:
         facts = reading.parse_request(request, 1, offer.tier)
     except BadRequestError as error:
         return str(error)
+    if facts.needs_store:
+        return "previous_response_id, background: stored responses are for this node's own users"
     if abs(facts.prompt - offer.prompt_tokens) > BLOCK_TOKENS:
         return f"prompt_tokens: {offer.prompt_tokens} were offered, the body has {facts.prompt}"
     if facts.most > offer.max_tokens:

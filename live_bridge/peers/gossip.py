@@ -13,6 +13,7 @@ from typing import Any
 import orjson
 
 from live_bridge.api.models import ModelCatalog
+from live_bridge.config import _is_pool
 from live_bridge.context import NodeContext
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
@@ -88,6 +89,7 @@ class Membership:
         self._address = address
         self._most_peers = node.settings.peers.max_peers
         self._ledger = wallet.domain.ledger
+        self._is_pool = _is_pool(node.runner.scheduler.config.terms)
         self._left: set[str] = set()
         self._plain: set[str] = set()  # peers of release 0.1.0
         self._uncalled = 0
@@ -110,10 +112,18 @@ class Membership:
         self._post()
         self._directory.allow_silence(runner.terms.suspect_s + runner.terms.gone_s)
         for peer in self._directory.evict_silent(runner.clock.now()):
+            if self._is_pool:
+                runner.dispatch(BalancesUpdated([[peer, 0, 0, 0, 0]]))
             runner.dispatch(PeerEvicted(peer))
         self._left &= runner.scheduler.peers.index.keys()
         self._plain &= runner.scheduler.peers.index.keys()
         self._call_lost_peer()
+        if self._directory.outranked > runner.scheduler.world.row[0].version:
+            self._warn(
+                "outranked",
+                "peers ignore this node, since they know a later start with its key; stop any other node with this node.key, "
+                f"write {self._directory.outranked // membership.INCARNATION} to DATA_DIR/incarnation, and restart",
+            )
 
     def _call_lost_peer(self) -> None:
         """Now and then call a peer that counts as dead, or the sides of a partition would never meet again.
@@ -222,7 +232,7 @@ class Membership:
     def _other_network(self, peer: str, ledger: str) -> str:
         return (
             f"two networks are named {self._signer.network}: {peer} has the ledger {ledger[:8]}, this node {self._ledger[:8]}; "
-            "let `join` and `ledger.url` name only one of them, and rename the other by `network`"
+            "let `join` and `ledger.url` name only one of them, and rename the other by `network`; in a pool, all need market=pool"
         )
 
     async def receive(self, message: SignedRequest, response: Response) -> None:
@@ -322,6 +332,8 @@ class Membership:
         if self.cut_off:
             self.cut_off = False
             self._history.event("the ledger answers again")
+        if self._is_pool:  # all have what this node has
+            accounts = accounts | {row.id: accounts[self._runner.me] for row in self._directory.records()}
         known = self._runner.scheduler.peers.balances
         changed: list[list[str | int]] = [[owner, *held] for owner, held in accounts.items() if held != known(owner)]
         if changed:

@@ -41,6 +41,7 @@ class RequestArrived:
     forecast_tokens: int
     peers: list[str] = field(default_factory=list)  # that serve its model, if this node's engine does not
     client: str = ""  # pseudonym of its API key; requests of different ones share their tier fairly
+    is_patient: bool = False  # nobody has asked for a deadline: the target of its tier guides routing, and never ends it
 
 
 @dataclass(slots=True)
@@ -106,6 +107,13 @@ class EngineSize:
 
     kv_blocks: int  # of 16 tokens
     context_tokens: int  # longest prompt with its answer
+
+
+@dataclass(slots=True)
+class EngineMeasured:
+    """What the node has observed of its engine replaces fields of the profile."""
+
+    values: dict[str, float]
 
 
 @dataclass(slots=True)
@@ -213,7 +221,7 @@ class DuelFinished:
 
 Event = (
     RequestArrived | OfferReceived | WorkReceived | OfferAnswered | ExecutorFailed | RequestFinished
-    | EngineLoad | EngineSize | MetricsStale | EngineDown | EngineUp | Tick
+    | EngineLoad | EngineSize | EngineMeasured | MetricsStale | EngineDown | EngineUp | Tick
     | PolicyQueried | PolicyDecided | FallbackActive
     | GossipRound | PeersUpdated | PeersHeard | PeerUnresponsive | PeerLeaving | PeerEvicted
     | BalancesUpdated | VoteReceived | DuelFinished | Message

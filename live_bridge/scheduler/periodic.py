@@ -2,15 +2,20 @@
 
 import asyncio
 import logging
+import math
 from collections.abc import Awaitable, Callable
 
 from live_bridge.api.models import ModelCatalog
+from live_bridge.config import defaults
 from live_bridge.context import NodeContext
+from live_bridge.engine import adapters
+from live_bridge.engine._learner import learns
 from live_bridge.engine.pool import EnginePool
 from live_bridge.former_names import former_arguments
 from live_bridge.scheduler.events import (
     EngineDown,
     EngineLoad,
+    EngineMeasured,
     EngineSize,
     EngineUp,
     FallbackActive,
@@ -29,6 +34,10 @@ LOG = logging.getLogger(__name__)
 CALM_S, IDLE_DECISION_S = 30.0, 300.0
 """Market seconds after which a market without demand counts as idle, and between decisions then."""
 NO_DEMAND_TPS = 0.001
+_FULL = 0.9
+"""Share of the KV cache from which an engine counts as full."""
+_MOST_ROOM, _MOST_SEQS = 64.0, 4096
+"""Limits of what is learned: the factor of the KV cache, and requests at once."""
 Round = Callable[[], Awaitable[None]]
 
 
@@ -64,6 +73,12 @@ class PeriodicTasks:
         self._counted: dict[str, int] = {}
         self._situation: object = None
         self._stirred_s = self._decided_s = self._ticked_s
+        engine = node.settings.engine
+        self._learns, self._has_limit = learns(node.settings), engine.max_num_seqs is not None
+        self._is_guess = engine.profile == defaults()["engine"]["profile"]
+        self._kv_blocks = node.runner.scheduler.config.profile.kv_blocks
+        self._room = 1.0  # tokens by the node's estimate that fit into one token of the KV cache
+        self._waited_s = math.inf  # since when requests wait in the node, and its limits are the same
         node.policy_runner.late = self._follow
         engines.when_down(self.look)
 
@@ -98,14 +113,40 @@ class PeriodicTasks:
             runner.dispatch(EngineLoad(load.running, load.waiting, load.usage or 0.0))
             if load.running > most:
                 LOG.info("the engine runs more requests at once than engine.max_num_seqs says", extra={"running": load.running})
+        if self._learns and alive:
+            self._make_room(load)
         self._resize(load and load.kv_blocks)
         self._metrics.engine(alive, self._engines.age_s)
+
+    def _make_room(self, load: adapters.EngineLoad | None) -> None:
+        """Send the engine more while it reports room for requests that the node holds back, and less when they pile up in it.
+
+        Prompts with a common prefix share their blocks, and an engine does not tell how many requests it can run. An engine that
+        reports no load, and whose size nobody has stated, queues for itself.
+        """
+        scheduler, now = self._runner.scheduler, self._runner.clock.now()
+        record, profile = scheduler.engine.record, scheduler.engine.profile
+        if self._is_guess and self._engines.adapter.load_path is None:
+            self._room, load = _MOST_ROOM, adapters.EngineLoad(record.running, 0, None, None, now)
+        self._waited_s = min(self._waited_s, now) if scheduler.node.queued else math.inf
+        if load is None:
+            return
+        usage = load.usage or 0.0
+        if load.waiting > 1 + load.running // 10 and usage >= _FULL:
+            self._room = max(_FULL * self._room, 1.0)
+        elif load.waiting == 0 and load.running > 0 and usage < _FULL and load.read_s >= self._waited_s:
+            self._waited_s = now
+            if record.running < _FULL * profile.max_num_seqs:
+                self._room = min(self._room / max(usage, 0.125), _MOST_ROOM)
+            elif load.running >= _FULL * profile.max_num_seqs and profile.max_num_seqs < _MOST_SEQS and not self._has_limit:
+                self._runner.dispatch(EngineMeasured({"max_num_seqs": 2 * profile.max_num_seqs}))
 
     def _resize(self, kv_blocks: int | None) -> None:
         """Believe the engine and not its profile, where it tells its sizes."""
         scheduler = self._runner.scheduler
         profile, net = scheduler.engine.profile, scheduler.world.net[0]
-        blocks = kv_blocks or int(profile.kv_blocks)
+        self._kv_blocks = kv_blocks or self._kv_blocks
+        blocks = round(self._room * self._kv_blocks)
         context = min(BLOCK_TOKENS * blocks, max(self._models.contexts().values(), default=0) or BLOCK_TOKENS * blocks)
         if (blocks, context) != (profile.kv_blocks, net.max_prompt):
             sizes = {"kv_blocks": blocks, "context_tokens": context, "profile_kv_blocks": int(profile.kv_blocks)}

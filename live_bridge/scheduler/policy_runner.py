@@ -5,6 +5,7 @@ A policy that returns non-finite values, raises or stalls fails no request: the 
 
 import asyncio
 import logging
+import sys
 from collections.abc import Callable
 from concurrent.futures import Future
 from pathlib import Path
@@ -169,11 +170,11 @@ def _answer(asked: "asyncio.Future[PolicyDecision]", verdict: PolicyDecision) ->
 def ask(policy: Policy, observation: np.ndarray, mask: np.ndarray) -> PolicyDecision:
     """Query a policy and check its decision: one level per head, each one allowed by the mask."""
     try:
-        action = policy.act(observation, mask)
-    except (PolicyError, ValueError, ArithmeticError, IndexError, RuntimeError, MemoryError, *ORT_ERRORS) as error:
+        levels = np.asarray(policy.act(observation, mask))
+    except (Exception, SystemExit) as error:  # a policy is anybody's code, and its thread must outlive it
+        LOG.debug("the policy has failed", exc_info=True)
         text = str(error)
         return PolicyDecision(None, "not_finite" if "finite" in text else "wrong_shape" if "shape" in text else "error")
-    levels = np.asarray(action)
     if levels.shape != (1, len(ACTION_NVEC)) or levels.dtype.kind != "i" or not ((levels >= 0) & (levels < ACTION_NVEC)).all():
         return PolicyDecision(None, "wrong_shape")
     chosen = [int(level) for level in levels[0]]
@@ -191,6 +192,8 @@ def load_policy(name: str, decision_interval_s: float, seed: int) -> LoadedPolic
     folder = folder_of(name)
     if folder is not None:
         check_policy_files(folder)
+    if ":" in name and not name.startswith("constant:") and "" not in sys.path:
+        sys.path.append("")  # MODULE:CLASS in the current folder; last, so that its files hide no installed module
     try:
         found = load(name, seed=seed)
     except (OSError, MemoryError, RecursionError, *ORT_ERRORS) as error:

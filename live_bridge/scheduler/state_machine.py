@@ -4,6 +4,8 @@ The provider is number 0 of a world in which it knows all others by gossip only.
 become commands. This module uses no clock, socket or file, so that the same events lead to the same commands again.
 """
 
+import math
+from itertools import islice
 from typing import NamedTuple
 
 import numpy as np
@@ -64,6 +66,10 @@ SLOTS = 256
 """Number of request and duel slots that are added at a time."""
 RESERVE = 128
 """Upper limit of slots that one event takes."""
+_RENEW_S = 1.0
+"""Market seconds by which the deadline of a patient request stays ahead of the clock, at least."""
+_MOST_OFFERED = 1000
+"""Requests for models of peers that a tick offers again, if there are patient ones."""
 VERDICTS = {"A": FOR_A, "B": FOR_B, "abstain": ABSTAIN, "absent": PENDING}
 NAMES = {vote: name for name, vote in VERDICTS.items()}
 
@@ -80,6 +86,11 @@ class SchedulerConfig(NamedTuple):
 
 class Scheduler:
     """The state of a provider and its reactions to events."""
+
+    # defaults, also for the state in event logs of release 0.2.0
+    _patient: dict[int, None] | None = None  # slots of own requests that are never late
+    _renew_s = math.inf  # when their deadlines are moved next
+    _accepted_s = 0.0  # when a peer last accepted a request for a model that this node lacks
 
     def __init__(self, config: SchedulerConfig) -> None:
         self.config = config
@@ -122,6 +133,8 @@ class Scheduler:
         net = self.world.net[0]
         if net.free < RESERVE or self.world.setting[0].duels - net.duels < RESERVE:
             self._reserve()
+        if now >= self._renew_s:
+            self._renew(now)
         out = self._drain(now) if net.events else []  # run due timers first
         match event:
             case on.RequestArrived():
@@ -141,6 +154,9 @@ class Scheduler:
                 protocol.admit_to_engine(self.world, SELF, now)
             case on.EngineSize(kv_blocks, context_tokens):
                 self.engine.profile.kv_blocks, net.max_prompt = kv_blocks, context_tokens
+            case on.EngineMeasured(values):
+                for name, value in values.items():
+                    setattr(self.engine.profile, name, value)
             case on.MetricsStale():
                 self.engine.read(0, 0, 0.0)
                 protocol.admit_to_engine(self.world, SELF, now)
@@ -225,6 +241,8 @@ class Scheduler:
         free_request(self.world, 0, r)
         del self.slots[self._ids.pop(r)]
         self._only_at.pop(r, None)
+        if self._patient:
+            self._patient.pop(r, None)
 
     def own_requests(self) -> int:
         """Return the number of own clients' requests in flight."""
@@ -246,6 +264,10 @@ class Scheduler:
     def _arrive(self, event: on.RequestArrived, now: float) -> list[on.Command]:
         tier, size = event.tier, (event.prompt_tokens, event.forecast_tokens)
         r = self._open(event.request, SELF, tier, size, now, self.config.slo_s[tier])
+        if event.is_patient:
+            self._patient = self._patient or {}
+            self._patient[r] = None
+            self._renew_s = min(self._renew_s, now + self.config.slo_s[tier])
         if event.peers:
             if self._is_full(tier):
                 return [self._reject(r)]
@@ -259,6 +281,13 @@ class Scheduler:
         provider.record_arrival(self.node, min(size[0], largest), min(size[1], largest), tier)
         protocol.receive_request(self.world, SELF, r, now)
         return self._queued(r, now)
+
+    def _renew(self, now: float) -> None:
+        """Keep the deadlines of patient requests just ahead: the rules offer them to peers as urgent, and never give them up."""
+        for r in self._patient or ():
+            record = self.world.request[r]
+            record.deadline_s = max(record.deadline_s, now + 2.0 * _RENEW_S)
+        self._renew_s = now + _RENEW_S if self._patient else math.inf
 
     def _is_full(self, tier: int) -> bool:
         """Return whether too many requests wait for an executor, not counting those in the queue behind a tier."""
@@ -277,7 +306,9 @@ class Scheduler:
         if record.state != QUEUED:
             return []
         tags = self._shares[record.tier].tags
-        if r in tags:
+        if r in tags and tags[r] >= self._shares[record.tier]._highest and r == self.node.queue_tail[record.tier]:
+            pass  # it is in its place, and a long queue need not be walked
+        elif r in tags:
             self._remove(r)
             push_fairly(self.world, r, tags)
         if not self._is_full(record.tier):
@@ -299,7 +330,10 @@ class Scheduler:
         """Reject own waiting requests, or one of them, that would miss their deadline."""
         if self.config.max_waiting is None or self.world.terms[0].give_up == 0 or self.engine.is_down:
             return []
-        late = drop_late(self.world, self._answer_tokens, now, only)
+        patient = self._patient or {}
+        if only in patient or len(patient) == len(self.slots):
+            return []
+        late = drop_late(self.world, self._answer_tokens, now, only, patient)
         return [on.Reject(self._ids[r], EXPECTED_LATE, late_s) for r, late_s in late]
 
     def _offer_by_model(self, r: int, now: float) -> list[on.Command]:
@@ -344,6 +378,8 @@ class Scheduler:
         if answer != "accepted":
             protocol.offer_refused(self.world, SELF, r, index, now, int(answer == "timeout"))
             return self._dropped(r) or self._queued(r, now)
+        if r in self._only_at:
+            self._accepted_s = now
         record.state, record.executor = REMOTE, index
         self._shares[record.tier].start(r)
         protocol.offer_accepted(self.world, SELF, r, now)
@@ -478,10 +514,12 @@ class Scheduler:
             self._restore_order(now)
         protocol.admit_to_engine(w, SELF, now)
         out: list[on.Command] = [*([on.MoveStake(change)] if change else []), *self._reject_late(now)]
-        for r in self._only_at:
+        for r in islice(self._only_at, _MOST_OFFERED + node.delegated_out if self._patient else None):
             record = w.request[r]
             if record.state == OFFERED and record.excluded_count == 1:  # all peers that serve its model have declined
                 late = record.deadline_s < now
+                if r in (self._patient or ()):  # it waits as long as peers take such work at all
+                    late = max(record.arrival_s, self._accepted_s) + self.config.slo_s[record.tier] < now
                 out += [on.Fail(self._ids[r], TOO_LATE)] if late else self._offer_by_model(r, now)
         if self.engine.is_down and now - self._down_since_s >= DOWN_PATIENCE_S:
             reason = "the engine is down and no peer accepts work"

@@ -1,8 +1,9 @@
 """What a live node enters into the tables of `market`, and the simulator knows: load of the engine, peers, order of the queue."""
 
+import math
 import operator
 import string
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from typing import Any
 
 from wwwserve.market import linked_list, membership
@@ -269,6 +270,8 @@ class FairQueue:
     A request's tag is the virtual time at which its key has used what it got before. The lowest tag is served first.
     """
 
+    _highest = math.inf  # no tag is above it
+
     def __init__(self) -> None:
         self.tags: dict[int, float] = {}  # by request slot
         self._now = 0.0  # the highest tag that was served
@@ -278,6 +281,7 @@ class FairQueue:
     def arrive(self, r: int, key: str, tokens: float) -> None:
         """Tag request `r` of a key, which is expected to use `tokens`."""
         self.tags[r] = max(self._now, self._used.get(key, 0.0))
+        self._highest = max(self._highest, self.tags[r]) if len(self.tags) > 1 else self.tags[r]
         self._used[key] = self.tags[r] + tokens
         self._expected[r] = key, tokens
 
@@ -315,11 +319,12 @@ def push_fairly(w: Any, r: int, tags: dict[int, float]) -> None:
     count_queued(node, record, 1)
 
 
-def drop_late(w: Any, answer_tokens: list[float], now: float, only: int) -> list[tuple[int, float]]:
+def drop_late(w: Any, answer_tokens: list[float], now: float, only: int, patient: Container[int] = ()) -> list[tuple[int, float]]:
     """Drop own requests that would miss their deadline, so that the engine works for those that can meet it.
 
     answer_tokens   mean length of answers by service tier: most clients state a limit that their answers never reach
     only            the only request to consider, or NONE for all
+    patient         requests without a deadline
     returns         the requests, and by how much they would be late (s)
     """
     node, engine, dropped = w.node[SELF], w.engine[SELF], []
@@ -330,7 +335,7 @@ def drop_late(w: Any, answer_tokens: list[float], now: float, only: int) -> list
     while r != NONE:
         record, late_s = w.request[r], 0.0
         following, size = record.next, (record.prompt_tokens, min(record.forecast_tokens, answer_tokens[record.tier]))
-        if record.origin == SELF and only in {NONE, r}:
+        if record.origin == SELF and only in {NONE, r} and r not in patient:
             load = engine.running, engine.kv_tokens, remaining, ahead, prompt, output
             late_s = now + estimate_completion_s(w.profile[SELF], *load, *size) - record.deadline_s
         if late_s > 0.0:

@@ -9,13 +9,15 @@ from typing import Any
 from live_bridge import factory, serve
 from live_bridge.cli import user_errors
 from live_bridge.clock import Clock
-from live_bridge.config import NodeSettings, load_profile, load_terms, node_settings
+from live_bridge.config import NodeSettings, _is_pool, load_profile, load_terms, node_settings
+from live_bridge.engine._learner import FILE, learns, saved
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import ConnectFailed, HttpError
 from live_bridge.ledger.chain import ChainError
 from live_bridge.ledger.client import LedgerClient, read_json
 from live_bridge.ledger.store import StoreError
+from live_bridge.observability.status import _credit_advice
 from live_bridge.peers.client import AddressError, AddressPolicy, clock_lead_s
 from live_bridge.peers.gossip import INFO, fetch_peer_info, load_known_peers
 from live_bridge.scheduler.policy_runner import load_policy
@@ -45,13 +47,20 @@ async def examine(settings: NodeSettings) -> int:
     status = 0
     async with HttpClient(trust=trust) as client:
         doctor = Doctor(settings, client)
-        for check in (doctor.node, doctor.engine, doctor.peers, doctor.ledger, doctor.clock, doctor.policy):
+        for check in (doctor.node, doctor.engine, doctor.peers, doctor.ledger, doctor.credit, doctor.clock, doctor.policy):
             try:
                 verdict, text = "ok", await check()
             except failures as error:
                 verdict, text, status = "wrong", str(error), 1
             sys.stdout.write(f"{check.__name__:<7} {verdict:<6} {text}\n")
     return status
+
+
+def _node_url(settings: NodeSettings) -> str:
+    """Return the URL of a node for programs on its host."""
+    if settings.tls.cert_file:  # a certificate is for a name
+        return settings.advertise or f"https://{settings.listen}"
+    return f"http://{settings.listen}".replace("//0.0.0.0", "//127.0.0.1").replace("//[::]", "//[::1]")
 
 
 class Doctor:
@@ -65,14 +74,11 @@ class Doctor:
 
     async def node(self) -> str:
         """Find the running node."""
-        settings = self._settings
-        url = f"http://{settings.listen}".replace("//0.0.0.0", "//127.0.0.1").replace("//[::]", "//[::1]")
-        if settings.tls.cert_file:  # a certificate is for a name
-            url = settings.advertise or f"https://{settings.listen}"
+        url = _node_url(self._settings)
         try:
             status = await read_json(self._client, "GET", f"{url}/status", b"")
             self._ledger_url = (await read_json(self._client, "GET", url + INFO, b""))["ledger"]
-            self._status = {key: status[key] for key in ("alive", "policy", "actions", "controller")}
+            self._status = status | {key: status[key] for key in ("alive", "policy", "actions", "controller")}
         except ConnectFailed:
             return f"no node answers at {url}: only the settings are checked"
         except (ChainError, KeyError, TypeError):
@@ -96,6 +102,11 @@ class Doctor:
             raise UserError(f"engine.url: {monitor.error}; start the engine, or let the node do so with engine.launch_model")
         if monitor.error:
             raise UserError(f"{monitor.error}; until then the node estimates the load from its own requests")
+        if learns(self._settings):
+            speed = "the node learns its speed from the first requests"
+            if profile := saved(self._settings):
+                speed = f"{self._settings.data_dir}/{FILE} fits its latest requests within {profile.error:.0%}"
+            return f"{monitor.url} answers as {monitor.adapter.kind}; {speed}"
         name, load = self._settings.engine.profile, monitor.load()
         blocks, expected = load and load.kv_blocks, load_profile(name).kv_blocks
         if blocks and not expected / 2 <= blocks <= expected * 2:
@@ -121,6 +132,8 @@ class Doctor:
 
     async def ledger(self) -> str:
         """Read the accounts."""
+        if _is_pool(load_terms(self._settings.market)):
+            return "a pool needs none"
         url = self._ledger_url
         if url is None:
             return f"the node keeps it; `live_bridge ledger audit {self._settings.data_dir}/ledger.sqlite` verifies it"
@@ -129,6 +142,15 @@ class Doctor:
             return f"{url} answers; accounts: {len(await ledger.accounts())}"
         finally:
             await ledger.close()
+
+    async def credit(self) -> str:
+        """Ask the running node whether it can pay peers."""
+        status = self._status
+        if status is None:
+            return "only a running node knows it"
+        if status.get("credit_status", "ok") != "ok":
+            raise UserError(f"{status['credit_status']}: {_credit_advice(status['id'], status['balances'])}")
+        return "work is free" if _is_pool(load_terms(self._settings.market)) else f"{status['balances']['credit']:g} credits free"
 
     async def clock(self) -> str:
         """Compare the time with that of peers: they reject messages that seem too old, or to come from the future."""

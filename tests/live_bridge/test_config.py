@@ -39,7 +39,7 @@ def errors(overrides: dict[str, Any], file: Path | None = None) -> list[str]:
 
 def test_without_overrides_the_defaults_are_in_force() -> None:
     found = settings()
-    assert (found.listen, found.time_scale, found.engine.kind, found.ledger.storage) == ("127.0.0.1:9000", 1.0, "vllm", "sqlite")
+    assert (found.listen, found.time_scale, found.engine.kind, found.ledger.storage) == ("127.0.0.1:9000", 1.0, "auto", "sqlite")
     assert found.address() == ("127.0.0.1", 9000)
 
 
@@ -79,7 +79,7 @@ def test_to_read_settings_changes_no_default() -> None:
         ({"policy.name": "x"}, 'command line: policy must be a valid string, got {"name": "x"}'),
         ({"decision_interval_s": 0}, "command line: decision_interval_s must be greater than or equal to 0.000001, got 0"),
         ({"slo_s.flex": None}, "command line: slo_s.flex must not be null, since service_tier is flex"),
-        ({"time_scale": 2}, "command line: time_scale must be 1 with a real engine (engine.kind is vllm), got 2"),
+        ({"time_scale": 2}, "command line: time_scale must be 1 with a real engine (engine.kind is auto), got 2"),
     ],
 )
 def test_an_error_on_the_command_line_is_named(overrides: dict[str, Any], error: str) -> None:
@@ -261,8 +261,8 @@ def test_what_cannot_change_while_a_node_runs_is_named() -> None:
     for key in AT_ONCE:
         assert key in dict(flatten(defaults())), f"{key} is no setting"
     assert needs_restart(settings(), settings(policy="paper", log__level="debug", duels__judging_enabled=False)) == ""
-    changed = settings(policy="paper", slo_s__flex=3, engine__url="http://b:1", tls__key_file="k")
-    assert needs_restart(settings(), changed) == "slo_s.flex, engine.url, tls.key_file"
+    changed = settings(policy="paper", slo_s__priority=3, engine__url="http://b:1", tls__key_file="k")
+    assert needs_restart(settings(), changed) == "slo_s.priority, engine.url, tls.key_file"
 
 
 def test_a_mapping_as_an_override_keeps_the_other_settings_of_its_group() -> None:

@@ -56,21 +56,25 @@ def test_a_node_starts_before_its_engine_and_its_log_says_when_that_comes_and_go
         settings = {"engine": {"url": f"http://127.0.0.1:{engine.port}"}, "policy": "paper"}
         alone = node("alone", tmp_path, reserve_ports(1)[0], settings)
 
-        async def until_it_waits() -> None:
+        async def until_it_waits(times: int) -> None:
             async with asyncio.timeout(PATIENCE_S):
                 while True:
                     with suppress(HttpError), await client.request("GET", f"{alone.url}/ready") as reply:
-                        if reply.status == 503 and b"engine_down" in await reply.body(10_000):
+                        if (
+                            reply.status == 503
+                            and b"engine_down" in await reply.body(10_000)
+                            and alone.log.read_text().count("waiting for") == times
+                        ):
                             return
                     await asyncio.sleep(0.05)
 
         async with ForkedCluster(client, ready_s=PATIENCE_S, stop_s=10.0) as cluster:
             starting = asyncio.create_task(cluster.start([alone]))
-            await until_it_waits()
+            await until_it_waits(1)
             await engine.begin()
             await starting
             engine.end()
-            await until_it_waits()
+            await until_it_waits(2)
         await client.close()
         return [line["what"] for line in map(json.loads, alone.log.read_text().splitlines()) if "engine" in line]
 

@@ -11,17 +11,20 @@ from hypothesis import strategies as st
 from openai._streaming import SSEDecoder
 
 from live_bridge.api.answer_events import MOST_CHOICES, AnswerEvents, error_in
-from live_bridge.api.proxy import ASK_USAGE
 from live_bridge.api.request import (
+    _NO_LAST_USAGE,
     ALL_USAGE,
     LAST_USAGE,
     NO_USAGE,
     RESPONSES,
     InFlightRequest,
     RequestInfo,
+    _ask_usage,
     estimate_prompt,
-    with_fields,
+    parse_request,
 )
+from live_bridge.http.types import Request
+from live_bridge.peers.delegation_client import _body_for_peer
 from tests.live_bridge.peers.test_framing import cuts
 from wwwserve.market.engine_model import BLOCK_TOKENS
 
@@ -34,7 +37,7 @@ def reader(usage: int = ALL_USAGE, path: str = "/v1/chat/completions") -> tuple[
 
 
 def event(**content: Any) -> bytes:
-    return b"data: %b\n\n" % json.dumps(content).encode()
+    return b"data: %b\n\n" % json.dumps(content, separators=(",", ":")).encode()
 
 
 def delta_event(text: str, tokens: int | None = None, index: int = 0, **delta: Any) -> bytes:
@@ -195,11 +198,47 @@ def test_a_response_is_counted_by_its_deltas_and_then_by_its_usage() -> None:
     assert job.tokens == 2
 
 
-def test_peers_take_a_body_that_asks_for_token_counts_for_as_long_as_it_was_offered() -> None:
-    body = b'{"prompt": "x", "stream": true}'
-    longer = with_fields(body, ASK_USAGE)
-    assert json.loads(longer)["stream_options"] == {"include_usage": 1, "continuous_usage_stats": 1}
-    assert estimate_prompt("x", longer) - estimate_prompt("x", body) <= BLOCK_TOKENS
+@pytest.mark.parametrize("options", [{}, {"stream_options": None}, {"stream_options": {"include_usage": False, "other": True}}])
+def test_usage_is_asked_for_once_with_a_boolean_and_peers_get_the_size_that_was_offered(options: dict[str, Any]) -> None:
+    asked = {"prompt": ["é"] * 99, "stream": True, "seed": 2**70} | options
+    request = Request("POST", "/v1/completions", "", [], json.dumps(asked, indent=4).encode())
+    job = InFlightRequest.of("1", request, parse_request(request, 1, 0), 0.0)
+    body, _ = _body_for_peer(job, "final")
+    assert json.loads(body) == asked | {"stream_options": (options.get("stream_options") or {}) | {"include_usage": True}}
+    assert body.count(b"stream_options") == 1 and json.loads(body)["stream_options"]["include_usage"] is True
+    assert abs(estimate_prompt("", body) - job.facts.prompt) <= BLOCK_TOKENS
+    assert _ask_usage(job.body, NO_USAGE, "none") == _ask_usage(job.body, LAST_USAGE, "final") == (job.body, ALL_USAGE)
+
+
+def test_a_stream_is_what_it_would_be_had_the_node_not_asked_for_usage() -> None:
+    choices, usage = [{"finish_reason": "stop"}], {"a": {"b": {}}, "prompt_tokens": 7, "completion_tokens": 5}
+    last = event(usage=usage, choices=[], system_fingerprint="v1")
+    job, events = reader(_NO_LAST_USAGE)
+    assert events.feed(event(choices=choices) + last + DONE) == event(choices=choices, system_fingerprint="v1") + DONE
+    assert (job._prompt_tokens, job.tokens) == (7, 5)
+    forced = event(choices=choices, usage=usage) + last + DONE  # by vLLM's --enable-force-include-usage
+    assert reader(_NO_LAST_USAGE)[1].feed(forced) == forced
+
+
+@pytest.mark.parametrize(
+    ("path", "begun", "end"),
+    [
+        ("/v1/chat/completions", delta_event("a"), DONE),
+        (
+            "/v1/chat/completions",
+            delta_event("a") + event(choices=[{"index": 1, "finish_reason": "stop"}]),
+            event(choices=[{"finish_reason": "stop"}]),
+        ),
+        (RESPONSES, event(type="response.created") + event(type="response.output_text.delta"), event(type="response.incomplete")),
+        ("/v1/messages", event(type="message_start") + event(type="content_block_delta"), event(type="message_stop")),
+    ],
+    ids=["done", "two choices", "responses", "messages"],
+)
+def test_a_stream_without_its_end_is_an_error(path: str, begun: bytes, end: bytes) -> None:
+    for rest in (b"", end[:9], end):
+        _, events = reader(_NO_LAST_USAGE, path)
+        assert events.feed(begun + rest) + events.finish() == begun + end * (rest == end)
+        assert (events.error is None) == (rest == end)
 
 
 def test_a_peer_cannot_fill_the_memory_with_greetings_or_choices() -> None:

@@ -112,7 +112,7 @@ def test_a_known_key_is_let_in_by_its_name(file: Path) -> None:
             [(b"authorization", b"Bearer ")],
             [(b"authorization", b"Bearer \t ")],
         ),
-        *([(b"authorization", b"Basic " + KEY.encode())], [(b"authorization", KEY.encode())], [(b"x-api-key", KEY.encode())]),
+        *([(b"authorization", b"Basic " + KEY.encode())], [(b"authorization", KEY.encode())], [(b"x-api-key", b"")]),
         *(
             [*bearer(KEY), *bearer(KEY)],
             [(b"authorization", b"Bearer " + b"k" * 513)],

@@ -83,7 +83,7 @@ def test_responses_and_embeddings_are_those_of_the_engine_over_one_hop_and_two(t
             user_of(nodes.urls[0]) as far,
         ):
             assert await told(direct) == await told(near) == await told(far)
-            assert (len(mine.asked), len(theirs.asked)) == (0, 9)
+            assert (len(mine.asked), len(theirs.asked)) == (1, 10), "each node asks its engine once whether it stores responses"
             theirs.script = as_vllm(NAMES[:2])
             stream = await far.responses.create(model="stub", input="?", stream=True)
             assert [(await anext(stream)).type for _ in range(4)] == ["response.created", *["response.output_text.delta"] * 3]

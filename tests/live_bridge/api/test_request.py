@@ -4,7 +4,7 @@ import asyncio
 import json
 import time
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import orjson
 import pytest
@@ -30,6 +30,7 @@ from live_bridge.api.request import (
     with_fields,
 )
 from live_bridge.http.types import Headers, Request
+from live_bridge.peers.delegation_server import Offer, _facts
 from live_bridge.scheduler.events import RequestArrived
 from live_bridge.scheduler.state_machine import Scheduler
 from tests.live_bridge.schedulers import NEVER, PATIENT, SLOW, URGENT, context, runner_of, scheduler
@@ -51,7 +52,7 @@ def facts(body: Any, headers: Headers | None = None, path: str = "/v1/completion
 
 def refusal(provider: Scheduler, body: Any, user: ApiKey | None = None) -> tuple[int, Headers, dict[str, Any]]:
     """Send a request to a node that refuses it; returns status, headers and error, and nothing is left of the request."""
-    runner, sent, nobody, before = runner_of(provider), Mock(), Mock(), dict(provider.slots)
+    runner, sent, nobody, before = runner_of(provider), Mock(started=False, _path=""), Mock(), dict(provider.slots)
     gateway = CompletionsHandler(context(SETTINGS, runner=runner), nobody, nobody, Mock(own={}))
     asyncio.run(gateway.answer(request(body), sent, user))
     [(status, headers, answer)] = [call.args for call in sent.send.call_args_list]
@@ -104,7 +105,7 @@ def test_a_request_that_is_rejected_says_when_to_send_it_again_and_costs_no_toke
             "rate_limit_error",
             "overloaded",
         )
-        assert error["message"] == "too many requests are waiting; send the request again after the seconds in retry-after"
+        assert "limits.max_waiting is 1" in error["message"]
     assert user.tokens and user.tokens.take(20, time.monotonic()) == 0.0
     status, headers, error = refusal(busy, {"prompt": "hello", "max_tokens": 50}, user)
     assert (status, error["type"], error["code"]) == (429, "rate_limit_error", "key_tokens")
@@ -219,9 +220,30 @@ def test_an_answer_of_responses_is_limited_by_its_own_field() -> None:
 
 
 @pytest.mark.parametrize("name", ["previous_response_id", "background"])
-def test_a_response_that_another_request_would_need_is_refused(name: str) -> None:
-    with pytest.raises(BadRequestError, match="no response is stored; send the whole conversation"):
-        facts({"input": "why?", name: "resp_1"}, path=RESPONSES)
+def test_a_peer_cannot_use_the_stored_responses_of_a_node(name: str) -> None:
+    offer = Offer("id", PATIENT, 5, 5, 1.0, 5, 0)
+    assert [type(_facts(request({name: value}, path=RESPONSES), offer)) for value in ("resp_1", None)] == [str, RequestInfo]
+
+
+def test_an_image_in_a_message_counts_as_one_file() -> None:
+    image = {"type": "image", "source": {"type": "base64", "media_type": "image/png", "data": "A" * 100_000}}
+    assert 1000 < facts({"messages": [{"content": [image]}]}, path="/v1/messages").prompt < 1050
+
+
+@pytest.mark.parametrize(
+    ("settings", "tier", "is_patient"),
+    [
+        *(({}, "auto", True), ({}, "default", True), ({}, "flex", False), ({"slo_s.priority": 9}, None, True)),
+        *(({"slo_s": {"flex": 9}}, None, False), ({"service_tier": "flex"}, None, False)),
+        ({"slo_s.flex": 9, "limits.reject_late": False}, None, True),
+    ],
+)
+@pytest.mark.promise("R15")
+async def test_a_request_has_a_deadline_only_if_somebody_asked_for_one(settings: Any, tier: str | None, is_patient: bool) -> None:
+    lines: list[Any] = []
+    node = context(settings, runner=runner_of(scheduler(peers=()), write=lines.append))
+    await CompletionsHandler(node, AsyncMock(), Mock(), Mock(own={})).answer(request({"service_tier": tier}), Mock())
+    assert RequestArrived(*lines[0][1][1:]).is_patient == is_patient
 
 
 def test_an_embedding_is_its_input_and_one_step() -> None:
@@ -230,7 +252,7 @@ def test_an_embedding_is_its_input_and_one_step() -> None:
 
 
 def test_a_client_that_knows_better_is_believed() -> None:
-    assert facts({"max_tokens": 500}, [(FORECAST_HEADER, b"33")])[1::3] == (33, 500)
+    assert facts({"max_tokens": 500}, [(FORECAST_HEADER, b"33")])[1:5:3] == (33, 500)
 
 
 @pytest.mark.parametrize("hint", [b"", b"0", b"-1", b"3.5", b"many", b"1" * 9, b"\xb2", b"1e3", b" 7"])

@@ -30,6 +30,8 @@ def answer(method: str, path: str, *, has_ledger: bool = True) -> tuple[int, dic
         ("GET", "/peer/v1/offers", 405),
         ("POST", "/", 405),
         ("GET", "/nothing", 404),
+        ("POST", "/v1/load_lora_adapter", 403),
+        ("GET", "/v1/responses/..%2f..%2fserver_info", 404),
     ],
 )
 def test_a_path_that_a_node_does_not_serve_has_its_status(method: str, path: str, status: int) -> None:

@@ -35,5 +35,5 @@ async def test_tiers_come_from_request_or_key_and_are_told_to_engine_user_and_op
         assert await nodes.metric('wwwserve_slo_requests_total{result="attained",tier="flex"}') == 2
 
 
-def test_a_field_that_the_node_sets_is_the_last_of_a_body() -> None:
-    assert with_fields(b'{"prompt": "}", "priority": 9} \n', b'"priority":1') == b'{"prompt": "}", "priority": 9,"priority":1}'
+def test_a_field_that_the_node_sets_replaces_that_of_the_client() -> None:
+    assert with_fields(b'{"prompt": "}", "priority": 9} \n', b'"priority":1') == b'{"prompt":"}","priority":1}'

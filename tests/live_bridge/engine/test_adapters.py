@@ -7,7 +7,7 @@ import pytest
 
 from live_bridge.api.proxy import EngineClient
 from live_bridge.clock import Clock
-from live_bridge.engine.adapters import ADAPTERS, Adapter, EngineLoad, Vllm
+from live_bridge.engine.adapters import ADAPTERS, Adapter, EngineLoad, Vllm, _detect
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.pool import EnginePool
 from live_bridge.http.client import HttpClient
@@ -56,3 +56,17 @@ async def test_node_and_calibration_read_an_engine_with_other_pages_and_no_kv_us
 def test_an_incomplete_adapter_is_refused(base, fields, error):
     with pytest.raises(TypeError, match=f"Other must {error}"):
         type("Other", (base,), fields)
+
+
+@pytest.mark.parametrize(
+    ("metrics", "owner", "kind"),
+    [
+        (b"vllm:a 1", "", "vllm"),
+        (b"# a\nsglang:a 1", "", "sglang"),
+        (b"", "llamacpp", "llamacpp"),
+        (b"", "vllm", "openai"),
+        (b"", [], "openai"),
+    ],
+)
+def test_an_engine_is_known_by_its_metrics_or_its_models(metrics, owner, kind):
+    assert _detect(metrics, orjson.dumps({"data": [{"owned_by": owner}]})).kind == kind

@@ -309,7 +309,7 @@ async def shoot(seeds, caplog):
 
 
 async def test_volleys_over_sockets_leave_no_traceback(caplog):
-    await shoot(range(200), caplog)
+    await shoot([*range(200), 24236], caplog)  # the last one goes on sending behind a request that ends its connection
 
 
 @pytest.mark.slow

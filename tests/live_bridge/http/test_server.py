@@ -41,7 +41,7 @@ async def by_path(request, response):
 
 
 def test_limits_are_those_of_the_settings_file():
-    assert limits_of(node_settings(None, {})) == LIMITS
+    assert limits_of(node_settings(None, {})) == LIMITS._replace(max_body_bytes=64 << 20, max_connections=32768)
 
 
 # -- requests and answers
@@ -682,3 +682,31 @@ async def test_a_drain_that_takes_too_long_cuts_the_rest():
         await until(lambda: len(one.asked) == 1)
         await one.server.drain(0.05)
         assert await wire.ended() == b"" and one.counts == ["drain_cut", "cut"]
+
+
+@pytest.mark.promise("S2")
+async def test_bodies_beyond_the_memory_of_all_requests_are_refused_before_they_are_sent():
+    async def hold(request, response):
+        await asyncio.Event().wait()
+
+    async with front(hold, LIMITS._replace(max_queue_bytes=100_000)) as one:
+        whole, half, refused, small = wires = [await one.wire() for _ in range(4)]
+        whole.say(post(b"x" * 40_000))
+        half.say(post(b"x" * 50_000)[:-1])
+        await until(lambda: one.server._body_bytes == 89_999)
+        refused.say(post(b"x" * 20_000)[:-20_000])
+        answer = await refused.answer()
+        assert answer.status == 429 and b"limits.max_queue_mb" in answer.body
+        small.say(post(b"x" * 15_000))
+        await until(lambda: len(one.asked) == 2)
+        for wire in wires:
+            wire.leave()
+        await until(lambda: one.server._body_bytes == 0)
+
+
+async def test_a_connection_ends_when_its_client_acknowledges_nothing():
+    async with front(None) as one:
+        await one.wire()
+        await until(lambda: one.server.connections == 1)
+        [connection] = one.server._connections
+        assert connection.transport.get_extra_info("socket").getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) > 0

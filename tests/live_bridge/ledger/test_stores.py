@@ -13,6 +13,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_state_machine_as_test
 
+from live_bridge.ledger import postgres as driver
 from live_bridge.ledger.audit import audit_store
 from live_bridge.ledger.chain import EMPTY, ChainError, genesis_entry, hash_chained, make_genesis
 from live_bridge.ledger.local import LocalLedger
@@ -395,3 +396,15 @@ async def test_transactions_after_the_end_are_told_so(engine) -> None:
         await waiting
     with pytest.raises(StoreError, match="is closed"):
         await ledger.submit(ann.write(Pay(bob.identity.id, 1)))
+
+
+async def test_a_host_that_dies_in_a_transaction_does_not_keep_the_lock(postgres: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    living = await driver.PostgresStore.connect(postgres, "dead_host")
+    monkeypatch.setattr(driver, "_DEAD", "1s")
+    dead = await driver.PostgresStore.connect(postgres, "dead_host", make=False)
+    with pytest.raises(StoreError):
+        async with dead._transaction() as db:
+            await db.execute(driver._LOCK)
+            await living.create(genesis_entry(make_genesis(LEDGER, NETWORK, TERMS, 5.0, 1.0)))
+    assert (await living.head()).place == 0
+    await asyncio.gather(living.close(), dead.close())

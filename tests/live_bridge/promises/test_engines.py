@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +25,7 @@ from tests.live_bridge.real_nodes import (
     steady,
     whole,
 )
+from tests.live_bridge.streams import events_of
 
 DONE = b"data: [DONE]\n\n"
 
@@ -104,15 +106,15 @@ async def test_an_error_in_a_stream_counts_as_one_whatever_its_status(tmp_path: 
             theirs.script = sent(b": ping\n\n", error(500))
             code, answer, _ = await nodes.ask(at, stream=True)
             assert len(theirs.asked) == asked
-            assert (code, answer["error"]["message"]) == (500, "as told") if at else code == 200
+            assert answer == b": ping\n\n" + error(500) if at else code == 200
             await nodes.know_each_other()
 
             theirs.script = sent(error(400))
             code, answer, _ = await nodes.ask(at, stream=True)
-            assert (code, answer["error"]["message"], len(theirs.asked)) == (400, "as told", asked + 1), "it is the user's"
+            assert (code, answer, len(theirs.asked)) == (200, error(400), asked + 1), "it is the user's"
 
             answer = await broken(nodes, at, theirs)
-            assert answer.startswith(TEXT) and b'"tokens_delivered":1' in answer and DONE not in answer
+            assert answer == TEXT + error(500)
             await nodes.know_each_other()
         assert await nodes.metric('wwwserve_requests_total{outcome="success"}') == 1
         await nodes.until(lambda: at_rest(nodes))
@@ -148,18 +150,43 @@ async def test_a_healthy_engine_takes_over_all_requests_of_one_that_dies(tmp_pat
 
 @pytest.mark.promise("R16")
 async def test_tokens_are_counted_by_the_engine_and_not_by_event_over_one_hop_and_two(tmp_path: Path) -> None:
+    settings = steady()
+    settings["engine"]["stream_usage"] = "continuous"  # of the first node; the second has the default
     async with (
         Engine() as mine,
         Engine(lumps(8, 4)) as theirs,
-        running_nodes(tmp_path, [mine, theirs], policy=[ALWAYS, NEVER], **steady()) as nodes,
+        running_nodes(
+            tmp_path, [mine, theirs], policy=[ALWAYS, NEVER], last={"engine": steady()["engine"] | {"url": theirs.url}}, **settings
+        ) as nodes,
     ):
         wanted = event(choices=[{"index": 0, "text": " a a a a"}]) * 2
         last = event(choices=[], usage={"prompt_tokens": 3, "completion_tokens": 8})
         for at in (1, 0):
             assert (await nodes.ask(at, stream=True))[1] == wanted + DONE
             assert (await nodes.ask(at, stream=True, stream_options={"include_usage": True}))[1] == wanted + last + DONE
+        assert [b"continuous" in request.body for request in theirs.asked] == [False, False, True, True]
         await nodes.until(lambda: at_rest(nodes))
     assert [(paid, tokens) for _, paid, tokens, _ in holds(tmp_path / "n0" / "data")] == [(PRICE, 8)] * 2
+
+
+@pytest.mark.promise("R17")
+async def test_a_stream_is_kept_alive_while_its_engine_restarts_or_is_silent(tmp_path: Path) -> None:
+    async with Engine(sent(TEXT)) as engine, running_nodes(tmp_path, [engine], api={"max_silence_s": 0.1}, **steady()) as nodes:
+        ask = partial(nodes.client.request, "POST", f"{nodes.urls[0]}/v1/completions", [], b'{"prompt":"a","stream":true}')
+        engine.end()
+        with await ask() as reply:
+            assert (await anext(reply)).startswith(b":")
+            await engine.begin()
+            assert events_of(await reply.body(1 << 20)) == events_of(TEXT + DONE)
+
+        async def refuses_late(request: Request, response: Response) -> None:
+            await has_head.wait()
+            response.send(400, JSON, b'{\n"error": {"message": "as told"}}')
+
+        engine.script, has_head = refuses_late, asyncio.Event()
+        with await ask() as reply:
+            has_head.set()
+            assert events_of(await reply.body(1 << 20)) == [("error", '{"error":{"message":"as told"}}')]
 
 
 class Freezing(Engine):

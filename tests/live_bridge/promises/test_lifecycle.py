@@ -156,7 +156,7 @@ async def killed_and_revived(nodes: RunningNodes, users: Users, at: int, everyon
     revived_s = await users.until(begun_s, at)
     state = await nodes.get("/status", at)
     assert state["id"] == everyone[at]
-    assert incarnation_of(nodes.data_dirs[at]) == incarnation + 1
+    assert incarnation_of(nodes.data_dirs[at]) > incarnation
     assert sum(state["balances"].values()) > 0
     return recovered_s, revived_s
 

@@ -7,7 +7,7 @@ import pytest
 
 from live_bridge.clock import Clock
 from live_bridge.engine.metrics import EngineLoad
-from live_bridge.scheduler.events import PeersUpdated
+from live_bridge.scheduler.events import PeersUpdated, RequestArrived
 from live_bridge.scheduler.periodic import PeriodicTasks
 from live_bridge.scheduler.policy_runner import PolicyDecision
 from tests.live_bridge.schedulers import PROFILE, context, news, runner_of, scheduler
@@ -50,3 +50,23 @@ async def test_an_idle_market_keeps_its_decision_until_there_is_demand_or_anothe
     assert await decisions(100) == 6
     runner.dispatch(PeersUpdated([[*news("ann", 6)[:-1], (0.0, 0.0, 50.0)]]))
     assert await decisions(100) == 20
+
+
+@pytest.mark.parametrize(
+    ("prompt", "waiting", "usage", "is_held"),
+    [(2000, 0, 0.1, False), (2000, 1, 0.1, True), (2000, 0, 0.95, True), (10, 0, 0.1, False), (2000, None, None, False)],
+    ids=["shared prefix", "busy", "full", "larger batch", "no metrics"],
+)
+def test_requests_are_not_held_back_from_an_engine_that_has_room(prompt: int, waiting: int, usage: float, is_held: bool) -> None:
+    runner, engines = runner_of(scheduler(peers=())), Mock(alive=True, age_s=0.0)
+    engines.adapter.load_path = None if waiting is None else "/metrics"
+    tasks = PeriodicTasks(context(runner=runner), engines, Mock(contexts=dict))
+    for k in range(400):
+        runner.dispatch(RequestArrived(str(k), 2, prompt, 10))
+    for _ in range(8):
+        running = len(runner.scheduler.engine.running)
+        engines.load.return_value = (
+            None if waiting is None else EngineLoad(running - waiting, waiting, usage, None, runner.clock.now())
+        )
+        tasks.look()
+    assert (runner.scheduler.node.queued > 0) == is_held

@@ -1,6 +1,7 @@
 """The policy behind its fence: asked in a thread of its own, checked, given up when it stalls, and swapped as a whole."""
 
 import asyncio
+import sys
 import threading
 import time
 from collections.abc import Callable
@@ -101,8 +102,8 @@ def test_the_papers_rules_are_asked_nothing() -> None:
         (raising(ValueError("cannot reshape array of size 10 into shape (3,5)")), "wrong_shape"),
         (raising(PolicyError("x: is tired")), "error"),
         (raising(ZeroDivisionError("division")), "error"),
-        (raising(IndexError("out")), "error"),
-        (raising(RuntimeError("odd")), "error"),
+        (raising(KeyError("out")), "error"),
+        (raising(SystemExit(1)), "error"),
         (raising(MemoryError()), "error"),
         (raising(policy_runner.ORT_ERRORS[0]("Non-zero status code")), "error"),
     ],
@@ -313,3 +314,11 @@ def test_a_policy_trained_with_low_effort_warns_at_load_and_reload(
     runner.close()
     assert len(logged) == warnings
     assert all(task_difference({"config": config}, "a live market", low_effort=False) in line for line in logged)
+
+
+def test_a_policy_is_found_in_the_current_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    text = "class Mine:\n    name = 'mine'\n    def reset(self, *_): ...\n    def act(self, *_): return [[1, 2, 3]]\n"
+    (tmp_path / "my_own_module.py").write_text(text)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "path", [folder for folder in sys.path if folder not in ("", ".")])  # as in an installed command
+    assert ask(load_policy("my_own_module:Mine", CONTROL_S, 0).policy, *SEEN).action == (1, 2, 3)

@@ -336,6 +336,15 @@ def test_a_provider_that_leaves_declines_everything() -> None:
     assert provider.handle(VOTE, 1.0) == [on.Decline("v")]
 
 
+@pytest.mark.promise("R15")
+def test_a_patient_request_waits_however_long_beside_one_that_is_rejected() -> None:
+    provider = scheduler(policy=NEVER, profile=SLOW, terms=replace(TERMS, give_up=1, stake_rate=0.0), max_waiting=99)
+    for name in "abcde":
+        provider.handle(on.RequestArrived(name, PATIENT, 10, 10, is_patient=name != "e"), 0.0)
+    assert [(type(command), command.request) for command in provider.handle(TICK, 1000.0)] == [(on.Reject, "e")]
+    assert provider.handle(on.RequestFinished("a", True, 5000.0), 5000.0) == [on.RunLocally("d")]
+
+
 # -- stake and decisions
 
 

@@ -14,7 +14,8 @@ from live_bridge.tools import doctor
 from tests.live_bridge.promises.test_load import metrics_of
 
 PAGES: dict[str, Any] = {
-    "/status": {"alive": [], "policy": "local_only", "actions": {}, "controller": "policy"},
+    "/status": {"alive": [], "policy": "local_only", "actions": {}, "controller": "policy"}
+    | {"id": "a", "balances": {"credit": 3, "stake": 0}, "credit_status": "low"},
     "/peer/v1/info": {
         "id": "a",
         "public": "b",
@@ -45,6 +46,8 @@ async def test_each_check_says_what_to_do(
     monkeypatch.setattr(time, "time", lambda: fast_s)
     settings = {
         "engine.url": url,
+        "engine.kind": "vllm",
+        "engine.learn_profile": False,
         "listen": url.replace("http://127.0.0.1", "0.0.0.0"),
         "advertise": "http://127.0.0.1:1",  # a proxy, which need not lead to /status
         "join": [url],
@@ -56,6 +59,7 @@ async def test_each_check_says_what_to_do(
         "engine": "is this a vLLM server?",
         "peers": "advertise",
         "ledger": "no ledger answers",
+        "credit": "ledger pay",
         "clock": "NTP",
         "policy": "SIGHUP",
     }

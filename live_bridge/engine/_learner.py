@@ -1,0 +1,81 @@
+"""Learns the speed of a node's engine from the requests that it serves, tells the scheduler, and keeps it in the data folder."""
+
+import asyncio
+import logging
+import math
+from dataclasses import asdict, replace
+from pathlib import Path
+
+import yaml
+
+from live_bridge.config import NodeSettings, engine_profile, load_profile
+from live_bridge.engine._speed import COSTS, fit
+from live_bridge.engine.monitor import EngineMonitor
+from live_bridge.engine.pool import combined
+from live_bridge.scheduler.events import EngineMeasured
+from live_bridge.scheduler.runner import SchedulerRunner
+from wwwserve.conf import ConfigError
+from wwwserve.market.profile import MAX_BATCH, EngineProfile
+
+LOG = logging.getLogger(__name__)
+FILE = "engine_profile.yaml"
+"""In the data folder. It is a serving profile like those of conf/serving, so a scenario can train on it."""
+SETTLED, SETTLED_S = 200, 10.0
+"""From this many requests on, fits are this many market seconds apart."""
+
+
+def learns(settings: NodeSettings) -> bool:
+    return settings.engine.learn_profile and settings.engine.kind != "fake"  # which has exactly its profile
+
+
+def source_of(settings: NodeSettings) -> str:
+    return f"learned by a node from the requests of {settings.engine.url}, starting from {settings.engine.profile}"
+
+
+def saved(settings: NodeSettings) -> EngineProfile | None:
+    """Return what a node has learned, unless the settings now name another engine or profile."""
+    path = Path(settings.data_dir) / FILE
+    try:
+        profile = load_profile(str(path)) if path.exists() else None
+    except ConfigError as error:
+        LOG.warning("the engine's speed is learned again", extra={"reason": str(error)})
+        return None
+    return profile if profile and profile.source == source_of(settings) else None
+
+
+class ProfileLearner:
+    def __init__(self, settings: NodeSettings, runner: SchedulerRunner, engines: list[EngineMonitor]) -> None:
+        self._runner, self._engines, self._path = runner, engines, Path(settings.data_dir) / FILE
+        self._guess = replace(engine_profile(settings.engine), source=source_of(settings))
+        self._fitted_s = -math.inf
+        if former := saved(settings):
+            self._guess = replace(self._guess, **{name: getattr(former, name) for name in COSTS})
+            self._tell(self._guess)
+
+    async def learn(self) -> None:
+        """Fit the profile again if requests have ended since the last time. Replicas are alike, so any of them will do."""
+        engine, now = max(self._engines, key=lambda one: one._served[-1][1] if one._served else -math.inf), self._runner.clock.now()
+        ended = engine._served
+        if not ended or ended[-1][1] <= self._fitted_s or (len(ended) >= SETTLED and now - self._fitted_s < SETTLED_S):
+            return
+        self._fitted_s = now
+        running = [(one._start_s, now, job.facts.prompt, job.tokens, False) for job, one in engine.executions.items()]
+        since_s = ended[0][1] if len(ended) == ended.maxlen else -math.inf
+        profile = await asyncio.to_thread(fit, self._guess, [*ended, *running], since_s)
+        if profile is None:
+            return
+        self._tell(profile)
+        if (load := engine.load()) and load.kv_blocks:
+            profile = replace(profile, kv_blocks=min(max(load.kv_blocks, 8), 10_000_000))
+        await asyncio.to_thread(self._save, profile)
+
+    def _tell(self, profile: EngineProfile) -> None:
+        together = combined(profile, len(self._engines))
+        self._runner.dispatch(EngineMeasured({name: getattr(together, name) for name in COSTS}))
+
+    def _save(self, profile: EngineProfile) -> None:
+        seqs, tokens = min(profile.max_num_seqs, MAX_BATCH), max(profile.max_num_batched_tokens, MAX_BATCH)  # as the simulator can
+        values = asdict(replace(profile, max_num_seqs=seqs, max_num_batched_tokens=tokens))
+        part = self._path.with_suffix(".next")
+        part.write_text(yaml.safe_dump(values, sort_keys=False), encoding="utf-8")
+        part.replace(self._path)

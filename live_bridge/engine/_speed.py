@@ -1,0 +1,89 @@
+"""Fits the costs of a serving profile to requests that an engine has served. Uses no clock and no file.
+
+A request's time in the engine is modelled as in market/engine_model.py: prompts are read one after the other, and then each token
+takes one iteration of the batch, plus the prompts of later requests. Only starts, ends and sizes are needed, so requests that are
+not streamed count, too.
+"""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from wwwserve.market.profile import EngineProfile
+
+Served = tuple[float, float, int, int, bool]
+"""Start and end of a request (s), tokens of prompt and answer, and whether it is one complete answer. Others only count as load."""
+Floats = NDArray[np.float64]
+
+COSTS = {
+    "weight_read_s": 0, "compute_fixed_s": 0, "prefill_fixed_s": 0, "token_s": 1, "prefill_attention_s": 1,
+    "kv_read_s": 2, "sequence_s": 3, "http_overhead_s": 4,
+}  # fmt: skip
+"""Each cost, and which of the fitted factors scales it."""
+PRIOR = np.linalg.inv(np.diag([0.5, 0.7, 0.7, 1.5, 1.0]) ** 2 + np.pad(np.full((4, 4), 4.0), (0, 1)))
+"""Precision of the logarithms of the factors: GPUs differ far more in all costs together than in their proportions."""
+NOISE = 0.15
+"""Relative error of a request beyond which it counts less: its prompt may have been cached, or its client slow."""
+INDEPENDENT = 50
+"""Requests of a batch share their errors, so any number of them counts as at most this many."""
+STEPS, DELTA = 8, 1e-3
+
+
+def fit(guess: EngineProfile, served: Sequence[Served], since_s: float = -np.inf) -> EngineProfile | None:
+    """Return `guess` with the costs that explain `served` best, and their median `error`; None without a complete answer.
+
+    since_s   from when on `served` holds all requests that were in the engine
+    """
+    rows = np.array(served, np.float64).reshape(-1, 5)
+    start, end, prompt, output, whole = rows[np.argsort(rows[:, 0], kind="stable")].T
+    span = np.maximum(end - start, 1e-4)
+    known = (whole > 0.0) & (output > 0.0) & (start >= since_s)
+    if not known.any():
+        return None
+    end = start + span
+    paced = span / np.median(span[known] / output[known])
+    held = prompt + 0.5 * np.where(output > 0.0, output, np.minimum(paced, output[known].max()))
+    batch, kv_tokens = (_overlap(start, end, weight) / span for weight in (np.ones_like(span), held))
+    costs = {name: getattr(guess, name) for name in COSTS}
+    costs["sequence_s"] = costs["sequence_s"] or 1e-3 * guess.weight_read_s  # no factor would move a cost of 0
+
+    def scaled(logs: Floats) -> EngineProfile:
+        return replace(guess, **{name: costs[name] * np.exp(logs[k]) for name, k in COSTS.items()})
+
+    def errors(logs: Floats) -> Floats:
+        p = scaled(logs)
+        reading = prompt * (p.token_s + 0.5 * p.prefill_attention_s * prompt) + p.prefill_fixed_s
+        total = np.cumsum(reading)
+        read = total + np.maximum.accumulate(start - total + reading)  # when each prompt has been read
+        later = total[np.searchsorted(start, end) - 1] - total
+        later = np.minimum(later, (output - 1.0) * p.max_num_batched_tokens * p.token_s)
+        step = np.maximum(p.weight_read_s, p.compute_fixed_s + p.token_s * batch) + p.sequence_s * batch + p.kv_read_s * kv_tokens
+        return np.asarray(np.log((p.http_overhead_s + read - start + later + output * step)[known] / span[known]))
+
+    logs = np.zeros(len(PRIOR))
+    logs[:-1] = -np.median(errors(logs))
+    for _ in range(STEPS):  # Gauss-Newton with Huber's weights
+        error = errors(logs)
+        slopes = np.array([(errors(logs + DELTA * unit) - error) / DELTA for unit in np.eye(len(logs))])
+        weighted = slopes * min(INDEPENDENT / len(error), 1.0) / (NOISE * np.maximum(np.abs(error), NOISE))
+        change = np.linalg.solve(weighted @ slopes.T + PRIOR, weighted @ error + PRIOR @ logs)
+        logs -= change / max(np.abs(change).max(), 1.0)
+    best = scaled(logs)
+    values: dict[str, Any] = {
+        name: float(f"{min(getattr(best, name), 10.0):.4g}") for name in COSTS
+    }  # within the ranges of a profile
+    values["token_s"] = min(max(values["token_s"], 1e-9), 1.0)
+    return replace(guess, **values, provenance="measured", error=round(min(float(np.median(np.abs(errors(logs)))), 10.0), 3))
+
+
+def _overlap(start: Floats, end: Floats, weight: Floats) -> Floats:
+    """Return for each request the integral, over its time, of the weights of all requests in the engine."""
+    times = np.concatenate([start, end])
+    order = np.argsort(times)
+    level = np.cumsum(np.concatenate([weight, -weight])[order])
+    area = np.zeros(len(times))
+    area[order[1:]] = np.cumsum(level[:-1] * np.diff(times[order]))
+    return area[len(start) :] - area[: len(start)]

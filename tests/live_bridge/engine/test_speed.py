@@ -1,0 +1,72 @@
+"""A node learns its engine's speed from starts, ends and sizes of requests."""
+
+from collections import deque
+from pathlib import Path
+from unittest.mock import Mock
+
+import numpy as np
+import pytest
+
+from live_bridge.config import load_profile, node_settings
+from live_bridge.engine._learner import FILE, ProfileLearner
+from live_bridge.engine._speed import Served, fit
+from tests.live_bridge.schedulers import runner_of, scheduler
+from wwwserve.market import engine_model
+from wwwserve.market.jit import record_class
+from wwwserve.market.profile import EngineProfile, to_record
+from wwwserve.market.provider import forecast_alone
+
+GUESS = load_profile("l4_qwen3_8b")
+
+
+def alone_s(profile: EngineProfile, prompt: int = 1000, output: int = 200) -> float:
+    return forecast_alone(to_record(profile)[0], prompt, output)
+
+
+def served_by(profile: EngineProfile, at_once: float, count: int = 200) -> list[Served]:
+    """Poisson arrivals at the simulator's engine, of which about `at_once` would overlap if they did not slow each other."""
+    draw, record, engine = np.random.default_rng(0), to_record(profile)[0], record_class(engine_model.ENGINE)()
+    engine_model.reset_engine(engine, 0.0)
+    starts = np.cumsum(draw.exponential(alone_s(profile) / at_once, count)).tolist()
+    requests = [record_class(engine_model.REQUEST)() for _ in starts]
+    for index, (start_s, request) in enumerate(zip(starts, requests, strict=True)):
+        request.prompt_tokens, request.output_tokens = (int(draw.lognormal(np.log(median), 0.7)) + 1 for median in (800, 160))
+        engine_model.advance(engine, record, requests, start_s)
+        engine_model.enqueue(engine, requests, index, start_s)
+    engine_model.advance(engine, record, requests, 1e6)
+    return [
+        (start_s, one.finish_s + profile.http_overhead_s, one.prompt_tokens, one.output_tokens, True)
+        for start_s, one in zip(starts, requests, strict=True)
+    ]
+
+
+@pytest.mark.parametrize("name", ["l4_qwen3_8b", "a100_qwen3_32b", "h100_qwen3_8b", "h200_qwen3_0_6b"])
+@pytest.mark.parametrize(("at_once", "count"), [(0.3, 3), (8.0, 200)])
+def test_the_speed_of_an_engine_is_found_from_a_wrong_guess(name: str, at_once: float, count: int) -> None:
+    true = load_profile(name)
+    learned = fit(GUESS, served_by(true, at_once, count))
+    assert alone_s(learned) == pytest.approx(alone_s(true), rel=0.1)
+    assert engine_model.decode_s(learned, 30, 30_000) == pytest.approx(engine_model.decode_s(true, 30, 30_000), rel=0.2)
+
+
+def test_slow_readers_and_incomplete_answers_do_not_make_an_engine_slow() -> None:
+    served = served_by(GUESS, 2.0)
+    served[::10] = [(start_s, start_s + 10 * (end_s - start_s), *rest) for start_s, end_s, *rest in served[::10]]
+    assert alone_s(fit(GUESS, served)) == pytest.approx(alone_s(GUESS), rel=0.1)
+    assert fit(GUESS, [(0.0, 9.0, 5, 1, False), (0.0, 9.0, 5, 0, True)]) is None
+
+
+async def test_what_is_learned_is_kept_as_a_profile_for_the_same_engine(tmp_path: Path) -> None:
+    true = load_profile("h100_qwen3_8b")
+
+    async def believed_s(served: list[Served], url: str = "http://127.0.0.1:1") -> float:
+        runner, engine = runner_of(scheduler()), Mock(_served=deque(served), executions={}, load=lambda: None)
+        await ProfileLearner(node_settings(None, {"data_dir": str(tmp_path), "engine.url": url}), runner, [engine]).learn()
+        return forecast_alone(runner.scheduler.world.profile[0], 1000, 200)
+
+    learned_s = await believed_s(served_by(true, 2.0))
+    assert learned_s == pytest.approx(alone_s(true), rel=0.1)
+    assert await believed_s([]) == alone_s(load_profile(str(tmp_path / FILE))) == learned_s
+    assert await believed_s([], "http://127.0.0.1:2") == alone_s(GUESS)
+    (tmp_path / FILE).write_text("token_s: [")
+    assert await believed_s([]) == alone_s(GUESS)
