@@ -113,7 +113,7 @@ def test_tests_and_benchmarks_find_what_they_import_in_the_dev_extra() -> None:
     tests = {path.stem.replace("_", "-") for path in (ROOT / "tests").rglob("*.py")}
     former = {"agents", "conf", "envs", "market", "train"}
     used = imported("tests", "benchmarks") - tests - former - {"tests", "benchmarks", "examples"}
-    elsewhere = {"packaging", "langchain-openai", "llm"}  # pytest's, and what `make clients` installs
+    elsewhere = {"packaging", "anthropic", "gguf", "langchain-openai", "llm"}  # pytest's, and what `make clients` installs
     assert used - ranges(WHOLE, *WHOLE["optional-dependencies"]).keys() - {"llvmlite"} - elsewhere == set()
 
 
