@@ -17,6 +17,7 @@ from multiprocessing import active_children, get_context
 from pathlib import Path
 from typing import Any
 
+from wwwserve import _deprecated
 from wwwserve.agents._signals import exit_status, interrupt_on_sigterm
 from wwwserve.agents.progress import progress_bar
 from wwwserve.conf import ConfigError
@@ -85,3 +86,6 @@ def run_jobs(title: str, jobs: Iterable[Job], workers: int | None = None) -> Non
         raise
     finally:
         pool.shutdown(cancel_futures=True)
+
+
+_deprecated.restore(__name__)

@@ -91,3 +91,16 @@ def test_a_command_is_understood(command: str, tmp_path: Path, monkeypatch: pyte
     main = cli.main if program == "live_bridge" else import_module(program.removesuffix(".py")).main
     with pytest.raises(UnderstoodError):
         main(words)
+
+
+def test_removed_names_and_signatures_work_and_warn(tmp_path: Path) -> None:
+    moved = {"evaluate.WEALTH_SAMPLES": 150, "mappo.HEADS": 3, "mappo.IMPOSSIBLE": -1e9, "jobs.ROOT": RELEASED.resolve().parents[1]}
+    for path, value in moved.items():
+        module, name = path.split(".")
+        with pytest.deprecated_call(match=name):
+            assert getattr(import_module(f"agents.{module}"), name) == value
+    wandb, home = import_module("agents.tracking_wandb"), {"HOME": str(tmp_path)}
+    with pytest.deprecated_call():
+        assert wandb.choose_mode("auto", home) == "offline"
+        (tmp_path / ".netrc").write_text("machine api.wandb.ai login user password k")
+        assert wandb.has_key(home) and wandb.choose_mode("auto", environment=home) == "online"

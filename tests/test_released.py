@@ -1,4 +1,4 @@
-"""What users have from commit 2a9b608 keeps opening: a test for each row of tests/released/README.md."""
+"""What users have from releases 0.1.0 and 0.2.0 keeps opening: a test for each row of tests/released/README.md."""
 
 import json
 import shutil
@@ -15,6 +15,7 @@ import pytest
 
 from tests.serve import serve
 from wwwserve.agents.evaluation import evaluate
+from wwwserve.agents.training.loop import read_checkpoint
 from wwwserve.agents.training.run import RunConfig, resumed, train
 from wwwserve.conf.compose import configure
 
@@ -76,3 +77,36 @@ def test_a_policy_serves_a_node(released: Path) -> None:
         while not (status := json.load(urlopen(f"{url}/status")))["actions"]:
             time.sleep(0.05)
     assert "paper" not in status["actions"]
+
+
+@pytest.fixture
+def second(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Unpack the data of 0.2.0 into the working directory."""
+    monkeypatch.chdir(tmp_path)
+    with tarfile.open(ROOT / "tests" / "released" / "48e6f95" / "data.tar.gz") as archive:
+        archive.extractall(filter="data")
+    Path("node/peers").write_text("")  # their ports may be somebody else's
+
+
+def test_the_event_log_of_0_2_0_replays(second: None) -> None:
+    replayed = live_bridge("replay", "node/event_log.jsonl")
+    assert "103 events" in replayed and "the same commands" in replayed
+
+
+@pytest.mark.e2e
+@pytest.mark.parametrize("folder", ["node", "backup"])
+def test_a_node_starts_on_the_ledger_and_the_policy_of_0_2_0(second: None, folder: str) -> None:
+    audit = live_bridge("ledger", "audit", f"{folder}/ledger.sqlite")
+    assert all(fact in audit for fact in ("46 entries", "2040.000000 credits", "5971a49f"))
+    with serve(sys.executable, "-m", "live_bridge", "serve", "--engine=fake", f"--data-dir={folder}", "--policy=run/kept") as url:
+        while not (status := json.load(urlopen(f"{url}/status")))["actions"]:
+            time.sleep(0.05)
+    assert "paper" not in status["actions"]
+
+
+@pytest.mark.e2e
+def test_a_run_of_0_2_0_continues_and_its_policy_plays(second: None) -> None:
+    assert evaluate.main(["env=tiny", "policies=[run/kept]", "seeds=2"]) == 0
+    steps: list[int] = []
+    train(configure(RunConfig, resumed(["resume=run", "agents.steps=9000"])), watch=lambda _, step: steps.append(step))
+    assert read_checkpoint(Path("run")).steps < steps[0] and steps[-1] >= 9000

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
+from wwwserve import _deprecated
 from wwwserve.agents.atomic_io import write_results, write_whole
 from wwwserve.agents.evaluation.episodes import Settings, _check_size, _chunks, _run_seeds, play_episodes, run_episodes
 from wwwserve.agents.evaluation.results import Evaluation, ResultsTable, marl_eval, merge, show, to_json
@@ -150,6 +151,8 @@ def _run(settings: Settings) -> None:
         record_gif(settings, load(settings.policies[0], seed=settings.first_seed), settings.first_seed, Path(settings.gif))
         print(f"wrote {settings.gif}")
 
+
+_deprecated.restore(__name__)
 
 if __name__ == "__main__":
     sys.exit(main(sys.argv[1:]))

@@ -14,6 +14,7 @@ from typing import NamedTuple
 import torch
 from torch import Tensor, nn
 
+from wwwserve import _deprecated
 from wwwserve.agents.policies.export import put_start
 from wwwserve.agents.training.advantages import above_copies
 from wwwserve.agents.training.league import League, Market
@@ -319,3 +320,6 @@ def advantages(rewards: Tensor, values: Tensor, after: Tensor, ended: Tensor, ga
         later = surprise[t] + carried[t] * later
         out[t] = later
     return out
+
+
+_deprecated.restore(__name__)

@@ -9,6 +9,7 @@ from typing import Any
 import wandb
 import wandb.errors
 
+from wwwserve import _deprecated
 from wwwserve.agents.training.settings import Wandb
 from wwwserve.agents.training.tracker import Row, Run
 from wwwserve.wandb_mode import choose_mode, resolved
@@ -111,3 +112,6 @@ class _Environment:
         """Restore the environment variables."""
         for name in self._ours:
             os.environ.pop(name, None)
+
+
+_deprecated.restore(__name__)
