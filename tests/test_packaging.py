@@ -114,7 +114,8 @@ def test_tests_and_benchmarks_find_what_they_import_in_the_dev_extra() -> None:
     former = {"agents", "conf", "envs", "market", "train"}
     used = imported("tests", "benchmarks") - tests - former - {"tests", "benchmarks", "examples"}
     elsewhere = {"packaging", "anthropic", "gguf", "langchain-openai", "llm"}  # pytest's, and what `make clients` installs
-    assert used - ranges(WHOLE, *WHOLE["optional-dependencies"]).keys() - {"llvmlite"} - elsewhere == set()
+    brought = {"llvmlite", "griffe"}  # by numba and mkdocstrings
+    assert used - ranges(WHOLE, *WHOLE["optional-dependencies"]).keys() - brought - elsewhere == set()
 
 
 def test_a_node_asks_for_the_same_versions_as_the_whole() -> None:
