@@ -32,8 +32,8 @@ from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s
 PROFILES = tuple(f"{card}_qwen3_8b" for card in ("l4", "rtx4090", "a100", "h100", "h200"))
 PROMPT, OUTPUT, SPREAD = 400, 160, 0.6
 """Mean tokens, and the standard deviation of their logarithms."""
-BURST_S = 60.0
-"""The engine needs about this long for the burst."""
+BURST_S, MOST = 60.0, 3000
+"""The engine needs about this long for the burst, which has at most this many requests."""
 LOAD, LEARNED, JUDGED = 0.4, 200, 100
 """Arrivals as a share of the engine's capacity; requests answered before forecasts count; forecasts that count, about."""
 Demand = list[tuple[float, int, int]]
@@ -105,9 +105,11 @@ async def measure(names: tuple[str, ...], folder: Path, seed: int) -> dict[str, 
     """Run all engines side by side: they sleep most of the time."""
 
     async def one(name: str, direct: str, node: str, other: str) -> dict[str, float]:
-        burst = demand(round(BURST_S * capacity(name)), 500.0, seed)
+        burst = demand(min(round(BURST_S * capacity(name)), MOST), 500.0, seed)
         steady = demand(LEARNED + JUDGED + 50, LOAD * capacity(name), seed)
-        bare, ours, calm = await asyncio.gather(send(direct, burst), send(node, burst), send(other, steady))
+        bare, ours = await asyncio.gather(send(direct, burst), send(node, burst))
+        await asyncio.sleep(BURST_S / 2)  # for the other bursts, which keep this machine busy
+        calm = await send(other, steady)
         return {"burst": len(burst), "refused": ours[0] + calm[0], "throughput / direct": bare[1] / ours[1]}
 
     with ExitStack() as stack:

@@ -42,6 +42,7 @@ _PARSED_BYTES = 1 << 20
 """A longer event is passed on unread: a peer could send one that takes seconds to parse."""
 _LAST = re.compile(rb'^data: ?\[DONE\]|(?:^event: ?|"type": ?")(?:response\.(?:completed|incomplete)|message_stop)', re.MULTILINE)
 """The event that ends a complete answer."""
+_UNFINISHED = (b'"finish_reason":null', b'"finish_reason": null')
 _OF_THE_LAST = ("system_fingerprint", "timings")
 """Fields that vLLM and llama.cpp put into the last event, which is the one with usage if that is asked for."""
 
@@ -194,6 +195,10 @@ class AnswerEvents:
 
     def count(self, event: bytes) -> bytes:
         """Count the tokens of an event; return it as the client gets it."""
+        is_amid = self._open and self._job.facts.choices == 1 and event.startswith(_UNFINISHED, event.rfind(b'"finish_reason"'))
+        if is_amid and not self._closing and event.find(b'"usage"') < 0:  # nothing to read or to change, as usual
+            self._job.tokens += not self._used
+            return event
         content: Any = parse_json_or_none(_content(event)) if len(event) <= _PARSED_BYTES else None
         choices = content.get("choices") if isinstance(content, dict) else None
         if not isinstance(choices, list):
@@ -281,6 +286,4 @@ def _with_content(event: bytes, content: dict[str, Any]) -> bytes:
 
 def _content(event: bytes) -> bytes:
     """Return the JSON of an event; llama.cpp has written errors as a field of their own."""
-    if event.startswith(b"data: {") and event.find(b"\n") + 2 == len(event):  # as usual, and faster
-        return event[6:]
     return b'{"error":%b}' % event[6:] if event.startswith(b"error:") else b"".join(DATA.findall(event))

@@ -34,7 +34,7 @@ KEPT_S = 4.0
 KEPT = 512
 """Limit of idle connections to one server."""
 UNUSED_S = 1.0
-"""A new connection without a request is closed after this time: its caller was cancelled while it connected."""
+"""A new connection without a request is closed this long after its time to connect: its caller was cancelled meanwhile."""
 KEEPALIVE = {"TCP_KEEPIDLE": 5, "TCP_KEEPALIVE": 5, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 3}
 """A silent connection fails after 20 s if the server's host is cut off or has forgotten it; a slow server's kernel still answers.
 The second option is the first on macOS."""
@@ -144,8 +144,9 @@ class ClientResponse:
 class ClientConnection(asyncio.Protocol):
     """A connection to a server; carries one request at a time."""
 
-    def __init__(self, client: "HttpClient", route: Route) -> None:
+    def __init__(self, client: "HttpClient", route: Route, connect_timeout_s: float = 0.0) -> None:
         self._client = client
+        self._unused_s = connect_timeout_s + UNUSED_S  # in a burst, its caller may get its turn late
         self.route = route
         self.loop = asyncio.get_running_loop()  # which makes a system call each time
         self.url = ""  # of the last request
@@ -187,7 +188,7 @@ class ClientConnection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
         self._client.add(self)
-        self.deadline_s = self.loop.time() + UNUSED_S
+        self.deadline_s = self.loop.time() + self._unused_s
 
     def data_received(self, data: bytes) -> None:
         """Parse, then wake the caller once for all that has arrived."""
@@ -417,7 +418,7 @@ class HttpClient:
         try:
             async with asyncio.timeout(connect_timeout_s):
                 transport, connection = await asyncio.get_running_loop().create_connection(
-                    lambda: ClientConnection(self, route),
+                    lambda: ClientConnection(self, route, connect_timeout_s),
                     route[1] or parsed.host,
                     parsed.port,
                     ssl=self._trust if secure else None,
@@ -473,10 +474,13 @@ class HttpClient:
 
 
 def _probe_when_silent(connection: socket.socket, limit_s: int = 20) -> None:
+    """Let the kernel end a connection whose other host has acknowledged nothing for `limit_s`."""
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for option, value in KEEPALIVE.items():
         if hasattr(socket, option):
-            connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
+            connection.setsockopt(
+                socket.IPPROTO_TCP, getattr(socket, option), value if option == "TCP_KEEPCNT" else value * limit_s // 20
+            )
     if hasattr(socket, "TCP_USER_TIMEOUT"):  # there are no probes while sent data is unacknowledged
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, limit_s * 1000)
 

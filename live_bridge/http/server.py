@@ -26,8 +26,9 @@ client would never read the reason."""
 SWEEPS = 10
 """Checks of all deadlines within the shortest limit; at least one a second."""
 DRAIN_POLL_S = 0.01
-_GONE_S = 120
-"""A client whose host acknowledges nothing for this long is disconnected, and its request cancelled."""
+_GONE_S = 130
+"""A client whose host acknowledges nothing for this long is disconnected, and its request cancelled. No multiple of the
+client's limit: with both ends probing at the same moments, a few of 14,000 sound connections timed out."""
 BACKLOG = 4096
 NEVER = float("inf")
 STATUS_LINES = {int(status): f"HTTP/1.1 {int(status)} {status.phrase}\r\n".encode() for status in HTTPStatus}

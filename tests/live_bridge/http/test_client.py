@@ -501,3 +501,20 @@ async def test_streams_arrive_byte_for_byte_through_a_proxy():
             found = await asyncio.gather(*(fetch(client, before.url, "POST", body=b"%d" % seed) for seed in seeds))
             assert found == [(200, b"".join(stream_of(seed))) for seed in seeds]
         assert before.counts == behind.counts == []
+
+
+async def test_a_new_connection_waits_for_a_caller_that_gets_its_turn_late(monkeypatch):
+    connect = HttpClient._connect
+
+    async def late(*arguments):
+        connection = await connect(*arguments)
+        await asyncio.sleep(0.2)
+        return connection
+
+    async def answer(request, response):
+        response.send(200, [], b"ok")
+
+    monkeypatch.setattr("live_bridge.http.client.UNUSED_S", 0.01)
+    monkeypatch.setattr(HttpClient, "_connect", late)
+    async with front(answer) as one, HttpClient() as client:
+        assert await fetch(client, f"http://{HOST}:{one.port}", connect_timeout_s=60.0, first_byte_timeout_s=60.0) == (200, b"ok")

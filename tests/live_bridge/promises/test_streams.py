@@ -153,6 +153,7 @@ def pace(gaps_s: float, count: int) -> Script:
             due_s += gaps_s
             await asyncio.sleep(due_s - time.perf_counter())
             await response.write(b'data: {"choices":[{"index":0,"text":" t%d"}]}\n\n' % k)
+        await response.write(b"data: [DONE]\n\n")
         response.end()
 
     return script
