@@ -4,7 +4,9 @@
 imported when it is first used.
 """
 
+import os
 from importlib import import_module
+from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -53,6 +55,11 @@ def __getattr__(name: str) -> Any:
 def __dir__() -> list[str]:
     return sorted({*globals(), *_HOMES})
 
+
+# A process that a notebook starts inherits its backend, and matplotlib cannot be imported where that is not installed.
+for _word, _package in {"inline": "matplotlib_inline", "ipympl": "ipympl", "widget": "ipympl"}.items():
+    if _word in os.environ.get("MPLBACKEND", "") and find_spec(_package) is None:
+        del os.environ["MPLBACKEND"]
 
 try:
     import gymnasium

@@ -26,7 +26,6 @@ def explained(program: str) -> Iterator[None]:
         oldest, newest, got = (".".join(map(str, version)) for version in (*PYTHON, found))
         sys.stderr.write(f"{program}: needs Python {oldest} to {newest}, got {got}\n")
         raise SystemExit(2)
-    os.environ.pop("MPLBACKEND", None)  # commands draw into files, and the backend of a notebook may not be installed here
     try:
         try:
             yield
