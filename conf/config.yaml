@@ -1,7 +1,7 @@
 # python train.py GROUP=OPTION KEY=VALUE ...
 defaults:
   - env: wwwserve
-  - market: wwwserve
+  - market: quotes
   - agents: ppo
   - tracking: wandb
   - _self_
@@ -14,6 +14,12 @@ resume: null                # checkpoint or run folder to continue from
 output: null                # folder for exported policies; null = the run's own folder; output=policies_trained ships what was learned
 eval_seeds: 64              # episodes of the evaluation, the same for the trained policy and every baseline; published results have more
 eval_first_seed: 4_000_000  # seed of those episodes, which training must not use
+mixture: []                 # further scenarios to train on beside env, by name or file; with agents=ppo, maskable_ppo or recurrent_ppo
+quote_search:               # in a market with quotes, evolution strategies then learn the quote function
+  share: 0.5                # their agent-steps over those of the learner; 0 = keep the quote function
+  pairs: 12                 # of episodes in a generation
+  sigma: 0.3                # of the perturbations
+  learning_rate: 0.3        # at the start; it falls to 0
 
 hydra:
   job:

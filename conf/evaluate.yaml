@@ -1,7 +1,7 @@
 # wwwserve evaluate GROUP=OPTION KEY=VALUE ...
 defaults:
   - env: wwwserve
-  - market: wwwserve
+  - market: quotes
   - _self_
 
 policies: [local_only, paper, paper_central, central]       # also omniscient, specialist, random, constant:ACCEPT-FORWARD-COMMIT, a name in policies_trained, a folder, or package.module:Class

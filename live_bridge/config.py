@@ -237,8 +237,8 @@ def _is_pool(terms: MarketConfig) -> bool:
 
 
 def load_profile(name: str) -> EngineProfile:
-    """Load an engine profile by its name in conf/serving, or from a YAML file."""
-    return validate(EngineProfile, *load("serving", name))
+    """Load an engine profile by its name in conf/serving, or from a YAML file, with its corrections."""
+    return validate(EngineProfile, *load("serving", name)).for_engine_model(2)
 
 
 def engine_profile(settings: EngineSettings) -> EngineProfile:

@@ -1,6 +1,7 @@
 """What one more request costs an engine: deadlines that are expected to be missed because of it, its own included."""
 
 import math
+from typing import Any
 
 from wwwserve.market import engine_model, provider
 from wwwserve.market.decoding import ORDER_BITS
@@ -69,3 +70,13 @@ def expected_losses(w, q, request, way_s, now, omniscient):
             steps = _steps_left(engine, position, other, omniscient)
             losses += _chance_lost(steps * after_s, steps * (after_s - before_s), max(other.deadline_s - now, 0.05))
     return losses
+
+
+@jit
+def meets_token_objectives(ttft_s: Any, latency_s: Any, output_tokens: Any, ttft_slo_s: Any, tpot_slo_s: Any) -> Any:
+    """Whether an answer, or each of an array, meets its TTFT and TPOT objectives; 0 stands for none.
+
+    source   `vllm bench serve --goodput`: TPOT is (latency - TTFT) / (output tokens - 1), and 0 for a single token
+    """
+    is_fluent = (tpot_slo_s == 0.0) | (output_tokens <= 1) | (latency_s <= ttft_s + tpot_slo_s * (output_tokens - 1))
+    return is_fluent & ((ttft_slo_s == 0.0) | (ttft_s <= ttft_slo_s))

@@ -7,7 +7,7 @@ source   vLLM V1 scheduler: 16-token blocks, recompute preemption of the last ru
 import math
 from typing import Annotated
 
-from wwwserve.market import linked_list
+from wwwserve.market import linked_list, prefix_cache
 from wwwserve.market.jit import Int32, dtype_of, jit
 from wwwserve.market.profile import MAX_BATCH
 
@@ -21,7 +21,7 @@ ORDER_BITS = 32
 _ORDER = (1 << ORDER_BITS) - 1
 
 
-class Engine:
+class Engine(prefix_cache.PrefixCache):
     clock_s: float  # start of the next iteration = end of the last one committed
     iteration: int  # iterations committed
     admissions: int  # requests admitted so far: their order is the order of preemption
@@ -63,6 +63,8 @@ class EngineRequest:
     preemptions: Int32
     first_token_s: float  # NEVER until known
     finish_s: float  # NEVER until known
+    session: Int32  # number of its conversation; 0 = none
+    shared_tokens: Int32  # of its prompt, which the turn before had too
 
 
 REQUEST = dtype_of(EngineRequest)
@@ -93,6 +95,7 @@ def reset_engine(engine: Engine, now: float) -> None:
     engine.finished_head = NONE
     engine.finished_tail = NONE
     engine.sure_steps = 0
+    engine.cache_entries = engine.cache_blocks = engine.peak_blocks = 0
     for k in range(BLOCK_TOKENS + 1):
         engine.below[k] = 0
 
@@ -180,6 +183,8 @@ def _leave(engine, requests, position):
     steps = engine.iteration - request.joined
     context = request.context + steps
     generated = request.generated + 1 + steps
+    if engine.cache_entries > 0:
+        prefix_cache.note_usage(engine, engine.blocks_used)
     engine.kv_tokens -= context
     engine.blocks_used -= blocks_for(context)
     engine.remaining_tokens -= request.forecast_tokens - generated
@@ -195,7 +200,10 @@ def _leave(engine, requests, position):
 @jit
 def _finish(engine, requests, index):
     """Append a request to the finished ones, at the engine's clock."""
-    requests[index].finish_s = engine.clock_s
+    request = requests[index]
+    request.finish_s = engine.clock_s
+    if request.session != 0:
+        prefix_cache.store(engine, request.session, (request.prompt_tokens + request.generated - 1) >> BLOCK_SHIFT)
     engine.finished_head = linked_list.append(requests, engine.finished_head, engine.finished_tail, index)
     engine.finished_tail = index
 

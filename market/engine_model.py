@@ -8,7 +8,7 @@ source   vLLM V1 scheduler: FCFS, running first, chunked prefill, 16-token block
 import math
 from collections.abc import Sequence
 
-from wwwserve.market import linked_list
+from wwwserve.market import linked_list, prefix_cache
 from wwwserve.market.decoding import (
     BLOCK_SHIFT,
     BLOCK_TOKENS,
@@ -40,6 +40,8 @@ __all__ = [
     "REQUEST",
     "advance",
     "blocks_for",
+    "cached_tokens",
+    "claim_cached",
     "decode_s",
     "enqueue",
     "estimate_completion_after_s",
@@ -50,6 +52,7 @@ __all__ = [
     "iterate",
     "kv_cache_usage",
     "pop_finished",
+    "prefill_s",
     "reset_engine",
     "schedule_next",
 ]
@@ -178,7 +181,7 @@ def _fast_forward(engine, requests, steps, stretch_s):
 
 
 @jit
-def _admit(engine, requests):
+def _admit(engine: Engine, profile: EngineProfile, requests: Sequence[EngineRequest]) -> None:
     """Take the head of the waiting ones as the prefill under way and reserve the blocks of its whole prompt."""
     index = engine.waiting_head
     request = requests[index]
@@ -186,7 +189,10 @@ def _admit(engine, requests):
     engine.waiting -= 1
     engine.waiting_prompt -= request.prefill_left
     engine.waiting_output -= remaining_output_estimate(request)
-    engine.blocks_used += blocks_for(request.prefill_left)
+    blocks = blocks_for(request.prefill_left)
+    if request.session != 0 and request.preemptions == 0:
+        request.prefill_left -= claim_cached(engine, profile, requests, request)
+    engine.blocks_used += blocks
     request.order = engine.admissions
     engine.admissions += 1
     engine.prefilling = index
@@ -224,7 +230,7 @@ def iterate(engine: Engine, profile: EngineProfile, requests: Sequence[EngineReq
             if needed > free or (decodes + prefill > 0 and _missed_plan(engine, profile, requests[engine.waiting_head])):
                 break
             free -= needed
-            _admit(engine, requests)
+            _admit(engine, profile, requests)
         request = requests[engine.prefilling]
         chunk = min(request.prefill_left, budget)
         done = request.prompt_tokens + request.generated - request.prefill_left
@@ -374,3 +380,33 @@ def estimate_completion_after_s(profile, wait_s, running, kv_tokens, ahead, ahea
 def kv_cache_usage(engine, profile):
     """Share of the KV blocks in use, in [0, 1] (vLLM's kv_cache_usage_perc)."""
     return engine.blocks_used / profile.kv_blocks
+
+
+@jit
+def cached_tokens(engine: Engine, profile: EngineProfile, requests: Sequence[EngineRequest], request: EngineRequest) -> int:
+    """Tokens of a prompt that need no prefill: an earlier turn has left them in the cache, or still holds them."""
+    if request.shared_tokens == 0:
+        return 0
+    prefix_cache.evict(engine, engine.blocks_used, profile.kv_blocks)
+    blocks = prefix_cache.blocks_of(engine, request.session)
+    for position in range(engine.running):
+        index = engine.heap[position]
+        if index != NONE and requests[index].session == request.session:
+            blocks = max(blocks, requests[index].prompt_tokens >> BLOCK_SHIFT)
+    return min(blocks, min(request.shared_tokens, request.prompt_tokens - 1) >> BLOCK_SHIFT) << BLOCK_SHIFT
+
+
+@jit
+def claim_cached(engine: Engine, profile: EngineProfile, requests: Sequence[EngineRequest], request: EngineRequest) -> int:
+    """Give a turn that starts the cached blocks of its session; returns `cached_tokens`."""
+    tokens = cached_tokens(engine, profile, requests, request)
+    prefix_cache.take(engine, request.session)
+    engine.queried_tokens += request.prompt_tokens
+    engine.hit_tokens += tokens
+    return tokens
+
+
+@jit
+def prefill_s(profile: EngineProfile, done: float, tokens: float) -> float:
+    """Compute time (s) of the `tokens` of a prompt that follow its first `done`."""
+    return tokens * (profile.token_s + profile.prefill_attention_s * (done + 0.5 * tokens))

@@ -8,6 +8,7 @@ from typing import Annotated, Any, NamedTuple, get_args
 from wwwserve.market.action import TIER_NAMES, TIERS
 from wwwserve.market.jit import allocate_records, record_dtype
 
+MAX_QUOTES = 6
 MICRO = 1_000_000
 """Micro-credits in a credit: money is int64, so that totals are kept exactly."""
 
@@ -74,6 +75,9 @@ class MarketConfig:
     min_judges: Annotated[int, Range(1, 3, "judges")]  # a duel with fewer judges has no verdict
     most_losses: Annotated[float, Range(0.0, 1000.0, "deadlines")] = 0.0  # work is declined that would cost more here; 0 = no limit
     engine_model: Annotated[int, Range(1, 2, "version")] = 1  # 2 applies the corrections of the serving profiles
+    quote_peers: Annotated[int, Range(0, MAX_QUOTES, "peers")] = 0  # peers asked for a quote at once; 0 = offers without quotes
+    quote_timeout_s: Positive = 0.25  # a quote that takes longer is ignored
+    latency_cost: Annotated[float, Range(0.0, 1000.0, "deadlines")] = 0.0  # of a latency as long as the request's objective
 
 
 _MONEY = {field.name for field in fields(MarketConfig) if field.type == Credits}
@@ -89,6 +93,12 @@ def _field_kinds() -> dict[str, type]:
         else:
             kinds[field.name] = get_args(field.type)[0]
     return kinds
+
+
+class Terms(MarketConfig):
+    """The type of a TERMS record in the annotations of rules, where money is in micro-credits."""
+
+    min_stake_micro: int
 
 
 TERMS = record_dtype(**_field_kinds(), tier_price_micro=(int, TIERS), suspect_s=float, gone_s=float)

@@ -20,7 +20,7 @@ from numba.extending import (
 )
 from numba.np.numpy_support import from_dtype
 
-from wwwserve.market.tables import World, copy_record
+from wwwserve.market.tables import World, call_function, copy_record
 
 
 class TableType(types.Type):
@@ -133,3 +133,16 @@ class _RecordCopy(AbstractTemplate):
 def _lower_copy(context: Any, builder: Any, sig: Any, args: Any) -> Any:
     cgutils.raw_memcpy(builder, args[0], args[1], context.get_constant(types.intp, sig.args[0].size), 1)
     return context.get_dummy_value()
+
+
+@infer_global(call_function)
+class _FunctionCall(AbstractTemplate):
+    def generic(self, args: Any, _kws: Any) -> Any:
+        return signature(types.float64, *args) if isinstance(args[1], types.NamedUniTuple) else None
+
+
+@lower_builtin(call_function, types.Integer, types.NamedUniTuple)
+def _lower_call(_context: Any, builder: Any, _sig: Any, args: Any) -> Any:
+    doubles = ir.DoubleType().as_pointer()
+    function = builder.inttoptr(args[0], ir.FunctionType(ir.DoubleType(), [doubles]).as_pointer())
+    return builder.call(function, [builder.bitcast(cgutils.alloca_once_value(builder, args[1]), doubles)])

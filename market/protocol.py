@@ -6,6 +6,7 @@ messages into HTTP. A handler for provider g changes the records of g, and of th
 
     event                                   handler
     an own user's request                   `receive_request`, `route_request`
+    quotes of peers                         `quotes_received`
     a peer's offer, and its content         `consider_offer`, `take_work`, `enqueue`
     answers to own offers                   `offer_accepted`, `offer_refused`
     an answer, a failure, a vote            `answer_received`, `cancel_duel`, `vote_received`
@@ -13,8 +14,8 @@ messages into HTTP. A handler for provider g changes the records of g, and of th
     a decision                              `observe`, `apply_action`
 """
 
-from wwwserve.market import deadlines, engine_model, ledger, membership, provider, selection
-from wwwserve.market.action import apply_levels, apply_paper_rules, write_mask
+from wwwserve.market import deadlines, engine_model, ledger, membership, provider, quotes, selection
+from wwwserve.market.action import NO_LIMIT, apply_levels, apply_paper_rules, write_mask
 from wwwserve.market.duel import ABSTAIN, PENDING
 from wwwserve.market.jit import jit
 from wwwserve.market.observation import write_observation
@@ -29,6 +30,7 @@ from wwwserve.market.queues import (
     RETURNING,
     RUNNING,
     USER,
+    Request,
     alloc_request,
     delay_s,
     drop_queue,
@@ -43,6 +45,8 @@ OFFER, DECLINED, ACCEPTED, OFFER_TIMEOUT, RESULT, DISPATCH, DUEL_TIMEOUT, START,
 """Kinds of messages. To a peer: a request on offer; work that needs no offer. To the origin: a refusal, an acceptance, silence for
 offer_timeout_s, an answer or a vote. To oneself: a duel's time is over; an observed engine is to run a request; an own request is
 given up."""
+ASK_QUOTES, QUOTES = 9, 10
+"""To the bidders of a request: what would it cost? To its origin: all have answered, or quote_timeout_s is over."""
 
 STANDSTILL_S = 1e9
 """Iteration time of a missing engine, so large that no forecast expects a request to finish."""
@@ -137,6 +141,12 @@ def route_request(w, g, r, now):
         enqueue(w, g, r, now, 1)  # whatever the forecast
         return
     engine_model.advance(w.engine[g], w.profile[g], w.request, now)
+    if _uses_quotes(w, g):
+        if node.forward_above[request.tier] >= NO_LIMIT or quotes.is_negligible(w, g, request, now):
+            enqueue(w, g, r, now, 1)
+        else:
+            _start_offers(w, g, r, now)
+        return
     size = request.prompt_tokens, request.forecast_tokens
     forecast_s = provider.local_completion(node, w.engine[g], w.profile[g], size[0], size[1], request.tier)
     decision = _decide(w, g, r, forecast_s, now)
@@ -176,16 +186,89 @@ def receive_request(w, g, r, now):
 
 @jit
 def _start_offers(w, g, r, now):
-    """Begin to offer request r to drawn peers, one after the other."""
+    """Begin to offer request r to peers, one after the other: in the order of their quotes, or as they are drawn."""
     request = w.request[r]
     request.state = OFFERED
     request.offered_s = now
     request.asked = 0
+    request.bidders = 0
     if request.kind == USER:
         request.excluded[0] = g
         request.excluded[1] = request.executor  # a peer that has failed, if any
         request.excluded_count = 2
-    _offer_to_next(w, g, r, now)
+        if _uses_quotes(w, g):
+            _draw_bidders(w, g, request)
+    if request.bidders > 0:
+        send(w, w.node[g].network, now, ASK_QUOTES, r, g)
+    else:
+        _offer_to_next(w, g, r, now)
+
+
+@jit
+def _uses_quotes(world: quotes.Tables, origin: int) -> bool:
+    return world.terms[0].quote_peers > 0 and world.node[origin].paper_rules == 0
+
+
+@jit
+def _may_host(world: quotes.Tables, origin: int, peer: int) -> bool:
+    """Whether a peer is believed alive and has the stake that a draw requires."""
+    row: membership.Member = world.row[peer_row(world, origin, peer)]
+    return row.status == membership.ALIVE and world.account[peer].stake_micro >= max(world.terms[0].min_stake_micro, 1)
+
+
+@jit
+def _draw_bidders(world: quotes.Tables, origin: int, request: Request) -> None:
+    """Draw the peers to ask for a quote, by stake among those that host the tier. The host of the turn before is always asked."""
+    for slot in range(world.terms[0].quote_peers):
+        peer = quotes.warm_host(request) if slot == 0 else NONE
+        if peer == NONE or peer == origin or peer == request.executor or not _may_host(world, origin, peer):
+            peer = _draw_peer(world, origin, request.excluded, request.excluded_count + slot, request.tier)
+        if peer == NONE:
+            return
+        request.excluded[request.excluded_count + slot] = peer
+        request.bidder[slot] = peer
+        request.bidder_offers[slot] = world.reputation[peer_row(world, origin, peer)].offers
+        request.quote[slot] = quotes.NO_QUOTE
+        request.bidders += 1
+
+
+@jit
+def quotes_received(world: quotes.Tables, origin: int, index: int, now: float) -> None:
+    """Handle the quotes that the caller has written into a request: offer it to the cheapest peer, or keep it.
+
+    A peer that cannot quote comes last, and gets an offer only if it would in a market without quotes.
+    """
+    request, node = world.request[index], world.node[origin]
+    request.own_cost = quotes.own_cost(world, origin, request, now)
+    for slot in range(request.bidders):
+        if request.quote[slot] == quotes.CANNOT_QUOTE:
+            fits = quotes.forecast(world, origin, request, 0)[1] <= node.forward_above[request.tier] * (request.deadline_s - now)
+            request.quote[slot] = quotes.NO_QUOTE if fits else 0.9 * min(request.own_cost, NO_LIMIT)
+    _offer_to_next(world, origin, index, now)
+
+
+@jit
+def _take_cheapest(world: quotes.Tables, origin: int, request: Request, now: float) -> int:
+    """Use up the lowest quote and return its peer; NONE if the origin itself is cheapest."""
+    best, least = NONE, request.own_cost
+    for slot in range(request.bidders):
+        reputation = world.reputation[peer_row(world, origin, request.bidder[slot])]
+        cost = quotes.believed_cost(reputation, request.quote[slot], request.bidder_offers[slot], now)
+        if cost < least:
+            best, least = slot, cost
+    if best == NONE:
+        return NONE
+    request.quoted = request.quote[best]
+    request.quote[best] = quotes.NO_QUOTE
+    world.reputation[peer_row(world, origin, request.bidder[best])].offers += 1
+    return request.bidder[best]
+
+
+@jit
+def judge_quote(world: quotes.Tables, origin: int, request: Request, missed: bool, now: float) -> None:
+    """Record whether the executor of a delegated request kept the promise of its quote."""
+    if request.bidders > 0:
+        quotes.record_outcome(world.reputation[peer_row(world, origin, request.executor)], request.quoted, missed, now)
 
 
 @jit
@@ -201,10 +284,13 @@ def _draw_peer(w, g, excluded, count, tier):
 
 @jit
 def _offer_to_next(w, g, r, now):
-    """Offer request r to the next drawn peer; when none is left, place a user's request locally and drop a duplicate."""
+    """Offer request r to the next peer; when none is left, place a user's request locally and drop a duplicate."""
     request = w.request[r]
     if request.asked < w.terms[0].max_offers:
-        peer = _draw_peer(w, g, request.excluded, request.excluded_count, request.tier)
+        if request.bidders > 0:
+            peer = _take_cheapest(w, g, request, now)
+        else:
+            peer = _draw_peer(w, g, request.excluded, request.excluded_count, request.tier)
         if peer != NONE:
             request.excluded[request.excluded_count] = peer
             request.excluded_count += 1
@@ -252,6 +338,7 @@ def answer_received(w, g, r, now):
     if w.request[r].kind == USER:
         request = w.request[r]
         provider.record_delegated(w.node[g], now - request.arrival_s, request.deadline_s - request.arrival_s)
+        judge_quote(w, g, request, now > request.deadline_s, now)
     _count_answer(w, g, r, now)
 
 
@@ -276,6 +363,10 @@ def consider_offer(w, g, r, now):
     profile = w.profile[g]
     request = w.request[r]
     node.offers_received += 1
+    if _uses_quotes(w, g):
+        taken = quotes.quote(w, g, request, now) < quotes.NO_QUOTE
+        node.offers_declined += 0 if taken else 1
+        return taken
     engine_model.advance(engine, profile, w.request, now)
     alone_s = provider.forecast_alone(profile, request.prompt_tokens, request.forecast_tokens)
     u = next_uniform(w, g, MARKET) if node.p_accept < 1.0 else 0.0
@@ -583,7 +674,9 @@ def _sort_queue(w, g, now):
         following = request.next
         decision = provider.HOLD
         mine = request.origin == g and request.kind == USER and now - request.offered_s >= w.terms[0].redispatch_interval_s
-        if mine and _may_decide(w, g, request, now):
+        if mine and _uses_quotes(w, g):
+            decision = provider.OFFER if _is_worth_asking_again(w, g, request, now) else provider.LOCAL
+        elif mine and _may_decide(w, g, request, now):
             decision = _decide(w, g, r, _forecast_behind(w, g, r, ahead, ahead_prompt, ahead_output), now)
         if decision == provider.OFFER:
             drop_queue(w, g, r, previous)
@@ -598,6 +691,13 @@ def _sort_queue(w, g, now):
             previous = r
         r = following
     return leaving
+
+
+@jit
+def _is_worth_asking_again(world: quotes.Tables, origin: int, request: Request, now: float) -> bool:
+    """Whether to ask for new quotes for a waiting request: each time that its age has doubled."""
+    is_due = now - request.offered_s >= request.offered_s - request.arrival_s
+    return is_due and world.node[origin].forward_above[request.tier] < NO_LIMIT and bool(_may_offer(world, origin, request))
 
 
 @jit

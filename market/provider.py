@@ -86,6 +86,10 @@ class Provider(Participation):
     offers_declined: int  # received and declined here
     duels_won: int
     duels_lost: int
+    surveyed_s: float  # when quotes.py computed the sums below
+    surveyed_step_s: float  # time per token then
+    misses_per_stall: float  # expected among the running requests, per s that the engine pauses
+    misses_per_slowdown: float  # likewise, per s that each token takes longer
 
 
 PROVIDER = dtype_of(Provider)
@@ -140,6 +144,7 @@ def reset_provider(node, slo_s):
     node.offers_declined = 0
     node.duels_won = 0
     node.duels_lost = 0
+    node.surveyed_step_s = 0.0
 
 
 @jit

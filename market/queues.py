@@ -12,6 +12,7 @@ from wwwserve.market import linked_list
 from wwwserve.market.action import TIERS
 from wwwserve.market.decoding import EngineRequest
 from wwwserve.market.jit import INT8, INT32, Int8, Int32, dtype_of, jit, record_dtype
+from wwwserve.market.market_config import MAX_QUOTES
 from wwwserve.market.rng import uniform
 
 NONE = -1
@@ -86,6 +87,15 @@ class Request(EngineRequest):
     spared_forecast: Int32
     excluded_count: Int8
     excluded: Annotated[list[Int32], EXCLUDED]  # peers that are not asked (again)
+    ttft_slo_s: float  # objective for the time to its first token; 0 = none
+    tpot_slo_s: float  # and for the mean time per further token
+    warm_host: Int32  # executor of its session's turn before, if it has shared_tokens
+    bidders: Int32  # peers asked for a quote; 0 = offers go to drawn peers
+    bidder: Annotated[list[Int32], MAX_QUOTES]
+    bidder_offers: Annotated[list[Int32], MAX_QUOTES]  # that each had got from the origin when it was asked
+    quote: Annotated[list[float], MAX_QUOTES]
+    own_cost: float  # of keeping the request: only cheaper peers get an offer
+    quoted: float  # by the peer that got the last offer
 
 
 REQUEST_STATE = dtype_of(Request)
@@ -132,6 +142,9 @@ def alloc_request(w, n, keep):
         w.request[r].held_micro = 0
         w.request[r].tier = 0
         w.request[r].waited = 0
+        w.request[r].bidders = 0
+        w.request[r].session = w.request[r].shared_tokens = 0
+        w.request[r].ttft_slo_s = w.request[r].tpot_slo_s = 0.0
         w.request[r].careless = HONEST
         w.request[r].spared_tokens = 0
         w.request[r].spared_forecast = 0

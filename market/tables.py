@@ -39,3 +39,8 @@ def copy_record(target: Any, source: Any) -> None:
     for name in source.__slots__:
         value = getattr(source, name)
         setattr(target, name, value[:] if isinstance(value, list) else value)
+
+
+def call_function(function: Any, values: tuple[float, ...]) -> float:
+    """Call a function that a record holds: a callable in plain rules; in compiled ones, the address of `double f(double *)`."""
+    return float(function(values))

@@ -14,7 +14,8 @@ import pytest
 import yaml
 
 from benchmarks import fidelity
-from wwwserve.envs.config_files import profiles
+from wwwserve.envs.batch import BatchedMarket
+from wwwserve.envs.config_files import profiles, scenario, terms
 from wwwserve.market import engine_model
 from wwwserve.market.jit import allocate_records, copy_into
 
@@ -107,6 +108,12 @@ def test_corrections_apply_in_engine_model_2_and_keep_what_a_user_has_overridden
     assert (profile.kv_blocks, profile.for_engine_model(2).kv_blocks) == (2187, 1698)
     own = replace(profile, kv_blocks=3000).for_engine_model(2)
     assert (own.kv_blocks, own.async_scheduling) == (3000, 1)
+
+
+@pytest.mark.parametrize(("version", "async_scheduling"), [(1, 0), (2, 1)])
+def test_a_market_runs_the_engine_model_of_its_terms(version: int, async_scheduling: int) -> None:
+    batch = BatchedMarket(scenario("paper-2"), replace(terms(), engine_model=version), profiles(), networks=1, compiled=False)
+    assert {profile.async_scheduling for profile in batch.world.profile} == {async_scheduling}
 
 
 @pytest.mark.parametrize(("model", "win_rate"), [("qwen3_8b", 0.57), ("qwen3_4b", 0.53), ("qwen3_0_6b", 0.39)])

@@ -3,6 +3,7 @@
 import io
 import shlex
 import tempfile
+import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import redirect_stderr
@@ -93,6 +94,10 @@ def enter_training(
     """Train once, and write an entry for each task that has this training."""
     run = configure(RunConfig, overrides)
     stages = _train(run, threads, CURVE_POINTS if curves else 1)
+    began_s = time.perf_counter()
+    with redirect_stderr(io.StringIO()):
+        quote = run.learn_quote(stages[-1], threads)
+    stages[-1] = replace(stages[-1], wall_s=stages[-1].wall_s + time.perf_counter() - began_s)
     training = {
         "commit": source().commit,
         "command": shlex.join(["wwwserve", "train", *overrides]),
@@ -101,7 +106,7 @@ def enter_training(
     }
     for path, (task, facts) in entries.items():
         simulation, few = task.simulation, max(2, round(CURVE_SHARE * task.episodes))
-        played = play(simulation, _policy_of(stages[-1], run), task.episodes)
+        played = play(simulation, replace(_policy_of(stages[-1], run), quote=quote), task.episodes)
         curve = [play(simulation, _policy_of(stage, run), few)["welfare"] for stage in stages[:-1]]
         write_results(path, {**facts, **training, **played, "curve": [*curve, played["welfare"][:few]]})
 

@@ -10,6 +10,8 @@ from typing import Literal, NamedTuple
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
+from wwwserve.market.deadlines import meets_token_objectives
+
 Array = NDArray[np.float64]
 Direction = Literal["higher", "lower", "neither"]
 
@@ -47,7 +49,7 @@ class Metric(NamedTuple):
 
 
 METRICS: dict[str, Metric] = {
-    "slo_attainment": Metric("share", "requests due in the window whose whole answer came within the SLO", "higher"),
+    "slo_attainment": Metric("share", "requests due in the window that met all their objectives: latency, TTFT, TPOT", "higher"),
     "worst_provider_slo_attainment": Metric("share", "SLO attainment of the users of the worst-served provider", "higher"),
     "goodput_rps": Metric("requests/s", "rate of requests answered within the SLO", "higher"),
     "latency_s_mean": Metric("s", "arrival to last token; an unfinished request counts with its age", "lower"),
@@ -61,11 +63,12 @@ METRICS: dict[str, Metric] = {
     "failed_share": Metric("share", "due requests that were dropped or lost", "lower"),
     "delegated_share": Metric("share", "due requests executed by another provider than their origin", "neither"),
     "offers_declined_share": Metric("share", "offers received that were declined", "neither"),
+    "cache_hit_rate": Metric("share", "prompt tokens of conversations that were found in a prefix cache", "higher"),
     "duels": Metric("duels", "duels that were settled with a winner", "neither"),
     "gini_wealth": Metric("0..1", "Gini coefficient of wealth (credit and stake) at the end; 0 = all equal", "neither"),
-    "welfare": Metric("reward", "sum of all providers' rewards over the episode", "higher"),
+    "welfare": Metric("reward", "sum of all providers' rewards over the episode, without the latency term", "higher"),
     "price_of_anarchy": Metric("ratio", "welfare of the scheduler `central` over the welfare of this market", "lower"),
-    "score": Metric("0..1", "welfare on the scale from the rule `specialist` (0) to the scheduler `omniscient` (1)", "higher"),
+    "score": Metric("ratio", "welfare on the scale from the rule `specialist` (0) to the scheduler `omniscient` (1)", "higher"),
     "requests": Metric("requests", "requests due in the window: the denominator of the shares", "neither"),
 }
 """Metrics of an episode, in the order in which tables show them."""
@@ -80,6 +83,7 @@ TRAINING_METRICS: dict[str, Metric] = {
     "reward_missed": Metric("reward", "part of reward_mean for own requests missed (negative)", "higher"),
     "reward_wealth": Metric("reward", "part of reward_mean for the change of own wealth", "higher"),
     "reward_energy": Metric("reward", "part of reward_mean for tokens executed (negative)", "higher"),
+    "reward_latency": Metric("reward", "part of reward_mean for the latency of own requests (negative)", "higher"),
     "wall_s": Metric("s", "wall time since training began", "lower"),
 }
 """Metrics of a training run, beside those that the learner itself reports."""
@@ -108,7 +112,7 @@ def measure(outcomes: np.ndarray, *, horizon_s: float) -> dict[str, float]:
         raise ValueError(_nothing_due(len(outcomes), horizon_s))
     rows = outcomes[inside]
     answered = rows["status"] == FINISHED
-    attained = answered & (rows["latency_s"] <= rows["slo_s"])
+    attained = _attained(rows)
     age = horizon_s - rows["arrival_s"]
     latency = np.where(answered, rows["latency_s"], age)
     ttft = np.where(np.isfinite(rows["ttft_s"]), rows["ttft_s"], age)
@@ -141,9 +145,10 @@ def measure_market(*, wealth: ArrayLike, rewards: ArrayLike, counters: Mapping[s
     returns   every metric of this kind; offers_declined_share is nan when nothing was offered
     errors    ValueError for a wealth below 0 or not finite
     """
-    received = _total(counters["offers_received"])
+    received, queried = _total(counters["offers_received"]), _total(counters.get("queried_tokens", 0))
     return {
         "offers_declined_share": _total(counters["offers_declined"]) / received if received else math.nan,
+        "cache_hit_rate": _total(counters["hit_tokens"]) / queried if queried else math.nan,
         "duels": _total(counters["duels_won"]),
         "gini_wealth": gini(wealth),
         "welfare": _total(rewards),
@@ -159,7 +164,7 @@ def measure_providers(outcomes: np.ndarray, providers: int, *, horizon_s: float)
     inside = due(outcomes["arrival_s"], outcomes["slo_s"], horizon_s)
     rows = outcomes[inside]
     answered = rows["status"] == FINISHED
-    attained = answered & (rows["latency_s"] <= rows["slo_s"])
+    attained = _attained(rows)
     latency = np.where(answered, rows["latency_s"], horizon_s - rows["arrival_s"])
     count = np.bincount(rows["origin"], minlength=providers).astype(np.float64)
     known = np.where(count > 0, count, math.nan)
@@ -188,7 +193,7 @@ def attainment_curve(outcomes: np.ndarray, thresholds: ArrayLike, horizon_s: flo
     errors      ValueError when no request is due under one of them
     """
     _check(outcomes, horizon_s)
-    latency = np.where(outcomes["status"] == FINISHED, outcomes["latency_s"], np.inf)
+    latency = np.where(_is_prompt(outcomes), outcomes["latency_s"], np.inf)
     curve = []
     for threshold in np.asarray(thresholds, np.float64):
         limit = threshold * outcomes["slo_s"] if relative else np.full(len(outcomes), threshold)
@@ -220,6 +225,20 @@ def gini(wealth: ArrayLike) -> float:
         return 0.0
     rank = np.arange(1, count + 1)
     return max(0.0, float(((2 * rank - count - 1) * owned).sum() / (count * total)))
+
+
+def _is_prompt(rows: np.ndarray) -> NDArray[np.bool_]:
+    """Say which requests were answered within their TTFT and TPOT objectives, if they have any."""
+    met: NDArray[np.bool_] = rows["status"] == FINISHED
+    if "ttft_slo_s" in (rows.dtype.names or ()):
+        met &= meets_token_objectives(
+            *(rows[name] for name in ("ttft_s", "latency_s", "output_tokens", "ttft_slo_s", "tpot_slo_s"))
+        )
+    return met
+
+
+def _attained(rows: np.ndarray) -> NDArray[np.bool_]:
+    return np.asarray(_is_prompt(rows) & (rows["latency_s"] <= rows["slo_s"]))
 
 
 def _total(values: ArrayLike) -> float:

@@ -266,6 +266,7 @@ def prepare(settings: Settings) -> EpisodeSetup:
     """
     scenario = arrange(settings.env, settings)
     profiles = load_profiles() | load_profiles(scenario.profile_names)
+    profiles = {name: profile.for_engine_model(settings.market.engine_model) for name, profile in profiles.items()}
     try:
         check(scenario, profiles)
     except ValueError as error:

@@ -22,7 +22,7 @@ from wwwserve.agents.evaluation.statistics import Estimate
 if TYPE_CHECKING:
     from wwwserve.agents.policies.registry import Controller, Dispatch
 
-REFERENCES = ("ppo_wwwserve", "specialist", "paper", "local_only")
+REFERENCES = ("ppo_general", "ppo_wwwserve", "specialist", "least_requests", "paper", "local_only")
 """Policies that all others are compared with, seed by seed."""
 BOUND = "central"
 SCALE = "specialist", "omniscient"
@@ -30,13 +30,13 @@ SCALE = "specialist", "omniscient"
 SHOWN = (
     "slo_attainment",
     "latency_s_mean",
-    "latency_s_p99",
+    "latency_s_p50",
+    "latency_s_p95",
     "ttft_s_mean",
     "goodput_rps",
     "delegated_share",
     "unfinished_share",
     "welfare",
-    "score",
 )
 
 SWEPT = ("slo_attainment", "latency_s_mean", "welfare")
@@ -122,7 +122,7 @@ class Evaluation:
         return {
             self.scenario: {
                 metric: {name: rounded(summary[metric]) for name, summary in summaries.items()}
-                for metric in (*SHOWN, "price_of_anarchy")
+                for metric in (*SHOWN, "latency_s_p99", "score", "price_of_anarchy")
             }
         }
 
@@ -159,7 +159,8 @@ class ResultsTable:
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
         """Give the title, the tables and the comparisons, as rich asks for them."""
         yield Text(f"{self.evaluation.scenario}: interquartile mean of {self.evaluation.seeds} seeds, and its 95 % interval")
-        given = [metric for metric in SHOWN if metric != "score" or set(SCALE) <= self.evaluation.played.keys()]
+        has_sessions = any(np.isfinite(one.metrics.get("cache_hit_rate", np.nan)).any() for one in self.evaluation.played.values())
+        given = [*SHOWN, *(["cache_hit_rate"] if has_sessions else [])]
         metrics = ["metric", *(f"{metric}\n{METRICS[metric].unit}" for metric in given)]
         columns = [[name, *(_cell(self.evaluation.estimate(name, metric)) for metric in given)] for name in self.evaluation.played]
         free = options.max_width - 1 - _width(metrics)
@@ -276,9 +277,11 @@ def _gains(evaluation: Evaluation, subject: str | None) -> list[str]:
     if subject:
         rivals = [name for name, one in played.items() if name != subject and one.dispatch == "market"]
         rivals.sort(key=lambda name: -played[name].metrics["slo_attainment"].mean())
-        pairs = [(subject, other) for other in rivals[:2]]
+        pairs = [(subject, other) for other in (*rivals[:2], "least_requests") if other in played and other != subject]
     else:
-        pairs = [(name, other) for name in played if name not in REFERENCES for other in REFERENCES if other in played]
+        references = [name for name in REFERENCES if name in played]
+        subjects = [name for name in played if name not in references] or references[:1]
+        pairs = [(name, other) for name in subjects for other in references if other != name]
     lines = []
     for name, other in pairs:
         gain, latency = (evaluation.difference(name, other, metric) for metric in ("slo_attainment", "latency_s_mean"))

@@ -41,6 +41,7 @@ from wwwserve.agents.policies.registry import ACTION_LEVELS, CARD_FILE, CARD_VER
 from wwwserve.agents.training.settings import Learner
 from wwwserve.market.action import ACTION_NVEC, ACTION_VERSION
 from wwwserve.market.observation import OBSERVATION_NAMES, OBSERVATION_SIZE, OBSERVATION_VERSION
+from wwwserve.market.quotes import WEIGHT_NAMES
 
 TOLERANCE = 1e-5
 """Largest difference between a logit of torch and of ONNX."""
@@ -65,6 +66,7 @@ class Origin:
     wandb: str | None  # address or id of the W&B run
     command: str  # command that reproduces this policy
     scores: Scores
+    quote_weights: Sequence[float] = ()  # learned for the quote function, in the order of WEIGHT_NAMES
 
 
 class Actor(torch.nn.Module):
@@ -251,6 +253,7 @@ def _card(name: str, origin: Origin, digest: str, actor: torch.nn.Module) -> str
             "observation": {"version": OBSERVATION_VERSION, "names": list(OBSERVATION_NAMES)},
             "action": {"version": ACTION_VERSION, "levels": plain(ACTION_LEVELS)},
             **({"memory": {"size": memory_size, "interval_s": _interval_s(origin.config)}} if memory_size else {}),
+            **({"quote_weights": dict(zip(WEIGHT_NAMES, origin.quote_weights, strict=True))} if any(origin.quote_weights) else {}),
             "config": plain(origin.config),
         }
     )

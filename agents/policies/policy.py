@@ -4,6 +4,7 @@ Live nodes import this module, so it must not import learners or environments.
 """
 
 import hashlib
+import inspect
 import os
 import warnings
 from collections.abc import Callable, Mapping, Sequence
@@ -27,15 +28,21 @@ from wwwserve.agents.policies.registry import (
     entry_of,
     find,
     read_card,
+    split_quote,
 )
-from wwwserve.agents.policies.rules import RULES
+from wwwserve.agents.policies.rules import RULES, specialist, specialist_with_quotes
 from wwwserve.conf import ConfigError, import_named
 from wwwserve.market.action import ACTION_NAMES, ACTION_NVEC, LEVELS, MASK_SIZE, NOOP
+from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.observation import OBSERVATION_NAMES, OBSERVATION_SIZE
+from wwwserve.market.quote_function import QuoteFunction
+from wwwserve.market.quotes import WEIGHT_NAMES
 
 INPUT, OUTPUT = "observation", "logits"
 _MEMORY_INPUT, _MEMORY_OUTPUT = "memory", "next_memory"
 HEADS = len(ACTION_NVEC)
+_NEUTRAL = (4, 2, 4)
+"""Levels that leave routing to the quotes: host everything, and slightly prefer the own engine."""
 CERTAIN = 1e4
 """A logit far above all others."""
 
@@ -84,11 +91,18 @@ class LoadedPolicy:
     dispatch: Dispatch
     policy: Policy
     overrides: "Mapping[int, LoadedPolicy]" = field(default_factory=dict)  # provider -> its own policy; see mix_policies
+    quote: QuoteFunction = field(default_factory=QuoteFunction)  # used in markets with quotes
 
     @property
     def player(self) -> Policy:
         """What a loop asks that has set the market's controller and dispatch: the policy, or nothing where the market decides."""
         return ConstantPolicy(self.name) if isinstance(self.policy, MarketRules) else self.policy
+
+    def adapt(self, terms: MarketConfig) -> None:
+        """Tell the policy in which market it plays: `specialist` has another tuning where there are quotes."""
+        for policy in (getattr(self.policy, "_default", self.policy), *(one.policy for one in self.overrides.values())):
+            if isinstance(policy, RulePolicy) and policy._rule in {specialist, specialist_with_quotes}:
+                policy._rule = specialist_with_quotes if terms.quote_peers else specialist
 
 
 class ConstantPolicy:
@@ -366,11 +380,19 @@ def load(name_or_path: str | Path, *, seed: int = 0) -> LoadedPolicy:
 
     name_or_path  a built-in policy (`KINDS` in registry.py), constant:ACCEPT-FORWARD-COMMIT (levels 0..4), the name of a folder in
                   policies_trained, or the path of a folder; behind these two, levels that are held fixed: ppo_wwwserve:x-x-4;
-                  or package.module:Class, a class with the methods of Policy that is made without arguments
+                  or package.module:Class, a class with the methods of Policy that is made without arguments;
+                  package.module:function, a quote function, alone or behind a policy: specialist+package.module:function
     seed          of the draws of `random` and of trained policies
     errors        PolicyError for a name that is not known and for a folder that cannot be used
     """
     text = str(name_or_path)
+    levels, quote = split_quote(text)
+    if quote or (CLASS.fullmatch(text) and inspect.isfunction(_import(text))):
+        function = _import(quote or text)
+        base = load(levels, seed=seed) if quote else LoadedPolicy(text, "policy", "market", ConstantPolicy(text, _NEUTRAL))
+        if not inspect.isfunction(function) or isinstance(base.policy, MarketRules):
+            raise PolicyError(f"policies: {text} must be a policy that sets levels and a function, such as specialist+mine:quote")
+        return replace(base, name=text, quote=QuoteFunction(function=function))
     found = find(text)
     policy: Policy
     if found.folder is not None:
@@ -389,7 +411,19 @@ def load(name_or_path: str | Path, *, seed: int = 0) -> LoadedPolicy:
         policy = MarketRules(text, f"make a BatchedMarket with dispatch='{found.dispatch}'")
     else:
         policy = ConstantPolicy(text, found.levels or NOOP)
-    return LoadedPolicy(text, found.controller, found.dispatch, policy)
+    return LoadedPolicy(text, found.controller, found.dispatch, policy, quote=_quote_of(policy))
+
+
+def _quote_of(policy: Policy) -> QuoteFunction:
+    weights = policy.card.get("quote_weights", {}) if isinstance(policy, OnnxPolicy) else {}
+    return QuoteFunction(tuple(float(weights.get(name, 0.0)) for name in WEIGHT_NAMES))
+
+
+def _import(text: str) -> Any:
+    try:
+        return import_named("policies", text)
+    except ConfigError as error:
+        raise PolicyError(str(error)) from None
 
 
 def _make(text: str) -> Policy:
@@ -397,10 +431,7 @@ def _make(text: str) -> Policy:
 
     errors  PolicyError when there is no such class, when it is no policy, or when it does not find a file
     """
-    try:
-        kind = import_named("policies", text)
-    except ConfigError as error:
-        raise PolicyError(str(error)) from None
+    kind = _import(text)
     missing = [method for method in ("reset", "act") if not hasattr(kind, method)]
     if missing:
         raise PolicyError(f"policies: {text} has no {missing[0]}; it needs reset(decision_interval_s) and act(observation, mask)")
@@ -414,7 +445,7 @@ def _make(text: str) -> Policy:
 def load_trained(folder: str | Path, *, sample_seed: int | None = 0) -> LoadedPolicy:
     """Load the trained policy of a folder; errors as in OnnxPolicy."""
     policy = OnnxPolicy(folder, sample_seed=sample_seed)
-    return LoadedPolicy(policy.name, "policy", "market", policy)
+    return LoadedPolicy(policy.name, "policy", "market", policy, quote=_quote_of(policy))
 
 
 def _read_model(path: Path, card: Mapping[str, Any]) -> bytes:

@@ -14,6 +14,7 @@ import yaml
 from wwwserve.conf import ConfigError
 from wwwserve.market.action import ACCEPT_LEVELS, ACTION_NAMES, ACTION_NVEC, ACTION_VERSION, COMMIT_LEVELS, FORWARD_LEVELS, LEVELS
 from wwwserve.market.observation import OBSERVATION_NAMES, OBSERVATION_VERSION
+from wwwserve.market.quotes import WEIGHT_NAMES
 
 FOLDER = "policies_trained"
 """Of the shipped policies, in ROOT."""
@@ -22,14 +23,33 @@ HELD = re.compile(rf":((?:[0-{LEVELS - 1}x]-){{{len(ACTION_NVEC) - 1}}}[0-{LEVEL
 """Behind the name of a trained policy: levels that are held fixed, such as ppo_wwwserve:x-x-4; what the others are worth shows."""
 CLASS = re.compile(r"[A-Za-z_][\w.]*:[A-Za-z_]\w*")
 """A policy outside this project: package.module:Class."""
+_WITH_QUOTE = re.compile(rf"(.+)\+({CLASS.pattern})")
+"""A policy with a user's quote function: specialist+package.module:function."""
 Controller = Literal["policy", "paper"]
-Dispatch = Literal["market", "paper_central", "central", "omniscient"]
+Dispatch = Literal[
+    "market",
+    "paper_central",
+    "central",
+    "omniscient",
+    "round_robin",
+    "least_requests",
+    "power_of_two",
+    "tier_pools",
+    "cache_aware",
+    "sticky",
+]
 KINDS: dict[str, tuple[Controller, Dispatch]] = {
     "local_only": ("policy", "market"),
     "paper": ("paper", "market"),
     "paper_central": ("policy", "paper_central"),
     "central": ("policy", "central"),
     "omniscient": ("policy", "omniscient"),
+    "round_robin": ("policy", "round_robin"),
+    "least_requests": ("policy", "least_requests"),
+    "power_of_two": ("policy", "power_of_two"),
+    "tier_pools": ("policy", "tier_pools"),
+    "cache_aware": ("policy", "cache_aware"),
+    "sticky": ("policy", "sticky"),
     "random": ("policy", "market"),
     "specialist": ("policy", "market"),
     "time_only": ("policy", "market"),
@@ -53,11 +73,18 @@ class Named(NamedTuple):
     folder: Path | None  # of a trained policy
 
 
+def split_quote(text: str) -> tuple[str, str | None]:
+    """Split POLICY+package.module:function into the policy and its quote function, if it has one."""
+    match = _WITH_QUOTE.fullmatch(text)
+    return (match[1], match[2]) if match else (text, None)
+
+
 def find(text: str) -> Named:
     """Resolve a policy name; wwwserve.agents.policies.policy.load lists the forms.
 
     errors   PolicyError for a name that is not known
     """
+    text = split_quote(text)[0]
     if text in KINDS:
         return Named(*KINDS[text], None, None)
     if text.startswith("constant"):
@@ -73,6 +100,7 @@ def find(text: str) -> Named:
 
 def folder_of(name: str) -> Path | None:
     """Find the folder of a policy: by its path, in FOLDER here, or among those that are shipped; None for a policy without one."""
+    name = split_quote(name)[0]
     if name in KINDS or name.startswith("constant"):
         return None
     name = HELD.sub("", name)
@@ -132,6 +160,10 @@ def read_card(folder: Path) -> dict[str, Any]:
         size, interval_s = (entry_of(path, card, f"memory.{key}") for key in ("size", "interval_s"))
         if not (isinstance(size, int) and 0 < size <= 65_536 and isinstance(interval_s, int | float) and 0 <= interval_s <= 1e7):
             raise PolicyError(f"{path}: memory needs a size in [1, 65536] and interval_s >= 0, got {card['memory']}; {way_out}")
+    weights = card.get("quote_weights", {})
+    for name, weight in weights.items() if isinstance(weights, dict) else [("", weights)]:
+        if name not in WEIGHT_NAMES or not isinstance(weight, int | float) or not -20 <= weight <= 20:
+            raise PolicyError(f"{path}: quote_weights must map WEIGHT_NAMES to [-20, 20], got {name}: {weight}; {way_out}")
     return dict(card)
 
 

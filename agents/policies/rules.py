@@ -5,7 +5,7 @@ from collections.abc import Callable
 import numpy as np
 from numpy.typing import NDArray
 
-from wwwserve.market.action import COMMIT_LEVELS, TIERS
+from wwwserve.market.action import ALL_TIERS, COMMIT_LEVELS, TIERS
 from wwwserve.market.observation import AT, TIER_ENTRIES
 
 PATIENT = TIERS - 1
@@ -44,6 +44,16 @@ def specialist(
     commit = np.abs(wanted[:, None] - np.array(COMMIT_LEVELS)).argmin(axis=1)
     commit[(tier == 0) & (unsquash(seen[:, AT.pace], 0.02) > slow_s)] = 0
     return np.stack([1 + tier, np.array(forward)[tier], commit], axis=1)
+
+
+def specialist_with_quotes(seen: NDArray[np.float32], _now_s: float = 0.0, *, band: float = 1.25) -> NDArray[np.int64]:
+    """`specialist` as tuned for quotes, which already keep batches fast: commit fully, and prefer the own engine.
+
+    band   a provider hosts all tiers if its own would change with this factor more or less urgent demand
+    """
+    fewer, more = (specialist(seen, bias=bias)[:, 0] for bias in (1.0 / band, band))
+    accept = np.where(fewer == more, fewer, ALL_TIERS)
+    return np.stack(np.broadcast_arrays(accept, 1, len(COMMIT_LEVELS) - 1), axis=1)
 
 
 def time_only(_seen: NDArray[np.float32], now_s: float) -> NDArray[np.int64]:

@@ -50,6 +50,9 @@ class League:
     def __init__(self, settings: LeagueSettings, market: Market, actor: nn.Module, random: torch.Generator) -> None:
         self.settings, self.market, self.actor, self.random = settings, market, actor, random
         self.named = [load(name) for name in settings.pool]
+        if terms := getattr(market, "terms", None):
+            for opponent in self.named:
+                opponent.adapt(terms)
         self.snapshots: list[nn.Module] = []
         self.own = torch.ones(market.networks, market.providers, dtype=torch.bool)  # providers that the learner controls
         self.playing: NDArray[np.int64] = np.full(market.networks, NOBODY)  # opponents: index into named, then snapshots

@@ -20,8 +20,9 @@ from stable_baselines3.common.torch_layers import BaseFeaturesExtractor
 from stable_baselines3.common.utils import explained_variance
 from stable_baselines3.common.vec_env import VecEnv, VecEnvWrapper
 
-from wwwserve.agents.policies.export import put_start
+from wwwserve.agents.policies.export import Actor, put_start
 from wwwserve.agents.training.advantages import above_copies
+from wwwserve.agents.training.imitation import imitate
 from wwwserve.agents.training.levels import LevelsDistribution
 from wwwserve.agents.training.loop import Checkpoint, Probe, Trained, TrainingLoop, minibatch_rows, restore
 from wwwserve.agents.training.settings import RecurrentLearner, SB3Learner
@@ -62,6 +63,8 @@ def learn(
         model.num_timesteps = resumed.steps
     elif settings.warm_start:
         put_start(settings, policy.mlp_extractor.policy_net, policy.action_net)
+    elif settings.imitate and (batch := getattr(vec_env, "batch", None)) and batch.terms.quote_peers:
+        imitate(settings.imitate, Actor(policy), batch, seed, settings.steps)
     iterations = TrainingLoop(settings, tracker, parts, folder, resumed, probe, lambda *at: on_checkpoint(Trained(policy, *at)))
     with iterations, whitened(policy, policy.optimizer, enabled=settings.whiten):
         left = settings.steps - iterations.steps

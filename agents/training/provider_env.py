@@ -41,6 +41,7 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
         found = load(self.others, seed=seed)
         if found.dispatch != "market":
             raise PolicyError(f"wwwserve/provider-v0: others={self.others} controls all providers, and none is left to learn")
+        found.adapt(self.market.batch.terms)
         return found
 
     def reset(
@@ -53,6 +54,7 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
         batch = self.market.batch
         batch.set_controller(self._rivals.controller)
         batch.set_controller("policy", [self.provider])
+        batch.set_quote(self._rivals.quote, [other for other in range(batch.providers) if other != self.provider])
         seen, infos = self.market.reset(seed)
         self._rivals.player.reset(batch.scenario.decision_interval_s)
         return seen[self._name], infos[self._name]

@@ -10,11 +10,12 @@ import re
 import shlex
 import shutil
 import sys
+import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, cast
 
 import hydra
 import yaml
@@ -24,13 +25,14 @@ from omegaconf import DictConfig
 
 from wwwserve.agents._signals import exit_status, interrupt_on_sigterm
 from wwwserve.agents.atomic_io import write_whole
-from wwwserve.agents.training.settings import Agents, Fixed, Learner, MappoLearner, Tracking
+from wwwserve.agents.training.settings import Agents, Fixed, Learner, MappoLearner, QuoteSearch, Tracking
 from wwwserve.conf import FOLDER, ConfigError, read_yaml
 from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import checked, configure, configure_each, force, options_of, readable, text_of
 from wwwserve.conf.run_folder import new_folder
-from wwwserve.envs.config_files import Simulation
+from wwwserve.envs.config_files import Simulation, scenario
 from wwwserve.market.market_config import Range
+from wwwserve.market.quote_function import QuoteFunction
 
 if TYPE_CHECKING:
     from wwwserve.agents.evaluation.results import Evaluation
@@ -43,7 +45,10 @@ if TYPE_CHECKING:
 
 STOPPED = 130
 """Exit code of a run that was stopped from the keyboard."""
-BEFORE = {"agents": {"copies": 1, "whiten": False}, "market": {"most_losses": 0}}
+BEFORE = {
+    "agents": {"copies": 1, "whiten": False},
+    "market": {"most_losses": 0, "engine_model": 1, "quote_peers": 0, "latency_cost": 0},
+}
 """Settings that earlier versions did not have, and the values that do what those did."""
 METRICS = "metrics.csv"
 ABOUT = "Train, evaluate and export a policy for providers in an open market of LLM services."
@@ -69,6 +74,8 @@ class RunConfig(Simulation):
     eval_first_seed: Annotated[int, Range(0, 2**31 - 1, "")]
     agents: Agents
     tracking: Tracking
+    mixture: tuple[str, ...] = ()
+    quote_search: QuoteSearch | None = None
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -80,6 +87,11 @@ class RunConfig(Simulation):
             _ = self.training_env
         except ValueError as error:
             raise ValueError(f"agents.decision_interval_s does not fit the scenario: {error}") from None
+        if self.mixture and isinstance(self.agents, MappoLearner):
+            raise ValueError(f"mixture needs a critic of single providers, got agents={self.agents.name}; use agents=ppo")
+        for name in self.mixture:
+            if (got_s := scenario(name).horizon_s) != self.env.horizon_s:
+                raise ValueError(f"mixture needs the horizon_s of env, {self.env.horizon_s:g}, got {got_s:g} in {name}; change one")
 
     @property
     def title(self) -> str:
@@ -94,16 +106,47 @@ class RunConfig(Simulation):
 
     @property
     def training_market(self) -> "MarketConfig":
-        """The terms with the learner's limit on what work may cost."""
+        """The terms with the learner's limit on what work may cost, which only markets without quotes take."""
         most = self.agents.most_losses if isinstance(self.agents, Learner) else None
-        return self.market if most is None else replace(self.market, most_losses=most)
+        return self.market if most is None or self.market.quote_peers else replace(self.market, most_losses=most)
 
     def training_batch(self, seed: int, threads: int) -> "BatchedMarket":
         """Make the networks in which the learner learns."""
+        from wwwserve.envs.mixture import Mixture
+
         assert isinstance(self.agents, Learner)
-        return replace(self, env=self.training_env, market=self.training_market).batch(
+        batches = self._batches(
             networks=self.agents.networks, seed=seed, stagger=True, copies=self.agents.same_demand, threads=threads
         )
+        for batch in batches:
+            batch.set_quote(self._first_quote())
+        return cast("BatchedMarket", Mixture(batches)) if self.mixture else batches[0]
+
+    def learn_quote(self, trained: "Trained", threads: int) -> QuoteFunction:
+        """Learn the quote function that goes with trained levels, if the market has quotes."""
+        from wwwserve.agents.policies.export import ActorPolicy, actor_of
+        from wwwserve.agents.training.quote_search import search
+
+        settings = self.quote_search
+        if settings is None or not settings.share or not self.market.quote_peers:
+            return self._first_quote()
+        markets = self._batches(networks=2 * settings.pairs, seed=2**32 + self.seed, copies=2, autoreset=False, threads=threads)
+        levels = ActorPolicy(actor_of(trained.policy, self.title), self.seed)
+        return search(markets, levels, self._first_quote(), settings, int(settings.share * trained.steps), self.seed)
+
+    def _batches(self, **arguments: int) -> "list[BatchedMarket]":
+        """Make a batch of each training scenario, with the decision interval and the reward of `env`."""
+        first = self.training_env
+        others = [
+            replace(scenario(name), decision_interval_s=first.decision_interval_s, reward=first.reward) for name in self.mixture
+        ]
+        return [Simulation(env=env, market=self.training_market).batch(**arguments) for env in (first, *others)]
+
+    def _first_quote(self) -> QuoteFunction:
+        from wwwserve.agents.policies.policy import load
+
+        start = self.agents.warm_start if isinstance(self.agents, Learner) else None
+        return QuoteFunction(load(start).quote.weights) if start else QuoteFunction()
 
 
 @dataclass(frozen=True)
@@ -311,7 +354,8 @@ def _run(run: RunConfig, folder: Path, tracker: "Tracker", resumed: "Checkpoint 
         subject = replace(load(f"constant:{run.agents.accept}-{run.agents.forward}-{run.agents.commit}"), name="constant")
     else:
         subject = load(run.agents.name, seed=run.eval_first_seed)
-    policies = [subject, *(load(name, seed=run.eval_first_seed) for name in KINDS if name != subject.name)]
+    left_out = {subject.name, *(() if run.env.has_sessions else ("cache_aware", "sticky"))}  # both would equal least_requests
+    policies = [subject, *(load(name, seed=run.eval_first_seed) for name in KINDS if name not in left_out)]
     evaluation = evaluate_in(run, policies, run.eval_seeds, run.eval_first_seed)
     if policy:
         from wwwserve.agents.policies.export import add_scores
@@ -350,10 +394,14 @@ def _learn(
     def parts() -> dict[str, float]:
         """Return the parts of the mean reward."""
         means = batch.reward_parts.mean(axis=(0, 1)).tolist()
-        return {name: weight * mean for (name, weight), mean in zip(weights.items(), means, strict=True)}
+        weighted = {name: weight * mean for (name, weight), mean in zip(weights.items(), means, strict=True)}
+        return weighted | {"reward_latency": -float(batch.latency_penalties.mean())}
 
     try:
         trained = learner_of(settings)(batch, settings, tracker, seed=seed, folder=folder, resumed=resumed, probe=parts)
+        began_s = time.perf_counter()
+        quote = run.learn_quote(trained, os.cpu_count() or 1)
+        trained = replace(trained, wall_s=trained.wall_s + time.perf_counter() - began_s)
     finally:  # a run that is stopped has its curves, too
         torch.set_num_threads(threads)
         draw_curves(folder / METRICS, folder / "curves.png")
@@ -366,6 +414,7 @@ def _learn(
         wandb=tracker.where if tracker.where and tracker.where.startswith("http") else tracker.id,
         command=command or f"wwwserve train env={run.env.name} agents={run.agents.name} seed={run.seed}  # with the config below",
         scores={},
+        quote_weights=quote.weights,
     )
     policy = export(trained.policy, Path(run.output or folder) / run.title, origin)
     return policy, trained.steps, trained.wall_s

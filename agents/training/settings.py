@@ -69,6 +69,7 @@ class SB3Learner(Learner):
     name: Literal["ppo", "maskable_ppo"]
     reward_scale: Annotated[float, Range(1e-6, 1e6, "")]
     vf_coef: Annotated[float, Range(0, 100, "")]
+    imitate: Literal["specialist"] | None = field(default=None, kw_only=True)
 
 
 @dataclass(frozen=True)
@@ -119,10 +120,33 @@ class MappoLearner(Learner):
 
 
 @dataclass(frozen=True)
+class QuoteSearch:
+    """Evolution strategies for the quote function, after a learner has trained the levels."""
+
+    share: Annotated[float, Range(0, 1e6, "of the learner's agent-steps")]
+    pairs: Annotated[int, Range(1, 4096, "pairs of episodes")]
+    sigma: Annotated[float, Range(1e-6, 2, "")]
+    learning_rate: Annotated[float, Range(0, 2, "")]
+
+
+@dataclass(frozen=True)
 class Baseline:
     """A policy or scheduler that is evaluated, never trained."""
 
-    name: Literal["local_only", "paper", "random", "paper_central", "central", "omniscient"]
+    name: Literal[
+        "local_only",
+        "paper",
+        "random",
+        "paper_central",
+        "central",
+        "omniscient",
+        "round_robin",
+        "least_requests",
+        "power_of_two",
+        "tier_pools",
+        "cache_aware",
+        "sticky",
+    ]
 
 
 @dataclass(frozen=True)

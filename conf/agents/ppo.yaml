@@ -1,12 +1,13 @@
 # Stable-Baselines3 PPO: one policy, shared by all providers
 name: ppo
 warm_start: null             # policy to start from: a folder, or its name in policies_trained; null = untrained
+imitate: specialist          # in a market with quotes and without warm_start, begin as a clone of this rule; null = untrained
 networks: 32                 # markets simulated side by side
 copies: null                 # networks that meet the same users: what one gains above the others is its own doing; null = 4, or fewer where 4 does not divide networks
 steps: 3_000_000             # agent-steps in total (networks x providers x decisions), those of absent providers included
 decision_interval_s: 20      # s between decisions in training: a decision takes effect over minutes, and at 5 s its signal is lost in noise;
                              # the evaluation uses the scenario's interval. null = train with that interval, too
-most_losses: 0               # market.most_losses while learning: 0 is faster, and learns as well; null = the market's
+most_losses: 0               # market.most_losses while learning without quotes: 0 is faster, and learns as well; null = the market's
 rollout: 16                  # decisions of each provider between updates
 minibatch: 2048              # least rows of a gradient step, of which those of absent providers are left out  differs: SB3's 64 drowns in noise
 epochs: 3                    # passes over a rollout     differs: SB3 takes 10

@@ -37,3 +37,6 @@ duellists_judge: 0            # 1 = yes                           differs: relea
 min_judges: 1                 # judges a verdict needs            differs: released code drops a duel with fewer than 3
 most_losses: 0                # deadlines                         0 = no limit on what taking work may be forecast to cost
 engine_model: 1               # version                           2 applies the corrections of the serving profiles
+quote_peers: 0                # peers asked for a quote at once   0 = none: offers go to drawn peers in turn, as in the paper
+quote_timeout_s: 0.25         # s                                 longer than a round trip between continents
+latency_cost: 0               # deadlines that a latency as long as the objective is worth

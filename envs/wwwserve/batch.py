@@ -5,10 +5,12 @@ Rewards, observations and masks are written into arrays that stay the same from 
 
 import sys
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from dataclasses import replace
-from itertools import pairwise
+from functools import partial
+from itertools import pairwise, product
 from typing import Any
 
 import numpy as np
@@ -26,6 +28,8 @@ from wwwserve.market.market_config import MICRO, MarketConfig, put
 from wwwserve.market.observation import OBSERVATION_SIZE
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.protocol import SPARE
+from wwwserve.market.quote_function import QuoteError, QuoteFunction, checked_call, compile_function
+from wwwserve.market.quotes import QuoteFeatures
 from wwwserve.market.rng import derive_key
 
 COUNTERS = ("offers_made", "offers_accepted", "offers_received", "offers_declined", "duels_won", "duels_lost")
@@ -38,7 +42,7 @@ class BatchedMarket:
     networks   number of networks; the episodes of network i depend on the seed and on i, not on the batch size
     seed       >= 0
     record     keep one row a user request (`outcomes`)
-    dispatch   "market", or a central scheduler: "paper_central", "central", "omniscient"
+    dispatch   "market", or the name of a central scheduler or a load balancer (DISPATCHES in tables.py)
     autoreset  start a new episode in the step that ends one; `final_observations` holds the last observations
     stagger    shorten the first episodes evenly, so that the networks are at different times of their episodes
     copies     as many networks in a row meet the same users, crashes and delays; it divides `networks`
@@ -72,6 +76,7 @@ class BatchedMarket:
             raise ValueError(f"Batch: first_network must be >= 0 and a multiple of copies = {copies}, got {first_network}")
         if networks % copies:
             raise ValueError(f"Batch: copies must divide networks, got {copies} and {networks}")
+        profiles = {name: profile.for_engine_model(terms.engine_model) for name, profile in profiles.items()}
         check(scenario, profiles)
         self._made_of: dict[str, Any] = {"scenario": scenario, "terms": terms, "profiles": profiles, "networks": networks}
         self._made_of |= {
@@ -89,11 +94,15 @@ class BatchedMarket:
         self.steps_per_episode = scenario.steps
         self.autoreset, self.stagger, self.copies = autoreset, stagger, copies
         self._copied = False  # and not seeded since
+        self._quotes: dict[int, QuoteFunction] = {}  # by absolute index of the provider
+        self._has_user_quote = False
         self._allocate(scenario)
         rules: list[Any] = [reset_networks, step_networks, first_illegal_action]
         self._reset_networks, self._step_networks, self._first_illegal_action = map(compile_rule, rules) if compiled else rules
         function = scenario.reward.function
         self._reward_function = import_named("env.reward.function", function) if function else None
+        pay = scenario.reward
+        self.latency_weight = terms.latency_cost * (pay.slo_met + pay.slo_missed) if pay.latency is None else pay.latency
         self._make_arrays()
         self._pool = ThreadPoolExecutor(threads) if threads > 1 else None
         bounds = np.linspace(0, networks, min(threads, networks) + 1).astype(int).tolist()
@@ -139,6 +148,8 @@ class BatchedMarket:
         self.masks: NDArray[np.int8] = self._masks.reshape(*shape, MASK_SIZE)
         self.rewards: NDArray[np.float64] = self._rewards.reshape(shape)
         self.reward_parts: NDArray[np.float64] = self._parts.reshape(*shape, PARTS)
+        self.latencies: NDArray[np.float64] = np.zeros(shape)  # of the last step, over their objectives; a miss counts 1
+        self.latency_penalties: NDArray[np.float64] = np.zeros(shape)  # what `rewards` has lost by them
         self.truncated: NDArray[np.bool_] = np.zeros(self.networks, np.bool_)
 
     def reset(self, seed: int | None = None) -> None:
@@ -160,7 +171,7 @@ class BatchedMarket:
                 turn = (n // self.copies + 1) * self.copies
                 put(self.world.net[n], "end_step", max(1, self.steps_per_episode * turn // self.networks))
         self._rewards[:] = 0.0
-        self._parts[:] = 0.0
+        self._parts[:] = self.latencies[:] = self.latency_penalties[:] = 0.0
         self.truncated[:] = False
 
     def set_controller(self, controller: str, providers: list[int] | None = None, networks: list[int] | None = None) -> None:
@@ -170,6 +181,37 @@ class BatchedMarket:
         for p in range(self.providers) if providers is None else providers:
             for n in range(self.networks) if networks is None else networks:
                 put(self.world.node[n * self.providers + p], "paper_rules", int(controller == "paper"))
+
+    def set_quote(self, quote: QuoteFunction, providers: list[int] | None = None, networks: list[int] | None = None) -> None:
+        """Give providers (indices within a network; None = all) of networks a quote function, such as a policy's `quote`.
+
+        errors   ConfigError for a user's function that cannot be compiled, or in a market without quotes
+        """
+        function: Any = 0
+        if quote.function is not None:
+            if self.terms.quote_peers == 0:
+                raise ConfigError(f"market.quote_peers: must be > 0 for {quote.function.__name__}, got 0; use market=quotes")
+            self._has_user_quote = True
+            with _as_config_error():
+                is_compiled = self._made_of["compiled"]
+                function = compile_function(quote.function).address if is_compiled else partial(checked_call, quote.function)
+        for n, p in product(
+            range(self.networks) if networks is None else networks, range(self.providers) if providers is None else providers
+        ):
+            index = n * self.providers + p
+            self._quotes[index] = quote
+            put(self.world.quoter[index], "weights", list(quote.weights))
+            put(self.world.quoter[index], "function", function)
+
+    def _raise_quote_failure(self) -> None:
+        """Repeat a failed call of a compiled quote function in plain Python, which knows the line."""
+        for index in np.flatnonzero(self.world.quoter["failures"])[:1].tolist():
+            function, features = self._quotes[index].function, QuoteFeatures(*self.world.quoter["failed_on"][index].tolist())
+            assert function is not None
+            self.world.quoter["failures"] = 0
+            with _as_config_error():
+                checked_call(function, features)
+            raise ConfigError(f"{function.__code__.co_filename}: {function.__name__} fails only when compiled, for {features}")
 
     def step(self, actions: NDArray[np.int64]) -> None:
         """Advance all networks by one control step.
@@ -191,13 +233,25 @@ class BatchedMarket:
             for done in [self._pool.submit(self._step_share, first, last, flat) for first, last in self._shares]:
                 done.result()
         self._warn_of_full_tables()
+        if self._has_user_quote and self._made_of["compiled"]:
+            self._raise_quote_failure()
+        if self.latency_weight:
+            self.latencies.flat = self.world.latency
         if self._reward_function is not None:
             self._reward_by(self._reward_function)
+        elif self.latency_weight:
+            own, team_share = self.latency_weight * self.latencies, self.scenario.reward.team_share
+            self.latency_penalties[:] = own + team_share * (own.mean(axis=1, keepdims=True) - own) if team_share else own
+            self.rewards -= self.latency_penalties
+
+    def named_parts(self) -> dict[str, NDArray[np.float64]]:
+        """Copy the unweighted parts of the last rewards, each (networks, providers); `latency` only where it has a weight."""
+        parts = {name: self.reward_parts[..., index].copy() for index, name in enumerate(PART_NAMES)}
+        return parts | ({"latency": self.latencies.copy()} if self.latency_weight else {})
 
     def _reward_by(self, function: Callable[..., Any]) -> None:
         """Take the rewards from a function of their parts by name, arrays (networks, providers)."""
-        parts = {name: self.reward_parts[..., index].copy() for index, name in enumerate(PART_NAMES)}
-        found, shape = np.asarray(function(parts), np.float64), self.rewards.shape
+        found, shape = np.asarray(function(self.named_parts()), np.float64), self.rewards.shape
         if found.shape != shape or not np.isfinite(found).all():
             text = f"must return a finite reward for each of (networks, providers) = {shape}"
             raise ConfigError(f"env.reward.function: {self.scenario.reward.function} {text}, got {found}")
@@ -243,7 +297,7 @@ class BatchedMarket:
         """Counts since each network's last reset, (networks, providers): offers, duels, careless answers, tokens executed."""
         counts = {name: self._per_provider("node", name) for name in COUNTERS}
         counts["careless_answers"] = self._per_provider("driver", "careless_answers")
-        return counts | {"executed_tokens": self._per_provider("engine", "executed_tokens")}
+        return counts | {name: self._per_provider("engine", name) for name in ("executed_tokens", "queried_tokens", "hit_tokens")}
 
     def totals(self) -> dict[str, NDArray[np.int64]]:
         """Requests of users since each network's last reset, (networks,): arrived, answered, failed."""
@@ -268,6 +322,7 @@ class BatchedMarket:
         if sized and slots == [self.scenario.max_requests, self.scenario.max_duels] and len(state["node"]) == self._rewards.size:
             self._allocate(replace(self.scenario, request_slots=None, duel_slots=None))  # saved with fixed tables, as by 0.2.0
         mine = self.save()
+        state = {name: np.zeros_like(mine[name]) for name in ("reputation", "session")} | state  # 0.2.0 saved neither
         state = {name: _with_new_fields(array, mine[name].dtype) if name in mine else array for name, array in state.items()}
         for name, array in mine.items():
             if name not in state or state[name].shape != array.shape or state[name].dtype != array.dtype:
@@ -283,12 +338,20 @@ class BatchedMarket:
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Copy and pickle the arguments and the state, because tables cannot be copied (wwwserve.market.tables.World)."""
-        return _revive, (self._made_of, self.save())
+        return _revive, (self._made_of, self.save(), self._quotes)
 
     def close(self) -> None:
         """Stop the threads."""
         if self._pool is not None:
             self._pool.shutdown()
+
+
+@contextmanager
+def _as_config_error() -> Iterator[None]:
+    try:
+        yield
+    except QuoteError as error:
+        raise ConfigError(str(error)) from None
 
 
 def _with_new_fields(saved: NDArray[Any], dtype: np.dtype[Any]) -> NDArray[Any]:
@@ -308,9 +371,13 @@ def announce_compilation() -> None:
         sys.stderr.write("compiling the market's rules, once for this version: some 20 s\n")
 
 
-def _revive(made_of: dict[str, Any], state: dict[str, NDArray[Any]]) -> BatchedMarket:
+def _revive(
+    made_of: dict[str, Any], state: dict[str, NDArray[Any]], quotes: dict[int, QuoteFunction] | None = None
+) -> BatchedMarket:
     """Make a batch from its arguments and a saved state."""
     batch = BatchedMarket(**made_of)
     batch.restore(state)
+    for index, quote in (quotes or {}).items():
+        batch.set_quote(quote, [index % batch.providers], [index // batch.providers])
     batch._copied = True
     return batch

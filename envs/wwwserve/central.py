@@ -1,6 +1,8 @@
-"""Central schedulers, which read the true state of all providers: upper bounds for comparisons."""
+"""Central schedulers, which read the true state of all providers: greedy heuristics to compare with, not upper bounds."""
 
-from wwwserve.envs.state import OMNISCIENT, PAPER_CENTRAL
+from wwwserve.envs.balancers import balance
+from wwwserve.envs.sessions import remember_host
+from wwwserve.envs.state import CENTRAL, OMNISCIENT, PAPER_CENTRAL
 from wwwserve.market import deadlines, engine_model, protocol, provider
 from wwwserve.market.action import TIERS
 from wwwserve.market.jit import jit
@@ -135,12 +137,16 @@ def schedule(w, g, r, now):
         q = _least_utilised(w, g, now)
     elif dispatch == OMNISCIENT:
         q = _least_losses(w, g, r, now)
-    else:
+    elif dispatch == CENTRAL:
         q = _by_tier(w, g, r, now)
+    else:
+        q = balance(w, g, w.request[r])
+    remember_host(w, w.request[r], q)
     if q == g:
         protocol.enqueue(w, g, r, now, 1)
         return
     w.request[r].state = REMOTE
     w.request[r].executor = q
     w.node[g].delegated_out += 1
+    w.driver[q].inbound += 1
     send(w, w.node[g].network, now + delay_s(w, g, q), protocol.DISPATCH, r, q)

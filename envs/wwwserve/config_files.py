@@ -28,8 +28,9 @@ class Simulation:
 
     @cached_property
     def profiles(self) -> dict[str, EngineProfile]:
-        """All serving profiles of conf/serving, and the files that the scenario names."""
-        return profiles() | profiles(self.env.profile_names)
+        """All serving profiles of conf/serving, and the files that the scenario names, in the market's engine model."""
+        read = profiles() | profiles(self.env.profile_names)
+        return {name: profile.for_engine_model(self.market.engine_model) for name, profile in read.items()}
 
     def batch(self, **arguments: Any) -> "BatchedMarket":
         """Make networks of this market; see BatchedMarket."""

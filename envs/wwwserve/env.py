@@ -207,6 +207,8 @@ class MarketView:
             chosen = replace(chosen, request_slots=None, duel_slots=None)
         profiles = config_files.profiles(chosen.profile_names)
         self.batch = BatchedMarket(chosen, terms, profiles, networks=1, autoreset=False)
+        if terms.quote_peers > 0:
+            self.metadata = self.metadata | {"name": "wwwserve_market_v1"}
         self.render_mode = render_mode
         self.max_cycles: float = math.inf if max_cycles is None else max_cycles
         self._flat, self._dict, self._strict = actions == "flat", mask == "observation", invalid_action == "raise"
@@ -309,6 +311,9 @@ class MarketView:
         infos: dict[str, dict[str, Any]] = {
             agent: {**dict(zip(PART_NAMES, parts, strict=True)), "invalid_action": invalid} for agent, parts, invalid in rows
         }
+        if self.batch.latency_weight:
+            for info, latency in zip(infos.values(), self.batch.latencies[0].tolist(), strict=True):
+                info["latency"] = latency
         if not self._dict:
             for agent, mask in zip(self.possible_agents, self._masks(), strict=True):
                 infos[agent]["action_mask"] = mask

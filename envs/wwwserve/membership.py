@@ -92,6 +92,7 @@ def _reclaim(w, g, r, now):
         fail_request(w, r)
     else:
         protocol.cancel_duel(w, r)
+        protocol.judge_quote(w, g, request, True, now)
         if w.setting[0].dispatch == MARKET_DISPATCH:
             protocol.route_request(w, g, r, now)
         else:

@@ -1,6 +1,7 @@
 """Outcomes of users' requests: answered, missed or failed. Each request is counted once and has one row in the log."""
 
 from wwwserve.market.action import TIERS
+from wwwserve.market.deadlines import meets_token_objectives
 from wwwserve.market.jit import jit
 from wwwserve.market.queues import HONEST, NEVER, NONE, free_request
 
@@ -71,6 +72,8 @@ def _write_row(row, n, p, request, slo_s):
     row.status = 0
     row.delegated = 0
     row.tier = request.tier
+    row.ttft_slo_s = request.ttft_slo_s
+    row.tpot_slo_s = request.tpot_slo_s
 
 
 @jit
@@ -79,6 +82,7 @@ def _mark_missed(w, g, request):
     if request.missed == 0:
         request.missed = 1
         w.driver[g].missed += 1
+        w.latency[g] += 1.0
 
 
 @jit
@@ -102,8 +106,11 @@ def complete_request(w, r, executor, answered_s, first_token_s, is_right=True):
     latency = answered_s - request.arrival_s
     if request.missed == 0:
         _drop_due(w, g, r)
-    if is_right and latency <= request.deadline_s - request.arrival_s:
+    ttft_s = first_token_s - request.arrival_s
+    is_prompt = meets_token_objectives(ttft_s, latency, request.output_tokens, request.ttft_slo_s, request.tpot_slo_s)
+    if is_right and is_prompt and latency <= request.deadline_s - request.arrival_s:
         w.driver[g].attained += 1
+        w.latency[g] += latency / (request.deadline_s - request.arrival_s)
     else:
         _mark_missed(w, g, request)
     net = w.net[w.node[g].network]
@@ -114,7 +121,7 @@ def complete_request(w, r, executor, answered_s, first_token_s, is_right=True):
         row.executor = executor - w.node[g].first
         if is_right:
             row.latency_s = latency
-            row.ttft_s = first_token_s - request.arrival_s
+            row.ttft_s = ttft_s
         row.status = 1 if is_right else 2
         row.delegated = 1 if executor != g else 0
 

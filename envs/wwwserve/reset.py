@@ -1,5 +1,6 @@
 """Starts an episode: draws the providers' hardware, demand and availability, and resets all state."""
 
+from wwwserve.envs.balancers import assign_pools
 from wwwserve.envs.membership import empty_engine, next_churn_s
 from wwwserve.envs.workload import next_arrival_s, set_wake, toggle_burst
 from wwwserve.market import ledger, membership, protocol, provider
@@ -142,7 +143,7 @@ def _open_provider(w, n, g):
     _set_demand(w, g, spec)
     node.region = _pick(w, g, spec.region_first, spec.region_count)
     empty_engine(w, g, 0.0)
-    w.engine[g].executed_tokens = 0
+    w.engine[g].executed_tokens = w.engine[g].queried_tokens = w.engine[g].hit_tokens = 0
     ledger.open_account(w.account[g], spec.credit_micro, spec.stake_micro)
     protocol.apply_action(w, g, 0, 0, 0, 0.0)
     for tier in range(TIERS):
@@ -151,6 +152,8 @@ def _open_provider(w, n, g):
     driver.due_s = NEVER
     driver.attained = 0
     driver.missed = 0
+    driver.inbound = 0
+    w.quoter[g].understatement = spec.understatement
     driver.careless = 0
     driver.careless_answers = 0
     driver.lost_head = NONE
@@ -182,6 +185,10 @@ def _open_peer_table(w, g):
         row.pace_s = 0.0
         row.duels_won = 0
         row.duels_lost = 0
+        reputation = w.reputation[protocol.peer_row(w, g, peer)]
+        reputation.offers = 0
+        reputation.surprise = 0.0
+        reputation.judged_s = 0.0
 
 
 @jit
@@ -209,6 +216,10 @@ def _open_slots(w, n):
     net.arrived = 0
     net.answered = 0
     net.failed = 0
+    net.turn = 0
+    net.sessions = setting.trace_sessions
+    for k in range(n * setting.sessions, (n + 1) * setting.sessions):
+        w.session[k].host = NONE
     net.step = 0
     net.end_step = setting.steps
 
@@ -228,6 +239,7 @@ def reset_network(w, n):
     first = n * setting.providers
     for g in range(first, first + setting.providers):
         _open_provider(w, n, g)
+    assign_pools(w, first, net.present)
     net.max_prompt = 1 << 40
     for g in range(first, first + setting.providers):
         net.max_prompt = min(net.max_prompt, BLOCK_TOKENS * w.profile[g].kv_blocks)

@@ -7,6 +7,7 @@ from typing import Annotated, Literal
 from wwwserve.conf import suggest
 from wwwserve.envs import lengths, traces
 from wwwserve.market.action import TIER_NAMES
+from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s
 from wwwserve.market.market_config import Range
 from wwwserve.market.profile import EngineProfile
 
@@ -39,6 +40,19 @@ class Reward:
     token_cost: Weight  # of a token executed
     team_share: Share  # 0 = selfish, 1 = one team
     function: str | None = None  # package.module:name, called with the parts instead of the weights
+    latency: Weight | None = None  # of an own request's latency over its objective; null = the market's latency_cost of a miss
+
+
+@dataclass(frozen=True)
+class Sessions:
+    """Conversations: each arrival starts one, and each further turn extends the prompt before it."""
+
+    turns: Annotated[float, Range(1.0, 10_000.0, "turns")]  # mean of a geometric distribution
+    pause_s: Span  # median time from one turn's arrival to the next
+    pause_sigma: Annotated[float, Range(0.0, 3.0, "sigma")]  # of its logarithm
+    new_tokens: Count  # median growth of the prompt per turn, the last answer included
+    new_tokens_sigma: Annotated[float, Range(0.0, 3.0, "sigma")]
+    max_context: Annotated[int, Range(2, 100_000_000, "tokens")]  # a session ends before its prompt and max_tokens exceed this
 
 
 @dataclass(frozen=True)
@@ -49,6 +63,9 @@ class WorkloadClass:
     slo_s: Span
     max_tokens: Count
     service_tier: Literal[TIER_NAMES]  # type: ignore[valid-type]  # urgent work is served before patient work
+    ttft_s: Span | None = None  # objective for the time to the first token
+    tpot_s: Span | None = None  # objective for the mean time per further token
+    sessions: Sessions | None = None
 
     def __post_init__(self) -> None:
         known = lengths.names()
@@ -74,10 +91,12 @@ class Demand:
     interarrival_cv: Annotated[float, Range(0.05, 20.0, "ratio")] = 1.0  # coefficient of variation of gaps; 1 = Poisson
     burst: Burst | None = None
     trace: str | None = None  # file of arrival_s, prompt_tokens, output_tokens (docs/traces.md); instead of schedule and lengths
+    sessions: bool = False  # read conversations from the trace
 
     def __post_init__(self) -> None:
         if self.trace is not None:
             return
+        require(not self.sessions, "sessions needs a trace, got none; generated conversations are set in workloads.NAME.sessions")
         times = [until for until, _, _ in self.schedule]
         require(0 < len(times) <= SEGMENTS, f"schedule must have 1 to {SEGMENTS} pieces where there is no trace, got {len(times)}")
         require(times == sorted(set(times)), f"schedule must rise in time, got {times}")
@@ -107,6 +126,7 @@ class Endowment:
     wealth: Annotated[float, Range(0.0, 1e6, "ratio")] = 1.0  # factor on the initial credit and stake of the terms
     engine: Share = 1.0  # share of the profile's engine that the provider has; 0: no engine
     coalition: str | None = None  # judges vote for members of their coalition
+    understatement: Share = 0.0  # share of its cost that it hides in its quotes
 
     def __post_init__(self) -> None:
         require(self.coalition != "", "coalition must be a name, or null for none, got ''")
@@ -162,6 +182,7 @@ class Scenario:
     low_effort: LowEffort | None = None
     request_slots: _Slots | None = None  # least size of a table that is sized by the demand, unless max_requests differs
     duel_slots: Count | None = None  # likewise, for max_duels
+    pool_shares: dict[Literal[TIER_NAMES], Share] | None = None  # type: ignore[valid-type]  # of the engines, for `tier_pools`
 
     @property
     def steps(self) -> int:
@@ -172,6 +193,11 @@ class Scenario:
     def population(self) -> int:
         """Providers of a network."""
         return sum(group.count for group in self.providers)
+
+    @property
+    def has_sessions(self) -> bool:
+        """Whether any requests come in conversations."""
+        return any(kind.sessions for kind in self.workloads.values()) or any(group.demand.sessions for group in self.providers)
 
     @property
     def profile_names(self) -> set[str]:
@@ -189,6 +215,8 @@ class Scenario:
             f"got {decision_interval_s:g}",
         )
         require(bool(self.providers), "providers must name at least one group of providers")
+        shares = self.pool_shares
+        require(shares is None or abs(sum(shares.values()) - 1.0) < 1e-6, f"pool_shares must add up to 1, got {shares}")
         fewest = self.min_providers or 1
         require(fewest <= self.population, f"min_providers must be <= {self.population}, the providers there are, got {fewest}")
         for origin, delays in self.delay_s.items():
@@ -211,6 +239,16 @@ def _check_names(key: str, chosen: list[str], known: Mapping[str, object]) -> No
         require(name in known, f"{key} names {name}, which does not exist; {suggest(name, known)}")
 
 
+def _check_feasible(key: str, kind: WorkloadClass, step_s: float, max_context: int) -> None:
+    for name, value in (("ttft_s", kind.ttft_s), ("tpot_s", kind.tpot_s)):
+        rule = f"must be >= {step_s:.3g}, one iteration of the fastest engine, got {value}; raise it, or choose faster profiles"
+        require(value is None or value >= step_s, f"{key}.{name} {rule}")
+    if kind.sessions:
+        got = kind.sessions.max_context
+        rule = f"must exceed max_tokens = {kind.max_tokens} and fit the smallest KV cache, {max_context} tokens, got {got}"
+        require(kind.max_tokens < got <= max_context, f"{key}.sessions.max_context {rule}; change it or the profiles")
+
+
 def check(scenario: Scenario, profiles: Mapping[str, EngineProfile]) -> None:
     """Check a scenario against its horizon and against the profiles and traces that it names.
 
@@ -219,12 +257,17 @@ def check(scenario: Scenario, profiles: Mapping[str, EngineProfile]) -> None:
     horizon_s, until_s = scenario.horizon_s, scenario.arrivals_until_s
     require(until_s <= horizon_s, f"arrivals_until_s must be <= horizon_s = {horizon_s:g}, got {until_s:g}")
     for i, group in enumerate(scenario.providers):
+        _check_names(f"providers.{i}.profiles", group.profiles, profiles)
+    engines = [profiles[name] for name in scenario.profile_names]
+    max_context = BLOCK_TOKENS * min(engine.kv_blocks for engine in engines)
+    for name, kind in scenario.workloads.items():
+        _check_feasible(f"workloads.{name}", kind, min(decode_s(engine, 1, 1) for engine in engines), max_context)
+    for i, group in enumerate(scenario.providers):
         last_s = group.demand.schedule[-1][0] if group.demand.schedule else 0.0
         require(last_s <= horizon_s, f"providers.{i}.demand.schedule must end within horizon_s = {horizon_s:g}, got {last_s:g}")
-        _check_names(f"providers.{i}.profiles", group.profiles, profiles)
         if group.demand.trace is not None:
             try:
-                traces._played(group.demand.trace, group.count, until_s)
+                traces._played(group.demand.trace, group.count, until_s, max_context if group.demand.sessions else None)
             except ValueError as error:
                 raise ValueError(f"providers.{i}.demand.trace cannot be used: {error}") from None
         owned = [profiles[name] for name in group.profiles]

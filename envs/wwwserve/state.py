@@ -4,7 +4,8 @@ Every table is flat: provider p of network n stands at n * providers + p, its pe
 providers + q, request slot r of network n at n * requests + r. An index into `request` is always absolute.
 """
 
-from typing import Annotated, Any
+from collections.abc import Sequence
+from typing import Annotated, Any, Protocol
 
 import numpy as np
 
@@ -17,16 +18,20 @@ from wwwserve.market.ledger import ACCOUNT
 from wwwserve.market.membership import MEMBER
 from wwwserve.market.profile import PROFILE
 from wwwserve.market.provider import PROVIDER
-from wwwserve.market.queues import MESSAGE, Limits, Network, Request
+from wwwserve.market.queues import MESSAGE, Limits, Message, Network, Request
+from wwwserve.market.quotes import QUOTER, REPUTATION, Tables
 from wwwserve.market.tables import World
 
-MARKET_DISPATCH, PAPER_CENTRAL, CENTRAL, OMNISCIENT = range(4)
-"""Dispatchers: the providers themselves, the paper's central scheduler, a request-aware central scheduler."""
+MARKET_DISPATCH, PAPER_CENTRAL, CENTRAL, OMNISCIENT, ROUND_ROBIN, LEAST_REQUESTS, POWER_OF_TWO, TIER_POOLS, CACHE_AWARE, STICKY = (
+    range(10)
+)
+"""Dispatchers: the providers themselves, central schedulers (central.py), load balancers (balancers.py)."""
 
 
 class SimConfig(Limits):
     networks: int
     requests: int  # request slots of a network
+    sessions: int  # session slots of a network
     log: int  # outcome rows of a network; 0 = not recorded
     kinds: int  # of demand
     length_rows: int  # rows of each quantile table
@@ -50,6 +55,8 @@ class SimConfig(Limits):
     low_tokens: float  # share of an answer's tokens that it takes
     low_right: float  # share of such answers that are right
     low_quality: float  # by which a judge finds them worse
+    trace_sessions: int  # highest number of a session in the traces
+    pool_shares: Annotated[list[float], TIERS]  # of the engines, for the load balancer with one pool per tier
 
 
 SIM_CONFIG = dtype_of(SimConfig)
@@ -84,6 +91,7 @@ class ProviderSpec:
     stake_micro: int
     engine: float  # share of the profile's engine; 0 = none
     coalition: int  # 0 = none
+    understatement: float
 
 
 PROVIDER_SPEC = dtype_of(ProviderSpec)
@@ -94,6 +102,14 @@ class WorkloadRow:
     slo_s: float
     max_tokens: int
     tier: int
+    ttft_s: float  # 0 = no such objective
+    tpot_s: float
+    turns: float  # 0 = no sessions; this and the rest as in scenario.Sessions
+    pause_s: float
+    pause_sigma: float
+    new_tokens: float
+    new_tokens_sigma: float
+    max_context: int
 
 
 WORKLOAD_CLASS = dtype_of(WorkloadRow)
@@ -123,9 +139,18 @@ class TraceRow:
     arrival_s: float
     prompt_tokens: int
     output_tokens: int
+    session: int  # 0 = none
+    shared_tokens: int
 
 
 TRACE = dtype_of(TraceRow)
+
+
+class Session:
+    host: Int32  # executor of its latest turn
+    kind: Int32  # index into the kinds of demand
+    prompt_tokens: Int32  # of its next turn
+    shared_tokens: Int32
 
 
 class Driver:
@@ -149,6 +174,8 @@ class Driver:
     trace_place: int
     until_s: Annotated[list[float], SEGMENTS + 1]
     rate: Annotated[list[float], SEGMENTS + 1]  # requests per s
+    inbound: int  # requests that a central dispatcher has sent here and that are still under way
+    pool: int  # tier that the load balancer with pools sends here
 
 
 PROVIDER_SIM = dtype_of(Driver)
@@ -164,6 +191,8 @@ class SimNetwork(Network):
     arrived: int  # user requests
     answered: int
     failed: int
+    turn: int  # of round robin
+    sessions: int  # highest number of a session so far
 
 
 NETWORK_SIM = dtype_of(SimNetwork)
@@ -194,9 +223,22 @@ class Outcome:
     status: int  # 0 unfinished, 1 finished, 2 failed
     delegated: int
     tier: int
+    ttft_slo_s: float  # 0 = no such objective
+    tpot_slo_s: float
 
 
 REQUEST_LOG = dtype_of(Outcome)
+
+
+class SimTables(Tables, Protocol):
+    """The tables of a simulated world that typed rules read."""
+
+    setting: Sequence[SimConfig]
+    net: Sequence[SimNetwork]
+    driver: Sequence[Driver]
+    event: Sequence[Message]
+    kind: Sequence[WorkloadRow]
+    session: Sequence[Session]
 
 
 STATIC = (
@@ -220,9 +262,11 @@ STATE = {
     "engine": ENGINE,
     "account": ACCOUNT,
     "row": MEMBER,
+    "reputation": REPUTATION,
     "request": REQUEST_SIM,
     "event": MESSAGE,
     "duel": DUEL,
+    "session": dtype_of(Session),
     "log": REQUEST_LOG,
 }
 """Tables that change, by name; with `wake` they form a saved state. The module docstring defines the order of their rows."""
@@ -242,6 +286,7 @@ def allocate(
     events: int,
     duels: int,
     log: int,
+    sessions: int = 1,
     compiled: bool = COMPILED,
 ) -> World:
     """Make an empty world around its static tables."""
@@ -254,11 +299,14 @@ def allocate(
         "engine": everyone,
         "account": everyone,
         "row": everyone * providers,
+        "reputation": everyone * providers,
         "request": networks * requests,
         "event": networks * events,
         "duel": networks * duels,
+        "session": networks * sessions,
         "log": max(networks * log, 1),
     }
     tables = {name: allocate_records(STATE[name], size, compiled) for name, size in sizes.items()}
     tables["mix"] = allocate_records(MIX, networks * len(static["kind"]), compiled)
-    return World(**static, **tables, wake=column(everyone, compiled))
+    tables["quoter"] = allocate_records(QUOTER, everyone, compiled)
+    return World(**static, **tables, wake=column(everyone, compiled), latency=column(everyone, compiled))

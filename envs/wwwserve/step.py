@@ -4,13 +4,14 @@ from wwwserve.envs.central import schedule
 from wwwserve.envs.membership import gossip_round, join_or_crash, reclaim_lost
 from wwwserve.envs.requests import expire_deadlines, fail_request, open_request
 from wwwserve.envs.reset import reset_network
-from wwwserve.envs.state import MARKET_DISPATCH
+from wwwserve.envs.sessions import NEXT_TURN, recall_host
+from wwwserve.envs.state import MARKET_DISPATCH, SimTables
 from wwwserve.envs.transport import deliver, run_engine
 from wwwserve.envs.workload import draw_request, next_arrival_s, set_wake
 from wwwserve.market import engine_model, ledger, protocol, provider
 from wwwserve.market.action import LEVELS
 from wwwserve.market.jit import jit
-from wwwserve.market.queues import USER, alloc_request
+from wwwserve.market.queues import USER, alloc_request, pop_message
 
 CARELESS_LEVELS = (2, 4)
 """Levels of accept that host the tier of the level before them, and answer with little effort, where a scenario allows it."""
@@ -19,15 +20,17 @@ PARTS = 4
 
 
 @jit
-def _on_arrival(w, g, now):
-    """Handle the arrival of an own request at provider g."""
+def _on_arrival(w: SimTables, g: int, session: int, now: float) -> None:
+    """Handle the arrival of an own request at provider g: the next turn of a session, or (0) the next of its arrival process."""
     n = w.node[g].network
     r = alloc_request(w, n, 0)
     request = w.request[r]
     request.kind = USER
     request.origin = g
     request.executor = g
+    request.session = session
     draw_request(w, g, request, now)
+    recall_host(w, request)
     provider.record_arrival(w.node[g], request.prompt_tokens, request.forecast_tokens, request.tier)
     open_request(w, g, r, now)
     if w.net[n].free == 0:
@@ -37,7 +40,19 @@ def _on_arrival(w, g, now):
         protocol.receive_request(w, g, r, now)
     else:
         schedule(w, g, r, now)
-    w.driver[g].arrival_next_s = next_arrival_s(w, g, now)
+
+
+@jit
+def _on_message(world: SimTables, network: int) -> int:
+    """Handle the earliest message of a network; returns the provider that got it. A session ends if its provider is offline."""
+    message = world.event[network * world.setting[0].events]
+    if message.kind != NEXT_TURN:
+        return int(deliver(world, network))
+    origin, session, now = message.peer, message.request, message.time_s
+    pop_message(world, network)
+    if world.node[origin].online == 1:
+        _on_arrival(world, origin, session, now)
+    return origin
 
 
 @jit
@@ -48,7 +63,8 @@ def _on_wake(w, g):
     if w.node[g].engine_next_s <= now:
         run_engine(w, g, now)
     elif driver.arrival_next_s <= now:
-        _on_arrival(w, g, now)
+        _on_arrival(w, g, 0, now)
+        driver.arrival_next_s = next_arrival_s(w, g, now)
     elif driver.gossip_next_s <= now:
         gossip_round(w, g, now)
     else:
@@ -79,7 +95,7 @@ def _run_until(w, n, until):
         if net.events > 0 and w.event[n * setting.events].time_s <= soonest:
             if w.event[n * setting.events].time_s >= until:
                 return
-            g = deliver(w, n)
+            g = _on_message(w, n)
         elif soonest < until:
             _on_wake(w, g)
         else:
@@ -171,6 +187,7 @@ def step_network(w, n, actions, observations, masks, rewards, parts, truncated, 
     last = first + setting.providers
     first_tick = net.step * setting.ticks
     for g in range(first, last):
+        w.latency[g] = 0.0
         accept = actions[g, 0]
         if setting.low_effort == 1:
             w.driver[g].careless = 1 if accept in CARELESS_LEVELS else 0

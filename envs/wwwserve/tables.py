@@ -18,7 +18,18 @@ from wwwserve.market.profile import to_record as to_profile
 from wwwserve.market.provider import PROVIDER
 from wwwserve.market.queues import NEVER
 
-DISPATCHES = ("market", "paper_central", "central", "omniscient")
+DISPATCHES = (
+    "market",
+    "paper_central",
+    "central",
+    "omniscient",
+    "round_robin",
+    "least_requests",
+    "power_of_two",
+    "tier_pools",
+    "cache_aware",
+    "sticky",
+)
 _BACKLOG = 8192
 """Most slots per provider that demand adds to a table: a longer episode does not need larger ones."""
 
@@ -46,10 +57,11 @@ def static_tables(
         for key, table, wanted in options:
             values |= {f"{key}_first": len(choice), f"{key}_count": len(wanted)}
             choice += [table.index(name) for name in wanted]
+        numbered = _highest_session(trace_rows)
         for mine in _trace_rows(scenario, group):
             values |= {"trace_first": sum(map(len, trace_rows)), "trace_count": len(mine)}
             _fill_spec(spec[len(trace_rows)], values, group.demand.schedule)
-            trace_rows.append(mine)
+            trace_rows.append(np.add(mine, (0, 0, 0, numbered, 0)) if group.demand.sessions else np.pad(mine, ((0, 0), (0, 2))))
     tables = _length_tables([scenario.workloads[name].lengths for name in kinds])
     made = {
         "setting": _setting(scenario, networks, dispatch, log, tables.shape[1], _sizes(scenario, terms, profiles)),
@@ -62,6 +74,7 @@ def static_tables(
         "length": _table(QUANTILE, [dict(zip(QUANTILE.names or (), row, strict=True)) for row in tables.reshape(-1, 3).tolist()]),
         "delay": np.array([scenario.delay_s[a][b] for a in regions for b in regions], np.float64),
     }
+    made["setting"]["trace_sessions"] = _highest_session(trace_rows)
     return {name: _for_rules(table, compiled) for name, table in made.items()}
 
 
@@ -75,7 +88,9 @@ def _for_rules(values: np.ndarray, compiled: bool) -> Any:
 
 
 def _kind_row(kind: WorkloadClass, table: int) -> dict[str, Any]:
-    return {"table": table, "slo_s": kind.slo_s, "max_tokens": kind.max_tokens, "tier": TIER_NAMES.index(kind.service_tier)}
+    row = {"table": table, "slo_s": kind.slo_s, "max_tokens": kind.max_tokens, "tier": TIER_NAMES.index(kind.service_tier)}
+    row |= {"ttft_s": kind.ttft_s or 0.0, "tpot_s": kind.tpot_s or 0.0}
+    return dict.fromkeys(WORKLOAD_CLASS.names or (), 0) | row | (asdict(kind.sessions) if kind.sessions else {})
 
 
 def _table(dtype: np.dtype, rows: list[dict[str, Any]]) -> np.ndarray:
@@ -83,10 +98,14 @@ def _table(dtype: np.dtype, rows: list[dict[str, Any]]) -> np.ndarray:
     return np.array([tuple(row[name] for name in dtype.names or ()) for row in rows], dtype)
 
 
+def _highest_session(rows: list[np.ndarray]) -> int:
+    return int(max((mine[:, 3].max(initial=0) for mine in rows), default=0))
+
+
 def _trace_table(rows: list[np.ndarray]) -> np.ndarray:
-    joined = np.concatenate(rows) if rows else np.zeros((0, 3))
+    joined = np.concatenate(rows)
     table = np.zeros(max(len(joined), 1), TRACE)
-    for column, name in enumerate(("arrival_s", "prompt_tokens", "output_tokens")):
+    for column, name in enumerate(TRACE.names or ()):
         table[name][: len(joined)] = joined[:, column]
     return table
 
@@ -123,6 +142,7 @@ def _spec_values(group: Group, terms: MarketConfig) -> dict[str, Any]:
         "credit_micro": round(terms.initial_credit * endowment.wealth * MICRO),
         "stake_micro": round(terms.initial_stake * endowment.wealth * MICRO),
         "engine": endowment.engine,
+        "understatement": endowment.understatement,
     }
 
 
@@ -137,7 +157,9 @@ def _fill_spec(spec: Any, values: dict[str, Any], schedule: list[tuple[float, fl
 def _setting(scenario: Scenario, networks: int, dispatch: str, log: int, length_rows: int, sizes: dict[str, int]) -> Any:
     if dispatch not in DISPATCHES:
         raise ValueError(f"dispatch must be one of {', '.join(DISPATCHES)}, got {dispatch!r}")
-    reward = {name: float(weight) for name, weight in asdict(scenario.reward).items() if name != "function"}
+    reward = {name: float(weight) for name, weight in asdict(scenario.reward).items() if name not in {"function", "latency"}}
+    tiers = {kind.service_tier for kind in scenario.workloads.values()}
+    shares = scenario.pool_shares or dict.fromkeys(tiers, 1.0 / len(tiers))
     low = scenario.low_effort or LowEffort(1.0, 1.0, 0.0)
     row = {
         "low_effort": int(scenario.low_effort is not None),
@@ -160,13 +182,22 @@ def _setting(scenario: Scenario, networks: int, dispatch: str, log: int, length_
         "mix_s": float(scenario.mix_s),
         "dispatch": DISPATCHES.index(dispatch),
         "autoreset": 1,
+        "trace_sessions": 0,
+        "pool_shares": [shares.get(tier, 0.0) for tier in TIER_NAMES],
     }
     return _table(SIM_CONFIG, [row | reward])
 
 
 def _trace_rows(scenario: Scenario, group: Group) -> list[np.ndarray]:
     trace = group.demand.trace
-    return traces._played(trace, group.count, scenario.arrivals_until_s) if trace else [np.zeros((0, 3))] * group.count
+    if trace is None:
+        return [np.zeros((0, 3))] * group.count
+    return traces._played(trace, group.count, scenario.arrivals_until_s, math.inf if group.demand.sessions else None)
+
+
+def _turns(scenario: Scenario, group: Group) -> float:
+    """Most requests that an arrival brings on average."""
+    return max((sessions.turns for name in group.workloads if (sessions := scenario.workloads[name].sessions)), default=1.0)
 
 
 def _mean_requests(scenario: Scenario, profiles: dict[str, EngineProfile]) -> float:
@@ -181,7 +212,7 @@ def _mean_requests(scenario: Scenario, profiles: dict[str, EngineProfile]) -> fl
             kind = scenario.workloads[group.workloads[0]]
             unit = float(np.mean([_requests_per_s(profiles[name], kind, 0.0) for name in group.profiles]))
         until_s, low, high = np.array(group.demand.schedule).T
-        total += group.count * unit * float(np.diff(until_s, prepend=0.0) @ (low + high)) / 2
+        total += group.count * _turns(scenario, group) * unit * float(np.diff(until_s, prepend=0.0) @ (low + high)) / 2
     return total
 
 
@@ -195,13 +226,15 @@ def _sizes(scenario: Scenario, terms: MarketConfig, profiles: dict[str, EnginePr
         duels = max(duels, math.ceil(duelled + 6.0 * math.sqrt(duelled)))
     if requests == scenario.request_slots:
         requests = max(requests, math.ceil(demand + 6.0 * math.sqrt(demand) + duelled * (1 + terms.judges)))
-    return {"requests": requests, "events": 2 * requests + duels, "duels": duels}
+    sessions = most_requests(scenario, profiles) if scenario.has_sessions else 0
+    return {"requests": requests, "events": 2 * requests + duels + sessions, "duels": duels, "sessions": sessions + 1}
 
 
 def _network_bytes(scenario: Scenario, terms: MarketConfig, profiles: dict[str, EngineProfile], record: bool) -> float:
     """Estimate the resident memory of one network; reading its record makes two copies."""
     sizes, providers = _sizes(scenario, terms, profiles), scenario.population
     rows = {"net": 1, "row": providers**2, "request": sizes["requests"], "event": sizes["events"], "duel": sizes["duels"]}
+    rows |= {"reputation": providers**2, "session": sizes["sessions"]}
     rows["log"] = 3 * round(_mean_requests(scenario, profiles)) if record else 0
     return sum(rows.get(name, providers) * dtype.itemsize for name, dtype in STATE.items())
 
@@ -222,7 +255,7 @@ def most_requests(scenario: Scenario, profiles: dict[str, EngineProfile]) -> int
         unit *= burst.factor * (burst.burst_s + burst.calm_s) / (burst.factor * burst.burst_s + burst.calm_s) if burst else 1.0
         begin = 0.0
         for until, _, high in group.demand.schedule:
-            total += group.count * unit * high * (until - begin)
+            total += group.count * _turns(scenario, group) * unit * high * (until - begin)
             begin = until
     spread = max(50.0, *(8.0 * group.demand.interarrival_cv for group in scenario.providers))
     return int(1.2 * total + spread * math.sqrt(total) + 100)

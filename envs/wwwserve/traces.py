@@ -20,7 +20,7 @@ from typing import Any, TextIO
 
 import numpy as np
 
-from wwwserve.envs import _load_generators
+from wwwserve.envs import _load_generators, _trace_sessions
 
 COLUMNS = ("arrival_s", "prompt_tokens", "output_tokens")
 PROVIDER = "provider"
@@ -66,14 +66,17 @@ def deal(path: str | Path, count: int) -> list[np.ndarray]:
     return _deal(path, count, *_read(path))
 
 
-def _played(path: str, count: int, until_s: float) -> list[np.ndarray]:
-    """Deal the requests of an episode as `deal` does; a file is read once, and only as far as needed."""
+def _played(path: str, count: int, until_s: float, max_context: float | None = None) -> list[np.ndarray]:
+    """Deal the requests of an episode as `deal` does; a file is read once, and only as far as needed.
+
+    max_context   tokens that a turn may have. If given, sessions are dealt whole, and rows end with session and shared tokens
+    """
     status = Path(path).stat() if Path(path).is_file() else None
-    return _read_played(path, count, until_s, status and (status.st_ino, status.st_ctime_ns, status.st_size))
+    return _read_played(path, count, until_s, max_context, status and (status.st_ino, status.st_ctime_ns, status.st_size))
 
 
 @lru_cache(maxsize=64)
-def _read_played(path: str, count: int, until_s: float, _version: object) -> list[np.ndarray]:
+def _read_played(path: str, count: int, until_s: float, max_context: float | None, _version: object) -> list[np.ndarray]:
     def covers(values: np.ndarray) -> bool:
         everyone = values.shape[1] == len(COLUMNS) or len(np.unique(values[:, -1])) >= count
         return everyone and bool(values[-1, 0] - values[0, 0] >= until_s)
@@ -84,8 +87,34 @@ def _read_played(path: str, count: int, until_s: float, _version: object) -> lis
             "%s: starts at %.12g s, after arrivals_until_s = %g; playing it from its first request", path, first_s, until_s
         )
         rows[:, 0] -= first_s
+    if max_context is not None:
+        rows = _with_sessions(path, rows, until_s, max_context)
+        if whose is None:
+            return [rows[(rows[:, 3] % count == k) & (rows[:, 0] < until_s)] for k in range(count)]
     # each provider keeps a row: one without rows would follow the schedule
     return [mine[: max(1, int(np.searchsorted(mine[:, 0], until_s)))].copy() for mine in _deal(path, count, rows, whose)]
+
+
+def _with_sessions(path: str, rows: np.ndarray, until_s: float, max_context: float) -> np.ndarray:
+    def turns() -> Iterator[_trace_sessions.Turn]:
+        for (arrival_s, prompt, output), (number, cells) in zip(rows, table, strict=False):
+            if arrival_s < until_s and prompt + output > max_context:
+                rule = f"must fit the smallest KV cache, {max_context:.0f} tokens, got {prompt + output:.0f}"
+                raise ValueError(f"row {number}: prompt and answer {rule}; choose larger profiles, or leave the row out")
+            yield number, dict(zip(columns, map(str.strip, cells), strict=False)), int(prompt)
+
+    with ExitStack() as files:
+        text = _open(path, files)
+        try:
+            header, table, _ = _table(text, _is_json(text))
+            columns = [_plain(name) for name in header]
+            return np.hstack([rows, _trace_sessions.link(columns, turns())])
+        except ValueError as error:
+            raise ValueError(f"{path}: {error}") from None
+
+
+def _is_json(text: TextIO) -> bool:
+    return re.match(r"(.*\n)?\s*\{|\s*\[", text.read(1 << 16)) is not None
 
 
 def _deal(path: str | Path, count: int, rows: np.ndarray, whose: np.ndarray | None) -> list[np.ndarray]:
@@ -112,7 +141,7 @@ def _read(path: str | Path, enough: Callable[[np.ndarray], bool] | None = None) 
     try:
         with ExitStack() as files:
             text = _open(path, files)
-            is_json = re.match(r"(.*\n)?\s*\{|\s*\[", text.read(1 << 16)) is not None
+            is_json = _is_json(text)
             try:
                 table = _table(text, is_json)
             except ValueError:

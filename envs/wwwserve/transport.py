@@ -2,10 +2,22 @@
 
 from wwwserve.envs.membership import mark_lost
 from wwwserve.envs.requests import complete_request, fail_request
+from wwwserve.envs.sessions import remember_host
 from wwwserve.market import duel as duels
-from wwwserve.market import engine_model, ledger, protocol, provider
+from wwwserve.market import engine_model, ledger, protocol, provider, quotes
 from wwwserve.market.jit import jit
-from wwwserve.market.protocol import ACCEPTED, DECLINED, DISPATCH, DUEL_TIMEOUT, GIVE_UP, OFFER, OFFER_TIMEOUT, RESULT
+from wwwserve.market.protocol import (
+    ACCEPTED,
+    ASK_QUOTES,
+    DECLINED,
+    DISPATCH,
+    DUEL_TIMEOUT,
+    GIVE_UP,
+    OFFER,
+    OFFER_TIMEOUT,
+    QUOTES,
+    RESULT,
+)
 from wwwserve.market.queues import (
     CARELESS,
     DUPLICATE,
@@ -37,6 +49,7 @@ def deliver(w, n):
         _deliver_offer(w, n, r, peer, now)
         return peer
     if kind == DISPATCH:
+        w.driver[peer].inbound -= 1 if w.request[r].kind == USER else 0
         protocol.take_work(w, peer, r)
         if w.node[peer].online == 1:
             protocol.enqueue(w, peer, r, now, 1)
@@ -47,9 +60,19 @@ def deliver(w, n):
         if protocol.duel_timeout(w, n, r):
             _settle_duel(w, r)
         return peer
+    return _deliver_to_origin(w, kind, r, peer, now)
+
+
+@jit
+def _deliver_to_origin(w: quotes.Tables, kind: int, r: int, peer: int, now: float) -> int:
+    """Handle a message about request r at its origin, and return the origin."""
     g = w.request[r].origin
-    if kind == GIVE_UP:
+    if kind == GIVE_UP or (kind == QUOTES and w.node[g].online == 0):
         fail_request(w, r)
+    elif kind == ASK_QUOTES:
+        _collect_quotes(w, r, now)
+    elif kind == QUOTES:
+        protocol.quotes_received(w, g, r, now)
     elif kind == RESULT:
         _deliver_result(w, g, r, peer, now)
     elif kind == ACCEPTED:
@@ -59,6 +82,22 @@ def deliver(w, n):
     else:
         raise AssertionError("envs/wwwserve/transport.py: deliver needs a branch for each kind of message of market/protocol.py")
     return g
+
+
+@jit
+def _collect_quotes(world: quotes.Tables, index: int, now: float) -> None:
+    """Read the bidders' quotes now, and let the origin wait for the slowest round trip, or until the timeout."""
+    request, timeout_s = world.request[index], world.terms[0].quote_timeout_s
+    wait_s = 0.0
+    for slot in range(request.bidders):
+        peer = request.bidder[slot]
+        trip_s = delay_s(world, request.origin, peer) + delay_s(world, peer, request.origin)
+        if world.node[peer].online == 1 and trip_s <= timeout_s:
+            request.quote[slot] = quotes.quote(world, peer, request, now)
+            wait_s = max(wait_s, trip_s)
+        else:
+            wait_s = timeout_s
+    send(world, world.node[request.origin].network, now + wait_s, QUOTES, index, request.origin)
 
 
 @jit
@@ -86,6 +125,7 @@ def _deliver_offer(w, n, r, g, now):
         if ledger.hold(w.account[origin], cost, w.terms[0].escrow):
             request.held_micro = cost
             request.executor = g
+            remember_host(w, request, g)
             protocol.take_work(w, g, r)
             if w.driver[g].careless == 1:
                 _skimp(w, g, request)

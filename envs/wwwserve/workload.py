@@ -1,7 +1,6 @@
 """Workload generation: arrival times, prompt lengths and answer lengths of users' requests."""
 
-import math
-
+from wwwserve.envs.sessions import lognormal, plan_next_turn, session_of
 from wwwserve.market.jit import jit
 from wwwserve.market.queues import BURST, GAP, LENGTH, NEVER, RNG_STREAMS, next_uniform
 from wwwserve.market.rng import exponential, gamma, uniform
@@ -131,21 +130,25 @@ def _draw_kind(w, g, spec, now):
 def draw_request(w, g, request, now):
     """Write service tier, prompt, answer and forecast tokens of the next request of provider g, in place.
 
-    An answer is cut at the class's max_tokens and where prompt and answer would not fit in any engine of the network.
+    A request that has a session is its next turn. An answer is cut at the class's max_tokens and where prompt and answer would not
+    fit in any engine of the network.
     """
     setting = w.setting[0]
     driver = w.driver[g]
     spec = w.spec[g - w.node[g].first]
-    if spec.class_count > 1:
+    if request.session != 0:
+        driver.kind = session_of(w, g, request.session).kind
+    elif spec.class_count > 1:
         driver.kind = _draw_kind(w, g, spec, now)
     kind = w.kind[driver.kind]
-    request.tier = kind.tier
+    request.tier, request.ttft_slo_s, request.tpot_slo_s = kind.tier, kind.ttft_s, kind.tpot_s
     longest_prompt = w.net[w.node[g].network].max_prompt
     if spec.trace_count > 0:
         recorded = w.trace[spec.trace_first + driver.trace_place]
         driver.trace_place += 1
         prompt = recorded.prompt_tokens
         output = recorded.output_tokens
+        request.session, request.shared_tokens = recorded.session, recorded.shared_tokens
     else:
         row, part = _quantile_row(w, kind.table, next_uniform(w, g, LENGTH))
         a = w.length[row].prompt_tokens
@@ -153,15 +156,20 @@ def draw_request(w, g, request, now):
         row, part = _quantile_row(w, kind.table, next_uniform(w, g, LENGTH))
         b = w.length[row].output_tokens
         output = int(b + part * (w.length[row + 1].output_tokens - b))
+        if request.session != 0:
+            session = session_of(w, g, request.session)
+            prompt, request.shared_tokens = session.prompt_tokens, session.shared_tokens
+        elif kind.turns > 0.0:
+            prompt = min(prompt, kind.max_context - kind.max_tokens)
     longest = max(min(kind.max_tokens, longest_prompt // 2), 1)
     request.prompt_tokens = min(max(prompt, 1), max(longest_prompt - longest, 1))
     request.output_tokens = min(max(output, 1), longest)
     request.forecast_tokens = longest
     if setting.length_forecast_sigma >= 0.0:
-        radius = math.sqrt(-2.0 * math.log(next_uniform(w, g, LENGTH)))
-        normal = radius * math.cos(6.283185307179586 * next_uniform(w, g, LENGTH))
-        forecast = int(request.output_tokens * math.exp(setting.length_forecast_sigma * normal))
+        forecast = int(request.output_tokens * lognormal(w, g, setting.length_forecast_sigma))
         request.forecast_tokens = min(max(forecast, 1), longest)
+    if kind.turns > 0.0 and spec.trace_count == 0:
+        plan_next_turn(w, g, request, now)
 
 
 @jit

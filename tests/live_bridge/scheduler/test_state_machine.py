@@ -311,7 +311,7 @@ def test_offers_that_claim_endless_time_take_no_more_than_the_committed_places()
     provider.handle(on.GossipRound(), 0.0)  # places are counted anew
     offers = [replace(OFFER, request=f"g{k}", prompt_tokens=1, forecast_tokens=1, remaining_s=1e8) for k in range(100)]
     accepted = [offer.request for offer in offers if provider.handle(offer, 0.0) == [on.Accept(offer.request)]]
-    assert accepted == [f"g{k}" for k in range(7)], "40 % of 34,992 KV tokens, at 2,000 a request"
+    assert accepted == [f"g{k}" for k in range(5)], "40 % of 27,168 KV tokens, at 2,000 a request"
 
 
 def test_late_answers_are_neither_income_nor_spending() -> None:

@@ -70,7 +70,7 @@ async def test_each_check_says_what_to_do(
     assert "paper's rules replace it" in (await lines_of(settings | {"policy": "constant:4-0-4"}, capsys))["policy"]
     monkeypatch.delitem(PAGES, "/status")
     monkeypatch.setitem(PAGES, "/metrics", f'{metrics_of(0, 0)()}vllm:cache_config_info{{num_gpu_blocks="99999"}} 1\n')
-    assert "has 2187 KV blocks of 16 tokens and the engine 99999" in (await lines_of(settings, capsys))["engine"]
+    assert "has 1698 KV blocks of 16 tokens and the engine 99999" in (await lines_of(settings, capsys))["engine"]
     monkeypatch.setitem(PAGES, "/metrics", metrics_of(0, 0)())
     replicas = settings | {"engine.replicas": ["http://127.0.0.1:1"]}
     assert "http://127.0.0.1:1/metrics" in (await lines_of(replicas, capsys))["engine"]

@@ -1,0 +1,2 @@
+# Load balancer: vllm-router's default, which follows known prefixes while the load is even
+name: cache_aware

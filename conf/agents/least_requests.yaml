@@ -1,0 +1,2 @@
+# Load balancer: the engine with the fewest requests in flight
+name: least_requests

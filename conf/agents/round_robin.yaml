@@ -1,0 +1,2 @@
+# Load balancer: each engine in turn
+name: round_robin

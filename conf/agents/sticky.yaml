@@ -1,0 +1,2 @@
+# Load balancer: a conversation stays on its engine; new ones go by least requests
+name: sticky

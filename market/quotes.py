@@ -1,0 +1,366 @@
+"""Quotes: what one more request would cost a provider, in expected deadline misses plus added latency.
+
+A quote function maps `QuoteFeatures` to a cost >= 0. It is the built-in one, whose terms a trained policy may weigh, or a user's.
+The provider's action levels add a markup. `protocol.py` asks for quotes and compares them.
+"""
+
+import math
+from collections.abc import Sequence
+from typing import Annotated, NamedTuple, Protocol
+
+from wwwserve.market import deadlines, engine_model, provider
+from wwwserve.market.action import TIERS
+from wwwserve.market.decoding import BLOCK_TOKENS, Engine
+from wwwserve.market.jit import dtype_of, jit
+from wwwserve.market.ledger import Account
+from wwwserve.market.market_config import Terms
+from wwwserve.market.membership import Member
+from wwwserve.market.profile import EngineProfile
+from wwwserve.market.queues import NONE, USER, Limits, Request
+from wwwserve.market.tables import call_function
+
+NO_QUOTE = math.inf
+"""The quote of a peer that does not want the request, or whose answer is late or invalid."""
+CANNOT_QUOTE = -1.0
+"""Stands for the quote of a peer whose version or terms have no quotes."""
+WEIGHT_NAMES = (
+    "miss_chance", "other_misses", "added_delay", "latency", "own", "credit", "fill", "waiting", "kv_usage", "size_by_speed",
+    "too_fast", "too_slow", "patient_by_speed", "urgent_by_speed", "patient_by_fill", "urgent_by_fill", "beside_urgent",
+    "beside_patient", "patient", "urgent", "size_beside_urgent", "size_by_rank", "market_load", "at_risk", "tight", "cached",
+)  # fmt: skip
+"""The weights of the built-in quote function, as logarithms of factors: all 0 gives the plain sum of its terms."""
+_WEIGHTS = len(WEIGHT_NAMES)
+_NEGLIGIBLE_S = 0.1
+_NEGLIGIBLE_SHARE = 0.05
+"""A request stays at home unasked if the load there adds less than _NEGLIGIBLE_S, or this share, to its latency."""
+_SURVEY_S = 3.0
+_SURVEY_DRIFT = 0.05
+"""Sums over the running requests are reused for _SURVEY_S, unless the time per token has changed by this share."""
+_AFFINITY = 0.5
+"""Discount of the host of a conversation: a move also evicts other conversations from the next cache."""
+_COMMIT_MARKUP = 0.5
+_NEUTRAL_FORWARD = 0.6
+"""The forward threshold at which a provider would value its own engine like a peer's."""
+_HERD_MARKUP = 0.04
+"""Share by which a quote is raised for each offer that its peer got from the same origin since it was asked."""
+_TOLERATED = 0.1
+"""Share of unannounced late answers that forecast errors explain."""
+_FORGIVE_S = 300.0
+
+
+class QuoteFeatures(NamedTuple):
+    """What a quote function knows about a request and the provider that would execute it. All values are floats."""
+
+    miss_chance: float  # probability that the request misses an objective here
+    other_misses: float  # expected deadline misses that it causes among the running requests
+    first_token_s: float  # forecast time to its first token
+    completion_s: float  # forecast time to its last token
+    added_delay_s: float  # sum of the delays that it causes to the running requests
+    cost_per_s: float  # cost of a second of latency: the market's `latency_cost` over `slo_s`
+    slo_s: float  # latency objective of its service tier
+    tier: float  # 0 priority, 1 default, 2 flex
+    prompt_tokens: float  # length of its prompt
+    cached_tokens: float  # part of the prompt that is in the prefix cache
+    output_tokens: float  # forecast length of its answer
+    running: float  # requests that the engine decodes
+    waiting: float  # requests that wait in or before the engine
+    places: float  # typical requests in a full batch
+    kv_usage: float  # share of the KV cache in use
+    more_urgent_here: float  # share of the engine's requests that are of a more urgent tier
+    less_urgent_here: float  # share that are of a less urgent tier
+    more_urgent_demand: float  # share of the market's demand that is of a more urgent tier
+    less_urgent_demand: float  # share that is of a less urgent tier
+    speed_rank: float  # rank of the hardware in the market, from 0 (fastest) to 1 (slowest)
+    market_load: float  # demand of all users over the capacity of all providers
+    credit: float  # requests like this one that the provider can pay for, at most 10,000
+    is_own: float  # 1 if the provider is the request's origin
+    is_warm: float  # 1 if it executed the turn before in the same conversation
+
+
+class Quoter:
+    """How a provider computes its quotes."""
+
+    weights: Annotated[list[float], _WEIGHTS]
+    function: int  # a user's quote function, as `call_function` takes it; 0 = the built-in one
+    failures: int  # calls of it that gave no valid cost; the built-in function then stands in
+    failed_on: Annotated[list[float], len(QuoteFeatures._fields)]
+    understatement: float  # share of its cost that a dishonest provider hides from peers
+
+
+class Reputation:
+    """An origin's experience with one peer."""
+
+    offers: int  # sent to it so far
+    surprise: float  # late answers beyond what its quotes announced, as a recent share
+    judged_s: float  # time of the last answer
+
+
+QUOTER, REPUTATION = dtype_of(Quoter), dtype_of(Reputation)
+
+
+class Tables(Protocol):
+    """The tables of a world (tables.py) that typed rules read."""
+
+    setting: Sequence[Limits]
+    terms: Sequence[Terms]
+    node: Sequence[provider.Provider]
+    engine: Sequence[Engine]
+    profile: Sequence[EngineProfile]
+    account: Sequence[Account]
+    quoter: Sequence[Quoter]
+    request: Sequence[Request]
+    row: Sequence[Member]
+    reputation: Sequence[Reputation]  # indexed like `row`
+
+
+@jit
+def warm_host(request: Request) -> int:
+    """The provider that executed the turn before a request, or NONE."""
+    return request.warm_host if request.shared_tokens > 0 else NONE
+
+
+@jit
+def forecast(world: Tables, host: int, request: Request, cached: int) -> tuple[float, float]:
+    """Times (s) from now to the first and to the last token of a request of which `cached` tokens need no prefill."""
+    node, engine, profile = world.node[host], world.engine[host], world.profile[host]
+    first_s = provider.local_queue_delay(node, engine, profile, request.tier) + profile.http_overhead_s
+    if engine.prefilling != NONE:
+        other = world.request[engine.prefilling]
+        first_s += engine_model.prefill_s(profile, other.prompt_tokens - other.prefill_left, other.prefill_left)
+    batch = min(engine.running + engine.waiting + node.queued + 1.0, max(profile.max_num_seqs, 1.0))
+    tokens = engine.kv_tokens + engine.waiting_prompt + request.prompt_tokens + 0.5 * request.forecast_tokens
+    if node.queued > 0:
+        tokens += provider.up_to(node.tier_queued_prompt, request.tier) + 0.5 * provider.up_to(
+            node.tier_queued_output, request.tier
+        )
+    step_s = engine_model.decode_s(profile, batch, min(tokens, BLOCK_TOKENS * profile.kv_blocks))
+    first_s += step_s + engine_model.prefill_s(profile, cached, request.prompt_tokens - cached)
+    return first_s, first_s + max(request.forecast_tokens - 1, 0) * step_s
+
+
+@jit
+def _miss_chance(request: Request, first_s: float, done_s: float, now: float) -> float:
+    """Probability that a request with this forecast misses any of its objectives."""
+    met: float = deadlines.chance_in_time(done_s, max(request.deadline_s - now, 0.1))
+    if request.ttft_slo_s > 0.0:
+        met *= deadlines.chance_in_time(now - request.arrival_s + first_s, request.ttft_slo_s)
+    if request.tpot_slo_s > 0.0:
+        met *= deadlines.chance_in_time((done_s - first_s) / max(request.forecast_tokens - 1, 1), request.tpot_slo_s)
+    return 1.0 - met
+
+
+@jit
+def is_negligible(world: Tables, origin: int, request: Request, now: float) -> bool:
+    """Whether a request is safely in time at home, about as fast as on an empty engine, and cached at no peer."""
+    if request.shared_tokens > 0 and request.warm_host != origin:
+        return False
+    first_s, done_s = forecast(world, origin, request, 0)
+    if done_s > 0.5 * world.node[origin].forward_above[request.tier] * (request.deadline_s - now):
+        return False
+    if request.ttft_slo_s + request.tpot_slo_s > 0.0 and _miss_chance(request, first_s, done_s, now) > _TOLERATED:
+        return False
+    if done_s < _NEGLIGIBLE_S:
+        return True
+    alone_s: float = provider.forecast_alone(world.profile[origin], request.prompt_tokens, request.forecast_tokens)
+    return done_s - alone_s < max(_NEGLIGIBLE_S, _NEGLIGIBLE_SHARE * alone_s)
+
+
+@jit
+def _survey_batch(world: Tables, host: int, step_s: float, now: float) -> None:
+    """Sum up how sensitive the running requests are to delay, at `step_s` per token."""
+    node, engine = world.node[host], world.engine[host]
+    node.surveyed_s, node.surveyed_step_s = now, step_s
+    node.misses_per_stall = node.misses_per_slowdown = 0.0
+    for position in range(engine.running):
+        index = engine.heap[position]
+        if index != NONE and world.request[index].kind == USER:
+            other = world.request[index]
+            steps = deadlines._steps_left(engine, position, other, 0)
+            per_s = deadlines._chance_lost(steps * step_s, 1.0, max(other.deadline_s - now, 0.05))
+            if other.tpot_slo_s > 0.0:
+                tokens = max(other.forecast_tokens, 1)
+                per_s += deadlines._chance_lost(tokens * step_s, 1.0, tokens * other.tpot_slo_s)
+            node.misses_per_stall += per_s
+            node.misses_per_slowdown += per_s * steps
+
+
+@jit
+def _harm(world: Tables, host: int, request: Request, stall_s: float, now: float) -> tuple[float, float]:
+    """Expected misses and total delay (s) of the running requests: its prefill stalls them, and they decode slower beside it."""
+    node, engine, profile = world.node[host], world.engine[host], world.profile[host]
+    if engine.running == 0:
+        return 0.0, 0.0
+    held = float(engine.running + engine.waiting + node.queued)
+    step_s = engine_model.decode_s(profile, held, engine.kv_tokens)
+    if abs(now - node.surveyed_s) > _SURVEY_S or abs(step_s - node.surveyed_step_s) > _SURVEY_DRIFT * step_s:
+        _survey_batch(world, host, step_s, now)
+    tokens = engine.kv_tokens + request.prompt_tokens + 0.5 * request.forecast_tokens
+    slowdown_s = engine_model.decode_s(profile, held + 1.0, tokens) - step_s
+    overlap = request.forecast_tokens / max(engine.remaining_tokens / engine.running, request.forecast_tokens, 1.0)
+    misses = stall_s * node.misses_per_stall + overlap * slowdown_s * node.misses_per_slowdown
+    return misses, engine.running * (stall_s + 0.5 * request.forecast_tokens * slowdown_s)
+
+
+@jit
+def _shares_around(by_tier: Sequence[float], tier: int) -> tuple[float, float]:
+    """Shares of the more urgent and of the less urgent tiers; near 0 while the total is small."""
+    total = provider.up_to(by_tier, TIERS - 1)
+    through = provider.up_to(by_tier, tier)
+    return (through - by_tier[tier]) / (total + 1.0), (total - through) / (total + 1.0)
+
+
+@jit
+def features_of(world: Tables, host: int, request: Request, now: float) -> QuoteFeatures:
+    """Describe a request at provider `host`, from what that provider knows."""
+    node, engine, profile, terms = world.node[host], world.engine[host], world.profile[host], world.terms[0]
+    engine_model.advance(engine, profile, world.request, now)
+    is_warm = warm_host(request) == host
+    cached = engine_model.cached_tokens(engine, profile, world.request, request) if is_warm else 0
+    first_s, done_s = forecast(world, host, request, cached)
+    prefill_s = engine_model.prefill_s(profile, cached, request.prompt_tokens - cached)
+    other_misses, added_delay_s = _harm(world, host, request, prefill_s, now)
+    here = _shares_around(node.tier_running, request.tier)
+    demand = _shares_around(node.market_demand, request.tier)
+    slo_s = max(request.deadline_s - request.arrival_s, 0.1)
+    price_micro = provider.price(terms, request.prompt_tokens, request.forecast_tokens, request.tier)
+    credit = min(world.account[host].credit_micro / price_micro, 1e4) if price_micro > 0 else 1e4
+    return QuoteFeatures(
+        miss_chance=_miss_chance(request, first_s, done_s, now),
+        other_misses=other_misses,
+        first_token_s=first_s,
+        completion_s=done_s,
+        added_delay_s=added_delay_s,
+        cost_per_s=terms.latency_cost / slo_s,
+        slo_s=slo_s,
+        tier=float(request.tier),
+        prompt_tokens=float(request.prompt_tokens),
+        cached_tokens=float(cached),
+        output_tokens=float(request.forecast_tokens),
+        running=float(engine.running),
+        waiting=float(engine.waiting + node.queued),
+        places=node.places,
+        kv_usage=engine_model.kv_cache_usage(engine, profile),
+        more_urgent_here=here[0],
+        less_urgent_here=here[1],
+        more_urgent_demand=demand[0],
+        less_urgent_demand=demand[1],
+        speed_rank=(node.faster * node.peers_alive + 0.5) / (node.peers_alive + 1.0),
+        market_load=provider.up_to(node.market_demand, TIERS - 1) / max(node.market_capacity, 1.0),
+        credit=credit,
+        is_own=1.0 * (request.origin == host),
+        is_warm=1.0 * is_warm,
+    )
+
+
+@jit
+def _fill(features: QuoteFeatures) -> float:
+    held = features.running + features.waiting
+    return held / (held + features.places)
+
+
+@jit
+def weighted_cost(features: QuoteFeatures, weights: Sequence[float]) -> float:
+    """The built-in quote function: misses plus latency. Weights, in the order of WEIGHT_NAMES, scale latency by its context.
+
+    The context has no unit of time, so that the same weights fit short chats and long reasoning.
+    """
+    patient = features.more_urgent_demand / (features.more_urgent_demand + 0.1)
+    urgent = features.less_urgent_demand / (features.less_urgent_demand + 0.1)
+    slow = 2.0 * features.speed_rank - 1.0
+    size = 4.0 * features.output_tokens / (features.output_tokens + 1500.0) - 2.0
+    fill = 2.0 * _fill(features)
+    context = (
+        1.0,
+        0.5 * features.is_own,
+        -2.0 / (1.0 + features.credit / 200.0),
+        fill,
+        features.waiting / (features.waiting + 4.0),
+        features.kv_usage,
+        size * slow * urgent,
+        4.0 * max(features.more_urgent_demand - features.speed_rank, 0.0),
+        4.0 * max(features.less_urgent_demand + features.speed_rank - 1.0, 0.0),
+        patient * slow,
+        urgent * slow,
+        patient * fill,
+        urgent * fill,
+        2.0 * features.more_urgent_here,
+        2.0 * features.less_urgent_here,
+        patient,
+        urgent,
+        size * features.more_urgent_here,
+        size * slow * patient,
+        2.0 * features.market_load / (1.0 + features.market_load),
+        2.0 * features.miss_chance,
+        2.0 * features.completion_s / (features.completion_s + features.slo_s),
+        features.cached_tokens / (features.prompt_tokens + 1.0),
+    )
+    exponent = 0.0
+    for index in range(len(context)):
+        exponent += weights[3 + index] * context[index]
+    misses = math.exp(weights[0]) * features.miss_chance + math.exp(weights[1]) * features.other_misses
+    latency_s = features.completion_s + math.exp(weights[2]) * features.added_delay_s
+    return (misses + math.exp(min(exponent, 20.0)) * features.cost_per_s * latency_s) * (1.0 - _AFFINITY * features.is_warm)
+
+
+@jit
+def _cost(world: Tables, host: int, features: QuoteFeatures, markup: float) -> float:
+    """The provider's quote function, plus markups on latency: the given one, and one that grows as it fills beyond `commit`."""
+    quoter = world.quoter[host]
+    cost = call_function(quoter.function, features) if quoter.function else math.nan
+    if not 0.0 <= cost < math.inf:
+        cost = weighted_cost(features, quoter.weights)
+        if quoter.function:
+            quoter.failures += 1
+            for index in range(len(features)):
+                quoter.failed_on[index] = features[index]
+    markup += _COMMIT_MARKUP * max(1.0 / world.node[host].commit - 1.0, 0.0) * _fill(features)
+    return cost * (1.0 + min(markup, 0.0)) + max(markup, 0.0) * features.cost_per_s * (
+        features.completion_s + features.added_delay_s
+    )
+
+
+@jit
+def own_cost(world: Tables, origin: int, request: Request, now: float) -> float:
+    """What it costs an origin to keep its request: the more readily it forwards, the more."""
+    if world.profile[origin].max_num_seqs == 0:
+        return NO_QUOTE
+    markup = _NEUTRAL_FORWARD / max(world.node[origin].forward_above[request.tier], 0.1) - 1.0
+    return _cost(world, origin, features_of(world, origin, request, now), markup)
+
+
+@jit
+def quote(world: Tables, host: int, request: Request, now: float) -> float:
+    """What provider `host` asks for a peer's request, or NO_QUOTE if it would decline the offer. Reserves nothing."""
+    node = world.node[host]
+    if node.online == 0 or node.hosts[request.tier] == 0 or world.profile[host].max_num_seqs == 0:
+        return NO_QUOTE
+    if node.queued > node.commit * node.places:
+        return NO_QUOTE
+    features = features_of(world, host, request, now)
+    admitted = 1.0 - world.quoter[host].understatement
+    late_chance = 1.0 - deadlines.chance_in_time(features.completion_s, max(request.deadline_s - now, 0.1))
+    if 0.0 < world.terms[0].most_losses < admitted * (late_chance + features.other_misses):
+        return NO_QUOTE
+    return admitted * _cost(world, host, features, 0.0)
+
+
+@jit
+def _surprise(reputation: Reputation, now: float) -> float:
+    return reputation.surprise / (1.0 + (now - reputation.judged_s) / _FORGIVE_S)
+
+
+@jit
+def believed_cost(reputation: Reputation, quoted: float, offers_then: int, now: float) -> float:
+    """A peer's quote, raised by the offers that it has not yet seen and by its record of broken promises.
+
+    offers_then   `reputation.offers` when the peer was asked
+    """
+    return quoted * (1.0 + _HERD_MARKUP * (reputation.offers - offers_then)) + max(_surprise(reputation, now) - _TOLERATED, 0.0)
+
+
+@jit
+def record_outcome(reputation: Reputation, quoted: float, missed: bool, now: float) -> None:
+    """Compare the outcome of a request with the quote that won it."""
+    before = _surprise(reputation, now)
+    reputation.surprise = max(before + provider.EMA_WEIGHT * ((1.0 if missed else 0.0) - min(quoted, 1.0) - before), 0.0)
+    reputation.judged_s = now
