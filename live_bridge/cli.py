@@ -19,7 +19,7 @@ JOBS = {
         "live_bridge.serve",
         "run one node: a provider with its engine, its policy and its peers",
         (
-            "live_bridge serve --policy policies_trained/ppo_wwwserve --engine http://127.0.0.1:8000",
+            "live_bridge serve --policy ppo_general --engine http://127.0.0.1:8000",
             "live_bridge serve --join http://10.0.0.7:9000 --listen 10.0.0.8:9000 peers.allowed_networks=[10.0.0.0/24]",
             "live_bridge serve --engine fake --profile l4_qwen3_8b time_scale=20",
         ),
@@ -37,7 +37,7 @@ JOBS = {
     "compare": Command(
         "live_bridge.tools.compare_simulator",
         "run the same demand in the simulator and on real nodes, and compare the metrics",
-        ("live_bridge compare --policies paper,policies_trained/ppo_wwwserve",),
+        ("live_bridge compare --policies paper,ppo_general",),
         needs="matplotlib",
     ),
     "calibrate": Command(
@@ -51,7 +51,7 @@ JOBS = {
         "replay a node's event log and compare the commands bit for bit",
         (
             "live_bridge replay .live_bridge/event_log.jsonl",
-            "live_bridge replay .live_bridge/event_log.jsonl --policy policies_trained/ppo_wwwserve",
+            "live_bridge replay .live_bridge/event_log.jsonl --policy ppo_general",
         ),
     ),
     "ledger": Command(

@@ -1,8 +1,10 @@
 """Settings of a node: conf/live/node.yaml, then the user's file, then the command line; the last one wins."""
 
+import os
 import re
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, make_dataclass, replace
+from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
@@ -15,6 +17,8 @@ from wwwserve.market.profile import EngineProfile
 
 DEFAULTS = "conf/live/node.yaml"
 NETWORK = re.compile(r"[A-Za-z0-9._-]{1,64}")
+_QUOTES_MARK = "quotes"
+"""File in the data folder of a node whose default market is `quotes`. A node of release 0.2.0 has none, and keeps its terms."""
 URL = re.compile(r"https?://(?:\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+)(?::([0-9]{1,5}))?(?:/[!-~]*)?", re.ASCII)
 Some = Annotated[int, Range(1, 1_000_000, "")]
 if TYPE_CHECKING:  # these types follow tables, which a type checker cannot read
@@ -144,6 +148,8 @@ class NodeSettings:
     tls: TlsSettings
     log: LogSettings
     event_log: EventLogSettings
+    ttft_s: Objectives = field(default_factory=Objectives)
+    tpot_s: Objectives = field(default_factory=Objectives)
 
     def __post_init__(self) -> None:
         if self.time_scale != 1.0 and self.engine.kind != "fake":
@@ -153,8 +159,7 @@ class NodeSettings:
         if self.engine.priority_scheduling and not ADAPTERS[self.engine.kind].has_priorities:
             kinds = " or ".join(kind for kind, adapter in ADAPTERS.items() if adapter.has_priorities)
             raise ValueError(f"engine.priority_scheduling must be false unless engine.kind is {kinds}, got {self.engine.kind}")
-        if self.service_tier not in self.offered_tiers:
-            raise ValueError(f"slo_s.{self.service_tier} must not be null, since service_tier is {self.service_tier}")
+        self._check_objectives()
         if len({self.engine.url, *self.engine.replicas}) <= len(self.engine.replicas):
             raise ValueError(f"engine.replicas must list further engines, each once and not engine.url, got {self.engine.replicas}")
         host, _ = self.address()
@@ -174,6 +179,13 @@ class NodeSettings:
         for key, url in [*urls, ("advertise", self.advertise)]:
             if url is not None and not _is_url(url):
                 raise ValueError(f"{key} must be http://HOST[:PORT] or https://HOST[:PORT], got {url!r}")
+
+    def _check_objectives(self) -> None:
+        if self.service_tier not in self.offered_tiers:
+            raise ValueError(f"slo_s.{self.service_tier} must not be null, since service_tier is {self.service_tier}")
+        for tier, key in product(TIER_NAMES, ("ttft_s", "tpot_s")):
+            if (got := getattr(getattr(self, key), tier)) and got > (getattr(self.slo_s, tier) or 0.0):
+                raise ValueError(f"{key}.{tier} must be at most slo_s.{tier}, which must be set, got {got:g}; both are in seconds")
 
     @property
     def offered_tiers(self) -> list[str]:
@@ -210,6 +222,11 @@ def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettin
         layers.override(key, value, merges=True)
     settings = layers.check(NodeSettings)
     chosen = {key for values in (read_yaml(file) if file else {}, dict(overrides)) for key, _ in flatten(values)}
+    folder = Path(settings.data_dir)
+    if "market" not in chosen and os.path.exists(folder / "node.key") and not os.path.exists(folder / _QUOTES_MARK):  # noqa: PTH110 - never raises
+        settings = replace(settings, market="wwwserve")
+    if "policy" not in chosen and not load("market", settings.market)[0].get("quote_peers"):
+        settings = replace(settings, policy="policies_trained/ppo_wwwserve")
     if settings.limits.reject_late is None and chosen & {"service_tier", f"slo_s.{settings.service_tier}"}:
         return replace(settings, limits=replace(settings.limits, reject_late=True))
     return settings

@@ -15,7 +15,7 @@ from live_bridge.api.auth import ApiKeys
 from live_bridge.api.completions import CompletionsHandler
 from live_bridge.api.proxy import EngineClient
 from live_bridge.clock import Clock
-from live_bridge.config import NodeSettings, _is_pool, load_profile, load_terms
+from live_bridge.config import _QUOTES_MARK, NodeSettings, _is_pool, load_profile, load_terms
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.pool import EnginePool
 from live_bridge.errors import UserError
@@ -77,6 +77,8 @@ def prepare_data_dir(settings: NodeSettings, data_dir: Path) -> None:
         probe = data_dir / ".writable"
         probe.touch()
         probe.unlink()
+        if not (data_dir / "node.key").exists():
+            (data_dir / _QUOTES_MARK).touch()
     except OSError as error:
         raise UserError(f"data_dir: {data_dir}: cannot be written: {error.strerror}; name another folder") from None
     former = [f"mv {data_dir / old} {data_dir / new}" for old, new in FORMER_FILES.items() if (data_dir / old).exists()]

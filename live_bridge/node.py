@@ -40,13 +40,16 @@ from live_bridge.peers.delegation_server import DelegationServer
 from live_bridge.peers.directory import Bounds, PeerDirectory
 from live_bridge.peers.gossip import Membership, fetch_all_peer_info, load_known_peers, record_receipt
 from live_bridge.peers.messenger import Messenger
+from live_bridge.peers.quotes import QUOTE, QuoteExchange
 from live_bridge.peers.signing import MessageSigner, ReplayBounds, ReplayCache
 from live_bridge.scheduler.event_log import EventLog
+from live_bridge.scheduler.events import QuoteFunctionLoaded
 from live_bridge.scheduler.periodic import PeriodicTasks, every
 from live_bridge.scheduler.policy_runner import PolicyRunner
 from live_bridge.scheduler.replay import header
 from live_bridge.scheduler.runner import SchedulerRunner
 from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
+from live_bridge.scheduler.user_quote import register
 from wwwserve.conf import ConfigError
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.rng import derive_key
@@ -152,6 +155,8 @@ class Node:
             terms=load_terms(settings.market),
             profile=combined(engine_profile(settings.engine), 1 + len(settings.engine.replicas)),
             slo_s=tuple(getattr(settings.slo_s, tier) or 0.0 for tier in TIER_NAMES),
+            ttft_s=tuple(getattr(settings.ttft_s, tier) or 0.0 for tier in TIER_NAMES),
+            tpot_s=tuple(getattr(settings.tpot_s, tier) or 0.0 for tier in TIER_NAMES),
             key=derive_key(secrets.randbits(63), 0),
             incarnation=factory.next_incarnation(self._data_dir, time.time()),
             max_waiting=settings.limits.max_waiting,
@@ -169,6 +174,17 @@ class Node:
         )
         self._cleanup.callback(lambda: self.event_log.close(is_kept=self.ready))  # a failed start leaves no log
         self.runner = SchedulerRunner(scheduler, self.clock, self.event_log, self.metrics, self._failed)
+        self._use_quote_function()
+
+    def _use_quote_function(self) -> None:
+        policy, terms = self.policy_runner.baseline, self.runner.scheduler.config.terms
+        policy.adapt(terms)
+        if terms.quote_peers:
+            self.runner.dispatch(QuoteFunctionLoaded(list(policy.quote.weights), register(policy.quote.function)))
+        elif policy.quote.function:
+            LOG.warning(
+                "policy: the quote function of %s is unused, since the market has no quotes; set market=quotes", policy.name
+            )
 
     def _build_context(self) -> NodeContext:
         settings, terms = self.settings, self.runner.terms
@@ -265,6 +281,7 @@ class Node:
         self.delegation_server = DelegationServer(node, engine_client, wallet, models)
         self.judge_server = JudgeServer(node, self.delegation_server, engine_client, models)
         self.duel_coordinator = DuelCoordinator(node, self.delegation_client, peer_client, wallet)
+        self.router._peers[QUOTE] = QuoteExchange(node, peer_client, self.delegation_client, self.delegation_server).answer
         self.runner.check_handlers()
         self.router.add_peer_routes(self.delegation_server, self.judge_server, self.membership, self.messenger)
         self.router.add_ledger_routes(ledger, self.address)
@@ -334,6 +351,7 @@ class Node:
             LOG.warning("not reloaded", extra={"reason": str(error)})
             return
         self.policy_runner.take(policy)
+        self._use_quote_function()
         self.judge_server.configure(fresh.duels)
         logging.getLogger("live_bridge").setLevel(LEVELS[fresh.log.level])
         waiting = needs_restart(self.settings, fresh)

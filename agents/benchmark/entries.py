@@ -30,6 +30,13 @@ if TYPE_CHECKING:
     from wwwserve.agents.policies.policy import LoadedPolicy
     from wwwserve.agents.training.loop import Trained
 
+_UNUSED: dict[str, tuple[object, ...]] = {
+    **dict.fromkeys(("quote_peers", "latency_cost", "understatement", "sessions"), (0, None)),
+    **dict.fromkeys(("latency", "ttft_s", "tpot_s", "pool_shares"), (None,)),
+    "quote_timeout_s": (0.25,),
+    "engine_model": (1,),
+    "imitate": ("specialist",),
+}
 CURVE_POINTS = 5
 CURVE_SHARE = 0.25
 """Of a task's episodes, the first so many are played for the points of a curve."""
@@ -52,7 +59,14 @@ class Task:
 
 def settings_digest(simulation: Settings, episodes: int, entrant: object) -> str:
     """Name the settings of an entry, so that entries of other settings are never mixed with it."""
-    return digest([PROTOCOL_VERSION, *_world(simulation), episodes, entrant], ())
+    return digest(_without_unused([PROTOCOL_VERSION, *_world(simulation), episodes, entrant]), ())
+
+
+def _without_unused(values: Any) -> Any:
+    """Drop the settings that release 0.2.0 lacked where they change nothing, so that its entries stay valid."""
+    if isinstance(values, dict):
+        return {key: _without_unused(value) for key, value in values.items() if value not in _UNUSED.get(key, ())}
+    return [_without_unused(value) for value in values] if isinstance(values, list) else values
 
 
 def _world(simulation: Simulation) -> list[Any]:

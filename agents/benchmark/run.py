@@ -136,7 +136,8 @@ def training_jobs(settings: Settings, threads: int) -> Iterator[Job]:
         run = configure(RunConfig, overrides)
         if not isinstance(run.agents, Learner):
             raise ConfigError(f"benchmark.learners.{learner}: agents={run.agents.name} learns nothing; name it under policies")
-        made_by = settings_digest(task.simulation, task.episodes, [*_world(run), asdict(run.agents)])
+        search = [asdict(run.quote_search)] if run.quote_search and run.market.quote_peers else []
+        made_by = settings_digest(task.simulation, task.episodes, [*_world(run), asdict(run.agents), *search, *run.mixture])
         for seed in range(settings.seeds or benchmark.seeds):
             path = settings.folder / task_name / f"{_file_name(learner)}.seed_{seed}.json"
             facts = {"name": learner, "seed": seed, "settings": made_by}

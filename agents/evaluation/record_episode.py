@@ -120,6 +120,8 @@ def play(setup: EpisodeSetup, policy: "LoadedPolicy", *, replays: int) -> dict[s
 
     batch = _make_networks(setup, policy.dispatch, replays)
     batch.set_controller(policy.controller)
+    batch.set_quote(policy.quote)
+    policy.adapt(batch.terms)
     places, apart = _places(batch, setup), setup.scenario.delay_s
     rows, shape = replays * batch.providers, (replays, batch.providers, len(ACTION_NVEC))
     chosen = np.zeros((replays, len(ACTION_NVEC), LEVELS), np.int64)

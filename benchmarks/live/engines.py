@@ -58,6 +58,17 @@ def host() -> str:
     return f"{os.cpu_count()} x {next(line.partition(': ')[2] for line in lines if line.startswith('model name'))}"
 
 
+def download(model: str) -> str:
+    """Fetch a model by its name, and return its folder.
+
+    errors   ConfigError without vLLM's environment
+    """
+    if not INTERPRETER.is_file():
+        raise ConfigError(f"{INTERPRETER}: does not exist; `make vllm` installs vLLM for CPUs")
+    fetch = "import sys, huggingface_hub as hub; print(hub.snapshot_download(sys.argv[1], allow_patterns=sys.argv[2:]))"
+    return subprocess.check_output([INTERPRETER, "-c", fetch, model, "*.json", "*.txt", "*.safetensors"], text=True).strip()
+
+
 def random_models(interpreter: Path, folder: Path) -> list[str]:
     """Make models with random weights in a folder, those that are not there yet; returns their folders.
 

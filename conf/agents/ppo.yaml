@@ -4,7 +4,7 @@ warm_start: null             # policy to start from: a folder, or its name in po
 imitate: specialist          # in a market with quotes and without warm_start, begin as a clone of this rule; null = untrained
 networks: 32                 # markets simulated side by side
 copies: null                 # networks that meet the same users: what one gains above the others is its own doing; null = 4, or fewer where 4 does not divide networks
-steps: 3_000_000             # agent-steps in total (networks x providers x decisions), those of absent providers included
+steps: 2_000_000             # agent-steps in total (networks x providers x decisions), those of absent providers included
 decision_interval_s: 20      # s between decisions in training: a decision takes effect over minutes, and at 5 s its signal is lost in noise;
                              # the evaluation uses the scenario's interval. null = train with that interval, too
 most_losses: 0               # market.most_losses while learning without quotes: 0 is faster, and learns as well; null = the market's

@@ -11,28 +11,28 @@ policies: [ppo_wwwserve, central, paper, random, local_only]
 tasks:
   wwwserve:
     question: Which providers should specialise in which service tier?
-    set: [env=wwwserve]
+    set: [env=wwwserve, market=wwwserve]
     best_constant: "constant:4-2-4"
     episodes: 96
   trust:
     question: Do providers stay honest when they can cheat, and nobody checks?
-    set: [env=trust]
+    set: [env=trust, market=wwwserve]
     best_constant: "constant:1-2-4"
     episodes: 48
   paper-2:
     question: How do four unlike providers share a load that changes?
-    set: [env=paper-2]
+    set: [env=paper-2, market=wwwserve]
     best_constant: "constant:3-3-4"
-    train: [env=paper-2, agents.networks=128]  # as many providers as in the other tasks
+    train: [env=paper-2, market=wwwserve, agents.networks=128]  # as many providers as in the other tasks
     episodes: 192
   three-tiers:
     question: Does a division of labour emerge for three service tiers?
-    set: [env=three-tiers]
+    set: [env=three-tiers, market=wwwserve]
     best_constant: "constant:4-2-4"
     episodes: 48
   crowd:
     question: Does what was learned in the default market hold for 64 providers on other hardware?
-    set: [env=crowd]
+    set: [env=crowd, market=wwwserve]
     best_constant: "constant:4-4-4"
-    train: [env=wwwserve]
+    train: [env=wwwserve, market=wwwserve]
     episodes: 12

@@ -6,12 +6,20 @@ listen: 127.0.0.1:9000                        # HOST:PORT; port 0 = any free por
 advertise: null                               # URL at which peers reach this node; null = http://LISTEN
 join: []                                      # URLs of nodes of the network to join, of which one must answer; empty = create a network
 network: wwwserve                             # name of the network; messages of other networks are rejected
-market: wwwserve                              # rules of the market: a name in conf/market, or a YAML file; the same on all nodes
-policy: policies_trained/ppo_wwwserve         # folder of a policy, or local_only, paper, specialist, constant:4-2-4
+market: quotes                                # rules of the market: a name in conf/market, or a YAML file; a data_dir of release 0.2.0 keeps wwwserve
+policy: ppo_general                           # name or folder of a policy, or module:quote; in a market without quotes, ppo_wwwserve
 slo_s:                                        # latency targets by service tier
   priority: 35                                # s from arrival to the last token; null = this tier is not offered
   default: null                               # s, likewise
   flex: 300                                   # s, likewise; urgent tiers are served first
+ttft_s:                                       # objectives for the time to the first token by service tier
+  priority: null                              # s to a stream's first token, for routing and metrics; null = no objective
+  default: null                               # s, likewise
+  flex: null                                  # s, likewise
+tpot_s:                                       # objectives for the time per output token by service tier
+  priority: null                              # s per further token, on average; null = no objective
+  default: null                               # s, likewise
+  flex: null                                  # s, likewise
 service_tier: flex                            # priority | default | flex: tier of requests that name none
 decision_interval_s: 5                        # s between decisions of the policy
 tick_s: 1                                     # s between updates of stake, waiting requests and averages

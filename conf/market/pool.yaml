@@ -1,5 +1,5 @@
 # One owner's machines: work is free, so nodes need no credit and no shared ledger
-defaults: [wwwserve]
+defaults: [quotes]
 price_priority: 0      # credits
 price_default: 0       # credits
 price_flex: 0          # credits

@@ -22,6 +22,7 @@ from live_bridge.api.request import (
 )
 from live_bridge.api.resume import ResumableWriter
 from live_bridge.context import NodeContext
+from live_bridge.engine.conversations import Conversations
 from live_bridge.http.server import Response, _error, send_error
 from live_bridge.http.types import Headers, Request
 from live_bridge.observability.metrics import Usage
@@ -30,6 +31,7 @@ from live_bridge.scheduler.events import ExecutorFailed, RequestArrived, Request
 from live_bridge.scheduler.state_machine import EXPECTED_LATE, QUEUE_FULL, TOO_LATE
 from wwwserve.market import provider
 from wwwserve.market.action import TIER_NAMES
+from wwwserve.market.deadlines import meets_token_objectives
 
 LOG = logging.getLogger(__name__)
 OVERLOADED = "overloaded"
@@ -106,6 +108,8 @@ class CompletionsHandler:
         self._max_executions = 1 + node.settings.peers.max_retries
         self._resumes = node.settings.api.resume_streams
         self._budget = RetryBudget()
+        self._conversations = Conversations()
+        self._has_token_objectives = any(node.runner.scheduler.config.ttft_s + node.runner.scheduler.config.tpot_s)
         self._settings = node.settings
 
     def _parse(self, request: Request, user: ApiKey | None) -> RequestInfo:
@@ -183,8 +187,7 @@ class CompletionsHandler:
         self._status.arrived()
         outcome = "failed"
         try:
-            client = user.pseudonym if user else ""
-            runner.dispatch(RequestArrived(job.id, facts.tier, facts.prompt, facts.forecast, peers, client, job._is_patient))
+            runner.dispatch(self._arrival(job, peers, user.pseudonym if user else ""))
             outcome = "cancelled"
             outcome = await self._serve(job, sink, response)
             if job.duplicate is not None and job.answerer not in {"", job.id}:
@@ -207,10 +210,29 @@ class CompletionsHandler:
             if bucket:
                 bucket.give_back(_unused(job, outcome))
             name = facts.model if facts.model in self._models.own or peers else next(iter(self._models.own), "unknown")
-            self._status.ended(outcome, latency_s, facts.tier, job.executor, name, job.tokens)
+            is_slow = self._has_token_objectives and self._is_slow(job, ttft_s, latency_s)
+            self._status.ended(outcome, latency_s, facts.tier, job.executor, name, job.tokens, is_slow=is_slow)
             prompt_tokens = _prompt_tokens(job) if job.executions else 0
             used = Usage(user.name if user else "", name, prompt_tokens, job.tokens, job.executor not in ("", runner.me))
-            self._metrics.request(outcome, latency_s, ttft_s, slo_s, TIER_NAMES[facts.tier], used)
+            self._metrics.request(outcome, latency_s, ttft_s, 0.0 if is_slow else slo_s, TIER_NAMES[facts.tier], used)
+
+    def _arrival(self, job: InFlightRequest, peers: list[str], client: str) -> RequestArrived:
+        facts, runner = job.facts, self._runner
+        event = RequestArrived(job.id, facts.tier, facts.prompt, facts.forecast, peers, client, job._is_patient)
+        if (
+            runner.scheduler.node.peers_alive
+            and runner.terms.quote_peers
+            and (turn := self._conversations.turn_of(job.body, facts.prompt))
+        ):
+            job._turn, event.session, event.shared_tokens, event.warm_host = turn, turn.session, turn.shared_tokens, turn.host
+        return event
+
+    def _is_slow(self, job: InFlightRequest, ttft_s: float | None, latency_s: float) -> bool:
+        """Return whether a stream has missed its TTFT or TPOT objective; other answers have no first token to time."""
+        config, tier = self._runner.scheduler.config, job.facts.tier
+        if ttft_s is None or not job.facts.stream:
+            return False
+        return not meets_token_objectives(ttft_s, latency_s, job.tokens, config.ttft_s[tier], config.tpot_s[tier])
 
     def _serve(self, job: InFlightRequest, sink: ResponseWriter, response: Response) -> Awaitable[str]:
         """Execute the scheduler's assignments until the request has ended."""
@@ -248,6 +270,8 @@ class CompletionsHandler:
         while True:
             kind, *rest = await job.wait_for_assignment()
             executions = job.executions
+            if job._turn:
+                job._turn.host = rest[0] if kind == PEER else ""
             if kind == LOCAL:
                 outcome = await self._engine_client.run(job, sink, self._runner.clock.now)
             elif kind == PEER:

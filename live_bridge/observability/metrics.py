@@ -142,6 +142,11 @@ class NodeMetrics:
         self._offers = self._counter(
             "wwwserve_offers", "Offers of work by direction and answer.", {"direction": ("sent", "received"), "result": ANSWERS}
         )
+        self._quotes = self._counter(
+            "wwwserve_quotes",
+            "Answers of peers that were asked for a quote; late and invalid ones are ignored.",
+            {"result": ("quoted", "declined", "late", "invalid", "unsupported")},
+        )
         self._decisions = self._counter("wwwserve_policy_decisions", "Decisions by source.", {"controller": CONTROLLERS})
         self._duels = self._counter(
             "wwwserve_duels", "Duels of this node's requests by result.", {"result": ("settled", "undecided", "cancelled")}
@@ -243,6 +248,9 @@ class NodeMetrics:
     def retry(self, after: str) -> None:
         """Count a retry; `after` is where the first execution failed, local or peer."""
         self._retries[(after,)] += 1
+
+    def quote(self, result: str) -> None:
+        self._quotes[(result,)] += 1
 
     def offer(self, direction: str, result: str) -> None:
         """Count an offer: direction sent or received, result one of ANSWERS."""

@@ -247,11 +247,13 @@ class NodeStatus:
         """Record an own request that was delegated to a peer."""
         self._history.flow(self._runner.me, executor, "copy" if job_id.endswith(DUPLICATE_SUFFIX) else "user")
 
-    def ended(self, outcome: str, latency_s: float, tier: int, executor: str, model: str = "", tokens: int = 0) -> None:
+    def ended(
+        self, outcome: str, latency_s: float, tier: int, executor: str, model: str = "", tokens: int = 0, *, is_slow: bool = False
+    ) -> None:
         """Record the end of an own request of a service tier; `executor` is empty for local or failed ones."""
         self._history.ended(model, tokens, is_failed=outcome in FAILURES)
         config = self._runner.scheduler.config
-        late = latency_s > config.slo_s[tier]
+        late = is_slow or latency_s > config.slo_s[tier]
         if outcome == "success":
             self._history.latency(latency_s)
             self._delegated += executor not in {config.me, ""}

@@ -181,6 +181,14 @@ class PeerUnavailableError(OSError):
     """A peer did not answer, or its response is not authentic; the text names the peer and the reason."""
 
 
+class _UnsignedError(PeerUnavailableError):
+    """An answer without the peer's signature, such as the 404 of an earlier version."""
+
+    def __init__(self, text: str, status: int) -> None:
+        super().__init__(text)
+        self.status = status
+
+
 class ClockError(PeerUnavailableError):
     """A peer rejects messages, and its clock differs from this node's by more than signatures last."""
 
@@ -240,7 +248,7 @@ class PeerClient:
                     f"this host's clock differs by {lead_s:+.0f} s from that of {self._address_of(peer)}, and "
                     f"peers.signature_ttl_s allows {most_s:g} s; synchronise both by NTP"
                 )
-            raise PeerUnavailableError(f"peer {peer[:8]}: {path}: the answer ({reply.status}) is not signed by it")
+            raise _UnsignedError(f"peer {peer[:8]}: {path}: the answer ({reply.status}) is not signed by it", reply.status)
         return reply.status, answer
 
     async def stream(

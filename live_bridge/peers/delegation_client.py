@@ -39,7 +39,7 @@ from live_bridge.ledger.wallet import Escrow, Wallet, escrow_proof
 from live_bridge.peers.client import PeerClient, PeerUnavailableError
 from live_bridge.peers.delegation_server import RESERVATION_S, RESERVATION_WALL_S
 from live_bridge.peers.framing import DEADLINE, Deadline, Decoder, Delivery, ErrorFrame, FrameError, Head, billable_tokens
-from live_bridge.scheduler.events import AbandonPeer, Answer, OfferAnswered, PeerUnresponsive, SendOffer
+from live_bridge.scheduler.events import AbandonPeer, Answer, Details, OfferAnswered, PeerUnresponsive, SendOffer
 from live_bridge.scheduler.state_machine import DUPLICATE_SUFFIX
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.engine_model import BLOCK_TOKENS
@@ -115,11 +115,25 @@ class DelegationClient:
 
     async def _answer(self, job: InFlightRequest, peer: str) -> Answer:
         runner = self._runner
-        if job._is_pinned or not self._serves(peer, job.facts.model):
+        if not self._may_go_to(job, peer):
             return "declined"
         if job.path == EMBEDDINGS and job.id.endswith(DUPLICATE_SUFFIX):
             return "declined"  # no duel: judges compare texts
-        message = {
+        patience_s = max(runner.clock.to_wall_seconds(runner.terms.offer_timeout_s), 0.25)
+        try:
+            status, answer = await self._peer_client.call(peer, OFFER, self._describe(job, peer, is_offer=True), patience_s)
+        except PeerUnavailableError:
+            return "timeout"
+        if status != 200 or not isinstance(answer, dict):
+            return "declined"
+        return "accepted" if answer.get("accept") is True else "busy" if answer.get("busy") is True else "declined"
+
+    def _may_go_to(self, job: InFlightRequest, peer: str) -> bool:
+        return not job._is_pinned and self._serves(peer, job.facts.model)
+
+    def _describe(self, job: InFlightRequest, peer: str, *, is_offer: bool = False) -> dict[str, object]:
+        """Describe a request for a quote or an offer. Only its executors learn which conversation it belongs to."""
+        message: dict[str, object] = {
             "id": job.id,
             "service_tier": TIER_NAMES[job.facts.tier],
             "prompt_tokens": job.facts.prompt,
@@ -129,14 +143,13 @@ class DelegationClient:
             "remaining_s": self._remaining_s(job),
             "model": job.facts.model,
         }
-        patience_s = max(runner.clock.to_wall_seconds(runner.terms.offer_timeout_s), 0.25)
-        try:
-            status, answer = await self._peer_client.call(peer, OFFER, message, patience_s)
-        except PeerUnavailableError:
-            return "timeout"
-        if status != 200 or not isinstance(answer, dict):
-            return "declined"
-        return "accepted" if answer.get("accept") is True else "busy" if answer.get("busy") is True else "declined"
+        if self._runner.terms.quote_peers:
+            config, tier, turn = self._runner.scheduler.config, job.facts.tier, job._turn
+            details = Details(max(config.slo_s[tier] - self._remaining_s(job), 0.0), config.ttft_s[tier], config.tpot_s[tier])
+            if turn and (is_offer or turn.host == peer):
+                details = details._replace(session=turn.session, shared_tokens=turn.shared_tokens if turn.host == peer else 0)
+            message |= details._asdict()
+        return message
 
     def _remaining_s(self, job: InFlightRequest) -> float:
         """Return the market seconds until a request's deadline; without one, a peer gets the whole time of the tier."""

@@ -20,7 +20,7 @@ from live_bridge.ledger.transactions import Hold
 from live_bridge.ledger.wallet import Wallet, verify_duel_result, verify_escrow
 from live_bridge.peers.framing import DEADLINE, Encoder, is_header
 from live_bridge.peers.signing import SignedRequest
-from live_bridge.scheduler.events import Accept, DuelFinished, OfferReceived, RequestFinished, WorkReceived
+from live_bridge.scheduler.events import Accept, Details, DuelFinished, OfferReceived, RequestFinished, WorkReceived
 from wwwserve.market import provider
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.engine_model import BLOCK_TOKENS
@@ -48,6 +48,7 @@ class Offer(NamedTuple):
     max_tokens: int  # maximum length of the answer, which the price covers
     body_bytes: int
     model: str = ""
+    details: Details = Details()
 
 
 class Reservation(NamedTuple):
@@ -165,7 +166,9 @@ class DelegationServer:
         size = offer.prompt_tokens, offer.forecast_tokens
         is_only_here = purpose == "work" and self._is_only_here(origin, offer.model)
         answer = runner.dispatch(
-            OfferReceived(offer.id, origin, offer.tier, *size, offer.remaining_s, purpose == "judge", is_only_here)
+            OfferReceived(
+                offer.id, origin, offer.tier, *size, offer.remaining_s, purpose == "judge", is_only_here, list(offer.details)
+            )
         )
         if Accept(offer.id) not in answer:
             return False
@@ -369,9 +372,19 @@ def offer_of(message: SignedRequest) -> Offer | None:
             mine = work_id.startswith(f"{message.sender[:12]}.") and len(work_id) <= 64
             if not mine or tier not in TIER_NAMES or not isinstance(most, int) or not isinstance(size, int):
                 return None
+            details = Details._make(more.get(name, 0) for name in Details._fields)
+            if not _is_valid(details):
+                return None
             if min(prompt, forecast, most) >= 1 and max(prompt, forecast, most) <= MOST_TOKENS and size >= 0 and -1e9 < left < 1e9:
-                return Offer(work_id, TIER_NAMES.index(tier), prompt, forecast, float(left), most, size, str(more.get("model", "")))
+                return Offer(
+                    work_id, TIER_NAMES.index(tier), prompt, forecast, float(left), most, size, str(more.get("model", "")), details
+                )
     return None
+
+
+def _is_valid(details: Details) -> bool:
+    are_numbers = all(type(value) in {int, float} and 0 <= value < 2**53 for value in details)
+    return are_numbers and all(type(count) is int for count in (details.session, details.shared_tokens))
 
 
 def _facts(request: Request, offer: Offer) -> RequestInfo | str:

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cache
 from operator import attrgetter
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 Answer = Literal["accepted", "declined", "timeout", "busy"]
 """Busy: the peer takes such work as soon as it has a free place."""
@@ -42,6 +42,47 @@ class RequestArrived:
     peers: list[str] = field(default_factory=list)  # that serve its model, if this node's engine does not
     client: str = ""  # pseudonym of its API key; requests of different ones share their tier fairly
     is_patient: bool = False  # nobody has asked for a deadline: the target of its tier guides routing, and never ends it
+    session: int = 0  # its conversation; 0 = none
+    shared_tokens: int = 0  # of its prompt, which the turn before had too
+    warm_host: str = ""  # the peer that executed that turn; empty = this node
+
+
+class Details(NamedTuple):
+    """What an origin tells a peer about a request beside its size, in a market with quotes; 0 = none."""
+
+    age_s: float = 0.0
+    ttft_slo_s: float = 0.0
+    tpot_slo_s: float = 0.0
+    session: int = 0
+    shared_tokens: int = 0  # only for the host of the turn before
+
+
+@dataclass(slots=True)
+class QuoteRequested:
+    """A peer asks what a request would cost here; the answer is `Quote`."""
+
+    request: str
+    tier: int
+    prompt_tokens: int
+    forecast_tokens: int
+    remaining_s: float
+    details: list[Any]  # the fields of Details
+
+
+@dataclass(slots=True)
+class QuotesReceived:
+    """The peers of `AskQuotes` have answered, or their time is over."""
+
+    request: str
+    costs: list[float | None]  # in the order of the peers; None = no quote; CANNOT_QUOTE as in market/quotes.py
+
+
+@dataclass(slots=True)
+class QuoteFunctionLoaded:
+    """A policy has brought its quote function."""
+
+    weights: list[float]
+    function: str  # a user's, as user_quote.py names it; empty = the built-in one
 
 
 @dataclass(slots=True)
@@ -56,6 +97,7 @@ class OfferReceived:
     remaining_s: float
     is_vote: bool
     is_only_here: bool = False  # this node serves its model, and the origin does not
+    details: list[Any] = field(default_factory=list)  # the fields of Details
 
 
 @dataclass(slots=True)
@@ -222,7 +264,7 @@ class DuelFinished:
 Event = (
     RequestArrived | OfferReceived | WorkReceived | OfferAnswered | ExecutorFailed | RequestFinished
     | EngineLoad | EngineSize | EngineMeasured | MetricsStale | EngineDown | EngineUp | Tick
-    | PolicyQueried | PolicyDecided | FallbackActive
+    | PolicyQueried | PolicyDecided | FallbackActive | QuoteRequested | QuotesReceived | QuoteFunctionLoaded
     | GossipRound | PeersUpdated | PeersHeard | PeerUnresponsive | PeerLeaving | PeerEvicted
     | BalancesUpdated | VoteReceived | DuelFinished | Message
 )  # fmt: skip
@@ -248,6 +290,18 @@ class Reject:
     request: str
     reason: str
     retry_s: float
+
+
+@dataclass(slots=True)
+class AskQuotes:
+    request: str
+    peers: list[str]
+
+
+@dataclass(slots=True)
+class Quote:
+    request: str
+    cost: float | None  # None = this node would decline it
 
 
 @dataclass(slots=True)
@@ -350,7 +404,7 @@ class Ignored:
 
 
 Command = (
-    RunLocally | Fail | Reject | SendOffer | SendWork | Accept | Decline | AbandonPeer
+    RunLocally | Fail | Reject | AskQuotes | Quote | SendOffer | SendWork | Accept | Decline | AbandonPeer
     | StartDuel | CancelDuplicate | RequestVote | SettleDuel | CancelDuel
     | MoveStake | SendGossip | PeerLost | Ignored | Message
 )  # fmt: skip

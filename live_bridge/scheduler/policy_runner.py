@@ -192,14 +192,14 @@ def load_policy(name: str, decision_interval_s: float, seed: int) -> LoadedPolic
     folder = folder_of(name)
     if folder is not None:
         check_policy_files(folder)
-    if ":" in name and not name.startswith("constant:") and "" not in sys.path:
+    if ":" in name and "" not in sys.path:
         sys.path.append("")  # MODULE:CLASS in the current folder; last, so that its files hide no installed module
     try:
         found = load(name, seed=seed)
     except (OSError, MemoryError, RecursionError, *ORT_ERRORS) as error:
         reason = str(error).partition("\n")[0][:300]
         raise PolicyError(f"policy: {name} cannot be used: {type(error).__name__}: {reason}; export it again") from None
-    if found.name in MARKETS_ONLY:
+    if found.dispatch != "market":
         raise PolicyError(f"policy: {found.name} is a central scheduler; a node can use paper, local_only or a trained policy")
     found.policy.reset(decision_interval_s)
     return found

@@ -18,12 +18,16 @@ from live_bridge.scheduler.events import EVENTS, MESSAGES, PolicyDecided, Policy
 from live_bridge.scheduler.policy_runner import ask, load_policy
 from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
 from live_bridge.scheduler.tables import EngineLoadEstimate, FairQueue, PeerTable
+from live_bridge.scheduler.user_quote import NamedQuote, register
+from wwwserve.agents.policies.policy import Policy
+from wwwserve.market.jit import allocate_records
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.profile import EngineProfile
+from wwwserve.market.quotes import QUOTER, REPUTATION
 from wwwserve.market.tables import World
 
 FORMAT = 9
-STATE = (Scheduler, FairQueue, SchedulerConfig, MarketConfig, EngineProfile, World, PeerTable, EngineLoadEstimate)
+STATE = (Scheduler, FairQueue, SchedulerConfig, MarketConfig, EngineProfile, World, PeerTable, EngineLoadEstimate, NamedQuote)
 """Classes in the state of a scheduler, besides records."""
 
 
@@ -116,6 +120,17 @@ def load(dumped: list[Any], classes: tuple[type, ...]) -> Any:
     return make(0)
 
 
+def _upgrade(scheduler: Scheduler) -> None:
+    """Add what the state of release 0.2.0 lacks: it has no quotes, conversations or token objectives."""
+    world = scheduler.world
+    if not hasattr(world, "quoter"):
+        scheduler.config = SchedulerConfig(*scheduler.config)
+        world.terms[0].quote_peers = 0
+        vars(world).update(quoter=allocate_records(QUOTER, 1), reputation=allocate_records(REPUTATION, len(world.row)))
+        for request in world.request:
+            request.bidders = request.session = request.shared_tokens = 0
+
+
 class PolicyReplayer:
     """A policy that repeats its recorded queries."""
 
@@ -126,17 +141,23 @@ class PolicyReplayer:
         """
         self._as_then = name, head["decision_interval_s"], head["seed"]
         self._loads, state = asked
-        self._policy = load_policy(*self._as_then).policy
+        self._policy = self._load(scheduler)
         self._chosen: list[int] | None = None
         if scheduler.seen[0].size:  # repeat the latest query: its decision may still follow
             if type(state) is type(getattr(self._policy, "state", None)):  # otherwise the state belongs to another kind of policy
                 cast(Any, self._policy).state = state
             self.asked(self._loads, scheduler)
 
+    def _load(self, scheduler: Scheduler) -> Policy:
+        loaded = load_policy(*self._as_then)
+        loaded.adapt(scheduler.config.terms)
+        register(loaded.quote.function)
+        return loaded.policy
+
     def asked(self, loads: int, scheduler: Scheduler) -> None:
         """Query the policy; where the node had reloaded it, restart its random numbers."""
         if loads != self._loads:
-            self._loads, self._policy = loads, load_policy(*self._as_then).policy
+            self._loads, self._policy = loads, self._load(scheduler)
         action = ask(self._policy, *scheduler.seen).action
         self._chosen = None if action is None else list(action)
 
@@ -158,6 +179,7 @@ def replay(lines: Iterator[Any], source: str, policy: str | None = None) -> Repl
         found = head.get("format") if isinstance(head, dict) else None
         raise UserError(f"{source}: must be an event log of format {FORMAT}, got {found}; replay it with the version that wrote it")
     scheduler, asked = load(head["state"], STATE)
+    _upgrade(scheduler)
     witness = PolicyReplayer(policy, head, scheduler, asked) if policy else None
     events = decisions = 0
     for number, line in enumerate(lines, 2):

@@ -12,7 +12,8 @@ import numpy as np
 
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.tables import SELF, EngineLoadEstimate, FairQueue, PeerTable, dequeue, drop_late, push_fairly
-from wwwserve.market import membership, protocol, provider, selection
+from live_bridge.scheduler.user_quote import NamedQuote
+from wwwserve.market import membership, protocol, provider, quotes, selection
 from wwwserve.market.action import MASK_SIZE, TIERS
 from wwwserve.market.duel import ABSTAIN, DUEL, FOR_A, FOR_B, PENDING
 from wwwserve.market.engine_model import BLOCK_TOKENS
@@ -82,6 +83,8 @@ class SchedulerConfig(NamedTuple):
     key: int  # seed of all random numbers
     incarnation: int  # increases with every start of the node
     max_waiting: int | None = None  # waiting requests of a tier and more urgent ones; None = reject nothing, as the simulator
+    ttft_s: tuple[float, ...] = (0.0,) * TIERS  # further objectives by service tier; 0 = none
+    tpot_s: tuple[float, ...] = (0.0,) * TIERS
 
 
 class Scheduler:
@@ -102,6 +105,8 @@ class Scheduler:
             "profile": profile_record(config.profile),
             "engine": [],
             "row": allocate_records(MEMBER, 1),
+            "reputation": allocate_records(quotes.REPUTATION, 1),
+            "quoter": allocate_records(quotes.QUOTER, 1),
         }
         empty = {"request": [], "event": [], "duel": [], "delay": [0.0]}
         self.world = w = World(setting=limits, terms=terms, net=network, account=allocate_records(ACCOUNT, 1), **own, **empty)
@@ -141,6 +146,13 @@ class Scheduler:
                 out += self._arrive(event, now)
             case on.RequestFinished():
                 out += self._finish(event.request, event.answered, event.latency_s, event.tokens, now)
+            case on.QuoteRequested():
+                out.append(self._quote(event, now))
+            case on.QuotesReceived(request, costs):
+                out += self._compare_quotes(request, costs, now)
+            case on.QuoteFunctionLoaded(weights, function):
+                quoter = self.world.quoter[SELF]
+                quoter.weights, quoter.function = weights, NamedQuote(function) if function else 0
             case on.OfferReceived():
                 out.append(self._consider(event, now))
             case on.WorkReceived(request):
@@ -264,6 +276,11 @@ class Scheduler:
     def _arrive(self, event: on.RequestArrived, now: float) -> list[on.Command]:
         tier, size = event.tier, (event.prompt_tokens, event.forecast_tokens)
         r = self._open(event.request, SELF, tier, size, now, self.config.slo_s[tier])
+        record = self.world.request[r]
+        record.ttft_slo_s, record.tpot_slo_s = self.config.ttft_s[tier], self.config.tpot_s[tier]
+        if event.session:
+            record.session, record.warm_host = event.session, self.peers.index.get(event.warm_host or self.config.me, NONE)
+            record.shared_tokens = 0 if record.warm_host == NONE else event.shared_tokens
         if event.is_patient:
             self._patient = self._patient or {}
             self._patient[r] = None
@@ -271,7 +288,7 @@ class Scheduler:
         if event.peers:
             if self._is_full(tier):
                 return [self._reject(r)]
-            self._only_at[r], record = event.peers, self.world.request[r]
+            self._only_at[r] = event.peers
             record.excluded[0], record.excluded_count, record.offered_s = SELF, 1, now
             return self._offer_by_model(r, now)
         if event.client:
@@ -362,6 +379,15 @@ class Scheduler:
         record.excluded_count += 1
         return [on.SendOffer(self._ids[r], self.peers.ids[candidates[drawn]], self.price(r))]
 
+    def _compare_quotes(self, request: str, costs: list[float | None], now: float) -> list[on.Command]:
+        r = self.slots.get(request)
+        if r is None or (record := self.world.request[r]).state != OFFERED or record.asked or record.bidders != len(costs):
+            return [on.Ignored("answer_without_offer")]
+        record.quote[: len(costs)] = [quotes.NO_QUOTE if cost is None else cost for cost in costs]
+        self.engine.list_running()
+        protocol.quotes_received(self.world, SELF, r, now)
+        return self._queued(r, now)
+
     def _offer_answered(self, request: str, peer: str, answer: on.Answer, now: float) -> list[on.Command]:
         r, index = self.slots.get(request), self.peers.index.get(peer)
         if r is None or self.world.request[r].state != OFFERED:
@@ -399,6 +425,8 @@ class Scheduler:
         if r is None or self.world.request[r].state not in {REMOTE, RUNNING} or self.world.request[r].origin != SELF:
             return [on.Ignored("failure_without_work")]
         out = self._cancel_duel(r)
+        if self.world.request[r].state == REMOTE:
+            protocol.judge_quote(self.world, SELF, self.world.request[r], True, now)
         self._remove(r)
         if r in self._only_at:
             if refused:
@@ -456,12 +484,29 @@ class Scheduler:
                 out.append(on.CancelDuel(self._duels.pop(record.duel)))
         elif record.duel != NONE:
             out = self._cancel_duel(r)
+        if was_remote and not answered and latency_s > self.config.slo_s[record.tier]:
+            protocol.judge_quote(self.world, SELF, record, True, now)
         self._close(r)
         if not was_remote and node.queue_head != NONE:
             protocol.admit_to_engine(self.world, SELF, now)
         return out
 
     # -- work for peers
+
+    def _add_details(self, r: int, details: on.Details) -> None:
+        record = self.world.request[r]
+        record.ttft_slo_s, record.tpot_slo_s = details.ttft_slo_s, details.tpot_slo_s
+        record.session, record.shared_tokens, record.warm_host = details.session, details.shared_tokens, SELF
+
+    def _quote(self, asked: on.QuoteRequested, now: float) -> on.Command:
+        details = on.Details(*asked.details)
+        r = self._open(asked.request, NONE, asked.tier, (asked.prompt_tokens, asked.forecast_tokens), now, asked.remaining_s)
+        self._add_details(r, details)
+        self.world.request[r].arrival_s -= details.age_s
+        self.engine.list_running()
+        cost = quotes.quote(self.world, SELF, self.world.request[r], now)
+        self._close(r)
+        return on.Quote(asked.request, cost if cost < quotes.NO_QUOTE else None)
 
     def _consider(self, offer: on.OfferReceived, now: float) -> on.Command:
         """Handle a peer's offer. Judges are drawn by stake, so a provider with stake has agreed to vote."""
@@ -471,7 +516,8 @@ class Scheduler:
         remaining_s = offer.remaining_s if offer.is_vote else min(offer.remaining_s, slo_s)
         r = self._open(offer.request, origin, offer.tier, (offer.prompt_tokens, offer.forecast_tokens), now, remaining_s)
         w, node = self.world, self.node
-        if w.terms[0].most_losses > 0.0:
+        self._add_details(r, on.Details(*offer.details))
+        if w.terms[0].most_losses > 0.0 or w.terms[0].quote_peers > 0:
             self.engine.list_running()
         may_vote = node.online == 1 and not self.engine.is_down
         taken = may_vote if offer.is_vote else protocol.consider_offer(w, SELF, r, now)
@@ -609,6 +655,8 @@ class Scheduler:
                 out.append(on.RunLocally(self._ids[r]))
             elif kind == protocol.GIVE_UP:
                 out.append(on.Fail(self._ids[r], TOO_LATE))
+            elif kind == protocol.ASK_QUOTES:
+                out.append(on.AskQuotes(self._ids[r], [ids[index] for index in w.request[r].bidder[: w.request[r].bidders]]))
             elif kind == protocol.OFFER:
                 if r not in self._ids:
                     out.append(self._begin_duel(r))

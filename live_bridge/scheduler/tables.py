@@ -6,13 +6,14 @@ import string
 from collections.abc import Container, Sequence
 from typing import Any
 
-from wwwserve.market import linked_list, membership
+from wwwserve.market import linked_list, membership, prefix_cache
 from wwwserve.market.engine_model import ENGINE, NEVER, blocks_for, decode_s, estimate_completion_s, reset_engine
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.ledger import ACCOUNT
 from wwwserve.market.market_config import MarketConfig, to_record
 from wwwserve.market.membership import MEMBER
 from wwwserve.market.queues import NONE, QUEUED, RETURNING, count_queued, drop_queue, push_queue
+from wwwserve.market.quotes import REPUTATION
 from wwwserve.market.tables import World
 
 SELF = 0
@@ -53,13 +54,20 @@ class EngineLoadEstimate:
     def started(self, r: int) -> None:
         """Add request r, which was sent to the engine; the record counts it already."""
         self.running[r] = None
-        self._world.request[r].generated = 0
+        request = self._world.request[r]
+        request.generated = 0
+        if request.shared_tokens:
+            prefix_cache.take(self.record, request.session)
         self._peak = max(self._peak, len(self.running))
         self._is_sum = self._is_sum and self.record.waiting == 0
 
     def ended(self, r: int) -> None:
         """Remove request r, which has left the engine."""
         del self.running[r]
+        request = self._world.request[r]
+        if request.session:
+            prefix_cache.evict(self.record, self.record.blocks_used, self.profile.kv_blocks)
+            prefix_cache.store(self.record, request.session, blocks_for(request.prompt_tokens + int(request.generated)))
         if self._is_sum:
             self._subtract(r)
         else:
@@ -147,6 +155,7 @@ class EngineLoadEstimate:
 
     def set_down(self, is_down: bool) -> None:
         self.is_down = is_down
+        self.record.cache_entries = self.record.cache_blocks = 0  # it may have restarted
         self.refresh()
 
 
@@ -177,6 +186,7 @@ class PeerTable:
             index = len(self.ids)
             self.ids.append(peer)
             w.row.extend(allocate_records(MEMBER, 1))
+            w.reputation.extend(allocate_records(REPUTATION, 1))
             w.account.extend(allocate_records(ACCOUNT, 1))
             w.row[index].status = membership.DEAD
             w.setting[0].providers = len(self.ids)
@@ -256,6 +266,7 @@ class PeerTable:
         self._world.row[index] = allocate_records(MEMBER, 1)[0]
         self._world.row[index].status = membership.DEAD
         self._world.account[index] = allocate_records(ACCOUNT, 1)[0]
+        self._world.reputation[index] = allocate_records(REPUTATION, 1)[0]
         self._free.append(index)
 
     def with_status(self, status: int) -> list[str]:

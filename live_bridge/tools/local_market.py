@@ -49,9 +49,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--duration", type=float, default=0.0, metavar="S", help="wall-clock seconds; 0 = until Ctrl-C (default: 0)"
     )
-    parser.add_argument(
-        "--policy", default="policies_trained/ppo_wwwserve", metavar="NAME", help="default: policies_trained/ppo_wwwserve"
-    )
+    parser.add_argument("--policy", default="ppo_general", metavar="NAME", help="default: ppo_general")
     parser.add_argument(
         "--data-dir", type=Path, metavar="FOLDER", help="keeps configs, logs and ledger (default: a temporary folder)"
     )

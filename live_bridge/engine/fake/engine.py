@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from live_bridge.clock import Clock
 from live_bridge.engine.adapters import EngineLoad
+from live_bridge.engine.conversations import Turn
 from wwwserve.market import engine_model
 from wwwserve.market.decoding import abort
 from wwwserve.market.jit import record_class
@@ -49,6 +50,7 @@ class Submission:
         self.jobs = [FakeSequence(size, entry_s, self) for size in sizes]
         self.left = len(self.jobs)  # unfinished sequences
         self.watched = watched
+        self.turn: Turn | None = None
         self._changed = False
         self._waiter: asyncio.Future[None] | None = None
 
@@ -95,13 +97,14 @@ class FakeEngine:
         engine_model.reset_engine(self._record, clock.now())
         self._timer: asyncio.TimerHandle | None = None
 
-    def submit(self, sizes: Sequence[Size], watched: bool) -> Submission:
+    def submit(self, sizes: Sequence[Size], watched: bool, turn: Turn | None = None) -> Submission:
         """Submit the choices of one request; each must fit into the KV cache."""
         capacity = engine_model.BLOCK_TOKENS * self.profile.kv_blocks
         for size in sizes:
             if size.prompt < 1 or size.output < 1 or size.prompt + size.output > capacity:
                 raise ValueError(f"{size}: prompt and output must be > 0 and fit in {capacity} tokens of KV cache together")
         ticket = Submission(sizes, self._clock.now() + self.profile.http_overhead_s, watched)
+        ticket.turn = turn
         self._coming.extend(ticket.jobs)
         self._settle()
         return ticket
@@ -153,6 +156,8 @@ class FakeEngine:
             self._requests.append(self._kind())
         request = self._requests[job.index]
         request.prompt_tokens, request.output_tokens, request.forecast_tokens = job.size
+        turn = job.ticket.turn
+        request.session, request.shared_tokens = (turn.session, turn.shared_tokens) if turn else (0, 0)
         self._jobs[job.index] = job
         if job.ticket.watched:
             self._watched.add(job)

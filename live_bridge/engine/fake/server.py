@@ -17,6 +17,7 @@ import uvloop
 
 from live_bridge.clock import Clock
 from live_bridge.config import load_profile
+from live_bridge.engine.conversations import Conversations
 from live_bridge.engine.fake.engine import FakeEngine, FakeSequence, Size, Submission
 from live_bridge.engine.fake.requests import BadRequest, CompletionRequest, parse_completion_request, parse_input
 from live_bridge.engine.fake.responses import (
@@ -65,6 +66,7 @@ class FakeEngineServer:
         fail_rate        share of answers that break off with an error, before the first token or behind any other
         """
         self.engine = FakeEngine(profile, clock)
+        self._conversations = Conversations()  # for the prefix cache
         self.model = model
         self.context_tokens = BLOCK_TOKENS * profile.kv_blocks
         self._mark = quality_tag(profile.quality)
@@ -150,7 +152,8 @@ class FakeEngineServer:
         if self._fail_rate > 0.0 and self._draw.random() < self._fail_rate:
             fails_at = float(self._draw.integers(sizes[0].output))
         await self._awake.wait()
-        ticket = self.engine.submit(sizes, watched=asked.stream or fails_at < math.inf)
+        turn = self._conversations.turn_of(request.body, asked.prompts[0])
+        ticket = self.engine.submit(sizes, watched=asked.stream or fails_at < math.inf, turn=turn)
         usage = usage_of(sum(asked.prompts), sum(size.output for size in sizes))
         try:
             if asked.stream:

@@ -1,0 +1,196 @@
+"""Sends the same requests through nodes and through vllm-router to the same engines.
+
+python -m benchmarks.routing                  four unequal fake engines
+python -m benchmarks.routing --engines vllm   two vLLM servers with SmolLM2-135M-Instruct
+
+All requests go to one address. The nodes have default settings, apart from `market=pool` and the objectives.
+"""
+
+import argparse
+import asyncio
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import AsyncExitStack
+from itertools import product
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import aiohttp
+import numpy as np
+import orjson
+
+from benchmarks.gateway import servers
+from benchmarks.live import engines
+from live_bridge.http.client import HttpClient
+from live_bridge.tools.local_cluster import reserve_ports
+from wwwserve.agents.atomic_io import write_results
+from wwwserve.agents.benchmark.reports import markdown
+from wwwserve.agents.git_info import source
+from wwwserve.conf import ConfigError
+
+MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
+PROFILES = ("l40s_qwen3_8b", "a100_qwen3_8b", "rtx6000ada_qwen3_8b", "h100_qwen3_8b")
+ROUTERS = ("round_robin", "power_of_two", "cache_aware")
+WORDS = ("the", "and", "for", "not", "you", "all", "can", "one", "our", "out", "day", "way", "new", "old", "two", "use")
+"""Each is one token, and with its space the four bytes that a fake engine counts as one."""
+METRICS = {"attainment": "SLO attainment", "latency_s": "mean latency, s", "p95_s": "p95 latency, s", "ttft_s": "mean TTFT, s"}
+
+
+class Users(NamedTuple):
+    """Poisson arrivals of conversations; lengths vary by +-50 %."""
+
+    per_s: float
+    prompt_tokens: int
+    output_tokens: int
+    tier: str | None = None
+    turns: int = 1
+
+
+SLO_S = {"fake": {"priority": 3.0, "flex": 60.0}, "vllm": {"priority": 4.0, "flex": 60.0}}
+WORKLOADS = {
+    "fake": {
+        "plain": [Users(12.0, 1000, 150)],
+        "two tiers": [Users(6.0, 500, 128, "priority"), Users(6.0, 2000, 300, "flex")],
+        "conversations": [Users(2.0, 6000, 80, turns=4)],
+    },
+    "vllm": {
+        "plain": [Users(0.8, 50, 24)],
+        "two tiers": [Users(0.5, 20, 16, "priority"), Users(0.4, 120, 48, "flex")],
+        "conversations": [Users(0.2, 400, 8, turns=4)],
+    },
+}
+
+
+async def _ask(http: aiohttp.ClientSession, url: str, body: Mapping[str, Any]) -> tuple[float, float]:
+    """Stream an answer; returns the seconds to its first token and to its end, or NaN for a request that fails."""
+    sent_s, first_s, line = time.perf_counter(), np.nan, b""
+    async with http.post(f"{url}/v1/chat/completions", json=body) as response:
+        async for read in response.content:
+            line = read.strip() or line
+            if (
+                np.isnan(first_s)
+                and line.startswith(b"data: {")
+                and any(
+                    one["delta"].get("content") or one.get("finish_reason") for one in orjson.loads(line[6:]).get("choices", ())
+                )
+            ):
+                first_s = time.perf_counter() - sent_s
+    return (first_s, time.perf_counter() - sent_s) if line == b"data: [DONE]" else (np.nan, np.nan)
+
+
+async def play(url: str, workload: Sequence[Users], slo_s: Mapping[str, float], seconds: float, seed: int) -> dict[str, float]:
+    """Send a workload. Times and lengths follow from the seed; the words are new, so that no run warms a cache for the next."""
+    random, fresh = np.random.default_rng(seed), np.random.default_rng()
+    answers: list[tuple[float, float, float]] = []
+
+    def say(role: str, tokens: int) -> dict[str, str]:
+        return {"role": role, "content": " ".join(fresh.choice(WORDS, tokens).tolist())}
+
+    async def converse(users: Users, start_s: float, prompt: float, output: float) -> None:
+        await asyncio.sleep(start_s)
+        messages, tokens = [say("user", int(prompt * users.prompt_tokens))], int(output * users.output_tokens)
+        body = {"model": "m", "messages": messages, "max_tokens": tokens, "ignore_eos": True, "stream": True}
+        for turn in range(users.turns):
+            await asyncio.sleep(1.0 if turn else 0.0)
+            times_s = await _ask(http, url, body | ({"service_tier": users.tier} if users.tier else {}))
+            answers.append((*times_s, slo_s[users.tier or "flex"]))
+            messages += [say("assistant", tokens), say("user", users.prompt_tokens // 20)]
+
+    async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)) as http, asyncio.TaskGroup() as group:
+        for users in workload:
+            for start_s in random.uniform(0.0, seconds, max(1, round(users.per_s * seconds))):
+                group.create_task(converse(users, start_s, *random.uniform(0.5, 1.5, 2)))
+    ttft_s, latency_s, limit_s = np.array(answers).T
+    return {
+        "requests": len(answers),
+        "failed": int(np.isnan(latency_s).sum()),
+        "attainment": float(np.mean(latency_s <= limit_s)),
+        "latency_s": float(np.nanmean(latency_s)),
+        "p95_s": float(np.nanpercentile(latency_s, 95)),
+        "ttft_s": float(np.nanmean(ttft_s)),
+    }
+
+
+def _start(stack: AsyncExitStack, folder: Path, words: Sequence[str], ready: str) -> str:
+    """Run a server on a free port, which stands for {port} in its command; returns its URL."""
+    [port] = reserve_ports(1)
+    log, url = folder / f"{port}.log", f"http://127.0.0.1:{port}"
+    with log.open("wb") as out:
+        process = subprocess.Popen([word.replace("{port}", str(port)) for word in words], stdout=out, stderr=out)
+    stack.callback(stack.enter_context(process).kill)
+    servers.ready(process, url + ready, log)
+    return url
+
+
+async def _fronts(stack: AsyncExitStack, kind: str, policy: str | None) -> dict[str, str]:
+    """Start the engines, a node for each, and the routers; returns the addresses that take requests."""
+    folder, bridge = Path(stack.enter_context(tempfile.TemporaryDirectory())), [sys.executable, "-m", "live_bridge"]
+    if kind == "fake":
+        fake = [*bridge, "fake-engine", "--model", "m", "--stream-interval", "8", "--port", "{port}", "--profile"]
+        urls = [_start(stack, folder, [*fake, profile], "/health") for profile in PROFILES]
+    else:
+        client, model = await stack.enter_async_context(HttpClient()), engines.download(MODEL)
+        urls = await stack.enter_async_context(engines.serving([model] * 2, engines.INTERPRETER, folder, client, print))
+    settings = [
+        "market=pool",
+        *(f"slo_s.{tier}={limit}" for tier, limit in SLO_S[kind].items()),
+        *([f"policy={policy}"] if policy else []),
+    ]
+    nodes: list[str] = []
+    for url in urls:
+        serve = [*bridge, "serve", "--engine", url, "--listen", "127.0.0.1:{port}", "--data-dir", str(folder / "{port}")]
+        nodes.append(_start(stack, folder, [*serve, *settings, f"join={nodes[:1]}"], "/ready"))
+    fronts = {"nodes": nodes[0]}
+    router = [str(servers.router()), "--worker-urls", *urls, "--host", "127.0.0.1", "--port", "{port}", "--log-level", "error"]
+    for name in ROUTERS:
+        fronts[name] = _start(stack, folder, [*router, "--policy", name, "--prometheus-port", str(reserve_ports(1)[0])], "/health")
+    return fronts
+
+
+async def measure(kind: str, seconds: float, repetitions: int, policy: str | None) -> list[dict[str, Any]]:
+    runs = []
+    async with AsyncExitStack() as stack:
+        fronts = await _fronts(stack, kind, policy)
+        for workload in WORKLOADS[kind].values():  # warms the engines, and the nodes learn their speed
+            await play(fronts["nodes"], workload, SLO_S[kind], seconds / 2, repetitions)
+        for seed, (name, workload), (front, url) in product(range(repetitions), WORKLOADS[kind].items(), fronts.items()):
+            runs.append({"workload": name, "front": front, "seed": seed, **await play(url, workload, SLO_S[kind], seconds, seed)})
+            print(runs[-1], file=sys.stderr)
+    return runs
+
+
+def table(results: Mapping[str, Any]) -> str:
+    """Write the median and the range of the repetitions."""
+    rows, runs = [], results["runs"]
+    for workload, front in dict.fromkeys((run["workload"], run["front"]) for run in runs):
+        values = np.array([[run[key] for key in METRICS] for run in runs if (run["workload"], run["front"]) == (workload, front)])
+        cells = [f"{np.median(one):.2f}" + (f" ({one.min():.2f} to {one.max():.2f})" if len(one) > 1 else "") for one in values.T]
+        rows.append([f"{workload}: {'**nodes**' if front == 'nodes' else f'`{front}`'}", *cells])
+    requests, failed = (sum(run[key] for run in runs) for key in ("requests", "failed"))
+    foot = f"{results['host']}; {servers.ROUTER}; {requests} requests, {failed} failed. `{results['command']}`"
+    return f"{markdown(['workload and router', *METRICS.values()], rows)}\n\n{foot}"
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser("python -m benchmarks.routing", description=(__doc__ or "").partition("\n")[0])
+    parser.add_argument("--engines", choices=WORKLOADS, default="fake")
+    parser.add_argument("--seconds", type=float, default=30.0, help="of arrivals in each run (default: %(default)s)")
+    parser.add_argument("--repetitions", type=int, default=3, help="runs of each workload and router (default: %(default)s)")
+    parser.add_argument("--policy", help="of the nodes (default: theirs)")
+    parser.add_argument("--output", type=Path, default=Path("runs"), help="folder of routing-ENGINES.json (default: %(default)s)")
+    given = parser.parse_args()
+    command = f"{parser.prog} --engines {given.engines} --seconds {given.seconds:g} --repetitions {given.repetitions}"
+    results: dict[str, Any] = {"command": command, "policy": given.policy, "commit": source().commit, "host": engines.host()}
+    try:
+        results["runs"] = asyncio.run(measure(given.engines, given.seconds, given.repetitions, given.policy))
+    except (servers.Missing, ConfigError) as error:
+        parser.exit(2, f"{error}\n")
+    write_results(given.output / f"routing-{given.engines}.json", results)
+    print(table(results))
+
+
+if __name__ == "__main__":
+    main()

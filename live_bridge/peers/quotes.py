@@ -1,0 +1,110 @@
+"""Asks peers what a request would cost them, and answers their questions. A quote shows sizes only, and reserves nothing."""
+
+import asyncio
+import math
+import time
+from dataclasses import dataclass, field
+from functools import lru_cache
+from http import HTTPStatus
+
+from live_bridge.api.auth import TokenBucket
+from live_bridge.api.request import InFlightRequest
+from live_bridge.context import NodeContext
+from live_bridge.http.server import Response
+from live_bridge.peers.client import PeerClient, PeerUnavailableError
+from live_bridge.peers.delegation_client import DelegationClient
+from live_bridge.peers.delegation_server import DelegationServer
+from live_bridge.peers.signing import SignedRequest
+from live_bridge.scheduler.events import AskQuotes, Quote, QuoteRequested, QuotesReceived
+from wwwserve.market.quotes import CANNOT_QUOTE
+
+QUOTE = "/peer/v1/quotes"
+_PER_MINUTE = 6000
+"""Requests for quotes from one peer. An origin that needs more sends plain offers."""
+_AT_ONCE = 32
+"""Own requests whose quotes are under way; the rest of a burst waits, and then gets fresher ones."""
+_LEAST_WAIT_S = 0.25
+"""Wall-clock seconds that a peer has for its quote on an accelerated clock."""
+_ASK_AGAIN_S = 60.0
+"""Wall-clock seconds until a peer that cannot quote is asked again."""
+
+
+@dataclass
+class _Peer:
+    received: TokenBucket = field(default_factory=lambda: TokenBucket(_PER_MINUTE))
+    sent: TokenBucket = field(default_factory=lambda: TokenBucket(_PER_MINUTE))
+    late_s: float = -math.inf  # monotonic time of its last timeout
+    unable_s: float = -math.inf  # and of its last answer that it has no quotes
+
+
+class QuoteExchange:
+    """Both sides of POST /peer/v1/quotes."""
+
+    def __init__(self, node: NodeContext, peer_client: PeerClient, client: DelegationClient, server: DelegationServer) -> None:
+        self._node, self._peer_client, self._client, self._server = node, peer_client, client, server
+        self._peer = lru_cache(node.settings.peers.max_peers)(lambda _id: _Peer())
+        self._turns = asyncio.Semaphore(_AT_ONCE)
+        timeout_s = node.runner.terms.quote_timeout_s
+        self._wait_s = max(node.runner.clock.to_wall_seconds(timeout_s), min(timeout_s, _LEAST_WAIT_S))
+        node.runner.register(AskQuotes, lambda ask: node.spawn(self._ask_all(ask)))
+        node.runner.register(Quote, lambda _: None)  # `answer` sends it
+
+    async def _ask_all(self, ask: AskQuotes) -> None:
+        runner, since_s = self._node.runner, time.monotonic()
+        costs: list[float | None] = [None] * len(ask.peers)
+        try:
+            async with self._turns:
+                if job := runner.jobs.get(ask.request):
+                    costs = await asyncio.gather(*(self._ask(job, peer, since_s) for peer in ask.peers))
+        finally:  # a client waits for this request, even after an internal error
+            if ask.request in runner.jobs:
+                runner.dispatch(QuotesReceived(ask.request, costs))
+
+    async def _ask(self, job: InFlightRequest, peer: str, since_s: float) -> float | None:
+        known, now_s = self._peer(peer), time.monotonic()
+        if not self._client._may_go_to(job, peer) or known.late_s > since_s:
+            return None
+        if now_s < known.unable_s + _ASK_AGAIN_S or known.sent.take(1, now_s):
+            return CANNOT_QUOTE
+        try:
+            async with asyncio.timeout(self._wait_s):
+                status, answer = await self._peer_client.call(peer, QUOTE, self._client._describe(job, peer), self._wait_s)
+        except (TimeoutError, PeerUnavailableError) as error:
+            status, answer = getattr(error, "status", 0), None
+        result, cost = _read(status, answer)
+        self._node.metrics.quote(result)
+        if result == "late":
+            known.late_s = time.monotonic()
+        elif result == "unsupported":
+            known.unable_s = now_s
+        return cost
+
+    async def answer(self, message: SignedRequest, response: Response) -> None:
+        runner, server = self._node.runner, self._server
+        if runner.terms.quote_peers == 0:
+            server.reply(message, response, 404, {"error": "the market of this node has no quotes"})
+        elif not runner.scheduler.peers.is_member(message.sender):
+            server.reply(message, response, 200, {"cost": None})
+        elif self._peer(message.sender).received.take(1, time.monotonic()):
+            server.refuse(message, response, 429, "quote_rate", f"a peer may ask for {_PER_MINUTE} quotes per minute")
+        elif offer := server.new_offer(message, response):
+            cost = None
+            if server._fits(offer) and not self._node.status.draining:
+                size = offer.prompt_tokens, offer.forecast_tokens
+                asked = QuoteRequested(offer.id, offer.tier, *size, offer.remaining_s, list(offer.details))
+                cost = next(command.cost for command in runner.dispatch(asked) if isinstance(command, Quote))
+            server.reply(message, response, 200, {"cost": cost})
+
+
+def _read(status: int, answer: object) -> tuple[str, float | None]:
+    """Classify a peer's answer (status 0: there was none), and return its cost if it counts."""
+    match status, answer:
+        case 0, _:
+            return "late", None
+        case HTTPStatus.NOT_FOUND, _:
+            return "unsupported", CANNOT_QUOTE
+        case (200, {"cost": None}) | (HTTPStatus.TOO_MANY_REQUESTS, _):
+            return "declined", None
+        case 200, {"cost": int() | float() as cost} if not isinstance(cost, bool) and 0.0 <= cost < math.inf:
+            return "quoted", float(cost)
+    return "invalid", None
