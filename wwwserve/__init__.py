@@ -1,7 +1,7 @@
 """An open market of LLM providers: environment, policies, training and evaluation.
 
-`import wwwserve` registers `wwwserve/market-v0` with PettingZoo, and `wwwserve/provider-v0` with Gymnasium. What is listed here is
-imported when it is first used.
+`import wwwserve` registers `wwwserve/market-v1` with PettingZoo, and `wwwserve/provider-v1` with Gymnasium, and their v0.
+What is listed here is imported when it is first used.
 """
 
 import os
@@ -67,7 +67,8 @@ try:
 except ModuleNotFoundError:  # a node needs none
     pass
 else:
-    pettingzoo.register("parallel", "wwwserve/market-v0", "wwwserve.envs.env:parallel_env", kwargs=_V0)
-    pettingzoo.register("aec", "wwwserve/market-v0", "wwwserve.envs.env:env", kwargs=_V0)
-    if "wwwserve/provider-v0" not in gymnasium.registry:
-        gymnasium.register("wwwserve/provider-v0", "wwwserve.agents.training.provider_env:ProviderEnv", kwargs=_V0)
+    for _version, _arguments in (("v0", _V0), ("v1", {"market": "quotes"})):
+        pettingzoo.register("parallel", f"wwwserve/market-{_version}", "wwwserve.envs.env:parallel_env", kwargs=_arguments)
+        pettingzoo.register("aec", f"wwwserve/market-{_version}", "wwwserve.envs.env:env", kwargs=_arguments)
+        if (_name := f"wwwserve/provider-{_version}") not in gymnasium.registry:
+            gymnasium.register(_name, "wwwserve.agents.training.provider_env:ProviderEnv", kwargs=_arguments)

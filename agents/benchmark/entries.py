@@ -72,11 +72,7 @@ def _without_unused(values: Any) -> Any:
 def _world(simulation: Simulation) -> list[Any]:
     """List what results in a market depend on; max_requests and max_duels stand for the slots."""
     env = {key: value for key, value in asdict(simulation.env).items() if key not in {"request_slots", "duel_slots"}}
-    terms = asdict(simulation.market)
-    for key in list(terms)[list(terms).index("most_losses") + 1 :]:  # newer terms at their defaults keep entries of 0.2.0 valid
-        if terms[key] == getattr(type(simulation.market), key):
-            del terms[key]
-    return [env, terms, *_input_digests(simulation)]
+    return [env, asdict(simulation.market), *_input_digests(simulation)]
 
 
 def play(simulation: Settings, policy: "LoadedPolicy", episodes: int) -> dict[str, Any]:

@@ -204,19 +204,20 @@ def _load(name: str, entrant: Entrant, providers: int) -> "LoadedPolicy":
 
 def file_digests(entrant: Entrant) -> list[str]:
     """Digest the files of an entrant's policies: the weights of a trained one, the module of a class."""
-    from wwwserve.agents.policies.registry import CLASS, POLICY_FILE, folder_of
+    from wwwserve.agents.policies.registry import CLASS, POLICY_FILE, folder_of, read_card
 
     names = (entrant.policy, *entrant.overrides)
     files = [folder / POLICY_FILE for folder in map(folder_of, names) if folder]
     files += [Path(str(sys.modules[name.partition(":")[0]].__file__)) for name in names if CLASS.fullmatch(name)]
-    return [hashlib.sha256(file.read_bytes()).hexdigest() for file in files]
+    quotes = [read_card(folder).get("quote_weights") for folder in map(folder_of, names) if folder]
+    return [hashlib.sha256(file.read_bytes()).hexdigest() for file in files] + [digest(one, ()) for one in quotes if one]
 
 
 def _has_class(entrant: Entrant) -> bool:
     """Whether a class takes part: it can load weights from anywhere, so its results are never reused."""
-    from wwwserve.agents.policies.registry import CLASS
+    from wwwserve.agents.policies.registry import CLASS, split_quote
 
-    return any(map(CLASS.fullmatch, (entrant.policy, *entrant.overrides)))
+    return any(CLASS.fullmatch(name) or split_quote(name)[1] for name in (entrant.policy, *entrant.overrides))
 
 
 def _input_digests(simulation: episodes.Simulation) -> list[str]:

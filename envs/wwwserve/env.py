@@ -6,7 +6,7 @@ Providers of LLM services form a decentralised market (WWW.Serve, arXiv 2603.206
 engine, executes requests of others for credits, delegates requests when it is overloaded, stakes credits for the places that it
 commits to others, and loses stake when its answers are late or lose duels. An agent controls one provider.
 
-| Creation           | `import wwwserve; pettingzoo.make("parallel", "wwwserve/market-v0")`              |
+| Creation           | `import wwwserve; pettingzoo.make("parallel", "wwwserve/market-v1")`              |
 |--------------------|-----------------------------------------------------------------------------------|
 | Actions            | Discrete                                                                          |
 | Parallel API       | Yes                                                                               |
@@ -39,6 +39,9 @@ fast hardware. All agents act together; in the AEC interface they act in turn, a
 
 An agent that takes work of one tier alone offers its own work of the others, unless it forwards never.
 
+In v0 these levels are thresholds. In v1 a request goes to the lowest quote, and they are markups: a higher forward level raises the
+cost of keeping a request, and a lower commit level makes quotes rise faster with load. None and never hold in both.
+
 With `actions="flat"` an action is the number 25 * accept + 5 * forward + commit.
 
 The mask has one entry a level, accept first, then forward, then commit (or 125 entries): 1 = possible. It stands in
@@ -64,6 +67,9 @@ An agent's reward of a step is `slo_met` * attained - `slo_missed` * missed + `c
 `token_cost` * tokens executed, with the weights of the scenario's `reward`; `team_share` in [0, 1] blends in the mean over all
 providers, those that are absent and earn 0 included. A request past its deadline is missed at its deadline, not when it ends. The
 agent's info holds the parts, not weighted: `attained` and `missed` (own requests), `wealth` (credits), `energy` (tokens).
+
+v1 also subtracts `latency` * the sum of own requests' latencies over their objectives, where a miss counts 1; the info holds that
+sum as `latency`. The weight defaults to the market's `latency_cost` * (`slo_met` + `slo_missed`) = 0.2.
 
 ### Start
 
@@ -95,7 +101,7 @@ import pettingzoo
 import wwwserve
 
 env = pettingzoo.make(
-    "parallel", "wwwserve/market-v0", scenario="wwwserve", market="wwwserve", decision_interval_s=None, actions="levels",
+    "parallel", "wwwserve/market-v1", scenario="wwwserve", market="quotes", decision_interval_s=None, actions="levels",
     mask="observation", invalid_action="noop", max_cycles=None, render_mode=None,
 )
 observations, infos = env.reset(seed=0)
@@ -127,7 +133,9 @@ sizes them by the demand. A full table biases results and raises a `RuntimeWarni
 
 An id keeps its episodes: the same seed and actions give the same rewards in every release.
 
-* v0 (0.2.0): `fixed_tables=True`. For the episodes that this id had in 0.1.0 (commit 2a9b608), pass
+* v1 (0.3.0): `market="quotes"`: dispatch by quotes, a latency term in the reward, and the engine model validated on GPUs
+* v0 (0.2.0): `market="wwwserve"`, which `wwwserve.parallel_env()` also defaults to, and
+  `fixed_tables=True`. For the episodes that this id had in 0.1.0 (commit 2a9b608), pass
   `market=dataclasses.replace(wwwserve.terms("wwwserve"), most_losses=0)`
 """
 

@@ -7,7 +7,7 @@ from gymnasium.vector import AutoresetMode, VectorEnv
 from gymnasium.vector.utils import batch_space
 from numpy.typing import NDArray
 
-from wwwserve.envs.batch import PART_NAMES, BatchedMarket
+from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.render import FRAMES_PER_S, MODES, Renderer
 from wwwserve.envs.spaces import Levels, noop_where_masked, observation_box
 from wwwserve.market.action import ACTION_NVEC, MASK_SIZE
@@ -89,8 +89,7 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
     def _infos(self, ended: NDArray[np.bool_], invalid: NDArray[np.bool_]) -> dict[str, Any]:
         """Return each value with the mask of the sub-environments that have it; those of ended episodes are in final_info."""
         infos: dict[str, Any] = {"action_mask": self._masks.copy(), "_action_mask": np.ones(self.num_envs, bool)}
-        parts = self.batch.reward_parts.reshape(self.num_envs, -1)
-        found = dict(zip(PART_NAMES, parts.T, strict=True)) | {"invalid_action": invalid}
+        found = {name: part.reshape(-1) for name, part in self.batch.named_parts().items()} | {"invalid_action": invalid}
         for name, values in found.items():
             infos |= {name: values * ~ended, f"_{name}": np.ones(self.num_envs, bool)}
         if ended.any():

@@ -89,6 +89,9 @@ class SimulatedEngine(EngineLoadEstimate):
     def __init__(self, record: Any, profile: Any) -> None:
         self.record, self.profile, self.is_down = record, profile, False
 
+    def list_running(self) -> None:
+        """It knows."""
+
     def ended(self, r: int) -> None:
         """It knows."""
 
@@ -157,6 +160,8 @@ class LiveMarket:
             case on.SendOffer(request, peer, price_micro):
                 q = int(peer)
                 self.at(self.now + self.delay_s(p, q), lambda: self._offer(p, q, request, price_micro))
+            case on.AskQuotes(request, peers):
+                self.at(self.now, lambda: self._collect_quotes(p, request, [int(peer) for peer in peers]))
             case on.SendGossip(peer):
                 self._exchange(p, int(peer))
             case on.RequestVote(duel, judge, fee_micro):
@@ -172,6 +177,14 @@ class LiveMarket:
                 self.tell(p, over if has_answer else on.ExecutorFailed(request))
             case on.SettleDuel(_, a, b, votes):
                 self._settle(int(a), int(b), votes)
+
+    def _collect_quotes(self, p: int, request: str, peers: list[int]) -> None:
+        asked = self.schedulers[p].world.request[self.schedulers[p].slots[request]]
+        size = asked.prompt_tokens, asked.forecast_tokens
+        event = on.QuoteRequested(request, asked.tier, *size, asked.deadline_s - self.now, [self.now - asked.arrival_s])
+        costs = [next((one.cost for one in self.tell(q, event) if isinstance(one, on.Quote)), None) for q in peers]
+        wait_s = max(self.terms.quote_timeout_s if q in self.gone else 2 * self.delay_s(p, q) for q in peers)
+        self.at(self.now + wait_s, lambda: self.tell(p, on.QuotesReceived(request, costs)))
 
     def _offer(self, p: int, q: int, request: str, price_micro: int) -> None:
         back_s = self.delay_s(q, p)
@@ -310,11 +323,14 @@ class LiveMarket:
 
 
 @pytest.mark.promise("V1")
-def test_live_providers_decide_as_simulated_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("quote_peers", [0, 3])
+def test_live_providers_decide_as_simulated_ones(monkeypatch: pytest.MonkeyPatch, quote_peers: int) -> None:
     """With two tiers, refusals, duels, a provider that crashes with work of others, late answers and work that is given up."""
     groups = [replace(who(rate, leave_s=LEAVES.get(p)), workloads=list(KINDS)) for p, rate in enumerate(RATES)]
     scenario = market(*groups, workloads=KINDS, length_forecast_sigma=0.0, max_duels=500)
-    terms = replace(TERMS, duel_rate=0.5, initial_credit=1000.0, late_fee_per_mille=500, give_up=1)
+    terms = replace(
+        TERMS, duel_rate=0.5, initial_credit=1000.0, late_fee_per_mille=500, give_up=1, quote_peers=quote_peers, latency_cost=0.1
+    )
     batch = BatchedMarket(scenario, terms, PROFILES, networks=1, seed=5, record=True, autoreset=False, compiled=False)
     decisions = Decisions(monkeypatch)
     decisions.watch("simulated", batch.world, list(range(batch.providers)))

@@ -1,0 +1,186 @@
+"""Quotes in a node: what it asks, believes, answers and remembers."""
+
+import asyncio
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import orjson
+import pytest
+
+from live_bridge import factory
+from live_bridge.config import load_terms, node_settings
+from live_bridge.engine import conversations
+from live_bridge.peers import quotes
+from live_bridge.peers.client import _UnsignedError
+from live_bridge.peers.delegation_client import DelegationClient
+from live_bridge.peers.delegation_server import Offer, offer_of
+from live_bridge.scheduler import events as on
+from live_bridge.scheduler.event_log import read
+from live_bridge.scheduler.replay import replay
+from live_bridge.scheduler.user_quote import register
+from tests.live_bridge.real_nodes import Engine, market_file, running_nodes, steady
+from tests.live_bridge.schedulers import ALWAYS, PATIENT, context, runner_of, scheduler
+from wwwserve.market.quote_function import QuoteFunction
+from wwwserve.market.quotes import CANNOT_QUOTE
+
+TERMS = load_terms("quotes")
+
+
+def offered(node, name, costs, now=0.0):
+    """Return the peer that gets a request when peers quote so."""
+    [ask] = node.handle(on.RequestArrived(name, PATIENT, 100, 500), now)
+    [command] = node.handle(on.QuotesReceived(name, [costs.get(peer) for peer in ask.peers]), now)
+    return getattr(command, "peer", None)
+
+
+def cost_of(node, **details):
+    [quote] = node.handle(on.QuoteRequested("ann.9", PATIENT, 8000, 10, 200.0, list(on.Details(**details))), 0.0)
+    return quote.cost
+
+
+def test_an_idle_node_asks_nobody():
+    assert scheduler(terms=TERMS).handle(on.RequestArrived("r", PATIENT, 100, 100), 0.0) == [on.RunLocally("r")]
+
+
+def test_offers_follow_the_quotes_and_skip_peers_that_cost_more_than_the_origin():
+    node = scheduler(terms=TERMS, policy=ALWAYS)
+    assert offered(node, "r", {"ann": 0.002, "ben": 0.001, "cas": 50.0}) == "ben"
+    assert node.handle(on.OfferAnswered("r", "ben", "declined"), 0.0)[0].peer == "ann"
+    assert node.handle(on.OfferAnswered("r", "ann", "declined"), 0.0) == [on.RunLocally("r")]
+
+
+def test_a_burst_does_not_all_go_to_the_peer_that_was_cheapest_before_it():
+    node = scheduler(terms=TERMS, policy=ALWAYS)
+    asks = [node.handle(on.RequestArrived(str(k), PATIENT, 100, 500), 0.0)[0] for k in range(20)]
+    answers = [on.QuotesReceived(ask.request, [0.01 if peer == "ann" else 0.011 for peer in ask.peers]) for ask in asks]
+    assert {node.handle(answer, 0.0)[0].peer for answer in answers} == {"ann", "ben", "cas"}
+
+
+def test_a_peer_that_quotes_low_and_fails_is_believed_less_for_a_while():
+    node, costs = scheduler(terms=TERMS, policy=ALWAYS), {"ann": 0.0, "ben": 0.01}
+    for name in "ab":
+        assert offered(node, name, costs) == "ann"
+        node.handle(on.OfferAnswered(name, "ann", "accepted"), 0.0)
+        node.handle(on.ExecutorFailed(name), 0.0)
+    assert (offered(node, "c", costs), offered(node, "d", costs, 3600.0)) == ("ben", "ann")
+
+
+def test_a_quote_reserves_nothing_and_knows_the_cache_and_the_objectives():
+    node = scheduler(terms=TERMS)
+    cold = cost_of(node, session=7, shared_tokens=7000)
+    assert not node.slots and cost_of(node, ttft_slo_s=0.1) > cost_of(node) + 0.9
+    node.handle(on.OfferReceived("ann.1", "ann", PATIENT, 7000, 10, 200.0, False, False, list(on.Details(session=7))), 0.0)
+    node.handle(on.WorkReceived("ann.1"), 0.0)
+    node.handle(on.RequestFinished("ann.1", True, 0.0), 0.0)
+    assert cost_of(node, session=7, shared_tokens=7000) < 0.7 * cold
+
+
+def test_the_host_of_the_turn_before_is_always_asked():
+    node = scheduler(terms=TERMS, peers=[f"p{k}" for k in range(40)])
+    [ask] = node.handle(on.RequestArrived("r", PATIENT, 100, 100, session=7, shared_tokens=64, warm_host="p33"), 0.0)
+    assert ask.peers[0] == "p33" and len(set(ask.peers)) == 4
+
+
+def test_only_executors_learn_of_a_conversation():
+    client = DelegationClient(context(runner=runner_of(scheduler(terms=TERMS))), Mock(), Mock())
+    job = Mock(body=b"secret", facts=Mock(tier=PATIENT), _turn=conversations.Turn(7, 6, 64, "ann"))
+    assert [(one["session"], one["shared_tokens"]) for one in (client._describe(job, "ann"), client._describe(job, "ben"))] == [
+        (7, 64),
+        (0, 0),
+    ]
+
+
+def test_later_turns_are_told_from_new_conversations_in_bounded_memory(monkeypatch):
+    monkeypatch.setattr(conversations, "MOST_PREFIXES", 8)
+    known = conversations.Conversations()
+
+    def turn(*texts):
+        roles = ("system", "user", "assistant", "user")
+        return known.turn_of(
+            orjson.dumps([{"role": role, "content": text * 600} for role, text in zip(roles, texts, strict=False)]), 1000
+        )
+
+    first, other = turn("s", "a"), turn("s", "bb")
+    first.host = "ann"
+    later = turn("s", "a", "x", "y")
+    assert (later.session, later.host) == (first.session, "ann") and later.shared_tokens > 300 and other.shared_tokens == 0
+    turn("long" * 3)
+    assert turn("s", "a", "x", "yy").shared_tokens == 0
+
+
+@pytest.mark.parametrize(
+    ("answer", "result", "cost"),
+    [
+        ({"cost": 0.5}, "quoted", 0.5),
+        ({"cost": None}, "declined", None),
+        *((bad, "invalid", None) for bad in ({"cost": -1}, {"cost": float("nan")}, {"cost": float("inf")}, {"cost": False}, [])),
+        (None, "late", None),
+        (_UnsignedError("an earlier version", 404), "unsupported", CANNOT_QUOTE),
+    ],
+)
+async def test_only_a_timely_valid_quote_is_used_and_all_are_counted(answer, result, cost):
+    async def call(*_):
+        if isinstance(answer, Exception):
+            raise answer
+        return (200, answer) if answer is not None else await asyncio.Future()
+
+    node = context(runner=runner_of(scheduler(terms=TERMS)))
+    assert await quotes.QuoteExchange(node, SimpleNamespace(call=call), Mock(), Mock())._ask(Mock(), "ann", 0.0) == cost
+    node.metrics.quote.assert_called_once_with(result)
+
+
+async def test_requests_for_quotes_are_limited_per_peer_and_strangers_get_none(monkeypatch):
+    monkeypatch.setattr(quotes, "_PER_MINUTE", 1)
+    server = Mock(new_offer=lambda *_: Offer("x.1", PATIENT, 10, 10, 100.0, 10, 0))
+    exchange = quotes.QuoteExchange(context(runner=runner_of(scheduler(terms=TERMS))), Mock(), Mock(), server)
+    for sender in ("ann", "ann", "ben", "stranger"):
+        await exchange.answer(Mock(sender=sender), Mock())
+    assert [call.args[3]["cost"] is None for call in server.reply.call_args_list] == [False, False, True]
+    assert server.refuse.call_args.args[2] == 429
+
+
+@pytest.mark.parametrize("detail", [{"age_s": -1}, {"session": "x"}, {"shared_tokens": 1.5}])
+def test_invalid_details_make_an_offer_malformed(detail):
+    offer = {"id": "ann.1", "service_tier": "flex", "prompt_tokens": 1, "forecast_tokens": 1, "remaining_s": 1}
+    assert [offer_of(Mock(sender="ann", body=orjson.dumps(one))) is None for one in (offer, offer | detail)] == [False, True]
+
+
+def test_the_built_in_function_stands_in_for_one_that_fails(monkeypatch):
+    monkeypatch.setattr("live_bridge.scheduler.user_quote._LOG", log := Mock())
+    node = scheduler(terms=TERMS)
+    built_in = cost_of(node)
+    node.handle(on.QuoteFunctionLoaded(list(QuoteFunction().weights), register(lambda features: 1 / features.running)), 0.0)
+    assert cost_of(node) == cost_of(node) == built_in
+    assert log.warning.call_count == 1 and "test_quotes.py:" in str(log.warning.call_args.args[1])
+
+
+def test_a_new_node_defaults_to_quotes_and_an_existing_one_keeps_its_terms(tmp_path, monkeypatch):
+    monkeypatch.setattr(factory.json_logs, "configure", Mock())
+
+    def started(folder, **overrides):
+        settings = node_settings(None, {"data_dir": str(folder)} | overrides)
+        factory.prepare_data_dir(settings, folder)
+        (folder / "node.key").touch()
+        return settings.market, settings.policy
+
+    (tmp_path / "node.key").touch()
+    assert started(tmp_path) == started(tmp_path) == ("wwwserve", "policies_trained/ppo_wwwserve")
+    assert started(tmp_path / "new") == started(tmp_path / "new") == started(tmp_path, market="quotes") == ("quotes", "ppo_general")
+
+
+@pytest.mark.parametrize(("peers_terms", "result"), [({"quote_peers": 4}, "quoted"), ({}, "unsupported")])
+async def test_real_nodes_trade_with_and_without_a_quote_and_the_log_replays(tmp_path, peers_terms, result):
+    (tmp_path / "peer").mkdir()
+    last = {"market": str(market_file(tmp_path / "peer", duel_rate=0, **steady(**peers_terms)["terms"]))}
+    policies = ["constant:4-4-4+examples.own_quote:quote", "constant:4-0-4"]
+    settings = steady(quote_peers=4, latency_cost=0.1, quote_timeout_s=15)
+    async with (
+        Engine() as own,
+        Engine() as other,
+        running_nodes(tmp_path, [own, other], policy=policies, last=last, **settings) as nodes,
+    ):
+        await nodes.ask()
+        assert await nodes.metric(f'wwwserve_quotes_total{{result="{result}"}}') == 1
+        assert await nodes.metric('wwwserve_offers_total{direction="sent",result="accepted"}') == 1
+    for folder, policy in zip(nodes.data_dirs, policies, strict=True):
+        assert replay(read(folder / "event_log.jsonl"), "log", policy).different is None
