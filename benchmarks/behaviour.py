@@ -19,7 +19,7 @@ from wwwserve.market.action import ACCEPT_LEVELS, COMMIT_LEVELS
 from wwwserve.market.observation import AT
 
 KEPT = ROOT / "benchmarks" / "results" / "learning" / "behaviour.json"
-POLICIES = ("ppo_wwwserve", "specialist")
+POLICIES = ("ppo_general", "specialist")
 EPISODES = 48
 EVERY = 6
 """One in this many decisions is recorded; neighbours hardly differ."""
@@ -30,8 +30,11 @@ HARDWARE = {"fastest third": (0.0, 1 / 3), "middle third": (1 / 3, 2 / 3), "slow
 
 def watch(name: str) -> tuple[np.ndarray, np.ndarray]:
     """Run a policy in the default scenario; returns its observations and actions."""
-    scenario, policy = load_scenario("wwwserve"), load(name).policy
-    market = Simulation(env=scenario, market=load_terms()).batch(networks=EPISODES, seed=FIRST_SEED, autoreset=False)
+    scenario, loaded = load_scenario("wwwserve"), load(name)
+    market = Simulation(env=scenario, market=load_terms("quotes")).batch(networks=EPISODES, seed=FIRST_SEED, autoreset=False)
+    market.set_quote(loaded.quote)
+    loaded.adapt(market.terms)
+    policy = loaded.policy
     policy.reset(scenario.decision_interval_s)
     seen, chosen = [], []
     for step in range(int(scenario.arrivals_until_s / scenario.decision_interval_s)):

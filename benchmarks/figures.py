@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 from matplotlib.figure import Figure
 
-from benchmarks import published
+from benchmarks import capacity, published
 from benchmarks.live.summary import LEARNED, OVERALL
 from benchmarks.scale import report as scale
 from wwwserve.agents.benchmark.reports import REPORTS
@@ -80,7 +80,7 @@ def over_time(figure: Figure) -> None:
 def wealth(figure: Figure) -> None:
     """Wealth over time by quality of the answers, where some providers answer at random."""
     found = published.kept("paper/random-responders")
-    for axes, name in zip(figure.subplots(1, 2, sharey=True), ("paper", published.LEARNED), strict=True):
+    for axes, name in zip(figure.subplots(1, 2, sharey=True), ("paper", "ppo_wwwserve"), strict=True):
         series = found["entrants"][name]["wealth"]
         for colour, (label, balances) in zip(SHADES, series.items(), strict=True):
             axes.plot(
@@ -95,7 +95,7 @@ def populations(figure: Figure) -> None:
     """Attainment of one policy in markets of 3 to 128 providers."""
     axes = figure.subplots()
     found = {count: published.kept(f"extended/{name}")["entrants"] for count, name in POPULATIONS.items()}
-    for entrant in ("local_only", "paper", "specialist", published.LEARNED):
+    for entrant in ("local_only", "paper", "least_requests", "specialist", published.LEARNED):
         counts = [count for count, entrants in found.items() if entrant in entrants]
         points = np.array([found[count][entrant]["summary"]["slo_attainment"] for count in counts])
         axes.errorbar(counts, points[:, 0], np.abs(points[:, 1:].T - points[:, 0]), label=entrant, capsize=2, **style(entrant))
@@ -120,7 +120,7 @@ def constants(figure: Figure) -> None:
     axes.set_xticks(levels, ["never" if value == NO_LIMIT else f"{value:g}" for value in FORWARD_LEVELS])
     axes.set_yticks(levels, ACCEPT_LEVELS)
     axes.set(title=f"SLO attainment, commit {COMMIT_LEVELS[int(commit)] * 100:g} %")
-    axes.set_xlabel("forward: offer above this share of the time left")
+    axes.set_xlabel("forward")
     axes.set_ylabel("accept: tier hosted for others")
 
 
@@ -156,7 +156,7 @@ def live(figure: Figure, found: published.Found | None = None) -> None:
         for number, name in enumerate(summary["policies"]):
             points = np.array([summary["loads"][load][metric]["live"][name] for load in loads])
             x = np.arange(len(loads)) + 0.06 * (number - 1)
-            look = style(name) | {"linestyle": ("-", "--", ":", "-.")[number]}
+            look = style(name) | {"linestyle": ("-", "--", ":", "-.")[number % 4]}
             axes.errorbar(x, points[:, 0], np.abs(points[:, 1:].T - points[:, 0:1].T), label=name, capsize=3, **look)
         axes.set_xticks(np.arange(len(loads)), loads)
         axes.set(xlabel="load, times that of the scenario", ylabel=label, ylim=(0.0, None))
@@ -171,6 +171,7 @@ DRAWINGS: dict[str, tuple[Callable[[Figure], None], tuple[float, float]]] = {
     "populations": (populations, (5.5, 3.6)),
     "behaviour": (behaviour, (10, 3.6)),
     "constants": (constants, (4.6, 4.2)),
+    "capacity": (lambda figure: capacity.draw(figure, published.kept("simulator/capacity")), (12, 3.4)),
     "live": (live, (10, 3.4)),
     "scale": (lambda figure: scale.draw(figure, published.kept("live/scale")), scale.SIZE),
 }

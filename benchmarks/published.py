@@ -11,7 +11,7 @@ from wwwserve.agents.evaluation.suite import read_results
 from wwwserve.conf.compose import configure
 
 KEPT = ROOT / "benchmarks" / "results"
-LEARNED = "ppo_wwwserve"
+LEARNED = "ppo_general"
 SETTINGS = ("setting-1", "setting-2", "setting-3", "setting-4")
 PAPER_RANGE_S = (200.0, 450.0)
 """SLO thresholds that the paper sweeps."""
@@ -29,7 +29,7 @@ def kept(name: str) -> dict[str, Any]:
     if not path.is_file():
         command = "python -m benchmarks.live" if suite == "live" else f"wwwserve evaluate --suite {suite} only=[{experiment}]"
         raise ValueError(f"{name}: has no results; {command}")
-    if suite == "live":
+    if suite in {"live", "simulator"}:
         found: dict[str, Any] = json.loads(path.read_text(encoding="utf-8"))
         return found
     return read_results(path)

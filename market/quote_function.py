@@ -57,7 +57,7 @@ def compile_function(function: UserQuote) -> Any:
 
     def callback(values: Any) -> float:
         try:
-            return float(inner(QuoteFeatures(*to_fixed_tuple(numba.carray(values, count), count))))
+            return float(inner(QuoteFeatures(*to_fixed_tuple(numba.carray(values, count), count))))  # type: ignore[call-arg]
         except Exception:  # noqa: BLE001 - an exception cannot leave a C callback
             return math.nan
 

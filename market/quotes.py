@@ -16,7 +16,7 @@ from wwwserve.market.ledger import Account
 from wwwserve.market.market_config import Terms
 from wwwserve.market.membership import Member
 from wwwserve.market.profile import EngineProfile
-from wwwserve.market.queues import NONE, USER, Limits, Request
+from wwwserve.market.queues import NONE, Limits, Request
 from wwwserve.market.tables import call_function
 
 NO_QUOTE = math.inf
@@ -173,7 +173,7 @@ def _survey_batch(world: Tables, host: int, step_s: float, now: float) -> None:
     node.misses_per_stall = node.misses_per_slowdown = 0.0
     for position in range(engine.running):
         index = engine.heap[position]
-        if index != NONE and world.request[index].kind == USER:
+        if index != NONE:
             other = world.request[index]
             steps = deadlines._steps_left(engine, position, other, 0)
             per_s = deadlines._chance_lost(steps * step_s, 1.0, max(other.deadline_s - now, 0.05))

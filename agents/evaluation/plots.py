@@ -26,9 +26,16 @@ STYLES: dict[str, dict[str, Any]] = {
     "paper_central": {"color": ORANGE, "linestyle": (0, (5, 2))},
     "central": {"color": "black", "linestyle": (0, (4, 1, 1, 1))},
     "omniscient": {"color": "#555555", "linestyle": (0, (6, 1))},
+    "specialist": {"color": GREEN, "linestyle": "-"},
+    "least_requests": {"color": "black", "linestyle": "-"},
+    "power_of_two": {"color": "#8c6d31", "linestyle": (0, (4, 2))},
+    "round_robin": {"color": "#8c6d31", "linestyle": (0, (1, 1))},
+    "tier_pools": {"color": SKY, "linestyle": "-"},
+    "cache_aware": {"color": PURPLE, "linestyle": "-"},
+    "sticky": {"color": ORANGE, "linestyle": (0, (1, 2))},
     "random": {"color": SKY, "linestyle": (0, (3, 2))},
 }
-OTHERS = (RED, GREEN, PURPLE)
+OTHERS = (RED, PURPLE, GREEN)
 LEGEND_MOST = 8
 """Providers that get a line in the legend; more would hide the picture."""
 INK = "#333333"

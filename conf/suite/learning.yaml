@@ -5,20 +5,21 @@ experiments:
     title: "The default market: 3 to 16 selfish providers, two service tiers"
     set: [env=wwwserve]
     seeds: 256
-    policies: [ppo_wwwserve, ppo_wwwserve-2, specialist, "constant:4-2-4", time_only, random, paper, local_only, paper_central, central, omniscient]
+    policies: [ppo_general, specialist, "constant:4-2-4", random, paper, local_only, omniscient, round_robin, least_requests, power_of_two, tier_pools, ppo_wwwserve]
+    entrants: {ppo_wwwserve without quotes: {policy: ppo_wwwserve, set: [market=wwwserve]}}
   constants:
     title: "Every constant policy: one level each of accept, forward and commit, for all providers and all of the episode"
     set: [env=wwwserve]
     seeds: 8  # of 125 policies; the best of them plays all episodes above
-    policies: [ppo_wwwserve, "constant:*-*-*"]
+    policies: [ppo_general, "constant:*-*-*"]
   decisions:
     title: "Each decision held fixed at one level, the others left to the learned policy"
     set: [env=wwwserve]
-    seeds: 512
-    policies: [ppo_wwwserve, "ppo_wwwserve:4-x-x", "ppo_wwwserve:x-1-x", "ppo_wwwserve:x-2-x", "ppo_wwwserve:x-x-3", "ppo_wwwserve:x-x-4"]
+    seeds: 64
+    policies: [ppo_general, "ppo_general:4-x-x", "ppo_general:x-1-x", "ppo_general:x-2-x", "ppo_general:x-x-3", "ppo_general:x-x-4"]
   deviation:
     title: "One provider leaves the others' policy"
-    set: [env=wwwserve]
+    set: [env=wwwserve, market=wwwserve]
     seeds: 128
     entrants:
       specialist among specialists: {policy: specialist}
@@ -32,4 +33,29 @@ experiments:
     title: "Three service tiers at once"
     set: [env=three-tiers]
     seeds: 64
-    policies: [ppo_wwwserve, specialist, paper, local_only]
+    policies: [ppo_general, specialist, "constant:4-2-4", random, paper, local_only, omniscient, round_robin, least_requests, power_of_two, tier_pools]
+  crowd:
+    title: "64 providers on hardware that no training has met"
+    set: [env=crowd]
+    seeds: 12
+    policies: [ppo_general, specialist, "constant:4-2-4", random, paper, local_only, omniscient, round_robin, least_requests, power_of_two, tier_pools]
+  trace-azure:
+    title: "Recorded chats of a production service"
+    set: [env=trace-azure]
+    seeds: 64
+    policies: [ppo_general, specialist, "constant:4-2-4", random, paper, local_only, omniscient, round_robin, least_requests, power_of_two]
+  trace-servegen:
+    title: "Recorded reasoning requests of eight customers"
+    set: [env=trace-servegen]
+    seeds: 32
+    policies: [ppo_general, specialist, "constant:4-2-4", random, paper, local_only, omniscient, round_robin, least_requests, power_of_two]
+  conversations:
+    title: "Chats about long documents"
+    set: [env=conversations]
+    seeds: 32
+    policies: [ppo_general, specialist, "constant:4-2-4", random, paper, local_only, omniscient, round_robin, least_requests, power_of_two, cache_aware, sticky]
+  coding-agents:
+    title: "Coding agents"
+    set: [env=coding-agents]
+    seeds: 32
+    policies: [ppo_general, specialist, "constant:4-2-4", random, paper, local_only, omniscient, round_robin, least_requests, power_of_two, cache_aware, sticky]

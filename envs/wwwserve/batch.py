@@ -236,7 +236,7 @@ class BatchedMarket:
         if self._has_user_quote and self._made_of["compiled"]:
             self._raise_quote_failure()
         if self.latency_weight:
-            self.latencies.flat = self.world.latency
+            self.latencies.ravel()[:] = self.world.latency
         if self._reward_function is not None:
             self._reward_by(self._reward_function)
         elif self.latency_weight:

@@ -8,13 +8,15 @@ import json
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import orjson
 
-from live_bridge.engine.conversations import Turn
 from live_bridge.http.types import JSON, Headers, Request, header_of
 from wwwserve.market.action import TIER_NAMES
+
+if TYPE_CHECKING:
+    from live_bridge.engine.conversations import Turn
 
 LOCAL, PEER, FAIL, REJECT = "local", "peer", "fail", "reject"
 """What the scheduler can assign a request to."""
@@ -307,7 +309,7 @@ class InFlightRequest:
     _prompt_tokens: int = 0  # by the engine's count; 0 = unknown
     _refusals: int = 0  # of connections to the own engine
     _is_patient: bool = False  # nobody has asked for a deadline
-    _turn: Turn | None = None  # its place in a conversation
+    _turn: "Turn | None" = None  # its place in a conversation
     _is_pinned: bool = False  # to the own engine that stores responses
 
     @classmethod

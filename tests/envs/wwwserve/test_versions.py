@@ -13,8 +13,8 @@ PINNED = [  # id, changes to the terms `wwwserve`, returns of seeds 0 and 1 unde
     ("wwwserve/market-v0", {}, [3388, 2184]),
     ("wwwserve/market-v0", {"most_losses": 0}, [3292, 1616]),  # its episodes in 0.1.0
     ("wwwserve/provider-v0", {}, [299, 246]),
-    ("wwwserve/market-v1", {}, [0, 0]),
-    ("wwwserve/provider-v1", {}, [1, 1]),
+    ("wwwserve/market-v1", {}, [3132, 1495]),
+    ("wwwserve/provider-v1", {}, [343, 199]),
 ]
 
 

@@ -36,7 +36,7 @@ KINDS = {
     "interactive": WorkloadClass("reasoning", 5.0, 2048, "priority"),
     "batch": WorkloadClass("reasoning", 15.0, 2048, "flex"),
 }
-LEAVES = {3: 40.0}
+LEAVES = {3: 40.5}
 """When a provider crashes for good (s)."""
 SENT = {protocol.OFFER: "offer", protocol.DISPATCH: "ask to judge", protocol.GIVE_UP: "give up"}
 """Messages that are decisions."""
