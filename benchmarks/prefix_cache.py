@@ -93,9 +93,8 @@ async def compare(folder: Path) -> None:
             await engine.ready(client, engines.HEALTHY_S, print)
         for count in (3, 6, 12):
             rounds = conversations(count)
-            print(
-                f"{count} sessions: hit rate {await real(rounds, url):.3f} in vLLM, {simulated(rounds, folder / f'{count}.csv'):.3f} simulated"
-            )
+            ours = simulated(rounds, folder / f"{count}.csv")
+            print(f"{count} sessions: hit rate {await real(rounds, url):.3f} in vLLM, {ours:.3f} simulated")
     finally:
         await engine.stop()
 

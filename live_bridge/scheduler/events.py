@@ -404,7 +404,7 @@ class Ignored:
 
 
 Command = (
-    RunLocally | Fail | Reject | AskQuotes | Quote | SendOffer | SendWork | Accept | Decline | AbandonPeer
+    RunLocally | Fail | Reject | SendOffer | AskQuotes | Quote | SendWork | Accept | Decline | AbandonPeer
     | StartDuel | CancelDuplicate | RequestVote | SettleDuel | CancelDuel
     | MoveStake | SendGossip | PeerLost | Ignored | Message
 )  # fmt: skip

@@ -147,7 +147,7 @@ class Origin:
         self.tasks: list[asyncio.Future[Any]] = []
         self.settled: list[tuple[int, int]] = []
         self.deadlines: list[int | None] = []
-        terms = SimpleNamespace(offer_timeout_s=1.0)
+        terms = SimpleNamespace(quote_peers=0, offer_timeout_s=1.0)
         scheduler = SimpleNamespace(config=SimpleNamespace(slo_s=(10.0, 0.0, 300.0)))
         clock = SimpleNamespace(now=lambda: 0.0, to_wall_seconds=lambda span_s: span_s, time_scale=1.0)
         jobs = {self.job.id: self.job}

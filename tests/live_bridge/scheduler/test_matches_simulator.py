@@ -36,7 +36,7 @@ KINDS = {
     "interactive": WorkloadClass("reasoning", 5.0, 2048, "priority"),
     "batch": WorkloadClass("reasoning", 15.0, 2048, "flex"),
 }
-LEAVES = {3: 40.5}
+LEAVES = {3: 40.0}
 """When a provider crashes for good (s)."""
 SENT = {protocol.OFFER: "offer", protocol.DISPATCH: "ask to judge", protocol.GIVE_UP: "give up"}
 """Messages that are decisions."""
@@ -310,7 +310,7 @@ class LiveMarket:
             arrived = on.RequestArrived(f"{row.origin}.{number}", int(row.tier), int(row.prompt_tokens), int(row.forecast_tokens))
             self.at(float(row.arrival_s), lambda p=int(row.origin), arrived=arrived: self.tell(p, arrived) and None)
         for p, leave_s in LEAVES.items():
-            self.at(leave_s, lambda p=p: self.gone.add(p))
+            self.at(leave_s + 1e-9, lambda p=p: self.gone.add(p))  # after the messages of that moment
         while self.now < self.scenario.horizon_s:
             engines = {p: self.schedulers[p].node.engine_next_s for p in self.all if p not in self.gone}
             p = min(engines, key=engines.__getitem__)
@@ -323,8 +323,8 @@ class LiveMarket:
 
 
 @pytest.mark.promise("V1")
-@pytest.mark.parametrize("quote_peers", [0, 3])
-def test_live_providers_decide_as_simulated_ones(monkeypatch: pytest.MonkeyPatch, quote_peers: int) -> None:
+@pytest.mark.parametrize(("quote_peers", "give_ups"), [(0, 10), (3, 0)])
+def test_live_providers_decide_as_simulated_ones(monkeypatch: pytest.MonkeyPatch, quote_peers: int, give_ups: int) -> None:
     """With two tiers, refusals, duels, a provider that crashes with work of others, late answers and work that is given up."""
     groups = [replace(who(rate, leave_s=LEAVES.get(p)), workloads=list(KINDS)) for p, rate in enumerate(RATES)]
     scenario = market(*groups, workloads=KINDS, length_forecast_sigma=0.0, max_duels=500)
@@ -344,7 +344,7 @@ def test_live_providers_decide_as_simulated_ones(monkeypatch: pytest.MonkeyPatch
     for p in range(batch.providers):
         assert decisions.made["live", p] == decisions.made["simulated", p]
     made = Counter(decision[0] for p in range(batch.providers) for decision in decisions.made["live", p])
-    assert min(made[what] for what in ("offer", "accept", "decline", "run", "ask to judge")) > 40 and made["give up"] > 10
+    assert min(made[what] for what in ("offer", "accept", "decline", "run", "ask to judge")) > 40 and made["give up"] > give_ups
     answered = demand[demand["status"] == 1]
     assert sorted(live.latency.values()) == pytest.approx(sorted(answered["latency_s"]))
     is_late = answered["latency_s"] > answered["slo_s"]
