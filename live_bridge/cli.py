@@ -6,6 +6,8 @@ import sys
 from collections.abc import Sequence
 from typing import NamedTuple, NoReturn
 
+EXTRA = {"asyncpg", "httptools", "nacl", "orjson", "prometheus_client", "uvloop"}  # deprecated; former_names is slow to import
+
 
 class Command(NamedTuple):
     module: str  # has add_arguments(parser) and run(args) -> exit status

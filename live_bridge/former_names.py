@@ -1,8 +1,14 @@
-"""Keeps calls working that use the former name of an argument."""
+"""Names and signatures of release 0.1.0, which still work and raise DeprecationWarning; wwwserve/_deprecated.py applies them."""
 
+from collections import namedtuple
 from collections.abc import Callable
 from functools import wraps
+from pkgutil import resolve_name
+from types import SimpleNamespace
 from typing import Any, TypeVar, cast
+
+from live_bridge.scheduler import events as on
+from wwwserve import _deprecated
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -13,8 +19,167 @@ def former_arguments(**names: str) -> Callable[[F], F]:
     def decorate(function: F) -> F:
         @wraps(function)
         def call(*args: Any, **keywords: Any) -> Any:
+            for name in keywords.keys() & names.keys():
+                _deprecated.warn(f"the argument {name} of {function.__qualname__}, now {names[name]},")
             return function(*args, **{names.get(name, name): value for name, value in keywords.items()})
 
         return cast(F, call)
 
     return decorate
+
+
+class _Late:
+    """Stands for what a function returns at each use."""
+
+    def __init__(self, get: Callable[[], Any]) -> None:
+        self._get = get
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._get(), name)
+
+
+def _context(overrides: dict[str, Any], **parts: Any) -> SimpleNamespace:
+    """Make as much of a NodeContext as the former arguments hold."""
+    return SimpleNamespace(settings=resolve_name("live_bridge.config:node_settings")(None, overrides), **parts)
+
+
+# fmt: off
+def _completions(
+    new: Any, self: Any, core: Any, relay: Any, trade: Any, metrics: Any, node_status: Any, default_max_tokens: int,
+    default_tier: int, retries: int, models: Any, *, resumes: bool = False,
+) -> None:
+    settings = {"api.default_max_tokens": default_max_tokens, "peers.max_retries": retries, "api.resume_streams": resumes}
+    new(self, _context(settings, runner=core, metrics=metrics, status=node_status), relay, trade, models)
+    self._default_tier = default_tier
+
+
+def _delegation_client(
+    new: Any, self: Any, core: Any, peer_client: Any, wallet: Any, public_of: Any, models_of: Any, metrics: Any, node_status: Any,
+    spawn: Any, first_byte_timeout_s: float, idle_timeout_s: float,
+) -> None:
+    directory = SimpleNamespace(models_of=models_of, get=lambda peer: public_of(peer) and SimpleNamespace(public=public_of(peer)))
+    settings = {"engine.first_byte_timeout_s": first_byte_timeout_s, "engine.idle_timeout_s": idle_timeout_s}
+    node = _context(settings, runner=core, directory=directory, metrics=metrics, status=node_status, spawn=spawn)
+    new(self, node, peer_client, SimpleNamespace(result=wallet))
+# fmt: on
+
+
+def _models(_new: Any, self: Any, engine: Any, directory: Any, me: str, prices: dict[str, float]) -> None:
+    self._engine, self._directory, self._me, self._prices, self.own = engine, directory, me, prices, {}
+
+
+def _router(new: Any, self: Any, node: Any) -> None:
+    new(self, node.router._node, node.completions, node.models, node.engines, node.dashboard, node.api_keys)
+    self.add_peer_routes(node.delegation_server, node.judge_server, node.membership, node.messenger)
+    self.add_ledger_routes(node.ledger, node.address)
+    self.report_ready(node.address)
+
+
+def _duels(
+    new: Any, self: Any, core: Any, trade: Any, peer_client: Any, wallet: Any, metrics: Any, recent: Any, spawn: Any
+) -> None:
+    new(self, _context({}, runner=core, metrics=metrics, history=recent, spawn=spawn), trade, peer_client, _Late(wallet))
+
+
+def _judge(new: Any, self: Any, core: Any, host: Any, relay: Any, identity: Any, model: Any) -> None:
+    models = _Late(lambda: SimpleNamespace(own=[model()]))
+    new(self, _context({}, runner=core, identity=identity, status=host._status), host, relay, models)
+
+
+def _periodic(new: Any, self: Any, core: Any, policy_runner: Any, engines: Any, metrics: Any, decided: Any) -> None:
+    status = SimpleNamespace(decided=decided)
+    node = _context({"engine.learn_profile": False}, runner=core, policy_runner=policy_runner, metrics=metrics, status=status)
+    new(self, node, engines, SimpleNamespace(contexts=dict))
+
+
+def _runner(new: Any, self: Any, scheduler: Any, clock: Any, log: Any, metrics: Any, spawn: Any, failed: Any) -> None:
+    new(self, scheduler, clock, log, metrics, failed)
+    self._spawn = spawn
+    self._handlers |= {  # its owner assigns these three parts later
+        on.SendOffer: lambda offer: self._spawn(self.trade.offer(offer.request, offer.peer, offer.price_micro)),
+        on.AbandonPeer: lambda abandon: self.trade.abandon(abandon.request),
+        on.StartDuel: lambda start: self.duel_coordinator.start(start.request, start.duplicate),
+        on.RequestVote: lambda vote: self.duel_coordinator.request_vote(vote.duel, vote.judge, vote.fee_micro),
+        on.SettleDuel: lambda end: self._spawn(self.duel_coordinator.settle(end.duel, end.executor_a, end.executor_b, end.votes)),
+        on.CancelDuel: lambda cancel: self.duel_coordinator.cancel(cancel.duel),
+        on.MoveStake: lambda move: self.membership.move_stake(move.amount_micro),
+        on.SendGossip: lambda gossip: self._spawn(self.membership.exchange(gossip.peer)),
+        on.PeerLost: lambda lost: self.membership.lost(lost.peer),
+    }
+
+
+def _opened(self: Any, request: Any, response: Any, unix_s: float) -> Any:
+    message = self._signer.verify_request(request, unix_s)
+    if hasattr(message, "sender"):
+        return message
+    response.send(*message)
+    return None
+
+
+def _hear(self: Any, message: Any, response: Any) -> None:
+    next(self.receive(message, response).__await__(), None)  # it awaits nothing
+
+
+def _paid(self: Any, receipt: Any) -> None:
+    if receipt.accepted:
+        self._runner.dispatch(on.BalancesUpdated([[receipt.account, *receipt.balances]]))
+
+
+_TOKEN_MARKS = ((b"\ndata:", 1), (b"\ndata: [DONE]", -1), (b"\ndata:[DONE]", -1))
+_RESPONSES_MARKS = ((b".delta\n", 1),)
+_LONGEST_MARK = 12
+
+
+def _restart_count(self: Any) -> None:
+    self.tokens, self._tail = 0, b"\n"
+
+
+def _count_tokens(self: Any, chunk: bytes) -> None:
+    text = self._tail + chunk.replace(b"\r", b"\n")
+    marks = _RESPONSES_MARKS if self.path == "/v1/responses" else _TOKEN_MARKS
+    self.tokens += sum(worth * (text.count(mark) - self._tail.count(mark)) for mark, worth in marks)
+    self._tail = text[-_LONGEST_MARK:]
+    if self.keep is not None and len(self.keep) < resolve_name("live_bridge.api.request:KEEP_BYTES"):
+        self.keep += chunk
+
+
+_Names = namedtuple("_Names", "engine running waiting usage hint")  # noqa: PYI024
+_VLLM = ("vllm:num_requests_running",), ("vllm:num_requests_waiting",), ("vllm:kv_cache_usage_perc", "vllm:gpu_cache_usage_perc")
+_SGLANG = ("sglang:num_running_reqs",), ("sglang:num_queue_reqs",), ("sglang:token_usage",)
+_FORMER: dict[str, dict[str, Any]] = {
+    "live_bridge.api.completions": {"CompletionsHandler.__init__": _completions},
+    "live_bridge.api.models": {"ModelCatalog.__init__": _models},
+    "live_bridge.api.request": {
+        "TOKEN_MARKS": _TOKEN_MARKS,
+        "RESPONSES_MARKS": _RESPONSES_MARKS,
+        "LONGEST_MARK": _LONGEST_MARK,
+        "InFlightRequest.count_tokens": _count_tokens,
+        "InFlightRequest.restart_count": _restart_count,
+    },
+    "live_bridge.api.resume": {"MOST_EVENT": 1 << 16},
+    "live_bridge.api.router": {"Router.__init__": _router},
+    "live_bridge.duels.coordinator": {
+        "DuelCoordinator.__init__": _duels,
+        "DuelRun.__new__": lambda new, cls, first, copy, votes, beside: new(cls, first, copy, votes, beside),
+        "DuelRun.beside": property(lambda self: self.tasks),
+    },
+    "live_bridge.duels.judge_server": {"JudgeServer.__init__": _judge},
+    "live_bridge.engine.metrics": {
+        "NAMES": {
+            "vllm": _Names("a vLLM", *_VLLM, "vLLM 0.32 exports it"),
+            "sglang": _Names("an SGLang", *_SGLANG, "SGLang exports it with --enable-metrics"),
+        }
+    },
+    "live_bridge.peers.delegation_client": {"DelegationClient.__init__": _delegation_client},
+    "live_bridge.peers.delegation_server": {"DelegationServer.opened": _opened},
+    "live_bridge.peers.gossip": {"Membership.hear": _hear, "Membership.paid": _paid},
+    "live_bridge.scheduler.periodic": {"PeriodicTasks.__init__": _periodic},
+    "live_bridge.scheduler.runner": {"SchedulerRunner.__init__": _runner},
+    "live_bridge.tools.local_market": {
+        "MarketRun.__new__": lambda new, cls, episode, members, load, asks, ids: new(cls, episode, members, load, asks, ids, [])
+    },
+}
+
+
+def _restore(module: str) -> None:
+    _deprecated.restore(module, _FORMER)

@@ -54,7 +54,7 @@ from wwwserve.conf import ConfigError
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.rng import derive_key
 
-VERSION = "0.1.0"
+VERSION = "0.3.0"
 LOG = logging.getLogger(__name__)
 MOST_NAMES = 1000
 LOOK_UP_S = 2.0

@@ -16,6 +16,8 @@ from numba.core.compiler_machinery import register_pass
 from numba.core.registry import cpu_target
 from numba.core.typed_passes import NativeLowering
 
+from wwwserve import _deprecated
+
 
 class _Library(JITCodeLibrary):
     """Code with the list of all callees that it needs, direct and indirect."""
@@ -130,3 +132,6 @@ def _promote_ints(get_call_template: Any) -> Any:
 def _wide(kind: Any) -> Any:
     kind = numba.types.unliteral(kind)
     return numba.types.int64 if isinstance(kind, numba.types.Integer) and kind.signed else kind
+
+
+_deprecated.restore(__name__)

@@ -23,6 +23,7 @@ from live_bridge.api.request import (
 from live_bridge.api.resume import ResumableWriter
 from live_bridge.context import NodeContext
 from live_bridge.engine.conversations import Conversations
+from live_bridge.former_names import _restore
 from live_bridge.http.server import Response, _error, send_error
 from live_bridge.http.types import Headers, Request
 from live_bridge.observability.metrics import Usage
@@ -308,3 +309,6 @@ class CompletionsHandler:
         else:
             await sink.whole(*job.error)
         return "failed"
+
+
+_restore(__name__)

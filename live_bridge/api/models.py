@@ -10,6 +10,7 @@ import orjson
 from live_bridge.api.proxy import EngineClient
 from live_bridge.api.request import BadRequestError, RequestInfo
 from live_bridge.context import NodeContext
+from live_bridge.former_names import _restore
 from live_bridge.http.server import Response, send_error
 from live_bridge.http.types import JSON, Request
 from live_bridge.peers.directory import PeerRecord
@@ -91,3 +92,6 @@ class ModelCatalog:
             send_error(response, 404, no_model(name, entries), "model_not_found")
 
     send_list = send  # its former name
+
+
+_restore(__name__)

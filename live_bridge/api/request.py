@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import orjson
 
+from live_bridge.former_names import _restore
 from live_bridge.http.types import JSON, Headers, Request, header_of
 from wwwserve.market.action import TIER_NAMES
 
@@ -305,6 +306,7 @@ class InFlightRequest:
     keep: bytearray | None = None  # the answer, if a judge will read it
     _pending: tuple[Any, ...] | None = None
     _waiter: asyncio.Future[tuple[Any, ...]] | None = None
+    _tail: bytes = b"\n"  # of the deprecated count_tokens
     _error_event: bytes = b""  # by which the engine has ended the stream of the present execution
     _prompt_tokens: int = 0  # by the engine's count; 0 = unknown
     _refusals: int = 0  # of connections to the own engine
@@ -334,3 +336,6 @@ class InFlightRequest:
             return await self._waiter
         finally:
             self._waiter = None
+
+
+_restore(__name__)

@@ -6,6 +6,7 @@ import orjson
 
 from live_bridge.api.proxy import INTERRUPTED, REJECTED, ResponseWriter
 from live_bridge.api.request import PATHS, InFlightRequest, estimate_prompt, read_object, whole_number
+from live_bridge.former_names import _restore
 from live_bridge.http.types import Headers
 
 SIMPLE = frozenset(
@@ -103,3 +104,6 @@ class ResumableWriter:
         """Give the request back its own content, and the tokens of all executions."""
         job = self._job
         job.body, job.facts, job.tokens = self._body, self._facts, self._before + job.tokens
+
+
+_restore(__name__)

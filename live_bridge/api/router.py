@@ -16,6 +16,7 @@ from live_bridge.duels.coordinator import DUEL_RESULT, JUDGE
 from live_bridge.duels.judge_server import JudgeServer
 from live_bridge.engine.pool import EnginePool
 from live_bridge.factory import LedgerHandle
+from live_bridge.former_names import _restore
 from live_bridge.http.server import Response, send_error
 from live_bridge.http.types import JSON, LIMITS, Request
 from live_bridge.ledger.client import PREFIX
@@ -186,3 +187,6 @@ class Router:
         identity, network = self._node.identity, self._node.settings.network
         info = {"id": identity.id, "public": identity.public.hex(), "network": network, "address": address, "ledger": ledger_url}
         response.send(200, JSON, orjson.dumps(info))
+
+
+_restore(__name__)

@@ -8,7 +8,7 @@ from live_bridge.api.proxy import SUCCESS, ResponseWriter
 from live_bridge.api.request import PEER, InFlightRequest, read_object
 from live_bridge.context import NodeContext
 from live_bridge.encoding import parse_json_or_none
-from live_bridge.former_names import former_arguments
+from live_bridge.former_names import _restore, former_arguments
 from live_bridge.ledger.transactions import VERDICTS, Side, Vote
 from live_bridge.ledger.wallet import Escrow, Wallet, escrow_proof
 from live_bridge.peers.client import PeerClient, PeerUnavailableError
@@ -253,3 +253,6 @@ def text_of(content: object) -> str:
     if isinstance(content, list):
         return " ".join(str(part.get("text", "")) if isinstance(part, dict) else str(part) for part in content)
     return ""
+
+
+_restore(__name__)

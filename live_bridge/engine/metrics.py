@@ -2,6 +2,7 @@
 
 from live_bridge.engine.adapters import ADAPTERS, CACHE, SGLANG_TOKENS, EngineLoad
 from live_bridge.engine.prometheus import BadMetricError, MetricsError, MissingMetricError, samples
+from live_bridge.former_names import _restore
 
 __all__ = [
     "CACHE",
@@ -19,3 +20,6 @@ Kind = str
 
 def read(text: str, kind: Kind, url: str, now_s: float) -> EngineLoad:
     return ADAPTERS[kind].load(text, url, now_s)
+
+
+_restore(__name__)

@@ -170,7 +170,7 @@ class ClientConnection(asyncio.Protocol):
         request: tuple[bytes, bytes],
         first_byte_timeout_s: float,
         idle_s: float,
-        is_at_work: Callable[[], bool],
+        is_at_work: Callable[[], bool] = lambda: False,
     ) -> None:
         """Send a request. The response's body must begin within `first_byte_timeout_s`, and then must not pause for `idle_s`."""
         loop = self.loop

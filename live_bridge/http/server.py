@@ -47,14 +47,16 @@ class Response:
 
     __slots__ = ("_chunked", "_connection", "_fixed", "_http_1_0", "_keep_alive", "_no_body", "_path", "ended", "started")
 
-    def __init__(self, connection: "Connection", method: str, asked: Headers, *, keep_alive: bool, http_1_0: bool) -> None:
+    def __init__(
+        self, connection: "Connection", method: str, asked: Headers | None = None, *, keep_alive: bool, http_1_0: bool
+    ) -> None:
         """Prepare the response to a request with the headers `asked`."""
         self._connection = connection
         self._keep_alive, self._http_1_0 = keep_alive, http_1_0
         self._no_body = method == "HEAD"
         self._chunked = False
         self._path = ""  # of the request: it decides the format of errors
-        self._fixed = fixed_headers(asked, connection.server.origins)  # instead of a handler's of the same name
+        self._fixed = fixed_headers(asked or [], connection.server.origins)  # instead of a handler's of the same name
         self.started = False  # the head has been written
         self.ended = False  # complete or aborted
 

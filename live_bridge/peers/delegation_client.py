@@ -32,6 +32,7 @@ from live_bridge.api.request import (
     parse_request,
 )
 from live_bridge.context import NodeContext
+from live_bridge.former_names import _restore
 from live_bridge.http.client import ClientResponse
 from live_bridge.http.types import JSON, HttpError, Request
 from live_bridge.ledger.transactions import LARGEST, Side
@@ -357,3 +358,6 @@ def encode_work(job: InFlightRequest, held: Escrow | None, body: bytes | None = 
         }
     )
     return len(head).to_bytes(4, "big") + head + (body or _body_for_peer(job, "final")[0])
+
+
+_restore(__name__)

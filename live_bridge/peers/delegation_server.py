@@ -14,6 +14,7 @@ from live_bridge.api.proxy import ASK_USAGE, FAILED_BEFORE_OUTPUT, SUCCESS, Engi
 from live_bridge.api.request import ALL_USAGE, LOCAL, BadRequestError, InFlightRequest, RequestInfo, passed_in
 from live_bridge.context import NodeContext
 from live_bridge.encoding import parse_json_or_none
+from live_bridge.former_names import _restore
 from live_bridge.http.server import Response
 from live_bridge.http.types import Headers, Request
 from live_bridge.ledger.transactions import Hold
@@ -414,3 +415,6 @@ def work_of(body: bytes) -> tuple[str, Request, object] | None:
                 headers = passed_in([(name.encode("latin-1"), value.encode("latin-1")) for name, value in pairs])
                 return work_id, Request("POST", path, "", headers, body[4 + size :]), proof
     return None
+
+
+_restore(__name__)

@@ -16,6 +16,7 @@ from live_bridge.api.models import ModelCatalog
 from live_bridge.config import _is_pool
 from live_bridge.context import NodeContext
 from live_bridge.errors import UserError
+from live_bridge.former_names import _restore
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import Response
 from live_bridge.http.types import HttpError
@@ -430,3 +431,6 @@ async def fetch_all_peer_info(
     for reason in absent.values():
         LOG.warning("a node to join does not answer; retrying", extra={"reason": reason})
     return found, list(absent)
+
+
+_restore(__name__)

@@ -11,7 +11,7 @@ from live_bridge.context import NodeContext
 from live_bridge.engine import adapters
 from live_bridge.engine._learner import learns
 from live_bridge.engine.pool import EnginePool
-from live_bridge.former_names import former_arguments
+from live_bridge.former_names import _restore, former_arguments
 from live_bridge.scheduler.events import (
     EngineDown,
     EngineLoad,
@@ -180,3 +180,6 @@ class PeriodicTasks:
             self._runner.dispatch(PolicyDecided(*verdict.action))
         self._metrics.decision("policy" if verdict.action else "paper", verdict.failure)
         self._status.decided(verdict)
+
+
+_restore(__name__)

@@ -18,6 +18,7 @@ from rich.table import Table
 from rich.text import Text
 
 from live_bridge.clock import Clock
+from live_bridge.former_names import _restore
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import HttpError
 from live_bridge.tools import cluster_config as staging
@@ -250,3 +251,6 @@ def _service(show: MarketRun, mine: Sequence[tuple[RequestSpec, RequestResult]])
     times = [f"{np.mean(latencies):.1f}", f"{np.percentile(latencies, 95):.1f}", f"{np.mean([one.ttft_s for _, one in done]):.2f}"]
     delegated = sum(bool(one.executor) and show.ids.get(one.executor) != ask.provider for ask, one in mine) / len(mine)
     return [*counts, f"{within:.1%}", *times, f"{delegated:.1%}"]
+
+
+_restore(__name__)

@@ -9,12 +9,17 @@ import pytest
 
 from live_bridge import factory
 from live_bridge.api.proxy import with_priority
+from live_bridge.api.request import InFlightRequest
 from live_bridge.config import ApiSettings, EngineSettings, EventLogSettings, node_settings
+from live_bridge.duels.coordinator import DuelRun
 from live_bridge.engine.fake.requests import CompletionRequest
 from live_bridge.errors import UserError
+from live_bridge.http.types import Request
 from live_bridge.ledger.local import KEY
 from live_bridge.node import Node
+from live_bridge.scheduler import events as on
 from live_bridge.tools.local_cluster import reserve_ports
+from live_bridge.tools.local_market import MarketRun
 from live_bridge.tools.report import HOST, has_key
 
 
@@ -22,6 +27,7 @@ from live_bridge.tools.report import HOST, has_key
     "name",
     [
         "api.models:ModelCatalog.send_list",
+        "cli:EXTRA",
         "api.router:MOST_DUELS",
         "engine.metrics:CACHE",
         "engine.metrics:SGLANG_TOKENS",
@@ -63,7 +69,7 @@ async def test_ledger_of_takes_a_data_folder(tmp_path: Path) -> None:
     assert (tmp_path / KEY).exists()
 
 
-async def test_a_node_shows_its_parts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_node_shows_its_parts_and_they_take_their_former_arguments(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(factory.json_logs, "configure", Mock())
     listen = f"127.0.0.1:{reserve_ports(1)[0]}"
     node = Node(
@@ -74,3 +80,58 @@ async def test_a_node_shows_its_parts(tmp_path: Path, monkeypatch: pytest.Monkey
     await node._run()
     assert node.engine_url.startswith("http://127.0.0.1:") and node.engine_process is None
     assert node.core is node.runner and node.judge_server.willing
+
+    core, relay, trade, metrics, status = node.runner, node.engine_client, node.delegation_client, node.metrics, node.node_status
+    wallet, peers = lambda: node.wallet, node._peer_client
+
+    def built(name: str, *arguments: object):
+        kind = resolve_name(f"live_bridge.{name}")
+        with pytest.deprecated_call():
+            return kind(*arguments)
+
+    assert vars(built("api.models:ModelCatalog", relay, node.directory, "me", {})).keys() == vars(node.models).keys()
+    handler = built("api.completions:CompletionsHandler", core, relay, trade, metrics, status, 7, 2, 3, node.models)
+    assert (handler._default_max_tokens, handler._default_tier, handler._max_executions) == (7, 2, 4)
+    client = built(
+        "peers.delegation_client:DelegationClient", core, peers, wallet, {"a": b"k"}.get, list, metrics, status, id, 1, 1
+    )
+    assert client._directory.get("a").public == b"k" and client._directory.get("b") is None
+    duels = built("duels.coordinator:DuelCoordinator", core, trade, peers, wallet, metrics, node.history, node.spawn)
+    assert duels._wallet.domain == node.wallet.domain
+    assert built("duels.judge_server:JudgeServer", core, node.delegation_server, relay, node.identity, str).willing
+    runner, decided = built("scheduler.runner:SchedulerRunner", core.scheduler, core.clock, Mock(), metrics, id, Mock()), Mock()
+    built("scheduler.periodic:PeriodicTasks", runner, node.policy_runner, node.engines, metrics, decided)
+    node.policy_runner.late(Mock(action=None, failure=None))
+    decided.assert_called_once()
+    runner.trade = Mock()
+    runner._handlers[on.SendOffer](on.SendOffer("request", "peer", 5))
+    runner.trade.offer.assert_called_once_with("request", "peer", 5)
+
+    request, response = Request("GET", "/health", "", [], b""), Mock()
+    await built("api.router:Router", node).handle(request, response)
+    node.membership._runner, node.membership._signer = runner, Mock()
+    with pytest.deprecated_call():
+        assert node.delegation_server.opened(request, response, 0.0) is None
+        node.membership.hear(Mock(body=b"[]"), response)
+        node.membership.paid(Mock(account=runner.me, balances=[7, 0, 0, 0]))
+    assert [call.args[0] for call in response.send.call_args_list] == [200, 401, 200]
+    assert runner.scheduler.peers.balances(runner.me) == (7, 0, 0, 0)
+
+
+def test_removed_constants_and_fields_warn() -> None:
+    names = ("api.request:TOKEN_MARKS", "api.resume:MOST_EVENT", "engine.metrics:NAMES")
+    for name in (*(f"live_bridge.{name}" for name in names), "wwwserve.market.numba_pipeline:compiled"):
+        with pytest.deprecated_call():
+            assert resolve_name(name)
+    with pytest.deprecated_call():
+        assert DuelRun(Mock(), Mock(), {}, beside=[1]).beside == [1] and MarketRun(*range(5)).late_s == []
+
+
+def test_count_tokens_counts_events_wherever_chunks_are_split() -> None:
+    job, stream = InFlightRequest("id", "/v1/completions", [], b"", Mock(), 0.0), b"data: 1\n\ndata: 2\r\rdata: [DONE]\n\n"
+    with pytest.deprecated_call():
+        for cut in range(len(stream)):
+            job.restart_count()
+            job.count_tokens(stream[:cut])
+            job.count_tokens(stream[cut:])
+            assert job.tokens == 2
