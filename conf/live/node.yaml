@@ -66,7 +66,7 @@ limits:
   max_header_kb: 32                           # of a request's headers
   max_body_mb: 64                             # of a request's body
   max_queue_mb: 1024                          # of the bodies of all requests that arrive, wait or run
-  header_timeout_s: 10                        # s (wall clock) to send the headers
+  header_timeout_s: 60                        # s (wall clock) to send the headers; a busy batch client opens its connections long before
   body_timeout_s: 30                          # s (wall clock) in which a body must grow by 1 kB/s
   keepalive_timeout_s: 75                     # s (wall clock) for which an idle connection is kept
   max_connections: 32768                      # connections at once

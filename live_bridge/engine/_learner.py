@@ -67,6 +67,7 @@ class ProfileLearner:
         self._tell(profile)
         if (load := engine.load()) and load.kv_blocks:
             profile = replace(profile, kv_blocks=min(max(load.kv_blocks, 8), 10_000_000))
+            profile = replace(profile, max_num_seqs=load.max_num_seqs or profile.max_num_seqs)
         await asyncio.to_thread(self._save, profile)
 
     def _tell(self, profile: EngineProfile) -> None:

@@ -27,6 +27,7 @@ class EngineLoad(NamedTuple):
     read_s: float  # market time of the scrape
     tokens: float | None = None  # processed since the engine's start: while it works, this grows
     asleep: bool = False  # it takes requests, and answers them when somebody wakes it
+    max_num_seqs: int | None = None  # requests that it can run at once
 
 
 class Adapter:
@@ -147,7 +148,7 @@ class LlamaCpp(Adapter):
             running, tokens = sum(bool(slot["is_processing"]) for slot in slots), sum(int(slot["n_ctx"]) for slot in slots)
         except (ValueError, KeyError, TypeError):
             raise BadMetricError(f"{url}: must list slots with is_processing and n_ctx; is this a llama-server?") from None
-        return EngineLoad(running, 0, None, tokens // BLOCK_TOKENS or None, now_s)
+        return EngineLoad(running, 0, None, tokens // BLOCK_TOKENS or None, now_s, max_num_seqs=len(slots))
 
     def version(self, page: Any) -> str:
         return f"llama.cpp {page.get('build_info')}" if isinstance(page, dict) else super().version(page)

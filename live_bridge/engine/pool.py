@@ -98,7 +98,9 @@ class EnginePool:
         usage = (sum(load.usage or 0.0 for load in known) + down) / len(self._engines)
         blocks = [load.kv_blocks for load in known if load.kv_blocks]
         size = sum(blocks) if len(blocks) == len(self._engines) else None
-        return EngineLoad(running, sum(load.waiting for load in known), usage, size, min(load.read_s for load in known))
+        seqs = sum(load.max_num_seqs or 0 for load in known) if len(known) == len(self._engines) else 0
+        waiting, read_s = sum(load.waiting for load in known), min(load.read_s for load in known)
+        return EngineLoad(running, waiting, usage, size, read_s, max_num_seqs=seqs or None)
 
     @property
     def age_s(self) -> float:

@@ -121,7 +121,7 @@ class PeriodicTasks:
     def _make_room(self, load: adapters.EngineLoad | None) -> None:
         """Send the engine more while it reports room for requests that the node holds back, and less when they pile up in it.
 
-        Prompts with a common prefix share their blocks, and an engine does not tell how many requests it can run. An engine that
+        Prompts with a common prefix share their blocks, and vLLM does not tell how many requests it can run. An engine that
         reports no load, and whose size nobody has stated, queues for itself.
         """
         scheduler, now = self._runner.scheduler, self._runner.clock.now()
@@ -131,6 +131,9 @@ class PeriodicTasks:
         self._waited_s = min(self._waited_s, now) if scheduler.node.queued else math.inf
         if load is None:
             return
+        if load.max_num_seqs and load.max_num_seqs != profile.max_num_seqs and not self._has_limit:
+            self._runner.dispatch(EngineMeasured({"max_num_seqs": load.max_num_seqs}))
+        may_grow = not self._has_limit and not load.max_num_seqs and profile.max_num_seqs < _MOST_SEQS
         usage = load.usage or 0.0
         if load.waiting > 1 + load.running // 10 and usage >= _FULL:
             self._room = max(_FULL * self._room, 1.0)
@@ -138,7 +141,7 @@ class PeriodicTasks:
             self._waited_s = now
             if record.running < _FULL * profile.max_num_seqs:
                 self._room = min(self._room / max(usage, 0.125), _MOST_ROOM)
-            elif load.running >= _FULL * profile.max_num_seqs and profile.max_num_seqs < _MOST_SEQS and not self._has_limit:
+            elif load.running >= _FULL * profile.max_num_seqs and may_grow:
                 self._runner.dispatch(EngineMeasured({"max_num_seqs": 2 * profile.max_num_seqs}))
 
     def _resize(self, kv_blocks: int | None) -> None:

@@ -32,7 +32,7 @@ from live_bridge.engine.fake.responses import (
     words,
 )
 from live_bridge.http.server import HttpServer, Response
-from live_bridge.http.types import JSON, Headers, Request
+from live_bridge.http.types import JSON, Headers, Limits, Request
 from wwwserve.market.engine_model import BLOCK_TOKENS
 from wwwserve.market.profile import EngineProfile
 
@@ -338,7 +338,7 @@ def run(args: argparse.Namespace) -> int:
 
 
 async def _serve(fake: FakeEngineServer, host: str, port: int) -> None:
-    server = HttpServer(fake.handle)
+    server = HttpServer(fake.handle, Limits(header_timeout_s=60.0, max_connections=32768))  # vLLM has neither limit
     bound = await server.listen(host, port)
     sys.stdout.write(f"{fake.model} at http://{host}:{bound}\n")
     sys.stdout.flush()

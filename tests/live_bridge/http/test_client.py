@@ -410,7 +410,7 @@ async def test_a_caller_that_leaves_as_the_head_comes_leaves_no_connection():
 
     async with front(speak) as one, HttpClient() as client:
         for turns in range(60):  # cancelled before, while and after the head comes
-            asking = asyncio.create_task(client.request("GET", one.url))
+            asking = asyncio.create_task(client.request("GET", one.url, connect_timeout_s=2.0))
             for _ in range(turns // 2):
                 await asyncio.sleep(0)
             asking.cancel()

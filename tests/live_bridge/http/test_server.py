@@ -41,7 +41,9 @@ async def by_path(request, response):
 
 
 def test_limits_are_those_of_the_settings_file():
-    assert limits_of(node_settings(None, {})) == LIMITS._replace(max_body_bytes=64 << 20, max_connections=32768)
+    assert limits_of(node_settings(None, {})) == LIMITS._replace(
+        max_body_bytes=64 << 20, header_timeout_s=60, max_connections=32768
+    )
 
 
 # -- requests and answers

@@ -302,7 +302,7 @@ def test_a_decision_is_reported_in_words_with_what_was_seen(browser):
     look(browser, scene, small(decisions=decisions))
 
 
-def test_a_failure_of_the_policy_is_an_alarm_in_words(browser):
+def test_a_failure_of_the_policy_and_low_credit_are_alarms_in_words(browser):
     failed = {
         "at_s": 99.0,
         "accept": None,
@@ -320,6 +320,8 @@ def test_a_failure_of_the_policy_is_an_alarm_in_words(browser):
         assert await page.js("document.querySelectorAll('.strip .failed').length") == 1
         feed.publish(small(decisions=[{**failed, "failure": None}], me={**small()["me"], "policy": "paper", "controller": "paper"}))
         await page.until("document.querySelectorAll('.pill.alarm, .failure').length === 0")
+        feed.publish(small(me={**small()["me"], "credit_status": "low"}))
+        await page.until("document.querySelector('.pill.alarm')?.textContent === 'credit is low'")
 
     look(browser, scene, small(decisions=[failed], me={**small()["me"], "controller": "paper"}))
 

@@ -215,5 +215,6 @@ def test_llama_server_is_detected_and_chats_are_alike(model: Path, tmp_path: Pat
             for name in CHATS:
                 assert compare(urls, CHAT, CASES[name][1] | {"cache_prompt": False}).is_error == ("wrong" in name)
             assert "Paris" in ask(urls[1], TEXT, {"model": "any name", "prompt": "The capital of France is"}).text
-    assert b'["EngineSize",64,1024]' in (tmp_path / "n1" / "data" / "event_log.jsonl").read_bytes(), "as its slots say"
+    events = (tmp_path / "n1" / "data" / "event_log.jsonl").read_text()
+    assert '["EngineSize",64,1024]' in events and '{"max_num_seqs":2}' in events, "as its slots say"
     (tmp_path / "m.gguf").unlink()

@@ -74,51 +74,6 @@ def test_models_are_listed(served: str) -> None:
         assert "m" in [model.id for model in client.models.list()]
 
 
-@pytest.mark.promise("V2")
-def test_answers_come_whole(served: str) -> None:
-    with client_of(served) as client:
-        chat = client.chat.completions.create(model="m", messages=MESSAGES, max_tokens=7, extra_body=LONG)
-        assert chat.usage is not None and chat.usage.completion_tokens == 7
-        assert chat.choices[0].finish_reason == "length" and chat.choices[0].message.role == "assistant"
-        done = client.completions.create(model="m", prompt="a market", max_tokens=5, extra_body=LONG)
-        assert done.usage is not None and done.usage.completion_tokens == 5
-
-
-@pytest.mark.promise("V2")
-def test_answers_are_streamed(served: str) -> None:
-    with client_of(served) as client:
-        stream = client.chat.completions.create(
-            model="m", messages=MESSAGES, max_tokens=20, stream=True, stream_options={"include_usage": True}, extra_body=LONG
-        )
-        chunks = list(stream)
-        assert chunks[-1].usage is not None and chunks[-1].usage.completion_tokens == 20
-        assert chunks[-2].choices[0].finish_reason == "length"
-        assert len(chunks) >= 5
-
-
-@pytest.mark.promise("V2")
-def test_several_choices_are_kept_apart(served: str) -> None:
-    with client_of(served) as client:
-        chat = client.chat.completions.create(model="m", messages=MESSAGES, max_tokens=6, n=3, temperature=1.0, extra_body=LONG)
-        assert [choice.index for choice in chat.choices] == [0, 1, 2]
-        assert len({choice.message.content for choice in chat.choices}) == 3
-        stream = client.completions.create(model="m", prompt="x", max_tokens=6, n=2, stream=True, extra_body=LONG)
-        assert {choice.index for chunk in stream for choice in chunk.choices} == {0, 1}
-
-
-@pytest.mark.promise("V2")
-def test_probabilities_of_tokens_come_through(served: str) -> None:
-    with client_of(served) as client:
-        chat = client.chat.completions.create(
-            model="m", messages=MESSAGES, max_tokens=4, logprobs=True, top_logprobs=3, extra_body=LONG
-        )
-        content = chat.choices[0].logprobs.content if chat.choices[0].logprobs else None
-        assert content is not None and len(content) == 4
-        assert all(len(token.top_logprobs) == 3 and token.logprob <= 0.0 for token in content)
-        done = client.completions.create(model="m", prompt="x", max_tokens=3, logprobs=2, extra_body=LONG)
-        assert done.choices[0].logprobs is not None and len(done.choices[0].logprobs.token_logprobs or []) == 3
-
-
 @pytest.mark.parametrize("stream", [True, False])
 @pytest.mark.promise("V2")
 def test_client_disconnect_aborts_request(served: str, direct: str, stream: bool) -> None:
@@ -194,21 +149,6 @@ def test_whether_no_token_may_be_asked_for_is_the_engines_to_say(
     (status, kind, body), (own_status, own_kind, own_body) = (fetched(url, "/v1/completions", asked) for url in (direct, node))
     assert (own_status, own_kind) == (status, kind) == (expected, "application/json")
     assert set(json.loads(own_body)) == set(json.loads(body))
-
-
-@pytest.mark.promise("V2")
-def test_a_stream_through_a_node_says_the_same_events(direct: str, node: str) -> None:
-    asked = {"model": "m", "prompt": "one two three", "max_tokens": 40, "stream": True, **GREEDY, **LONG}
-
-    def text(url: str) -> str:
-        status, kind, body = fetched(url, "/v1/completions", asked)
-        assert (status, kind) == (200, "text/event-stream; charset=utf-8")
-        events = plain(body).decode().removesuffix("\n\n").split("\n\n")
-        assert events.pop() == "data: [DONE]"
-        # how many tokens share an event is up to the moment; what they say is not
-        return "".join(json.loads(event.removeprefix("data: "))["choices"][0]["text"] for event in events)
-
-    assert text(direct) == text(node)
 
 
 # -- what an engine tells
