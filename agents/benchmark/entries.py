@@ -32,10 +32,10 @@ if TYPE_CHECKING:
 
 _UNUSED: dict[str, tuple[object, ...]] = {
     **dict.fromkeys(("quote_peers", "latency_cost", "understatement", "sessions"), (0, None)),
-    **dict.fromkeys(("latency", "ttft_s", "tpot_s", "pool_shares"), (None,)),
+    **dict.fromkeys(("latency", "ttft_s", "tpot_s", "pool_shares", "imitation"), (None,)),
     "quote_timeout_s": (0.25,),
     "engine_model": (1,),
-    "imitate": ("specialist",),
+    "weight": (1,),
 }
 CURVE_POINTS = 5
 CURVE_SHARE = 0.25

@@ -137,7 +137,8 @@ def training_jobs(settings: Settings, threads: int) -> Iterator[Job]:
         if not isinstance(run.agents, Learner):
             raise ConfigError(f"benchmark.learners.{learner}: agents={run.agents.name} learns nothing; name it under policies")
         search = [asdict(run.quote_search)] if run.quote_search and run.market.quote_peers else []
-        made_by = settings_digest(task.simulation, task.episodes, [*_world(run), asdict(run.agents), *search, *run.mixture])
+        agents = asdict(run.agents) | ({} if run.market.quote_peers else {"imitation": None})
+        made_by = settings_digest(task.simulation, task.episodes, [*_world(run), agents, *search, *run.mixture])
         for seed in range(settings.seeds or benchmark.seeds):
             path = settings.folder / task_name / f"{_file_name(learner)}.seed_{seed}.json"
             facts = {"name": learner, "seed": seed, "settings": made_by}

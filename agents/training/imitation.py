@@ -1,39 +1,64 @@
-"""Behaviour cloning: starts a learner from a policy that has no weights to copy, such as a hand-written rule."""
+"""Behaviour cloning: starts a learner from the best of some teachers, such as a hand-written rule."""
+
+from collections.abc import Sequence
+from typing import NamedTuple
 
 import numpy as np
 import torch
 
 from wwwserve.agents.policies.policy import UniformPolicy, load
+from wwwserve.agents.training.settings import Imitation
+from wwwserve.agents.training.whitening import whitened
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.market.action import LEVELS
 from wwwserve.market.observation import AT
 
-_DECISIONS = 60
-_UPDATES = 1500
-_NOISE = 0.15
-"""Share of random levels, in the demonstrations and in the clone: the learner still has to explore."""
+_MINIBATCH = 512
+_LEARNING_RATE = 0.005
 
 
-def imitate(name: str, actor: torch.nn.Module, market: BatchedMarket, seed: int, steps: int) -> None:
-    """Fit an actor to the decisions of the policy `name` in `market`, which must be reset afterwards.
+class _Demonstration(NamedTuple):
+    reward: float  # of all providers
+    observations: torch.Tensor
+    levels: torch.Tensor
 
-    steps   agent-steps of the training that follows; a short one gets fewer updates
-    """
+
+def _demonstrate(name: str, market: BatchedMarket, episodes: int, noise: float, seed: int) -> _Demonstration:
     teacher, explorer, random = load(name, seed=seed), UniformPolicy(seed), np.random.default_rng(seed)
     teacher.adapt(market.terms)
-    rows, seen, chosen = market.networks * market.providers, [], []
-    for _ in range(_DECISIONS):
+    market.reset(seed)
+    reward, rows, seen, chosen = 0.0, market.rewards.size, [], []
+    for _ in range(episodes * market.steps_per_episode):
         observations, masks = market.observations.reshape(rows, -1), market.masks.reshape(rows, -1)
         levels, online = teacher.player.act(observations, masks), observations[:, AT.online] > 0.0
         seen.append(observations[online])
         chosen.append(levels[online])
-        played = np.where(random.random(levels.shape) < _NOISE, explorer.act(observations, masks), levels)
-        market.step(played.reshape(market.networks, market.providers, -1))
-    inputs, targets = torch.from_numpy(np.concatenate(seen)), torch.from_numpy(np.concatenate(chosen))
-    optimizer = torch.optim.Adam(actor.parameters(), 0.005)
-    for _ in range(min(_UPDATES, steps // 500)):
-        part = torch.randint(len(inputs), (512,))
-        logits = actor(inputs[part]).reshape(-1, LEVELS)
-        optimizer.zero_grad()
-        torch.autograd.backward(torch.nn.functional.cross_entropy(logits, targets[part].flatten(), label_smoothing=_NOISE))
-        optimizer.step()
+        market.step(np.where(random.random(levels.shape) < noise, explorer.act(observations, masks), levels))
+        reward += market.rewards.sum()
+    return _Demonstration(reward, torch.from_numpy(np.concatenate(seen)), torch.from_numpy(np.concatenate(chosen)))
+
+
+def imitate(settings: Imitation, actor: torch.nn.Module, markets: Sequence[BatchedMarket], seed: int) -> list[str]:
+    """Fit an actor, in each market, to the teacher that earns most there; returns these teachers. Reset the markets afterwards."""
+
+    def best_in(market: BatchedMarket) -> str:
+        if len(settings.teachers) == 1:
+            return settings.teachers[0]
+        return max(settings.teachers, key=lambda name: _demonstrate(name, market, 1, 0.0, seed).reward)
+
+    teachers = [best_in(market) for market in markets]
+    shown = [_demonstrate(*pair, settings.episodes, settings.noise, seed) for pair in zip(teachers, markets, strict=True)]
+    inputs, targets = torch.cat([one.observations for one in shown]), torch.cat([one.levels for one in shown])
+    updates = 1 + settings.epochs * len(inputs) // _MINIBATCH
+    optimizer = torch.optim.Adam(actor.parameters(), _LEARNING_RATE)
+    with whitened(actor, optimizer, enabled=True):
+        for update in range(updates):
+            part = torch.randint(len(inputs), (_MINIBATCH,))
+            logits = actor(inputs[part]).reshape(-1, LEVELS)
+            optimizer.zero_grad()
+            torch.autograd.backward(
+                torch.nn.functional.cross_entropy(logits, targets[part].flatten(), label_smoothing=settings.noise)
+            )
+            optimizer.param_groups[0]["lr"] = _LEARNING_RATE * (1.0 - update / updates)
+            optimizer.step()
+    return teachers

@@ -1,5 +1,6 @@
 """Trains one policy for all providers with Stable-Baselines3's PPO or sb3-contrib's MaskablePPO and RecurrentPPO."""
 
+import sys
 from collections.abc import Callable, Generator
 from functools import partial
 from pathlib import Path
@@ -63,8 +64,9 @@ def learn(
         model.num_timesteps = resumed.steps
     elif settings.warm_start:
         put_start(settings, policy.mlp_extractor.policy_net, policy.action_net)
-    elif settings.imitate and (batch := getattr(vec_env, "batch", None)) and batch.terms.quote_peers:
-        imitate(settings.imitate, Actor(policy), batch, seed, settings.steps)
+    elif settings.imitation and (batch := getattr(vec_env, "batch", None)) and batch.terms.quote_peers:
+        teachers = imitate(settings.imitation, Actor(policy), getattr(batch, "batches", [batch]), seed)
+        print(f"{settings.name}: starts as a clone of {', '.join(teachers)}", file=sys.stderr)
     iterations = TrainingLoop(settings, tracker, parts, folder, resumed, probe, lambda *at: on_checkpoint(Trained(policy, *at)))
     with iterations, whitened(policy, policy.optimizer, enabled=settings.whiten):
         left = settings.steps - iterations.steps

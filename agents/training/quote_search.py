@@ -4,13 +4,14 @@ All providers of a network share the weights, so the search maximises their tota
 source   Salimans et al. 2017 (arXiv 1703.03864): mirrored perturbations; here both of a pair meet the same users
 """
 
+import copy
 import itertools
 from collections.abc import Sequence
 
 import numpy as np
 from numpy.typing import NDArray
 
-from wwwserve.agents.policies.policy import Policy
+from wwwserve.agents.policies.policy import HEADS, Policy
 from wwwserve.agents.progress import progress_bar
 from wwwserve.agents.training.settings import QuoteSearch
 from wwwserve.envs.batch import BatchedMarket
@@ -44,11 +45,15 @@ def search(
 
 
 def _returns(market: BatchedMarket, levels: Policy) -> NDArray[np.float64]:
-    """Play the next episode; returns the total reward of each network."""
+    """Play the next episode; returns the total reward of each network. Both of a pair draw their levels with the same noise."""
     market.reset()
     levels.reset(market.scenario.decision_interval_s)
-    total, rows = np.zeros(market.networks), market.rewards.size
+    total, rows, twins = np.zeros(market.networks), market.rewards.size // 2, (levels, copy.deepcopy(levels))
+    actions = np.zeros((*market.rewards.shape, HEADS), np.int64)
     for _ in range(market.steps_per_episode):
-        market.step(levels.act(market.observations.reshape(rows, -1), market.masks.reshape(rows, -1)))
+        for side, twin in enumerate(twins):
+            chosen = twin.act(market.observations[side::2].reshape(rows, -1), market.masks[side::2].reshape(rows, -1))
+            actions[side::2] = chosen.reshape(-1, market.providers, HEADS)
+        market.step(actions)
         total += market.rewards.sum(axis=1)
     return total

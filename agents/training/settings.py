@@ -63,13 +63,29 @@ class Learner:
 
 
 @dataclass(frozen=True)
+class Imitation:
+    """Behaviour cloning before a learner starts."""
+
+    teachers: tuple[str, ...]
+    episodes: Annotated[int, Range(1, 10_000, "episodes of each network")]
+    epochs: Annotated[int, Range(1, 10_000, "")]
+    noise: Share
+
+    def __post_init__(self) -> None:
+        from wwwserve.agents.policies.registry import find
+
+        if not self.teachers or any(find(name)[:2] != ("policy", "market") for name in self.teachers):
+            raise ValueError(f"teachers must name policies that set levels, such as specialist, got {list(self.teachers)}")
+
+
+@dataclass(frozen=True)
 class SB3Learner(Learner):
     """A learner of Stable-Baselines3: actor and critic see one provider's observation."""
 
     name: Literal["ppo", "maskable_ppo"]
     reward_scale: Annotated[float, Range(1e-6, 1e6, "")]
     vf_coef: Annotated[float, Range(0, 100, "")]
-    imitate: Literal["specialist"] | None = field(default=None, kw_only=True)
+    imitation: Imitation | None = field(default=None, kw_only=True)
 
 
 @dataclass(frozen=True)
@@ -82,6 +98,8 @@ class RecurrentLearner(SB3Learner):
     def __post_init__(self) -> None:
         if self.warm_start is not None:
             raise ValueError(f"warm_start must be null for recurrent_ppo, got {self.warm_start}; continue a run with resume=")
+        if self.imitation is not None:
+            raise ValueError(f"imitation must be null for recurrent_ppo, got {self.imitation}")
         super().__post_init__()
 
 

@@ -1,7 +1,11 @@
 # Stable-Baselines3 PPO: one policy, shared by all providers
 name: ppo
 warm_start: null             # policy to start from: a folder, or its name in policies_trained; null = untrained
-imitate: specialist          # in a market with quotes and without warm_start, begin as a clone of this rule; null = untrained
+imitation:                   # in a market with quotes and without warm_start, begin as a clone; null = untrained
+  teachers: [specialist]     # each scenario is demonstrated by the one that earns most in it
+  episodes: 1                # of each network
+  epochs: 20                 # passes over the demonstrations
+  noise: 0.15                # share of random levels, in them and in the clone, which still has to explore
 networks: 32                 # markets simulated side by side
 copies: null                 # networks that meet the same users: what one gains above the others is its own doing; null = 4, or fewer where 4 does not divide networks
 steps: 2_000_000             # agent-steps in total (networks x providers x decisions), those of absent providers included

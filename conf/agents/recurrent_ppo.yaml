@@ -6,4 +6,4 @@ defaults:
 name: recurrent_ppo
 lstm_size: 64  # units of the LSTM, for policy and value each; gradients flow back through one rollout
 hidden: [64]   # units of each layer behind it
-imitate: null  # a recurrent network starts untrained
+imitation: null  # a recurrent network starts untrained

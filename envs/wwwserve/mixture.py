@@ -17,24 +17,24 @@ class Mixture:
     """The part of BatchedMarket's interface that learners use; all batches have the same networks and episode length."""
 
     def __init__(self, batches: Sequence[BatchedMarket]) -> None:
-        self._batches = batches
+        self.batches = batches
         *self._bounds, self.providers = accumulate(batch.providers for batch in batches)
 
     def __getattr__(self, name: str) -> Any:
         if name in _JOINED:
-            return np.concatenate([getattr(batch, name) for batch in self._batches], axis=1)
+            return np.concatenate([getattr(batch, name) for batch in self.batches], axis=1)
         if name in _SHARED:
-            return getattr(self._batches[0], name)
+            return getattr(self.batches[0], name)
         raise AttributeError(name)
 
     def reset(self, seed: int | None = None) -> None:
-        for batch in self._batches:
+        for batch in self.batches:
             batch.reset(seed)
 
     def step(self, actions: NDArray[np.int64]) -> None:
-        for batch, own in zip(self._batches, np.split(actions, self._bounds, axis=1), strict=True):
+        for batch, own in zip(self.batches, np.split(actions, self._bounds, axis=1), strict=True):
             batch.step(own)
 
     def close(self) -> None:
-        for batch in self._batches:
+        for batch in self.batches:
             batch.close()

@@ -66,6 +66,7 @@ class WorkloadClass:
     ttft_s: Span | None = None  # objective for the time to the first token
     tpot_s: Span | None = None  # objective for the mean time per further token
     sessions: Sessions | None = None
+    weight: Annotated[float, Range(0.0, 1000.0, "ratio")] = 1.0  # in the mix of workloads; 0: its tier exists without demand
 
     def __post_init__(self) -> None:
         known = lengths.names()

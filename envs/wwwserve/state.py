@@ -102,6 +102,7 @@ class WorkloadRow:
     slo_s: float
     max_tokens: int
     tier: int
+    weight: float
     ttft_s: float  # 0 = no such objective
     tpot_s: float
     turns: float  # 0 = no sessions; this and the rest as in scenario.Sessions

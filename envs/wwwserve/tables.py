@@ -89,7 +89,7 @@ def _for_rules(values: np.ndarray, compiled: bool) -> Any:
 
 def _kind_row(kind: WorkloadClass, table: int) -> dict[str, Any]:
     row = {"table": table, "slo_s": kind.slo_s, "max_tokens": kind.max_tokens, "tier": TIER_NAMES.index(kind.service_tier)}
-    row |= {"ttft_s": kind.ttft_s or 0.0, "tpot_s": kind.tpot_s or 0.0}
+    row |= {"weight": kind.weight, "ttft_s": kind.ttft_s or 0.0, "tpot_s": kind.tpot_s or 0.0}
     return dict.fromkeys(WORKLOAD_CLASS.names or (), 0) | row | (asdict(kind.sessions) if kind.sessions else {})
 
 

@@ -109,7 +109,7 @@ def _kind_weight(w, g, kind, now):
         mix.draw = draw
         mix.here = exponential(uniform(key, stream, draw))
         mix.there = exponential(uniform(key, stream, draw + 1))
-    return mix.here + (now / setting.mix_s - draw) * (mix.there - mix.here)
+    return w.kind[kind].weight * (mix.here + (now / setting.mix_s - draw) * (mix.there - mix.here))
 
 
 @jit

@@ -7,7 +7,7 @@ from wwwserve.agents.policies.policy import load
 from wwwserve.agents.training.imitation import imitate
 from wwwserve.agents.training.quote_search import _returns, search
 from wwwserve.agents.training.run import RunConfig
-from wwwserve.agents.training.settings import QuoteSearch
+from wwwserve.agents.training.settings import Imitation, QuoteSearch
 from wwwserve.conf.compose import configure
 from wwwserve.market.action import MASK_SIZE
 from wwwserve.market.observation import AT, OBSERVATION_SIZE
@@ -31,11 +31,11 @@ def test_the_search_repairs_a_quote_function_that_keeps_too_much():
     assert reward(learned) > reward(start)
 
 
-def test_a_clone_follows_the_rule_in_each_scenario_of_a_mixture():
+def test_a_clone_follows_the_better_teacher_in_each_scenario_of_a_mixture():
     mixture = configure(RunConfig, ["env=mix-chat", "mixture=[mix-reasoning]", "agents.networks=1"]).training_batch(0, 1)
     torch.manual_seed(0)
     actor = torch.nn.Linear(OBSERVATION_SIZE, MASK_SIZE)
-    imitate("specialist", actor, mixture, 0, 200_000)
+    assert imitate(Imitation(("local_only", "specialist"), 1, 300, 0.1), actor, mixture.batches, 0) == ["specialist"] * 2
     for _ in range(3):
         mixture.step(np.zeros((1, 6 + 8, 3), int))
     seen = mixture.observations[0, [0, 6]]
