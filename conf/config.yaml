@@ -20,6 +20,7 @@ quote_search:               # in a market with quotes, evolution strategies then
   pairs: 12                 # of episodes in a generation
   sigma: 0.3                # of the perturbations
   learning_rate: 0.3        # at the start; it falls to 0
+  mixture: null             # scenarios that take turns with env; null = those above
 
 hydra:
   job:

@@ -89,7 +89,7 @@ class RunConfig(Simulation):
             raise ValueError(f"agents.decision_interval_s does not fit the scenario: {error}") from None
         if self.mixture and isinstance(self.agents, MappoLearner):
             raise ValueError(f"mixture needs a critic of single providers, got agents={self.agents.name}; use agents=ppo")
-        for name in self.mixture:
+        for name in (*self.mixture, *((self.quote_search and self.quote_search.mixture) or ())):
             if (got_s := scenario(name).horizon_s) != self.env.horizon_s:
                 raise ValueError(f"mixture needs the horizon_s of env, {self.env.horizon_s:g}, got {got_s:g} in {name}; change one")
 
@@ -130,15 +130,18 @@ class RunConfig(Simulation):
         settings = self.quote_search
         if settings is None or not settings.share or not self.market.quote_peers:
             return self._first_quote()
-        markets = self._batches(networks=2 * settings.pairs, seed=2**32 + self.seed, copies=2, autoreset=False, threads=threads)
+        markets = self._batches(
+            settings.mixture, networks=2 * settings.pairs, seed=2**32 + self.seed, copies=2, autoreset=False, threads=threads
+        )
         levels = ActorPolicy(actor_of(trained.policy, self.title), self.seed)
         return search(markets, levels, self._first_quote(), settings, int(settings.share * trained.steps), self.seed)
 
-    def _batches(self, **arguments: int) -> "list[BatchedMarket]":
+    def _batches(self, mixture: Sequence[str] | None = None, **arguments: int) -> "list[BatchedMarket]":
         """Make a batch of each training scenario, with the decision interval and the reward of `env`."""
         first = self.training_env
         others = [
-            replace(scenario(name), decision_interval_s=first.decision_interval_s, reward=first.reward) for name in self.mixture
+            replace(scenario(name), decision_interval_s=first.decision_interval_s, reward=first.reward)
+            for name in (self.mixture if mixture is None else mixture)
         ]
         return [Simulation(env=env, market=self.training_market).batch(**arguments) for env in (first, *others)]
 

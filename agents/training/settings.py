@@ -145,6 +145,7 @@ class QuoteSearch:
     pairs: Annotated[int, Range(1, 4096, "pairs of episodes")]
     sigma: Annotated[float, Range(1e-6, 2, "")]
     learning_rate: Annotated[float, Range(0, 2, "")]
+    mixture: tuple[str, ...] | None = None
 
 
 @dataclass(frozen=True)
