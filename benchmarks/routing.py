@@ -53,13 +53,13 @@ SLO_S = {"fake": {"priority": 3.0, "flex": 60.0}, "vllm": {"priority": 4.0, "fle
 WORKLOADS = {
     "fake": {
         "plain": [Users(12.0, 1000, 150)],
-        "two tiers": [Users(6.0, 500, 128, "priority"), Users(6.0, 2000, 300, "flex")],
         "conversations": [Users(2.0, 6000, 80, turns=4)],
+        "two tiers": [Users(6.0, 500, 128, "priority"), Users(6.0, 2000, 300, "flex")],
     },
     "vllm": {
         "plain": [Users(0.8, 50, 24)],
-        "two tiers": [Users(0.5, 20, 16, "priority"), Users(0.4, 120, 48, "flex")],
         "conversations": [Users(0.2, 400, 8, turns=4)],
+        "two tiers": [Users(0.5, 20, 16, "priority"), Users(0.4, 120, 48, "flex")],
     },
 }
 
@@ -154,11 +154,13 @@ async def measure(kind: str, seconds: float, repetitions: int, policy: str | Non
     runs = []
     async with AsyncExitStack() as stack:
         fronts = await _fronts(stack, kind, policy)
-        for workload in WORKLOADS[kind].values():  # warms the engines, and the nodes learn their speed
-            await play(fronts["nodes"], workload, SLO_S[kind], seconds / 2, repetitions)
-        for seed, (name, workload), (front, url) in product(range(repetitions), WORKLOADS[kind].items(), fronts.items()):
-            runs.append({"workload": name, "front": front, "seed": seed, **await play(url, workload, SLO_S[kind], seconds, seed)})
-            print(runs[-1], file=sys.stderr)
+        for name, workload in WORKLOADS[kind].items():
+            await play(fronts["nodes"], workload, SLO_S[kind], seconds, repetitions)  # the nodes learn the engines and the demand
+            for (front, url), seed in product(fronts.items(), range(repetitions)):
+                runs.append(
+                    {"workload": name, "front": front, "seed": seed, **await play(url, workload, SLO_S[kind], seconds, seed)}
+                )
+                print(runs[-1], file=sys.stderr)
     return runs
 
 

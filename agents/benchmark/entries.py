@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 _UNUSED: dict[str, tuple[object, ...]] = {
     **dict.fromkeys(("quote_peers", "latency_cost", "understatement", "sessions"), (0, None)),
-    **dict.fromkeys(("latency", "ttft_s", "tpot_s", "pool_shares", "imitation"), (None,)),
+    **dict.fromkeys(("latency", "ttft_s", "tpot_s", "imitation"), (None,)),
     "quote_timeout_s": (0.25,),
     "engine_model": (1,),
     "weight": (1,),
@@ -71,7 +71,7 @@ def _without_unused(values: Any) -> Any:
 
 def _world(simulation: Simulation) -> list[Any]:
     """List what results in a market depend on; max_requests and max_duels stand for the slots."""
-    env = {key: value for key, value in asdict(simulation.env).items() if key not in {"request_slots", "duel_slots"}}
+    env = {key: value for key, value in asdict(simulation.env).items() if key not in {"request_slots", "duel_slots", "pool_shares"}}
     return [env, asdict(simulation.market), *_input_digests(simulation)]
 
 

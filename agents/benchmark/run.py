@@ -118,7 +118,8 @@ def policy_jobs(settings: Settings) -> Iterator[Job]:
             path = settings.folder / task_name / f"{_file_name(policy.name)}.json"
             if planned.setdefault(path, name) != name:
                 raise ConfigError(f"policies: {name} and {planned[path]} have the same name, {path.stem}; rename your folder")
-            facts = {"name": policy.name, "settings": settings_digest(simulation, task.episodes, file_digests(Entrant(name)))}
+            depends = [simulation.env.pool_shares] if name == "tier_pools" else file_digests(Entrant(name))
+            facts = {"name": policy.name, "settings": settings_digest(simulation, task.episodes, depends)}
             if _has_class(Entrant(name)):
                 path.unlink(missing_ok=True)
             if _is_missing(path, facts):

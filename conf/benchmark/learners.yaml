@@ -1,4 +1,4 @@
-# Four learners on five tasks, from five seeds each, at equal agent-steps
+# Four learners on six tasks, from five seeds each, at equal agent-steps
 name: learners
 report: learners
 seeds: 5
@@ -7,7 +7,7 @@ learners:
   maskable_ppo: [agents=maskable_ppo, agents.steps=1_000_000]
   mappo: [agents=mappo, agents.steps=1_000_000]
   league: [agents=league, agents.steps=1_000_000]
-policies: [ppo_wwwserve, central, paper, random, local_only]
+policies: [ppo_wwwserve, central, paper, random, local_only, round_robin, least_requests, power_of_two]
 tasks:
   wwwserve:
     question: Which providers should specialise in which service tier?
@@ -36,3 +36,8 @@ tasks:
     best_constant: "constant:4-4-4"
     train: [env=wwwserve, market=wwwserve]
     episodes: 12
+  coding-agents:
+    question: Do providers keep long conversations on warm caches?
+    set: [env=coding-agents, market=quotes, "env.providers.0.profiles=[h200_qwen3_8b,h100_qwen3_8b,a100_qwen3_8b,rtxpro6000_qwen3_8b]"]
+    train: [env=mix-sessions, market=quotes, agents.steps=100_000]
+    episodes: 8

@@ -3,6 +3,7 @@ defaults: [_base, _world, _tiers]
 name: crowd
 request_slots: 32768
 duel_slots: 64
+pool_shares: {priority: 0.2, flex: 0.8}  # the best split for `tier_pools`
 providers:
   - count: 64
     profiles: [h100_qwen3_8b, h100_qwen3_32b, h200_qwen3_32b, rtxpro6000_qwen3_32b, l4_qwen3_4b, l40s_qwen3_8b]

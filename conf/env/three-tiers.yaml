@@ -7,6 +7,7 @@ workloads:                        # the first kind that a provider names is the 
   interactive: {lengths: reasoning, slo_s: 35, max_tokens: 2048, service_tier: priority}
   standard: {lengths: reasoning, slo_s: 120, max_tokens: 4096, service_tier: default}
   batch: {lengths: reasoning, slo_s: 300, max_tokens: 4096, service_tier: flex}
+pool_shares: {priority: 0.2, flex: 0.8}  # the best split for `tier_pools`; a tier without a pool uses all engines
 providers:
   - count: 16
     profiles: [a100_qwen3_8b, a100_qwen3_4b, l40s_qwen3_4b, rtx6000ada_qwen3_4b, rtxpro6000_qwen3_8b, rtx4090_qwen3_4b, rtx3090_qwen3_4b]

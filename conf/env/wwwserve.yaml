@@ -3,6 +3,7 @@ defaults: [_base, _world, _tiers]
 name: wwwserve
 min_providers: 3                                    # up to 16 in an episode, drawn anew each time
 duel_slots: 64
+pool_shares: {priority: 0.35, flex: 0.65}  # the best split for `tier_pools`
 providers:
   - count: 16
     profiles: [a100_qwen3_8b, a100_qwen3_4b, l40s_qwen3_4b, rtx6000ada_qwen3_4b, rtxpro6000_qwen3_8b, rtx4090_qwen3_4b, rtx3090_qwen3_4b]

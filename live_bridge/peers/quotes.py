@@ -9,7 +9,9 @@ from http import HTTPStatus
 
 from live_bridge.api.auth import TokenBucket
 from live_bridge.api.request import InFlightRequest
+from live_bridge.config import defaults
 from live_bridge.context import NodeContext
+from live_bridge.engine._learner import learns
 from live_bridge.http.server import Response
 from live_bridge.peers.client import PeerClient, PeerUnavailableError
 from live_bridge.peers.delegation_client import DelegationClient
@@ -25,6 +27,8 @@ _AT_ONCE = 32
 """Own requests whose quotes are under way; the rest of a burst waits, and then gets fresher ones."""
 _LEAST_WAIT_S = 0.25
 """Wall-clock seconds that a peer has for its quote on an accelerated clock."""
+_UNTRIED = 0.1
+"""Factor on the quotes of an idle engine whose speed is still the default guess: without work it would never be measured."""
 _ASK_AGAIN_S = 60.0
 """Wall-clock seconds until a peer that cannot quote is asked again."""
 
@@ -44,6 +48,7 @@ class QuoteExchange:
         self._node, self._peer_client, self._client, self._server = node, peer_client, client, server
         self._peer = lru_cache(node.settings.peers.max_peers)(lambda _id: _Peer())
         self._turns = asyncio.Semaphore(_AT_ONCE)
+        self._guesses = learns(node.settings) and node.settings.engine.profile == defaults()["engine"]["profile"]
         timeout_s = node.runner.terms.quote_timeout_s
         self._wait_s = max(node.runner.clock.to_wall_seconds(timeout_s), min(timeout_s, _LEAST_WAIT_S))
         node.runner.register(AskQuotes, lambda ask: node.spawn(self._ask_all(ask)))
@@ -93,7 +98,11 @@ class QuoteExchange:
                 size = offer.prompt_tokens, offer.forecast_tokens
                 asked = QuoteRequested(offer.id, offer.tier, *size, offer.remaining_s, list(offer.details))
                 cost = next(command.cost for command in runner.dispatch(asked) if isinstance(command, Quote))
-            server.reply(message, response, 200, {"cost": cost})
+            server.reply(message, response, 200, {"cost": _UNTRIED * cost if cost and self._is_untried() else cost})
+
+    def _is_untried(self) -> bool:
+        scheduler = self._node.runner.scheduler
+        return self._guesses and not scheduler.slots and scheduler.engine.profile.token_s == scheduler.config.profile.token_s
 
 
 def _read(status: int, answer: object) -> tuple[str, float | None]:

@@ -139,6 +139,18 @@ async def test_requests_for_quotes_are_limited_per_peer_and_strangers_get_none(m
     assert server.refuse.call_args.args[2] == 429
 
 
+async def test_an_idle_engine_quotes_low_until_its_speed_is_measured():
+    server, node = (
+        Mock(new_offer=lambda *_: Offer("x.1", PATIENT, 10, 10, 100.0, 10, 0)),
+        context(runner=runner_of(scheduler(terms=TERMS))),
+    )
+    for _ in range(2):
+        await quotes.QuoteExchange(node, Mock(), Mock(), server).answer(Mock(sender="ann"), Mock())
+        node.runner.dispatch(on.EngineMeasured({"token_s": 1e-5}))
+    untried, measured = (call.args[3]["cost"] for call in server.reply.call_args_list)
+    assert untried < measured / 5
+
+
 @pytest.mark.parametrize("detail", [{"age_s": -1}, {"session": "x"}, {"shared_tokens": 1.5}])
 def test_invalid_details_make_an_offer_malformed(detail):
     offer = {"id": "ann.1", "service_tier": "flex", "prompt_tokens": 1, "forecast_tokens": 1, "remaining_s": 1}
