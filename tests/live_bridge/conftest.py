@@ -14,7 +14,8 @@ def pytest_pyfunc_call(pyfuncitem):
     import uvloop
 
     arguments = {name: pyfuncitem.funcargs[name] for name in inspect.signature(pyfuncitem.obj).parameters}
-    uvloop.run(asyncio.wait_for(pyfuncitem.obj(**arguments), 120))
+    starts_s = 600 if pyfuncitem.get_closest_marker("live") else 0  # besides, for real engines to start
+    uvloop.run(asyncio.wait_for(pyfuncitem.obj(**arguments), 120 + starts_s))
     return True
 
 
