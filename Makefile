@@ -102,12 +102,8 @@ format: $(VENV)/.dev ## let ruff mend what it can
 	$(RUN) -m ruff check --fix .
 	$(RUN) -m ruff format .
 
-docs: $(VENV)/.dev ## write the tables and the picture of docs/ that programs make
-	$(RUN) -m wwwserve.envs.generate_docs
-	$(RUN) -m tests.test_profiles
-	$(RUN) -m tests.market.test_market_config
-	$(RUN) -m live_bridge.tools.generate_docs
-	$(RUN) -m tests.test_docs
+docs: $(VENV)/.dev ## regenerate the reference tables and the animation in docs/
+	$(RUN) -m docs.generate --images
 
 site: $(VENV)/.dev ## build the documentation as a website in site/, and fail on a broken link
 	$(RUN) -m zensical build --strict

@@ -1,15 +1,13 @@
-# A node of the market, without torch and numba: docker build -f docs/Dockerfile -t wwwserve-node .
-# The engine is not in here: it runs beside the node (docs/docker-compose.yaml).
+# A node of the market, without torch and numba: docker build -f deploy/Dockerfile -t wwwserve-node .
+# The engine is not in here: it runs beside the node (deploy/docker-compose.yaml).
 FROM python:3.12-slim
 
-# What a node imports; all else that pyproject.toml asks for is for training.
-RUN pip install --no-cache-dir asyncpg httptools numpy onnxruntime orjson prometheus-client pydantic pynacl pyyaml scipy uvloop \
-    && useradd --create-home --home-dir /var/lib/wwwserve wwwserve \
+RUN useradd --create-home --home-dir /var/lib/wwwserve wwwserve \
     && install --directory --owner wwwserve --group wwwserve --mode 700 /var/lib/wwwserve/node
 
 WORKDIR /opt/wwwserve
 COPY . .
-RUN pip install --no-cache-dir --no-deps .
+RUN pip install --no-cache-dir './node[calibrate]'
 
 USER wwwserve
 VOLUME /var/lib/wwwserve/node

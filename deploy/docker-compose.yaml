@@ -1,12 +1,12 @@
-# Two nodes with fake engines, which need no GPU:  docker compose -f docs/docker-compose.yaml up --build
-# A third one with vLLM on a GPU of this machine:      docker compose -f docs/docker-compose.yaml --profile gpu up --build
+# Two nodes with fake engines, which need no GPU:  docker compose -f deploy/docker-compose.yaml up --build
+# A third one with vLLM on a GPU of this machine:      docker compose -f deploy/docker-compose.yaml --profile gpu up --build
 # Users ask http://127.0.0.1:9000/v1; the live page is http://127.0.0.1:9000/
 name: wwwserve
 
 x-node: &node
   build:
     context: ..
-    dockerfile: docs/Dockerfile
+    dockerfile: deploy/Dockerfile
   image: wwwserve-node
   restart: unless-stopped # also after a reboot, where node-b may start first and try again until node-a is there
   stop_grace_period: 45s # limits.shutdown_grace_s, and some time to pay what is owed

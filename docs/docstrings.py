@@ -1,4 +1,3 @@
-# ruff: noqa: INP001 - the site loads it by its path
 """Shows this project's docstrings in the API reference (docs/api.md): lines of `name  meaning` become a list."""
 
 import re

@@ -40,7 +40,7 @@ CACHE_FOLDER = set("hashlib numba os pathlib tempfile".split())
 """What market/jit.py needs to find the folder for compiled code: the one exception to the rule that market/ is pure."""
 HEAVY = ("torch", "stable_baselines3", "hydra", "omegaconf", "wwwserve.envs", "numba", "wandb")
 NAMED = re.findall(
-    r"`((?:market|envs|live_bridge|agents|tests)/[\w/]+\.py)(?::(\w+))?`", (ROOT / "docs" / "architecture.md").read_text("utf-8")
+    r"`((?:wwwserve|envs|live_bridge|agents|tests)/[\w/]+\.py)(?::(\w+))?`", (ROOT / "docs" / "architecture.md").read_text("utf-8")
 )
 
 
@@ -60,13 +60,11 @@ def part(name: str) -> str:
 
 @pytest.mark.parametrize("package", DEPENDENCIES)
 def test_dependencies_point_one_way(package: str) -> None:
-    for path in [ROOT / f"{package}.py", *(ROOT / package).rglob("*.py")]:
-        if not path.is_file():
-            continue
+    folder = ROOT / package if package in {"live_bridge", "benchmarks"} else ROOT / "wwwserve" / package
+    paths = [ROOT / "train.py"] if package == "train" else list(folder.rglob("*.py"))
+    assert paths
+    for path in paths:
         module = ".".join(path.relative_to(ROOT).with_suffix("").parts)
-        module = (
-            module if package in {"live_bridge", "benchmarks", "train"} else f"wwwserve.{module}".replace("envs.wwwserve", "envs")
-        )
         allowed = DEPENDENCIES[package] | PROGRAMS.get(module, set()) | {package}
         for name in imports(path):
             top = part(name)

@@ -3,7 +3,6 @@
 A comment above a fenced example tells the tests what to do with it: `<!-- not run: WHY -->`, `<!-- slow: WHY -->` (run by
 `make test-slow`), `<!-- exit: 2 -->`, `<!-- example: FILE -->` (it writes FILE, which docs/ shows). Of the first two kinds,
 the words of train.py and the targets of make are checked. The examples of a tutorial run one after another in one folder.
-`python -m tests.test_docs` writes what in docs/ programs make.
 """
 
 import json
@@ -13,24 +12,21 @@ import shlex
 import shutil
 import subprocess
 import sys
-import tempfile
 from importlib.util import find_spec
 from pathlib import Path
 from typing import NamedTuple
 
 import numpy as np
 import pytest
-import yaml
 from PIL import Image
 
-from wwwserve.agents.evaluation.metrics import METRICS, TRAINING_METRICS
-from wwwserve.agents.policies.policy import load_trained
-from wwwserve.agents.policies.registry import CARD_FILE, FOLDER, POLICY_FILE
+from docs import generate
+from wwwserve.agents.policies.registry import FOLDER
 from wwwserve.agents.training.run import RunConfig
 from wwwserve.conf import names
 from wwwserve.conf.compose import configure_each
-from wwwserve.market.action import ACTION_VERSION, MASK_SIZE
-from wwwserve.market.observation import OBSERVATION_SIZE, OBSERVATION_VERSION
+from wwwserve.market.action import ACTION_VERSION
+from wwwserve.market.observation import OBSERVATION_VERSION
 
 ROOT = Path(__file__).parents[1]
 DOCS = ROOT / "docs"
@@ -41,8 +37,6 @@ LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 HEADING = re.compile(r"^#+ (.+)$", re.MULTILINE)
 MEASURED = re.compile(r"\bmedians?\b|\d ?[kM]? (?:agent-)?(?:steps|samples|requests|events)/s|±|\d\.\d+ \[", re.IGNORECASE)
 COMMAND = re.compile(r"python -m ([\w.]+)|python train\.py|make [a-z]|^live_bridge [a-z]|\bwwwserve [a-z]", re.MULTILINE)
-METRICS_PAGE = DOCS / "metrics.md"
-METRICS_MARKS = ("<!-- metrics: written by `python -m tests.test_docs` -->\n", "<!-- end of metrics -->\n")
 
 
 class Example(NamedTuple):
@@ -91,22 +85,7 @@ def environment() -> dict[str, str]:
 def prepare(folder: Path) -> None:
     """Make a folder look like the repository to an example that writes into it."""
     (folder / "train.py").symlink_to(ROOT / "train.py")
-    if (ROOT / FOLDER).is_dir():
-        shutil.copytree(ROOT / FOLDER, folder / FOLDER)
-    shipped = folder / FOLDER / "ppo_wwwserve"
-    if not shipped.exists():
-        write_stand_in(shipped)
-
-
-def write_stand_in(folder: Path) -> None:
-    """Write a policy that knows nothing, for where the examples name one that has not been trained."""
-    from stand_ins import card_of, linear_onnx
-
-    content = linear_onnx(np.zeros((OBSERVATION_SIZE, MASK_SIZE)), np.zeros(MASK_SIZE))
-    card = {**card_of(content), "reproduce": "nothing", "training": {"agent_steps": 0, "wall_s": 0.0}}
-    folder.mkdir(parents=True)
-    (folder / POLICY_FILE).write_bytes(content)
-    (folder / CARD_FILE).write_text(yaml.safe_dump(card), encoding="utf-8")
+    shutil.copytree(ROOT / FOLDER, folder / FOLDER)
 
 
 def play(example: Example, folder: Path) -> subprocess.CompletedProcess[str]:
@@ -211,8 +190,7 @@ def test_every_page_is_found_from_the_index_and_in_the_site() -> None:
 def test_the_site_builds_without_a_broken_link(tmp_path: Path) -> None:
     shutil.copytree(DOCS, tmp_path / "docs")
     shutil.copyfile(ROOT / "zensical.toml", tmp_path / "zensical.toml")
-    for source in ("agents", "conf", "envs", "market", "train.py"):
-        (tmp_path / source).symlink_to(ROOT / source)
+    (tmp_path / "wwwserve").symlink_to(ROOT / "wwwserve")
     words = [sys.executable, "-m", "zensical", "build", "--strict"]
     done = subprocess.run(words, cwd=tmp_path, capture_output=True, text=True, check=False, timeout=300)
     assert done.returncode == 0, done.stdout + done.stderr
@@ -230,38 +208,6 @@ def test_the_changelog_names_the_versions_of_this_build() -> None:
         assert f"{name} version {version}" in text.lower(), f"CHANGELOG.md does not tell of {name} version {version}"
 
 
-def test_the_stand_in_of_the_examples_is_a_policy(tmp_path: Path) -> None:
-    write_stand_in(tmp_path / "policy")
-    seen, mask = np.zeros((2, OBSERVATION_SIZE), np.float32), np.ones((2, MASK_SIZE), np.int8)
-    assert load_trained(tmp_path / "policy").policy.act(seen, mask).shape == (2, 3)
-
-
-def with_metrics(text: str) -> str:
-    """A page with the dictionary of metrics between its marks."""
-    lines = ["| name | unit | better | meaning |", "|---|---|---|---|"]
-    for name, metric in (METRICS | TRAINING_METRICS).items():
-        lines.append(f"| `{name}` | {metric.unit} | {metric.direction} | {metric.meaning} |")
-    head, rest = text.split(METRICS_MARKS[0])
-    table = "\n".join(lines)
-    return f"{head}{METRICS_MARKS[0]}{table}\n{METRICS_MARKS[1]}{rest.split(METRICS_MARKS[1])[1]}"
-
-
-def test_the_page_of_metrics_shows_the_dictionary() -> None:
-    text = METRICS_PAGE.read_text(encoding="utf-8")
-    assert with_metrics(text) == text, "docs/metrics.md is stale; write it with `python -m tests.test_docs`"
-
-
-def write() -> None:
-    """Write the table of metrics, and the pictures that examples make."""
-    METRICS_PAGE.write_text(with_metrics(METRICS_PAGE.read_text(encoding="utf-8")), encoding="utf-8")
-    for example in (example for example in RUNNABLE if example.note[0] == "example"):
-        with tempfile.TemporaryDirectory() as folder:
-            prepare(Path(folder))
-            done = play(example, Path(folder))
-            assert done.returncode == 0, done.stderr
-            shutil.copyfile(Path(folder) / example.note[1], DOCS / example.note[1])
-
-
-if __name__ == "__main__":
-    sys.path.append(str(ROOT / "tests" / "agents"))
-    write()
+def test_generated_content_is_up_to_date() -> None:
+    for path, text in generate.pages().items():
+        assert path.read_text(encoding="utf-8") == text, f"docs/{path.name} is stale; run `make docs`"

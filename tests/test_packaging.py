@@ -17,7 +17,7 @@ from wwwserve import packages
 
 ROOT = Path(__file__).parents[1]
 WHOLE, NODE = (tomllib.loads((ROOT / file).read_text("utf-8"))["project"] for file in ("pyproject.toml", "node/pyproject.toml"))
-FOLDERS = ("agents", "conf", "envs", "live_bridge", "market", "node", "policies_trained", "wwwserve")
+FOLDERS = ("agents", "conf", "envs", "live_bridge", "node", "policies_trained", "wwwserve")
 OURS = {"live_bridge", "wwwserve"}
 BY_NAME = {"hydra-joblib-launcher", "onnxscript", "opentelemetry-exporter-otlp-proto-http", "tensorboard"}
 """Packages that others import, by a name in a setting or without asking for them."""
@@ -106,13 +106,15 @@ def test_what_is_imported_is_asked_for_and_nothing_else() -> None:
     used = imported(*(set(FOLDERS) - {"node"}))
     assert used - ranges(WHOLE, "live", "otel", "sweep").keys() - {"llvmlite"} == set(), "llvmlite is numba's own"
     assert ranges(WHOLE, "live", "otel", "sweep", "tensorboard").keys() - used == BY_NAME
-    assert ranges(NODE, *NODE["optional-dependencies"]).keys() - imported("live_bridge", "conf", "agents/policies") <= BY_NAME
+    assert (
+        ranges(NODE, *NODE["optional-dependencies"]).keys() - imported("live_bridge", "wwwserve/conf", "agents/policies") <= BY_NAME
+    )
 
 
 def test_tests_and_benchmarks_find_what_they_import_in_the_dev_extra() -> None:
     tests = {path.stem.replace("_", "-") for path in (ROOT / "tests").rglob("*.py")}
     former = {"agents", "conf", "envs", "market", "train"}
-    used = imported("tests", "benchmarks") - tests - former - {"tests", "benchmarks", "examples"}
+    used = imported("tests", "benchmarks") - tests - former - {"tests", "benchmarks", "docs", "examples"}
     elsewhere = {"packaging", "anthropic", "gguf", "langchain-openai", "llm"}  # pytest's, and what `make clients` installs
     brought = {"llvmlite", "griffe"}  # by numba and mkdocstrings
     assert used - ranges(WHOLE, *WHOLE["optional-dependencies"]).keys() - brought - elsewhere == set()
@@ -134,8 +136,12 @@ def test_ranges_hold_the_pinned_versions_and_those_beside_vllm() -> None:
     assert "11.3" in whole["pillow"].specifier, "moviepy needs one below 12"
 
 
+def test_the_build_context_of_the_image_has_every_packaged_folder() -> None:
+    assert {f"!{name}" for name in (*FOLDERS, "LICENSE")} <= set((ROOT / "deploy/Dockerfile.dockerignore").read_text().split())
+
+
 def test_exact_versions_stand_in_constraints_alone() -> None:
-    for file in ("pyproject.toml", "node/pyproject.toml", "Makefile", "docs/Dockerfile"):
+    for file in ("pyproject.toml", "node/pyproject.toml", "Makefile", "deploy/Dockerfile"):
         assert re.findall(r"[\w-]+={2,3}\d[\w.]*", (ROOT / file).read_text("utf-8")) == [], file
 
 

@@ -1,81 +1,27 @@
-"""The serving profiles: every file is whole and plausible, and the page docs/serving.md shows what they say.
-
-`python -m tests.test_profiles` writes the table of that page anew.
-"""
+"""The serving profiles: every file is whole and plausible."""
 
 import itertools
 import math
-from dataclasses import asdict, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-import numpy as np
 import pytest
 import yaml
 
-from benchmarks import fidelity
+from docs.generate import MEASURED, decode_ms, prefill_rate
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.config_files import profiles, scenario, terms
 from wwwserve.market import engine_model
-from wwwserve.market.jit import allocate_records, copy_into
 
 ROOT = Path(__file__).parent.parent
-PAGE = ROOT / "docs" / "serving.md"
-MARKS = ("<!-- profiles: written by `python -m tests.test_profiles` -->\n", "<!-- end of profiles -->\n")
 NAMES = sorted(path.stem for path in (ROOT / "conf" / "serving").glob("*.yaml"))
-MEASURED = {row["profile"] for row in fidelity._measurements()}
 
 
 def read(name: str) -> dict[str, Any]:
     """Read a profile as it stands."""
     values: dict[str, Any] = yaml.safe_load((ROOT / "conf" / "serving" / f"{name}.yaml").read_text(encoding="utf-8"))
     return values
-
-
-def decode_ms(values: dict[str, Any], batch: int) -> float:
-    """Duration of an iteration that decodes `batch` requests of 1,024 tokens each (ms)."""
-    table = allocate_records(engine_model.PROFILE, 1)
-    copy_into(table, np.array([tuple(values[name] for name in engine_model.PROFILE.names or ())], engine_model.PROFILE))
-    return 1e3 * float(engine_model.decode_s(table[0], batch, 1024 * batch))
-
-
-def prefill_rate(values: dict[str, Any]) -> float:
-    """Prompt tokens/s when every iteration is the one full chunk of a prompt."""
-    tokens = values["max_num_batched_tokens"]
-    chunk_s = (
-        max(values["weight_read_s"], values["compute_fixed_s"] + values["token_s"] * tokens)
-        + values["prefill_fixed_s"]
-        + 0.5 * values["prefill_attention_s"] * tokens**2
-    )
-    return float(tokens / chunk_s)
-
-
-def table() -> str:
-    """Make the table of the profiles with a measured error, and the list of the others."""
-    lines = [
-        "| profile | prefill, tokens/s | decode ms, batch 1 | batch 32 | KV tokens | quality | kind | error |",
-        "|---|---:|---:|---:|---:|---:|---|---:|",
-    ]
-    for name, profile in profiles(MEASURED).items():
-        values = asdict(profile.for_engine_model(2))
-        lines.append(
-            f"| `{name}` | {prefill_rate(values):,.0f} | {decode_ms(values, 1):.1f} | {decode_ms(values, 32):.1f} "
-            f"| {16 * values['kv_blocks']:,} | {values['quality']:.2f} | {values['provenance']} | {values['error']:.0%} |"
-        )
-    lines += ["", "No error has been measured for the others:"]
-    lines.append(", ".join(f"`{name}`" for name in NAMES if name not in MEASURED) + ".")
-    return "\n".join(lines) + "\n"
-
-
-def with_table(text: str) -> str:
-    """Put the table between the marks of the page."""
-    before, rest = text.split(MARKS[0])
-    return before + MARKS[0] + table() + MARKS[1] + rest.split(MARKS[1])[1]
-
-
-def test_the_page_shows_the_profiles_as_they_are() -> None:
-    text = PAGE.read_text(encoding="utf-8")
-    assert text == with_table(text), "docs/serving.md is out of date: run `python -m tests.test_profiles`"
 
 
 @pytest.mark.parametrize("name", NAMES)
@@ -153,7 +99,3 @@ def test_a_profile_meets_the_step_times_of_its_source(name: str, rate: float, on
     assert prefill_rate(values) == pytest.approx(rate, rel=0.2)
     assert decode_ms(values, 1) == pytest.approx(one, rel=0.07) and decode_ms(values, 32) == pytest.approx(many, rel=0.07)
     assert 16 * values["kv_blocks"] == pytest.approx(kv_tokens, abs=16)
-
-
-if __name__ == "__main__":
-    PAGE.write_text(with_table(PAGE.read_text(encoding="utf-8")), encoding="utf-8")

@@ -39,7 +39,7 @@ EXAMPLES = {
     "full only=[setting-2,sybils]": "some experiments of all suites",
     "paper seeds=4 output=/tmp/quick": "a quick look that is never published",
 }
-WORLD = ("market/*.py", "envs/*.py", "envs/**/*.csv", "conf/serving/*.yaml")
+WORLD = ("market/*.py", "envs/*.py", "envs/**/*.csv", "configs/serving/*.yaml")
 """Source files of the market: a change makes cached results invalid."""
 SOURCES = (
     *WORLD,

@@ -118,7 +118,7 @@ def test_an_unknown_mode_is_refused_by_name() -> None:
 @pytest.mark.parametrize("change", ["edit", "add", "rename"])
 def test_the_cache_key_follows_the_text_of_every_rule_file(tmp_path: Path, change: str) -> None:
     for name in ("a", "b"):
-        shutil.copytree(ROOT / "market", tmp_path / name, ignore=shutil.ignore_patterns("__pycache__"))
+        shutil.copytree(ROOT / "wwwserve" / "market", tmp_path / name, ignore=shutil.ignore_patterns("__pycache__"))
     same, other = tmp_path / "a", tmp_path / "b"
     assert room._digest(same) == room._digest(other)
     room._digest.cache_clear()
@@ -142,4 +142,4 @@ def test_the_cache_stands_in_a_folder_of_its_own(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setenv("NUMBA_CACHE_DIR", str(tmp_path))
     folder = Path(room._cache_folder(Path(__file__)))
     assert folder.parent == tmp_path / "wwwserve_rules"
-    assert folder != Path(room._cache_folder(ROOT / "market" / "rule.py"))
+    assert folder != Path(room._cache_folder(ROOT / "wwwserve" / "market" / "rule.py"))

@@ -1,26 +1,17 @@
-"""Terms: every number has a range, money becomes micro-credits, silence is judged by the size of the network.
-
-`python -m tests.market.test_market_config` writes the table of terms in docs/market.md anew.
-"""
+"""Terms: every number has a range, money becomes micro-credits, silence is judged by the size of the network."""
 
 import math
-import re
 from dataclasses import asdict, fields, replace
-from pathlib import Path
 from typing import Annotated, Any, get_args, get_origin
 
 import pytest
 
 from tests.market import rows
 from tests.market.rows import TERMS
-from wwwserve import conf
 from wwwserve.conf import ConfigError, validate
 from wwwserve.market.market_config import MICRO, MarketConfig, Range, to_record
 from wwwserve.market.market_config import TERMS as LAYOUT
 
-ROOT = Path(__file__).parents[2]
-PAGE = ROOT / "docs" / "market.md"
-MARKS = ("<!-- terms: written by `python -m tests.market.test_market_config` -->\n", "<!-- end of terms -->\n")
 RANGES = {field.name: get_args(field.type) for field in fields(MarketConfig)}
 
 
@@ -65,32 +56,3 @@ def test_terms_that_are_not_money_are_taken_as_they_are() -> None:
 def test_the_limits_of_silence_grow_with_the_logarithm_of_the_network(providers: int, rounds: float) -> None:
     row = record(replace(TERMS, gossip_s=3.0, suspect_rounds=2.0, gone_rounds=4.0), providers)
     assert row["suspect_s"] == pytest.approx(2.0 * 3.0 * rounds) and row["gone_s"] == pytest.approx(4.0 * 3.0 * rounds)
-
-
-def terms_table() -> str:
-    """Make the table of docs/market.md: each term with its values, unit, range, and what stands beside it in the file."""
-    text = (ROOT / "conf" / "market" / "paper.yaml").read_text(encoding="utf-8")
-    files = ("wwwserve", "paper", "reference_code")
-    values = [conf.load("market", name)[0] for name in files]
-    notes = {line.split(":")[0]: line.partition("#")[2].strip() for line in text.splitlines() if not line.startswith("#")}
-    lines = [f"| term | `{'` | `'.join(files)}` | unit | range | note on `paper` |", "|---|---:|---:|---:|---|---|---|"]
-    for name, (_, limit) in RANGES.items():
-        note = re.sub(r"\s{2,}", "; ", notes[name])
-        cells = " | ".join(f"{one[name]:g}" for one in values)
-        lines.append(f"| `{name}` | {cells} | {limit.unit} | {limit.low:g} to {limit.high:g} | {note} |")
-    return "\n".join(lines) + "\n"
-
-
-def with_table(text: str) -> str:
-    """Put the table between the marks of the page."""
-    before, rest = text.split(MARKS[0])
-    return before + MARKS[0] + terms_table() + MARKS[1] + rest.split(MARKS[1])[1]
-
-
-def test_the_page_shows_the_terms_as_they_are() -> None:
-    text = PAGE.read_text(encoding="utf-8")
-    assert text == with_table(text), "docs/market.md is out of date: run `python -m tests.market.test_market_config`"
-
-
-if __name__ == "__main__":
-    PAGE.write_text(with_table(PAGE.read_text(encoding="utf-8")), encoding="utf-8")

@@ -16,7 +16,7 @@ from live_bridge.observability.metrics import ABANDONED, ANSWERS, FAILURES, OUTC
 
 IDLE = GaugeValues(in_flight=0, queued=0, credit_micro=0, stake_micro=0, peers={})
 ROOT = Path(__file__).parents[3]
-DASHBOARD = ROOT / "docs" / "grafana.json"
+DASHBOARD = ROOT / "deploy" / "grafana.json"
 FUNCTIONS = set("sum rate increase histogram_quantile max min avg by le clamp_max clamp_min vector or and on without".split())
 
 

@@ -5,7 +5,6 @@ import configparser
 import importlib
 import re
 import shlex
-import tomllib
 import xml.etree.ElementTree as ET
 from collections.abc import Iterator
 from pathlib import Path
@@ -45,7 +44,9 @@ def commands() -> Iterator[tuple[str, list[str]]]:
 
 def services() -> dict[str, dict[str, object]]:
     """Services of the compose file."""
-    found: dict[str, dict[str, object]] = yaml.safe_load((DOCS / "docker-compose.yaml").read_text(encoding="utf-8"))["services"]
+    found: dict[str, dict[str, object]] = yaml.safe_load((ROOT / "deploy" / "docker-compose.yaml").read_text(encoding="utf-8"))[
+        "services"
+    ]
     return found
 
 
@@ -54,11 +55,6 @@ def served(words: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(exit_on_error=False)
     importlib.import_module(JOBS["serve"].module).add_arguments(parser)
     return parser.parse_args(words)
-
-
-def test_the_page_shows_the_tables_of_this_build() -> None:
-    text = (ROOT / generate_docs.FILE).read_text(encoding="utf-8")
-    assert with_tables(text) == text, "docs/live.md is stale; write it with `python -m live_bridge.tools.generate_docs`"
 
 
 def test_writing_twice_changes_nothing_and_leaves_the_rest_alone() -> None:
@@ -162,20 +158,10 @@ def test_a_joining_node_of_the_compose_file_waits_for_the_one_it_joins() -> None
             assert content["depends_on"]["node-a"] == {"condition": "service_healthy"}  # type: ignore[index]
 
 
-def test_the_image_has_what_a_node_imports_and_no_torch() -> None:
-    text = (DOCS / "Dockerfile").read_text(encoding="utf-8")
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
-    live = {re.split("[<>=]", wanted)[0] for wanted in project["optional-dependencies"]["live"]}
-    (line,) = re.findall(r"pip install --no-cache-dir (.*?) &&", text.replace("\\\n", " "))
-    assert set(line.split()) == live | {"numpy", "onnxruntime", "pydantic", "pyyaml"}
-    assert "torch" not in line
-    assert 'ENTRYPOINT ["live_bridge"]' in text
-
-
 def test_the_unit_starts_reloads_and_stops_a_node_as_the_page_says() -> None:
     unit = configparser.ConfigParser(interpolation=None, strict=False)
     unit.optionxform = str  # type: ignore[assignment,method-assign]
-    unit.read_string((DOCS / "wwwserve-node.service").read_text(encoding="utf-8"))
+    unit.read_string((ROOT / "deploy" / "wwwserve-node.service").read_text(encoding="utf-8"))
     service = unit["Service"]
     words = shlex.split(service["ExecStart"])
     assert Path(words[0]).name == "live_bridge"

@@ -1,0 +1,108 @@
+"""Regenerates the parts of the manual that come from the code: `make docs`. Measured results are written by `make results`."""
+
+import argparse
+import re
+import subprocess
+import sys
+from collections.abc import Callable, Mapping
+from dataclasses import asdict, fields
+from pathlib import Path
+from typing import Any, get_args
+
+import numpy as np
+
+from benchmarks import fidelity
+from live_bridge.tools.generate_docs import TABLES as NODE_TABLES
+from live_bridge.tools.generate_docs import table
+from wwwserve import conf
+from wwwserve.agents.evaluation.metrics import METRICS, TRAINING_METRICS
+from wwwserve.envs.config_files import profiles, terms
+from wwwserve.envs.generate_docs import page as environment_page
+from wwwserve.market import engine_model
+from wwwserve.market.jit import allocate_records, copy_into
+from wwwserve.market.market_config import MarketConfig
+
+DOCS = Path(__file__).parent
+MEASURED = {row["profile"] for row in fidelity._measurements()}
+
+
+def metrics_table() -> str:
+    rows = [(f"`{name}`", metric.unit, metric.direction, metric.meaning) for name, metric in (METRICS | TRAINING_METRICS).items()]
+    return table(("name", "unit", "better", "meaning"), rows)
+
+
+def terms_table() -> str:
+    markets = {name: terms(name) for name in ("quotes", "wwwserve", "paper", "reference_code")}
+    text = "\n".join((conf.FOLDER / "market" / f"{name}.yaml").read_text("utf-8") for name in ("quotes", "paper"))
+    notes = {name: re.sub(r"\s{2,}", "; ", note) for name, note in re.findall(r"^(\w+):.*?# (.*)$", text, re.MULTILINE)}
+    rows = []
+    for field in fields(MarketConfig):
+        limit = get_args(field.type)[1]
+        values = [f"{getattr(market, field.name):g}" for market in markets.values()]
+        rows.append((f"`{field.name}`", *values, f"{limit.low:g} to {limit.high:g}", notes.get(field.name, limit.unit)))
+    return table(("term", *(f"`{name}`" for name in markets), "range", "unit, and source of the value in `paper`"), rows)
+
+
+def decode_ms(profile: Mapping[str, Any], batch: int) -> float:
+    """Duration of an iteration that decodes `batch` requests of 1,024 tokens each."""
+    records = allocate_records(engine_model.PROFILE, 1)
+    copy_into(records, np.array([tuple(profile[name] for name in engine_model.PROFILE.names or ())], engine_model.PROFILE))
+    return 1e3 * float(engine_model.decode_s(records[0], batch, 1024 * batch))
+
+
+def prefill_rate(profile: Mapping[str, Any]) -> float:
+    """Prompt tokens/s when every iteration is one full chunk."""
+    tokens = profile["max_num_batched_tokens"]
+    compute_s = max(profile["weight_read_s"], profile["compute_fixed_s"] + profile["token_s"] * tokens)
+    return float(tokens / (compute_s + profile["prefill_fixed_s"] + 0.5 * profile["prefill_attention_s"] * tokens**2))
+
+
+def profiles_table() -> str:
+    rows = []
+    for name, original in profiles(MEASURED).items():
+        profile = original.for_engine_model(2)
+        values = asdict(profile)
+        speeds = f"{prefill_rate(values):,.0f}", f"{decode_ms(values, 1):.1f}", f"{decode_ms(values, 32):.1f}"
+        rest = f"{16 * profile.kv_blocks:,}", f"{profile.quality:.2f}", profile.provenance, f"{profile.error:.0%}"
+        rows.append((f"`{name}`", *speeds, *rest))
+    head = ("profile", "prefill, tokens/s", "decode ms, batch 1", "batch 32", "KV tokens", "quality", "provenance", "error")
+    others = ", ".join(f"`{name}`" for name in conf.names("serving") if name not in MEASURED)
+    return f"{table(head, rows)}\nNo error has been measured for the others: {others}.\n"
+
+
+TABLES: dict[str, Mapping[str, Callable[[], str]]] = {
+    "metrics.md": {"metrics": metrics_table},
+    "market.md": {"terms": terms_table},
+    "serving.md": {"profiles": profiles_table},
+    "live.md": NODE_TABLES,
+}
+"""By page and name: what goes between the comments `NAME: written by ...` and `end of NAME`."""
+
+
+def pages() -> dict[Path, str]:
+    """Return the up-to-date text of every page with generated content."""
+    texts = {DOCS / "environment.md": environment_page()}
+    for page, tables in TABLES.items():
+        text = (DOCS / page).read_text("utf-8")
+        for name, write in tables.items():
+            block = re.search(rf"<!-- {name}: written by [^\n]*\n(.*?)<!-- end of {name} -->", text, re.DOTALL)
+            if block is None:
+                sys.exit(f"docs/{page}: the comments around the table '{name}' are missing; restore them")
+            text = text[: block.start(1)] + write() + text[block.end(1) :]
+        texts[DOCS / page] = text
+    return texts
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--images", action="store_true", help="also run the examples that write images")
+    images = parser.parse_args().images
+    for path, text in pages().items():
+        path.write_text(text, "utf-8")
+    for path in DOCS.glob("*.md") if images else ():
+        for code in re.findall(r"<!-- example: \S+ -->\n```python\n(.*?)```", path.read_text("utf-8"), re.DOTALL):
+            subprocess.run([sys.executable, "-c", code], cwd=DOCS, check=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,89 @@
+"""Reads YAML files and the files that they extend."""
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from wwwserve.conf._validation import ConfigError, suggest
+
+FOLDER = Path(__file__).parents[1] / "configs"
+"""The shipped YAML files: conf/ of the repository."""
+YAML = (".yaml", ".yml")
+
+
+def names(group: str) -> list[str]:
+    """List the files of conf/GROUP that can be chosen; one whose name begins with _ is there for others to build on."""
+    return sorted(path.stem for path in (FOLDER / group).glob("[!_]*.yaml"))
+
+
+def load(group: str, name: str) -> tuple[dict[str, Any], str]:
+    """Read a file of conf/GROUP by its name, or any YAML file by its path; returns the values and how to name the file.
+
+    errors   ConfigError
+    """
+    if name.endswith(YAML):
+        return _with_parents(group, Path(name)), name
+    if name not in names(group):
+        raise ConfigError(f"conf/{group}: has no {name}.yaml; {suggest(name, names(group))}")
+    return _with_parents(group, FOLDER / group / f"{name}.yaml"), f"conf/{group}/{name}.yaml"
+
+
+def _with_parents(group: str, path: Path) -> dict[str, Any]:
+    """Read a file, and lay its values over those of the files that its `defaults` name, as Hydra does.
+
+    A name stands for a file of conf/GROUP, NAME.yaml for a file in the same folder.
+    """
+    own = read_yaml(path)
+    parents = own.pop("defaults", [])
+    if not isinstance(parents, list):
+        raise ConfigError(f"{path}: defaults must be a list of names, such as [{parents}], got {parents}")
+    values: dict[str, Any] = {}
+    for parent in parents if "_self_" in parents else [*parents, "_self_"]:
+        if parent == "_self_":
+            values = merge(values, _find_traces(own, path.parent))
+            continue
+        file = path.parent / parent if parent.endswith(YAML) else FOLDER / group / f"{parent}.yaml"
+        if not file.is_file():
+            raise ConfigError(f"{path}: defaults names {parent}, which does not exist; {suggest(parent, names(group))}")
+        values = merge(values, _with_parents(group, file))
+    return values
+
+
+def _find_traces(values: Any, folder: Path) -> Any:
+    """Give each `trace` that lies in `folder`, beside the file that names it, the path that leads there from the current folder."""
+    if isinstance(values, list):
+        return [_find_traces(part, folder) for part in values]
+    if not isinstance(values, dict):
+        return values
+    found = {key: _find_traces(part, folder) for key, part in values.items()}
+    trace = found.get("trace")
+    if isinstance(trace, str) and Path(trace).suffix and not Path(trace).is_file() and (folder / trace).is_file():
+        found["trace"] = str(folder / trace)
+    return found
+
+
+def merge(values: Mapping[str, Any], more: Mapping[str, Any]) -> dict[str, Any]:
+    """Lay one config over another: mappings are merged, all else is replaced."""
+    merged = dict(values)
+    for key, value in more.items():
+        old = merged.get(key)
+        merged[key] = merge(old, value) if isinstance(old, dict) and isinstance(value, dict) else value
+    return merged
+
+
+def read_yaml(path: Path) -> dict[str, Any]:
+    """Read a YAML file that holds a mapping; an empty one holds nothing.
+
+    errors   ConfigError
+    """
+    try:
+        values = yaml.load(path.read_text(encoding="utf-8"), Loader=yaml.CSafeLoader)
+    except (OSError, UnicodeDecodeError) as error:
+        raise ConfigError(f"{path}: cannot be read: {error}") from None
+    except yaml.YAMLError as error:
+        raise ConfigError(f"{path}: is not YAML: {' '.join(str(error).split())}") from None
+    if not isinstance(values, dict | None):
+        raise ConfigError(f"{path}: must be a mapping of settings")
+    return values or {}

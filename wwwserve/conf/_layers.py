@@ -1,0 +1,93 @@
+"""Combines settings from files and the command line, and tracks the source of each value."""
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from wwwserve.conf._files import load, merge, read_yaml
+from wwwserve.conf._validation import ConfigError, T, concerns, validate
+
+COMMAND_LINE = "command line"
+
+
+class Layers:
+    """Settings from several sources. A later source wins, and an error names the source of its value."""
+
+    def __init__(self, values: Any, source: str) -> None:
+        self._values, self._base = values, source
+        self._sources: list[tuple[str, str, str]] = []  # key, source, and the beginning of keys that the source leaves out
+
+    def add_group(self, group: str, name: str) -> None:
+        """Take the setting `group` from a file of conf/GROUP, or from any YAML file."""
+        self._values[group], source = load(group, name)
+        self.note_source(group, source, f"{group}.")
+
+    def add_file(self, path: Path) -> None:
+        values = read_yaml(path)
+        self._values = merge(self._values, values)
+        for key, _ in flatten(values):
+            self.note_source(key, str(path))
+
+    def override(self, key: str, value: Any, *, merges: bool = False) -> None:
+        self._values = with_value(self._values, key, value, merges=merges)
+        self.note_source(key, COMMAND_LINE)
+
+    def note_source(self, key: str, source: str, prefix: str = "") -> None:
+        """Record where a value comes from; `source` writes its keys without `prefix`."""
+        self._sources.append((key, source, prefix))
+
+    def check(self, kind: type[T]) -> T:
+        """Return the settings as the dataclass `kind`, or raise a ConfigError."""
+        return validate(kind, self._values, self._locate)
+
+    def _locate(self, error: str) -> str:
+        for key, source, prefix in reversed(self._sources):
+            if concerns(error, key):
+                return f"{source}: {error.removeprefix(prefix)}"
+        return f"{self._base}: {error}"
+
+
+def with_value(values: Any, key: str, value: Any, *, merges: bool = False) -> Any:
+    """Return `values` with an override laid over them. Its key leads through mappings and lists: env.providers.0.count.
+
+    merges   a mapping keeps the entries that `value` does not name; otherwise `value` replaces it
+    errors   ConfigError
+    """
+
+    def put(old: Any, path: list[str]) -> Any:
+        if not path:
+            return merge(old, value) if merges and isinstance(old, dict) and isinstance(value, dict) else value
+        part, *rest = path
+        if isinstance(old, list):
+            entries = list(old)
+            entries[int(part)] = put(old[int(part)], rest)
+            return entries
+        mapping = old if isinstance(old, dict) else {}
+        return mapping | {part: put(mapping.get(part), rest)}
+
+    try:
+        return put(values, key.split("."))
+    except (IndexError, ValueError):
+        raise ConfigError(f"command line: {key} must name a setting; the list in it has no such entry") from None
+
+
+def parse_value(key: str, text: str) -> Any:
+    """Parse the value of KEY=VALUE on a command line as YAML.
+
+    errors   ConfigError
+    """
+    try:
+        return yaml.load(text, Loader=yaml.CSafeLoader)
+    except yaml.YAMLError:
+        raise ConfigError(f"command line: {key} must be a valid YAML value, got {text!r}; quote it") from None
+
+
+def flatten(values: Mapping[str, Any], prefix: str = "") -> list[tuple[str, Any]]:
+    """Return every setting by its full key, such as engine.url, in order."""
+    out: list[tuple[str, Any]] = []
+    for key, value in values.items():
+        name = f"{prefix}{key}"
+        out += flatten(value, f"{name}.") if isinstance(value, dict) else [(name, value)]
+    return out

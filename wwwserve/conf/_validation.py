@@ -1,0 +1,161 @@
+"""Checks settings against a dataclass, and words the errors."""
+
+import difflib
+import json
+import pkgutil
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import fields, is_dataclass
+from functools import cache
+from typing import Any, TypeVar, get_args, get_type_hints
+
+from pydantic import ConfigDict, TypeAdapter, ValidationError
+
+T = TypeVar("T")
+
+
+RENAMED = {
+    "a2_s": "compute_fixed_s", "a_s": "weight_read_s", "b_s": "token_s", "bond": "min_stake", "c_s": "sequence_s",
+    "candidates": "max_offers", "coefficient_error": "engine_jitter", "control_s": "decision_interval_s", "d_s": "kv_read_s",
+    "dispatch_s": "dispatch_interval_s", "down_s": "mttr_s", "duel_ttl_s": "duel_timeout_s", "duels_max": "max_duels",
+    "e_s": "prefill_fixed_s", "energy": "token_cost", "engine_backlog": "max_engine_queue", "exchange": "credit",
+    "gap_cv": "interarrival_cv", "h_s": "http_overhead_s", "judge_scale": "judge_temperature", "judges_least": "min_judges",
+    "kind": "provenance", "kinds": "workloads", "length_error": "length_forecast_sigma",
+    "minority_per_mille": "minority_slash_per_mille", "online": "availability", "penalty": "slo_missed",
+    "providers_min": "min_providers", "q_s": "prefill_attention_s", "reoffer_s": "redispatch_interval_s",
+    "requests_max": "max_requests", "social": "team_share", "standing": "endowment", "unbond_s": "unbonding_period_s",
+    "start": "warm_start", "up_s": "mtbf_s", "value": "slo_met",
+    # of a live node
+    "allow": "allowed_networks", "backend": "engine", "body_mb": "max_body_mb", "body_s": "body_timeout_s",
+    "certificate": "cert_file", "connect_s": "connect_timeout_s", "connections": "max_connections", "drain_s": "shutdown_grace_s",
+    "engine": "storage", "first_byte_s": "first_byte_timeout_s", "header_kb": "max_header_kb", "header_s": "header_timeout_s",
+    "hold_ttl_s": "escrow_ttl_s", "home": "data_dir", "interpreter": "python", "journal": "event_log", "judge": "judging_enabled",
+    "keep_days": "retention_days", "keepalive_s": "keepalive_timeout_s", "key": "key_file", "key_file": "api_key_file",
+    "launch": "launch_model", "message_ttl_s": "signature_ttl_s", "metrics_s": "metrics_interval_s", "most": "max_peers",
+    "peer_ca": "ca_file", "profile": "engine.profile", "retries": "max_retries", "seed": "fake_seed", "speed": "time_scale",
+    "stale_s": "metrics_max_age_s", "users": "api",
+}  # fmt: skip
+"""Former names of settings, for the errors about files that still use them."""
+
+
+class ConfigError(ValueError):
+    """Settings, files or arguments that cannot be used: a line for each, with source, key, rule, value and way out."""
+
+
+def validate(kind: type[T], values: Any, place: str | Callable[[str], str]) -> T:
+    """Make a `kind` of `values`, or refuse every value that breaks a rule.
+
+    kind     dataclass; the ValueErrors of its __post_init__ begin with the name of a field
+    values   plain values, as YAML has them
+    place    file that holds them; or a function that puts the place before an error, which begins with the key
+    errors   ConfigError
+    """
+    locate = place if callable(place) else f"{place}: {{}}".format
+    adapter = _adapter(kind)  # type: ignore[arg-type]  # a class is hashable
+    try:
+        found: list[T] = adapter.validate_json(json.dumps([values], default=str), strict=True)
+    except ValidationError as error:
+        written = _write_out(kind, values, error)
+        if written is not None:
+            return validate(kind, written, place)
+        raise ConfigError("\n".join(locate(_explain(kind, one)) for one in error.errors(include_url=False))) from None
+    return found[0]
+
+
+def _write_out(kind: Any, values: Any, error: ValidationError) -> Any:
+    """Return `values` with what some of them stand for (see `_meant`); None where none stands for anything else."""
+    found, copied = False, json.loads(json.dumps(values, default=str))
+    for one in error.errors(include_url=False):
+        meant = _meant(one["type"], one["input"])
+        if meant is None:
+            continue
+        *path, last = _follow(kind, one["loc"][1:])[0]
+        holder = copied
+        for part in path:
+            holder = holder[int(part) if isinstance(holder, list) else part]
+        holder[int(last) if isinstance(holder, list) else last] = meant
+        found = True
+    return copied if found else None
+
+
+def _meant(error: str, given: Any) -> Any:
+    """Read 1e5 as a number, which YAML takes for text, 100000.0 as a whole one, and a name in place of a list as its only entry."""
+    if isinstance(given, str) and error == "list_type":
+        return [given]
+    if isinstance(given, str) and re.fullmatch(r"[+-]?\d[\d_]*(\.\d*)?[eE][+-]?\d+", given):
+        given = float(given)
+    if isinstance(given, float) and error == "int_type" and given.is_integer():
+        return int(given)
+    return given if isinstance(given, float) and error == "float_type" else None
+
+
+@cache
+def _adapter(kind: Any) -> TypeAdapter[Any]:
+    """Prepare pydantic; it takes a config for a list, which then holds for the dataclasses inside."""
+    return TypeAdapter(list[kind], config=ConfigDict(extra="forbid", allow_inf_nan=False))
+
+
+def _explain(kind: Any, error: Mapping[str, Any]) -> str:
+    """Say an error of pydantic in a line: the key as a user writes it, the rule, and the value."""
+    path, known = _follow(kind, error["loc"][1:])
+    key = ".".join(path)
+    match error["type"]:
+        case "value_error":
+            return ".".join([*path, str(error["ctx"]["error"])])
+        case "missing":
+            return f"{key} is missing"
+        case "unexpected_keyword_argument":
+            renamed = RENAMED.get(path[-1], "")
+            is_here = renamed.partition(".")[0] in known
+            return f"{key} is not a setting; {f'it is called {renamed} now' if is_here else suggest(path[-1], known)}"
+    rule = error["msg"].replace("Input should", "must").replace("an object", "a mapping").replace("a valid array", "a list")
+    got = json.dumps(error["input"], default=str)
+    return f"{key} {rule}, got {got if len(got) <= 60 else got[:57] + '...'}".strip()
+
+
+def _follow(kind: Any, location: Sequence[str | int]) -> tuple[list[str], list[str]]:
+    """Follow a location of pydantic's through the types: the parts of its key, and the names that are known where it ends."""
+    path, holder = [], kind
+    for part in location:
+        holders = list(_dataclasses(kind))
+        named = [one for one in holders if part in get_args(get_type_hints(one)["name"])] if len(holders) > 1 else []
+        if named:  # of several kinds that `name` tells apart, pydantic puts the name into the location
+            kind = named[0]
+            continue
+        holder = holders[0] if holders else holder
+        kind = get_type_hints(holder).get(str(part), kind)
+        path.append(str(part))
+    return path, [field.name for field in fields(holder)]
+
+
+def _dataclasses(kind: Any) -> Iterator[Any]:
+    """Find the dataclasses in a type: Group in list[Group], both in Ppo | Mappo."""
+    if is_dataclass(kind):
+        yield kind
+        return
+    for part in get_args(kind):
+        yield from _dataclasses(part)
+
+
+def concerns(error: str, key: str) -> bool:
+    """Whether an error, which begins with its key, is about the setting `key`, a part of it, or what it is part of."""
+    wrong, key = f"{error.partition(' ')[0]}.", f"{key}."
+    return wrong.startswith(key) or key.startswith(wrong)
+
+
+def suggest(word: str, known: Iterable[str]) -> str:
+    """Say which of `known` was probably meant by `word`, or list them all."""
+    names = sorted(known)
+    close = difflib.get_close_matches(word, names, n=1, cutoff=0.5)
+    return f"did you mean {close[0]}?" if close else f"choose from {', '.join(names)}"
+
+
+def import_named(key: str, text: str) -> Any:
+    """Import what a setting names as package.module:name.
+
+    errors   ConfigError
+    """
+    try:
+        return pkgutil.resolve_name(text)
+    except (ImportError, AttributeError, ValueError) as error:
+        raise ConfigError(f"{key}: {text}: {error}; name package.module:name as Python imports it from this folder") from error
