@@ -7,24 +7,25 @@ import argparse
 import re
 from collections.abc import Callable
 
-from benchmarks import figures
+from benchmarks import capacity, figures, routing
 from benchmarks.live import tables
 from benchmarks.measure import ROOT
 from benchmarks.published import LEARNED, SETTINGS, Found, benchmark, kept, most
 from benchmarks.scale import report as scale
 from wwwserve.agents.benchmark.reports import REPORTS, markdown
-from wwwserve.agents.evaluation.results import SCALE
 from wwwserve.agents.evaluation.statistics import cell
 
 PAGES = (*(ROOT / "docs" / f"{page}.md" for page in ("results", "tables", "leaderboard", "trust", "live")), ROOT / "README.md")
 FIGURES = ROOT / "docs" / "figures"
-KINDS = "table|groups|best|plays|scale|projection|claims|headline|gains|benchmark"
+KINDS = "table|groups|best|plays|scale|projection|claims|headline|gains|benchmark|capacity|routing"
 MARK = re.compile(rf"<!-- (?P<kind>{KINDS})(?:: (?P<name>[\w/-]+))? -->\n.*?<!-- end -->", re.DOTALL)
 METRICS = {
     "slo_attainment": ("SLO attainment", ".3f"),
-    "worst_provider_slo_attainment": ("of the worst-served provider", ".2f"),
+    "worst_provider_slo_attainment": ("worst provider", ".2f"),
     "welfare": ("welfare", ".0f"),
     "latency_s_mean": ("mean latency, s", ".1f"),
+    "latency_s_p50": ("median, s", ".1f"),
+    "latency_s_p95": ("p95, s", ".1f"),
     "delegated_share": ("delegated share", ".2f"),
 }
 GROUP_METRICS = {
@@ -35,20 +36,21 @@ GROUP_METRICS = {
     "duel_win_rate": ("duel win rate", ".2f"),
 }
 ENTRANTS = {
-    "omniscient": "a scheduler that knows everything",
-    LEARNED: "learned, selfish providers",
+    LEARNED: "shipped policy",
     "specialist": "best hand-written rule",
-    "random": "random actions",
+    "least_requests": "load balancer",
+    "cache_aware": "vllm-router's rule",
     "paper": "the paper's rules",
-    "local_only": "every provider alone",
 }
-"""Policies in the README, beside the best constant."""
+"""Policies in the README."""
+BALANCER = "least_requests"
+SCENARIOS = ("default", "three-tiers", "crowd", "trace-azure", "trace-servegen", "conversations", "coding-agents")
 
 
 def table(found: Found) -> str:
     """Write an experiment's table, a row an entrant from the worst to the best, beside what the paper reports."""
     reported = {name: values["latency_s_mean"] for name, values in found["reported"].items() if "latency_s_mean" in values}
-    heads = [head for head, _ in METRICS.values()] + [f"welfare less that of `{LEARNED}`"]
+    heads = [head for head, _ in METRICS.values()] + [f"welfare minus that of `{LEARNED}`"]
     heads += ["the paper's mean latency, s"] if reported else []
     lines = [f"| entrant | {' | '.join(heads)} |", "|---|" + "---:|" * len(heads)]
     for name, part in sorted(found["entrants"].items(), key=lambda item: item[1]["summary"]["slo_attainment"][0]):
@@ -79,54 +81,38 @@ def best(found: Found) -> str:
     attainment, beside = part["summary"]["slo_attainment"], part["difference"][LEARNED]["slo_attainment"]
     return (
         f"The best of {len(found['entrants']) - 1}: `{name}` with an attainment of {cell(attainment, '.3f')}; "
-        f"less `{LEARNED}`, episode by episode: {cell(beside, '+.3f')}.\n\n{_foot(found)}"
+        f"minus `{LEARNED}`, episode by episode: {cell(beside, '+.3f')}.\n\n{_foot(found)}"
     )
-
-
-def in_setting(setting: str) -> str:
-    """Name the learned policy for a setting of the paper: its own, where it has one."""
-    own = setting.replace("setting", "ppo_paper")
-    return own if own in kept(f"paper/{setting}")["entrants"] else LEARNED
 
 
 def claims() -> str:
-    """Write how the learned policy compares with the paper's rules and its central scheduler in the paper's settings."""
-    heads = (
-        "policy",
-        "attainment less that of `paper`",
-        "mean latency less that of `paper`, s",
-        "at or above `paper_central`",
-        "share of the gap to `central` closed",
-    )
-    lines = [f"| | {' | '.join(heads)} |", "|---|---|" + "---:|" * (len(heads) - 1)]
-    for name in SETTINGS:
-        learned, entrants = in_setting(name), kept(f"paper/{name}")["entrants"]
-        part = {key: one["summary"]["slo_attainment"] for key, one in entrants.items()}
-        beside = entrants[learned]["difference"]["paper"]
-        gap = (part[learned][0] - part["paper"][0]) / (part["central"][0] - part["paper"][0])
-        level = "yes" if part[learned][0] >= part["paper_central"][0] else "no"
-        cells = cell(beside["slo_attainment"], "+.3f"), cell(beside["latency_s_mean"], "+.1f")
-        lines.append(f"| {name} | `{learned}` | {' | '.join(cells)} | {level} | {gap:.0%} |")
-    return "\n".join(
-        [*lines, "", "Differences are taken episode by episode. From the [tables](tables.md), by `python -m benchmarks.results`."]
+    """Write the paired differences of the learned policy from its rivals, and its latency over that of least requests."""
+    rows = []
+    for name in (*(f"learning/{name}" for name in SCENARIOS), *(f"paper/{name}" for name in SETTINGS)):
+        found = kept(name)
+        ours, balancer = (found["entrants"][policy] for policy in (LEARNED, BALANCER))
+        differences = [ours["difference"][rival]["slo_attainment"] for rival in (BALANCER, "specialist", "paper")]
+        ratios = [ours["summary"][metric][0] / balancer["summary"][metric][0] for metric in ("latency_s_mean", "latency_s_p95")]
+        cells = [cell([100 * value for value in one], "+.1f") for one in differences]
+        rows.append([f"[{found['scenario']}](tables.md#{found['experiment']})", *cells, *(f"{ratio:.2f}x" for ratio in ratios)])
+    return markdown(
+        ["scenario", f"points over `{BALANCER}`", "over `specialist`", "over `paper`", "mean latency", "p95 latency"], rows
     )
 
 
 def headline() -> str:
-    """Write the default market's main entrants on the scale, the best first."""
-    found = kept("learning/default")
-    constant = next(name for name in found["entrants"] if name.startswith("constant:"))
-    labels = {**ENTRANTS, constant: "best constant action of 125"}
-    summaries = {name: found["entrants"][name]["summary"] for name in labels}
-    rows = [
-        [
-            f"{labels[name]} (`{name}`)",
-            str(SCALE.index(name)) if name in SCALE else cell(summary["score"], ".2f"),
-            cell(summary["slo_attainment"], ".3f"),
-        ]
-        for name, summary in sorted(summaries.items(), key=lambda item: -item[1]["score"][0])
-    ]
-    return markdown([f"{found['seeds']} unseen episodes, 95 % intervals", "score", "SLO attainment"], rows)
+    """Write attainment and latency of the main entrants in three scenarios."""
+    experiments = {"two tiers": "default", "recorded chats": "trace-azure", "coding agents": "coding-agents"}
+
+    def brief(experiment: str, name: str) -> str:
+        part = kept(f"learning/{experiment}")["entrants"].get(name)
+        if part is None:
+            return "-"
+        share, median_s, p95_s = (part["summary"][metric][0] for metric in ("slo_attainment", "latency_s_p50", "latency_s_p95"))
+        return f"{100 * share:.1f} % ({median_s:.0f} / {p95_s:.0f} s)"
+
+    rows = [[f"{label} (`{name}`)", *(brief(one, name) for one in experiments.values())] for name, label in ENTRANTS.items()]
+    return markdown(["SLO attainment (median / p95 latency)", *experiments], rows)
 
 
 def gains() -> str:
@@ -137,11 +123,11 @@ def gains() -> str:
         return float(entrants[name]["summary"][metric][0] / entrants["local_only"]["summary"][metric][0])
 
     default, diurnal = (ratio(experiment, LEARNED, "slo_attainment") for experiment in ("learning/default", "extended/diurnal"))
-    saved = [100 * (1 - ratio(f"paper/{setting}", in_setting(setting), "latency_s_mean")) for setting in SETTINGS]
+    saved = [100 * (1 - ratio(f"paper/{setting}", LEARNED, "latency_s_mean")) for setting in SETTINGS]
     return (
-        "Against providers that stay alone, the paper reports up to 1.5 times the SLO attainment and 27.6 % less latency. Learned\n"
-        f"policies here reach {default:.2f} times in the default market and {diurnal:.2f} times by day and night, "
-        f"and {min(saved):.0f} to {max(saved):.0f} % less latency\nin the paper's four settings."
+        "Against providers that stay alone, the paper reports up to 1.5x the SLO attainment and 27.6 % lower latency.\n"
+        f"`{LEARNED}` reaches {default:.2f}x in the default market and {diurnal:.2f}x under diurnal load, "
+        f"and {min(saved):.0f} to {max(saved):.0f} % lower mean latency\nin the paper's four settings."
     )
 
 
@@ -159,7 +145,13 @@ WRITERS: dict[str, Callable[[], str]] = {
     "gains": gains,
 }
 TABLES: dict[str, Callable[[Found], str]] = {"table": table, "groups": groups, "best": best}
-TABLES |= {"plays": tables.plays, "scale": scale.table, "projection": scale.projection}
+TABLES |= {
+    "plays": tables.plays,
+    "scale": scale.table,
+    "projection": scale.projection,
+    "capacity": capacity.table,
+    "routing": routing.table,
+}
 
 
 def fill(page: str) -> str:

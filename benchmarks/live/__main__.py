@@ -36,12 +36,12 @@ from wwwserve.agents.git_info import source
 from wwwserve.conf import ConfigError
 
 EXAMPLES = """examples:
-  python -m benchmarks.live                              two engines on a core each, two hours; goes on after Ctrl-C
+  python -m benchmarks.live                              two engines on a core each, three hours; goes on after Ctrl-C
   python -m benchmarks.live --fake                       the same without vLLM
   python -m benchmarks.live --models Qwen/Qwen3-8B,Qwen/Qwen3-0.6B --python venv/bin/python
 """
-RULES = {"benchmarks.live.rules:Specialist": "specialist", "paper": "paper"}
-"""Policies without training, and their names in the tables."""
+RULES = {name: name for name in ("ppo_general", "specialist", "paper")} | {"benchmarks.live.rules:least_requests": "least_requests"}
+"""Policies that are not trained here, and their names in the tables."""
 LOADS = (0.5, 0.75, 1.0)
 FIRST_SEED = 5_000_000
 """Of the plays: no training and no choice of a rule has seen their episodes."""
@@ -49,7 +49,7 @@ TRAINING = (
     *("agents=ppo", "tracking=none", "agents.networks=128"),  # of two providers each
     *("agents.decision_interval_s=4", "agents.gamma=0.9", "agents.reward_scale=0.1"),  # its requests take seconds, not minutes
 )
-STEPS, QUICK_STEPS = 4_000_000, 100_000
+STEPS, QUICK_STEPS = 1_000_000, 100_000
 CALIBRATION = ("--mean-prompt", "160", "--mean-output", "200", "--loaded-s", "120", "--held-out-s", "40")
 PROFILES = tuple(str(ROOT / f"benchmarks/results/live/engine-{number}.yaml") for number in (0, 1))
 """Of the engines of the published plays."""

@@ -1,14 +1,7 @@
-"""The best hand-written rule for the small market of `benchmarks.live`."""
+"""A load balancer's rule as a quote function, so that nodes and simulator can both play it."""
 
-import math
-from functools import partial
-
-from wwwserve.agents.policies.policy import RulePolicy
-from wwwserve.agents.policies.rules import specialist
+from wwwserve.market.quotes import QuoteFeatures
 
 
-class Specialist(RulePolicy):
-    """`specialist` for slow engines: without its bound on the duration of an iteration, which was chosen for GPUs."""
-
-    def __init__(self) -> None:
-        super().__init__("specialist", partial(specialist, slow_s=math.inf, forward=(1, 1, 2)))
+def least_requests(features: QuoteFeatures) -> float:
+    return features.running + features.waiting

@@ -24,7 +24,7 @@ def plays(found: Found) -> str:
     learned, *others = summary["policies"]
     heads = [head for head, _ in USERS.values()]
     got = [f"| load | policy | {' | '.join(heads)} |", "|---|---|" + "---:|" * len(heads)]
-    gains = [f"| load | `{learned}` less | {' | '.join(heads)} |", "|---|---|" + "---:|" * len(heads)]
+    gains = [f"| load | `{learned}` minus | {' | '.join(heads)} |", "|---|---|" + "---:|" * len(heads)]
     errors = [f"| load | simulated engines | {' | '.join(heads)} |", "|---|---|" + "---:|" * len(heads)]
     for where, metrics in summary["loads"].items():
         load = "all" if where == OVERALL else f"{where} x"
@@ -37,7 +37,7 @@ def plays(found: Found) -> str:
         for world in metrics["slo_attainment"]["simulator_error"]:
             cells = [cell(metrics[metric]["simulator_error"][world], "+.3f" if metric in SHARES else "+.0%") for metric in USERS]
             errors.append(f"| {load} | {SIMULATED[world]} | {' | '.join(cells)} |")
-    return "\n".join([*got, "", *gains, "", "Real engines less the simulator:", "", *errors, "", _footnote(found)])
+    return "\n".join([*got, "", *gains, "", "Real minus simulated:", "", *errors, "", _footnote(found)])
 
 
 def _footnote(found: Found) -> str:

@@ -59,7 +59,7 @@ def best_constant(world: str) -> str:
     from wwwserve.agents.policies.policy import load
 
     names = expand_levels("constant:*-*-*")
-    simulation = Simulation(env=read(world), market=terms())
+    simulation = Simulation(env=read(world), market=terms("quotes"))
     played = evaluate_in(simulation, [load(name) for name in names], SEEDS, FIRST_SEED).played
     return max(names, key=lambda name: float(played[name].metrics["slo_attainment"].mean()))
 

@@ -1,186 +1,176 @@
 format: 1
 name: ppo_general
-reproduce: wwwserve train name=ppo_general 'mixture=[three-tiers,mix-large,mix-chat,mix-one-sided,mix-reasoning,mix-sessions]'
-  agents.networks=12 agents.minibatch=4096 agents.steps=10_000_000 env.reward.team_share=0.5 quote_search.share=0.3 tracking=none
-  eval_seeds=2
-commit: b678a7a32199d749e9750f89a2f802bd1c5c3a9a
+reproduce: wwwserve train name=ppo_general 'mixture=[three-tiers,mix-large,mix-chat,mix-chat-tiers,mix-short,mix-one-sided,mix-reasoning,mix-sessions]'
+  'agents.imitation={teachers:[ppo_wwwserve,specialist,"constant:4-2-4"],episodes:4,epochs:20,noise:0.002}' 'agents.hidden=[128,64]'
+  agents.networks=24 agents.copies=1 agents.minibatch=8192 agents.steps=38400 agents.learning_rate=1e-5 quote_search.share=250
+  quote_search.sigma=0.4 'quote_search.mixture=[three-tiers,mix-chat-tiers,three-tiers,wwwserve,mix-reasoning,three-tiers,mix-sessions]'
+  tracking=none eval_seeds=16
+commit: 40a66b5e430ac359fc560702fa57679752dac4ab
 dirty: false
-policy_sha256: 9aaf84f34b8f843b6da430b4362b8cc5a08e86760739ff67253914b7cefb3772
-training: {agent_steps: 10005120, wall_s: 1571.2}
+policy_sha256: 2551518ebe0b5d4194f9fe33c95a06af9f056147904a3b28e4a419743166a936
+training: {agent_steps: 38400, wall_s: 979.2}
 wandb: null
 seeds:
   train: 0
-  evaluation: [4000000, 2]
+  evaluation: [4000000, 16]
 scores:
   wwwserve:
     slo_attainment:
-      ppo_general: [0.756515, 0.626168, 0.886861]
-      local_only: [0.536747, 0.53173, 0.541764]
-      paper: [0.570712, 0.53862, 0.602804]
-      paper_central: [0.565209, 0.546597, 0.58382]
-      central: [0.754354, 0.670561, 0.838148]
-      omniscient: [0.809552, 0.690421, 0.928684]
-      round_robin: [0.590479, 0.513727, 0.667231]
-      least_requests: [0.633328, 0.571262, 0.695395]
-      power_of_two: [0.634294, 0.578271, 0.690318]
-      tier_pools: [0.461883, 0.460572, 0.463194]
-      random: [0.619433, 0.619122, 0.619743]
-      specialist: [0.76104, 0.645736, 0.876345]
-      time_only: [0.762506, 0.693633, 0.831379]
+      ppo_general: [0.949382, 0.90096, 0.968407]
+      local_only: [0.619162, 0.571492, 0.650635]
+      paper: [0.667181, 0.609805, 0.706891]
+      paper_central: [0.664581, 0.608547, 0.703699]
+      central: [0.921415, 0.853567, 0.953557]
+      omniscient: [0.93916, 0.8961, 0.962998]
+      round_robin: [0.655937, 0.6082, 0.694262]
+      least_requests: [0.70713, 0.646128, 0.76656]
+      power_of_two: [0.703816, 0.642785, 0.762328]
+      tier_pools: [0.68419, 0.576557, 0.816721]
+      random: [0.737153, 0.667642, 0.792013]
+      specialist: [0.937513, 0.885879, 0.957597]
+      time_only: [0.912961, 0.861041, 0.94087]
     latency_s_mean:
-      ppo_general: [78.2266, 39.1006, 117.353]
-      local_only: [86.1251, 46.3308, 125.919]
-      paper: [77.0941, 45.0675, 109.121]
-      paper_central: [74.6052, 44.0049, 105.206]
-      central: [83.298, 38.9466, 127.649]
-      omniscient: [86.3273, 41.9208, 130.734]
-      round_robin: [87.515, 37.836, 137.194]
-      least_requests: [68.9397, 35.4706, 102.409]
-      power_of_two: [68.922, 36.2182, 101.626]
-      tier_pools: [146.137, 37.8665, 254.408]
-      random: [72.123, 39.9764, 104.27]
-      specialist: [85.4068, 41.7347, 129.079]
-      time_only: [70.154, 37.4661, 102.842]
+      ppo_general: [79.2111, 64.5805, 101.762]
+      local_only: [99.1931, 80.4901, 120.809]
+      paper: [76.5572, 65.4228, 92.4531]
+      paper_central: [73.1574, 62.4069, 90.124]
+      central: [74.3907, 60.5312, 94.6644]
+      omniscient: [78.2678, 61.9819, 102.488]
+      round_robin: [85.1672, 64.7362, 108.29]
+      least_requests: [63.1543, 52.6322, 79.7264]
+      power_of_two: [63.2451, 52.7743, 79.5761]
+      tier_pools: [148.399, 91.4418, 204.209]
+      random: [69.3988, 57.7356, 88.3043]
+      specialist: [74.5146, 60.1818, 99.4242]
+      time_only: [70.9187, 56.4899, 90.1364]
     latency_s_p50:
-      ppo_general: [55.3183, 31.7975, 78.8391]
-      local_only: [69.2347, 36.0354, 102.434]
-      paper: [61.8706, 35.8475, 87.8936]
-      paper_central: [57.0607, 35.6587, 78.4627]
-      central: [65.5312, 31.8441, 99.2182]
-      omniscient: [68.6467, 31.4604, 105.833]
-      round_robin: [57.1669, 32.4275, 81.9063]
-      least_requests: [56.1079, 32.4552, 79.7606]
-      power_of_two: [55.8658, 32.446, 79.2856]
-      tier_pools: [37.6338, 36.4317, 38.8359]
-      random: [60.0592, 34.1101, 86.0082]
-      specialist: [60.802, 31.5771, 90.0268]
-      time_only: [55.2632, 32.3699, 78.1564]
+      ppo_general: [33.6743, 29.7332, 52.0893]
+      local_only: [57.8828, 47.9803, 71.7633]
+      paper: [51.8027, 43.9504, 64.926]
+      paper_central: [50.6329, 42.7553, 62.218]
+      central: [33.9292, 29.9774, 51.8184]
+      omniscient: [33.3362, 29.5392, 55.5405]
+      round_robin: [51.1505, 41.0619, 62.3059]
+      least_requests: [45.1905, 37.5, 56.3384]
+      power_of_two: [45.6765, 37.8222, 56.745]
+      tier_pools: [34.5972, 31.0573, 75.6051]
+      random: [45.7115, 37.838, 58.0527]
+      specialist: [34.1063, 29.7983, 52.4633]
+      time_only: [35.8678, 30.8646, 51.0777]
     latency_s_p95:
-      ppo_general: [222.813, 99.2535, 346.373]
-      local_only: [226.249, 94.3934, 358.104]
-      paper: [173.717, 87.4792, 259.955]
-      paper_central: [177.528, 84.0621, 270.993]
-      central: [219.099, 115.325, 322.872]
-      omniscient: [238.163, 133.149, 343.177]
-      round_robin: [280.184, 59.1913, 501.176]
-      least_requests: [181.755, 60.3293, 303.181]
-      power_of_two: [154.108, 60.0649, 248.152]
-      tier_pools: [374.248, 54.4315, 694.064]
-      random: [158.579, 64.2133, 252.944]
-      specialist: [252.19, 130.997, 373.382]
-      time_only: [161.182, 67.2139, 255.151]
+      ppo_general: [214.079, 175.821, 275.71]
+      local_only: [298.646, 217.305, 404.978]
+      paper: [168.948, 143.889, 204.024]
+      paper_central: [158.172, 132.075, 220.354]
+      central: [206.291, 157.968, 259.581]
+      omniscient: [209.445, 161.077, 267.986]
+      round_robin: [258.704, 165.869, 354.77]
+      least_requests: [122.82, 96.6926, 179.356]
+      power_of_two: [123.965, 97.1882, 171.433]
+      tier_pools: [500.969, 318.499, 632.025]
+      random: [153.834, 120.315, 201.825]
+      specialist: [188.416, 150.816, 245.718]
+      time_only: [164.284, 128.253, 210.714]
     ttft_s_mean:
-      ppo_general: [14.7832, 4.11169, 25.4546]
-      local_only: [11.9999, 2.55207, 21.4476]
-      paper: [10.6209, 2.55373, 18.6881]
-      paper_central: [7.47113, 2.54859, 12.3937]
-      central: [12.9209, 2.93888, 22.903]
-      omniscient: [17.4988, 5.31863, 29.6789]
-      round_robin: [30.3941, 2.81171, 57.9765]
-      least_requests: [7.83281, 2.62299, 13.0426]
-      power_of_two: [9.06137, 3.30234, 14.8204]
-      tier_pools: [103.558, 3.15905, 203.958]
-      random: [7.96999, 6.00071, 9.93926]
-      specialist: [16.5054, 4.33261, 28.6782]
-      time_only: [7.80064, 4.01699, 11.5843]
+      ppo_general: [14.1638, 8.10982, 23.269]
+      local_only: [27.7459, 19.7558, 43.4071]
+      paper: [14.3671, 7.27583, 21.7947]
+      paper_central: [13.5565, 6.21594, 22.3895]
+      central: [12.2896, 7.64259, 19.0333]
+      omniscient: [14.9871, 10.1763, 23.5817]
+      round_robin: [23.9772, 16.0675, 33.0616]
+      least_requests: [11.4204, 6.70621, 16.263]
+      power_of_two: [11.5244, 6.64518, 16.8428]
+      tier_pools: [75.248, 34.8041, 125.095]
+      random: [13.3279, 9.13225, 17.6724]
+      specialist: [13.7503, 9.19578, 22.2279]
+      time_only: [12.8408, 8.41108, 20.0882]
     goodput_rps:
-      ppo_general: [4.34294, 2.20884, 6.47705]
-      local_only: [2.95203, 1.94915, 3.95491]
-      paper: [3.09665, 2.18946, 4.00383]
-      paper_central: [3.08823, 2.11597, 4.06049]
-      central: [4.23231, 2.33375, 6.13087]
-      omniscient: [4.59281, 2.41209, 6.77354]
-      round_robin: [3.38044, 1.84349, 4.91739]
-      least_requests: [3.59292, 2.06845, 5.11739]
-      power_of_two: [3.58646, 2.09157, 5.08134]
-      tier_pools: [2.43456, 1.40066, 3.46846]
-      random: [3.40876, 2.24202, 4.57551]
-      specialist: [4.32589, 2.24992, 6.40186]
-      time_only: [4.2686, 2.45413, 6.08306]
+      ppo_general: [6.55383, 4.87719, 8.02617]
+      local_only: [4.5229, 3.41407, 5.5212]
+      paper: [4.95393, 3.58111, 6.07549]
+      paper_central: [4.89713, 3.58423, 5.99971]
+      central: [6.30587, 4.66875, 7.8434]
+      omniscient: [6.53288, 4.85158, 8.03549]
+      round_robin: [4.83296, 3.58168, 5.8289]
+      least_requests: [5.21872, 3.83702, 6.35308]
+      power_of_two: [5.22021, 3.82301, 6.35767]
+      tier_pools: [4.08435, 3.28142, 6.05986]
+      random: [5.37408, 3.90046, 6.68156]
+      specialist: [6.46572, 4.7686, 8.05491]
+      time_only: [6.33044, 4.69128, 7.89665]
     delegated_share:
-      ppo_general: [0.360699, 0.276577, 0.444821]
+      ppo_general: [0.670846, 0.607655, 0.711176]
       local_only: [0.0, 0.0, 0.0]
-      paper: [0.079229, 0.0118458, 0.146612]
-      paper_central: [0.161574, 0.0197026, 0.303446]
-      central: [0.729037, 0.610981, 0.847093]
-      omniscient: [0.686582, 0.490654, 0.882509]
-      round_robin: [0.758062, 0.611857, 0.904267]
-      least_requests: [0.765515, 0.624708, 0.906322]
-      power_of_two: [0.764337, 0.622956, 0.905717]
-      tier_pools: [0.65349, 0.412383, 0.894597]
-      random: [0.30752, 0.216998, 0.398042]
-      specialist: [0.339578, 0.300818, 0.378339]
-      time_only: [0.367439, 0.311332, 0.423546]
+      paper: [0.0831099, 0.0565818, 0.119289]
+      paper_central: [0.116689, 0.077912, 0.187204]
+      central: [0.840627, 0.787385, 0.852486]
+      omniscient: [0.835772, 0.761011, 0.857964]
+      round_robin: [0.847187, 0.795125, 0.872481]
+      least_requests: [0.859105, 0.805618, 0.878832]
+      power_of_two: [0.858753, 0.809884, 0.879191]
+      tier_pools: [0.746211, 0.654316, 0.832869]
+      random: [0.407334, 0.344348, 0.428292]
+      specialist: [0.498556, 0.437335, 0.546008]
+      time_only: [0.513833, 0.463451, 0.536654]
     unfinished_share:
       ppo_general: [0.0, 0.0, 0.0]
-      local_only: [0.0, 0.0, 0.0]
+      local_only: [0.0, 0.0, 0.00200376]
       paper: [0.0, 0.0, 0.0]
-      paper_central: [0.0, 0.0, 0.0]
-      central: [0.00292056, 0.0, 0.00584112]
-      omniscient: [0.0026285, 0.0, 0.00525701]
-      round_robin: [0.0344626, 0.0, 0.0689252]
-      least_requests: [0.00846963, 0.0, 0.0169393]
-      power_of_two: [0.00671729, 0.0, 0.0134346]
-      tier_pools: [0.16837, 0.0, 0.336741]
+      paper_central: [0.0, 0.0, 0.00165936]
+      central: [0.0, 0.0, 0.000901709]
+      omniscient: [0.0, 0.0, 0.000335121]
+      round_robin: [0.0054383, 0.000450233, 0.019927]
+      least_requests: [0.0, 0.0, 0.000134048]
+      power_of_two: [0.0, 0.0, 0.000636729]
+      tier_pools: [0.0756274, 0.0171733, 0.17153]
       random: [0.0, 0.0, 0.0]
-      specialist: [0.00292056, 0.0, 0.00584112]
+      specialist: [0.0, 0.0, 0.00073014]
       time_only: [0.0, 0.0, 0.0]
     welfare:
-      ppo_general: [3632.5, 864.0, 6401.0]
-      local_only: [405.5, 286.0, 525.0]
-      paper: [671.5, 639.0, 704.0]
-      paper_central: [672.5, 574.0, 771.0]
-      central: [3381.5, 1168.0, 5595.0]
-      omniscient: [4198.5, 1304.0, 7093.0]
-      round_robin: [1430.5, 94.0, 2767.0]
-      least_requests: [1860.5, 488.0, 3233.0]
-      power_of_two: [1842.5, 536.0, 3149.0]
-      tier_pools: [-439.5, -609.0, -270.0]
-      random: [1395.5, 820.0, 1971.0]
-      specialist: [3612.5, 998.0, 6227.0]
-      time_only: [3404.5, 1326.0, 5483.0]
+      ppo_general: [6317.38, 4640.01, 7755.16]
+      local_only: [1568.12, 938.95, 2014.13]
+      paper: [2124.5, 1394.16, 2931.23]
+      paper_central: [2141.62, 1471.63, 2785.12]
+      central: [5769.88, 4215.94, 7483.31]
+      omniscient: [6267.38, 4563.12, 7842.69]
+      round_robin: [2237.5, 1531.0, 2824.65]
+      least_requests: [2949.25, 2035.02, 3857.16]
+      power_of_two: [2862.38, 2007.37, 3771.06]
+      tier_pools: [2292.88, 975.681, 4839.68]
+      random: [3299.38, 2300.09, 4297.3]
+      specialist: [6094.62, 4420.39, 7900.39]
+      time_only: [5770.38, 4223.61, 7452.17]
     latency_s_p99:
-      ppo_general: [318.715, 162.432, 474.997]
-      local_only: [278.277, 137.268, 419.286]
-      paper: [269.906, 120.643, 419.17]
-      paper_central: [226.381, 118.312, 334.449]
-      central: [295.445, 182.246, 408.644]
-      omniscient: [342.148, 208.285, 476.01]
-      round_robin: [339.729, 99.499, 579.959]
-      least_requests: [256.954, 85.8115, 428.096]
-      power_of_two: [264.512, 87.3507, 441.674]
-      tier_pools: [416.03, 87.3053, 744.754]
-      random: [211.809, 96.5334, 327.084]
-      specialist: [351.176, 209.219, 493.134]
-      time_only: [251.612, 127.646, 375.577]
-    score:
-      ppo_general: [0.0341297, -0.437908, 0.200924]
-      local_only: [-5.4727, -6.5843, -2.3268]
-      paper: [-5.01877, -6.45266, -0.960784]
-      paper_central: [-5.01706, -6.30023, -1.38562]
-      central: [-0.394198, -0.729792, 0.555556]
-      omniscient: [1.0, 1.0, 1.0]
-      round_robin: [-3.72355, -3.99538, -2.95425]
-      least_requests: [-2.98976, -3.45727, -1.66667]
-      power_of_two: [-3.02048, -3.55427, -1.5098]
-      tier_pools: [-6.91468, -7.89376, -4.14379]
-      random: [-3.78328, -4.91455, -0.581699]
-      specialist: [0.0, 0.0, 0.0]
-      time_only: [-0.354949, -0.859122, 1.0719]
+      ppo_general: [497.961, 300.622, 761.213]
+      local_only: [719.204, 508.602, 934.824]
+      paper: [486.183, 268.377, 811.777]
+      paper_central: [469.25, 243.387, 806.925]
+      central: [410.352, 307.418, 588.445]
+      omniscient: [535.441, 346.618, 761.48]
+      round_robin: [560.989, 409.749, 698.422]
+      least_requests: [424.655, 260.322, 601.725]
+      power_of_two: [409.32, 228.113, 638.212]
+      tier_pools: [688.236, 524.248, 793.703]
+      random: [527.393, 333.586, 747.009]
+      specialist: [445.901, 302.491, 668.968]
+      time_only: [503.521, 271.836, 794.424]
+    score: {ppo_general: null, local_only: null, paper: null, paper_central: null, central: null, omniscient: null, round_robin: null,
+      least_requests: null, power_of_two: null, tier_pools: null, random: null, specialist: null, time_only: null}
     price_of_anarchy:
-      ppo_general: [0.930902, 0.874082, 1.35185]
-      local_only: [8.33909, 4.08392, 10.6571]
-      paper: [5.03574, 1.65909, 8.75587]
-      paper_central: [5.02825, 2.03484, 7.25681]
+      ppo_general: [0.930671, 0.888805, 0.965361]
+      local_only: [4.00131, 3.0132, 5.84663]
+      paper: [2.73206, 2.12207, 3.65594]
+      paper_central: [2.76875, 2.20357, 3.54839]
       central: [1.0, 1.0, 1.0]
-      omniscient: [0.805407, 0.788806, 0.895706]
-      round_robin: [2.36386, 2.02205, 12.4255]
-      least_requests: [1.81752, 1.73059, 2.39344]
-      power_of_two: [1.83528, 1.77675, 2.1791]
-      tier_pools: null
-      random: [2.42315, 1.42439, 2.83866]
-      specialist: [0.936055, 0.898507, 1.17034]
-      time_only: [0.993244, 0.880845, 1.02043]
+      omniscient: [0.942661, 0.899151, 0.976075]
+      round_robin: [2.65198, 2.19521, 3.24727]
+      least_requests: [1.9837, 1.65389, 2.40225]
+      power_of_two: [2.00773, 1.66514, 2.45968]
+      tier_pools: [1.79757, 1.36036, 2.88723]
+      random: [1.79308, 1.51696, 2.13238]
+      specialist: [0.951438, 0.915979, 0.983481]
+      time_only: [1.0092, 0.979383, 1.03538]
 observation:
   version: 2
   names: [kv_usage, batch_fill, queue, wait, completion, oldest, work_ahead, kv_forecast, pace, prefill_rate, decode_step,
@@ -197,11 +187,11 @@ action:
     accept: [none, priority, default, flex, all]
     forward: [1000000000.0, 1.0, 0.7, 0.4, 0.0]
     commit: [0.1, 0.2, 0.4, 0.7, 1.0]
-quote_weights: {miss_chance: -0.1231, other_misses: -0.0577, added_delay: -0.153, latency: 0.0171, own: -0.0365, credit: 0.3142,
-  fill: 1.434, waiting: 0.3651, kv_usage: -0.1279, size_by_speed: -0.6534, too_fast: -0.6577, too_slow: -0.0023, patient_by_speed: -0.2021,
-  urgent_by_speed: 0.0475, patient_by_fill: 0.2909, urgent_by_fill: 0.0843, beside_urgent: -0.3636, beside_patient: 0.3271,
-  patient: 0.1111, urgent: 0.1793, size_beside_urgent: -0.7992, size_by_rank: -0.5029, market_load: -0.6086, at_risk: -0.7103,
-  tight: -0.9947, cached: 0.0948}
+quote_weights: {miss_chance: -0.1332, other_misses: 0.3989, added_delay: 0.6266, latency: -0.6887, own: 0.3255, credit: 0.8636,
+  fill: 1.7655, waiting: 0.5633, kv_usage: 0.1665, size_by_speed: -0.1114, too_fast: 1.2558, too_slow: 0.4017, patient_by_speed: -0.2308,
+  urgent_by_speed: 0.0105, patient_by_fill: -0.1649, urgent_by_fill: 0.4329, beside_urgent: 0.5207, beside_patient: 0.8955,
+  patient: 0.6465, urgent: -0.058, size_beside_urgent: 0.3477, size_by_rank: 0.0136, market_load: -0.5453, at_risk: -0.5495,
+  tight: -0.4623, cached: -0.7423}
 config:
   env:
     name: wwwserve
@@ -215,15 +205,16 @@ config:
     max_duels: 64
     length_forecast_sigma: 0.5
     engine_jitter: 0.1
-    reward: {slo_met: 1.0, slo_missed: 1.0, credit: 1.0, token_cost: 0.0, team_share: 0.5, function: null, latency: null}
+    reward: {slo_met: 1.0, slo_missed: 1.0, credit: 1.0, token_cost: 0.0, team_share: 0.0, function: null, latency: null}
     delay_s:
       europe: {europe: 0.005, america: 0.045, asia: 0.09}
       america: {europe: 0.045, america: 0.015, asia: 0.075}
       asia: {europe: 0.09, america: 0.075, asia: 0.025}
     workloads:
       interactive: {lengths: reasoning, slo_s: 35.0, max_tokens: 2048, service_tier: priority, ttft_s: null, tpot_s: null,
-        sessions: null}
-      batch: {lengths: reasoning, slo_s: 300.0, max_tokens: 4096, service_tier: flex, ttft_s: null, tpot_s: null, sessions: null}
+        sessions: null, weight: 1.0}
+      batch: {lengths: reasoning, slo_s: 300.0, max_tokens: 4096, service_tier: flex, ttft_s: null, tpot_s: null, sessions: null,
+        weight: 1.0}
     providers:
     - count: 16
       profiles: [a100_qwen3_8b, a100_qwen3_4b, l40s_qwen3_4b, rtx6000ada_qwen3_4b, rtxpro6000_qwen3_8b, rtx4090_qwen3_4b,
@@ -258,35 +249,44 @@ config:
   name: ppo_general
   resume: null
   output: null
-  eval_seeds: 2
+  eval_seeds: 16
   eval_first_seed: 4000000
   agents:
     name: ppo
     warm_start: null
-    networks: 12
-    steps: 10000000
+    networks: 24
+    steps: 38400
     decision_interval_s: 20.0
     rollout: 16
-    minibatch: 4096
+    minibatch: 8192
     epochs: 3
-    learning_rate: 0.003
+    learning_rate: 1.0e-05
     schedule: linear
     gamma: 0.94
     gae_lambda: 0.8
     clip: 0.2
     ent_coef: 0.001
     max_grad_norm: 0.5
-    hidden: [64, 64]
+    hidden: [128, 64]
     torch_threads: 1
     checkpoint_every: 1000000
     time_limit_s: null
     observation: null
-    copies: null
+    copies: 1
     whiten: true
     most_losses: 0.0
     reward_scale: 0.02
     vf_coef: 0.5
-    imitate: specialist
+    imitation:
+      teachers: [ppo_wwwserve, specialist, 'constant:4-2-4']
+      episodes: 4
+      epochs: 20
+      noise: 0.002
   tracking: {name: none}
-  mixture: [three-tiers, mix-large, mix-chat, mix-one-sided, mix-reasoning, mix-sessions]
-  quote_search: {share: 0.3, pairs: 12, sigma: 0.3, learning_rate: 0.3}
+  mixture: [three-tiers, mix-large, mix-chat, mix-chat-tiers, mix-short, mix-one-sided, mix-reasoning, mix-sessions]
+  quote_search:
+    share: 250.0
+    pairs: 12
+    sigma: 0.4
+    learning_rate: 0.3
+    mixture: [three-tiers, mix-chat-tiers, three-tiers, wwwserve, mix-reasoning, three-tiers, mix-sessions]
