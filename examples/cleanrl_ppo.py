@@ -89,7 +89,7 @@ def main() -> None:
     agent = Agent()
     optimizer = torch.optim.Adam(agent.parameters(), eps=1e-5)
     markets = [
-        pettingzoo.make("parallel", "wwwserve/market-v0", scenario=args.scenario, decision_interval_s=DECISION_INTERVAL_S)
+        pettingzoo.make("parallel", "wwwserve/market-v1", scenario=args.scenario, decision_interval_s=DECISION_INTERVAL_S)
         for _ in range(args.markets)
     ]
     for i, market in enumerate(markets):

@@ -1,2 +1,2 @@
-# Bound: a request-aware scheduler with fresh, true knowledge of every provider
+# Baseline: a request-aware scheduler with fresh, true knowledge of every provider
 name: central

@@ -1,2 +1,2 @@
-# Bound: a scheduler that knows how long each answer will be, and loses the fewest deadlines
+# Baseline: a greedy scheduler that knows the length of each answer
 name: omniscient

@@ -1,2 +1,2 @@
-# Bound: the paper's centralised scheduler
+# Baseline: the paper's centralised scheduler
 name: paper_central

@@ -1,4 +1,4 @@
-# The default market with duels as WWW.Serve (arXiv 2603.20661) has them: the loser loses all of a small stake
+# market=wwwserve with duels as WWW.Serve (arXiv 2603.20661) has them: the loser loses all of a small stake
 defaults: [wwwserve]
 duel_rate: 0.2                 # share of delegated requests       source: the paper's experiment on duels
 min_stake: 4                   # credits                           source: the most that a provider of the released code stakes
