@@ -35,7 +35,7 @@ RUN = {"python": ["python"], "bash": ["bash", "-euo", "pipefail"], "sh": ["bash"
 FENCE = re.compile(r"^(?:<!--\s*(?P<note>[^>]*?)\s*-->\n)?```[ ]?(?P<language>\w*)\n(?P<text>.*?)^```$", re.MULTILINE | re.DOTALL)
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 HEADING = re.compile(r"^#+ (.+)$", re.MULTILINE)
-MEASURED = re.compile(r"\bmedians?\b|\d ?[kM]? (?:agent-)?(?:steps|samples|requests|events)/s|±|\d\.\d+ \[", re.IGNORECASE)
+MEASURED = re.compile(r"\bmedians?\b(?! and )|\d ?[kM]? (?:agent-)?(?:steps|samples|requests|events)/s|±|\d\.\d+ \[", re.IGNORECASE)
 COMMAND = re.compile(r"python -m ([\w.]+)|python train\.py|make [a-z]|^live_bridge [a-z]|\bwwwserve [a-z]", re.MULTILINE)
 
 

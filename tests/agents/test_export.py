@@ -1,6 +1,7 @@
 """An exported policy is the actor that was trained, small, whole, and says where it comes from."""
 
 import hashlib
+import shutil
 from pathlib import Path
 from typing import Any
 
@@ -126,7 +127,8 @@ def test_the_same_weights_give_the_same_bytes_and_export_leaves_them_as_they_are
 
 
 def test_a_former_policy_is_replaced_and_other_files_of_its_folder_stay(exported: tuple[PPO, Path], tmp_path: Path) -> None:
-    folder = export(learner().policy, tmp_path / "x", ORIGIN)
+    folder = shutil.copytree(exported[1], tmp_path / "x")
+    (folder / POLICY_FILE).write_bytes(b"former")
     (folder / "notes.txt").write_text("precious")
     export(exported[0].policy, folder, ORIGIN)
     assert (folder / POLICY_FILE).read_bytes() == (exported[1] / POLICY_FILE).read_bytes()
@@ -134,7 +136,7 @@ def test_a_former_policy_is_replaced_and_other_files_of_its_folder_stay(exported
 
 
 def test_scores_are_added_to_a_card_without_touching_the_rest(exported: tuple[PPO, Path], tmp_path: Path) -> None:
-    folder = export(exported[0].policy, tmp_path / "scored", ORIGIN)
+    folder = shutil.copytree(exported[1], tmp_path / "scored")
     before = yaml.safe_load((folder / CARD_FILE).read_text())
     add_scores(folder, {"paper-2": {"slo_attainment": {"scored": (0.9, 0.8, np.float64(0.95)), "paper": None}}})
     add_scores(folder, {"paper-1": {}})
@@ -145,7 +147,7 @@ def test_scores_are_added_to_a_card_without_touching_the_rest(exported: tuple[PP
 
 
 def test_a_weight_that_is_not_a_number_is_refused_and_the_former_policy_stays(exported: tuple[PPO, Path], tmp_path: Path) -> None:
-    folder = export(exported[0].policy, tmp_path / "x", ORIGIN)
+    folder = shutil.copytree(exported[1], tmp_path / "x")
     before = (folder / CARD_FILE).read_bytes()
     broken = learner()
     with torch.no_grad():

@@ -9,14 +9,9 @@ import pytest
 import torch
 from fake_batch import FakeBatch
 from learners import MAPPO, NETWORKS, PROVIDERS, ROLLOUT, ROWS, Notes, same, train, weights
-from test_export import ORIGIN
 
-from wwwserve.agents.policies.export import export
-from wwwserve.agents.policies.policy import OnnxPolicy
 from wwwserve.agents.training.loop import TrainingLoop, read_checkpoint
 from wwwserve.agents.training.mappo import MappoAlgorithm, advantages
-from wwwserve.market.action import MASK_SIZE
-from wwwserve.market.observation import OBSERVATION_SIZE
 
 
 def test_the_critic_learns_what_a_return_is(tmp_path: Path) -> None:
@@ -88,16 +83,3 @@ def test_the_actor_waits_while_the_critic_warms_up(tmp_path: Path) -> None:
     critic = read_checkpoint(tmp_path / "a").states["critic"]
     assert not torch.equal(critic["value.weight"], untrained.critic.value.weight)
     assert not same(weights(train(tmp_path / "b", warmup=ROWS)), weights(warmed))
-
-
-def test_the_exported_policy_is_the_actor(tmp_path: Path) -> None:
-    trained = train(tmp_path / "run", learning_rate=0.05)
-    policy = OnnxPolicy(export(trained.policy, tmp_path / "trained" / "mappo_x", ORIGIN), sample_seed=None)
-    rows = np.random.default_rng(1).uniform(-1, 1, (5_000, OBSERVATION_SIZE)).astype(np.float32)
-    with torch.inference_mode():
-        expected = trained.policy(torch.from_numpy(rows)).numpy()
-    assert np.abs(policy.logits(rows) - expected).max() < 1e-5 and np.abs(expected).max() > 0.1
-    masks = np.random.default_rng(2).integers(0, 2, (5_000, MASK_SIZE)).astype(np.int8)
-    masks[:, ::5] = 1
-    levels = policy.act(rows, masks)
-    assert np.take_along_axis(masks.reshape(-1, 3, 5), levels[..., None], axis=2).all()

@@ -299,7 +299,7 @@ import numpy as np
 from wwwserve.agents.policies.policy import load
 policy = load({str(write_folder())!r}).policy
 print(policy.act(np.zeros((2, {OBSERVATION_SIZE}), np.float32), np.ones((2, {MASK_SIZE}), np.int8)).shape)
-heavy = ("torch", "numba", "hydra", "omegaconf", "stable_baselines3", "onnx", "wwwserve.envs", "scipy", "pandas")
+heavy = ("torch", "numba", "hydra", "omegaconf", "stable_baselines3", "onnx", "wwwserve.envs", "scipy", "pandas", "wandb")
 print([name for name in heavy if name in sys.modules])
 """
     found = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, check=True)

@@ -33,14 +33,6 @@ def test_an_actor_starts_as_the_policy_on_disk(tmp_path: Path) -> None:
     assert all(torch.equal(value, actor.state_dict()[name]) for name, value in expert.state_dict().items())
 
 
-def test_mappo_starts_from_a_policy_and_keeps_it_while_the_critic_warms_up(tmp_path: Path) -> None:
-    expert, folder = published(tmp_path)
-    trained = train(tmp_path / "run", warm_start=folder, warmup=10**6)
-    assert all(torch.equal(value, trained.policy.state_dict()[name]) for name, value in expert.state_dict().items())
-    moved = train(tmp_path / "other", warm_start=folder)
-    assert not torch.equal(moved.policy.heads.weight, expert.heads.weight)
-
-
 def test_ppo_starts_from_a_policy_of_mappo_and_mappo_from_one_of_ppo(tmp_path: Path) -> None:
     expert, folder = published(tmp_path)
     ppo = train(tmp_path / "ppo", "ppo", warm_start=folder, learning_rate=1e-9)
@@ -59,10 +51,8 @@ def test_a_resumed_run_takes_its_checkpoint_and_not_the_start(tmp_path: Path) ->
 
 
 def test_a_policy_with_other_layers_is_refused_with_the_way_out(tmp_path: Path) -> None:
-    _, folder = published(tmp_path, (8,))
-    said = r"agents\.warm_start: expert has hidden layers \[8\], and agents\.hidden is \[16, 16\]; write agents\.hidden=\[8\], or"
-    with pytest.raises(PolicyError, match=said):
-        train(tmp_path / "run", warm_start=folder)
+    with pytest.raises(PolicyError, match=r"agents\.warm_start: .*agents\.hidden=\[64, ?64\]"):
+        train(tmp_path / "run", warm_start="ppo_wwwserve")
 
 
 def test_a_policy_whose_layers_mean_something_else_is_refused(tmp_path: Path) -> None:

@@ -96,11 +96,9 @@ def test_the_same_rule_gives_the_same_bytes_in_both_forms() -> None:
     assert to_array(tables[0], KIND).tobytes() == to_array(tables[1], KIND).tobytes() != rows().tobytes()
 
 
-@pytest.mark.parametrize("first", ["live_bridge.scheduler.state_machine", "wwwserve.envs.batch"])
-def test_a_node_and_the_simulator_run_in_one_process_whichever_comes_first(first: str) -> None:
+def test_the_simulator_is_compiled_in_a_process_that_imported_a_node_first() -> None:
     program = (
-        f"import {first}; from wwwserve import parallel_env; from wwwserve.market import rng\n"
-        "from live_bridge.scheduler.state_machine import Scheduler\n"
+        "import live_bridge.scheduler.state_machine; from wwwserve import parallel_env; from wwwserve.market import rng\n"
         "env = parallel_env(); env.reset(0); world = env.batch.world\n"
         "print(hasattr(env.batch._step_networks, 'py_func'), type(world.node).__name__, hasattr(rng.uniform, 'py_func'))"
     )

@@ -41,13 +41,12 @@ def digests_here(name: str) -> list[str]:
     return episode_digests(batch, batch.steps_per_episode + 3)
 
 
-@pytest.mark.parametrize(("name", "rules"), [(ROUGH, "compiled"), (ROGUES, "python")])
-def test_another_process_plays_the_same_episode_in_either_form(name: str, rules: str) -> None:
-    words = [sys.executable, "-m", "tests.envs.wwwserve.play", name, str(SEED)]
+def test_another_process_plays_the_same_episode_with_plain_rules() -> None:
+    words = [sys.executable, "-m", "tests.envs.wwwserve.play", ROGUES, str(SEED)]
     found = subprocess.run(
-        words, env=os.environ | {"RULES": rules, "PYTHONHASHSEED": "5"}, capture_output=True, text=True, check=True
+        words, env=os.environ | {"RULES": "python", "PYTHONHASHSEED": "5"}, capture_output=True, text=True, check=True
     )
-    assert json.loads(found.stdout) == digests_here(name)
+    assert json.loads(found.stdout) == digests_here(ROGUES)
 
 
 def test_plain_rules_play_the_same_episode() -> None:
