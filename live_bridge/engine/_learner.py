@@ -46,7 +46,7 @@ def saved(settings: NodeSettings) -> EngineProfile | None:
 class ProfileLearner:
     def __init__(self, settings: NodeSettings, runner: SchedulerRunner, engines: list[EngineMonitor]) -> None:
         self._runner, self._engines, self._path = runner, engines, Path(settings.data_dir) / FILE
-        self._guess = replace(engine_profile(settings.engine).for_engine_model(2), source=source_of(settings))
+        self._guess = replace(engine_profile(settings.engine), source=source_of(settings))
         self._fitted_s = -math.inf
         if former := saved(settings):
             self._guess = replace(self._guess, **{name: getattr(former, name) for name in COSTS})

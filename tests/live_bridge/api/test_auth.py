@@ -396,5 +396,5 @@ def test_a_client_is_told_to_wait_no_longer_than_it_would(wait_s: float, header:
 
 
 def test_read_takes_its_source_by_the_former_name_too() -> None:
-    with pytest.raises(ApiKeysError, match="keys.txt, line 1"):
+    with pytest.raises(ApiKeysError, match="keys.txt, line 1"), pytest.deprecated_call():
         read("nonsense", place="keys.txt")
