@@ -233,7 +233,11 @@ class LiveMarket:
             self.latency[round(record.deadline_s, 5)] = done_s - record.arrival_s
         else:
             self.at(done_s + self.delay_s(p, origin), lambda: self._result(origin, p, request))
+        node, before = scheduler.node, scheduler.node.income_micro
         self.tell(p, on.RequestFinished(request, answered=True, latency_s=done_s - record.arrival_s))
+        if earned := node.income_micro - before:  # a node counts it at once, the simulator on arrival: a tick can lie between
+            node.income_micro = before
+            self.at(done_s + self.delay_s(p, origin), lambda: setattr(node, "income_micro", node.income_micro + earned))
 
     def _result(self, p: int, q: int, request: str) -> None:
         """An answer, or a vote, by q reaches its origin."""
@@ -254,7 +258,8 @@ class LiveMarket:
             self.tell(p, on.VoteReceived(request.rpartition(":")[0], str(q), "A" if vote == duels.FOR_A else "B"))
             return
         deadline_s = round(record.deadline_s, 5)
-        self.latency.setdefault(deadline_s, self.now - record.arrival_s)  # the first of two answers counts
+        if p not in self.gone:  # the users of a crashed provider get nothing
+            self.latency.setdefault(deadline_s, self.now - record.arrival_s)  # the first of two answers counts
         self.tell(p, on.RequestFinished(request, answered=True, latency_s=self.now - record.arrival_s))
 
     def _settle(self, a: int, b: int, votes: list[list[str]]) -> None:
