@@ -6,6 +6,8 @@ import sys
 from collections.abc import Sequence
 from typing import NamedTuple, NoReturn
 
+from live_bridge.errors import UserError, _without_invites
+
 EXTRA = {"asyncpg", "httptools", "nacl", "orjson", "prometheus_client", "uvloop"}  # deprecated; former_names is slow to import
 
 
@@ -22,9 +24,21 @@ JOBS = {
         "run one node: a provider with its engine, its policy and its peers",
         (
             "live_bridge serve --policy ppo_general --engine http://127.0.0.1:8000",
+            "live_bridge serve --engine http://127.0.0.1:8000 --public gpu.example.org:9443",
+            "live_bridge serve --engine http://127.0.0.1:8000 --join wws1_...",
             "live_bridge serve --join http://10.0.0.7:9000 --listen 10.0.0.8:9000 peers.allowed_networks=[10.0.0.0/24]",
             "live_bridge serve --engine fake --profile l4_qwen3_8b time_scale=20",
         ),
+    ),
+    "invite": Command(
+        "live_bridge._invite",
+        "print a single-use token with which another node joins: `serve --join TOKEN`",
+        ("live_bridge invite", "live_bridge invite --hours 1 --config node.yaml"),
+    ),
+    "members": Command(
+        "live_bridge._network.cli",
+        "list or remove the members of an invite-only network, name a successor, or take over",
+        ("live_bridge members remove bob", "live_bridge members successor carol", "live_bridge members takeover"),
     ),
     "doctor": Command(
         "live_bridge.tools.doctor",
@@ -84,7 +98,7 @@ class Parser(argparse.ArgumentParser):
 
     def error(self, message: str) -> NoReturn:
         """Print the error and exit with status 2."""
-        self.exit(2, f"{self.prog}: {message}; `{self.prog} --help` shows the options\n")
+        self.exit(2, f"{self.prog}: {_without_invites(message)}; `{self.prog} --help` shows the options\n")
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -115,7 +129,7 @@ def _run(words: list[str]) -> int:
     try:
         return int(module.run(args))
     except user_errors() as error:
-        sys.stderr.write(f"live_bridge {words[0]}: {error}\n")
+        sys.stderr.write(f"live_bridge {words[0]}: {_without_invites(str(error))}\n")
         return 2
 
 
@@ -141,7 +155,6 @@ def _more(module: object) -> str:
 def user_errors() -> tuple[type[Exception], ...]:
     """Return the error classes whose text is written for the user: it names place, rule, value and way out."""
     from live_bridge.api.auth import ApiKeysError
-    from live_bridge.errors import UserError
     from live_bridge.identity import IdentityError
     from live_bridge.peers.client import AddressError
     from wwwserve.conf import ConfigError

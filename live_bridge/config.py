@@ -19,6 +19,10 @@ DEFAULTS = "conf/live/node.yaml"
 NETWORK = re.compile(r"[A-Za-z0-9._-]{1,64}")
 _QUOTES_MARK = "quotes"
 """File in the data folder of a node whose default market is `quotes`. A node of release 0.2.0 has none, and keeps its terms."""
+_NETWORK_FILE, _TERMS_FILE = "network.yaml", "terms.yaml"
+"""Files in the data folder of a member of an invite-only network: the settings and the market that came with its invite."""
+_TOKEN = re.compile(r"wws1_.*|[\w-]{40,}", re.DOTALL)
+"""An invite, or what is left of one."""
 URL = re.compile(r"https?://(?:\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+)(?::([0-9]{1,5}))?(?:/[!-~]*)?", re.ASCII)
 Some = Annotated[int, Range(1, 1_000_000, "")]
 if TYPE_CHECKING:  # these types follow tables, which a type checker cannot read
@@ -70,6 +74,23 @@ class PeerSettings:
     signature_ttl_s: Positive
     max_peers: Annotated[int, Range(1, 1000, "peers")]
     max_retries: Annotated[int, Range(0, 5, "executors")]
+    allowed_fields: list[str] = field(default_factory=list)
+    require_max_tokens: bool = False
+
+
+@dataclass(frozen=True)
+class _MemberSettings:
+    address: str | None = None
+    listen: str | None = None
+    relay_mbps: Annotated[float, Range(0.0, 1e6, "Mbit/s")] = 100.0
+
+
+@dataclass(frozen=True)
+class _AuditSettings:
+    share: Annotated[float, Range(0.0, 1.0, "")] = 0.0
+    max_prompt_tokens: Some = 512
+    max_answer_tokens: Some = 64
+    avoid_s: Positive = 3600.0
 
 
 @dataclass(frozen=True)
@@ -78,6 +99,7 @@ class LedgerSettings:
     storage: Literal["sqlite", "memory", "postgres"]
     dsn: str | None
     escrow_ttl_s: Positive
+    follow: bool = False
 
 
 @dataclass(frozen=True)
@@ -150,6 +172,8 @@ class NodeSettings:
     event_log: EventLogSettings
     ttft_s: Objectives = field(default_factory=Objectives)
     tpot_s: Objectives = field(default_factory=Objectives)
+    members: _MemberSettings = field(default_factory=_MemberSettings)
+    audits: _AuditSettings = field(default_factory=_AuditSettings)
 
     def __post_init__(self) -> None:
         if self.time_scale != 1.0 and self.engine.kind != "fake":
@@ -162,9 +186,7 @@ class NodeSettings:
         self._check_objectives()
         if len({self.engine.url, *self.engine.replicas}) <= len(self.engine.replicas):
             raise ValueError(f"engine.replicas must list further engines, each once and not engine.url, got {self.engine.replicas}")
-        host, _ = self.address()
-        if host in {"0.0.0.0", "::", "*"} and self.advertise is None:  # noqa: S104 - this address is rejected
-            raise ValueError(f"listen is {host}, all addresses: set advertise to a URL at which peers reach this node")
+        self._check_reach()
         if not NETWORK.fullmatch(self.network):
             raise ValueError(f"network must be 1 to 64 of A-Z a-z 0-9 . _ -, got {self.network!r}")
         for origin in self.api.cors_origins:
@@ -174,11 +196,33 @@ class NodeSettings:
             ("engine.url", self.engine.url),
             *(("engine.replicas", url) for url in self.engine.replicas),
             ("ledger.url", self.ledger.url),
-            *(("join", url) for url in self.join),
+            *(("join", url) for url in self._join_urls),
         ]
         for key, url in [*urls, ("advertise", self.advertise)]:
             if url is not None and not _is_url(url):
                 raise ValueError(f"{key} must be http://HOST[:PORT] or https://HOST[:PORT], got {url!r}")
+
+    @property
+    def _join_urls(self) -> list[str]:
+        return [one for one in self.join if not _TOKEN.fullmatch(one)]
+
+    @property
+    def _is_invite_only(self) -> bool:
+        is_member = os.access(Path(self.data_dir, _NETWORK_FILE), os.F_OK)
+        return is_member or self.members.address is not None or len(self._join_urls) < len(self.join)
+
+    def _check_reach(self) -> None:
+        host, _ = self.address()
+        if not self._is_invite_only:
+            if host in {"0.0.0.0", "::", "*"} and self.advertise is None:  # noqa: S104 - this address is rejected
+                raise ValueError(f"listen is {host}, all addresses: set advertise to a URL at which peers reach this node")
+        elif self._join_urls or len(self.join) > 1:
+            raise ValueError("join must be one token in an invite-only network; to join by URL, use a new data_dir and no --public")
+        elif not re.fullmatch(r"127[0-9.]+|::1|localhost", host) and self.api.keys_file is None:
+            raise ValueError(
+                f"listen must be a loopback address unless api.keys_file is set, got {host}; "
+                "members do not need this port, and `live_bridge keys add` makes keys for users"
+            )
 
     def _check_objectives(self) -> None:
         if self.service_tier not in self.offered_tiers:
@@ -223,6 +267,10 @@ def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettin
     settings = layers.check(NodeSettings)
     chosen = {key for values in (read_yaml(file) if file else {}, dict(overrides)) for key, _ in flatten(values)}
     folder = Path(settings.data_dir)
+    if os.access(folder / _NETWORK_FILE, os.F_OK):
+        agreed = read_yaml(folder / _NETWORK_FILE) | {"market": str(folder / _TERMS_FILE)}
+        if unset := {key: agreed.get(key) for key in ("market", "network", "time_scale") if key not in chosen}:
+            return node_settings(file, {**unset, **overrides})
     if "market" not in chosen and os.path.exists(folder / "node.key") and not os.path.exists(folder / _QUOTES_MARK):  # noqa: PTH110 - never raises
         settings = replace(settings, market="wwwserve")
     if "policy" not in chosen and not load("market", settings.market)[0].get("quote_peers"):

@@ -1,5 +1,11 @@
 """Errors that the user can fix. The text is one line that names place, rule, value and way out."""
 
+import re
+
+
+def _without_invites(text: str) -> str:
+    return re.sub(r"wws1_[\w-]+", "[invite token]", text)
+
 
 class UserError(Exception):
     """A problem outside the program: a port is taken, an engine does not answer, a file is damaged."""

@@ -12,6 +12,7 @@ from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
 from ssl import SSLContext
+from typing import TYPE_CHECKING
 
 from live_bridge import factory
 from live_bridge.api.auth import ApiKeysError
@@ -20,6 +21,7 @@ from live_bridge.api.router import Router
 from live_bridge.clock import Clock
 from live_bridge.config import NodeSettings, engine_profile, load_terms, needs_restart
 from live_bridge.context import NodeContext
+from live_bridge.duels._audits import ModelAudits
 from live_bridge.duels.coordinator import DuelCoordinator
 from live_bridge.duels.judge_server import JudgeServer
 from live_bridge.engine._learner import ProfileLearner, learns
@@ -44,7 +46,7 @@ from live_bridge.peers.quotes import QUOTE, QuoteExchange
 from live_bridge.peers.signing import MessageSigner, ReplayBounds, ReplayCache
 from live_bridge.scheduler.event_log import EventLog
 from live_bridge.scheduler.events import QuoteFunctionLoaded
-from live_bridge.scheduler.periodic import PeriodicTasks, every
+from live_bridge.scheduler.periodic import PeriodicTasks, Round, every
 from live_bridge.scheduler.policy_runner import PolicyRunner
 from live_bridge.scheduler.replay import header
 from live_bridge.scheduler.runner import SchedulerRunner
@@ -53,6 +55,9 @@ from live_bridge.scheduler.user_quote import register
 from wwwserve.conf import ConfigError
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.rng import derive_key
+
+if TYPE_CHECKING:
+    from live_bridge._network.network import Network
 
 VERSION = "0.3.0"
 LOG = logging.getLogger(__name__)
@@ -84,6 +89,7 @@ class Node:
         self._tasks: set[asyncio.Future[object]] = set()
         self.ready = False
         self.ledger: factory.LedgerHandle | None = None  # until it answers
+        self._network: Network | None = None  # if it is invite-only
         self._cleanup = AsyncExitStack()
         self.metrics = NodeMetrics()
         self.clock = Clock(settings.time_scale)
@@ -126,6 +132,11 @@ class Node:
         async with self._cleanup:
             self._start_scheduler()
             node = self._build_context()
+            if settings._is_invite_only:
+                from live_bridge._network.network import Network
+
+                self._network = Network(node)
+                self._cleanup.push_async_callback(self._network.close)
             self.client = await self._cleanup.enter_async_context(HttpClient(trust=client_tls))
             self.engine_url = await self._start_engine()
             await self._connect_engines(node, self.engine_url)
@@ -134,8 +145,8 @@ class Node:
             server = HttpServer(self.router.handle, factory.limits_of(settings), self.metrics.http_error, settings.api.cors_origins)
             try:
                 self.address = await self._listen(server, server_tls)
-                peers, absent = await fetch_all_peer_info(self.client, self.address_policy, settings.join, settings.network)
-                self._absent = load_known_peers(self._data_dir) + absent
+                peers, absent = await fetch_all_peer_info(self.client, self.address_policy, settings._join_urls, settings.network)
+                self._absent = [] if self._network else load_known_peers(self._data_dir) + absent
                 ledger = await self._connect_ledger(node, peers[0]["ledger"] if peers else None)
                 wallet.set_result(self.wallet)
                 self._build_peer_api(node, ledger)
@@ -251,9 +262,16 @@ class Node:
     def _build_client_api(self, node: NodeContext, wallet: asyncio.Future[Wallet]) -> None:
         """Build the parts that answer clients: the own engine serves them while the node waits for its ledger."""
         self._peer_client = PeerClient(node.signer, self.address_policy, self.client, self.directory.address_of)
+        if self._network:
+            self._peer_client = self._network.peer_client
         self.delegation_client = self._classes.delegation_client(node, self._peer_client, wallet)
         self.completions = self._classes.completions(node, self.engine_client, self.delegation_client, self.models)
         self.router = Router(node, self.completions, self.models, self.engines, self.dashboard, self.api_keys)
+        if self._network:
+            self._network.guard(self.router)
+        if self.settings.audits.share:
+            audits = self.delegation_client._audits = ModelAudits(node, self.engine_client, self.models)
+            self.node_status._audits = audits.report
 
     async def _listen(self, server: HttpServer, tls: SSLContext | None) -> str:
         """Return the URL at which peers reach this node."""
@@ -267,7 +285,10 @@ class Node:
         return self.settings.advertise or f"{'https' if tls else 'http'}://{host}:{port}"
 
     async def _connect_ledger(self, node: NodeContext, peers_ledger: str | None) -> factory.LedgerHandle:
-        self.ledger = await factory.ledger_of(self.settings, self.client, self._data_dir, peers_ledger, self.metrics.refused)
+        shared = await self._network.start() if self._network else None
+        self.ledger = shared or await factory.ledger_of(
+            self.settings, self.client, self._data_dir, peers_ledger, self.metrics.refused
+        )
         self._cleanup.push_async_callback(self.ledger.ledger.close)
         ttl_s = self.settings.ledger.escrow_ttl_s
         self.wallet = Wallet(self.ledger.ledger, self.identity, ttl_s, partial(record_receipt, node), self.spawn)
@@ -276,7 +297,7 @@ class Node:
     def _build_peer_api(self, node: NodeContext, ledger: factory.LedgerHandle) -> None:
         """Build the parts that need the ledger: they answer peers and execute the scheduler's other commands."""
         engine_client, models, wallet, peer_client = self.engine_client, self.models, self.wallet, self._peer_client
-        self.membership = Membership(node, peer_client, wallet, models, self.address)
+        self.membership = Membership(node, peer_client, wallet, models, (self._network or self).address)
         self.messenger = Messenger(node, peer_client)
         self.delegation_server = DelegationServer(node, engine_client, wallet, models)
         self.judge_server = JudgeServer(node, self.delegation_server, engine_client, models)
@@ -288,6 +309,9 @@ class Node:
 
     async def _join(self, peers: list[dict[str, str]]) -> None:
         """Open the account, and exchange gossip with the nodes to join."""
+        if self._network:
+            await self._network.join(self.wallet, self.membership)
+            return
         try:
             await self.wallet.open()
             await self.membership.read_ledger()
@@ -302,7 +326,7 @@ class Node:
 
     async def _serve(self, server: HttpServer) -> None:
         """Serve until a signal arrives, then drain."""
-        rounds = [
+        rounds: list[tuple[float, Round]] = [
             (self.settings.tick_s, self.periodic.tick),
             (self.settings.tick_s, self.node_status.sample),
             (self.settings.decision_interval_s, self.periodic.decide),
@@ -316,6 +340,8 @@ class Node:
             (self.settings.tick_s, self.engines.run),
             (self.settings.tick_s, self._reload_on_signal),
         ]
+        if self._network:
+            rounds += [(self.clock.time_scale, work) for work in self._network.rounds()]
         if self._learner:
             rounds.append((self.settings.tick_s, self._learner.learn))
         if silence_s := self.settings.api.max_silence_s:
@@ -404,7 +430,8 @@ class Node:
 
     async def _publish_status(self) -> None:
         self.dashboard.publish_if_watched(self.node_status.snapshot)
-        self.membership.keep(self._data_dir)
+        if not self._network:
+            self.membership.keep(self._data_dir)
 
     async def _prune_logs(self) -> None:
         """Delete event logs that are older than the settings allow."""

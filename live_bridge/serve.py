@@ -14,6 +14,7 @@ OPTIONS = {
     "--policy": "policy",
     "--listen": "listen",
     "--advertise": "advertise",
+    "--public": "members.address",
     "--name": "name",
     "--data-dir": "data_dir",
     "--network": "network",
@@ -28,7 +29,9 @@ COLLECT = (20_000, 20, 20)
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--config", type=Path, metavar="FILE", help="YAML file of settings that differ from conf/live/node.yaml")
     parser.add_argument("--engine", metavar="URL", help="the engine's URL, or `fake` for one without a GPU")
-    parser.add_argument("--join", metavar="URL", action="append", help="URL of a node in the network to join; may be repeated")
+    parser.add_argument(
+        "--join", metavar="TOKEN|URL", action="append", help="an invite, or the URL of a node; URLs may be repeated"
+    )
     for option, key in OPTIONS.items():
         parser.add_argument(option, dest=key, metavar="VALUE", help=f"the setting {key}")
     parser.add_argument("settings", nargs="*", metavar="KEY=VALUE", help="any setting below, such as decision_interval_s=2")
@@ -69,6 +72,11 @@ def run(args: argparse.Namespace) -> int:
 
     from live_bridge.node import Node
 
+    if settings._is_invite_only:
+        from live_bridge._network.joining import enrol
+
+        uvloop.run(enrol(settings))
+        settings = node_settings(args.config, overrides(args))  # with the network's terms
     node = Node(settings, lambda: node_settings(args.config, overrides(args)))
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     needed = 2 * settings.limits.max_connections  # most shells allow 1,024 files, and a request takes two

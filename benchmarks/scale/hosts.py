@@ -32,24 +32,34 @@ RULES = """table ip scale {
     chain cut { type filter hook input priority 0; }
     chain count { type filter hook input priority 1; }
 }"""
+_NAT = """table ip home {
+    chain outbound { type nat hook postrouting priority 100; oifname "wan" masquerade random; }
+    chain inbound { type filter hook forward priority 0; iifname != "lan" ct state new drop; }
+}"""
 
 
-def missing() -> str:
-    """Say what this machine lacks for hosts, and how to get it; empty when nothing."""
+def missing(extras: Mapping[str, object] | None = None) -> str:
+    """Say what this machine lacks for hosts, and how to get it; empty when nothing.
+
+    extras   further packages, and what was found of each; None = those for wrong clocks and PostgreSQL
+    """
     packages = [package for program, package in PROGRAMS.items() if not shutil.which(program)]
-    packages += [package for package, found in (("libfaketime", FAKETIME), ("postgresql", POSTGRES)) if not found]
+    packages += [package for package, found in (extras or {"libfaketime": FAKETIME, "postgresql": POSTGRES}).items() if not found]
     if sys.platform != "linux" or os.geteuid() != 0:
         return "network namespaces need Linux, and root"
-    return f"programs are missing: apt-get install {' '.join(packages)}" if packages else ""
+    if packages:
+        return f"programs are missing: apt-get install {' '.join(packages)}"
+    probe = subprocess.run(["unshare", "--net", "--mount", "test", "-c", "/dev/net/tun"], capture_output=True, check=False)
+    return "network namespaces or /dev/net/tun are unavailable; a container must be privileged" if probe.returncode else ""
 
 
-def isolate() -> None:
+def isolate(extras: Mapping[str, object] | None = None) -> None:
     """Run this program again in namespaces of its own: it changes nothing of the machine's network, and leaves no process behind.
 
     errors   UserError
     """
     if INSIDE not in os.environ:
-        if reason := missing():
+        if reason := missing(extras):
             raise UserError(reason)
         words = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child", sys.executable, *sys.orig_argv[1:]]
         os.execvpe("unshare", words, os.environ | {INSIDE: "1"})  # noqa: S606
@@ -190,4 +200,15 @@ class World:
             ip(f"-n {host.name} address add {address}/24 dev {link}", f"-n {host.name} link set {link} up")
         host.run("nft", RULES)
         self._hosts.append(host)
+        return host
+
+    def add_behind_nat(self, region: str) -> Host:
+        """Add a host behind a home router of its own, which picks random ports and lets no connection in."""
+        router, host = self.add(region), self.add(region)
+        ip(f"-n {host.name} address flush dev wan", f"-n {router.name} link add lan type veth peer name lan netns {host.name}")
+        for one, address in ((router, "192.168.0.1"), (host, "192.168.0.2")):
+            ip(f"-n {one.name} address add {address}/24 dev lan", f"-n {one.name} link set lan up")
+        ip(f"-n {host.name} route add default via 192.168.0.1")
+        router.run("sh", "-c", "echo 1 > /proc/sys/net/ipv4/ip_forward")
+        router.run("nft", _NAT)
         return host

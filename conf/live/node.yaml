@@ -4,7 +4,7 @@ name: null                                    # shown on dashboards and in logs;
 data_dir: .live_bridge                        # folder of the node's key, ledger and event log
 listen: 127.0.0.1:9000                        # HOST:PORT; port 0 = any free port
 advertise: null                               # URL at which peers reach this node; null = http://LISTEN
-join: []                                      # URLs of nodes of the network to join, of which one must answer; empty = create a network
+join: []                                      # an invite token, or URLs of nodes of the network to join, of which one must answer; empty = create a network
 network: wwwserve                             # name of the network; messages of other networks are rejected
 market: quotes                                # rules of the market: a name in conf/market, or a YAML file; a data_dir of release 0.2.0 keeps wwwserve
 policy: ppo_general                           # name or folder of a policy, or module:quote; in a market without quotes, ppo_wwwserve
@@ -55,11 +55,23 @@ peers:
   signature_ttl_s: 30                         # s (wall clock) for which a signed message is valid
   max_peers: 1000                             # peers to remember
   max_retries: 1                              # further executors to try when one fails before its first byte
+  allowed_fields: []                          # restricted request fields that peers may send to this node's engine, such as prompt_logprobs or media_url
+  require_max_tokens: false                   # decline peers' requests that set no limit on the length of the answer
+members:
+  address: null                               # HOST:PORT at which members reach this node; without a token it founds an invite-only network; null = as last time, or through relays
+  listen: null                                # HOST:PORT for members' connections; null = the port of members.address on all interfaces
+  relay_mbps: 100                             # Mbit/s that this node relays for each member; 0 = relay nothing
+audits:
+  share: 0                                    # share of peers' greedy answers that the own engine checks for the right model; needs vLLM
+  max_prompt_tokens: 512                      # longer prompts are not audited
+  max_answer_tokens: 64                       # tokens at the start of an answer that are checked
+  avoid_s: 3600                               # s (wall clock) for which a peer that fails repeatedly gets no requests
 ledger:
   url: null                                   # URL of the network's ledger; null = ask the node that is joined, or create one
   storage: sqlite                             # sqlite | memory | postgres, for a node that creates a network
   dsn: null                                   # address of the PostgreSQL server
   escrow_ttl_s: 900                           # s after which credit in escrow for work that never came is refunded
+  follow: false                               # keep a verified copy of an invite-only network's ledger; its successor always does
 duels:
   judging_enabled: true                       # judge duels of peers with the engine's model; very small models cannot tell which answer is better
 limits:

@@ -8,8 +8,9 @@ from typing import Any
 
 from live_bridge.api.auth import ApiKey, TokenBucket, retry_after
 from live_bridge.api.models import ModelCatalog
-from live_bridge.api.proxy import FAILED_BEFORE_OUTPUT, INTERRUPTED, SUCCESS, ClientWriter, EngineClient, ResponseWriter
+from live_bridge.api.proxy import FAILED_BEFORE_OUTPUT, INTERRUPTED, REJECTED, SUCCESS, ClientWriter, EngineClient, ResponseWriter
 from live_bridge.api.request import (
+    _RESTRICTED,
     ALL_USAGE,
     LOCAL,
     PEER,
@@ -220,6 +221,8 @@ class CompletionsHandler:
     def _arrival(self, job: InFlightRequest, peers: list[str], client: str) -> RequestArrived:
         facts, runner = job.facts, self._runner
         event = RequestArrived(job.id, facts.tier, facts.prompt, facts.forecast, peers, client, job._is_patient)
+        if peers:
+            job._only_at = frozenset(peers)
         if (
             runner.scheduler.node.peers_alive
             and runner.terms.quote_peers
@@ -250,6 +253,9 @@ class CompletionsHandler:
         """Tell the client why nobody executes its request, and which setting says so; return the outcome."""
         scheduler, tier = self._runner.scheduler, job.facts.tier
         text = reason = str(rest[0])
+        if kind == _RESTRICTED:
+            _refuse(job, response, 400, text, kind)
+            return REJECTED
         if reason == QUEUE_FULL:
             text += f" (limits.max_waiting is {scheduler.config.max_waiting})"
         elif reason in (EXPECTED_LATE, TOO_LATE):

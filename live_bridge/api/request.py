@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
 LOCAL, PEER, FAIL, REJECT = "local", "peer", "fail", "reject"
 """What the scheduler can assign a request to."""
+_RESTRICTED = "restricted_field"
+"""Assigned to a request that only peers could execute, when none of them allows its fields."""
 RESPONSES, EMBEDDINGS = "/v1/responses", "/v1/embeddings"
 _MESSAGES = "/v1/messages"
 PATHS = {
@@ -313,6 +315,8 @@ class InFlightRequest:
     _is_patient: bool = False  # nobody has asked for a deadline
     _turn: "Turn | None" = None  # its place in a conversation
     _is_pinned: bool = False  # to the own engine that stores responses
+    _restricted: frozenset[str] | None = None  # its fields that a peer must allow; None until one is asked
+    _only_at: frozenset[str] = frozenset()  # if only peers serve its model: those that have not refused these fields
 
     @classmethod
     def of(cls, job_id: str, request: Request, facts: RequestInfo, arrived_s: float) -> "InFlightRequest":

@@ -50,6 +50,7 @@ class Router:
         self._node = node
         self._engines = engines
         self._api_keys = api_keys
+        self._intercept: Callable[[Request, Response], Awaitable[bool]] | None = None  # in an invite-only network
         self._ledger: LedgerHandle | None = None
         self._users: dict[tuple[str, str], Callable[[Request, Response, ApiKey | None], Awaitable[None]]] = {
             ("POST", path): completions.answer for path in PATHS
@@ -101,7 +102,7 @@ class Router:
                 await answer(request, response, user)
         elif len(request.body) > LIMITS.max_body_bytes and path not in (EXECUTE, JUDGE):  # anybody can send these
             send_error(response, 413, f"only a request for an engine may exceed {LIMITS.max_body_bytes} bytes", "body_too_large")
-        else:
+        elif self._intercept is None or not await self._intercept(request, response):
             await self._handle_others(request, response, key)
 
     def _deny(self, path: str, response: Response, failure: AuthFailure) -> None:
@@ -186,7 +187,7 @@ class Router:
     async def _info(self, address: str, ledger_url: str, request: Request, response: Response) -> None:
         identity, network = self._node.identity, self._node.settings.network
         info = {"id": identity.id, "public": identity.public.hex(), "network": network, "address": address, "ledger": ledger_url}
-        response.send(200, JSON, orjson.dumps(info))
+        response.send(200, JSON, orjson.dumps(info | ({"invite_only": True} if self._intercept else {})))
 
 
 _restore(__name__)

@@ -9,7 +9,7 @@ from pathlib import Path
 from shutil import copy2
 from typing import Any
 
-from live_bridge.config import _QUOTES_MARK, NodeSettings, _is_url, node_settings
+from live_bridge.config import _NETWORK_FILE, _QUOTES_MARK, _TERMS_FILE, NodeSettings, _is_url, node_settings
 from live_bridge.errors import UserError
 from live_bridge.factory import certificates, limits_of
 from live_bridge.http.client import HttpClient
@@ -183,7 +183,7 @@ async def _backup(args: argparse.Namespace) -> int:
     if to.exists():
         raise UserError(f"{to}: is there already, and would be lost; name a new folder")
     args.to.mkdir(parents=True, exist_ok=True, mode=0o700)
-    for key in (KEY, "node.key", _QUOTES_MARK):
+    for key in (KEY, "node.key", "members", "invited", _NETWORK_FILE, _TERMS_FILE, _QUOTES_MARK):
         if (file.parent / key).is_file():
             copy2(file.parent / key, args.to)
     await asyncio.to_thread(backup, file, to)

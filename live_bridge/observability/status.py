@@ -226,6 +226,8 @@ class NodeStatus:
         self._results: defaultdict[tuple[str, int], int] = defaultdict(int)  # by result and service tier
         self.actions: Counter[str] = Counter()
         self.draining = False
+        self._member: Callable[[str], dict[str, str]] = lambda _: {}  # role and link, in an invite-only network
+        self._audits: Callable[[], dict[str, dict[str, int]]] = dict  # results by peer
         self._warned_s: dict[str, float] = {}
 
     def _credit(self) -> str:
@@ -338,6 +340,7 @@ class NodeStatus:
             "works": len(scheduler.slots),
             "duels": scheduler.duels_open(),
             "stakes": {owner: self._balances(index)["stake"] for owner, index in scheduler.peers.index.items()},
+            "audits": self._audits(),
         }
 
     def _balances(self, index: int) -> dict[str, float]:
@@ -375,7 +378,11 @@ class NodeStatus:
             "uptime_s": now,
             "tiers": self.tiers(),
         }
-        return self._history.snapshot(me, [self._node(index, now) for index in range(len(scheduler.peers.ids))], totals)
+        audits = {peer: {"audits": results} for peer, results in self._audits().items()}
+        nodes = [
+            self._node(index, now) | self._member(peer) | audits.get(peer, {}) for index, peer in enumerate(scheduler.peers.ids)
+        ]
+        return self._history.snapshot(me, nodes, totals)
 
     def _node(self, index: int, now: float) -> dict[str, Any]:
         """Return what this node knows of one node of the market."""

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import ExitStack
 from http import HTTPStatus
+from typing import Protocol
 
 import orjson
 
@@ -22,6 +23,7 @@ from live_bridge.api.proxy import (
     is_streamed,
 )
 from live_bridge.api.request import (
+    _RESTRICTED,
     ALL_USAGE,
     BYTES_PER_TOKEN,
     EMBEDDINGS,
@@ -37,6 +39,7 @@ from live_bridge.http.client import ClientResponse
 from live_bridge.http.types import JSON, HttpError, Request
 from live_bridge.ledger.transactions import LARGEST, Side
 from live_bridge.ledger.wallet import Escrow, Wallet, escrow_proof
+from live_bridge.peers._fields import MAX_NAMES, restricted_fields
 from live_bridge.peers.client import PeerClient, PeerUnavailableError
 from live_bridge.peers.delegation_server import RESERVATION_S, RESERVATION_WALL_S
 from live_bridge.peers.framing import DEADLINE, Deadline, Decoder, Delivery, ErrorFrame, FrameError, Head, billable_tokens
@@ -55,6 +58,14 @@ GRACE_S = 5.0
 """Additional seconds of silence allowed to a peer: if its engine stalls, the peer reports that itself."""
 
 
+class _Audits(Protocol):
+    """See duels/_audits.py."""
+
+    def avoids(self, peer: str) -> bool: ...
+    def selects(self, job: InFlightRequest) -> bool: ...
+    async def check(self, peer: str, path: str, body: bytes, answer: bytes) -> None: ...
+
+
 class DelegationClient:
     """The origin's side of delegated requests."""
 
@@ -70,6 +81,7 @@ class DelegationClient:
         engine = node.settings.engine
         self._limits = engine.first_byte_timeout_s + GRACE_S, engine.idle_timeout_s + GRACE_S
         self._stream_usage = engine.stream_usage
+        self._audits: _Audits | None = None
         self._held: dict[str, Escrow] = {}
         self._away: dict[str, asyncio.Timeout] = {}
         self.delivered: dict[str, Side] = {}
@@ -127,10 +139,17 @@ class DelegationClient:
             return "timeout"
         if status != 200 or not isinstance(answer, dict):
             return "declined"
+        refused = answer.get("fields")
+        if isinstance(refused, list) and (names := sorted(name for name in job._restricted or () if name in refused)):
+            if job._only_at == {peer}:
+                advice = "change the request, or ask their operators about peers.allowed_fields and peers.require_max_tokens"
+                job.assign(_RESTRICTED, f"{', '.join(names)}: not allowed by the peers that serve this model; {advice}")
+            job._only_at -= {peer}
+            return "declined"
         return "accepted" if answer.get("accept") is True else "busy" if answer.get("busy") is True else "declined"
 
     def _may_go_to(self, job: InFlightRequest, peer: str) -> bool:
-        return not job._is_pinned and self._serves(peer, job.facts.model)
+        return not job._is_pinned and self._serves(peer, job.facts.model) and not (self._audits and self._audits.avoids(peer))
 
     def _describe(self, job: InFlightRequest, peer: str, *, is_offer: bool = False) -> dict[str, object]:
         """Describe a request for a quote or an offer. Only its executors learn which conversation it belongs to."""
@@ -144,6 +163,10 @@ class DelegationClient:
             "remaining_s": self._remaining_s(job),
             "model": job.facts.model,
         }
+        if job._restricted is None:
+            job._restricted = restricted_fields(job.path, job.body)
+        if job._restricted:
+            message["fields"] = sorted(job._restricted)[:MAX_NAMES]
         if self._runner.terms.quote_peers:
             config, tier, turn = self._runner.scheduler.config, job.facts.tier, job._turn
             details = Details(max(config.slo_s[tier] - self._remaining_s(job), 0.0), config.ttft_s[tier], config.tpot_s[tier])
@@ -182,6 +205,10 @@ class DelegationClient:
         response = PeerResponse(job, sink, self._runner.clock.now, decoder, self._latest_us(job, held) if held else LARGEST)
         body, response._usage = _body_for_peer(job, self._stream_usage)
         outcome = INTERRUPTED
+        audits = self._audits if self._audits and job.keep is None and self._audits.selects(job) else None
+        kept = bytearray()
+        if audits:
+            job.keep = kept
         try:
             async with asyncio.timeout(None) as self._away[job.id]:
                 reply = await self._peer_client.stream(peer, EXECUTE, encode_work(job, held, body), *self._limits)
@@ -194,9 +221,13 @@ class DelegationClient:
             outcome = await response.cut("executor_failed", str(error))
         finally:
             del self._away[job.id]
+            if job.keep is kept:  # otherwise a duel keeps the answer
+                job.keep = None
             if held:
                 self._settle(job, held, response, outcome)
             self._status.sent(peer, job.id)
+        if audits and outcome == SUCCESS:
+            self._spawn(audits.check(peer, job.path, job.body, bytes(kept)))
         return outcome
 
     def _settle(self, job: InFlightRequest, held: Escrow, response: "PeerResponse", outcome: str) -> None:

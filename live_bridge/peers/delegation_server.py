@@ -4,7 +4,7 @@ import asyncio
 import heapq
 from collections.abc import Callable
 from functools import partial
-from typing import NamedTuple
+from typing import NamedTuple, TypeGuard
 
 import orjson
 
@@ -19,6 +19,7 @@ from live_bridge.http.server import Response
 from live_bridge.http.types import Headers, Request
 from live_bridge.ledger.transactions import Hold
 from live_bridge.ledger.wallet import Wallet, verify_duel_result, verify_escrow
+from live_bridge.peers._fields import MAX_NAMES, NO_LIMIT, restricted_fields
 from live_bridge.peers.framing import DEADLINE, Encoder, is_header
 from live_bridge.peers.signing import SignedRequest
 from live_bridge.scheduler.events import Accept, Details, DuelFinished, OfferReceived, RequestFinished, WorkReceived
@@ -50,6 +51,7 @@ class Offer(NamedTuple):
     body_bytes: int
     model: str = ""
     details: Details = Details()
+    fields: frozenset[str] = frozenset()  # restricted ones that the request has
 
 
 class Reservation(NamedTuple):
@@ -107,6 +109,9 @@ class DelegationServer:
         self._models = models
         self._genesis = wallet.ledger.genesis
         self._body_bytes = node.settings.limits.max_body_mb << 20
+        self._allowed = {*node.settings.peers.allowed_fields, *(() if node.settings.peers.require_max_tokens else (NO_LIMIT,))}
+        if node.settings.engine.priority_scheduling:  # the node overwrites this field
+            self._allowed.add("priority")
         self._reservations: dict[str, Reservation] = {}
         self._spent = UsedEscrows()
         self._duels: dict[str, None] = {}
@@ -143,6 +148,11 @@ class DelegationServer:
         offer = self.new_offer(message, response)
         if offer is None:
             return
+        if refused := offer.fields - self._allowed:
+            self._metrics.refused(reading._RESTRICTED)
+            self._status.offered(False)
+            self.reply(message, response, 200, {"accept": False, "fields": sorted(refused)})
+            return
         fits = self._fits(offer)
         if not fits:
             self._metrics.refused("too_large")
@@ -157,7 +167,9 @@ class DelegationServer:
         return is_shared and model not in self._directory.models_of(peer)
 
     def _fits(self, offer: Offer) -> bool:
-        """Return whether the engine's context and the message size limit allow the work."""
+        """Return whether the engine's context, the message size limit and peers.allowed_fields allow the work."""
+        if not offer.fields <= self._allowed:
+            return False
         tokens = self._runner.scheduler.world.net[0].max_prompt
         return offer.prompt_tokens + offer.forecast_tokens <= tokens and offer.body_bytes + ENVELOPE_BYTES <= self._body_bytes
 
@@ -243,11 +255,14 @@ class DelegationServer:
         if paid is None:
             return
         offer, hold_id, held_us = paid
-        facts = _facts(request, offer)
+        facts, reason = _facts(request, offer), "wrong_size"
+        if not isinstance(facts, str) and (refused := restricted_fields(request.path, request.body) - self._allowed):
+            facts, reason = f"{', '.join(sorted(refused)[:MAX_NAMES])}: not in peers.allowed_fields", reading._RESTRICTED
         if isinstance(facts, str):
             self._runner.dispatch(RequestFinished(offer.id, answered=False, latency_s=0.0))
-            self.refuse(message, response, 400, "wrong_size", facts)
+            self.refuse(message, response, 400, reason, facts)
             return
+        request.headers = []  # engines take options from headers, too
         if request.body.endswith(ASK_USAGE + b"}"):
             request.body, _ = reading._ask_usage(request.body, reading.NO_USAGE, "final")
         job = InFlightRequest.of(offer.id, request, facts, self._runner.clock.now())
@@ -374,13 +389,17 @@ def offer_of(message: SignedRequest) -> Offer | None:
             if not mine or tier not in TIER_NAMES or not isinstance(most, int) or not isinstance(size, int):
                 return None
             details = Details._make(more.get(name, 0) for name in Details._fields)
-            if not _is_valid(details):
+            fields = more.get("fields", [])
+            if not _is_valid(details) or not _are_names(fields):
                 return None
             if min(prompt, forecast, most) >= 1 and max(prompt, forecast, most) <= MOST_TOKENS and size >= 0 and -1e9 < left < 1e9:
-                return Offer(
-                    work_id, TIER_NAMES.index(tier), prompt, forecast, float(left), most, size, str(more.get("model", "")), details
-                )
+                rest = str(more.get("model", "")), details, frozenset(fields)
+                return Offer(work_id, TIER_NAMES.index(tier), prompt, forecast, float(left), most, size, *rest)
     return None
+
+
+def _are_names(fields: object) -> TypeGuard[list[str]]:
+    return isinstance(fields, list) and len(fields) <= MAX_NAMES and all(isinstance(name, str) for name in fields)
 
 
 def _is_valid(details: Details) -> bool:

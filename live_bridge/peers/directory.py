@@ -170,6 +170,7 @@ class PeerDirectory:
         self._check = check
         self._member = member
         self._count = count
+        self._admits: Callable[[str], bool] = lambda _: True  # in an invite-only network, its members
         self._rows: dict[str, _Held] = {}
         self._past: dict[str, int] = {}  # versions of removed records, so that they do not return as new
         self._past_addresses: dict[str, str] = {}  # of these: a partition ends when one of them answers
@@ -296,7 +297,7 @@ class PeerDirectory:
             if peer != self._me and now_s - held.heard_s < self._bounds.beat_s:
                 return "row_early"
             age_s = min(age_s, held.age_s + now_s - held.heard_s)  # its owner wrote it after the previous one
-        elif version <= self._past.get(peer, -1) or age_s > self._bounds.silence_s:
+        elif version <= self._past.get(peer, -1) or age_s > self._bounds.silence_s or not self._admits(peer):
             return ""
         elif self._checks and peer != self._me and not self._has_room(peer):
             return "row_full"

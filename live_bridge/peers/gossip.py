@@ -405,6 +405,9 @@ async def fetch_peer_info(client: HttpClient, guard: AddressPolicy, url: str, ne
         raise NodeUnreachableError(f"join: {url}: {error}") from None
     except orjson.JSONDecodeError:
         raise NodeUnreachableError(f"join: {url} {NO_NODE}") from None
+    match info:
+        case {"invite_only": True} | {"error": {"code": "invite_only"}}:
+            raise UserError(f"join: {url} is of an invite-only network; join with a token from `live_bridge invite`")
     wanted = {"id", "public", "network", "address", "ledger"}
     if not isinstance(info, dict) or not wanted <= set(info) or not all(isinstance(info[key], str) for key in wanted):
         raise NodeUnreachableError(f"join: {url} {NO_NODE}")

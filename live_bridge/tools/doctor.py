@@ -118,13 +118,15 @@ class Doctor:
 
     async def peers(self) -> str:
         """Ask the nodes to join, and the running node whom it knows."""
-        for url in self._settings.join:
+        for url in self._settings._join_urls:
             found = await fetch_peer_info(self._client, self._address_policy, url, self._settings.network)
             self._ledger_url = self._ledger_url or found["ledger"]
         if self._status is None:
-            return f"nodes to join that answer: {len(self._settings.join)}"
+            return f"nodes to join that answer: {len(self._settings._join_urls)}"
         alive = len(self._status["alive"])
         if self._settings.join and not alive:
+            if self._settings._is_invite_only:
+                raise UserError("the node reaches no member; `live_bridge members` shows their addresses, and its log the reason")
             raise UserError(
                 "the node reaches no peer; does `advertise` lead to it from there, and do peers.allowed_networks of both allow it?"
             )
@@ -135,6 +137,8 @@ class Doctor:
         if _is_pool(load_terms(self._settings.market)):
             return "a pool needs none"
         url = self._ledger_url
+        if url is None and self._settings._is_invite_only:
+            return "only a running member reaches it"
         if url is None:
             return f"the node keeps it; `live_bridge ledger audit {self._settings.data_dir}/ledger.sqlite` verifies it"
         ledger = await LedgerClient.connect(self._client, url, network=self._settings.network, patience_s=0.0)
@@ -155,7 +159,7 @@ class Doctor:
     async def clock(self) -> str:
         """Compare the time with that of peers: they reject messages that seem too old, or to come from the future."""
         most_s, compared = self._settings.peers.signature_ttl_s, 0
-        for url in [*self._settings.join, *load_known_peers(Path(self._settings.data_dir))][:MOST_CLOCKS]:
+        for url in [*self._settings._join_urls, *load_known_peers(Path(self._settings.data_dir))][:MOST_CLOCKS]:
             try:
                 pinned = await self._address_policy.resolve(url)
                 with await self._client.request(

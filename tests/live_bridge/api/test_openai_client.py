@@ -165,7 +165,9 @@ def test_the_client_gets_from_a_node_what_it_gets_from_the_engine(tmp_path: Path
         async with (
             Engine(as_vllm) as mine,
             Engine(as_vllm) as theirs,
-            running_nodes(tmp_path, [mine, theirs], policy=[ALWAYS, NEVER], **steady()) as nodes,
+            running_nodes(
+                tmp_path, [mine, theirs], policy=[ALWAYS, NEVER], peers={"allowed_fields": ["guided"]}, **steady()
+            ) as nodes,
             user_of(theirs.url) as direct,
             user_of(nodes.urls[1]) as near,
             user_of(nodes.urls[0]) as far,

@@ -83,7 +83,7 @@ def test_the_host_of_the_turn_before_is_always_asked():
 
 def test_only_executors_learn_of_a_conversation():
     client = DelegationClient(context(runner=runner_of(scheduler(terms=TERMS))), Mock(), Mock())
-    job = Mock(body=b"secret", facts=Mock(tier=PATIENT), _turn=conversations.Turn(7, 6, 64, "ann"))
+    job = Mock(body=b"secret", facts=Mock(tier=PATIENT), _restricted=frozenset(), _turn=conversations.Turn(7, 6, 64, "ann"))
     assert [(one["session"], one["shared_tokens"]) for one in (client._describe(job, "ann"), client._describe(job, "ben"))] == [
         (7, 64),
         (0, 0),

@@ -99,6 +99,7 @@ def three_ways(url: str, folder: Path, kind: str = "auto") -> Iterator[list[str]
     """URLs of an engine, of a node before it, and of a node that sends all its work to that one."""
     settings = steady(initial_credit=5000)
     settings["engine"]["kind"] = kind
+    settings["peers"] = {"allowed_fields": ["prompt_logprobs"]}  # for "text echo"
     with asyncio.Runner() as runner:
         stack = AsyncExitStack()
         nodes = running_nodes(folder, [SimpleNamespace(url=url)] * 2, policy=[ALWAYS, NEVER], **settings)

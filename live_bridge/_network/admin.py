@@ -1,0 +1,101 @@
+"""The operator's commands, as the running node executes them. Each returns its output, or raises UserError."""
+
+import asyncio
+import time
+from contextlib import suppress
+
+from live_bridge._network.client import KEEPER, MemberClient
+from live_bridge._network.custody import Custody
+from live_bridge._network.mesh import Mesh
+from live_bridge.errors import UserError
+
+_PROBE_S, _COPY_S = 3.0, 20.0
+
+
+class Admin:
+    def __init__(self, mesh: Mesh, client: MemberClient, custody: Custody | None) -> None:
+        self._mesh, self._client, self._custody = mesh, client, custody
+        self.key_fetched = asyncio.Event()
+
+    async def execute(self, command: object) -> str:
+        match command:
+            case ["list"]:
+                return self._list()
+            case ["invite", float(valid_s)]:
+                self._require_keeper()
+                return self._mesh.invites.issue(self._mesh.roster, time.time(), valid_s).encode()
+            case ["remove", str(name)]:
+                return self._remove(self._other_member(name))
+            case ["successor", str(name)]:
+                return await self._name_successor(self._other_member(name))
+            case ["takeover", bool(is_forced)]:
+                return await self._take_over(is_forced=is_forced)
+        raise UserError("the running node does not know this command; restart it with this release")
+
+    def role(self, member: str) -> str:
+        roster = self._mesh.roster
+        usual = "member" if member in roster.members else "removed"
+        return {roster.keeper: "keeper", roster.successor: "successor"}.get(member, usual)
+
+    def route(self, member: str) -> str:
+        link = self._mesh.link_to(member)
+        return "" if link is None else "direct" if link.is_direct else "relayed"
+
+    def _list(self) -> str:
+        rows = [("id", "name", "role", "address", "link")]
+        for key, member in self._mesh.roster.members.items():
+            route = "this node" if key == self._mesh.me else self.route(key)
+            rows.append((key[:8], member.name or "-", self.role(key), member.address or "-", route or "-"))
+        widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+        return "\n".join("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)
+
+    def _require_keeper(self) -> None:
+        roster = self._mesh.roster
+        if roster.keeper != self._mesh.me:
+            raise UserError(f"only the keeper changes the members; run this command on {roster.label(roster.keeper)}")
+
+    def _other_member(self, name: str) -> str:
+        """Find a member by id or name. Ids come first: members choose their own names."""
+        self._require_keeper()
+        members = self._mesh.roster.members
+        matches = [key for key in members if len(name) >= 8 and key.startswith(name)]
+        matches = matches or [key for key, member in members.items() if name and member.name == name]
+        if len(matches) != 1:
+            raise UserError(f"MEMBER must match one member, got {name!r}, which matches {len(matches)}; see `live_bridge members`")
+        if matches[0] == self._mesh.me:
+            raise UserError(f"MEMBER must not be the keeper itself, got {name!r}; to leave, let a successor take over")
+        return matches[0]
+
+    def _remove(self, member: str) -> str:
+        roster = self._mesh.roster
+        others = {key: entry for key, entry in roster.members.items() if key != member}
+        self._mesh.amend(members=others, successor="" if member == roster.successor else None)
+        return f"removed {roster.label(member)}"
+
+    async def _name_successor(self, member: str) -> str:
+        label = self._mesh.roster.label(member)
+        if not self._mesh.roster.members[member].address:
+            raise UserError(f"a successor needs an address, and {label} has none; restart that node with --public HOST:PORT")
+        self.key_fetched.clear()
+        self._mesh.amend(successor=member)
+        if self._custody is None:
+            return f"{label} is the successor"
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self.key_fetched.wait(), _COPY_S)
+            return f"{label} is the successor, and has a verified copy of the ledger"
+        return f"{label} is the successor, but has no complete copy of the ledger yet; its dashboard reports when it is ready"
+
+    async def _take_over(self, *, is_forced: bool) -> str:
+        mesh, roster = self._mesh, self._mesh.roster
+        if roster.keeper == mesh.me:
+            return "this node is the keeper already"
+        if roster.successor != mesh.me:
+            named = roster.label(roster.successor) or "nobody"
+            raise UserError(f"only the successor can take over, which is {named}; see `live_bridge members successor --help`")
+        if not is_forced:
+            with suppress(OSError), await asyncio.wait_for(self._client.request("GET", f"{KEEPER}/health"), _PROBE_S):
+                raise UserError(f"the keeper {roster.label(roster.keeper)} still answers; stop it first, or add --force")
+        if self._custody:
+            return f"this node is now the keeper; {await self._custody.take_over()}"
+        mesh.amend(successor="")
+        return "this node is now the keeper"

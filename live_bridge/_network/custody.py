@@ -1,0 +1,122 @@
+"""What a member does for the ledger: the keeper runs it, followers copy it, and the successor also holds its key."""
+
+import asyncio
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+from live_bridge._network import replica
+from live_bridge._network.client import KEEPER, MemberClient
+from live_bridge._network.mesh import Mesh
+from live_bridge._network.roster import write_private
+from live_bridge.context import NodeContext
+from live_bridge.errors import UserError
+from live_bridge.http.types import HttpError
+from live_bridge.identity import Identity, load
+from live_bridge.ledger.api import LedgerApi
+from live_bridge.ledger.audit import AuditFailure
+from live_bridge.ledger.chain import ChainEntry, ChainError, Genesis, from_json, genesis_entry, read_genesis
+from live_bridge.ledger.client import PREFIX, read_json
+from live_bridge.ledger.local import FILE, KEY, LocalLedger, open_ledger
+from live_bridge.ledger.sqlite import SqliteStore
+from live_bridge.ledger.store import StoreError
+
+LEDGER_KEY = "/members/v1/ledger-key"
+_FOLLOW_S = 0.5
+
+
+class Custody:
+    def __init__(self, node: NodeContext, mesh: Mesh, client: MemberClient, warn: Callable[[str], None]) -> None:
+        self._node, self._mesh, self._client, self._warn = node, mesh, client, warn
+        self._data_dir = Path(node.settings.data_dir)
+        self._lock = asyncio.Lock()
+        self._follower: asyncio.Task[None] | None = None
+        self.ledger: LocalLedger | None = None
+        self.api: LedgerApi | None = None
+
+    @property
+    def genesis(self) -> Genesis:
+        return read_genesis(self._mesh.roster.genesis.encode())
+
+    async def assume_role(self) -> None:
+        """Run, follow or leave the ledger, as the roster says."""
+        async with self._lock:
+            mesh = self._mesh
+            if mesh.roster.keeper == mesh.me:
+                if self.ledger is None:
+                    await self._open()
+            elif self.ledger or not (mesh.roster.successor == mesh.me or self._node.settings.ledger.follow):
+                await self.close()
+            elif self._follower is None or self._follower.done():
+                self._follower = mesh.spawn(self._follow())
+
+    async def take_over(self) -> str:
+        """Become the keeper, once the copy has opened as the ledger; return where it continues."""
+        async with self._lock:
+            ledger = self.ledger or await self._open()
+            head = await ledger.store.head()
+            self._mesh.amend(successor="")
+        age_s = max(ledger.now_us() - head.at_us, 0) / ledger.genesis.speed_micro
+        return f"the ledger continues after entry {head.place}, written {age_s:.0f} s ago"
+
+    async def _open(self) -> LocalLedger:
+        roster, settings, key = self._mesh.roster, self._node.settings, self._data_dir / KEY
+        if roster.genesis and not (key.exists() and load(key).public.hex() == self.genesis.public):
+            raise UserError(
+                f"{key}: is missing or of another ledger; a successor receives it once its copy is complete. "
+                "Start the keeper again, or restore a backup of its data_dir"
+            )
+        await self.close()
+        if any(grant.keeper != self._mesh.me for grant in roster.grants):  # this ledger began as a copy
+            settings = replace(settings, ledger=replace(settings.ledger, storage="sqlite"))
+        try:
+            self.ledger = await open_ledger(settings, time.time, self._node.metrics.refused)
+        except (StoreError, ChainError) as error:
+            raise UserError(f"ledger: {error}") from None
+        self.api = LedgerApi(self.ledger, self._node.metrics.refused)
+        if not roster.genesis:
+            self._mesh.amend(genesis=genesis_entry(self.ledger.genesis).body.decode())
+        return self.ledger
+
+    async def close(self) -> None:
+        follower, ledger = self._follower, self.ledger
+        self._follower = self.ledger = self.api = None
+        if follower:
+            follower.cancel()
+            await asyncio.wait([follower])
+        if ledger:
+            await ledger.close()
+
+    async def _follow(self) -> None:
+        genesis, store, grant = self.genesis, SqliteStore(self._data_dir / FILE), None
+        try:
+            await store.create(genesis_entry(genesis))
+            while True:
+                try:
+                    await replica.catch_up(store, genesis, self._pages)
+                    roster = self._mesh.roster
+                    if roster.successor == self._mesh.me and roster.grants[-1] != grant:
+                        await self._fetch_key()
+                        grant = roster.grants[-1]
+                except (HttpError, ChainError):
+                    self._warn("the copy of the ledger is not being updated: the keeper does not answer")
+                except (AuditFailure, StoreError, KeyError, TypeError, ValueError) as error:
+                    self._warn(f"the copy of the ledger has stopped: {error}; check the keeper with `live_bridge ledger audit`")
+                await asyncio.sleep(_FOLLOW_S)
+        except replica.DivergedError as error:
+            reason = str(error)
+        finally:
+            await store.close()
+        self._warn(f"{reason}; that copy is now in {replica.set_aside(self._data_dir)}, and a new one begins")
+
+    async def _pages(self, first: int, most: int) -> list[ChainEntry]:
+        page = await read_json(self._client, "GET", f"{KEEPER}{PREFIX}entries?from={first}&limit={most}", b"")
+        return [from_json(entry) for entry in page["entries"]]
+
+    async def _fetch_key(self) -> None:
+        seed = await read_json(self._client, "GET", KEEPER + LEDGER_KEY, b"")
+        if Identity(bytes.fromhex(seed)).public.hex() != self.genesis.public:
+            raise ValueError("the keeper has sent the key of another ledger")
+        write_private(self._data_dir / KEY, f"{seed}\n")
+        self._node.history.event("this node is the successor, and ready to take over")

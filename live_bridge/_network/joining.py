@@ -1,0 +1,97 @@
+"""Founds an invite-only network or joins one, before the node starts. A refused token creates nothing."""
+
+import os
+from dataclasses import asdict
+from pathlib import Path
+
+import yaml
+
+from live_bridge._network import handshake
+from live_bridge._network.invites import ASK_AGAIN, Token, digest
+from live_bridge._network.mesh import locate
+from live_bridge._network.roster import Grant, Member, Roster, write_private
+from live_bridge.config import _NETWORK_FILE, _TERMS_FILE, NodeSettings, load_terms
+from live_bridge.errors import UserError
+from live_bridge.factory import prepare_data_dir
+from live_bridge.identity import KEY_BYTES, Identity, load
+from live_bridge.peers.client import AddressError, parse
+
+
+def entry_of(settings: NodeSettings, former: Member | None = None) -> Member:
+    """Return this node's entry for the roster; what the settings leave out stays as it was."""
+    former = former or Member(name="", address="")
+    name = "".join(filter(str.isprintable, settings.name or former.name))[:64]
+    return Member(name=name, address=settings.members.address or former.address)
+
+
+async def enrol(settings: NodeSettings) -> None:
+    """Make the data folder that of a member, unless it is one already.
+
+    errors   UserError
+    """
+    folder = Path(settings.data_dir)
+    _check(settings, folder)
+    key, used = folder / "node.key", folder / "invited"
+    known = Roster.load(folder) if (folder / _NETWORK_FILE).exists() else None
+    token = Token.decode(settings.join[0]) if settings.join else None
+    if known and (token is None or (used.exists() and used.read_text() == digest(token.secret))):
+        return
+    if known and token and token.founder != known.founder:
+        raise UserError(f"join: the token is for another network than the one that {folder} belongs to; use another --data-dir")
+    seed = os.urandom(KEY_BYTES)
+    identity = load(key) if key.exists() else Identity(seed)
+    roster = await _redeem(token, identity, settings) if token else _found(identity, settings)
+    prepare_data_dir(settings, folder)
+    if not key.exists():
+        write_private(key, seed.hex() + "\n")
+    roster.save(folder)
+    write_private(folder / _TERMS_FILE, yaml.safe_dump(roster.terms))
+    write_private(folder / _NETWORK_FILE, yaml.safe_dump({"network": roster.network, "time_scale": roster.time_scale}))
+    if token:  # the same command starts the node again
+        write_private(used, digest(token.secret))
+
+
+def _check(settings: NodeSettings, folder: Path) -> None:
+    """Find what would stop the node before it uses up its invite."""
+    for key in ("address", "listen"):
+        if (address := getattr(settings.members, key)) is not None:
+            try:
+                parsed = parse(f"https://{address}")
+            except AddressError:
+                parsed = None
+            if parsed is None or not address.endswith(f":{parsed.port}"):
+                raise UserError(f"members.{key}: must be HOST:PORT in lower case, such as gpu.example.org:9443, got {address!r}")
+            if key == "address" and parsed.host in {"0.0.0.0", "::"}:  # noqa: S104 - this address is rejected
+                raise UserError(f"members.address: must be where other members reach this host, got {address}; name the host")
+    if settings.ledger.url or settings.ledger.storage == "memory":
+        rule = "ledger.url: must be null" if settings.ledger.url else "ledger.storage: must not be memory"
+        raise UserError(f"{rule} in an invite-only network, whose keeper stores the ledger; leave the setting out")
+    nearest = next(path for path in (folder, *folder.absolute().parents) if os.access(path, os.F_OK))
+    if not nearest.is_dir() or not os.access(nearest, os.W_OK | os.X_OK):
+        raise UserError(f"data_dir: {folder}: cannot be written; name another folder")
+
+
+def _found(identity: Identity, settings: NodeSettings) -> Roster:
+    return Roster(
+        network=settings.network,
+        terms=asdict(load_terms(settings.market)),
+        time_scale=settings.time_scale,
+        members={identity.id: entry_of(settings)},
+        grants=[Grant.sign(identity, "")],
+    ).amended(identity)
+
+
+async def _redeem(token: Token, identity: Identity, settings: NodeSettings) -> Roster:
+    hello = handshake.Hello(invite=(token.secret, entry_of(settings)))
+    try:
+        where = await locate(token.address, settings.peers.allowed_networks)
+        connection, roster = await handshake.call(identity, token.keeper, hello, **where)
+        await connection.close()
+        return roster.check(token.founder)
+    except (handshake.RefusedError, AddressError) as error:
+        reason = str(error)
+    except handshake.WrongKeyError as error:
+        reason = f"{error}, which issued the token; {ASK_AGAIN}"
+    except handshake.FAILURES as error:
+        reason = f"{str(error) or 'no answer in time'}; check that the inviting node runs and that its firewall opens this port"
+    raise UserError(f"join: {token.address}: {reason}")

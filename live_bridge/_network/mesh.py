@@ -1,0 +1,284 @@
+"""A node's links to the other members: whom it lets in, how it reaches each, and how a new roster spreads."""
+
+import asyncio
+import socket
+import time
+from collections.abc import Callable, Coroutine, Sequence
+from contextlib import suppress
+from functools import partial
+from hashlib import sha256
+from pathlib import Path
+from typing import Any
+
+from websockets.asyncio.connection import Connection
+from websockets.asyncio.server import Server, serve
+
+from live_bridge._network import handshake
+from live_bridge._network.handshake import FAILURES, Hello, RefusedError, Welcome, WrongKeyError
+from live_bridge._network.invites import ASK_AGAIN, Invites
+from live_bridge._network.link import HTTP, Link
+from live_bridge._network.relay import TUNNEL, Pipe, Relay
+from live_bridge._network.roster import MAX_MEMBERS, ForkError, Roster
+from live_bridge.config import NodeSettings
+from live_bridge.errors import UserError
+from live_bridge.identity import Identity
+from live_bridge.peers.client import AddressPolicy, parse
+
+_NETWORKS = ("0.0.0.0/0", "::/0", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7")
+"""Where members may be, besides peers.allowed_networks. A host without the member's key gets only a TLS handshake."""
+_RELAYS = 2
+_LINKS_PER_MEMBER = 3
+_MAX_STRANGERS = 256
+"""Connections that have yet to identify themselves; the oldest makes room."""
+_RETRY_S = 1.0
+
+
+async def locate(address: str, allowed_networks: Sequence[str]) -> dict[str, Any]:
+    """Resolve HOST:PORT for `handshake.call`, or raise AddressError."""
+    url = f"https://{address}"
+    resolved = await AddressPolicy([*_NETWORKS, *allowed_networks], 1, handshake.TIMEOUT_S).resolve(url)
+    return {"host": resolved.ip, "port": parse(url).port}
+
+
+class Mesh:
+    def __init__(
+        self,
+        settings: NodeSettings,
+        identity: Identity,
+        serve_http: Callable[[str], asyncio.Protocol],
+        on_change: Callable[[Roster], None],
+        warn: Callable[[str], None],
+    ) -> None:
+        """Load the roster.
+
+        serve_http   returns the protocol that answers a member
+        on_change    called with the former roster
+        """
+        self._settings, self._identity, self.me = settings, identity, identity.id
+        self.serve_http, self._on_change, self._warn = serve_http, on_change, warn
+        self._data_dir = Path(settings.data_dir)
+        self.roster = Roster.load(self._data_dir)
+        self.invites = Invites(self._data_dir)
+        self._relay = Relay(settings.members.relay_mbps * 1e6 / 8)
+        self._links: dict[str, list[Link]] = {}
+        self._dials: dict[tuple[str, bool], asyncio.Task[Link | Exception]] = {}
+        self._strangers: dict[Connection, None] = {}
+        self._servers: list[Server] = []
+        self._tasks: set[asyncio.Task[Any]] = set()
+
+    def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        """Run a task until `close`."""
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    async def listen(self, address: str) -> None:
+        """Accept tunnels on a loopback port, and direct links if this node has an address."""
+        options = handshake.OPTIONS | {"ssl": handshake.server_context(self._identity, self._data_dir), "server_header": None}
+        self._servers.append(await serve(partial(self._answer, is_direct=False), "127.0.0.1", 0, **options))
+        if address:
+            _, host, port = parse(f"https://{self._settings.members.listen or address}")
+            is_exact = self._settings.members.listen or host in {"127.0.0.1", "::1", "localhost"}
+            try:
+                self._servers.append(await serve(self._answer, host if is_exact else None, port, **options))
+            except OSError as error:
+                raise UserError(f"members.address: port {port} cannot be used: {error.strerror}; choose another") from None
+
+    async def close(self) -> None:
+        for server in self._servers:
+            server.close()
+        links = [link for links in self._links.values() for link in links]
+        with suppress(TimeoutError):  # the ends of answers may still be on their way
+            async with asyncio.timeout(0.5):
+                for is_direct in (False, True):
+                    await asyncio.gather(*(link.socket.close() for link in links if link.is_direct == is_direct))
+        for link in links:
+            link.abort()
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    # -- the roster
+
+    def amend(self, **changes: Any) -> None:
+        """Change the roster as its keeper; see Roster.amended."""
+        self._adopt(self.roster.amended(self._identity, **changes))
+
+    def _adopt(self, roster: Roster) -> None:
+        former = self.roster
+        try:
+            if not roster.supersedes(former):
+                return
+        except ForkError as error:
+            self._warn(str(error))
+            raise
+        roster.save(self._data_dir)
+        self.roster, text = roster, roster.model_dump_json()
+        for peer, links in self._links.items():
+            for link in links:
+                if peer not in roster.members:
+                    link.abort()
+                elif roster.keeper == self.me or roster.grants != former.grants or former.members.keys() - roster.members.keys():
+                    link.announce(text)
+        self._on_change(former)
+
+    # -- incoming
+
+    async def _answer(self, connection: Connection, *, is_direct: bool = True) -> None:
+        if len(self._strangers) >= _MAX_STRANGERS:
+            oldest = next(iter(self._strangers))
+            del self._strangers[oldest]
+            oldest.transport.abort()
+        self._strangers[connection] = None
+        try:
+            peer, hello = await handshake.identify(connection, self.me)
+            try:
+                self._admit(peer, hello)
+                welcome = Welcome(roster=self.roster)
+            except (UserError, ValueError) as error:
+                welcome = Welcome(refusal=str(error))
+            await connection.send(welcome.model_dump_json())
+        except FAILURES:
+            return
+        finally:
+            self._strangers.pop(connection, None)
+        if welcome.roster and not hello.invite:
+            await asyncio.wait([self._carry(peer, Link(connection, is_caller=False, is_direct=is_direct))])
+
+    def _admit(self, peer: str, hello: Hello) -> None:
+        if hello.roster:  # it may have joined since this node last heard from the keeper
+            self._adopt(hello.roster)
+        if hello.invite:
+            secret, member = hello.invite
+            members = self.roster.members | {peer: member}
+            if self.roster.keeper != self.me:
+                raise UserError(f"the token is from a former keeper of the network; {ASK_AGAIN}")
+            if peer == self.me:
+                raise UserError("this data_dir holds the key of the inviting node; give each node its own --data-dir")
+            if len(members) > MAX_MEMBERS:
+                raise UserError(f"the network is full at {MAX_MEMBERS} members; `live_bridge members remove` makes room")
+            self.invites.redeem(secret, peer, time.time())
+            self.amend(members=members)
+        if peer not in self.roster.members:
+            raise UserError(f"node {peer[:8]} was removed from the network, or never joined it; join with a new invite")
+
+    def _carry(self, peer: str, link: Link) -> asyncio.Task[None]:
+        links = self._links.setdefault(peer, [])
+        links.append(link)
+        for extra in links[:-_LINKS_PER_MEMBER] if peer in self.roster.members else links:
+            extra.abort()
+        task = self.spawn(link.run(partial(self._accept, peer), lambda text: self._adopt(Roster.model_validate_json(text))))
+        task.add_done_callback(lambda _: links.remove(link))
+        if not link.is_direct:  # perhaps only the other direction is blocked
+            _ = self._dial(peer, is_direct=True)
+        return task
+
+    def _accept(self, peer: str, target: str) -> asyncio.Protocol:
+        if target == HTTP:
+            return self.serve_http(peer)
+        if target != TUNNEL:
+            return self._relay.connect(peer, target, self.link_to(target))
+        pipe = Pipe()
+        _ = self.spawn(self._end_tunnel(pipe))
+        return pipe
+
+    async def _end_tunnel(self, pipe: Pipe) -> None:
+        try:
+            await asyncio.get_running_loop().create_connection(lambda: pipe.other, *self._servers[0].sockets[0].getsockname())
+        except (OSError, IndexError):  # the latter while this node stops
+            pipe.abort()
+
+    # -- outgoing
+
+    def link_to(self, peer: str) -> Link | None:
+        """Return the best open link: a direct one, and then the newest."""
+        return max(reversed(self._links.get(peer, ())), key=lambda link: link.is_direct, default=None)
+
+    async def reach(self, peer: str, *, is_direct: bool = False) -> Link:
+        """Return a link to a member. If the caller gives up, dialling goes on for the next one.
+
+        errors   ConnectionError, RefusedError
+        """
+        link = self.link_to(peer)
+        if link and (link.is_direct or not is_direct):
+            return link
+        result = await asyncio.shield(self._dial(peer, is_direct=is_direct))
+        if isinstance(result, Link):
+            return result
+        kind = RefusedError if isinstance(result, RefusedError) else ConnectionError
+        raise kind(str(result) or "no answer in time")
+
+    def _dial(self, peer: str, *, is_direct: bool) -> asyncio.Task[Link | Exception]:
+        """Start an attempt, unless one is under way or has just ended."""
+
+        async def attempt() -> Link | Exception:
+            try:
+                return await (self._call_directly if is_direct else self._call_anyhow)(peer)
+            except FAILURES as error:
+                return error
+            finally:
+                asyncio.get_running_loop().call_later(_RETRY_S, self._dials.pop, (peer, is_direct))
+
+        if (peer, is_direct) not in self._dials:
+            self._dials[peer, is_direct] = self.spawn(attempt())
+        return self._dials[peer, is_direct]
+
+    async def _call_directly(self, peer: str) -> Link:
+        member = self.roster.members.get(peer)
+        if member is None or not member.address:
+            raise ConnectionError("it has no address, and no relay reaches it")
+        try:
+            return await self._call(peer, **await locate(member.address, self._settings.peers.allowed_networks))
+        except WrongKeyError as error:
+            self._warn(f"{member.address}: {error}; restore its data_dir, or remove that member and invite it again")
+            raise
+
+    async def _call_anyhow(self, peer: str) -> Link:
+        if peer not in self.roster.members:
+            raise ConnectionError("it is not a member")
+        try:
+            return await self.reach(peer, is_direct=True)
+        except ConnectionError:
+            for relay in sorted(self._relays_of(peer), key=lambda relay: self.link_to(relay) is None):
+                with suppress(*FAILURES):
+                    return self.link_to(peer) or await self._call_through(await self.reach(relay, is_direct=True), peer)
+            raise
+
+    async def _call_through(self, relay: Link, peer: str) -> Link:
+        pipe = Pipe()
+        relay.open(peer, pipe)
+        try:
+            outer, inner = socket.socketpair()  # the event loop runs TLS only over sockets
+            await asyncio.get_running_loop().create_connection(lambda: pipe.other, sock=outer)
+            return await self._call(peer, sock=inner)
+        except BaseException:
+            pipe.abort()
+            raise
+
+    async def _call(self, peer: str, **where: Any) -> Link:
+        connection, roster = await handshake.call(self._identity, peer, Hello(roster=self.roster), **where)
+        link = Link(connection, is_caller=True, is_direct="host" in where)
+        try:
+            self._adopt(roster)
+        except FAILURES:
+            link.abort()
+            raise
+        if roster != self.roster:  # it has changed during the handshake
+            link.announce(self.roster.model_dump_json())
+        _ = self._carry(peer, link)
+        return link
+
+    def _relays_of(self, peer: str) -> list[str]:
+        """Rank the members with an address by rendezvous hashing: all agree on where to look for `peer`, and the load spreads."""
+        relays = [key for key, member in self.roster.members.items() if member.address and key not in {peer, self.me}]
+        return sorted(relays, key=lambda relay: sha256((peer + relay).encode()).digest())
+
+    async def keep_relays(self) -> None:
+        """Link to the first relays that answer, so that other members can reach this node."""
+        linked = 0
+        for relay in self._relays_of(self.me):
+            if linked < _RELAYS:
+                with suppress(OSError):
+                    await self.reach(relay, is_direct=True)
+                    linked += 1

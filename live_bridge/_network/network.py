@@ -1,0 +1,164 @@
+"""Joins the parts of an invite-only network to a node, and keeps them in step with the roster."""
+
+import asyncio
+import logging
+import time
+from contextlib import suppress
+from pathlib import Path
+
+from live_bridge import factory
+from live_bridge._network.admin import Admin
+from live_bridge._network.cli import CONTROL
+from live_bridge._network.client import KEEPER, MemberAddresses, MemberClient, url_of
+from live_bridge._network.custody import Custody
+from live_bridge._network.gate import ENTRY, Gate, MemberConnection
+from live_bridge._network.handshake import RefusedError
+from live_bridge._network.joining import entry_of
+from live_bridge._network.mesh import Mesh
+from live_bridge._network.roster import Roster, write_private
+from live_bridge.api.router import Router
+from live_bridge.config import _is_pool
+from live_bridge.context import NodeContext
+from live_bridge.errors import UserError
+from live_bridge.http.server import HttpServer
+from live_bridge.ledger.chain import ChainError
+from live_bridge.ledger.client import LedgerClient, read_json
+from live_bridge.ledger.wallet import Wallet
+from live_bridge.peers.client import PeerClient
+from live_bridge.peers.gossip import WARN_S, Membership
+from live_bridge.scheduler.events import PeerLeaving
+from live_bridge.scheduler.periodic import Round
+
+_LOG = logging.getLogger(__name__)
+_MAX_WARNINGS = 32
+"""Different ones within WARN_S."""
+
+
+class Network:
+    def __init__(self, node: NodeContext) -> None:
+        settings, terms = node.settings, node.runner.scheduler.config.terms
+        self._node = node
+        self._warned_s: dict[str, float] = {}
+        self._mesh = mesh = Mesh(settings, node.identity, self._serve_http, self._changed, self._warn)
+        roster = mesh.roster
+        agreed = [(key, getattr(settings, key), getattr(roster, key)) for key in ("network", "time_scale")]
+        agreed += [(f"market: {key}", getattr(terms, key, None), value) for key, value in roster.terms.items()]
+        for key, ours, theirs in agreed:
+            if ours != theirs:
+                raise UserError(f"{key} must be {theirs} in the network of {settings.data_dir}, got {ours}; leave the setting out")
+        if mesh.me not in roster.members:
+            raise UserError(f"{settings.data_dir}/node.key: is not the key of a member; restore it, or join with a new invite")
+        self._entry = entry_of(settings, roster.members[mesh.me])
+        self._client = MemberClient(mesh)
+        self._custody = None if _is_pool(terms) else Custody(node, mesh, self._client, self._warn)
+        self._admin = Admin(mesh, self._client, self._custody)
+        self._account_at = ""  # the keeper that has confirmed this node's account
+        self._server: HttpServer | None = None
+        self.address = url_of(mesh.me)
+        self.peer_client = PeerClient(node.signer, MemberAddresses(), self._client, url_of)
+        node.directory._admits = lambda peer: peer in mesh.roster.members
+        node.status._member = self._describe
+
+    def guard(self, router: Router) -> None:
+        self._gate = Gate(self._mesh, self._client, self._custody, self._admin, router)
+        router._intercept = self._gate.intercept
+
+    async def start(self) -> factory.LedgerHandle | None:
+        """Link to the other members, and return the ledger unless this is a pool. A node also starts while the keeper is away."""
+        node = self._node
+        self._server = HttpServer(self._gate.handle, factory.limits_of(node.settings), node.metrics.http_error)
+        port = await self._server.listen("127.0.0.1", 0)
+        await self._mesh.listen(self._entry.address)
+        if refusal := await self._call_keepers():  # here a former keeper learns of a takeover, before it opens its ledger
+            raise UserError(refusal)
+        handle = None
+        if self._custody:
+            await self._custody.assume_role()
+            ledger = LedgerClient(self._client, KEEPER, self._custody.genesis, factory.LEDGER_PATIENCE_S)
+            handle = factory.LedgerHandle(ledger, "", None)
+        write_private(Path(node.settings.data_dir) / CONTROL, f"{port} {self._gate.operator_key}")
+        return handle
+
+    async def join(self, wallet: Wallet, membership: Membership) -> None:
+        self._wallet, self._membership, mesh = wallet, membership, self._mesh
+        if self._custody is None or mesh.roster.keeper == mesh.me or mesh.link_to(mesh.roster.keeper):
+            await self._register()
+
+    def rounds(self) -> list[Round]:
+        """Return what the node must run every second."""
+        rounds: list[Round] = [self._mesh.keep_relays, self._stay_linked, self._register, self._greet]
+        return [*rounds, self._custody.assume_role] if self._custody else rounds
+
+    async def close(self) -> None:
+        await self._client.close()
+        await self._mesh.close()
+        await factory.close_server(self._server)
+        if self._custody:
+            await self._custody.close()
+
+    def _serve_http(self, member: str) -> MemberConnection:
+        assert self._server is not None
+        return MemberConnection(self._server, member)
+
+    async def _call_keepers(self) -> str:
+        """Link to the keeper and its successor, where new rosters come from; return the reason if one refuses this node."""
+        roster = self._mesh.roster
+
+        async def call(peer: str) -> str:
+            who = f"the {self._admin.role(peer)} {roster.label(peer)}"
+            try:
+                await self._mesh.reach(peer)
+            except RefusedError as error:
+                return f"{who} refuses this node: {error}"
+            except ConnectionError:
+                advice = "if it is lost, run `live_bridge members takeover` on the successor"
+                self._warn(f"{who} does not answer; {advice if peer == roster.keeper else 'check that it has not taken over'}")
+            return ""
+
+        return max(await asyncio.gather(*map(call, {roster.keeper, roster.successor} - {self._mesh.me, ""})), default="")
+
+    async def _stay_linked(self) -> None:
+        if refusal := await self._call_keepers():
+            self._warn(refusal)
+
+    async def _register(self) -> None:
+        """Bring this node's entry and account up to date at the keeper: a successor may lack the latest of either."""
+        roster, ledger = self._mesh.roster, self._wallet.ledger
+        with suppress(OSError, ChainError):  # the next round tries again
+            if self._account_at != roster.keeper:
+                if isinstance(ledger, LedgerClient):
+                    await ledger._start_over()
+                await self._wallet.open()
+                await self._membership.read_ledger()
+                self._account_at = roster.keeper
+            if roster.members.get(self._mesh.me) != self._entry:
+                await read_json(self._client, "POST", KEEPER + ENTRY, self._entry.model_dump_json().encode())
+
+    async def _greet(self) -> None:
+        """Gossip with linked members of which there is no record."""
+        unknown = [peer for peer in self._mesh.roster.members if self._mesh.link_to(peer) and not self._node.directory.get(peer)]
+        await asyncio.gather(*map(self._membership.exchange, unknown))
+
+    def _changed(self, former: Roster) -> None:
+        node, roster = self._node, self._mesh.roster
+        for peer in former.members.keys() - roster.members.keys() - {self._mesh.me}:
+            node.directory.forget(peer)
+            if peer in node.runner.scheduler.peers.index:
+                node.runner.dispatch(PeerLeaving(peer))
+            node.history.event(f"{former.label(peer)} was removed")
+        if roster.keeper != former.keeper:
+            self._warn(f"{roster.label(roster.keeper)} has taken over the network from {former.label(former.keeper)}")
+
+    def _describe(self, peer: str) -> dict[str, str]:
+        """Return what the dashboard shows of a member."""
+        member = self._mesh.roster.members.get(peer)
+        shown = {"role": self._admin.role(peer), "link": self._admin.route(peer)}
+        return shown | ({"name": member.name or peer[:8], "address": member.address or "a relay"} if member else {})
+
+    def _warn(self, text: str) -> None:
+        now_s = time.monotonic()
+        self._warned_s = {known: at_s for known, at_s in self._warned_s.items() if now_s - at_s < WARN_S}
+        if text not in self._warned_s and len(self._warned_s) < _MAX_WARNINGS:
+            self._warned_s[text] = now_s
+            _LOG.warning(text)
+            self._node.history.event(text)

@@ -1,0 +1,130 @@
+"""The signed list of a network's members. Its keeper, at first the founder, signs it and runs the ledger."""
+
+import os
+from pathlib import Path
+from typing import Annotated, Any, Self
+
+from pydantic import BaseModel, Field
+
+from live_bridge.encoding import canonical_bytes
+from live_bridge.errors import UserError
+from live_bridge.identity import Identity, node_id, verify
+
+FILE = "members"
+MAX_MEMBERS = 256
+"""Each pair of members keeps a link open."""
+_ROSTER, _GRANT = "wwwserve/1/roster", "wwwserve/1/grant"
+NodeId = Annotated[str, Field(pattern="^[0-9a-f]{40}$")]
+
+
+class ForkError(ValueError):
+    """Two rosters of one network disagree on who has succeeded whom."""
+
+
+class Member(BaseModel, frozen=True):
+    name: Annotated[str, Field(pattern=r"^\P{Cc}*$", max_length=64)]
+    address: Annotated[str, Field(pattern=r"^[a-z0-9.:\[\]-]*$", max_length=192)]  # HOST:PORT; empty = reached through a relay
+
+
+class Grant(BaseModel, frozen=True):
+    """A keeper names its successor, or nobody. Either of them signs the next grant: if the successor does, it has taken over."""
+
+    public: str
+    successor: str
+    signature: str  # also covers the signature of the previous grant
+
+    @classmethod
+    def sign(cls, keeper: Identity, successor: str, previous: str = "") -> Self:
+        signature = keeper.sign(_GRANT, canonical_bytes(previous, successor)).hex()
+        return cls(public=keeper.public.hex(), successor=successor, signature=signature)
+
+    @property
+    def keeper(self) -> str:
+        return node_id(bytes.fromhex(self.public))
+
+
+class Roster(BaseModel, frozen=True):
+    network: str
+    terms: dict[str, int | float]
+    time_scale: float
+    members: Annotated[dict[NodeId, Member], Field(max_length=MAX_MEMBERS)]
+    grants: Annotated[list[Grant], Field(min_length=1)]
+    genesis: str = ""  # entry 0 of the ledger; a pool has none
+    version: int = 0
+    signature: str = ""
+
+    @property
+    def founder(self) -> str:
+        """Identifies the network."""
+        return self.grants[0].keeper
+
+    @property
+    def keeper(self) -> str:
+        return self.grants[-1].keeper
+
+    @property
+    def successor(self) -> str:
+        return self.grants[-1].successor
+
+    def label(self, member: str) -> str:
+        name = self.members[member].name if member in self.members else ""
+        return f"{name} ({member[:8]})" if name else member[:8]
+
+    def amended(self, keeper: Identity, successor: str | None = None, **changes: Any) -> Self:
+        """Sign the next version."""
+        if successor is not None:
+            changes["grants"] = [*self.grants, Grant.sign(keeper, successor, self.grants[-1].signature)]
+        roster = self.model_copy(update=changes | {"version": self.version + 1})
+        return roster.model_copy(update={"signature": keeper.sign(_ROSTER, roster._payload()).hex()})
+
+    def _payload(self) -> bytes:
+        terms = [part for key, value in self.terms.items() for part in (key, float(value).hex())]
+        members = [part for key, member in self.members.items() for part in (key, member.name, member.address)]
+        head = self.network, self.time_scale.hex(), self.grants[-1].signature, self.genesis, self.version
+        return canonical_bytes(*head, len(terms), *terms, *members)
+
+    def check(self, founder: str) -> Self:
+        """Raise ValueError unless a chain of signatures leads from `founder` to this roster."""
+        entitled, previous = {founder}, ""
+        for grant in self.grants:
+            signed = _GRANT, canonical_bytes(previous, grant.successor), bytes.fromhex(grant.signature)
+            if grant.keeper not in entitled or not verify(bytes.fromhex(grant.public), *signed):
+                raise ValueError("the list of members belongs to another network")
+            entitled, previous = {grant.keeper, grant.successor}, grant.signature
+        if not verify(bytes.fromhex(self.grants[-1].public), _ROSTER, self._payload(), bytes.fromhex(self.signature)):
+            raise ValueError("the list of members is not signed by its keeper")
+        return self
+
+    def supersedes(self, known: "Roster") -> bool:
+        """Return whether this roster replaces a trusted one. After a takeover, no version of the former keeper does.
+
+        errors   ValueError, ForkError
+        """
+        self.check(known.founder)
+        if any(ours != theirs for ours, theirs in zip(known.grants, self.grants, strict=False)):
+            raise ForkError(
+                f"both {known.label(known.keeper)} and {known.label(self.keeper)} claim to keep the network; "
+                "those who follow the wrong one must join again with an invite from the other"
+            )
+        return (len(self.grants), self.version) > (len(known.grants), known.version)
+
+    def save(self, data_dir: Path) -> None:
+        write_private(data_dir / FILE, self.model_dump_json())
+
+    @classmethod
+    def load(cls, data_dir: Path) -> Self:
+        try:
+            roster = cls.model_validate_json((data_dir / FILE).read_bytes())
+            return roster.check(roster.founder)
+        except (OSError, ValueError):
+            raise UserError(f"{data_dir / FILE}: is missing or damaged; copy this file from any other member") from None
+
+
+def write_private(path: Path, text: str) -> None:
+    """Replace a file atomically and durably; only its owner can read it."""
+    part = path.with_name(f"{path.name}.next")
+    with os.fdopen(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w", encoding="utf-8") as file:
+        file.write(text)
+        file.flush()
+        os.fsync(file.fileno())
+    part.replace(path)

@@ -1,0 +1,93 @@
+"""Finds what could make a request cost an executor more than its offer says. An offer names it, and the executor decides.
+
+Only known fields pass, since engines add new ones with each release. Those of vLLM 0.32 that are left out on purpose are listed
+in docs/network.md.
+"""
+
+import json
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from live_bridge.api.request import BYTES_PER_TOKEN, MEDIA, MEDIA_TOKENS, PATHS, _choices, _files, read_object, whole_number
+
+NO_LIMIT = "no_max_tokens"
+MAX_NAMES = 32
+_PLAIN = frozenset(
+    """
+    model messages prompt input instructions system suffix stream stream_options stream_interval service_tier n echo
+    max_tokens max_completion_tokens max_output_tokens min_tokens ignore_eos
+    temperature top_p top_k min_p seed frequency_penalty presence_penalty repetition_penalty length_penalty
+    tool_choice parallel_tool_calls max_tool_calls functions function_call text output_config verbosity include
+    reasoning reasoning_effort include_reasoning thinking thinking_token_budget context_management
+    add_generation_prompt continue_final_message add_special_tokens skip_special_tokens spaces_between_special_tokens
+    include_stop_str_in_output truncation truncation_side truncate_prompt_tokens return_token_ids return_tokens_as_token_ids
+    user metadata store safety_identifier prompt_cache_key prompt_cache_retention cache_salt cache_control
+    dimensions encoding_format embed_dtype endianness use_activation
+    """.split()  # noqa: SIM905 - grouped by purpose
+)
+
+
+def _at_most(items: int) -> Callable[[Any], bool]:
+    return lambda value: not isinstance(value, (list, dict)) or len(value) <= items
+
+
+def _is_type(value: Any, *types: str | None) -> bool:
+    return isinstance(value, dict) and value.get("type") in types
+
+
+_BOUNDED: dict[str, Callable[[Any], bool]] = {
+    **dict.fromkeys(("logprobs", "top_logprobs"), lambda value: whole_number(value) in range(21)),  # -1 is the whole vocabulary
+    **dict.fromkeys(("stop", "stop_sequences", "stop_token_ids"), _at_most(32)),
+    **dict.fromkeys(("use_beam_search", "background", "priority"), lambda value: not value),
+    "best_of": lambda value: value == 1,
+    "logit_bias": _at_most(300),
+    "response_format": lambda value: _is_type(value, "text", "json_object", "json_schema"),
+    # the engine itself would run tools of other types
+    "tools": lambda value: isinstance(value, list) and all(_is_type(tool, None, "function", "custom") for tool in value),
+    "chat_template_kwargs": lambda value: (
+        isinstance(value, dict)
+        and all(key in {"enable_thinking", "thinking"} and isinstance(on, bool) for key, on in value.items())
+    ),
+}
+_MAX_CHOICES = 16
+
+
+def restricted_fields(path: str, body: bytes) -> frozenset[str]:
+    """Return the names that an executor must allow before it runs a request."""
+    request = read_object(body) if json.detect_encoding(body).startswith("utf-8") else {}  # sizes are estimated from UTF-8
+    if not request and body.strip() != b"{}":  # the engine's parser may read what ours cannot
+        return frozenset({"unreadable_body"})
+    request = {name: value for name, value in request.items() if value is not None}
+    names = {name for name in request.keys() - _PLAIN if name not in _BOUNDED or not _BOUNDED[name](request[name])}
+    names.update(_media([request.get(name) for name in ("messages", "input", "system", "prompt")]))
+    if request.get("echo") and (request.get("logprobs", False) is not False or request.get("top_logprobs")):
+        names.add("prompt_logprobs")
+    if "messages" in request and "input" in request:  # the offer may have counted only one of them
+        names.add("messages")
+    if _choices(request) > _MAX_CHOICES:
+        names.add("n")
+    keys = ("max_tokens",) if path == "/v1/completions" else PATHS[path][1]
+    limits = [whole_number(request[key]) for key in keys if key in request]
+    if keys and (not limits or any(limit is None or limit < 0 for limit in limits)):
+        names |= {NO_LIMIT, *(name for name in ("ignore_eos", "min_tokens") if request.get(name))}
+    return frozenset(name if name.isidentifier() and len(name) <= 64 else "unreadable_body" for name in names)
+
+
+def _media(below: list[Any]) -> Iterator[str]:
+    """Name all media in messages except inline images, which the size of an offer covers."""
+    while below:
+        one = below.pop()
+        if isinstance(one, list):
+            below += [part for part in one if isinstance(part, (dict, list))]
+        for name, value in one.items() if isinstance(one, dict) else ():
+            if name in {"input", "arguments"}:  # of a tool call: nothing is fetched, but long text must not pass for a file
+                yield from ("file" for size in _files([value]) if size > MEDIA_TOKENS * BYTES_PER_TOKEN)
+            elif name in {"url", "image_url"} and isinstance(value, str):
+                if not value.startswith("data:"):
+                    yield "media_url"
+            elif value:
+                if name != "image_url" and (name in MEDIA or name in {"uuid", "image_pil"}):  # a uuid is a key of a shared cache
+                    yield name
+                if name.endswith("_url") and isinstance(value, str):
+                    value = {"url": value}  # noqa: PLW2901 - the long form
+                below.append(value)

@@ -1,0 +1,217 @@
+"""Invites, links and relays on real sockets, without nodes."""
+
+import asyncio
+import os
+import time
+from contextlib import AsyncExitStack
+from dataclasses import replace
+from pathlib import Path
+from unittest.mock import AsyncMock, Mock
+
+import orjson
+import pytest
+
+from live_bridge import cli
+from live_bridge._network import handshake, link, relay
+from live_bridge._network.client import KEEPER, MemberClient
+from live_bridge._network.custody import LEDGER_KEY
+from live_bridge._network.gate import ENTRY, Gate, MemberConnection
+from live_bridge._network.joining import enrol
+from live_bridge._network.mesh import Mesh, locate
+from live_bridge.config import node_settings
+from live_bridge.errors import UserError
+from live_bridge.http.server import HttpServer
+from live_bridge.http.types import Request
+from live_bridge.identity import Identity, load
+from live_bridge.observability.json_logs import redact
+from live_bridge.tools.local_cluster import reserve_ports
+from wwwserve.conf import ConfigError
+
+EVE = Identity(b"e" * 32)
+
+
+@pytest.fixture(autouse=True)
+def keep_logging(monkeypatch) -> None:
+    monkeypatch.setattr("live_bridge.observability.json_logs.configure", Mock())
+
+
+class Echo(asyncio.Protocol):
+    def connection_made(self, transport) -> None:
+        self.data_received = transport.write
+
+
+class Members(AsyncExitStack):
+    def __init__(self, folder: Path) -> None:
+        super().__init__()
+        self.folder, self.keeper = folder, None
+
+    def invite(self, valid_s: float = 600.0):
+        return self.keeper.invites.issue(self.keeper.roster, time.time(), valid_s)
+
+    async def add(self, name: str, token: str = "", *, is_public: bool = False, relay_mbps: float = 100) -> Mesh:
+        address = f"127.0.0.1:{reserve_ports(1)[0]}" if is_public or not self.keeper else None
+        values = {"data_dir": str(self.folder / name), "members.address": address, "members.relay_mbps": relay_mbps}
+        settings = node_settings(None, values | {"join": [token or self.invite().encode()] if self.keeper else []})
+        await enrol(settings)
+        mesh = Mesh(settings, load(self.folder / name / "node.key"), lambda _: Echo(), Mock(), Mock())
+        self.push_async_callback(mesh.close)
+        await mesh.listen(address)
+        await mesh.keep_relays()
+        self.keeper = self.keeper or mesh
+        return mesh
+
+
+def send(over: link.Link, data: bytes) -> asyncio.StreamReader:
+    reader = asyncio.StreamReader()
+    over.open(
+        link.HTTP,
+        Mock(connection_made=reader.set_transport, data_received=reader.feed_data, connection_lost=lambda _: reader.feed_eof()),
+    )
+    reader._transport.write(data)
+    return reader
+
+
+async def test_a_bad_token_is_refused_in_one_line_and_creates_nothing(tmp_path: Path) -> None:
+    async with Members(tmp_path) as members:
+        keeper = await members.add("keeper")
+        used, good = members.invite().encode(), members.invite()
+        await members.add("ann", used)
+        await members.add("ann", used)  # a restart by the same command
+        tokens = {
+            "already been used": used,
+            "expired": members.invite(-1.0).encode(),
+            "truncated": good.encode()[:-3],
+            "mistyped": good.encode()[9:],
+            "unknown to this network": replace(good, secret="0" * 32).encode(),
+            "not that of node": replace(good, keeper=EVE.id).encode(),
+        }
+        for cause, token in tokens.items():
+            with pytest.raises(UserError, match=rf"^join: .*{cause}.*`live_bridge invite`.*$"):
+                await members.add("eve", token)
+        with pytest.raises(UserError, match="another network"):
+            await members.add("ann", replace(good, founder=EVE.id).encode())
+        assert not (tmp_path / "eve").exists() and len(keeper.roster.members) == 2
+        assert good.secret not in (tmp_path / "keeper" / "invites").read_text()
+
+
+def test_a_token_in_the_wrong_place_is_not_printed(capsys) -> None:
+    assert cli.main(["serve", "wws1_secret"]) == cli.main(["serve", "join=wws1_secret"]) == 2
+    assert "secret" not in capsys.readouterr().err + redact("join wws1_secret")
+
+
+def test_a_member_opens_its_user_api_to_other_hosts_only_with_keys() -> None:
+    values = {"join": ["wws1_a"], "listen": "0.0.0.0:9000"}
+    assert node_settings(None, values | {"api.keys_file": "keys"})._is_invite_only
+    with pytest.raises(ConfigError, match="unless api.keys_file"):
+        node_settings(None, values)
+
+
+async def test_strangers_impostors_and_removed_members_get_no_link(tmp_path: Path) -> None:
+    async with Members(tmp_path) as members:
+        keeper, ann = await members.add("keeper"), await members.add("ann")
+        where, hello = await locate(members.invite().address, ["127.0.0.0/8"]), handshake.Hello(roster=ann.roster)
+        with pytest.raises(handshake.WebSocketException):
+            await handshake.call(Mock(public=ann._identity.public, sign=EVE.sign), keeper.me, hello, **where)
+        reader = send(await ann.reach(keeper.me), b"a")
+        assert await reader.read(1) == b"a"
+        keeper.amend(members={keeper.me: keeper.roster.members[keeper.me]})
+        assert await reader.read() == b""
+        for identity in (EVE, ann._identity):
+            with pytest.raises(handshake.RefusedError, match="was removed"):
+                await handshake.call(identity, keeper.me, hello, **where)
+
+
+async def test_a_tunnel_outlives_an_impatient_caller_and_a_stalled_stream_and_is_encrypted(tmp_path: Path, monkeypatch) -> None:
+    seen, copy = bytearray(), relay.Pipe.data_received
+    monkeypatch.setattr(relay.Pipe, "data_received", lambda pipe, data: (seen.extend(data), copy(pipe, data)))
+    async with Members(tmp_path) as members:
+        _, ann, bob = [await members.add(name) for name in ("keeper", "ann", "bob")]
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0):
+                await bob.reach(ann.me)
+        while not (tunnel := bob.link_to(ann.me)):
+            await asyncio.sleep(0.01)
+        data = os.urandom(3 * link.WINDOW)
+        stalled = send(tunnel, data)
+        assert await send(tunnel, data).readexactly(len(data)) == data
+        assert len(stalled._buffer) < 2 * link.WINDOW and await stalled.readexactly(len(data)) == data
+        assert len(seen) > len(data) and data[100:120] not in seen
+
+
+async def test_a_dead_relay_is_replaced_by_one_that_is_willing(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("live_bridge._network.mesh._RETRY_S", 0.0)
+    async with Members(tmp_path) as members:
+        await members.add("keeper", relay_mbps=0)
+        first, ann, bob = await members.add("first", is_public=True), await members.add("ann"), await members.add("bob")
+        await bob.reach(ann.me)
+        await first.close()
+        while bob.link_to(ann.me):
+            await asyncio.sleep(0.01)
+        with pytest.raises(ConnectionError):
+            await bob.reach(ann.me)
+        await members.add("second", is_public=True)
+        await ann.keep_relays()
+        assert await send(await bob.reach(ann.me), b"a").read(1) == b"a"
+
+
+async def test_a_relay_keeps_one_tunnel_per_pair_and_stops_reading_beyond_the_quota() -> None:
+    one, (old, new) = relay.Relay(1e6), (Mock(is_closing=lambda: False) for _ in range(2))
+    target = Mock(open=lambda _, pipe: pipe.connection_made(Mock(is_closing=lambda: False)))
+    one.connect("ann", "bob", target).connection_made(old)
+    pipe = one.connect("ann", "bob", target)
+    pipe.connection_made(new)
+    pipe.data_received(bytes(1000))
+    assert old.abort.called and not new.pause_reading.called
+    pipe.data_received(bytes(20_000_000))
+    assert new.pause_reading.called and one.connect("ann", "eve", target)._is_closed
+
+
+@pytest.mark.parametrize(
+    "frames",
+    [
+        [(1, link.OPEN, 0), (1, link.DATA, link.TUNNEL_WINDOW + 1)],
+        [(1, link.OPEN, 0)] * 2,
+        [(2, link.OPEN, 0)],
+        [(2 * k + 1, link.OPEN, 0) for k in range(link.MAX_STREAMS + 1)],
+    ],
+)
+def test_a_link_refuses_more_than_its_limits(frames) -> None:
+    *good, bad = (link.HEADER.pack(*frame) + bytes(frame[2]) for frame in frames)
+    one = link.Link(Mock(), is_caller=False, is_direct=True)
+    one._receive(b"".join(good), lambda _: Echo())
+    with pytest.raises(ValueError, match="a stream"):
+        one._receive(bad, lambda _: Echo())
+
+
+async def test_a_member_acts_only_under_its_own_key_and_role(tmp_path: Path) -> None:
+    async with Members(tmp_path) as members:
+        keeper, ann = await members.add("keeper"), await members.add("ann")
+        behind = Mock(handle=AsyncMock(side_effect=lambda _, response: response.send(204, [], b"")))
+        server = HttpServer(Gate(keeper, Mock(), Mock(api=behind, ledger=Mock(identity=EVE)), Mock(), behind).handle)
+        await server.listen("127.0.0.1", 0)
+        members.callback(server.close)
+        keeper.serve_http = lambda member: MemberConnection(server, member)
+        client = await members.enter_async_context(MemberClient(ann))
+
+        async def status(path: str, body: object = None, sender: str = "") -> int:
+            headers = [(b"x-peer-from", sender.encode())]
+            return (await client.request("POST" if body else "GET", KEEPER + path, headers, orjson.dumps(body))).status
+
+        for key, expected in ((ann._identity.public.hex(), 204), (EVE.public.hex(), 403)):
+            assert await status("/peer/v1/gossip", [1], key) == expected
+            assert await status("/ledger/v1/transactions", {"transactions": [{"public": key}]}) == expected
+        assert await status("/v1/completions", {"prompt": "a"}) == 403
+        assert [await status(ENTRY, {"name": "a", "address": ""}) for _ in range(2)] == [200, 429]
+        assert await status(LEDGER_KEY) == 204
+        keeper.amend(successor=ann.me)
+        assert await status(LEDGER_KEY) == 200
+
+
+async def test_pages_are_for_the_own_host_and_commands_for_the_operator() -> None:
+    gate = Gate(Mock(), Mock(), Mock(), Mock(), Mock(_api_keys=None))
+    for host, path in (("10.0.0.9", "/"), ("10.0.0.9", "/ledger/v1/accounts"), ("127.0.0.1", "/peer/v1/gossip")):
+        response = Mock(_path=path)
+        response._connection.transport.get_extra_info.return_value = host, 1
+        for handler in (gate.intercept, gate.handle):
+            await handler(Request("GET", path, "", [], b'["list"]'), response)
+        assert [call.args[0] for call in response.send.call_args_list] == [403, 401]
