@@ -129,7 +129,18 @@ async def _fronts(stack: AsyncExitStack, kind: str, policy: str | None) -> dict[
     """Start the engines, a node for each, and the routers; returns the addresses that take requests."""
     folder, bridge = Path(stack.enter_context(tempfile.TemporaryDirectory())), [sys.executable, "-m", "live_bridge"]
     if kind == "fake":
-        fake = [*bridge, "fake-engine", "--model", "m", "--stream-interval", "8", "--port", "{port}", "--profile"]
+        fake = [
+            *bridge,
+            "fake-engine",
+            "--engine-model=2",
+            "--model",
+            "m",
+            "--stream-interval",
+            "8",
+            "--port",
+            "{port}",
+            "--profile",
+        ]
         urls = [_start(stack, folder, [*fake, profile], "/health") for profile in PROFILES]
     else:
         client, model = await stack.enter_async_context(HttpClient()), engines.download(MODEL)

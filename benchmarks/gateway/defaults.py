@@ -58,7 +58,7 @@ def served(name: str, folder: Path, *, has_node: bool) -> Iterator[str]:
     folder.mkdir()
     engine, node = reserve_ports(2)
     commands = [
-        (engine, "/health", ["fake-engine", "--profile", name, "--port", str(engine)]),
+        (engine, "/health", ["fake-engine", "--engine-model=2", "--profile", name, "--port", str(engine)]),
         (node, "/ready", ["serve", "--engine", f"http://127.0.0.1:{engine}", f"listen=127.0.0.1:{node}", f"data_dir={folder}"]),
     ]
     with ExitStack() as stack:

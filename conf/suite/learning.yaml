@@ -5,7 +5,7 @@ experiments:
     title: "The default market: 3 to 16 selfish providers, two service tiers"
     set: [env=wwwserve]
     seeds: 256
-    policies: [ppo_general, specialist, "constant:4-2-4", random, paper, local_only, omniscient, round_robin, least_requests, power_of_two, tier_pools, ppo_wwwserve]
+    policies: [ppo_general, specialist, "constant:4-2-2", random, paper, local_only, omniscient, round_robin, least_requests, power_of_two, tier_pools, ppo_wwwserve]
     entrants: {ppo_wwwserve without quotes: {policy: ppo_wwwserve, set: [market=wwwserve]}}
   constants:
     title: "Every constant policy: one level each of accept, forward and commit, for all providers and all of the episode"

@@ -38,6 +38,8 @@ _SURVEY_DRIFT = 0.05
 """Sums over the running requests are reused for _SURVEY_S, unless the time per token has changed by this share."""
 _AFFINITY = 0.5
 """Discount of the host of a conversation: a move also evicts other conversations from the next cache."""
+_WARM_QUEUE = 4.0
+"""A host goes on with its conversations until its queue is this many times as long as that at which it refuses new work."""
 _COMMIT_MARKUP = 0.5
 _NEUTRAL_FORWARD = 0.6
 """The forward threshold at which a provider would value its own engine like a peer's."""
@@ -334,7 +336,7 @@ def quote(world: Tables, host: int, request: Request, now: float) -> float:
     node = world.node[host]
     if node.online == 0 or node.hosts[request.tier] == 0 or world.profile[host].max_num_seqs == 0:
         return NO_QUOTE
-    if node.queued > node.commit * node.places:
+    if node.queued > node.commit * node.places * (_WARM_QUEUE if warm_host(request) == host else 1.0):
         return NO_QUOTE
     features = features_of(world, host, request, now)
     admitted = 1.0 - world.quoter[host].understatement

@@ -16,7 +16,6 @@ import orjson
 import uvloop
 
 from live_bridge.clock import Clock
-from live_bridge.config import load_profile
 from live_bridge.engine.conversations import Conversations
 from live_bridge.engine.fake.engine import FakeEngine, FakeSequence, Size, Submission
 from live_bridge.engine.fake.requests import BadRequest, CompletionRequest, parse_completion_request, parse_input
@@ -33,6 +32,7 @@ from live_bridge.engine.fake.responses import (
 )
 from live_bridge.http.server import HttpServer, Response
 from live_bridge.http.types import JSON, Headers, Limits, Request
+from wwwserve.conf import load, validate
 from wwwserve.market.engine_model import BLOCK_TOKENS
 from wwwserve.market.profile import EngineProfile
 
@@ -309,6 +309,9 @@ def exposition(engine: FakeEngine, model: str, *, is_awake: bool = True) -> byte
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--profile", required=True, help="what the engine costs: a name in conf/serving, or a YAML file")
+    parser.add_argument(
+        "--engine-model", type=int, choices=(1, 2), default=1, help="2 applies the corrections of the profile (default: 1)"
+    )
     parser.add_argument("--model", help="the name it serves (default: that of the profile)")
     parser.add_argument("--host", default="127.0.0.1", help="address to listen at (default: %(default)s)")
     parser.add_argument("--port", type=int, default=8000, help="0 = any that is free (default: %(default)s)")
@@ -325,7 +328,7 @@ def run(args: argparse.Namespace) -> int:
     """Serve until SIGINT or SIGTERM."""
     name = args.profile.rsplit("/", 1)[-1].removesuffix(".yaml")
     fake = FakeEngineServer(
-        load_profile(args.profile),
+        validate(EngineProfile, *load("serving", args.profile)).for_engine_model(args.engine_model),
         Clock(args.time_scale),
         args.model or name,
         args.seed,
