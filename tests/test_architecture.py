@@ -33,9 +33,9 @@ PROGRAMS = {
 """Modules that are programs or run markets themselves, and the further packages that they put together."""
 SERVING = {"wwwserve.agents.policies.registry", "wwwserve.agents.policies.policy", "wwwserve.agents.evaluation.metrics"}
 """What a serving node may import of agents/."""
-COMPILING = {"wwwserve.market.numba_pipeline", "wwwserve.market.numba_types"}
-"""Modules that are imported when a rule is compiled, and the only ones that import numba."""
-PURE = set("collections dataclasses enum functools math operator re typing numpy wwwserve".split())
+COMPILING = {"wwwserve.market.numba_pipeline", "wwwserve.market.numba_types", "wwwserve.market.quote_function"}
+"""Modules that compile rules and quote functions, and the only ones that import numba."""
+PURE = set("collections dataclasses enum functools math operator typing numpy wwwserve".split())
 CACHE_FOLDER = set("hashlib numba os pathlib tempfile".split())
 """What market/jit.py needs to find the folder for compiled code: the one exception to the rule that market/ is pure."""
 NAMED = re.findall(

@@ -142,11 +142,13 @@ def play_episodes(market: "BatchedMarket", policy: "LoadedPolicy", on_step: Call
         if card and (difference := task_difference(card, market.scenario.name, low_effort=market.scenario.low_effort is not None)):
             print(f"{name}: {difference}", file=sys.stderr)
     market.set_controller(policy.controller)
-    market.set_quote(policy.quote)
-    policy.adapt(market.terms)
     for provider, override in policy.overrides.items():
         market.set_controller(override.controller, [provider])
-        market.set_quote(override.quote, [provider])
+    if hasattr(market, "set_quote"):  # a user's own market class may not have it
+        policy.adapt(market.terms)
+        market.set_quote(policy.quote)
+        for provider, override in policy.overrides.items():
+            market.set_quote(override.quote, [provider])
     shape = (market.networks, market.providers, 3)
     trajectory = Trajectory(np.zeros(shape[:2]), [0.0], [np.array(market.accounts()["wealth"])])
     every = max(1, market.steps_per_episode // WEALTH_SAMPLES)
@@ -159,7 +161,7 @@ def play_episodes(market: "BatchedMarket", policy: "LoadedPolicy", on_step: Call
             market.step(np.reshape(actions, shape))
         except ValueError as error:
             raise ConfigError(f"{policy.name}: {error}") from error
-        trajectory.rewards[:] += market.rewards + market.latency_penalties
+        trajectory.rewards[:] += market.rewards + getattr(market, "latency_penalties", 0.0)
         if step % every == 0 or step == market.steps_per_episode:
             trajectory.times_s.append(step * market.scenario.decision_interval_s)
             trajectory.wealth.append(np.array(market.accounts()["wealth"]))

@@ -61,7 +61,9 @@ def verify(entry: Entry) -> str:
         raise PolicyError(f"{entry.folder / CARD_FILE}: has no {METRIC} in {entry.home}; train it again, which evaluates it")
     first_seed, seeds = entry.card["seeds"]["evaluation"]
     who = load_trained(entry.folder, sample_seed=first_seed)
-    market = config_files.Simulation(env=config_files.scenario(entry.home), market=config_files.terms())
+    has_quotes = entry.card["config"].get("market", {}).get("quote_peers")
+    terms = config_files.terms("quotes" if has_quotes else "wwwserve")
+    market = config_files.Simulation(env=config_files.scenario(entry.home), market=terms)
     batch = market.batch(networks=seeds, seed=first_seed, record=True, autoreset=False)
     found = estimate(run_episodes(batch, who, first_seed).played[who.name].metrics[METRIC])
     summary = f"{METRIC} {_shown(found)} over {seeds} episodes, the card says {_shown(entry.score)}"
@@ -92,9 +94,9 @@ def main(words: Sequence[str]) -> int:
 
 def _list(found: Sequence[Entry]) -> int:
     from rich.markup import escape
-    from rich.table import Table
+    from rich.table import Column, Table
 
-    shown = Table("policy", "trained in", "agent-steps", f"{METRIC} there", "made by")
+    shown = Table("policy", "trained in", "agent-steps", f"{METRIC} there", Column("made by", overflow="fold"))
     for entry in found:
         steps = f"{entry.card['training']['agent_steps']:,}"
         shown.add_row(entry.name, entry.home, steps, _shown(entry.score), escape(str(entry.card["reproduce"])))

@@ -8,16 +8,14 @@ import json
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import orjson
 
+from live_bridge.engine.conversations import Turn
 from live_bridge.former_names import _restore
 from live_bridge.http.types import JSON, Headers, Request, header_of
 from wwwserve.market.action import TIER_NAMES
-
-if TYPE_CHECKING:
-    from live_bridge.engine.conversations import Turn
 
 LOCAL, PEER, FAIL, REJECT = "local", "peer", "fail", "reject"
 """What the scheduler can assign a request to."""
@@ -313,7 +311,7 @@ class InFlightRequest:
     _prompt_tokens: int = 0  # by the engine's count; 0 = unknown
     _refusals: int = 0  # of connections to the own engine
     _is_patient: bool = False  # nobody has asked for a deadline
-    _turn: "Turn | None" = None  # its place in a conversation
+    _turn: Turn | None = None  # its place in a conversation
     _is_pinned: bool = False  # to the own engine that stores responses
     _restricted: frozenset[str] | None = None  # its fields that a peer must allow; None until one is asked
     _only_at: frozenset[str] = frozenset()  # if only peers serve its model: those that have not refused these fields

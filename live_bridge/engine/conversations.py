@@ -4,7 +4,12 @@ import secrets
 from collections import OrderedDict
 from dataclasses import dataclass
 
-from live_bridge.engine.pool import BLOCK_BYTES, MOST_BLOCKS, MOST_PREFIXES, _beginnings
+BLOCK_BYTES = 512
+"""Requests are compared in blocks of this size."""
+MOST_BLOCKS = 128
+"""Blocks of a request that are compared."""
+MOST_PREFIXES = 100_000
+"""Beginnings that are remembered; the least recently used is forgotten first."""
 
 
 @dataclass(slots=True)
@@ -44,3 +49,12 @@ class Conversations:
 def _extends(body: bytes, before: Turn) -> bool:
     """Tell a later turn from a new conversation with the same system prompt: it is longer, and a chat quotes an answer."""
     return len(body) > before.body_bytes and (b'"role"' not in body or b'"assistant"' in body or b'"function_call"' in body)
+
+
+def _beginnings(body: bytes) -> list[int]:
+    """Return a hash for each beginning of a request that is a whole number of blocks long."""
+    found, last = [], 0
+    for at in range(0, min(len(body) - BLOCK_BYTES + 1, MOST_BLOCKS * BLOCK_BYTES), BLOCK_BYTES):
+        last = hash((last, body[at : at + BLOCK_BYTES]))
+        found.append(last)
+    return found

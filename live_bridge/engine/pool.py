@@ -11,15 +11,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from live_bridge.engine.adapters import Adapter, EngineLoad
+from live_bridge.engine.conversations import BLOCK_BYTES, MOST_BLOCKS, MOST_PREFIXES, _beginnings  # noqa: F401 - released here
 from live_bridge.engine.monitor import EngineMonitor
 from wwwserve.market.profile import EngineProfile
 
-BLOCK_BYTES = 512
-"""Requests are compared in blocks of this size."""
-MOST_BLOCKS = 128
-"""Blocks of a request that are compared."""
-MOST_PREFIXES = 100_000
-"""Beginnings that are remembered; the least recently used is forgotten first."""
 IMBALANCE = 1.25
 """A request leaves the engine that knows it for the idlest one when the first has more than this times the mean load."""
 
@@ -130,12 +125,3 @@ class EnginePool:
         async with asyncio.TaskGroup() as group:
             for engine in self._engines:
                 group.create_task(engine.run())
-
-
-def _beginnings(body: bytes) -> list[int]:
-    """Return a hash for each beginning of a request that is a whole number of blocks long."""
-    found, last = [], 0
-    for at in range(0, min(len(body) - BLOCK_BYTES + 1, MOST_BLOCKS * BLOCK_BYTES), BLOCK_BYTES):
-        last = hash((last, body[at : at + BLOCK_BYTES]))
-        found.append(last)
-    return found

@@ -36,7 +36,8 @@ def test_a_clone_follows_the_better_teacher_in_each_scenario_of_a_mixture():
     torch.manual_seed(0)
     actor = torch.nn.Linear(OBSERVATION_SIZE, MASK_SIZE)
     assert imitate(Imitation(("local_only", "specialist"), 1, 300, 0.1), actor, mixture.batches, 0) == ["specialist"] * 2
-    for _ in range(3):
+    mixture.reset(0)
+    for _ in range(5):
         mixture.step(np.zeros((1, 6 + 8, 3), int))
     seen = mixture.observations[0, [0, 6]]
     assert seen[:, AT.online].all()

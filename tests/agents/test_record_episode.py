@@ -22,7 +22,7 @@ def stage(*overrides: str) -> EpisodeSetup:
 
 
 def staged(*overrides: str) -> dict[str, Any]:
-    settings = configure(Settings, ["env=tiny", "replays=4", *overrides], "record_episode")
+    settings = configure(Settings, ["env=tiny", "market=wwwserve", "replays=4", *overrides], "record_episode")
     return record_episode(prepare(settings), [load(name, seed=settings.seed) for name in settings.policies])
 
 
@@ -36,7 +36,7 @@ def lead(found: dict[str, Any], name: str) -> dict[str, Any]:
 
 
 def test_every_policy_meets_the_demand_that_a_batch_of_one_meets(found: dict[str, Any]) -> None:
-    played = stage("env=tiny", "seed=5")
+    played = stage("env=tiny", "market=wwwserve", "seed=5")
     for name in found["policies"]:
         baseline = load(name)
         batch = BatchedMarket(played.scenario, played.terms, played.profiles, seed=5, record=True, autoreset=False)

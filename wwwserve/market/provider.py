@@ -144,7 +144,7 @@ def reset_provider(node, slo_s):
     node.offers_declined = 0
     node.duels_won = 0
     node.duels_lost = 0
-    node.surveyed_step_s = 0.0
+    node.surveyed_s = node.surveyed_step_s = node.misses_per_stall = node.misses_per_slowdown = 0.0
 
 
 @jit

@@ -10,6 +10,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from tests.envs.wwwserve.play import ROGUES, ROUGH, SCENARIOS, SMALL, Players, make, scenario_of, terms_of
+from wwwserve.agents.evaluation.metrics import _attained
 from wwwserve.envs import config_files
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.scenario import Burst
@@ -116,10 +117,10 @@ def check_record(batch: BatchedMarket, rows: np.ndarray, totals: dict[str, int],
     assert (done["ttft_s"] > 0).all() and (done["ttft_s"] <= done["latency_s"] + 1e-9).all()
     assert np.isinf(rows["latency_s"][rows["status"] != 1]).all()
     assert ((done["executor"] != done["origin"]) == (done["delegated"] == 1)).all()
-    met = done["latency_s"] <= done["slo_s"]
+    met = _attained(done)
     assert np.bincount(done["origin"][met], minlength=batch.providers).tolist() == parts[:, 0].tolist()
     horizon_s = batch.scenario.horizon_s
-    late = (rows["status"] == 2) | ((rows["status"] == 1) & (rows["latency_s"] > rows["slo_s"]))
+    late = (rows["status"] == 2) | ((rows["status"] == 1) & ~_attained(rows))
     late |= (rows["status"] == 0) & (rows["arrival_s"] + rows["slo_s"] <= horizon_s)
     assert np.bincount(rows["origin"][late], minlength=batch.providers).tolist() == parts[:, 1].tolist()
 

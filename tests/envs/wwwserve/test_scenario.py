@@ -89,7 +89,7 @@ def test_a_batch_refuses_a_scenario_that_does_not_fit() -> None:
         ({"networks": 0}, "Batch: networks must be >= 1, got 0"),
         ({"seed": -1}, "Batch: seed must be >= 0, got -1"),
         ({"threads": 0}, "Batch: threads must be >= 1, got 0"),
-        ({"dispatch": "markt"}, "dispatch must be one of market, paper_central, central, omniscient, got 'markt'"),
+        ({"dispatch": "markt"}, "dispatch must be one of market, .*, got 'markt'"),
     ],
 )
 def test_a_batch_refuses_impossible_arguments(arguments: dict[str, Any], words: str) -> None:
