@@ -20,7 +20,7 @@ from wwwserve.agents.evaluation.results import SCALE
 from wwwserve.agents.policies.policy import load
 from wwwserve.conf.compose import configure
 
-LIVE = ("live/plays", "live/scale")
+LIVE = ("live/plays", "live/scale", "live/routing-fake", "live/routing-vllm", "simulator/capacity")
 SUITES = ("learning", "paper", "extended")
 EVERY = sorted(f"{suite}/{path.stem}" for suite in SUITES for path in (KEPT / suite).glob("*.json") if path != behaviour.KEPT)
 ESTIMATE = re.compile(r"[-+]?\d+\.\d+ \[[-+]?\d+\.\d+, [-+]?\d+\.\d+\]")
@@ -121,13 +121,13 @@ def told(point: float, beside: float) -> dict[str, Any]:
     """What is told in brief of one of many entrants."""
     return {
         "summary": {"slo_attainment": [point, point - 0.01, point + 0.01]},
-        "difference": {"ppo_wwwserve": {"slo_attainment": [beside, beside - 0.01, beside + 0.01]}},
+        "difference": {"ppo_general": {"slo_attainment": [beside, beside - 0.01, beside + 0.01]}},
     }
 
 
 def test_the_best_of_many_is_told_in_a_line_with_its_difference_from_the_learned_policy_which_is_not_one_of_them() -> None:
     entrants = {
-        "ppo_wwwserve": told(0.99, 0),
+        "ppo_general": told(0.99, 0),
         "constant:0-0-0": told(0.5, -0.4),
         "constant:2-3-1": told(0.9, -0.05),
         "x": told(0.7, 0.3),
@@ -136,7 +136,7 @@ def test_the_best_of_many_is_told_in_a_line_with_its_difference_from_the_learned
     line, _, foot = results.best(found).partition("\n\n")
     assert line == (
         "The best of 3: `constant:2-3-1` with an attainment of 0.900 [0.890, 0.910]; "
-        "less `ppo_wwwserve`, episode by episode: -0.050 [-0.060, -0.040]."
+        "minus `ppo_general`, episode by episode: -0.050 [-0.060, -0.040]."
     )
     assert foot == "Many; 7 episodes. `python -m it`"
 
@@ -144,7 +144,7 @@ def test_the_best_of_many_is_told_in_a_line_with_its_difference_from_the_learned
 def test_all_125_constant_policies_were_played_and_the_best_stands_beside_the_learned_policy() -> None:
     found = kept("learning/constants")
     constants = [name for name in found["entrants"] if name.startswith("constant:")]
-    assert len(constants) == 125 and set(found["entrants"]) - set(constants) == {"ppo_wwwserve"}
+    assert len(constants) == 125 and set(found["entrants"]) - set(constants) == {"ppo_general"}
     assert results.most(found)[0] in kept("learning/default")["entrants"]
 
 
@@ -160,17 +160,24 @@ def attainment(name: str, entrant: str) -> Any:
 
 @pytest.mark.parametrize("setting", SETTINGS)
 def test_the_learned_policy_is_above_the_papers_rules_in_the_papers_settings(setting: str) -> None:
-    beside = kept(f"paper/{setting}")["entrants"][results.in_setting(setting)]["difference"]["paper"]
+    beside = kept(f"paper/{setting}")["entrants"]["ppo_general"]["difference"]["paper"]
     assert beside["slo_attainment"][1] > 0.0 and beside["latency_s_mean"][2] < 0.0, "episode by episode, intervals without zero"
+
+
+@pytest.mark.parametrize("name", ["learning/trace-azure", "learning/trace-servegen", *(f"paper/{one}" for one in SETTINGS)])
+def test_the_shipped_policy_is_no_worse_than_a_load_balancer_on_plain_traffic(name: str) -> None:
+    ours, balancer = (kept(name)["entrants"][policy] for policy in ("ppo_general", "least_requests"))
+    assert ours["difference"]["least_requests"]["slo_attainment"][1] >= -0.005
+    assert all(ours["summary"][key][0] <= 1.1 * balancer["summary"][key][0] for key in ("latency_s_mean", "latency_s_p95"))
 
 
 def test_learning_pays_in_the_default_market() -> None:
     entrants = kept("learning/default")["entrants"]
     constant = next(name for name in entrants if name.startswith("constant:"))
-    assert entrants["specialist"]["difference"]["ppo_wwwserve"]["welfare"][2] < 0.0, "above the best rule, interval without zero"
-    assert entrants["specialist"]["difference"]["ppo_wwwserve"]["slo_attainment"][2] < 0.0
+    assert entrants["specialist"]["difference"]["ppo_general"]["welfare"][2] < 0.0, "above the best rule, interval without zero"
+    assert entrants["specialist"]["difference"]["ppo_general"]["slo_attainment"][2] < 0.0
     welfare = {name: part["summary"]["welfare"][0] for name, part in entrants.items()}
-    assert welfare["ppo_wwwserve"] > 1.4 * welfare[constant] and welfare["ppo_wwwserve"] > 2.0 * welfare["paper"]
+    assert welfare["ppo_general"] >= welfare["omniscient"] > welfare[constant] and welfare["ppo_general"] > 2.0 * welfare["paper"]
 
 
 @pytest.mark.parametrize(
