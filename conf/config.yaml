@@ -16,7 +16,7 @@ eval_seeds: 64              # episodes of the evaluation, the same for the train
 eval_first_seed: 4_000_000  # seed of those episodes, which training must not use
 mixture: []                 # further scenarios to train on beside env, by name or file; with agents=ppo, maskable_ppo or recurrent_ppo
 quote_search:               # in a market with quotes, evolution strategies then learn the quote function
-  share: 0.25               # their agent-steps over those of the learner; 0 = keep the quote function
+  share: 0.5                # their agent-steps over those of the learner; 0 = keep the quote function
   pairs: 12                 # of episodes in a generation
   sigma: 0.3                # of the perturbations
   learning_rate: 0.3        # at the start; it falls to 0

@@ -30,29 +30,39 @@ def markdown(heads: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     return "\n".join(f"| {' | '.join(line)} |" for line in lines)
 
 
+def _has_scale(result: TaskResult) -> bool:
+    """Whether `omniscient`, which ignores caches, is above the rule."""
+    return bool(result.column(SCALE[1]).mean() > result.column(RULE).mean())
+
+
 def leaderboard(results: Results) -> str:
     """The score of everybody on every task, the best on the first task first."""
     scores: dict[str, dict[str, Estimate | None]] = {}
+    unscaled: dict[tuple[str, str], str] = {}
     for task, result in results.items():
         for name, entries in result.entries.items():
             label = f"`{name}`, {len(entries)} trainings" if name in result.learners else f"`{name}`"
             label = "the best constant" if name == result.task.best_constant else label
             scores.setdefault(label, {})[task] = result.score(result.column(name))
+            if not _has_scale(result):
+                unscaled[label, task] = f"welfare {result.column(name).mean():.0f}"
 
     def rank(label: str) -> list[float]:
         return [-score.point if (score := scores[label].get(task)) else math.inf for task in results]
 
     ends = [f"`{name}`" for name in SCALE]
-    rows = [
-        [label, *(str(ends.index(label)) if label in ends else cell(scores[label].get(task), ".2f") for task in results)]
-        for label in sorted(scores, key=rank)
-    ]
+
+    def shown(label: str, task: str) -> str:
+        return unscaled.get((label, task)) or (str(ends.index(label)) if label in ends else cell(scores[label].get(task), ".2f"))
+
+    rows = [[label, *(shown(label, task) for task in results)] for label in sorted(scores, key=rank)]
     welfare = [", ".join(f"{result.column(name).mean():.0f}" for name in SCALE) for result in results.values()]
     return markdown(["score", *results], [*rows, ["welfare at 0 and 1", *welfare]])
 
 
 def curves(results: Results, figure: Figure) -> None:
-    """The score over agent-steps, a panel for each task."""
+    """The score over agent-steps, a panel for each task that has a scale."""
+    results = {task: result for task, result in results.items() if _has_scale(result)} or results
     for axes, (task, result) in zip(figure.subplots(1, len(results), squeeze=False)[0], results.items(), strict=True):
         for colour, name in zip(cycle(COLOURS), reversed(result.learners)):
             _band(axes, result.entries[name][0]["agent_steps"], result.curve(name), color=colour, label=name)

@@ -39,5 +39,5 @@ tasks:
   coding-agents:
     question: Do providers keep long conversations on warm caches?
     set: [env=coding-agents, market=quotes, "env.providers.0.profiles=[h200_qwen3_8b,h100_qwen3_8b,a100_qwen3_8b,rtxpro6000_qwen3_8b]"]
-    train: [env=mix-sessions, market=quotes, agents.steps=100_000]
+    train: [env=mix-sessions, market=quotes, agents.steps=100_000, quote_search.share=0.25]
     episodes: 8
