@@ -45,7 +45,7 @@ def resumable(main: Callable[[Sequence[str]], int]) -> Callable[[Sequence[str]],
             print(error, file=sys.stderr)
             return 2
         except (OSError, BrokenProcessPool) as error:  # a full disk, or a process that the system has killed
-            print(f"{error}\nwhat was finished is kept; run the same command again to continue", file=sys.stderr)
+            print(f"{error}\nfinished results are kept; run the same command again to continue", file=sys.stderr)
             return 1
         except KeyboardInterrupt as stop:
             print("stopped; run the same command again to continue", file=sys.stderr)

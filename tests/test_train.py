@@ -70,7 +70,7 @@ WRONG = {
     "name=../up": "command line: name must be letters, digits, '.', '_' and '-', since it names a folder; got ../up",
     "seed=${nowhere}": "command line: Interpolation key 'nowhere' not found",
     "~agents.gamma": "conf/agents/ppo.yaml: gamma is missing",
-    "env.providers.0.demand.schedule=[[900,0,0]]": "demand brings no request",
+    "env.providers.0.demand.schedule=[[900,0,0]]": "demand generates no requests",
     "agents.networks=65536 agents.rollout=65536": "agents.networks=65536 needs about",
     "seed=1,2": "To sweep over it, add --multirun to your command line",
     "resume=nowhere": "command line: resume must be a checkpoint or a run's folder, and nowhere does not exist",
@@ -230,7 +230,7 @@ def test_a_run_is_resumed_by_its_path_alone(tmp_path: Path) -> None:
 def test_a_damaged_checkpoint_is_refused_in_one_line(tmp_path: Path) -> None:
     (tmp_path / "checkpoint.pt").write_bytes(b"PK\x03\x04" + b"x" * 99)
     done = call(f"resume={tmp_path}", "tracking=none", *SMALL, *TINY, cwd=tmp_path)
-    assert done.returncode == 1 and "is not a whole checkpoint" in done.stderr and "Traceback" not in done.stderr
+    assert done.returncode == 1 and "is not a valid checkpoint" in done.stderr and "Traceback" not in done.stderr
 
 
 def test_a_failed_run_is_marked_so_in_its_tracker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -28,13 +28,13 @@ from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import configure
 from wwwserve.market.market_config import Range
 
-ABOUT = "Score learners and policies on tasks: 0 is the best hand-written rule, 1 a scheduler that knows everything."
+ABOUT = "Score learners and policies on tasks: 0 is the best hand-written rule, 1 the greedy scheduler `omniscient`."
 EXAMPLES = {
-    "--quick": "a minute: see that all works",
-    "": "every learner on every task from five seeds; goes on where it was stopped",
+    "--quick": "a quick smoke test",
+    "": "every learner on every task with five seeds; resumes if interrupted",
     "learners=[] policies=[runs/mine,mine:Policy]": "score a trained policy and a class of your own",
     "tasks=[trust] learners=[ppo]": "a part",
-    "benchmark=trust": "how strong duels must be to keep learners honest",
+    "benchmark=trust": "how strong duels must be to deter learned cheating",
 }
 QUICK = ("seeds=2", "steps=16_000", "episodes=4", "output=runs/benchmark-quick")
 

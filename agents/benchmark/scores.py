@@ -64,5 +64,5 @@ def read_entry(path: Path) -> Entry:
     except ValueError:
         entry = None
     if not isinstance(entry, dict) or not {"name", "settings", "welfare"} <= entry.keys():
-        raise ConfigError(f"{path}: is no entry of a benchmark; delete it, and wwwserve benchmark makes what is missing")
+        raise ConfigError(f"{path}: is not a benchmark entry; delete it and run wwwserve benchmark again")
     return entry

@@ -58,7 +58,9 @@ def _check_size(simulation: Simulation, key: str, seeds: int, policies: int) -> 
     env = simulation.env
     requests = tables._mean_requests(env, simulation.profiles)
     if not requests:
-        raise ConfigError(f"env={env.name}: providers.*.demand brings no request; give a schedule a rate above 0, or name a trace")
+        raise ConfigError(
+            f"env={env.name}: providers.*.demand generates no requests; give a schedule a rate above 0, or name a trace"
+        )
     network = tables._network_bytes(env, simulation.market, simulation.profiles, record=True)
     kept = 8 * (requests + 2 * WEALTH_SAMPLES * env.population)  # latencies and wealth; the report copies those of one policy
     each, chunk = (policies + 2) * kept + 48 * metrics.RESAMPLES, len(_chunks(simulation, seeds)[0])

@@ -77,7 +77,7 @@ RELATIVE = ("price_of_anarchy", "score")
 
 TRAINING_METRICS: dict[str, Metric] = {
     "agent_steps": Metric("steps", "decisions of all providers so far: the x axis of every training curve", "neither"),
-    "agent_steps_per_s": Metric("steps/s", "decisions a second of wall time, learning included", "higher"),
+    "agent_steps_per_s": Metric("steps/s", "decisions per second of wall time, learning included", "higher"),
     "reward_mean": Metric("reward", "mean reward of a provider's step", "higher"),
     "reward_attained": Metric("reward", "part of reward_mean for own requests attained", "higher"),
     "reward_missed": Metric("reward", "part of reward_mean for own requests missed (negative)", "higher"),

@@ -32,10 +32,10 @@ from wwwserve.market.market_config import Range
 if TYPE_CHECKING:
     from wwwserve.agents.policies.policy import LoadedPolicy
 
-ABOUT = "Play every experiment of a suite and write its figures, with intervals, as JSON; tables and pictures: make results."
+ABOUT = "Run every experiment of a suite and write its results, with intervals, as JSON; tables and figures: make results."
 EXAMPLES = {
     "paper": "every experiment of WWW.Serve",
-    "extended": "what the paper does not ask: regions, traces, free riders, Sybils, 3 to 512 providers, ...",
+    "extended": "experiments beyond the paper: regions, traces, free riders, Sybils, 3 to 512 providers, ...",
     "full only=[setting-2,sybils]": "some experiments of all suites",
     "paper seeds=4 output=/tmp/quick": "a quick look that is never published",
 }
@@ -287,7 +287,7 @@ def read_cell(path: Path) -> Evaluation:
             played={facts["name"]: PolicyResult(**parts)},
         )
     except (OSError, EOFError, KeyError, ValueError, zipfile.BadZipFile, zlib.error) as error:
-        raise ValueError(f"{path}: is incomplete ({error}); remove it, and it is played again") from error
+        raise ValueError(f"{path}: is incomplete ({error}); delete it and run the suite again") from error
 
 
 def publish(suite: str, name: str, experiment: Experiment, jobs: Mapping[str, Job], output: Path) -> Path:

@@ -146,7 +146,7 @@ class MarketRules(ConstantPolicy):
     def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
         """See Policy.act: idle, with a warning."""
         warnings.warn(
-            f"{self.name}: the market itself plays these rules, and the actions for it are idle ones: {self._way}, "
+            f"{self.name}: these rules run inside the market and produce no actions: {self._way}, "
             "or compare policies by wwwserve.evaluate",
             stacklevel=2,
         )
@@ -458,7 +458,7 @@ def _read_model(path: Path, card: Mapping[str, Any]) -> bytes:
     found = hashlib.sha256(content).hexdigest()
     if found != expected:
         raise PolicyError(
-            f"{path}: is cut off or not the file of its card (sha256 {found[:12]}, card {str(expected)[:12]}); export it again"
+            f"{path}: is truncated or does not match its card (sha256 {found[:12]}, card {str(expected)[:12]}); export it again"
         )
     return content
 
@@ -471,7 +471,7 @@ def _open(path: Path, card: Mapping[str, Any], content: bytes) -> Any:
     try:
         session = onnxruntime.InferenceSession(content, options, providers=["CPUExecutionProvider"])
     except ORT_ERRORS as error:
-        raise PolicyError(f"{path}: is not a whole ONNX file ({str(error).splitlines()[0]}); export it again") from error
+        raise PolicyError(f"{path}: is not a valid ONNX file ({str(error).splitlines()[0]}); export it again") from error
     for kind, nodes, name, width, memory in (
         ("input", session.get_inputs(), INPUT, OBSERVATION_SIZE, _MEMORY_INPUT),
         ("output", session.get_outputs(), OUTPUT, MASK_SIZE, _MEMORY_OUTPUT),

@@ -146,7 +146,7 @@ def read_card(folder: Path) -> dict[str, Any]:
         card = yaml.load(path.read_text(encoding="utf-8"), Loader=yaml.CSafeLoader)  # the other takes 0.1 s
     except (yaml.YAMLError, UnicodeDecodeError) as error:
         raise PolicyError(f"{path}: is not YAML ({str(error).splitlines()[0]}); export the policy again") from error
-    way_out = f"retrain it by the card's `reproduce` or check out {entry_of(path, card, 'commit')}"
+    way_out = f"retrain it with the card's `reproduce` or check out {entry_of(path, card, 'commit')}"
     _expect(path, card, "format", CARD_VERSION, way_out)
     steps = entry_of(path, card, "training.agent_steps")
     if isinstance(steps, bool) or not isinstance(steps, int) or steps < 0:
@@ -174,7 +174,7 @@ def task_difference(card: Mapping[str, Any], scenario: str, *, low_effort: bool)
         return None
     meanings = ("host the default tier and all tiers", "answer with little effort")
     return (
-        f"has learned in {learned.get('name')}, where levels 2 and 4 of accept {meanings[not low_effort]}; "
+        f"was trained in {learned.get('name')}, where levels 2 and 4 of accept {meanings[not low_effort]}; "
         f"in {scenario} they {meanings[low_effort]} (env.low_effort). Train it for this task"
     )
 
@@ -195,9 +195,9 @@ def _expect(path: Path, card: Any, key: str, expected: Any, way_out: str) -> Non
     if isinstance(expected, list) and isinstance(found, list) and len(found) == len(expected):
         for index, (a, b) in enumerate(zip(found, expected, strict=True)):
             if a != b:
-                raise PolicyError(f"{path}: {key}[{index}] is {a}, this build makes {b}; {way_out}")
+                raise PolicyError(f"{path}: {key}[{index}] is {a}, this build needs {b}; {way_out}")
     elif isinstance(expected, list):
         count = len(found) if isinstance(found, list) else 0
-        raise PolicyError(f"{path}: {key} has {count} entries, this build makes {len(expected)}; {way_out}")
+        raise PolicyError(f"{path}: {key} has {count} entries, this build needs {len(expected)}; {way_out}")
     elif found != expected:
-        raise PolicyError(f"{path}: {key} is {found}, this build makes {expected}; {way_out}")
+        raise PolicyError(f"{path}: {key} is {found}, this build needs {expected}; {way_out}")

@@ -81,13 +81,13 @@ def read_checkpoint(path: Path) -> Checkpoint:
             f"{path}: there is no checkpoint; a run writes {CHECKPOINT_FILE} into its folder, "
             "the first after agents.checkpoint_every steps"
         )
-    reason = "it is cut off, or another program has written it"
+    reason = "it is truncated, or another program wrote it"
     if is_zipfile(file):
         try:
             return Checkpoint(**torch.load(file, weights_only=True))
         except (RuntimeError, UnpicklingError, TypeError) as error:
             reason = str(error).partition("\n")[0]
-    raise CheckpointError(f"{file}: is not a whole checkpoint of this version ({reason}); start anew without resume")
+    raise CheckpointError(f"{file}: is not a valid checkpoint of this version ({reason}); start again without resume")
 
 
 def restore(checkpoint: Checkpoint, parts: Mapping[str, Part]) -> None:
@@ -103,7 +103,7 @@ def restore(checkpoint: Checkpoint, parts: Mapping[str, Part]) -> None:
             part.load_state_dict(checkpoint.states[name])
         except (RuntimeError, ValueError) as error:
             reason = " ".join(str(error).split())
-            raise CheckpointError(f"resume: {name} is of another size; give agents.hidden of that run ({reason})") from error
+            raise CheckpointError(f"resume: {name} has a different size; give agents.hidden of that run ({reason})") from error
 
 
 def minibatch_rows(rows: int, least: int) -> int:

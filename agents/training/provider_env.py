@@ -29,7 +29,7 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
         self.market = MarketParallelEnv(scenario, mask="info", **arguments)
         agents = self.market.possible_agents
         if not 0 <= provider < len(agents):
-            raise ValueError(f"wwwserve/provider-v0: provider must be in [0, {len(agents) - 1}], got {provider}")
+            raise ValueError(f"wwwserve/provider: provider must be in [0, {len(agents) - 1}], got {provider}")
         self.others, self.provider, self.render_mode = others, provider, self.market.render_mode
         self._name, self._rivals = agents[provider], self._load(0)
         self.observation_space, self.action_space = (
@@ -40,7 +40,7 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
     def _load(self, seed: int) -> LoadedPolicy:
         found = load(self.others, seed=seed)
         if found.dispatch != "market":
-            raise PolicyError(f"wwwserve/provider-v0: others={self.others} controls all providers, and none is left to learn")
+            raise PolicyError(f"wwwserve/provider: others={self.others} controls all providers, and none is left to learn")
         found.adapt(self.market.batch.terms)
         return found
 

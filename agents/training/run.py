@@ -53,12 +53,12 @@ BEFORE = {
 METRICS = "metrics.csv"
 ABOUT = "Train, evaluate and export a policy for providers in an open market of LLM services."
 EXAMPLES = {
-    "": "learn the default market with PPO, compare with every baseline",
+    "": "train PPO in the default market, compare with every baseline",
     "env=paper-2 agents=maskable_ppo": "another scenario, another learner",
     "agents=paper tracking=none": "evaluate the paper's rules; nothing to learn",
     "market.duel_rate=0.2 agents.steps=2_000_000": "other values; --cfg job prints them all",
-    "-m seed=0,1,2 hydra/launcher=joblib": "several runs side by side; without joblib one after another",
-    "resume=runs/wwwserve/ppo/2026-01-31_12-00-00_s0": "go on from a run's checkpoint",
+    "-m seed=0,1,2 hydra/launcher=joblib": "several runs in parallel; sequential without joblib",
+    "resume=runs/wwwserve/ppo/2026-01-31_12-00-00_s0": "resume from a run's checkpoint",
 }
 
 
@@ -254,7 +254,7 @@ def job(config: DictConfig) -> float:
     except (ConfigError, CheckpointError, LearningError) as error:
         raise CompactHydraException(str(error)) from None
     except KeyboardInterrupt as stop:
-        way_on = f"; go on by: wwwserve train {shlex.quote(f'resume={folder}')}" if (folder / CHECKPOINT_FILE).exists() else ""
+        way_on = f"; resume with: wwwserve train {shlex.quote(f'resume={folder}')}" if (folder / CHECKPOINT_FILE).exists() else ""
         sys.stderr.write(f"stopped{way_on}\n")
         sys.exit(exit_status(stop))
 

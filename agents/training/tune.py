@@ -25,10 +25,10 @@ from wwwserve.packages import install_command
 if TYPE_CHECKING:
     from optuna import Study, Trial
 
-ABOUT = "Search a learner's settings; all that wwwserve train takes can be set, too, and holds for every trial."
+ABOUT = "Search a learner's hyperparameters. Settings of wwwserve train apply to every trial."
 EXAMPLES = {
-    "env=paper-1 agents=ppo trials=20": "twenty trainings; the best is printed as a command",
-    "env=tiny agents.steps=20_000 'space={agents.gamma: {low: 0.9, high: 0.99}}'": "a space of your own",
+    "env=paper-1 agents=ppo trials=20": "twenty trials; the best is printed as a command",
+    "env=tiny agents.steps=20_000 'space={agents.gamma: {low: 0.9, high: 0.99}}'": "a custom search space",
 }
 TICKS = 20
 """Parts of a trial after which it may be pruned."""
@@ -92,7 +92,7 @@ def main(arguments: Sequence[str]) -> int:
     try:
         best = study.best_trial
     except ValueError:
-        print("no trial came to its end; widen the space, or raise prune_from")
+        print("no trial finished; widen the space, or raise prune_from")
         return 1
     print(f"best: trial {best.number}, with an SLO attainment of {best.value:.3f} on the validation seeds")
     print(shlex.join(["wwwserve", "train", *of_train, *best.user_attrs["drawn"]]))

@@ -368,7 +368,7 @@ def _with_new_fields(saved: NDArray[Any], dtype: np.dtype[Any]) -> NDArray[Any]:
 def announce_compilation() -> None:
     """Write to stderr that the first simulation takes longer, where no process has compiled the market's rules yet."""
     if not is_cached(step_networks):
-        sys.stderr.write("compiling the market's rules, once for this version: some 20 s\n")
+        sys.stderr.write("compiling the market's rules, once for this version: about a minute\n")
 
 
 def _revive(

@@ -33,24 +33,24 @@ fast hardware. All agents act together; in the AEC interface they act in turn, a
 
 | head    | 0     | 1        | 2       | 3    | 4      | meaning                                                               |
 |---------|-------|----------|---------|------|--------|-----------------------------------------------------------------------|
-| accept  | none  | priority | default | flex | all    | take others' work of this tier                                        |
-| forward | never | 1        | 0.7     | 0.4  | always | offer own work forecast to end here after this share of its time left |
-| commit  | 10 %  | 20 %     | 40 %    | 70 % | 100 %  | take others' work while less than this share of own places is taken   |
+| accept  | none  | priority | default | flex | all    | accept peers' requests of this tier                                   |
+| forward | never | 1        | 0.7     | 0.4  | always | offer a request that would need more than this share of its time left |
+| commit  | 10 %  | 20 %     | 40 %    | 70 % | 100 %  | accept requests while less than this share of the places is in use    |
 
-An agent that takes work of one tier alone offers its own work of the others, unless it forwards never.
+An agent that accepts a single tier offers its own requests of other tiers to peers, unless forward is *never*.
 
 In v0 these levels are thresholds. In v1 a request goes to the lowest quote, and they are markups: a higher forward level raises the
-cost of keeping a request, and a lower commit level makes quotes rise faster with load. None and never hold in both.
+cost of keeping a request, and a lower commit level makes quotes rise faster with load. *None* and *never* are absolute.
 
 With `actions="flat"` an action is the number 25 * accept + 5 * forward + commit.
 
-The mask has one entry a level, accept first, then forward, then commit (or 125 entries): 1 = possible. It stands in
+The mask has one entry per level, accept first, then forward, then commit (or 125 entries): 1 = allowed. It is in
 `observation["action_mask"]` (with `mask="info"` in the agent's info instead, and the observation is a plain vector), and for all
-agents in `env.action_masks()`. `env.action_space(agent).sample(mask)` takes it as it is. A provider that is offline stays a live
+agents in `env.action_masks()`. `env.action_space(agent).sample(mask)` accepts it directly. A provider that is offline stays a live
 agent whose mask allows only (0, 0, 0), since PettingZoo's agents cannot come back; one without credit for a request cannot forward.
 
 A masked level does nothing: it counts as level 0 of its head, the only one that such a mask allows there, and the agent's info says
-`invalid_action: True`. So agents that know no masks can act, too. With `invalid_action="raise"` a masked level raises ValueError.
+`invalid_action: True`. Algorithms without masking therefore work. With `invalid_action="raise"` a masked level raises ValueError.
 
 ### Observations
 
@@ -63,18 +63,18 @@ exactly, and aggregates over its peers as known by gossip. The true length of an
 
 ### Rewards
 
-An agent's reward of a step is `slo_met` * attained - `slo_missed` * missed + `credit` * change of own wealth in credits -
+An agent's reward per step is `slo_met` * attained - `slo_missed` * missed + `credit` * change of own wealth in credits -
 `token_cost` * tokens executed, with the weights of the scenario's `reward`; `team_share` in [0, 1] blends in the mean over all
 providers, those that are absent and earn 0 included. A request past its deadline is missed at its deadline, not when it ends. The
-agent's info holds the parts, not weighted: `attained` and `missed` (own requests), `wealth` (credits), `energy` (tokens).
+agent's info holds the unweighted parts: `attained` and `missed` (own requests), `wealth` (credits), `energy` (tokens).
 
 v1 also subtracts `latency` * the sum of own requests' latencies over their objectives, where a miss counts 1; the info holds that
 sum as `latency`. The weight defaults to the market's `latency_cost` * (`slo_met` + `slo_missed`) = 0.2.
 
 ### Start
 
-Each episode draws anew how many providers take part (`min_providers` or more; the others stay offline), each provider's hardware
-profile, region and rates from the scenario's choices, and how the mix of kinds of requests moves; it varies the engines'
+Each episode samples how many providers take part (`min_providers` or more; the others stay offline), each provider's hardware
+profile, region and rates from the scenario's choices, and how the workload mix drifts; it also perturbs the engines'
 coefficients. `reset(seed=s)` starts the first episode of seed s, the same on every machine and in every interface;
 `reset()` starts the next episode of the current seed, or of a random seed if none was given. `options` are ignored.
 
@@ -110,21 +110,21 @@ while env.agents:
     observations, rewards, terminations, truncations, infos = env.step(actions)
 ```
 
-`scenario`: a file of conf/env by name, a YAML file by its path, or an `wwwserve.envs.scenario.Scenario`
+`scenario`: a file in conf/env by name, a YAML file by its path, or a `wwwserve.envs.scenario.Scenario`
 
-`market`: a file of conf/market by name, a YAML file by its path, or a `wwwserve.market.market_config.MarketConfig`
+`market`: a file in conf/market by name, a YAML file by its path, or a `wwwserve.market.market_config.MarketConfig`
 
 `decision_interval_s`: simulated seconds between two steps; None = the scenario's. 20 makes learning easier (`conf/agents/ppo.yaml`)
 
 `actions`: "levels" or "flat"
 
-`mask`: where the mask stands: "observation" or "info"
+`mask`: where the mask is returned: "observation" or "info"
 
 `invalid_action`: effect of a masked level: "noop" takes level 0 of that head, "raise" raises ValueError
 
-`max_cycles`: most steps of an episode; None = the scenario's horizon
+`max_cycles`: maximum steps per episode; None = the scenario's horizon
 
-`render_mode`: None, "ansi" (a table as text), "human" (the table, live in the terminal), "rgb_array" (a picture of 960 x 640)
+`render_mode`: None, "ansi" (a table as text), "human" (the table, live in the terminal), "rgb_array" (a 960 x 640 image)
 
 `fixed_tables`: True keeps the simulator's tables of requests and duels at the scenario's `request_slots` and `duel_slots`; False
 sizes them by the demand. A full table biases results and raises a `RuntimeWarning`
@@ -201,16 +201,16 @@ class MarketView:
     ) -> None:
         for name, value in (("actions", actions), ("mask", mask), ("invalid_action", invalid_action)):
             if value not in CHOICES[name]:
-                raise ValueError(f"wwwserve/market-v0: {name} must be one of {', '.join(CHOICES[name])}, got {value!r}")
+                raise ValueError(f"wwwserve/market: {name} must be one of {', '.join(CHOICES[name])}, got {value!r}")
         if max_cycles is not None and max_cycles < 1:
-            raise ValueError(f"wwwserve/market-v0: max_cycles must be >= 1 or None, got {max_cycles}")
+            raise ValueError(f"wwwserve/market: max_cycles must be >= 1 or None, got {max_cycles}")
         chosen = scenario if isinstance(scenario, Scenario) else config_files.scenario(str(scenario))
         terms = market if isinstance(market, MarketConfig) else config_files.terms(str(market))
         if decision_interval_s is not None:
             try:
                 chosen = replace(chosen, decision_interval_s=decision_interval_s)
             except ValueError as error:
-                raise ValueError(f"wwwserve/market-v0: {error}") from None
+                raise ValueError(f"wwwserve/market: {error}") from None
         if fixed_tables:
             chosen = replace(chosen, request_slots=None, duel_slots=None)
         profiles = config_files.profiles(chosen.profile_names)
@@ -278,7 +278,7 @@ class MarketView:
     def _reset(self, seed: int | None) -> None:
         """Start the first episode of a seed; without a seed, the next episode of the current or of a random one."""
         if seed is not None and seed < 0:
-            raise ValueError(f"wwwserve/market-v0: seed must be >= 0, got {seed}")
+            raise ValueError(f"wwwserve/market: seed must be >= 0, got {seed}")
         self._seeded = self._seeded or seed is not None
         if not self._seeded:
             seed = secrets.randbits(31)
@@ -328,7 +328,7 @@ class MarketView:
         return infos
 
     def _levels(self, actions: list[Any]) -> NDArray[np.int64]:
-        """Read one action an agent, in their order, as levels (providers, 3)."""
+        """Read one action per agent, in their order, as levels (providers, 3)."""
         shape = (len(actions),) if self._flat else (len(actions), len(ACTION_NVEC))
         try:
             found = np.array(actions)
@@ -375,7 +375,7 @@ class MarketParallelEnv(MarketView, ParallelEnv[str, Any, Any]):  # type: ignore
         """
         agents = self.agents
         if not agents:
-            raise RuntimeError("step: no episode is under way; call reset() first")
+            raise RuntimeError("step: no episode is running; call reset() first")
         try:
             chosen = [actions[agent] for agent in agents]
         except (KeyError, TypeError, IndexError):
@@ -390,7 +390,7 @@ class MarketParallelEnv(MarketView, ParallelEnv[str, Any, Any]):  # type: ignore
 
     def _say_agents(self, actions: Any) -> str:
         if not isinstance(actions, dict):
-            return f"actions must be a dict of one action an agent, got {type(actions).__name__}"
+            return f"actions must be a dict of one action per agent, got {type(actions).__name__}"
         missing = [agent for agent in self.agents if agent not in actions]
         if missing:
             return f"actions must hold one action for every agent in env.agents; {', '.join(missing)} missing"
@@ -436,7 +436,7 @@ class MarketAECEnv(MarketView, AECEnv[str, Any, Any]):  # type: ignore[misc]  # 
                  masked with invalid_action="raise"
         """
         if not self.agents:
-            raise RuntimeError("step: no episode is under way; call reset() first")
+            raise RuntimeError("step: no episode is running; call reset() first")
         agent = self.agent_selection
         if self.truncations[agent]:
             self._was_dead_step(action)

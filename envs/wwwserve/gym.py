@@ -51,7 +51,7 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
         """
         if options is not None and "reset_mask" in options:
             raise ValueError(
-                "MarketVectorEnv: options reset_mask is for autoreset mode DISABLED; here episodes start anew by themselves"
+                "MarketVectorEnv: options reset_mask is for autoreset mode DISABLED; here episodes reset automatically"
             )
         super().reset(seed=seed)
         self.batch.reset(seed)

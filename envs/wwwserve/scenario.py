@@ -100,7 +100,7 @@ class Demand:
         require(not self.sessions, "sessions needs a trace, got none; generated conversations are set in workloads.NAME.sessions")
         times = [until for until, _, _ in self.schedule]
         require(0 < len(times) <= SEGMENTS, f"schedule must have 1 to {SEGMENTS} pieces where there is no trace, got {len(times)}")
-        require(times == sorted(set(times)), f"schedule must rise in time, got {times}")
+        require(times == sorted(set(times)), f"schedule must increase in time, got {times}")
         require(self.shift_s <= times[-1], f"shift_s must be <= {times[-1]:g}, the end of the schedule, got {self.shift_s:g}")
         for until, low, high in self.schedule:
             require(low <= high, f"schedule must have low <= high, got {low:g} > {high:g} until {until:g}")
@@ -219,10 +219,10 @@ class Scenario:
         shares = self.pool_shares
         require(shares is None or abs(sum(shares.values()) - 1.0) < 1e-6, f"pool_shares must add up to 1, got {shares}")
         fewest = self.min_providers or 1
-        require(fewest <= self.population, f"min_providers must be <= {self.population}, the providers there are, got {fewest}")
+        require(fewest <= self.population, f"min_providers must be <= {self.population}, the number of providers, got {fewest}")
         for origin, delays in self.delay_s.items():
             wrong = ", ".join(sorted(set(delays) ^ set(self.delay_s)))
-            require(not wrong, f"delay_s.{origin} must say the delay to each region of delay_s, and to no other; see {wrong}")
+            require(not wrong, f"delay_s.{origin} must give the delay to each region of delay_s, and to no other; see {wrong}")
         for i, group in enumerate(self.providers):
             for key, known in (("regions", self.delay_s), ("workloads", self.workloads)):
                 _check_names(f"providers.{i}.{key}", getattr(group, key), known)

@@ -217,7 +217,7 @@ def _documents(text: TextIO) -> Iterator[Any]:
         try:
             document, end = decoder.raw_decode(content, start.start())
         except json.JSONDecodeError as error:
-            raise ValueError(f"must be JSON: {error}; is the file cut off?") from None
+            raise ValueError(f"must be JSON: {error}; is the file truncated?") from None
         yield document
 
 
@@ -344,7 +344,7 @@ def _seconds(table: list[Row], times: np.ndarray, label: str, header: list[str])
             f"row {number}: {label} can be in seconds or milliseconds, got {row[0]!r}; call the column arrival_s or arrival_ms"
         )
     for i in np.flatnonzero(np.diff(times) < 0.0)[:1]:
-        raise ValueError(f"row {table[i + 1][0]}: {label} must not fall, got {table[i + 1][1][0]!r}; sort the trace by time")
+        raise ValueError(f"row {table[i + 1][0]}: {label} must not decrease, got {table[i + 1][1][0]!r}; sort the trace by time")
     return times
 
 

@@ -78,7 +78,7 @@ def test_a_folder_and_a_class_are_scored_and_never_mixed_with_other_settings(don
     assert "specialist.json: was made with other settings" in capsys.readouterr().err
     (tmp_path / "mine/tiny/specialist.json").write_text('{"name": "spec')
     assert benchmark() == 2
-    assert "specialist.json: is no entry of a benchmark; delete it" in capsys.readouterr().err
+    assert "specialist.json: is not a benchmark entry; delete it" in capsys.readouterr().err
 
 
 def test_a_class_is_scored_again_since_its_weights_may_have_changed(done):

@@ -22,7 +22,7 @@ def test_a_checkpoint_is_read_from_its_file_and_from_the_folder_of_its_run(tmp_p
 def test_a_truncated_checkpoint_is_refused(tmp_path: Path, keep: int) -> None:
     write_checkpoint(tmp_path / CHECKPOINT_FILE, STORED)
     (tmp_path / CHECKPOINT_FILE).write_bytes((tmp_path / CHECKPOINT_FILE).read_bytes()[:keep])
-    with pytest.raises(CheckpointError, match=f"{CHECKPOINT_FILE}: is not a whole checkpoint .*; start anew without resume"):
+    with pytest.raises(CheckpointError, match=f"{CHECKPOINT_FILE}: is not a valid checkpoint .*; start again without resume"):
         read_checkpoint(tmp_path)
 
 
@@ -32,7 +32,7 @@ def test_what_is_no_checkpoint_is_refused(tmp_path: Path) -> None:
     (tmp_path / "text").write_text("resume me")
     torch.save({"weights": 3}, tmp_path / "weights")
     for name in ("text", "weights"):
-        with pytest.raises(CheckpointError, match=f"{name}: is not a whole checkpoint"):
+        with pytest.raises(CheckpointError, match=f"{name}: is not a valid checkpoint"):
             read_checkpoint(tmp_path / name)
 
 
@@ -42,6 +42,6 @@ def test_code_in_a_checkpoint_is_not_run(tmp_path: Path) -> None:
             return os.mkdir, (str(tmp_path / "trace"),)
 
     torch.save({"steps": Harm()}, tmp_path / CHECKPOINT_FILE)
-    with pytest.raises(CheckpointError, match="is not a whole checkpoint"):
+    with pytest.raises(CheckpointError, match="is not a valid checkpoint"):
         read_checkpoint(tmp_path)
     assert not (tmp_path / "trace").exists()

@@ -69,7 +69,7 @@ def test_a_checkpoint_of_another_learner_or_size_is_refused(tmp_path: Path) -> N
     stored = read_checkpoint(tmp_path)
     with pytest.raises(CheckpointError, match="holds actor, critic, .* needs policy, optimizer; give agents= of that run"):
         train(tmp_path, "ppo", resumed=stored)
-    with pytest.raises(CheckpointError, match=r"actor is of another size; give agents\.hidden of that run \(.*hidden\.0\.weight"):
+    with pytest.raises(CheckpointError, match=r"actor has a different size; give agents\.hidden of that run \(.*hidden\.0\.weight"):
         train(tmp_path, resumed=stored, hidden=(8,))
 
 

@@ -66,7 +66,7 @@ def test_a_card_without_a_score_at_home_is_refused(boasting: Path) -> None:
 def test_a_damaged_file_is_told_and_ends_with_1(boasting: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (boasting / POLICY_FILE).write_bytes(b"cut")
     assert list_policies.main(["verify", boasting.name]) == 1
-    assert "is cut off or not the file of its card" in capsys.readouterr().err
+    assert "is truncated or does not match its card" in capsys.readouterr().err
 
 
 def test_a_card_of_another_build_is_told_and_ends_with_1(boasting: Path, capsys: pytest.CaptureFixture[str]) -> None:

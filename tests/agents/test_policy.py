@@ -155,14 +155,14 @@ def test_a_truncated_onnx_file_is_refused(write_folder: WriteFolder, keep: int) 
     folder = write_folder()
     whole = (folder / POLICY_FILE).read_bytes()
     (folder / POLICY_FILE).write_bytes(whole[:keep])
-    with pytest.raises(PolicyError, match="policy.onnx: is cut off or not the file of its card .*; export it again"):
+    with pytest.raises(PolicyError, match="policy.onnx: is truncated or does not match its card .*; export it again"):
         OnnxPolicy(folder)
 
 
 def test_a_file_that_is_no_onnx_is_refused_even_when_its_card_vouches_for_it(write_folder: WriteFolder) -> None:
     whole = linear_onnx(np.zeros((OBSERVATION_SIZE, MASK_SIZE)), np.zeros(MASK_SIZE))
     for name, content in {"text": b"not a policy", "cut": whole[: len(whole) // 2], "empty": b""}.items():
-        with pytest.raises(PolicyError, match="policy.onnx: is not a whole ONNX file"):
+        with pytest.raises(PolicyError, match="policy.onnx: is not a valid ONNX file"):
             OnnxPolicy(write_folder(content, name=name))
 
 
@@ -171,19 +171,19 @@ def test_a_file_that_is_no_onnx_is_refused_even_when_its_card_vouches_for_it(wri
     [
         (
             lambda card: card["observation"].update(version=OBSERVATION_VERSION + 2),
-            f"observation.version is {OBSERVATION_VERSION + 2}, this build makes {OBSERVATION_VERSION}; retrain it by the card's",
+            f"observation.version is {OBSERVATION_VERSION + 2}, this build needs {OBSERVATION_VERSION}; retrain it with the card's",
         ),
-        (lambda card: card["observation"]["names"].__setitem__(3, "warp"), r"observation.names\[3\] is warp, this build makes "),
+        (lambda card: card["observation"]["names"].__setitem__(3, "warp"), r"observation.names\[3\] is warp, this build needs "),
         (
             lambda card: card["observation"]["names"].pop(),
-            f"names has {OBSERVATION_SIZE - 1} entries, this build makes",
+            f"names has {OBSERVATION_SIZE - 1} entries, this build needs",
         ),
-        (lambda card: card["action"].update(version=9), f"action.version is 9, this build makes {ACTION_VERSION}"),
+        (lambda card: card["action"].update(version=9), f"action.version is 9, this build needs {ACTION_VERSION}"),
         (
             lambda card: card["action"]["levels"]["commit"].__setitem__(4, 0.9),
-            r"action.levels.commit\[4\] is 0.9, this build makes",
+            r"action.levels.commit\[4\] is 0.9, this build needs",
         ),
-        (lambda card: card.update(format=7), "format is 7, this build makes 1"),
+        (lambda card: card.update(format=7), "format is 7, this build needs 1"),
         (lambda card: card.update(memory={"size": 0, "interval_s": 5}), "memory needs a size .* `reproduce` or check out 1f2c9ab"),
         (lambda card: card.pop("observation"), "has no observation.version; export the policy again"),
         (lambda card: card.pop("policy_sha256"), "has no policy_sha256; export the policy again"),
@@ -251,7 +251,7 @@ def test_a_named_policy_says_what_steers_and_what_dispatches(name: str, controll
 
 @pytest.mark.parametrize(("name", "way"), [("paper", r"set_controller\('paper'\)"), ("central", "dispatch='central'")])
 def test_rules_that_the_market_plays_say_so_where_they_are_asked(name: str, way: str) -> None:
-    with pytest.warns(UserWarning, match=rf"{name}: the market itself plays these rules.*{way}"):
+    with pytest.warns(UserWarning, match=rf"{name}: these rules run inside the market.*{way}"):
         assert load(name).policy.act(observations(1), ALL_POSSIBLE).tolist() == [list(NOOP)]
 
 

@@ -51,7 +51,7 @@ def test_a_damaged_file_is_named_with_the_way_out(content: bytes | None, tmp_pat
     path = tmp_path / "x.npz"
     write_cell(path, one())
     path.write_bytes(path.read_bytes()[:-200] if content is None else content)
-    with pytest.raises(ValueError, match=r"x\.npz: is incomplete .*; remove it, and it is played again"):
+    with pytest.raises(ValueError, match=r"x\.npz: is incomplete .*; delete it and run the suite again"):
         read_cell(path)
 
 

@@ -131,7 +131,7 @@ def test_an_episode_is_truncated_at_the_horizon_for_all_at_once(arguments: dict[
         assert not any(terminations.values())
         assert set(truncations.values()) == {steps == config_files.scenario("tiny").steps}
     assert steps == 60 and set(seen) == set(market.possible_agents)
-    with pytest.raises(RuntimeError, match=r"no episode is under way; call reset\(\) first"):
+    with pytest.raises(RuntimeError, match=r"no episode is running; call reset\(\) first"):
         market.step({})
 
 
@@ -247,7 +247,7 @@ IDLES = {"provider_0": [0, 0, 0], "provider_1": [0, 0, 0], "provider_2": [0, 0, 
     [
         ({"provider_0": [0, 0, 0]}, "one action for every agent in env.agents; provider_1, provider_2 missing"),
         (IDLES | {"provider_9": [0, 0, 0]}, "provider_9 unknown; they are provider_0, provider_1, provider_2"),
-        ([[0, 0, 0]] * 3, "a dict of one action an agent, got list"),
+        ([[0, 0, 0]] * 3, "a dict of one action per agent, got list"),
         (IDLES | {"provider_1": [0, 0, 5]}, r"provider 1: commit must be one of the levels .* got 5"),
         (IDLES | {"provider_1": [-1, 0, 0]}, r"provider 1: accept must be one of the levels .* got -1"),
         (

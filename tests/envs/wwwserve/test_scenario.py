@@ -45,11 +45,11 @@ CHAT = {"lengths": "chat", "slo_s": 40, "max_tokens": 99, "service_tier": "defau
         ({"providers.0.profiles": []}, "providers.0.profiles must name at least one"),
         ({"providers.0.workloads": ["chat"]}, "providers.0.workloads names chat, which does not exist"),
         ({"providers.0.regions": ["mars"]}, "providers.0.regions names mars, which does not exist"),
-        ({"delay_s": {"lab": {"lab": 0}, "moon": {"lab": 1, "moon": 0}}}, "delay_s.lab must say the delay to each region"),
+        ({"delay_s": {"lab": {"lab": 0}, "moon": {"lab": 1, "moon": 0}}}, "delay_s.lab must give the delay to each region"),
         ({"delay_s.lab.lab": -1.0}, "delay_s.lab.lab must be greater than or equal to 0, got -1.0"),
         ({"providers.0.demand.schedule": [[45, -0.5, 2.0]]}, "providers.0.demand.schedule.0.1 must be greater than or equal to 0"),
         ({"providers.0.demand.schedule": [[45, 2.0, 0.5]]}, "schedule must have low <= high, got 2 > 0.5 until 45"),
-        ({"providers.0.demand.schedule": [[30, 0, 1], [20, 0, 1]]}, "schedule must rise in time, got [30"),
+        ({"providers.0.demand.schedule": [[30, 0, 1], [20, 0, 1]]}, "schedule must increase in time, got [30"),
         ({"providers.0.demand.schedule": [[61, 0, 1]]}, "providers.0.demand.schedule must end within horizon_s = 60, got 61"),
         ({"providers.0.demand.schedule": [[t + 1, 0, 1] for t in range(25)]}, "schedule must have 1 to 24 pieces"),
         ({"providers.0.demand.schedule": []}, "schedule must have 1 to 24 pieces where there is no trace, got 0"),
@@ -71,7 +71,7 @@ CHAT = {"lengths": "chat", "slo_s": 40, "max_tokens": 99, "service_tier": "defau
             {"workloads.chat": CHAT, "providers.0.workloads": ["reasoning", "chat"]},
             "must have one slo_s in a service tier",
         ),
-        ({"min_providers": 4}, "min_providers must be <= 3, the providers there are, got 4"),
+        ({"min_providers": 4}, "min_providers must be <= 3, the number of providers, got 4"),
     ],
 )
 def test_a_rule_that_is_broken_is_told_with_key_value_and_way_out(changes: dict[str, Any], said: str) -> None:

@@ -135,7 +135,7 @@ def test_a_parquet_file_is_read_or_says_what_it_needs(tmp_path: Path) -> None:
         ("arrival_s,prompt_tokens\n1,2\n", "needs the columns arrival_s, prompt_tokens, output_tokens; output_tokens missing"),
         ("", "needs the columns .* missing"),
         (HEAD, "holds no request"),
-        (HEAD + "2,1,1\n1,1,1\n", "row 3: arrival_s must not fall, got '1'; sort the trace by time"),
+        (HEAD + "2,1,1\n1,1,1\n", "row 3: arrival_s must not decrease, got '1'; sort the trace by time"),
         (HEAD + "1,1,1\nsoon,1,1\n", "row 3: arrival_s must be a number .*, got 'soon'"),
         (HEAD + "1,1\n", "row 2: output_tokens must be a number >= 1, got ''"),
         (HEAD + "-1,1,1\n", "row 2: arrival_s must be a number >= 0 .*, got '-1'"),
