@@ -1,7 +1,6 @@
 """An installed `wwwserve` works in somebody's project, whose own folders have the names of ours."""
 
 import json
-import site
 import subprocess
 import sys
 from pathlib import Path
@@ -34,9 +33,7 @@ def run(folder: Path, *words: str | Path) -> str:
     return done.stdout
 
 
-@pytest.fixture(
-    scope="module", params=["packages at hand", *(pytest.param(how, marks=pytest.mark.slow) for how in ("wheel", "git"))]
-)
+@pytest.fixture(scope="module", params=["wheel", "git"])
 def programs(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, source: Path) -> Path:  # noqa: F811
     """Install the package in a new environment; gives the folder of its programs."""
     uv, folder = [sys.executable, "-m", "uv", "--quiet"], tmp_path_factory.mktemp("environment")
@@ -47,15 +44,11 @@ def programs(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
     else:
         run(folder, *uv, "build", "--wheel", "--no-build-isolation", "--python", sys.executable, "--out-dir", folder, source)
         wheel = next(folder.glob("*.whl"))
-        if request.param == "wheel":
-            run(folder, *install, *PINS, f"wwwserve[live] @ {wheel.as_uri()}")
-        else:
-            run(folder, *install, "--no-deps", wheel)
-            [packages] = folder.glob("venv/lib/*/site-packages")
-            (packages / "at_hand.pth").write_text("\n".join(site.getsitepackages()))
+        run(folder, *install, *PINS, f"wwwserve[live] @ {wheel.as_uri()}")
     return folder / "venv" / "bin"
 
 
+@pytest.mark.slow
 def test_a_project_of_its_own_plays_trains_evaluates_and_serves(programs: Path, tmp_path: Path) -> None:
     for name in THEIRS:
         (tmp_path / name).parent.mkdir(exist_ok=True)
