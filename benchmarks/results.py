@@ -15,7 +15,7 @@ from benchmarks.scale import report as scale
 from wwwserve.agents.benchmark.reports import REPORTS, markdown
 from wwwserve.agents.evaluation.statistics import cell
 
-PAGES = (*(ROOT / "docs" / f"{page}.md" for page in ("results", "tables", "leaderboard", "trust", "live")), ROOT / "README.md")
+PAGES = (*(ROOT / "docs" / f"{page}.md" for page in ("results", "tables", "leaderboard", "trust", "scaling")), ROOT / "README.md")
 FIGURES = ROOT / "docs" / "figures"
 KINDS = "table|groups|best|plays|scale|projection|claims|headline|gains|benchmark|capacity|routing"
 MARK = re.compile(rf"<!-- (?P<kind>{KINDS})(?:: (?P<name>[\w/-]+))? -->\n.*?<!-- end -->", re.DOTALL)

@@ -74,7 +74,7 @@ TABLES: dict[str, Mapping[str, Callable[[], str]]] = {
     "metrics.md": {"metrics": metrics_table},
     "market.md": {"terms": terms_table},
     "serving.md": {"profiles": profiles_table},
-    "live.md": NODE_TABLES,
+    "node_reference.md": NODE_TABLES,
 }
 """By page and name: what goes between the comments `NAME: written by ...` and `end of NAME`."""
 

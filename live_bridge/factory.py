@@ -83,7 +83,7 @@ def prepare_data_dir(settings: NodeSettings, data_dir: Path) -> None:
         raise UserError(f"data_dir: {data_dir}: cannot be written: {error.strerror}; name another folder") from None
     former = [f"mv {data_dir / old} {data_dir / new}" for old, new in FORMER_FILES.items() if (data_dir / old).exists()]
     if former:
-        raise UserError(f"data_dir: {data_dir}: is of an earlier version, whose files have other names: {' && '.join(former)}")
+        raise UserError(f"data_dir: {data_dir}: is from an earlier version, whose files have other names: {' && '.join(former)}")
 
 
 def request_classes(node_id: str) -> RequestClasses:

@@ -42,7 +42,7 @@ def HELP() -> str:  # noqa: N802 - a constant that is worked out when it is aske
     rows = sorted(setting_docs(), key=lambda row: FIRST.index(row[0]) if row[0] in FIRST else len(FIRST))
     lines = [f"  {key:<26} {value:<24} {meaning}" for key, value, meaning in rows]
     first, others = "\n".join(lines[: len(FIRST)]), "\n".join(lines[len(FIRST) :])
-    return f"the settings that you need first, their defaults and units:\n{first}\n\nall others:\n{others}"
+    return f"main settings, with defaults and units:\n{first}\n\nall others:\n{others}"
 
 
 def overrides(args: argparse.Namespace) -> dict[str, Any]:

@@ -286,7 +286,7 @@ def _denied(reason: str, status: int, text: str, wait_s: float) -> AuthFailure:
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     jobs = parser.add_subparsers(dest="keys_job", required=True, metavar="add")
     add = jobs.add_parser("add", help="make a key and print it; the file keeps only its SHA-256")
-    add.add_argument("name", metavar="NAME", help="of the user, for limits and usage")
+    add.add_argument("name", metavar="NAME", help="name of the user, for limits and usage")
     add.add_argument("--config", type=Path, metavar="FILE", help="settings of the node, of which api.keys_file is used")
     add.add_argument("--file", type=Path, metavar="FILE", help="file of keys (default: api.keys_file, or users.keys in data_dir)")
     add.add_argument("--requests", default=NEVER, metavar="N", help="limit per minute")

@@ -140,7 +140,7 @@ class ClientWriter:
         if self._job._error_event:
             self._end_with(self._job._error_event)
             return
-        content = _error(self._job.path, 502, f"the answer broke off after {tokens} tokens", code)
+        content = _error(self._job.path, 502, f"the answer was interrupted after {tokens} tokens", code)
         content["error"]["tokens_delivered"] = tokens
         self._fail(content)
 

@@ -28,7 +28,7 @@ def command(python: str, model: str, url: str, words: Sequence[str]) -> list[str
     """
     found = shutil.which(python)
     if found is None:
-        raise LaunchError(f"engine.python: {python} is not there; `make vllm` makes .venv-vllm/bin/python")
+        raise LaunchError(f"engine.python: {python} does not exist; `make vllm` makes .venv-vllm/bin/python")
     parts = urlsplit(url)
     if parts.scheme != "http" or not parts.hostname or parts.path not in {"", "/"}:
         raise LaunchError(f"engine.url: must be http://HOST:PORT of this machine to launch an engine there, got {url}")

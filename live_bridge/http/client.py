@@ -114,7 +114,7 @@ class ClientResponse:
         """Close the connection if the response is incomplete, so that the server stops working on it."""
         connection = self._line
         if connection is not None:
-            self.finish(ConnectionBroken(f"{self.url}: closed by us before the answer was whole"))
+            self.finish(ConnectionBroken(f"{self.url}: closed by us before the answer was complete"))
             connection.transport.abort()
 
     def __enter__(self) -> Self:
@@ -208,7 +208,7 @@ class ClientConnection(asyncio.Protocol):
             cause = error.__context__
             if isinstance(error, httptools.HttpParserCallbackError) and not isinstance(cause, ConnectionBroken):
                 raise
-            self._fail(cause if isinstance(cause, ConnectionBroken) else self._broken("what came is not HTTP/1.1"))
+            self._fail(cause if isinstance(cause, ConnectionBroken) else self._broken("the response is not HTTP/1.1"))
         if self._reply is None:  # complete or failed, which has woken the caller
             self._release()
         else:
@@ -224,7 +224,7 @@ class ClientConnection(asyncio.Protocol):
     def connection_lost(self, error: Exception | None) -> None:
         """Fail the request that is under way."""
         self._reading_paused = False
-        self._fail(self._broken(f"the connection ended before the answer was whole{f' ({error})' if error else ''}"))
+        self._fail(self._broken(f"the connection ended before the answer was complete{f' ({error})' if error else ''}"))
         self._client.remove(self)
 
     # -- callbacks of httptools
@@ -232,7 +232,7 @@ class ClientConnection(asyncio.Protocol):
     def on_message_begin(self) -> None:
         """Reject a response without a request."""
         if self._reply is None:
-            raise self._broken("more came than was asked for")
+            raise self._broken("unexpected data after the response")
 
     def on_header(self, name: bytes, value: bytes) -> None:
         """Store a header or a trailer."""
@@ -250,7 +250,7 @@ class ClientConnection(asyncio.Protocol):
         reply = self._reply
         status = self._parser.get_status_code()
         if status == 101:
-            raise self._broken("it changes to another protocol unasked")
+            raise self._broken("unexpected protocol upgrade")
         if reply is None or status < 200:
             return
         self._keep_alive = self._parser.should_keep_alive()

@@ -75,7 +75,7 @@ class Auditor:
                 height, f"entry {height}: its digest does not follow from the entry before and its content; it was changed"
             )
         if entry.at_us < last.at_us:
-            raise AuditFailure(height, f"entry {height}: time runs back, from {last.at_us} to {entry.at_us} us")
+            raise AuditFailure(height, f"entry {height}: time goes backwards, from {last.at_us} to {entry.at_us} us")
         transactions = self._transactions(entry) if entry.account else ()
         self._store.write_now(transactions, entry.at_us, self._book.apply)
         made = self._store.since(height)

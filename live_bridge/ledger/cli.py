@@ -179,9 +179,11 @@ async def _balances(where: str) -> dict[str, Balances]:
 async def _backup(args: argparse.Namespace) -> int:
     file, to = args.where / FILE if args.where.is_dir() else args.where, args.to / FILE
     if not file.is_file():
-        raise UserError(f"{file}: is not there; a PostgreSQL ledger is copied by pg_dump, and others are in their node's data_dir")
+        raise UserError(
+            f"{file}: does not exist; a PostgreSQL ledger is copied by pg_dump, and others are in their node's data_dir"
+        )
     if to.exists():
-        raise UserError(f"{to}: is there already, and would be lost; name a new folder")
+        raise UserError(f"{to}: already exists; name a new folder")
     args.to.mkdir(parents=True, exist_ok=True, mode=0o700)
     for key in (KEY, "node.key", "members", "invited", _NETWORK_FILE, _TERMS_FILE, _QUOTES_MARK):
         if (file.parent / key).is_file():
@@ -203,7 +205,7 @@ async def _pay(args: argparse.Namespace) -> int:
     if args.url and not _is_url(args.url):
         raise UserError(f"command line: --url must be http://HOST[:PORT] or https://HOST[:PORT], got {args.url!r}")
     if not key.is_file():
-        raise UserError(f"{key}: is not there; name the paying node's folder by --data-dir, or its settings by --config")
+        raise UserError(f"{key}: does not exist; name the paying node's folder by --data-dir, or its settings by --config")
     async with HttpClient(trust=certificates(settings)[1]) as client:
         url, network = settings.ledger.url, settings.network
         if args.url or url is None:

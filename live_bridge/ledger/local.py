@@ -270,7 +270,7 @@ async def _first_entry(store: Store, wanted: Genesis, *, creates: bool) -> Chain
     if creates or await store.journal(0, 1):
         return await store.create(genesis_entry(wanted))
     raise StoreError(
-        f"{KEY} is of a ledger whose entries are gone; restore what `live_bridge ledger backup` has copied, since a plain copy of "
+        f"{KEY} is from a ledger that has no entries; restore what `live_bridge ledger backup` has copied, since a plain copy of "
         "a running node's files is incomplete. Only another data_dir can begin a new network, without the credit of this one"
     )
 

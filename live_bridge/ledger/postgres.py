@@ -92,7 +92,7 @@ class PostgresStore:
             )  # fmt: skip
         except (*_FAULTS, ValueError) as error:
             raise StoreError(
-                f"ledger.dsn: cannot connect: {error!r}; is PostgreSQL there, and are user and database right?"
+                f"ledger.dsn: cannot connect: {error!r}; is PostgreSQL running, and are user and database right?"
             ) from error
         store = cls(pool, f"PostgreSQL schema {schema}")
         if make:

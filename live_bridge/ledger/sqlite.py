@@ -166,7 +166,7 @@ class SqliteStore:
         errors   StoreError when the file is missing, is not a ledger, or does not support a write-ahead log
         """
         if not make and not path.is_file():
-            raise StoreError(f"{path}: is not there; a ledger's file is DATA_DIR/ledger.sqlite of the node that created it")
+            raise StoreError(f"{path}: does not exist; a ledger's file is DATA_DIR/ledger.sqlite of the node that created it")
         self._path = path
         self._folder = archive_of(path)
         self._opened: tuple[int, list[bytes]] = (0, [])  # the archive file that was read last

@@ -233,7 +233,7 @@ def check(transaction: Transaction, domain: LedgerDomain) -> VerifiedTransaction
     account = node_id(public)
     if not verify(public, TRANSACTION, signed_bytes, bytes.fromhex(transaction.signature)):
         raise TransactionError(
-            "signature", f"signature: is not {account}'s for this transaction, network and ledger; sign it anew", name.hex()
+            "signature", f"signature: is not {account}'s for this transaction, network and ledger; sign it again", name.hex()
         )
     if isinstance(transaction.terms, Settle):
         _check_settle(transaction.terms, domain, name.hex())

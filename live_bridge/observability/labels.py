@@ -52,23 +52,23 @@ def _natural(index: int, value: float) -> float:
 def _accept(tiers: str) -> dict[str, str]:
     """Label a level: a short name and a sentence."""
     if tiers in {"none", "all"}:
-        return {"short": tiers, "long": f"Takes {'no' if tiers == 'none' else 'any'} work of peers."}
-    return {"short": tiers, "long": f"Takes peers' {tiers} work, and offers them its own of other tiers, unless it forwards never."}
+        return {"short": tiers, "long": f"Accepts {'no' if tiers == 'none' else 'any'} work from peers."}
+    return {"short": tiers, "long": f"Accepts peers' {tiers} work, and offers them its other tiers unless forward is never."}
 
 
 def _forward(level: float) -> dict[str, str]:
     if level >= NO_LIMIT:
-        return {"short": "never", "long": "Keeps all own work."}
+        return {"short": "never", "long": "Keeps all its requests."}
     if level <= 0.0:
-        return {"short": "always", "long": "Offers all own work to peers."}
+        return {"short": "always", "long": "Offers all its requests to peers."}
     return {
         "short": f"> {level:.0%}",
-        "long": f"Offers own work to peers when it would need more than {level:.0%} of its time left here.",
+        "long": f"Offers a request to peers when it would need more than {level:.0%} of its time left here.",
     }
 
 
 def _commit(level: float) -> dict[str, str]:
-    return {"short": f"{level:.0%}", "long": f"Takes peers' work while less than {level:.0%} of its engine's places are taken."}
+    return {"short": f"{level:.0%}", "long": f"Accepts peers' work while less than {level:.0%} of its engine's places are taken."}
 
 
 _INDEX = {name: index for index, name in enumerate(OBSERVATION_NAMES)}

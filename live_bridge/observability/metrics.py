@@ -105,16 +105,16 @@ class NodeMetrics:
         return counter.counts
 
     def _declare_requests(self) -> None:
-        self._requests = self._counter("wwwserve_requests", "Own clients' requests by outcome.", {"outcome": OUTCOMES})
+        self._requests = self._counter("wwwserve_requests", "Local clients' requests by outcome.", {"outcome": OUTCOMES})
         self._slo = self._counter(
             "wwwserve_slo_requests",
-            "Own clients' requests by whether they met the latency target; failures count as missed.",
+            "Local clients' requests by whether they met the latency target; failures count as missed.",
             {"tier": TIER_NAMES, "result": ("attained", "missed")},
         )
         self._models: set[str] = set()
         self._key_requests = self._counter(
             "wwwserve_key_requests",
-            "Own clients' requests by name of the API key, model, result (abandoned: by the client) and provider.",
+            "Local clients' requests by name of the API key, model, result (abandoned: by the client) and provider.",
             {"key": (), "model": (), "result": KEY_RESULTS, "provider": ("self", "peer")},
         )
         self._key_tokens = self._counter(
@@ -191,7 +191,7 @@ class NodeMetrics:
         def gauge(name: str, meaning: str) -> Gauge:
             return Gauge(name, meaning, registry=self.registry)
 
-        self._in_flight = gauge("wwwserve_requests_in_flight", "Own clients' requests in flight.")
+        self._in_flight = gauge("wwwserve_requests_in_flight", "Local clients' requests in flight.")
         self._queue = gauge("wwwserve_requests_waiting", "Requests in the node's queue, not yet sent to the engine.")
         self._credit = gauge("wwwserve_credit_balance", "Free credit, as last read from the ledger.")
         self._stake = gauge("wwwserve_staked_credits", "Staked credit, as last read from the ledger.")

@@ -40,7 +40,7 @@ async def _read(url: str) -> str:
             with await client.request("GET", f"{url}/metrics", first_byte_timeout_s=10.0) as reply:
                 text = (await reply.body(MOST_BYTES)).decode()
         except HttpError as error:
-            raise UserError(f"{error}; is the node there? Its URL is the argument") from None
+            raise UserError(f"{error}; is the node running? Pass its URL as the argument") from None
     if "wwwserve_key_requests" not in text:
         raise UserError(f"{url}/metrics: has no usage; is this a node of this version?")
     return text

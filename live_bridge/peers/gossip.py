@@ -412,7 +412,7 @@ async def fetch_peer_info(client: HttpClient, guard: AddressPolicy, url: str, ne
     if not isinstance(info, dict) or not wanted <= set(info) or not all(isinstance(info[key], str) for key in wanted):
         raise NodeUnreachableError(f"join: {url} {NO_NODE}")
     if info["network"] != network:
-        raise UserError(f"join: {url} is of network {info['network']}, this node of {network}; set network={info['network']}")
+        raise UserError(f"join: {url} is in network {info['network']}, this node in {network}; set network={info['network']}")
     return {key: info[key] for key in wanted}
 
 

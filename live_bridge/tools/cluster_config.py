@@ -51,7 +51,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--scenario", default=SCENARIO, metavar="NAME", help=f"of conf/env: providers, hardware, demand (default: {SCENARIO})"
     )
-    parser.add_argument("--nodes", type=int, metavar="N", help=f"how many (default: {NODES} of {SCENARIO}, else all providers)")
+    parser.add_argument(
+        "--nodes", type=int, metavar="N", help=f"number of nodes (default: {NODES} of {SCENARIO}, else all providers)"
+    )
     parser.add_argument(
         "--engine",
         default="fake",
@@ -62,7 +64,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--time-scale", type=float, metavar="X", help="market seconds per wall-clock second (default: 20 with fake engines, else 1)"
     )
     parser.add_argument("--seed", type=int, default=0, metavar="N", help="of the episode (default: 0)")
-    parser.add_argument("--load", type=float, default=1.0, metavar="X", help="times the scenario's rates of arrival (default: 1)")
+    parser.add_argument(
+        "--load", type=float, default=1.0, metavar="X", help="multiplier of the scenario's arrival rates (default: 1)"
+    )
     parser.add_argument("--urls", metavar="URL,URL", help="URLs of running engines, one per node")
     parser.add_argument("--launch-model", metavar="MODEL", help="let each node start an engine for this model")
     parser.add_argument(
@@ -72,7 +76,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "settings",
         nargs="*",
         metavar="KEY=VALUE",
-        help="of the scenario or the market: env.horizon_s=300 market.duel_rate=0; or of all nodes: node.log.level=debug",
+        help="settings of the scenario, market or nodes: env.horizon_s=300 market.duel_rate=0 node.log.level=debug",
     )
 
 
@@ -97,7 +101,7 @@ def read(args: argparse.Namespace) -> ClusterConfig:
     if nodes is not None and nodes < 1:
         errors.append(("--nodes", f"must be >= 1, got {nodes}"))
     if urls and nodes != len(urls):
-        errors.append(("--urls", f"must name one engine a node: {nodes} nodes, got {len(urls)}"))
+        errors.append(("--urls", f"must name one engine per node: {nodes} nodes, got {len(urls)}"))
     mine = [word for word in args.settings if word.startswith(NODE_WORD)]
     errors += [(word, "must be node.KEY=VALUE, such as node.decision_interval_s=2") for word in mine if "=" not in word]
     if errors:

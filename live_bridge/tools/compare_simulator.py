@@ -80,7 +80,7 @@ def run(args: argparse.Namespace) -> int:
         if value < low:
             raise ConfigError(f"command line: {key} must be >= {low}, got {value}")
     console = Console(width=None if Console().is_terminal else WIDTH)
-    with console.status("the simulator plays the episode ..."):
+    with console.status("simulating the episode ..."):
         episode = simulate([*config.scenario, f"policies=[{','.join(policies)}]", f"replays={args.replays}"])
     console.print(report.headline(episode, config))
     import uvloop

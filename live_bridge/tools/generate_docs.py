@@ -1,6 +1,6 @@
-"""Generates the tables of docs/live.md: every setting, every metric, every bound of `live_bridge compare`.
+"""Generates the tables of docs/node_reference.md: every setting, every metric, every bound of `live_bridge compare`.
 
-Run `python -m live_bridge.tools.generate_docs` after a change; a test fails while the file is stale.
+Run `make docs` after a change; a test fails while the file is stale.
 """
 
 from collections.abc import Sequence
@@ -11,8 +11,8 @@ from live_bridge.observability.metrics import KEY_RESULTS, NodeMetrics, Usage
 from live_bridge.tools.metric_diff import BOUNDS, EASY, HARD
 from wwwserve.market.action import TIER_NAMES
 
-FILE = Path("docs/live.md")
-BEGIN = "<!-- {}: written by `python -m live_bridge.tools.generate_docs` -->\n"
+FILE = Path("docs/node_reference.md")
+BEGIN = "<!-- {}: written by `make docs` -->\n"
 END = "<!-- end of {} -->\n"
 OURS = "wwwserve_"
 ANY = "..."

@@ -53,7 +53,7 @@ class Tolerance(NamedTuple):
         return ["shown" if limit is None else f"{100 * limit:g} {unit}" for limit in (self.easy, self.middle, self.hard)]
 
 
-_TIMES = "the goal for a calibrated engine; near saturation small errors of a step grow without limit, so times are shown only"
+_TIMES = "the target for a calibrated engine; not checked near saturation, where queueing amplifies small errors"
 BOUNDS = (
     Tolerance(
         "slo_attainment",
@@ -68,15 +68,17 @@ BOUNDS = (
     Tolerance("latency_s_p95", "relative", 0.05, 0.10, None, _TIMES),
     Tolerance("latency_s_p99", "relative", 0.05, 0.10, None, _TIMES),
     Tolerance("ttft_s_mean", "relative", 0.05, None, None, "as latency, but queueing amplifies it sevenfold already at load 0.8"),
-    Tolerance("makespan_s", "relative", 0.03, 0.03, 0.03, "capacity: does not amplify errors, and says most at overload"),
-    Tolerance("failed_share", "points", 0.01, 0.01, 0.01, "a request that fails live alone is a defect, not a difference"),
-    Tolerance("delegated_share", "points", 0.05, 0.05, 0.05, "both worlds run the same rules on nearly the same sight"),
+    Tolerance("makespan_s", "relative", 0.03, 0.03, 0.03, "capacity: does not amplify errors, and matters most under overload"),
+    Tolerance("failed_share", "points", 0.01, 0.01, 0.01, "a request that fails only live is a defect, not a difference"),
     Tolerance(
-        "duels", "relative", None, None, None, "that had a winner; shown only, since it depends on what the engines can judge"
+        "delegated_share", "points", 0.05, 0.05, 0.05, "simulator and nodes run the same rules on nearly the same information"
+    ),
+    Tolerance(
+        "duels", "relative", None, None, None, "duels with a winner; shown only, since it depends on what the engines can judge"
     ),
     Tolerance("actions", "points", 0.10, 0.10, 0.10, "total variation of the levels chosen, at the head where it is greatest"),
     Tolerance("wealth", "points", 0.10, 0.10, 0.10, "mean over providers of the difference, as a share of what each began with"),
-    Tolerance("money", "points", 0.0, 0.0, 0.0, "credit and stake of all, less what was minted: conserved to the micro-credit"),
+    Tolerance("money", "points", 0.0, 0.0, 0.0, "total credit and stake minus what was minted: conserved to the micro-credit"),
 )
 """All bounds with their reasons; the load is that of the simulated run."""
 
@@ -131,7 +133,7 @@ def compare(policy: str, episode: Episode, live: Sequence[RunResult], floor_s: f
     """
     simulated = episode.played[policy]
     if len(simulated) < 2 or not live:
-        raise ValueError(f"{policy}: needs 2 or more replays and a live play to compare, got {len(simulated)} and {len(live)}")
+        raise ValueError(f"{policy}: needs 2 or more replays and a live run to compare, got {len(simulated)} and {len(live)}")
     load = float(np.mean([busiest_load(episode, result) for result in simulated]))
     worlds = [[_numbers(result, episode.horizon_s) for result in plays] for plays in (simulated, live)]
     minted = episode.terms["initial_credit"] + episode.terms["initial_stake"]

@@ -44,7 +44,7 @@ PROJECT = "wwwserve"
 def headline(episode: Episode, stage: ClusterConfig) -> str:
     """Return a description of the episode."""
     users = f"{len(episode.demand)} requests to {len(episode.places)} providers in {episode.arrivals_until_s:g} s"
-    pace = f"{stage.time_scale:g} times as fast as real" if stage.time_scale != 1.0 else "in real time"
+    pace = f"{stage.time_scale:g}x real time" if stage.time_scale != 1.0 else "in real time"
     return f"{episode.scenario}, seed {episode.seed}: {users}, watched for {episode.horizon_s:g} s; {stage.engine} engines, {pace}"
 
 
@@ -76,8 +76,8 @@ def _value(value: float | None) -> str:
 
 def remarks(found: Sequence[Comparison], lateness: Mapping[str, Sequence[TimerLag]], late_ms: float) -> Iterator[str]:
     """Return the notes below the tables."""
-    yield "difference: live less simulated, as a share of the simulated value; of shares, in points. noise: two standard deviations"
-    yield "of what the simulator's own replays differ by, and so what one live play may differ by without any error."
+    yield "difference: live minus simulated, relative to the simulated value; for shares, in points. noise: two standard deviations"
+    yield "of the difference between repeated simulations, which a live run can show by chance."
     for one in found:
         blind = ", ".join(name for name in one.blind if name not in one.missed)
         if blind:

@@ -53,7 +53,7 @@ def test_a_wrong_clock_a_wrong_address_a_second_network_and_a_dead_host_are_name
     assert re.search(r"clock differs by \+36\d\d s from that of http://10.*synchronise both by NTP", said["clock"])
     assert "no peer reaches this node at http://127.0.0.1:8999; set `advertise`" in said["address"]
     assert "join: two networks are named scale" in said["networks"]
-    assert "the connection ended before the answer was whole" in said["dead host"]
+    assert "the connection ended before the answer was complete" in said["dead host"]
 
 
 @pytest.mark.adapters

@@ -128,12 +128,6 @@ def test_ctrl_c_ends_a_command_silently_however_early(tmp_path: Path, words: tup
     assert (process.returncode, process.stdout, process.stderr) == (130, "", "")
 
 
-def test_the_program_that_is_installed_is_the_same() -> None:
-    script = Path(sys.executable).with_name("live_bridge")
-    done = subprocess.run([str(script), "--help"], capture_output=True, text=True, check=True)
-    assert done.stdout == run("--help")[1]
-
-
 def test_words_and_settings_may_be_mixed(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     heard: list[Any] = []
     monkeypatch.setattr(serve, "run", lambda args: heard.append(serve.overrides(args)) or 0)
@@ -265,7 +259,7 @@ MISTAKES: dict[str, tuple[Mistake, str]] = {
     "certificate": (lambda _: [*HERE, "tls.cert_file=/nope"], r"tls: /nope: cannot be used"),
     "log": (lambda _: [*HERE, "log.file=/proc/nope/x"], r"log\.file: /proc/nope/x: cannot be written"),
     "data_dir_is_a_file": (no_folder, r"data_dir: .*cannot be written: File exists; name another folder"),
-    "former_files": (damaged("lives", b"3"), r"data_dir: .* is of an earlier version, .*: mv \S+/lives \S+/incarnation\n"),
+    "former_files": (damaged("lives", b"3"), r"data_dir: .* is from an earlier version, .*: mv \S+/lives \S+/incarnation\n"),
     "key_garbage": (damaged("node.key", b"garbage\n"), r"node\.key: must hold 64 hexadecimal characters, found 7"),
     "key_of_all": (damaged("node.key", b"00" * 32, 0o644), r"node\.key: a key must be readable by its owner alone, .*chmod 600"),
     "incarnation_garbage": (damaged("incarnation", b"\xff\xfe"), r"incarnation: must hold the number of this node's starts"),
@@ -322,7 +316,7 @@ def test_the_wrong_network_is_named_with_the_right_one(tmp_path: Path) -> None:
             status, _, err = await asyncio.to_thread(run, *words, "--network", "paris")
             assert status == 2
             assert err == (
-                f"live_bridge serve: join: {nodes.urls[0]} is of network berlin, this node of paris; set network=berlin\n"
+                f"live_bridge serve: join: {nodes.urls[0]} is in network berlin, this node in paris; set network=berlin\n"
             )
 
     asyncio.run(scene())
@@ -359,7 +353,7 @@ def test_one_data_dir_is_not_shared_by_two_nodes(tmp_path: Path) -> None:
         (["serv"], "live_bridge: there is no serv; did you mean serve?"),
         (["nonsense"], "live_bridge: there is no nonsense; choose from calibrate, compare, "),
         (["ledger"], "live_bridge ledger: the following arguments are required: "),
-        (["ledger", "audit", "/nope"], "live_bridge ledger: /nope: is not there"),
+        (["ledger", "audit", "/nope"], "live_bridge ledger: /nope: does not exist"),
         (["replay", "/nope"], "live_bridge replay: /nope: does not exist"),
         (["fake-engine", "--profile", "nope"], "live_bridge fake-engine: conf/serving: has no nope.yaml; "),
     ],

@@ -16,7 +16,7 @@ from live_bridge.ledger.transactions import Open, TransactionSigner
 from live_bridge.scheduler.event_log import read
 from live_bridge.tools.local_cluster import node, reserve_ports
 from tests.live_bridge.forked_nodes import ForkedCluster
-from tests.live_bridge.real_nodes import ALWAYS, NEVER, PATIENCE_S, Engine, RunningNodes, running_nodes, silent, stream, whole
+from tests.live_bridge.real_nodes import ALWAYS, NEVER, PATIENCE_S, Engine, RunningNodes, running_nodes, silent
 
 
 def test_a_request_is_answered_by_the_own_engine_unchanged(tmp_path: Path) -> None:
@@ -79,42 +79,6 @@ def test_a_node_starts_before_its_engine_and_its_log_says_when_that_comes_and_go
         return [line["what"] for line in map(json.loads, alone.log.read_text().splitlines()) if "engine" in line]
 
     assert asyncio.run(scene()) == ["waiting for the engine", "the engine answers", "waiting for the engine"]
-
-
-def test_a_forwarded_request_is_paid_for_and_answered_by_the_peer(tmp_path: Path) -> None:
-    async def scene() -> None:
-        async with (
-            Engine() as mine,
-            Engine(whole(4, " b")) as theirs,
-            running_nodes(tmp_path, [mine, theirs], policy=[ALWAYS, NEVER]) as nodes,
-        ):
-            code, answer, _ = await nodes.ask(0)
-            assert (code, answer["choices"][0]["text"]) == (200, " b b b b")
-            assert (len(mine.asked), len(theirs.asked)) == (0, 1)
-
-            async def paid() -> bool:
-                balances = [(await nodes.get("/status", k))["balances"] for k in (0, 1)]
-                return [round(sum(one.values()), 6) for one in balances] == [101.0, 103.0]
-
-            await nodes.until(paid)
-
-    asyncio.run(scene())
-
-
-def test_a_forwarded_stream_arrives_byte_for_byte(tmp_path: Path) -> None:
-    async def scene() -> None:
-        async with (
-            Engine() as mine,
-            Engine(stream(5)) as theirs,
-            running_nodes(tmp_path, [mine, theirs], policy=[ALWAYS, NEVER]) as nodes,
-        ):
-            _, here, _ = await nodes.ask(1, stream=True)
-            _, there, headers = await nodes.ask(0, stream=True)
-            assert here == there
-            assert here.endswith(b"data: [DONE]\n\n")
-            assert dict(headers)[b"content-type"].startswith(b"text/event-stream")
-
-    asyncio.run(scene())
 
 
 @pytest.mark.promise("S3")

@@ -308,19 +308,19 @@ def exposition(engine: FakeEngine, model: str, *, is_awake: bool = True) -> byte
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--profile", required=True, help="what the engine costs: a name in conf/serving, or a YAML file")
+    parser.add_argument("--profile", required=True, help="serving profile: a name in conf/serving, or a YAML file")
     parser.add_argument(
         "--engine-model", type=int, choices=(1, 2), default=1, help="2 applies the corrections of the profile (default: 1)"
     )
-    parser.add_argument("--model", help="the name it serves (default: that of the profile)")
-    parser.add_argument("--host", default="127.0.0.1", help="address to listen at (default: %(default)s)")
-    parser.add_argument("--port", type=int, default=8000, help="0 = any that is free (default: %(default)s)")
+    parser.add_argument("--model", help="served model name (default: the profile's name)")
+    parser.add_argument("--host", default="127.0.0.1", help="address to listen on (default: %(default)s)")
+    parser.add_argument("--port", type=int, default=8000, help="0 = any free port (default: %(default)s)")
     parser.add_argument("--time-scale", type=float, default=1.0, help="market seconds per wall-clock second (default: %(default)s)")
-    parser.add_argument("--seed", type=int, default=0, help="of the lengths of answers (default: %(default)s)")
+    parser.add_argument("--seed", type=int, default=0, help="seed for output lengths (default: %(default)s)")
     parser.add_argument(
-        "--answer-tokens", type=float, default=256.0, help="mean length of answers that end by themselves (default: %(default)s)"
+        "--answer-tokens", type=float, default=256.0, help="mean output length before max_tokens applies (default: %(default)s)"
     )
-    parser.add_argument("--stream-interval", type=int, default=1, help="tokens in an event of a stream (default: %(default)s)")
+    parser.add_argument("--stream-interval", type=int, default=1, help="tokens per stream event (default: %(default)s)")
     parser.add_argument("--fail-rate", type=float, default=0.0, help="share of answers that end in an error (default: %(default)s)")
 
 

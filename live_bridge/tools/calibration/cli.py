@@ -156,24 +156,22 @@ def report_json(found: Calibration, source: str) -> dict[str, Any]:
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("url", help="of the engine")
     parser.add_argument("--engine", default="vllm", choices=ADAPTERS, help="its kind (default: %(default)s)")
-    parser.add_argument(
-        "--max-num-seqs", type=int, help="with which the engine was started (default: found out by asking for more)"
-    )
+    parser.add_argument("--max-num-seqs", type=int, help="as passed to the engine (default: measured)")
     parser.add_argument("--max-num-batched-tokens", type=int, default=2048, help="likewise (default: %(default)s)")
-    parser.add_argument("--kv-blocks", type=int, help="16-token KV blocks, for an engine that does not tell them")
-    parser.add_argument("--context", type=int, help="tokens of prompt and answer, for an engine that does not tell them")
-    parser.add_argument("--model", help="the name to ask for (default: the first that it serves)")
+    parser.add_argument("--kv-blocks", type=int, help="16-token KV blocks, for an engine that does not report them")
+    parser.add_argument("--context", type=int, help="tokens of prompt and answer, for an engine that does not report them")
+    parser.add_argument("--model", help="model to request (default: the first that it serves)")
     parser.add_argument("--key-file", type=Path, help="file with the engine's API key")
     parser.add_argument("--out", type=Path, default=Path("profile.yaml"), help="profile to write (default: %(default)s)")
     parser.add_argument("--report", type=Path, help="JSON report to write")
     parser.add_argument("--title", help="first line of the profile: which model on which hardware")
-    parser.add_argument("--quality", type=float, default=0.0, help="of the model's answers, for duels (default: %(default)s)")
+    parser.add_argument("--quality", type=float, default=0.0, help="answer quality, for duels (default: %(default)s)")
     parser.add_argument("--load", type=float, default=0.6, help="share of the capacity in the runs (default: %(default)s)")
-    parser.add_argument("--loaded-s", type=float, default=90.0, help="s of the run that is fitted (default: %(default)s)")
-    parser.add_argument("--held-out-s", type=float, default=60.0, help="s of the run that judges (default: %(default)s)")
+    parser.add_argument("--loaded-s", type=float, default=90.0, help="seconds of the fitted run (default: %(default)s)")
+    parser.add_argument("--held-out-s", type=float, default=60.0, help="seconds of the held-out run (default: %(default)s)")
     parser.add_argument("--mean-prompt", type=float, default=120.0, help="tokens (default: %(default)s)")
     parser.add_argument("--mean-output", type=float, default=80.0, help="tokens (default: %(default)s)")
-    parser.add_argument("--seed", type=int, default=0, help="of arrivals and lengths, not of the prompts (default: %(default)s)")
+    parser.add_argument("--seed", type=int, default=0, help="seed for arrivals and lengths, not prompts (default: %(default)s)")
 
 
 def run(args: argparse.Namespace) -> int:
@@ -191,7 +189,7 @@ def run(args: argparse.Namespace) -> int:
     if abs(found.drift) > DRIFT:
         sys.stderr.write(
             f"live_bridge calibrate: the decode step changed by {found.drift:+.0%} while it was measured, more than {DRIFT:.0%}; "
-            "repeat it on a host that does nothing else\n"
+            "repeat it on an otherwise idle host\n"
         )
         return 1
     return 0
@@ -212,11 +210,11 @@ async def _run(args: argparse.Namespace) -> tuple[Calibration, str]:
         probe.model = probe.model or served
         context, kv_blocks = args.context or max_context, args.kv_blocks
         if context is None:
-            raise ProbeError(f"{args.url}/v1/models: does not tell max_model_len; give --context")
+            raise ProbeError(f"{args.url}/v1/models: does not report max_model_len; give --context")
         if kv_blocks is None:
             kv_blocks = (await probe.load()).kv_blocks
         if kv_blocks is None:
-            raise ProbeError(f"{args.url}: does not tell the size of its KV cache; give --kv-blocks, as the engine's log says it")
+            raise ProbeError(f"{args.url}: does not report the size of its KV cache; give --kv-blocks from the engine's log")
         max_num_seqs = args.max_num_seqs or await probe.places()
         limits = Limits(kv_blocks, max_num_seqs, args.max_num_batched_tokens, context)
         plan = Plan(args.load, args.loaded_s, args.held_out_s, args.mean_prompt, args.mean_output, args.seed)

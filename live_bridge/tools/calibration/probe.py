@@ -150,7 +150,7 @@ class HttpProbe:
         try:
             return self._adapter.version(json.loads(await self._get(self._adapter.version_path)))
         except (ProbeError, ValueError):
-            return "an engine that does not tell its version"
+            return "an engine that does not report its version"
 
     async def _get(self, path: str) -> str:
         url = f"{self._url}{path}"
@@ -164,7 +164,7 @@ class HttpProbe:
 
 
 def tokens_in(event: bytes, before: int) -> int:
-    """Return the number of tokens in an event of a stream: the increase of its usage since `before`, or one."""
+    """Return the number of tokens per stream event: the increase of its usage since `before`, or one."""
     if not event.startswith(b"data: {"):
         return 0
     content = orjson.loads(event[len(b"data: ") :])

@@ -200,7 +200,7 @@ def test_the_words_of_vllm() -> None:
             "8",
         ),
     ]
-    with pytest.raises(LaunchError, match=r"engine.python: .*pythonx is not there; `make vllm`"):
+    with pytest.raises(LaunchError, match=r"engine.python: .*pythonx does not exist; `make vllm`"):
         command("/nowhere/pythonx", "m", "http://127.0.0.1:8123", [])
     for url in ("https://127.0.0.1:1", "127.0.0.1:80", "http://127.0.0.1:1/v1"):
         with pytest.raises(LaunchError, match="must be http://HOST:PORT"):

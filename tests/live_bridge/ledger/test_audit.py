@@ -139,7 +139,7 @@ def test_an_operator_cannot_write_a_transaction_for_another() -> None:
     forged = thief.write(Pay(thief.identity.id[::-1], MICRO))
     transaction = orjson.loads(encode(forged)) | {"public": person(0).public.hex()}
     height, text = first_bad(resealed(journal, PAID, body=orjson.dumps(transaction)))
-    assert height == PAID and "its transaction is invalid" in text and "sign it anew" in text
+    assert height == PAID and "its transaction is invalid" in text and "sign it again" in text
 
 
 def test_an_operator_cannot_let_a_transaction_happen_twice_or_leave_one_out_or_swap_two() -> None:
@@ -158,7 +158,7 @@ def test_an_operator_cannot_let_a_transaction_happen_twice_or_leave_one_out_or_s
 def test_time_cannot_run_back_and_a_hold_cannot_be_kept_beyond_its_time() -> None:
     journal = journal_of()
     height, text = first_bad(resealed(journal, len(journal) - 1, at_us=1))
-    assert height == len(journal) - 1 and "time runs back" in text
+    assert height == len(journal) - 1 and "time goes backwards" in text
     (expiry,) = [entry.place for entry in journal if entry.account == "" and entry.place > 0]
     kept = [entry._replace(place=at) for at, entry in enumerate([*journal[:expiry], *journal[expiry + 1 :]])]
     height, text = first_bad(resealed(kept, expiry))
@@ -242,7 +242,7 @@ def test_the_command_reads_a_server_too(postgres: str, capsys) -> None:
     assert "5 accounts, 510.000000 credits" in capsys.readouterr().out
 
 
-@pytest.mark.parametrize(("where", "text"), [("nowhere.sqlite", "is not there"), ("http://127.0.0.1:1", "127.0.0.1:1")])
+@pytest.mark.parametrize(("where", "text"), [("nowhere.sqlite", "does not exist"), ("http://127.0.0.1:1", "127.0.0.1:1")])
 def test_the_command_names_what_cannot_be_read(where: str, text: str, capsys) -> None:
     assert command(["ledger", "audit", where]) == 2
     assert text in capsys.readouterr().err

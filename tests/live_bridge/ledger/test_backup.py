@@ -48,7 +48,7 @@ async def test_a_copy_under_load_has_all_that_was_confirmed_before(tmp_path: Pat
     await asyncio.gather(*load)
     await ledger.close()
     assert await asyncio.to_thread(command, words) == 2, "a backup is never overwritten"
-    assert "is there already" in capsys.readouterr().err
+    assert "already exists" in capsys.readouterr().err
     copy = await ledger_in(tmp_path / "copy")
     assert copy.identity.id == ledger.identity.id
     assert (await audit_store(copy.store)).entries >= 3 + before

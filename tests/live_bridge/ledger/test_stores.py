@@ -367,7 +367,7 @@ def test_what_is_no_ledger_is_named(tmp_path: Path) -> None:
     (tmp_path / "text").write_text("not a database, but long enough to be looked at as one" * 100)
     with pytest.raises(StoreError, match="cannot be used as a ledger"):
         SqliteStore(tmp_path / "text")
-    with pytest.raises(StoreError, match="is not there"):
+    with pytest.raises(StoreError, match="does not exist"):
         SqliteStore(tmp_path / "nowhere", make=False)
     db = sqlite3.connect(tmp_path / "other")
     db.execute("CREATE TABLE songs (name TEXT)")

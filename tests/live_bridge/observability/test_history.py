@@ -175,12 +175,12 @@ def test_there_are_words_for_every_level_of_every_action():
 @pytest.mark.parametrize(
     ("head", "level", "short", "words_of"),
     [
-        ("accept", 0, "none", "Takes no work"),
-        ("accept", 1, "priority", "Takes peers' priority work, and offers them its own of other tiers"),
+        ("accept", 0, "none", "no work"),
+        ("accept", 1, "priority", "priority work"),
         ("accept", 4, "all", "any work"),
-        ("forward", 0, "never", "Keeps all own work"),
+        ("forward", 0, "never", "Keeps all"),
         ("forward", 2, "> 70%", "more than 70%"),
-        ("forward", 4, "always", "all own work to peers"),
+        ("forward", 4, "always", "Offers all"),
         ("commit", 3, "70%", "less than 70% of its engine's places"),
     ],
 )

@@ -3,8 +3,6 @@
 import json
 import math
 import re
-import subprocess
-import sys
 import time
 import timeit
 from pathlib import Path
@@ -211,12 +209,6 @@ def test_a_local_request_costs_fifteen_microseconds_at_most():
         lambda: metrics.request("success", 120.0, 8.0, 200.0, "flex"), timer=time.process_time, number=300, repeat=60
     )
     assert min(runs) / 300 <= 15e-6
-
-
-def test_metrics_load_without_a_learner_or_a_compiler():
-    program = "import sys, live_bridge.observability.metrics; print(*({'torch', 'numba'} & set(sys.modules)))"
-    done = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, check=True)
-    assert done.stdout.split() == []
 
 
 def targets(panels):

@@ -296,7 +296,7 @@ def test_a_decision_is_reported_in_words_with_what_was_seen(browser):
         await page.js("document.querySelector('.link').click()")
         assert "requests waiting here, own queue and engine" in await page.js(text_of(".seen dt"))
         await page.js("document.querySelector('.strip button').click()")
-        assert (await page.js(text_of(".says .long")))[0] == "Takes no work of peers."
+        assert (await page.js(text_of(".says .long")))[0] == "Accepts no work from peers."
         assert await page.js("document.querySelector('#decided').textContent") == "9 s ago, by ppo_x"
 
     look(browser, scene, small(decisions=decisions))
@@ -387,7 +387,7 @@ def test_an_empty_market_says_so_and_how_to_begin(browser):
 
     async def scene(page, feed, address):
         veil = await page.js("document.querySelector('#veil').innerText")
-        assert "This node is alone, and no request has come yet." in veil
+        assert "This node is alone, and no request has arrived yet." in veil
         assert "live_bridge serve --join http://10.0.0.2:9000" in veil
         assert f"curl {address}v1/completions" in veil
         body = await page.js("document.body.innerText")
@@ -408,7 +408,7 @@ def test_an_empty_market_says_so_and_how_to_begin(browser):
 
 def test_before_the_first_snapshot_the_page_says_that_it_waits(browser):
     async def scene(page, feed, address):
-        await page.until("document.querySelector('#news').textContent.includes('waiting for the first news')")
+        await page.until("document.querySelector('#news').textContent.includes('waiting for the first update')")
         assert await page.js("document.querySelectorAll('.node, .tile').length") == 0
         feed.publish(small())
         await page.until("document.querySelector('#news').dataset.state === 'live'")

@@ -464,7 +464,7 @@ async def test_what_answers_otherwise_is_no_node(answer: bytes) -> None:
 
 
 async def test_a_node_of_another_network_is_named_with_the_way_out() -> None:
-    with pytest.raises(UserError, match="is of network test, this node of paris; set network=test"):
+    with pytest.raises(UserError, match="is in network test, this node in paris; set network=test"):
         await greeted(orjson.dumps(GOOD), lambda url, client, guard: fetch_peer_info(client, guard, url, "paris"))
 
 

@@ -24,7 +24,7 @@ async def answer(nodes: RunningNodes, at: int, seed: int) -> bytes:
     """Ask node `at` for the stream of `seed`; all its bytes."""
     body = json.dumps({"prompt": str(seed), "stream": True, "max_tokens": 8}).encode()
     with await nodes.client.request("POST", nodes.urls[at] + "/v1/completions", [], body, first_byte_timeout_s=PATIENCE_S) as reply:
-        assert reply.status == 200
+        assert reply.status == 200 and reply.header(b"content-type").startswith(b"text/event-stream")
         return await reply.body(1 << 24)
 
 

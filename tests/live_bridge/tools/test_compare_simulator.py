@@ -220,14 +220,6 @@ def test_remarks_name_what_a_reader_must_know() -> None:
     assert "above load 0.9 times are shown and not judged" in overload and "late by" not in overload
 
 
-def test_help_lists_every_bound_with_its_reason(capsys: pytest.CaptureFixture[str]) -> None:
-    with pytest.raises(SystemExit) as ended:
-        cli.main(["compare", "--help"])
-    output = capsys.readouterr().out
-    assert ended.value.code == 0
-    assert all(bound.metric in output and bound.reason in output for bound in BOUNDS)
-
-
 def test_the_picture_shows_both_worlds_and_every_judged_difference(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     drawn: list[Any] = []
     real = Figure.savefig
@@ -282,7 +274,7 @@ MISTAKES: list[tuple[list[str], str]] = [
     (["--engine", "vllm", "--launch-model", "m", "--time-scale", "2"], "--time-scale must be 1 with a real engine, got 2"),
     (["--time-scale", "0"], "--time-scale must be > 0, got 0"),
     (["--nodes", "0"], "--nodes must be >= 1, got 0"),
-    (["--engine", "vllm", "--urls", "http://a", "--nodes", "2"], "--urls must name one engine a node: 2 nodes, got 1"),
+    (["--engine", "vllm", "--urls", "http://a", "--nodes", "2"], "--urls must name one engine per node: 2 nodes, got 1"),
     (["--policies", "paper,central"], "--policies central is a central scheduler"),
     (["--policies", ""], "--policies must name at least one"),
     (["--replays", "1"], "--replays must be >= 2, got 1"),

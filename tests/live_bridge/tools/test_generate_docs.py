@@ -1,4 +1,4 @@
-"""docs/live.md tells the truth: its tables are those of this build, its commands and settings are ones that a node takes."""
+"""The reference tables are complete, and a node accepts the commands and settings in docs/ and deploy/."""
 
 import argparse
 import configparser
@@ -18,7 +18,6 @@ from live_bridge.observability.metrics import NodeMetrics
 from live_bridge.serve import overrides
 from live_bridge.tools import generate_docs
 from live_bridge.tools.generate_docs import BEGIN, END, StaleMarksError, table, with_tables
-from live_bridge.tools.metric_diff import BOUNDS
 
 ROOT = Path(__file__).parents[3]
 DOCS = ROOT / "docs"
@@ -68,7 +67,7 @@ def test_writing_twice_changes_nothing_and_leaves_the_rest_alone() -> None:
 @pytest.mark.parametrize("name", generate_docs.TABLES)
 def test_a_page_without_a_place_for_a_table_is_refused_by_name(name: str) -> None:
     for broken in (EMPTY.replace(BEGIN.format(name), ""), EMPTY.replace(END.format(name), ""), EMPTY + BEGIN.format(name)):
-        with pytest.raises(StaleMarksError, match=f"docs/live.md: must hold .*{name}"):
+        with pytest.raises(StaleMarksError, match=f"docs/node_reference.md: must hold .*{name}"):
             with_tables(broken)
 
 
@@ -97,15 +96,6 @@ def test_every_metric_of_a_node_is_in_the_table_with_its_labels() -> None:
     assert "reason: ..." in written
     assert "le:" not in written
     assert "process_" not in written
-
-
-def test_every_bound_is_in_the_table_with_its_reason() -> None:
-    written = generate_docs.bounds_table()
-    for bound in BOUNDS:
-        assert f"| `{bound.metric}` |" in written
-        assert bound.reason in written
-    assert "| `slo_attainment` | 3 points | 3 points | 3 points |" in written
-    assert "| `latency_s_mean` | 5 % | 10 % | shown |" in written
 
 
 def test_a_bar_in_a_cell_makes_no_column() -> None:

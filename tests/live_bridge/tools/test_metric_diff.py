@@ -160,7 +160,7 @@ def test_executors_are_compared() -> None:
 
 @pytest.mark.parametrize(("replays", "live"), [(1, 1), (0, 1), (5, 0)])
 def test_one_play_cannot_tell_noise_from_error(replays: int, live: int) -> None:
-    with pytest.raises(ValueError, match=f"x: needs 2 or more replays and a live play to compare, got {replays} and {live}"):
+    with pytest.raises(ValueError, match=f"x: needs 2 or more replays and a live run to compare, got {replays} and {live}"):
         compared([result(DEMAND)] * live, replays=replays)
 
 

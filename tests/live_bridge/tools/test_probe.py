@@ -122,7 +122,7 @@ async def test_an_engine_tells_its_model_its_load_and_its_version() -> None:
         probe = HttpProbe(client, url + "/", "m", Clock(), [])
         assert await probe.served_model() == ("m", 16 * PROFILE.kv_blocks)
         assert (await probe.load()).kv_blocks == PROFILE.kv_blocks
-        assert await probe.version() == "an engine that does not tell its version"
+        assert await probe.version() == "an engine that does not report its version"
 
 
 @pytest.mark.parametrize("places", [5, 24])

@@ -49,7 +49,7 @@ def market(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
 def test_a_client_chats_through_nodes(market: tuple[str, RunningNodes], client: str, nodes: int) -> None:
     command = COMMANDS[client]
     if shutil.which(command[0]) is None:
-        pytest.skip(f"{command[0]} is not there; " + ("install a JDK" if client == "java" else "`make clients` makes it"))
+        pytest.skip(f"{command[0]} does not exist; " + ("install a JDK" if client == "java" else "`make clients` makes it"))
     model, network = market
     words = [*command, network.urls[-nodes], model]
     process = subprocess.run(words, capture_output=True, text=True, timeout=2 * PATIENCE_S, check=False)

@@ -190,7 +190,7 @@ def test_a_stored_response_is_read_and_continued_at_the_node_that_was_asked(vllm
 @pytest.mark.parametrize("client", ["openai-chat", "anthropic", "openai-agents"])
 def test_a_client_gets_the_same_text_each_way(vllm: list[str], client: str) -> None:
     if not CLIENTS.exists():
-        pytest.skip(f"{CLIENTS} is not there; `make clients` makes it")
+        pytest.skip(f"{CLIENTS} does not exist; `make clients` makes it")
     words = [CLIENTS, FOLDER / "chat.py", client, ",".join(vllm), "m"]
     lines = subprocess.run(words, stdout=subprocess.PIPE, text=True, timeout=4 * PATIENCE_S, check=True).stdout.splitlines()
     assert len(lines) >= 6 and lines == lines[: len(lines) // 3] * 3
