@@ -83,7 +83,7 @@ async def test_a_plain_copy_of_a_file_in_use_is_no_ledger(tmp_path: Path, capsys
 async def test_a_folder_that_had_a_ledger_gets_no_other(tmp_path: Path) -> None:
     await (await ledger_in(tmp_path)).close()
     (tmp_path / FILE).rename(tmp_path / "elsewhere")
-    with pytest.raises(StoreError, match="whose entries are gone"):
+    with pytest.raises(StoreError, match="has no entries"):
         await ledger_in(tmp_path)
     (tmp_path / "elsewhere").replace(tmp_path / FILE)
     (tmp_path / KEY).rename(tmp_path / "key")
