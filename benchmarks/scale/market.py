@@ -26,7 +26,7 @@ from live_bridge.tools.local_cluster import NodeProcess, tail
 from live_bridge.tools.scenario import Episode
 from wwwserve.conf import read_yaml
 
-POLICY = "ppo_wwwserve"
+POLICY = "ppo_general"
 NETWORK = "scale"
 CLOCK_LEADS_S = (0, 12, 0, -12)
 """Of the hosts in turn. Signatures last 30 s."""
