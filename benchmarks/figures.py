@@ -15,7 +15,7 @@ from benchmarks.live.summary import LEARNED, OVERALL
 from benchmarks.scale import report as scale
 from wwwserve.agents.benchmark.reports import REPORTS
 from wwwserve.agents.evaluation.metrics import TIME_BINS
-from wwwserve.agents.evaluation.plots import BLUE, GREEN, INK, ORANGE, RED, STYLES, draw_figure
+from wwwserve.agents.evaluation.plots import BLUE, GREEN, INK, ORANGE, PURPLE, RED, STYLES, draw_figure
 from wwwserve.market.action import ACCEPT_LEVELS, COMMIT_LEVELS, FORWARD_LEVELS, LEVELS, NO_LIMIT
 
 SHADES = (BLUE, GREEN, ORANGE, RED)
@@ -25,7 +25,7 @@ POPULATIONS = {count: f"providers-{count}" for count in (3, 8, 32, 128)}
 
 def style(name: str) -> dict[str, Any]:
     """The line style of an entrant, the same in all figures."""
-    return LEARNED_STYLE if name in (published.LEARNED, LEARNED) else STYLES.get(name, {"color": GREEN}) | {"linewidth": 1.6}
+    return LEARNED_STYLE if name in (published.LEARNED, LEARNED) else STYLES.get(name, {"color": PURPLE}) | {"linewidth": 1.6}
 
 
 def settings(figure: Figure) -> None:

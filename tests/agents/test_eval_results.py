@@ -71,9 +71,7 @@ def test_the_table_fits_eighty_columns_and_breaks_no_name_or_number(evaluation: 
     console.print(ResultsTable(evaluation))
     text = console.export_text()
     assert "…" not in text
-    assert all(metric in text for metric in (*SHOWN[:-1], *NAMES)) and SHOWN[-1] not in text, (
-        "the ends of its scale have not played"
-    )
+    assert all(metric in text for metric in (*SHOWN, *NAMES)) and "score" not in text
     low, high = (f"{value:.3f}" for value in (evaluation.estimate("random", "slo_attainment") or (0, 0, 0))[1:])
     assert f"{low}..{high}" in text
     assert "random against paper, seed by seed" in text

@@ -1,6 +1,5 @@
 """What training adds in a market with quotes: a cloned start, a mixture of scenarios, a learned quote function."""
 
-import numpy as np
 import torch
 
 from wwwserve.agents.policies.policy import load
@@ -36,9 +35,11 @@ def test_a_clone_follows_the_better_teacher_in_each_scenario_of_a_mixture():
     torch.manual_seed(0)
     actor = torch.nn.Linear(OBSERVATION_SIZE, MASK_SIZE)
     assert imitate(Imitation(("local_only", "specialist"), 1, 300, 0.1), actor, mixture.batches, 0) == ["specialist"] * 2
-    mixture.reset(0)
-    for _ in range(5):
-        mixture.step(np.zeros((1, 6 + 8, 3), int))
+    mixture.reset(1)
+    teacher = load("specialist")
+    teacher.adapt(mixture.terms)
+    for _ in range(30):
+        mixture.step(teacher.policy.act(mixture.observations[0], mixture.masks[0])[None])
     seen = mixture.observations[0, [0, 6]]
     assert seen[:, AT.online].all()
     assert actor(torch.from_numpy(seen)).reshape(2, 3, -1).argmax(2).tolist() == [[2, 1, 4], [3, 1, 4]]
