@@ -161,6 +161,8 @@ def is_negligible(world: Tables, origin: int, request: Request, now: float) -> b
         return False
     if request.ttft_slo_s + request.tpot_slo_s > 0.0 and _miss_chance(request, first_s, done_s, now) > _TOLERATED:
         return False
+    if world.engine[origin].observed == 1:  # a real engine does not show prefills under way: assume one per running request
+        done_s += world.engine[origin].running * world.profile[origin].token_s * request.prompt_tokens
     if done_s < _NEGLIGIBLE_S:
         return True
     alone_s: float = provider.forecast_alone(world.profile[origin], request.prompt_tokens, request.forecast_tokens)

@@ -42,6 +42,12 @@ def test_an_idle_node_asks_nobody():
     assert scheduler(terms=TERMS).handle(on.RequestArrived("r", PATIENT, 100, 100), 0.0) == [on.RunLocally("r")]
 
 
+def test_a_node_asks_where_prefills_would_stall_each_other():
+    node = scheduler(terms=TERMS)
+    first, second = (node.handle(on.RequestArrived(name, PATIENT, 2000, 10), 0.0)[0] for name in "ab")
+    assert (type(first), type(second)) == (on.RunLocally, on.AskQuotes)
+
+
 def test_offers_follow_the_quotes_and_skip_peers_that_cost_more_than_the_origin():
     node = scheduler(terms=TERMS, policy=ALWAYS)
     assert offered(node, "r", {"ann": 0.002, "ben": 0.001, "cas": 50.0}) == "ben"

@@ -356,7 +356,12 @@ def test_a_peer_that_accepts_work_and_then_refuses_it_costs_no_user_an_answer(tm
             Engine() as mine,
             Engine() as theirs,
             running_nodes(
-                tmp_path, [mine, theirs], policy=[ALWAYS, NEVER], program="tests.live_bridge.cheating_node", **steady()
+                tmp_path,
+                [mine, theirs],
+                policy=[ALWAYS, NEVER],
+                program="tests.live_bridge.cheating_node",
+                peers={"allowed_fields": ["cheat"]},
+                **steady(),
             ) as nodes,
         ):
             assert [(await nodes.ask(cheat="refuses"))[0] for _ in range(requests)] == [200] * requests

@@ -219,7 +219,12 @@ def test_an_executor_is_paid_for_what_it_has_delivered_whatever_it_claims(tmp_pa
             Engine() as mine,
             Engine() as theirs,
             running_nodes(
-                tmp_path, [mine, theirs], policy=[ALWAYS, NEVER], program="tests.live_bridge.cheating_node", **steady()
+                tmp_path,
+                [mine, theirs],
+                policy=[ALWAYS, NEVER],
+                program="tests.live_bridge.cheating_node",
+                peers={"allowed_fields": ["cheat"]},
+                **steady(),
             ) as nodes,
         ):
             for count, (name, outcome) in enumerate(OUTCOMES.items(), 1):
