@@ -13,7 +13,7 @@ from matplotlib.ticker import EngFormatter, MaxNLocator, PercentFormatter
 from wwwserve.agents.benchmark.scores import TaskResult
 from wwwserve.agents.evaluation.plots import BLUE, GREEN, INK, ORANGE, PURPLE, RED
 from wwwserve.agents.evaluation.results import SCALE
-from wwwserve.agents.evaluation.statistics import Estimate, cell, on_scale
+from wwwserve.agents.evaluation.statistics import Estimate, cell, estimate, mean, on_scale
 
 Results = Mapping[str, TaskResult]
 COLOURS = (RED, BLUE, GREEN, ORANGE, PURPLE)
@@ -81,15 +81,15 @@ def _band(axes: Axes, x: Sequence[float], estimates: Sequence[Estimate | None], 
 
 
 def trainings(results: Results) -> str:
-    """Time and score of every single training."""
+    """Time and gain over the rule of every single training."""
     rows = []
     for result in results.values():
         for name in result.learners:
             for entry in result.entries[name]:
                 steps, minutes = entry["agent_steps"][-1], entry["minutes"][-1]
-                score = cell(result.score(np.array([entry["welfare"]])), ".2f")
-                rows.append([f"`{name}`", str(entry["seed"]), f"{steps / 1e6:.1f}", f"{minutes:.1f}", score])
-    return markdown(["learner", "seed", "million agent-steps", "minutes", "score"], rows)
+                gain = cell(estimate(np.array(entry["welfare"]) - result.column(RULE)[0], mean), "+.0f")
+                rows.append([f"`{name}`", str(entry["seed"]), f"{steps / 1e6:.1f}", f"{minutes:.1f}", gain])
+    return markdown(["learner", "seed", "million agent-steps", "minutes", f"mean welfare minus that of `{RULE}`"], rows)
 
 
 def welfare_over_minutes(results: Results, figure: Figure) -> None:
