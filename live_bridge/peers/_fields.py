@@ -21,7 +21,7 @@ _PLAIN = frozenset(
     reasoning reasoning_effort include_reasoning thinking thinking_token_budget context_management
     add_generation_prompt continue_final_message add_special_tokens skip_special_tokens spaces_between_special_tokens
     include_stop_str_in_output truncation truncation_side truncate_prompt_tokens return_token_ids return_tokens_as_token_ids
-    user metadata store safety_identifier prompt_cache_key prompt_cache_retention cache_salt cache_control
+    user metadata store safety_identifier prompt_cache_key prompt_cache_retention cache_salt cache_control cache_prompt
     dimensions encoding_format embed_dtype endianness use_activation
     """.split()  # noqa: SIM905 - grouped by purpose
 )
