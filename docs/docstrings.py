@@ -1,4 +1,4 @@
-"""Shows this project's docstrings in the API reference (docs/api.md): lines of `name  meaning` become a list."""
+"""Renders docstrings for docs/api.md: lines of `name  meaning` become a list, and paths of pages become links."""
 
 import re
 from typing import Any
@@ -6,6 +6,7 @@ from typing import Any
 from griffe import Extension, Object
 
 ENTRY = re.compile(r"^(\w[\w, ]*?) {2,}(?=\S)", re.MULTILINE)
+PAGE = re.compile(r"\bdocs/(\w+\.md)")
 
 
 class EntriesToList(Extension):
@@ -14,5 +15,5 @@ class EntriesToList(Extension):
     def on_object(self, *, obj: Object, **_: Any) -> None:
         """Turn the paragraphs that describe arguments, results and errors into lists."""
         if obj.docstring:
-            paragraphs = obj.docstring.value.split("\n\n")
+            paragraphs = PAGE.sub(r"[\g<0>](\1)", obj.docstring.value).split("\n\n")
             obj.docstring.value = "\n\n".join(ENTRY.sub(r"- `\1`: ", text) if ENTRY.match(text) else text for text in paragraphs)
