@@ -1,5 +1,5 @@
-# A node of the market, without torch and numba: docker build -f deploy/Dockerfile -t wwwserve-node .
-# The engine is not in here: it runs beside the node (deploy/docker-compose.yaml).
+# Image of a node, without torch or numba: docker build -f deploy/Dockerfile -t wwwserve-node .
+# The engine runs in a separate container (deploy/docker-compose.yaml).
 FROM python:3.12-slim
 
 RUN useradd --create-home --home-dir /var/lib/wwwserve wwwserve \
@@ -13,7 +13,7 @@ USER wwwserve
 VOLUME /var/lib/wwwserve/node
 EXPOSE 9000
 
-# ready means: it takes requests and its engine answers
+# healthy while the node accepts requests and its engine responds
 HEALTHCHECK --interval=5s --timeout=3s --start-period=60s --retries=3 \
     CMD ["python", "-c", "from urllib.request import urlopen; urlopen('http://127.0.0.1:9000/ready', timeout=2)"]
 

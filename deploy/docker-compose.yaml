@@ -1,6 +1,6 @@
 # Two nodes with fake engines, which need no GPU:  docker compose -f deploy/docker-compose.yaml up --build
-# A third one with vLLM on a GPU of this machine:      docker compose -f deploy/docker-compose.yaml --profile gpu up --build
-# Users ask http://127.0.0.1:9000/v1; the live page is http://127.0.0.1:9000/
+# Add a third with vLLM on a local GPU:            docker compose -f deploy/docker-compose.yaml --profile gpu up --build
+# The API is at http://127.0.0.1:9000/v1, and the dashboard at http://127.0.0.1:9000/
 name: wwwserve
 
 x-node: &node
@@ -8,12 +8,12 @@ x-node: &node
     context: ..
     dockerfile: deploy/Dockerfile
   image: wwwserve-node
-  restart: unless-stopped # also after a reboot, where node-b may start first and try again until node-a is there
-  stop_grace_period: 45s # limits.shutdown_grace_s, and some time to pay what is owed
+  restart: unless-stopped # after a reboot, node-b may start first; it retries until node-a is up
+  stop_grace_period: 45s # limits.shutdown_grace_s, plus time to settle payments
   networks: [market]
 
 services:
-  node-a: # founds the network and keeps its ledger
+  node-a: # creates the network and runs its ledger
     <<: *node
     command:
       - serve
@@ -65,7 +65,7 @@ services:
     image: vllm/vllm-openai:${VLLM_TAG:-latest}
     profiles: [gpu]
     restart: unless-stopped
-    # by the name that the fake engines have: any node may execute any request
+    # use the fake engines' model name, so that any node can execute any request
     command: ["--model", "${MODEL:-Qwen/Qwen3-8B}", "--served-model-name", "l4_qwen3_8b"]
     ipc: host # vLLM's processes share memory
     volumes: ["models:/root/.cache/huggingface"]
@@ -79,7 +79,7 @@ services:
       test: ["CMD", "python3", "-c", "from urllib.request import urlopen; urlopen('http://127.0.0.1:8000/health', timeout=2)"]
       interval: 10s
       timeout: 5s
-      start_period: 15m # it loads a model
+      start_period: 15m # time to load the model
       retries: 3
 
 networks:

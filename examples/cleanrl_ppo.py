@@ -1,7 +1,7 @@
 """PPO in one file, in the style of CleanRL, on the plain PettingZoo API: all providers share one network.
 
-python examples/cleanrl_ppo.py                    learns for 3 minutes, then writes agent.pt and curve.png to runs/cleanrl_ppo
-wwwserve evaluate "policies=[examples.cleanrl_ppo:Learned,specialist,random]"    compares what it has learned
+python examples/cleanrl_ppo.py                    trains for 3 minutes, then writes agent.pt and curve.png to runs/cleanrl_ppo
+wwwserve evaluate "policies=[examples.cleanrl_ppo:Learned,specialist,random]"    evaluates the trained policy
 """
 
 import argparse
