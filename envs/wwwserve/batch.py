@@ -26,6 +26,7 @@ from wwwserve.market.jit import COMPILED, copy_into, is_cached, to_array
 from wwwserve.market.jit import compiled as compile_rule
 from wwwserve.market.market_config import MICRO, MarketConfig, put
 from wwwserve.market.observation import OBSERVATION_SIZE
+from wwwserve.market.prefix_cache import _ENTRIES
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.protocol import SPARE
 from wwwserve.market.quote_function import QuoteError, QuoteFunction, checked_call, compile_function
@@ -123,6 +124,7 @@ class BatchedMarket:
             name: (sizes[name], table[sizes[name] - 1 - spare :: sizes[name]])
             for name, table, spare in (("requests", self.world.request, SPARE), ("duels", self.world.duel, 0))
         }
+        self._watches_caches = scenario.has_sessions
 
     def _warn_of_full_tables(self) -> None:
         for name, (size, last) in list(self._last_slots.items()):
@@ -134,6 +136,22 @@ class BatchedMarket:
                     RuntimeWarning,
                     stacklevel=3,
                 )
+
+    def _warn_of_full_caches(self) -> None:
+        """Warn once if a prefix cache has run out of entries before KV blocks."""
+
+        def column(table: Any, name: str) -> np.ndarray:
+            return np.asarray(table[name] if hasattr(table, "dtype") else [getattr(row, name) for row in table])
+
+        is_full = column(self.world.engine, "cache_entries") == _ENTRIES
+        if is_full.any() and (column(self.world.engine, "cache_blocks") < column(self.world.profile, "kv_blocks"))[is_full].any():
+            self._watches_caches = False
+            warnings.warn(
+                f"env={self.scenario.name}: a prefix cache holds its maximum of {_ENTRIES} sessions and evicts them before its KV "
+                "memory is full, so hit rates may be too low; use more providers, or fewer sessions",
+                RuntimeWarning,
+                stacklevel=3,
+            )
 
     def _make_arrays(self) -> None:
         everyone = self.networks * self.providers
@@ -233,6 +251,8 @@ class BatchedMarket:
             for done in [self._pool.submit(self._step_share, first, last, flat) for first, last in self._shares]:
                 done.result()
         self._warn_of_full_tables()
+        if self._watches_caches:
+            self._warn_of_full_caches()
         if self._has_user_quote and self._made_of["compiled"]:
             self._raise_quote_failure()
         if self.latency_weight:

@@ -1,13 +1,17 @@
 """Scenarios: the settings of conf/env files, with units, ranges and defaults."""
 
+import logging
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import Annotated, Literal
+
+import numpy as np
 
 from wwwserve.conf import suggest
 from wwwserve.envs import lengths, traces
 from wwwserve.market.action import TIER_NAMES
-from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s
+from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s, estimate_completion_after_s
 from wwwserve.market.market_config import Range
 from wwwserve.market.profile import EngineProfile
 
@@ -22,6 +26,8 @@ SEGMENTS = 24
 """Most segments of constant rate in a provider's schedule."""
 LEAST_BLOCKS = 8
 """Least KV blocks of an engine (market/profile.py)."""
+_TOLERATED_CUT = 0.05
+"""Share of a trace's prompt or output tokens that may be truncated without a warning."""
 
 
 def require(holds: bool, rule: str) -> None:
@@ -250,6 +256,36 @@ def _check_feasible(key: str, kind: WorkloadClass, step_s: float, max_context: i
         require(kind.max_tokens < got <= max_context, f"{key}.sessions.max_context {rule}; change it or the profiles")
 
 
+@lru_cache(maxsize=256)
+def _warn_once(text: str) -> None:
+    logging.getLogger(__name__).warning(text)
+
+
+def _truncate(key: str, kind: WorkloadClass, rows: np.ndarray, max_context: int) -> np.ndarray:
+    """Return the (requests, 2) prompt and output tokens of a trace as `draw_request` truncates them, and warn if much is lost."""
+    longest = max(min(kind.max_tokens, max_context // 2), 1)
+    limits, asked = (max_context - longest, longest), rows[:, 1:3]
+    played: np.ndarray = np.minimum(asked, limits)
+    remedies = {"prompt": "choose profiles with more KV cache", "output": f"raise {key}.max_tokens"}
+    for (name, remedy), limit, lost in zip(remedies.items(), limits, 1.0 - played.sum(axis=0) / asked.sum(axis=0), strict=True):
+        if lost > _TOLERATED_CUT:
+            _warn_once(
+                f"env.{key}: {name}s are truncated to {limit} tokens, which drops {lost:.0%} of those in the trace; {remedy}"
+            )
+    return played
+
+
+def _warn_of_objectives(key: str, kind: WorkloadClass, prompt: float, output: float, engines: list[EngineProfile]) -> None:
+    """Warn of an objective that a request of these median lengths misses even on the fastest engine."""
+    for name, objective_s, tokens in (("ttft_s", kind.ttft_s, 1.0), ("slo_s", kind.slo_s, min(output, kind.max_tokens))):
+        least_s = min(estimate_completion_after_s(engine, 0.0, 0, 0, 0, 0, 0, prompt, tokens) for engine in engines)
+        if objective_s is not None and objective_s < least_s:
+            _warn_once(
+                f"env.{key}.{name} is {objective_s:g}, but an uncached request of median length needs {least_s:.3g} s on the "
+                "fastest engine when idle; raise it, or choose faster profiles"
+            )
+
+
 def check(scenario: Scenario, profiles: Mapping[str, EngineProfile]) -> None:
     """Check a scenario against its horizon and against the profiles and traces that it names.
 
@@ -266,11 +302,20 @@ def check(scenario: Scenario, profiles: Mapping[str, EngineProfile]) -> None:
     for i, group in enumerate(scenario.providers):
         last_s = group.demand.schedule[-1][0] if group.demand.schedule else 0.0
         require(last_s <= horizon_s, f"providers.{i}.demand.schedule must end within horizon_s = {horizon_s:g}, got {last_s:g}")
+        dealt = None
         if group.demand.trace is not None:
             try:
-                traces._played(group.demand.trace, group.count, until_s, max_context if group.demand.sessions else None)
+                dealt = traces._played(group.demand.trace, group.count, until_s, max_context if group.demand.sessions else None)
             except ValueError as error:
                 raise ValueError(f"providers.{i}.demand.trace cannot be used: {error}") from None
+        for name in group.workloads:
+            key, kind = f"workloads.{name}", scenario.workloads[name]
+            if dealt:
+                prompt, output = np.median(_truncate(key, kind, np.concatenate(dealt), max_context), axis=0)
+            else:
+                shares, *quantiles = lengths.load(kind.lengths).T
+                prompt, output = (np.interp(0.5, shares, tokens) for tokens in quantiles)
+            _warn_of_objectives(key, kind, prompt, output, engines)
         owned = [profiles[name] for name in group.profiles]
         least = max(max(LEAST_BLOCKS / profile.kv_blocks, 1.0 / profile.max_num_seqs) for profile in owned)
         share = group.endowment.engine

@@ -60,7 +60,9 @@ def static_tables(
         numbered = _highest_session(trace_rows)
         for mine in _trace_rows(scenario, group):
             values |= {"trace_first": sum(map(len, trace_rows)), "trace_count": len(mine)}
-            _fill_spec(spec[len(trace_rows)], values, group.demand.schedule)
+            is_unscheduled = group.demand.trace and not (len(mine) and group.demand.schedule)  # without rows it has no demand
+            changes = {"segments": 0, "shift_s": 0.0} if is_unscheduled else {}
+            _fill_spec(spec[len(trace_rows)], values | changes, group.demand.schedule)
             trace_rows.append(np.add(mine, (0, 0, 0, numbered, 0)) if group.demand.sessions else np.pad(mine, ((0, 0), (0, 2))))
     tables = _length_tables([scenario.workloads[name].lengths for name in kinds])
     made = {

@@ -91,7 +91,7 @@ def _read_played(path: str, count: int, until_s: float, max_context: float | Non
         rows = _with_sessions(path, rows, until_s, max_context)
         if whose is None:
             return [rows[(rows[:, 3] % count == k) & (rows[:, 0] < until_s)] for k in range(count)]
-    # each provider keeps a row: one without rows would follow the schedule
+    # each provider keeps a row, even a late one: without rows it would skip random draws, and its episodes would change
     return [mine[: max(1, int(np.searchsorted(mine[:, 0], until_s)))].copy() for mine in _deal(path, count, rows, whose)]
 
 

@@ -9,13 +9,18 @@ import pytest
 from wwwserve.agents.evaluation import metrics
 from wwwserve.agents.evaluation.episodes import Settings, play_episodes
 from wwwserve.agents.policies.policy import load
-from wwwserve.conf import ConfigError
+from wwwserve.conf import ConfigError, names
 from wwwserve.conf.compose import configure
 from wwwserve.envs.config_files import Simulation, scenario, terms
-from wwwserve.envs.scenario import Demand
+from wwwserve.envs.scenario import Demand, _warn_once
 
 AGENTS = replace(scenario("coding-agents"), decision_interval_s=60.0)
 HEADER = "arrival_s,prompt_tokens,output_tokens,session"
+
+
+@pytest.fixture(autouse=True)
+def _forget_warnings():
+    _warn_once.cache_clear()
 
 
 def played(world, name):
@@ -72,6 +77,52 @@ def test_a_bad_turn_is_named_by_its_row(tmp_path, lines, text):
 def test_what_no_engine_can_serve_is_named_by_its_key(setting):
     with pytest.raises(ConfigError, match=f"workloads.agent.{setting.partition('=')[0]} must"):
         configure(Settings, ["env=coding-agents", f"env.workloads.agent.{setting}"], "evaluate")
+
+
+@pytest.mark.parametrize(("setting", "needed"), [("ttft_s=0.1", "0.62"), ("slo_s=1", "2.")])
+def test_an_objective_that_an_idle_engine_misses_is_named_by_its_key(caplog, setting, needed):
+    configure(Settings, ["env=coding-agents", f"env.workloads.agent.{setting}"], "evaluate")
+    [message] = caplog.messages
+    assert message.startswith(f"env.workloads.agent.{setting.replace('=', ' is ')},") and f"needs {needed}" in message
+
+
+@pytest.mark.parametrize(("row", "text"), [("0,10,16384,a", "8192 tokens, which drops 50%"), ("0,783616,1,a", "391808 tokens")])
+def test_a_trace_that_loses_many_tokens_warns(tmp_path, caplog, row, text):
+    (tmp_path / "t.csv").write_text(f"{HEADER}\n{row}")
+    group = replace(AGENTS.providers[0], count=1, demand=Demand("requests_per_s", trace=str(tmp_path / "t.csv")))
+    outcomes = played(replace(AGENTS, providers=[group]), "local_only")[0].outcomes()
+    assert int(text.split()[0]) in outcomes[["prompt_tokens", "output_tokens"]].item()
+    assert sum(text in message for message in caplog.messages) == 1
+
+
+def test_no_bundled_scenario_warns(caplog):
+    for name in names("env"):
+        Simulation(env=scenario(name), market=terms("quotes"))
+    assert not caplog.messages
+
+
+@pytest.mark.parametrize("changes", [{"sessions": True}, {"sessions": False}, {"schedule": [], "shift_s": 5.0}])
+def test_a_provider_without_rows_of_the_trace_has_no_demand(tmp_path, changes):
+    (tmp_path / "t.csv").write_text(f"{HEADER}\n0,100,5,a\n1,200,5,a")
+    group = replace(AGENTS.providers[0], demand=replace(AGENTS.providers[0].demand, trace=str(tmp_path / "t.csv"), **changes))
+    outcomes = played(replace(AGENTS, providers=[group]), "local_only")[0].outcomes()
+    assert sorted(outcomes["prompt_tokens"]) == [100, 200]
+
+
+@pytest.mark.parametrize("compiled", [True, False])
+def test_a_prefix_cache_that_runs_out_of_entries_before_memory_warns_once(tmp_path, compiled):
+    def run(prompt_tokens):
+        (tmp_path / "t.csv").write_text("\n".join([HEADER, *(f"{k / 10},{prompt_tokens},1,{k}" for k in range(600))]))
+        demand = Demand("requests_per_s", trace=str(tmp_path / "t.csv"), sessions=True)
+        world = replace(AGENTS, providers=[replace(AGENTS.providers[0], count=1, demand=demand)])
+        batch = Simulation(env=world, market=terms("quotes")).batch(compiled=compiled)
+        for _ in range(3):
+            batch.step(np.zeros((1, 1, 3), int))
+
+    run(1600)  # 250 of them fill the KV cache
+    with pytest.warns(RuntimeWarning, match="512 sessions") as warned:
+        run(160)
+    assert len(warned) == 1
 
 
 def test_routing_changes_the_hit_rate_but_not_the_demand():
