@@ -367,9 +367,7 @@ def mix_policies(default: LoadedPolicy, overrides: Mapping[int, LoadedPolicy], p
             raise PolicyError(f"{override.name}: provider must be in [0, {providers - 1}], got {provider}")
         scheduler = next((one.name for one in (override, default) if one.dispatch != "market"), None)
         if scheduler:
-            raise PolicyError(
-                f"{override.name} beside {default.name}: {scheduler} controls the whole market and cannot be combined"
-            )
+            raise PolicyError(f"{scheduler} controls the whole market and cannot be combined; compare it by wwwserve evaluate")
     if not overrides:
         return default
     return replace(default, policy=MixedPolicy(default, overrides, providers), overrides=dict(overrides))
