@@ -40,12 +40,16 @@ def _choose_mode(_new: object, wanted: str, environment: Mapping[str, str]) -> s
     raise ConfigError(f"conf/tracking/wandb.yaml: mode is {wanted}, and there is no API key; run `wandb login`")
 
 
+def _compiled(function: Callable[..., Any]) -> Any:
+    return resolve_name("wwwserve.market.jit:compiled")(function)
+
+
 FORMER: dict[str, dict[str, Any]] = {
     "wwwserve.agents.evaluation.evaluate": {"WEALTH_SAMPLES": "wwwserve.agents.evaluation.episodes:WEALTH_SAMPLES"},
     "wwwserve.agents.jobs": {"ROOT": "wwwserve.agents.policies.registry:ROOT"},
     "wwwserve.agents.training.mappo": {name: f"wwwserve.agents.training.levels:{name}" for name in ("HEADS", "IMPOSSIBLE")},
     "wwwserve.agents.training.tracking_wandb": {"has_key": _has_key, "choose_mode": _choose_mode},
-    "wwwserve.market.numba_pipeline": {name: f"wwwserve.market.jit:{name}" for name in ("OPTIONS", "compiled")},
+    "wwwserve.market.numba_pipeline": {"OPTIONS": "wwwserve.market.jit:OPTIONS", "compiled": _compiled},
 }
 """By module and name: a removed value or method, or "module:name" where it is today. For a function that still exists: an adapter,
 which takes that function and the former arguments."""
