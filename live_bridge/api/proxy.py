@@ -374,6 +374,7 @@ class EngineClient:
         except HttpError as error:
             job.failure = f"engine: {error}"
             return FAILED_BEFORE_OUTPUT
+        del body  # a copy, which limits.max_queue_mb does not count
         with reply:
             return await forward(reply, job, sink, now, usage)
 

@@ -65,6 +65,8 @@ _NO_LAST_USAGE = 3
 """The node has asked for the count at the end alone, and the client for none."""
 KEEP_BYTES = 4 << 20
 """Part of an answer that is kept for a judge."""
+_FAST_BYTES = 1 << 20
+"""Longest body for orjson, which reserves 12 times its size, and crashes the process if a memory limit refuses that."""
 
 
 class BadRequestError(ValueError):
@@ -116,12 +118,12 @@ def parse_request(request: Request, default_max_tokens: int, default_tier: int) 
 def read_object(body: bytes) -> dict[str, Any]:
     """Parse a JSON object as Python's engines do, which take NaN and half a surrogate pair, too; {} for anything else."""
     try:
-        found = orjson.loads(body)
-    except orjson.JSONDecodeError:
         try:
+            found = orjson.loads(body) if len(body) <= _FAST_BYTES else json.loads(body)
+        except orjson.JSONDecodeError:
             found = json.loads(body)
-        except (ValueError, RecursionError):
-            return {}
+    except (ValueError, RecursionError):
+        return {}
     return found if isinstance(found, dict) else {}
 
 
@@ -157,12 +159,12 @@ def with_fields(body: bytes, *fields: bytes) -> bytes:
 
     New names are appended, so that the client's bytes stay. Otherwise the object is written again: no name may occur twice.
     """
-    content, added = read_object(body), b",".join(fields)
-    if not content or not fields:
+    names, added = set(read_object(body)), b",".join(fields)
+    if not names or not fields:
         return body
     values = read_object(b"{%b}" % added)
-    if content.keys().isdisjoint(values) and json.detect_encoding(body) == "utf-8":
-        return b"%b,%b}" % (body.rpartition(b"}")[0], added)
+    if names.isdisjoint(values) and json.detect_encoding(body) == "utf-8":
+        return b"".join((memoryview(body)[: body.rindex(b"}")], b",", added, b"}"))
     try:
         return json.dumps(json.loads(body) | values, separators=(",", ":")).encode()  # orjson loses NaN and long integers
     except (ValueError, RecursionError):

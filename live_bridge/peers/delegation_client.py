@@ -212,6 +212,7 @@ class DelegationClient:
         try:
             async with asyncio.timeout(None) as self._away[job.id]:
                 reply = await self._peer_client.stream(peer, EXECUTE, encode_work(job, held, body), *self._limits)
+                del body  # a copy, which limits.max_queue_mb does not count
                 with reply:
                     outcome = await response.run(reply)
         except TimeoutError:

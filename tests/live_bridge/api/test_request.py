@@ -2,6 +2,8 @@
 
 import asyncio
 import json
+import subprocess
+import sys
 import time
 from typing import Any
 from unittest.mock import AsyncMock, Mock
@@ -324,3 +326,15 @@ def test_an_engine_gets_json_and_no_headers_of_one_hop() -> None:
     assert passed_in([]) == [(b"content-type", b"application/json")]
     answered = [(b"connection", b"x-one"), (b"x-one", b"1"), (b"access-control-allow-origin", b"*"), (b"x-two", b"2")]
     assert passed_out(answered) == [(b"x-two", b"2")]
+
+
+def test_a_large_body_is_parsed_under_a_memory_limit() -> None:
+    program = """
+import re, resource
+from live_bridge.api.request import with_fields
+body = b'{"prompt":"%b"}' % (b"a" * (32 << 20))
+used = int(re.search(r"VmData:\\s*(\\d+)", open("/proc/self/status").read())[1]) << 10
+resource.setrlimit(resource.RLIMIT_DATA, (used + 4 * len(body),) * 2)
+assert with_fields(body, b'"n":1').endswith(b'a","n":1}')
+"""
+    subprocess.run([sys.executable, "-c", program], check=True)
