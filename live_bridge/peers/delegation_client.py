@@ -41,7 +41,7 @@ from live_bridge.ledger.transactions import LARGEST, Side
 from live_bridge.ledger.wallet import Escrow, Wallet, escrow_proof
 from live_bridge.peers._fields import MAX_NAMES, restricted_fields
 from live_bridge.peers.client import PeerClient, PeerUnavailableError
-from live_bridge.peers.delegation_server import RESERVATION_S, RESERVATION_WALL_S
+from live_bridge.peers.delegation_server import _UPLOAD_BYTES_S, RESERVATION_S, RESERVATION_WALL_S
 from live_bridge.peers.framing import DEADLINE, Deadline, Decoder, Delivery, ErrorFrame, FrameError, Head, billable_tokens
 from live_bridge.scheduler.events import AbandonPeer, Answer, Details, OfferAnswered, PeerUnresponsive, SendOffer
 from live_bridge.scheduler.state_machine import DUPLICATE_SUFFIX
@@ -182,7 +182,8 @@ class DelegationClient:
 
     def _latest_us(self, job: InFlightRequest, held: Escrow) -> int:
         """Return the latest deadline that an executor may sign, on the ledger's clock; it counts from the arrival of the work."""
-        way_s = max(RESERVATION_S, RESERVATION_WALL_S * self._runner.clock.time_scale)
+        scale = self._runner.clock.time_scale
+        way_s = max(RESERVATION_S, RESERVATION_WALL_S * scale) + len(job.body) / _UPLOAD_BYTES_S * scale
         return held.receipt.at_us + round((self._remaining_s(job) + way_s) * 1e6)
 
     def _serves(self, peer: str, model: str) -> bool:

@@ -35,6 +35,8 @@ RESERVATION_S = 10.0
 """Market seconds until accepted work must arrive: one escrow and one network hop."""
 RESERVATION_WALL_S = 5.0
 """The same in wall-clock seconds, at any clock speed: a durable escrow takes time on a busy host."""
+_UPLOAD_BYTES_S = 1e6
+"""Both are extended by the upload of the body at this rate, that of a home connection."""
 MOST_DUELS = 10_000
 """Number of recent duel results about this node's work to remember, so that each counts once."""
 HOLD_LEFT_S = 10.0
@@ -189,9 +191,8 @@ class DelegationServer:
         price = terms.judge_fee_micro
         if purpose == "work":
             price = provider.price(terms, offer.prompt_tokens, offer.max_tokens, offer.tier)
-        timer = asyncio.get_running_loop().call_later(
-            max(runner.clock.to_wall_seconds(RESERVATION_S), RESERVATION_WALL_S), self.forget, offer.id
-        )
+        wait_s = max(runner.clock.to_wall_seconds(RESERVATION_S), RESERVATION_WALL_S) + offer.body_bytes / _UPLOAD_BYTES_S
+        timer = asyncio.get_running_loop().call_later(wait_s, self.forget, offer.id)
         self._reservations[offer.id] = Reservation(origin, offer, purpose, price, timer)
         return True
 

@@ -19,10 +19,10 @@ from live_bridge.ledger.wallet import Escrow
 from live_bridge.peers import delegation_client
 from live_bridge.peers.client import PeerUnavailableError
 from live_bridge.peers.delegation_client import CANCEL, OFFER, DelegationClient, PeerResponse
-from live_bridge.peers.delegation_server import FrameWriter
+from live_bridge.peers.delegation_server import DelegationServer, FrameWriter, Offer
 from live_bridge.peers.framing import DEADLINE, Decoder, Delivery, Encoder, ErrorFrame
 from live_bridge.scheduler.events import OfferAnswered
-from tests.live_bridge.schedulers import context
+from tests.live_bridge.schedulers import ALWAYS, PATIENT, SLO_S, context, runner_of, scheduler
 
 PEER = Identity(b"p" * 32)
 NASTY: Headers = [
@@ -336,3 +336,13 @@ async def test_an_executor_signs_for_no_answer_that_only_its_reader_has_made_lat
     last = Decoder("test", "h1", PEER.public, 1 << 20).feed(reader.raw)[-1]
     assert isinstance(last, Delivery if signed else ErrorFrame)
     assert digests == ([sha256(b"data: a\n\n").hexdigest()] if signed else [])
+
+
+async def test_both_sides_allow_for_the_upload_of_a_large_body() -> None:
+    node, job = context(runner=runner_of(scheduler(policy=ALWAYS))), a_job()
+    server, client = DelegationServer(node, Mock(), Mock(), Mock(own={})), DelegationClient(node, Mock(), Mock())
+    job.body, job._is_patient = bytes(20_000_000), True
+    assert server.reserve("ann", Offer("ann.1", PATIENT, 8, 8, 100.0, 8, len(job.body)), "work")
+    assert server._reservations["ann.1"].timer.when() - asyncio.get_running_loop().time() == pytest.approx(30.0, abs=2.0)
+    assert client._latest_us(job, Mock(receipt=Mock(at_us=0))) == (SLO_S[job.facts.tier] + 30.0) * 1e6
+    server.forget("ann.1")
