@@ -298,11 +298,13 @@ class Node:
         """Build the parts that need the ledger: they answer peers and execute the scheduler's other commands."""
         engine_client, models, wallet, peer_client = self.engine_client, self.models, self.wallet, self._peer_client
         self.membership = Membership(node, peer_client, wallet, models, (self._network or self).address)
+        self.node_status._is_ledger_away = lambda: self.membership.cut_off
         self.messenger = Messenger(node, peer_client)
         self.delegation_server = DelegationServer(node, engine_client, wallet, models)
         self.judge_server = JudgeServer(node, self.delegation_server, engine_client, models)
         self.duel_coordinator = DuelCoordinator(node, self.delegation_client, peer_client, wallet)
-        self.router._peers[QUOTE] = QuoteExchange(node, peer_client, self.delegation_client, self.delegation_server).answer
+        exchange = QuoteExchange(node, peer_client, self.delegation_client, self.delegation_server, self.engines._engines)
+        self.router._peers[QUOTE] = exchange.answer
         self.runner.check_handlers()
         self.router.add_peer_routes(self.delegation_server, self.judge_server, self.membership, self.messenger)
         self.router.add_ledger_routes(ledger, self.address)

@@ -262,6 +262,8 @@ class CompletionsHandler:
             text += f" (slo_s.{TIER_NAMES[tier]} is {scheduler.config.slo_s[tier]:g})"
         if scheduler.node.peers_alive and scheduler.world.account[0].credit_micro < self._price(job.facts):
             text += f"; {self._status._lack_of_credit()}"
+        if job._only_at and self._status._is_ledger_away():
+            text += "; peers cannot be paid while the ledger does not answer"
         if kind == REJECT:
             _refuse(job, response, 429, f"{text}; {_AGAIN}", OVERLOADED, retry_after(self._runner.clock.to_wall_seconds(rest[1])))
             return OVERLOADED

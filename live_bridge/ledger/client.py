@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 import orjson
 
-from live_bridge.encoding import canonical_bytes
+from live_bridge.encoding import canonical_bytes, parse_json_or_none
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import JSON, HttpError
 from live_bridge.identity import verify
@@ -215,7 +215,12 @@ async def read_json(client: HttpClient, method: str, url: str, body: bytes) -> A
     with reply:
         whole = await reply.body(MOST_BYTES)
     if reply.status != 200:
-        raise ChainError(f"{url}: answered {reply.status}: {whole[:200].decode(errors='replace')}")
+        match parse_json_or_none(whole[:4096]):
+            case {"error": {"message": str(reason)}} if reason.isprintable():
+                pass
+            case _:
+                reason = whole[:200].decode(errors="replace")
+        raise ChainError(f"{url}: answered {reply.status}: {reason[:200]}")
     try:
         return orjson.loads(whole)
     except orjson.JSONDecodeError as error:

@@ -220,6 +220,7 @@ class NodeStatus:
         self._metrics = metrics
         self._directory = directory
         self._policy_runner = policy_runner
+        self._is_ledger_away: Callable[[], bool] = lambda: False
         self._history = history
         self._name = name
         self._arrived = self._delegated = self._for_others = 0

@@ -95,6 +95,7 @@ class Membership:
         self._plain: set[str] = set()  # peers of release 0.1.0
         self._uncalled = 0
         self._warned_s: dict[str, float] = {}
+        self._ledger_faults: set[type[object]] = set()
         self._moving = False
         self._kept: list[str] = []
         self.leaving = False
@@ -321,16 +322,18 @@ class Membership:
     async def read_ledger(self) -> None:
         """Tell the scheduler which accounts have changed.
 
-        errors   StoreError, once per outage of the ledger
+        errors   StoreError, once per outage of the ledger and kind of cause: one that returns rolled back needs the operator
         """
         try:
             accounts = await self._wallet.ledger.accounts()
-        except StoreError:
-            if not self.cut_off:
+        except StoreError as error:
+            if type(error.__cause__) not in self._ledger_faults:
                 self.cut_off = True
+                self._ledger_faults.add(type(error.__cause__))
                 raise
             return
         if self.cut_off:
+            self._ledger_faults.clear()
             self.cut_off = False
             self._history.event("the ledger answers again")
         if self._is_pool:  # all have what this node has

@@ -153,9 +153,12 @@ class InferenceThread:
         self._questions.put(None)
 
     def _run(self) -> None:
+        failed = None
         while (question := self._questions.get()) is not None:
             policy, seen, asked = question
-            verdict = ask(policy, *seen)
+            verdict = ask(policy, *seen, _log_level=logging.DEBUG if policy is failed else logging.WARNING)
+            if verdict.failure:
+                failed = policy
             try:
                 asked.get_loop().call_soon_threadsafe(_answer, asked, verdict)
             except RuntimeError:  # the event loop is closed: the result is no longer needed
@@ -167,12 +170,12 @@ def _answer(asked: "asyncio.Future[PolicyDecision]", verdict: PolicyDecision) ->
         asked.set_result(verdict)
 
 
-def ask(policy: Policy, observation: np.ndarray, mask: np.ndarray) -> PolicyDecision:
+def ask(policy: Policy, observation: np.ndarray, mask: np.ndarray, *, _log_level: int = logging.DEBUG) -> PolicyDecision:
     """Query a policy and check its decision: one level per head, each one allowed by the mask."""
     try:
         levels = np.asarray(policy.act(observation, mask))
     except (Exception, SystemExit) as error:  # a policy is anybody's code, and its thread must outlive it
-        LOG.debug("the policy has failed", exc_info=True)
+        LOG.log(_log_level, "the policy has failed; the paper's rules apply until it works again", exc_info=True)
         text = str(error)
         return PolicyDecision(None, "not_finite" if "finite" in text else "wrong_shape" if "shape" in text else "error")
     if levels.shape != (1, len(ACTION_NVEC)) or levels.dtype.kind != "i" or not ((levels >= 0) & (levels < ACTION_NVEC)).all():

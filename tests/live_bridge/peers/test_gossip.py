@@ -6,6 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import orjson
 import pytest
@@ -369,6 +370,15 @@ async def test_an_unreachable_ledger_is_reported_once_and_so_is_its_return() -> 
             recorded.append(True)
     assert recorded == [False, True, False, False, False, False, True]
     assert a.events() == ["the ledger answers again"]
+
+
+async def test_a_ledger_that_returns_rolled_back_is_reported_after_its_outage() -> None:
+    a, wallet = banked()
+    away, rolled_back = StoreError("no connection"), StoreError("restart this node")
+    away.__cause__ = ConnectionError()
+    wallet.ledger.accounts = AsyncMock(side_effect=[away, away, rolled_back, rolled_back])
+    reported = await asyncio.gather(*(a.membership.read_ledger() for _ in range(4)), return_exceptions=True)
+    assert reported == [away, None, rolled_back, None]
 
 
 def test_a_receipt_tells_at_once_what_the_account_holds() -> None:

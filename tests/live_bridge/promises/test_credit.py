@@ -54,6 +54,17 @@ async def test_a_pool_shares_without_credit_and_without_its_first_node(tmp_path:
         assert [await nodes.metric("wwwserve_unexpected_errors_total", at) for at in (1, 2)] == [0, 0]
 
 
+async def test_a_request_that_cannot_be_paid_for_names_the_ledger(tmp_path: Path) -> None:
+    async with (
+        Engine() as mine,
+        Engine(model="far") as far,
+        running_nodes(tmp_path, [mine, mine, far], slo_s={"priority": 3}, **steady()) as nodes,
+    ):
+        await nodes.tell(0, signal.SIGKILL)
+        status, answer, _ = await nodes.ask(1, model="far", service_tier="priority")
+        assert status == 504 and "the ledger does not answer" in answer["error"]["message"]
+
+
 async def test_a_node_that_is_restored_from_a_backup_gets_work_again(tmp_path: Path) -> None:
     settings = steady() | {"policy": [NEVER, ALWAYS]}
     async with Engine() as first, Engine() as second, running_nodes(tmp_path, [first, second], **settings) as nodes:

@@ -112,6 +112,13 @@ def test_an_answer_that_is_none_is_a_failure_with_its_reason(act: Callable[[], A
     assert ask(Scripted(act), *SEEN) == PolicyDecision(None, failure)
 
 
+async def test_the_first_error_of_a_policy_is_logged_with_its_cause(caplog: pytest.LogCaptureFixture) -> None:
+    thread, policy = policy_runner.InferenceThread(), Scripted(raising(KeyError("out")))
+    assert [(await thread.ask(policy, SEEN)).failure for _ in range(3)] == ["error"] * 3
+    thread.close()
+    assert [record.exc_info[0] for record in caplog.records if record.levelname == "WARNING"] == [KeyError]
+
+
 def test_a_level_that_the_mask_forbids_is_not_taken() -> None:
     mask = np.ones((1, MASK_SIZE), np.int8)
     mask[0, 5 + 4] = 0
