@@ -200,7 +200,8 @@ class NodeSettings:
         ]
         for key, url in [*urls, ("advertise", self.advertise)]:
             if url is not None and not _is_url(url):
-                raise ValueError(f"{key} must be http://HOST[:PORT] or https://HOST[:PORT], got {url!r}")
+                token = "a whole token from `live_bridge invite`, " if key == "join" else ""
+                raise ValueError(f"{key} must be {token}http://HOST[:PORT] or https://HOST[:PORT], got {url!r}")
 
     @property
     def _join_urls(self) -> list[str]:

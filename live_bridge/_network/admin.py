@@ -16,6 +16,7 @@ class Admin:
     def __init__(self, mesh: Mesh, client: MemberClient, custody: Custody | None) -> None:
         self._mesh, self._client, self._custody = mesh, client, custody
         self.key_fetched = asyncio.Event()
+        self.refusal = ""  # why the keeper does not let this node in: a removed member gets no new roster
 
     async def execute(self, command: object) -> str:
         match command:
@@ -42,6 +43,8 @@ class Admin:
         return "" if link is None else "direct" if link.is_direct else "relayed"
 
     def _list(self) -> str:
+        if self.refusal:
+            raise UserError(self.refusal)
         rows = [("id", "name", "role", "address", "link")]
         for key, member in self._mesh.roster.members.items():
             route = "this node" if key == self._mesh.me else self.route(key)

@@ -120,8 +120,8 @@ class Gate:
             return False
         if request.method == "OPTIONS":  # browsers send it without a key
             return False
-        caller = connection.transport.get_extra_info("peername")
-        is_trusted = bool(caller) and ip_address(caller[0]).is_loopback
+        caller, own = map(connection.transport.get_extra_info, ("peername", "sockname"))
+        is_trusted = bool(caller and own) and (caller[0] == own[0] or ip_address(caller[0]).is_loopback)  # from this host
         if keys and not is_trusted:
             is_trusted = not isinstance(keys.authenticate(request.headers, time.monotonic(), time.time()), AuthFailure)
         if not is_trusted or (path.startswith("/peer/") and path != INFO):

@@ -112,14 +112,17 @@ class Network:
                 return f"{who} refuses this node: {error}"
             except ConnectionError:
                 advice = "if it is lost, run `live_bridge members takeover` on the successor"
+                if not roster.successor:
+                    advice = "it has named no successor, so start it again, or restore a backup of its data_dir"
                 self._warn(f"{who} does not answer; {advice if peer == roster.keeper else 'check that it has not taken over'}")
             return ""
 
         return max(await asyncio.gather(*map(call, {roster.keeper, roster.successor} - {self._mesh.me, ""})), default="")
 
     async def _stay_linked(self) -> None:
-        if refusal := await self._call_keepers():
-            self._warn(refusal)
+        self._admin.refusal = await self._call_keepers()
+        if self._admin.refusal:
+            self._warn(self._admin.refusal)
 
     async def _register(self) -> None:
         """Bring this node's entry and account up to date at the keeper: a successor may lack the latest of either."""
@@ -145,7 +148,11 @@ class Network:
             node.directory.forget(peer)
             if peer in node.runner.scheduler.peers.index:
                 node.runner.dispatch(PeerLeaving(peer))
-            node.history.event(f"{former.label(peer)} was removed")
+            self._tell(f"{former.label(peer)} was removed")
+        for peer in roster.members.keys() - former.members.keys():
+            self._tell(f"{roster.label(peer)} has joined")
+        if roster.successor not in {former.successor, ""}:
+            self._tell(f"{roster.label(roster.successor)} is the successor")
         if roster.keeper != former.keeper:
             self._warn(f"{roster.label(roster.keeper)} has taken over the network from {former.label(former.keeper)}")
 
@@ -160,5 +167,8 @@ class Network:
         self._warned_s = {known: at_s for known, at_s in self._warned_s.items() if now_s - at_s < WARN_S}
         if text not in self._warned_s and len(self._warned_s) < _MAX_WARNINGS:
             self._warned_s[text] = now_s
-            _LOG.warning(text)
-            self._node.history.event(text)
+            self._tell(text, logging.WARNING)
+
+    def _tell(self, text: str, level: int = logging.INFO) -> None:
+        _LOG.log(level, text)
+        self._node.history.event(text)

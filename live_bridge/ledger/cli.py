@@ -66,7 +66,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     pay.add_argument("credits", type=float, metavar="CREDITS")
     pay.add_argument("--config", type=Path, metavar="FILE", help="settings of the paying node")
     pay.add_argument("--data-dir", metavar="FOLDER", help="holds its node.key (default: the setting data_dir)")
-    pay.add_argument("--url", help="of any node of the network (default: ledger.url, or else the paying node)")
+    pay.add_argument("--url", help="of the paying node; without invites, of any node (default: ledger.url, or else `listen`)")
 
 
 def run(args: argparse.Namespace) -> int:
@@ -211,6 +211,8 @@ async def _pay(args: argparse.Namespace) -> int:
         if args.url or url is None:
             info = await read_json(client, "GET", (args.url or _node_url(settings)).rstrip("/") + INFO, b"")
             url, network = info["ledger"], info["network"]
+            if info.get("invite_only") and info["id"] != load(key).id:
+                raise UserError(f"{url}: is another member, and pays only from its own account; name the paying node by --url")
         ledger = await LedgerClient.connect(client, url, network=network, patience_s=DRAIN_S)
         try:
             payees = [name for name in await ledger.accounts() if name.startswith(args.payee)]

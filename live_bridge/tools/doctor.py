@@ -121,16 +121,29 @@ class Doctor:
         for url in self._settings._join_urls:
             found = await fetch_peer_info(self._client, self._address_policy, url, self._settings.network)
             self._ledger_url = self._ledger_url or found["ledger"]
+        if self._settings._is_invite_only:
+            return await self._members()
         if self._status is None:
             return f"nodes to join that answer: {len(self._settings._join_urls)}"
         alive = len(self._status["alive"])
         if self._settings.join and not alive:
-            if self._settings._is_invite_only:
-                raise UserError("the node reaches no member; `live_bridge members` shows their addresses, and its log the reason")
             raise UserError(
                 "the node reaches no peer; does `advertise` lead to it from there, and do peers.allowed_networks of both allow it?"
             )
         return f"alive: {alive}"
+
+    async def _members(self) -> str:
+        from live_bridge._network.cli import command
+        from live_bridge._network.invites import Token
+
+        for token in self._settings.join:
+            Token.decode(token)
+        if self._status is None:
+            return "only a running node reaches members, or learns whether a token is still valid"
+        _, *members = (await command(Path(self._settings.data_dir), "list")).splitlines()
+        if len(members) > 1 and not self._status["alive"]:
+            raise UserError("the node reaches no member; `live_bridge members` shows their addresses, and its log the reason")
+        return f"alive: {len(self._status['alive'])}"
 
     async def ledger(self) -> str:
         """Read the accounts."""

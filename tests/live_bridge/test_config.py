@@ -150,7 +150,7 @@ def test_a_url_is_one_or_is_refused_with_its_key(key: str) -> None:
 def test_every_url_to_join_is_looked_at() -> None:
     assert settings(join=URLS).join == URLS
     assert errors({"join": [URLS[0], "nonsense"]})[0].endswith(
-        "join must be http://HOST[:PORT] or https://HOST[:PORT], got 'nonsense'"
+        "join must be a whole token from `live_bridge invite`, http://HOST[:PORT] or https://HOST[:PORT], got 'nonsense'"
     )
 
 

@@ -1,5 +1,6 @@
 """The life of an invite-only network, with a process for each node."""
 
+import asyncio
 import signal
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -7,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from live_bridge._network.cli import command
+from live_bridge.cli import main
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.ledger.audit import audit_url
@@ -18,7 +20,7 @@ FOUNDER, HEIR, ANN, BOB = range(4)
 
 
 @pytest.mark.parametrize("market", ["quotes", pytest.param("pool", marks=pytest.mark.e2e)])
-async def test_invited_nodes_trade_through_a_relay_and_outlive_their_founder(tmp_path: Path, market: str) -> None:
+async def test_invited_nodes_trade_through_a_relay_and_outlive_their_founder(tmp_path: Path, market: str, capsys) -> None:
     async with AsyncExitStack() as stack:
         client = await stack.enter_async_context(HttpClient())
         cluster = await stack.enter_async_context(ForkedCluster(client, ready_s=PATIENCE_S, stop_s=10.0))
@@ -45,6 +47,9 @@ async def test_invited_nodes_trade_through_a_relay_and_outlive_their_founder(tmp
         async def lacks_bob() -> bool:
             return (await nodes.ask(ANN, model="bob"))[0] == 404
 
+        async def is_never_listed() -> bool:
+            return not await command(folders[BOB], "list")
+
         async def is_quoted() -> bool:
             return await trades() and await nodes.metric('wwwserve_quotes_total{result="quoted"}', ANN) > 0
 
@@ -63,6 +68,12 @@ async def test_invited_nodes_trade_through_a_relay_and_outlive_their_founder(tmp
             with pytest.raises(UserError, match=reason):
                 await command(folders[at], *words)
 
+        if market != "pool":
+            payee = (await nodes.get("/status", BOB))["id"]
+            pay = ["ledger", "pay", payee, "1", "--data-dir", str(folders[ANN]), "--url"]
+            assert [await asyncio.to_thread(main, [*pay, nodes.urls[at]]) for at in (ANN, FOUNDER)] == [0, 2]
+            assert "is another member" in capsys.readouterr().err
+
         for at in (FOUNDER, HEIR):
             await nodes.tell(at, signal.SIGKILL)
         await nodes.revive(HEIR)
@@ -74,8 +85,11 @@ async def test_invited_nodes_trade_through_a_relay_and_outlive_their_founder(tmp
 
         await command(folders[HEIR], "remove", "bob")
         await nodes.until(lacks_bob)
+        with pytest.raises(UserError, match="was removed from the network"):
+            await nodes.until(is_never_listed)
         await nodes.tell(BOB, signal.SIGKILL)
         with pytest.raises(UserError, match="was removed from the network"):
             await nodes.revive(BOB)
     logs = "".join(member.log.read_text() for member in members)
+    assert all(f"{name} (" in members[FOUNDER].log.read_text() for name in ("ann", "bob")), "the keeper logs who joins"
     assert "wws1_" not in logs and '"level":"error"' not in logs and "Traceback" not in logs

@@ -11,6 +11,7 @@ from live_bridge.config import node_settings
 from live_bridge.http.server import HttpServer, Response
 from live_bridge.http.types import Request
 from live_bridge.tools import doctor
+from live_bridge.tools.local_cluster import reserve_ports
 from tests.live_bridge.promises.test_load import metrics_of
 
 PAGES: dict[str, Any] = {
@@ -76,3 +77,9 @@ async def test_each_check_says_what_to_do(
     assert "http://127.0.0.1:1/metrics" in (await lines_of(replicas, capsys))["engine"]
     assert "choose another port" in (await lines_of(settings, capsys))["node"]
     server.close()
+
+
+async def test_a_truncated_token_is_found_before_the_node_starts(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+    listen = f"127.0.0.1:{reserve_ports(1)[0]}"
+    settings = {"engine.kind": "fake", "join": ["wws1_abc"], "listen": listen, "policy": "paper", "data_dir": str(tmp_path)}
+    assert "truncated" in (await lines_of(settings, capsys))["peers"]
