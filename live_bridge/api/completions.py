@@ -280,6 +280,7 @@ class CompletionsHandler:
             kind, *rest = await job.wait_for_assignment()
             executions = job.executions
             if job._turn:
+                job._cached_tokens = 0 if job._turn.host else job._turn.shared_tokens
                 job._turn.host = rest[0] if kind == PEER else ""
             if kind == LOCAL:
                 outcome = await self._engine_client.run(job, sink, self._runner.clock.now)

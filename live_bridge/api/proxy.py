@@ -12,6 +12,7 @@ from typing import Any, Protocol
 
 from live_bridge.api.answer_events import ERROR_BYTES, USED_TOKENS, AnswerError, AnswerEvents, error_in
 from live_bridge.api.request import ALL_USAGE, RESPONSES, InFlightRequest, _ask_usage, passed_out, read_object, with_fields
+from live_bridge.engine._speed import Served
 from live_bridge.engine.monitor import EngineMonitor, Execution
 from live_bridge.engine.pool import EnginePool
 from live_bridge.http.client import ClientResponse, HttpClient
@@ -321,9 +322,9 @@ class EngineClient:
                     del engine.executions[job]
                     if outcome in (SUCCESS, INTERRUPTED):
                         is_whole = outcome == SUCCESS and job.facts.choices == 1
-                        engine._served.append(
-                            (execution._start_s, now(), job._prompt_tokens or job.facts.prompt, job.tokens, is_whole)
-                        )
+                        size = job._prompt_tokens or job.facts.prompt, job.tokens
+                        first_s = job.first_s if job.is_answered else 0.0
+                        engine._served.append(Served(execution._start_s, now(), *size, is_whole, first_s, job._cached_tokens))
             except ConnectFailed as error:
                 job.failure = f"engine: {error}"
                 if self._engines.drop(engine) and engine not in refused:  # its monitor may reach it all the same

@@ -311,6 +311,7 @@ class InFlightRequest:
     _tail: bytes = b"\n"  # of the deprecated count_tokens
     _error_event: bytes = b""  # by which the engine has ended the stream of the present execution
     _prompt_tokens: int = 0  # by the engine's count; 0 = unknown
+    _cached_tokens: int = 0  # of its prompt that the own engine has seen in the turn before
     _refusals: int = 0  # of connections to the own engine
     _is_patient: bool = False  # nobody has asked for a deadline
     _turn: Turn | None = None  # its place in a conversation

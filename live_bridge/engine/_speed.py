@@ -1,21 +1,19 @@
 """Fits the costs of a serving profile to requests that an engine has served. Uses no clock and no file.
 
 A request's time in the engine is modelled as in market/engine_model.py: prompts are read one after the other, and then each token
-takes one iteration of the batch, plus the prompts of later requests. Only starts, ends and sizes are needed, so requests that are
-not streamed count, too.
+takes one iteration of the batch, plus the prompts of later requests. Starts, ends and sizes suffice, so requests that are not
+streamed count, too. The first token of a stream separates the cost of prefill from that of decoding.
 """
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
 from wwwserve.market.profile import EngineProfile
 
-Served = tuple[float, float, int, int, bool]
-"""Start and end of a request (s), tokens of prompt and answer, and whether it is one complete answer. Others only count as load."""
 Floats = NDArray[np.float64]
 
 COSTS = {
@@ -32,21 +30,36 @@ INDEPENDENT = 50
 STEPS, DELTA = 8, 1e-3
 
 
+class Served(NamedTuple):
+    """A request in the engine. Incomplete answers and cached prompts only count as load on the others."""
+
+    start_s: float
+    end_s: float
+    prompt_tokens: int
+    output_tokens: int
+    is_whole: bool  # it got one complete answer
+    first_s: float = 0.0  # time of the first token of a stream; 0 = unknown
+    cached_tokens: int = 0  # believed to need no prefill
+
+
 def fit(guess: EngineProfile, served: Sequence[Served], since_s: float = -np.inf) -> EngineProfile | None:
     """Return `guess` with the costs that explain `served` best, and their median `error`; None without a complete answer.
 
     since_s   from when on `served` holds all requests that were in the engine
     """
-    rows = np.array(served, np.float64).reshape(-1, 5)
-    start, end, prompt, output, whole = rows[np.argsort(rows[:, 0], kind="stable")].T
+    rows = np.array(served, np.float64).reshape(-1, len(Served._fields))
+    start, end, prompt, output, whole, first, cached = rows[np.argsort(rows[:, 0], kind="stable")].T
     span = np.maximum(end - start, 1e-4)
-    known = (whole > 0.0) & (output > 0.0) & (start >= since_s)
+    known = (whole > 0.0) & (output > 0.0) & (cached == 0.0) & (start >= since_s)
     if not known.any():
         return None
     end = start + span
     paced = span / np.median(span[known] / output[known])
     held = prompt + 0.5 * np.where(output > 0.0, output, np.minimum(paced, output[known].max()))
     batch, kv_tokens = (_overlap(start, end, weight) / span for weight in (np.ones_like(span), held))
+    cached = np.minimum(cached, prompt)
+    streamed = known & (first > start) & (_latest_before(first) <= start)  # behind another prompt, it may wait for a place
+    steps_to_first = 1.0 + (_latest_before(end) > start) * (0.5 + guess.async_scheduling)  # iterations under way or planned
     costs = {name: getattr(guess, name) for name in COSTS}
     costs["sequence_s"] = costs["sequence_s"] or 1e-3 * guess.weight_read_s  # no factor would move a cost of 0
 
@@ -55,20 +68,24 @@ def fit(guess: EngineProfile, served: Sequence[Served], since_s: float = -np.inf
 
     def errors(logs: Floats) -> Floats:
         p = scaled(logs)
-        reading = prompt * (p.token_s + 0.5 * p.prefill_attention_s * prompt) + p.prefill_fixed_s
+        reading = (prompt - cached) * (p.token_s + 0.5 * p.prefill_attention_s * (prompt + cached)) + p.prefill_fixed_s
+        reading = np.hypot(reading, p.weight_read_s) - p.weight_read_s  # beyond a plain iteration; a smooth max keeps the gradient
         total = np.cumsum(reading)
         read = total + np.maximum.accumulate(start - total + reading)  # when each prompt has been read
         later = total[np.searchsorted(start, end) - 1] - total
         later = np.minimum(later, (output - 1.0) * p.max_num_batched_tokens * p.token_s)
         step = np.maximum(p.weight_read_s, p.compute_fixed_s + p.token_s * batch) + p.sequence_s * batch + p.kv_read_s * kv_tokens
-        return np.asarray(np.log((p.http_overhead_s + read - start + later + output * step)[known] / span[known]))
+        read_s = p.http_overhead_s + read - start
+        to_end = (read_s + later + output * step)[known] / span[known]
+        to_first = (read_s + steps_to_first * step)[streamed] / (first - start)[streamed]
+        return np.asarray(np.log(np.concatenate([to_end, to_first])))
 
     logs = np.zeros(len(PRIOR))
     logs[:-1] = -np.median(errors(logs))
     for _ in range(STEPS):  # Gauss-Newton with Huber's weights
         error = errors(logs)
         slopes = np.array([(errors(logs + DELTA * unit) - error) / DELTA for unit in np.eye(len(logs))])
-        weighted = slopes * min(INDEPENDENT / len(error), 1.0) / (NOISE * np.maximum(np.abs(error), NOISE))
+        weighted = slopes * min(INDEPENDENT / known.sum(), 1.0) / (NOISE * np.maximum(np.abs(error), NOISE))
         change = np.linalg.solve(weighted @ slopes.T + PRIOR, weighted @ error + PRIOR @ logs)
         logs -= change / max(np.abs(change).max(), 1.0)
     best = scaled(logs)
@@ -76,7 +93,13 @@ def fit(guess: EngineProfile, served: Sequence[Served], since_s: float = -np.inf
         name: float(f"{min(getattr(best, name), 10.0):.4g}") for name in COSTS
     }  # within the ranges of a profile
     values["token_s"] = min(max(values["token_s"], 1e-9), 1.0)
-    return replace(guess, **values, provenance="measured", error=round(min(float(np.median(np.abs(errors(logs)))), 10.0), 3))
+    median = float(np.median(np.abs(errors(logs)[: known.sum()])))
+    return replace(guess, **values, provenance="measured", error=round(min(median, 10.0), 3))
+
+
+def _latest_before(times: Floats) -> Floats:
+    """Return for each request the latest of these times among the requests that started before it."""
+    return np.maximum.accumulate(np.concatenate([[-np.inf], times[:-1]]))
 
 
 def _overlap(start: Floats, end: Floats, weight: Floats) -> Floats:

@@ -128,7 +128,7 @@ class EngineMonitor:
     def is_at_work(self) -> bool:
         """Return whether its recent metrics show requests, and tokens for them: it may write a tool call, or think, in silence."""
         if self.adapter.load_path is None:  # without metrics: while it answers others, a request may wait in its queue
-            return any(is_whole and self._clock.now() - end_s <= STEP_S for _, end_s, _, _, is_whole in reversed(self._served))
+            return any(one.is_whole and self._clock.now() - one.end_s <= STEP_S for one in reversed(self._served))
         load = self.load()
         return load is not None and load.running > 0 and (load.tokens is None or self._clock.now() - self._moved_s <= STEP_S)
 

@@ -3,6 +3,7 @@
 import asyncio
 import math
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from http import HTTPStatus
@@ -12,6 +13,7 @@ from live_bridge.api.request import InFlightRequest
 from live_bridge.config import defaults
 from live_bridge.context import NodeContext
 from live_bridge.engine._learner import learns
+from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.http.server import Response
 from live_bridge.peers.client import PeerClient, PeerUnavailableError
 from live_bridge.peers.delegation_client import DelegationClient
@@ -27,8 +29,9 @@ _AT_ONCE = 32
 """Own requests whose quotes are under way; the rest of a burst waits, and then gets fresher ones."""
 _LEAST_WAIT_S = 0.25
 """Wall-clock seconds that a peer has for its quote on an accelerated clock."""
-_UNTRIED = 0.1
-"""Factor on the quotes of an idle engine whose speed is still the default guess: without work it would never be measured."""
+_OPTIMISM = 0.9
+"""Discount of an idle engine whose speed is the default guess. It shrinks with the square root of the requests measured: an engine
+that is believed too slow would get no work, and never correct that."""
 _ASK_AGAIN_S = 60.0
 """Wall-clock seconds until a peer that cannot quote is asked again."""
 
@@ -44,7 +47,15 @@ class _Peer:
 class QuoteExchange:
     """Both sides of POST /peer/v1/quotes."""
 
-    def __init__(self, node: NodeContext, peer_client: PeerClient, client: DelegationClient, server: DelegationServer) -> None:
+    def __init__(
+        self,
+        node: NodeContext,
+        peer_client: PeerClient,
+        client: DelegationClient,
+        server: DelegationServer,
+        engines: Sequence[EngineMonitor] = (),
+    ) -> None:
+        self._engines = engines
         self._node, self._peer_client, self._client, self._server = node, peer_client, client, server
         self._peer = lru_cache(node.settings.peers.max_peers)(lambda _id: _Peer())
         self._turns = asyncio.Semaphore(_AT_ONCE)
@@ -98,11 +109,12 @@ class QuoteExchange:
                 size = offer.prompt_tokens, offer.forecast_tokens
                 asked = QuoteRequested(offer.id, offer.tier, *size, offer.remaining_s, list(offer.details))
                 cost = next(command.cost for command in runner.dispatch(asked) if isinstance(command, Quote))
-            server.reply(message, response, 200, {"cost": _UNTRIED * cost if cost and self._is_untried() else cost})
+            server.reply(message, response, 200, {"cost": cost and cost * (1.0 - self._discount())})
 
-    def _is_untried(self) -> bool:
-        scheduler = self._node.runner.scheduler
-        return self._guesses and not scheduler.slots and scheduler.engine.profile.token_s == scheduler.config.profile.token_s
+    def _discount(self) -> float:
+        if not self._guesses or self._node.runner.scheduler.slots:
+            return 0.0
+        return _OPTIMISM / math.sqrt(1 + sum(len(engine._served) for engine in self._engines))
 
 
 def _read(status: int, answer: object) -> tuple[str, float | None]:

@@ -1,6 +1,7 @@
 """A node learns its engine's speed from starts, ends and sizes of requests."""
 
 from collections import deque
+from dataclasses import replace
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -23,7 +24,7 @@ def alone_s(profile: EngineProfile, prompt: int = 1000, output: int = 200) -> fl
     return forecast_alone(to_record(profile)[0], prompt, output)
 
 
-def served_by(profile: EngineProfile, at_once: float, count: int = 200) -> list[Served]:
+def served_by(profile: EngineProfile, at_once: float, count: int = 200, *, streamed: bool = False) -> list[Served]:
     """Poisson arrivals at the simulator's engine, of which about `at_once` would overlap if they did not slow each other."""
     draw, record, engine = np.random.default_rng(0), to_record(profile)[0], record_class(engine_model.ENGINE)()
     engine_model.reset_engine(engine, 0.0)
@@ -34,26 +35,40 @@ def served_by(profile: EngineProfile, at_once: float, count: int = 200) -> list[
         engine_model.advance(engine, record, requests, start_s)
         engine_model.enqueue(engine, requests, index, start_s)
     engine_model.advance(engine, record, requests, 1e6)
+    late_s = profile.http_overhead_s
     return [
-        (start_s, one.finish_s + profile.http_overhead_s, one.prompt_tokens, one.output_tokens, True)
+        Served(start_s, one.finish_s + late_s, one.prompt_tokens, one.output_tokens, True, streamed * (one.first_token_s + late_s))
         for start_s, one in zip(starts, requests, strict=True)
     ]
 
 
 @pytest.mark.parametrize("name", ["l4_qwen3_8b", "a100_qwen3_32b", "h100_qwen3_8b", "h200_qwen3_0_6b"])
 @pytest.mark.parametrize(("at_once", "count"), [(0.3, 3), (8.0, 200)])
-def test_the_speed_of_an_engine_is_found_from_a_wrong_guess(name: str, at_once: float, count: int) -> None:
+@pytest.mark.parametrize("streamed", [False, True])
+def test_the_speed_of_an_engine_is_found_from_a_wrong_guess(name: str, at_once: float, count: int, streamed: bool) -> None:
     true = load_profile(name)
-    learned = fit(GUESS, served_by(true, at_once, count))
+    learned = fit(GUESS, served_by(true, at_once, count, streamed=streamed))
     assert alone_s(learned) == pytest.approx(alone_s(true), rel=0.1)
     assert engine_model.decode_s(learned, 30, 30_000) == pytest.approx(engine_model.decode_s(true, 30, 30_000), rel=0.2)
 
 
+def test_a_few_streams_separate_prefill_from_decoding() -> None:
+    true = replace(GUESS, token_s=GUESS.token_s / 5)
+    assert fit(GUESS, served_by(true, 1.0, 8, streamed=True)).token_s == pytest.approx(true.token_s, rel=0.2)
+
+
+def test_cached_turns_do_not_make_prefill_look_cheap() -> None:
+    served = served_by(GUESS, 2.0, streamed=True)
+    turns = [one._replace(prompt_tokens=one.prompt_tokens + 2000, cached_tokens=2000) for one in served]
+    turns[::4] = served[::4]
+    assert fit(GUESS, turns).token_s == pytest.approx(GUESS.token_s, rel=0.1)
+
+
 def test_slow_readers_and_incomplete_answers_do_not_make_an_engine_slow() -> None:
     served = served_by(GUESS, 2.0)
-    served[::10] = [(start_s, start_s + 10 * (end_s - start_s), *rest) for start_s, end_s, *rest in served[::10]]
+    served[::10] = [one._replace(end_s=one.start_s + 10 * (one.end_s - one.start_s)) for one in served[::10]]
     assert alone_s(fit(GUESS, served)) == pytest.approx(alone_s(GUESS), rel=0.1)
-    assert fit(GUESS, [(0.0, 9.0, 5, 1, False), (0.0, 9.0, 5, 0, True)]) is None
+    assert fit(GUESS, [Served(0.0, 9.0, 5, 1, False), Served(0.0, 9.0, 5, 0, True)]) is None
 
 
 async def test_what_is_learned_is_kept_as_a_profile_for_the_same_engine(tmp_path: Path) -> None:

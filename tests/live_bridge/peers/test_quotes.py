@@ -150,11 +150,10 @@ async def test_an_idle_engine_quotes_low_until_its_speed_is_measured():
         Mock(new_offer=lambda *_: Offer("x.1", PATIENT, 10, 10, 100.0, 10, 0)),
         context(runner=runner_of(scheduler(terms=TERMS))),
     )
-    for _ in range(2):
-        await quotes.QuoteExchange(node, Mock(), Mock(), server).answer(Mock(sender="ann"), Mock())
-        node.runner.dispatch(on.EngineMeasured({"token_s": 1e-5}))
-    untried, measured = (call.args[3]["cost"] for call in server.reply.call_args_list)
-    assert untried < measured / 5
+    for served in (0, 8, 2000):
+        await quotes.QuoteExchange(node, Mock(), Mock(), server, [Mock(_served=range(served))]).answer(Mock(sender="ann"), Mock())
+    untried, uncertain, measured = (call.args[3]["cost"] for call in server.reply.call_args_list)
+    assert [untried / measured, uncertain / measured] == pytest.approx([0.1, 0.7], rel=0.05)
 
 
 @pytest.mark.parametrize("detail", [{"age_s": -1}, {"session": "x"}, {"shared_tokens": 1.5}])
