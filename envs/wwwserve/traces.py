@@ -107,7 +107,10 @@ def _with_sessions(path: str, rows: np.ndarray, until_s: float, max_context: flo
         text = _open(path, files)
         try:
             header, table, _ = _table(text, _is_json(text))
-            columns = [_plain(name) for name in header]
+        except ValueError:  # `_read` has accepted the file
+            raise ValueError(f"{path}: sessions are not read from a load generator's results; set sessions: false") from None
+        columns = [_plain(name) for name in header]
+        try:
             return np.hstack([rows, _trace_sessions.link(columns, turns())])
         except ValueError as error:
             raise ValueError(f"{path}: {error}") from None

@@ -66,6 +66,7 @@ def test_hash_ids_link_turns_but_a_common_first_block_does_not(tmp_path):
         ([f"{HEADER},turn", "0,10,1,a,2", "1,20,1,a,1"], "row 3: turn must rise"),
         ([f"{HEADER},shared_tokens", "0,10,1,a,11"], "row 2: shared_tokens"),
         ([HEADER.removesuffix(",session"), "0,10,1"], "needs a column session"),
+        (['{"start_times": [0], "input_lens": [10], "output_lens": [1]}'], "set sessions: false"),
     ],
 )
 def test_a_bad_turn_is_named_by_its_row(tmp_path, lines, text):
