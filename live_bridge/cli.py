@@ -141,7 +141,7 @@ def _no_job(words: list[str]) -> int:
         sys.stderr.write(f"live_bridge: there is no {words[0]}; {suggest(words[0], JOBS)}\n")
         return 2
     lines = ["usage: live_bridge JOB [...]; `live_bridge JOB --help` shows the options", ""]
-    lines += [f"  {name:<10} {job.meaning}" for name, job in JOBS.items()]
+    lines += [f"  {name:<12} {job.meaning}" for name, job in JOBS.items()]
     sys.stdout.write("\n".join(lines) + "\n")
     return 0
 

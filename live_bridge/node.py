@@ -172,6 +172,7 @@ class Node:
             incarnation=factory.next_incarnation(self._data_dir, time.time()),
             max_waiting=settings.limits.max_waiting,
         )
+        self.dashboard._set_labels(has_quotes=config.terms.quote_peers > 0)
         scheduler, seed = Scheduler(config), config.key & 0x7FFF_FFFF
         policy_runner = self.policy_runner = PolicyRunner(settings.policy, settings.decision_interval_s, seed)
         self._cleanup.callback(policy_runner.close)

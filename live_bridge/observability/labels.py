@@ -23,12 +23,12 @@ FULLEST = 0.9999
 """Limit for inverting a normalised feature: a value of 1 would stand for infinity."""
 
 
-def label_tables() -> dict[str, Any]:
+def label_tables(*, has_quotes: bool = False) -> dict[str, Any]:
     """Build the labels that the dashboard receives once: of each level of an action, and of each observation feature by name."""
     return {
         "accept": [_accept(tiers) for tiers in ACCEPT_LEVELS],
-        "forward": [_forward(level) for level in FORWARD_LEVELS],
-        "commit": [_commit(level) for level in COMMIT_LEVELS],
+        "forward": [_forward_by_quotes(level) if has_quotes else _forward(level) for level in FORWARD_LEVELS],
+        "commit": [_commit_by_quotes(level) if has_quotes else _commit(level) for level in COMMIT_LEVELS],
         "entries": {entry.name: {"meaning": entry.meaning, "unit": entry.unit, "half": entry.half} for entry in OBSERVATION_TABLE},
     }
 
@@ -69,6 +69,18 @@ def _forward(level: float) -> dict[str, str]:
 
 def _commit(level: float) -> dict[str, str]:
     return {"short": f"{level:.0%}", "long": f"Accepts peers' work while less than {level:.0%} of its engine's places are taken."}
+
+
+def _forward_by_quotes(level: float) -> dict[str, str]:
+    if level >= NO_LIMIT:
+        return _forward(level)
+    leans = ("strongly favours its own engine", "slightly favours its own engine", "favours peers", "strongly favours peers")
+    lean = leans[FORWARD_LEVELS.index(level) - 1]
+    return {"short": lean, "long": f"Sends a request to the lowest quote, and {lean}."}
+
+
+def _commit_by_quotes(level: float) -> dict[str, str]:
+    return {"short": f"{level:.0%}", "long": f"Quotes for peers' work while at most {level:.0%} of a batch waits in its queue."}
 
 
 _INDEX = {name: index for index, name in enumerate(OBSERVATION_NAMES)}

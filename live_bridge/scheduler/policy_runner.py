@@ -203,7 +203,9 @@ def load_policy(name: str, decision_interval_s: float, seed: int) -> LoadedPolic
         reason = str(error).partition("\n")[0][:300]
         raise PolicyError(f"policy: {name} cannot be used: {type(error).__name__}: {reason}; export it again") from None
     if found.dispatch != "market":
-        raise PolicyError(f"policy: {found.name} is a central scheduler; a node can use paper, local_only or a trained policy")
+        raise PolicyError(
+            f"policy: {found.name} is a central scheduler or load balancer; a node can use paper, local_only or a trained policy"
+        )
     found.policy.reset(decision_interval_s)
     return found
 

@@ -91,7 +91,7 @@ async def _up(config: ClusterConfig, episode: Episode, policy: str, folder: Path
             await starting
             show = await _open(config, episode, members, client)
             console.print(f"{len(members)} nodes, policy {policy}, {config.time_scale:g}x real time; Ctrl-C ends it")
-            console.print(f"live page: [bold]{members[0].url}/[/]   OpenAI API: {members[0].url}/v1", soft_wrap=True)
+            console.print(f"dashboard: [bold]{members[0].url}/[/]   OpenAI API: {members[0].url}/v1", soft_wrap=True)
             await _watch(config, show, cluster, client, duration_s, over, console)
             console.print(_nodes(show, await _states(client, members), cluster))
             console.print(summary(show))

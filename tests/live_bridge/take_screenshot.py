@@ -41,7 +41,7 @@ def main() -> int:
     with chromium() as browser, subprocess.Popen(words, cwd=ROOT, stdout=subprocess.PIPE, text=True) as market:
         assert market.stdout is not None
         try:
-            url = next(match[1] for line in market.stdout if (match := re.search(r"live page: (\S+)", line)))
+            url = next(match[1] for line in market.stdout if (match := re.search(r"dashboard: (\S+)", line)))
             args.out.write_bytes(asyncio.run(take(browser, url, args.seconds)))
         finally:
             market.send_signal(signal.SIGINT)

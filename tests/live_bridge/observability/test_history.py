@@ -164,8 +164,10 @@ def test_a_snapshot_of_a_market_is_small():
 # -- words
 
 
-def test_there_are_words_for_every_level_of_every_action():
-    content = label_tables()
+@pytest.mark.parametrize("has_quotes", [False, True])
+def test_there_are_words_for_every_level_of_every_action(has_quotes):
+    content = label_tables(has_quotes=has_quotes)
+    assert ("lowest quote" in content["forward"][2]["long"]) == has_quotes
     for head, levels in (("accept", ACCEPT_LEVELS), ("forward", FORWARD_LEVELS), ("commit", COMMIT_LEVELS)):
         assert len(content[head]) == len(levels)
         assert len({one["short"] for one in content[head]}) == len({one["long"] for one in content[head]}) == len(levels)

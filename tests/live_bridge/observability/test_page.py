@@ -314,7 +314,7 @@ def test_a_failure_of_the_policy_and_low_credit_are_alarms_in_words(browser):
     }
 
     async def scene(page, feed, address):
-        assert await page.js(text_of(".pill.alarm")) == ["the policy fails: the paper\u2019s rules steer"]
+        assert await page.js(text_of(".pill.alarm")) == ["the policy fails: the paper\u2019s rules apply"]
         assert await page.js(text_of(".failure")) == ["The policy failed (not finite)."]
         assert await page.js("document.querySelector('#decided').textContent") == "1 s ago, by the paper\u2019s rules"
         assert await page.js("document.querySelectorAll('.strip .failed').length") == 1
@@ -357,7 +357,7 @@ def test_the_table_says_what_the_picture_says(browser):
         assert await page.js("document.querySelector('.node.gone .note').textContent") == "gone"
         assert (
             await page.js("document.querySelector('#market-sum').textContent")
-            == "1 node alive, 1 silent or gone · 12 hand-overs in the last minute"
+            == "1 node alive, 1 silent or gone · 12 delegations in the last minute"
         )
 
     ann, ben = small()["nodes"]
@@ -368,7 +368,7 @@ def test_curves_are_drawn_and_can_be_read_at_any_point(browser):
     async def scene(page, feed, address):
         assert await page.js(text_of(".chart b")) == ["2.5 s", "25%", "100", "\u2013"]
         assert await page.js("document.querySelector('[data-curve=wait] svg').getAttribute('aria-label')") == (
-            "Wait here: now 2.5 s; in the last five minutes from 0 s to 2.5 s"
+            "Queueing delay: now 2.5 s; in the last five minutes from 0 s to 2.5 s"
         )
         assert (await page.js("document.querySelector('[data-curve=wait] .line').getAttribute('d')")).count("L") == 2
         box = await page.js(

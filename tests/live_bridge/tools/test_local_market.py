@@ -60,7 +60,7 @@ def test_it_shows_where_it_is_and_what_users_got_and_ends_when_the_time_is_over(
     process = put_up(mark, "--time-scale", "20", "--duration", "3", "--nodes", "2", "--data-dir", str(tmp_path))
     output, _ = process.communicate(timeout=120)
     assert process.returncode == 0, output
-    assert "2 nodes, policy local_only, 20x real time; Ctrl-C ends it" in output and "live page: http://127.0.0.1:" in output
+    assert "2 nodes, policy local_only, 20x real time; Ctrl-C ends it" in output and "dashboard: http://127.0.0.1:" in output
     assert "node-1" in output and "node-2" not in output and "all nodes have stopped" in output
     assert "100.0%" in output and " 0 failed" in output
     assert sorted(path.name for path in tmp_path.iterdir()) == ["node-0", "node-1", "terms.yaml"]
