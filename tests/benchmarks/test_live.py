@@ -129,5 +129,5 @@ def test_a_policy_learns_and_plays_from_end_to_end(engine: str, tmp_path: Path) 
     assert command.main(words) == 0
     found = json.loads((tmp_path / "plays.json").read_text(encoding="utf-8"))
     totals = found["summary"]["totals"]
-    assert totals["plays"] == 8 and totals["requests"] > 0 and totals["money_lost"] == 0
+    assert totals["plays"] == 2 * (2 + len(command.RULES)) and totals["requests"] > 0 and totals["money_lost"] == 0
     assert (tmp_path / "plays.png").stat().st_size > 10_000 and LEARNED in (tmp_path / "plays.md").read_text(encoding="utf-8")
