@@ -64,24 +64,24 @@ def deliver(w, n):
 
 
 @jit
-def _deliver_to_origin(w: quotes.Tables, kind: int, r: int, peer: int, now: float) -> int:
-    """Handle a message about request r at its origin, and return the origin."""
-    g = w.request[r].origin
-    if kind == GIVE_UP or (kind == QUOTES and w.node[g].online == 0):
-        fail_request(w, r)
+def _deliver_to_origin(world: quotes.Tables, kind: int, index: int, peer: int, now: float) -> int:
+    """Handle a message about a request at its origin, and return the origin."""
+    origin = world.request[index].origin
+    if kind == GIVE_UP or (kind == QUOTES and world.node[origin].online == 0):
+        fail_request(world, index)
     elif kind == ASK_QUOTES:
-        _collect_quotes(w, r, now)
+        _collect_quotes(world, index, now)
     elif kind == QUOTES:
-        protocol.quotes_received(w, g, r, now)
+        protocol.quotes_received(world, origin, index, now)
     elif kind == RESULT:
-        _deliver_result(w, g, r, peer, now)
+        _deliver_result(world, origin, index, peer, now)
     elif kind == ACCEPTED:
-        protocol.offer_accepted(w, g, r, now)
+        protocol.offer_accepted(world, origin, index, now)
     elif kind in (DECLINED, OFFER_TIMEOUT):
-        _deliver_refusal(w, g, r, peer, now, 1 if kind == OFFER_TIMEOUT else 0)
+        _deliver_refusal(world, origin, index, peer, now, 1 if kind == OFFER_TIMEOUT else 0)
     else:
         raise AssertionError("envs/wwwserve/transport.py: deliver needs a branch for each kind of message of market/protocol.py")
-    return g
+    return origin
 
 
 @jit

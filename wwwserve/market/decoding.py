@@ -5,6 +5,7 @@ source   vLLM V1 scheduler: 16-token blocks, recompute preemption of the last ru
 """
 
 import math
+from collections.abc import Sequence
 from typing import Annotated
 
 from wwwserve.market import linked_list, prefix_cache
@@ -198,7 +199,7 @@ def _leave(engine, requests, position):
 
 
 @jit
-def _finish(engine, requests, index):
+def _finish(engine: Engine, requests: Sequence[EngineRequest], index: int) -> None:
     """Append a request to the finished ones, at the engine's clock."""
     request = requests[index]
     request.finish_s = engine.clock_s

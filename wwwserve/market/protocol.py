@@ -133,7 +133,7 @@ def _decide(w, g, r, forecast_s, now):
 
 
 @jit
-def route_request(w, g, r, now):
+def route_request(w: quotes.Tables, g: int, r: int, now: float) -> None:
     """Run, hold or offer own request r of provider g; the request must not be in a queue."""
     request = w.request[r]
     node = w.node[g]
@@ -185,7 +185,7 @@ def receive_request(w, g, r, now):
 
 
 @jit
-def _start_offers(w, g, r, now):
+def _start_offers(w: quotes.Tables, g: int, r: int, now: float) -> None:
     """Begin to offer request r to peers, one after the other: in the order of their quotes, or as they are drawn."""
     request = w.request[r]
     request.state = OFFERED
