@@ -42,10 +42,10 @@ help: ## this list
 train: $(VENV)/.run ## train, evaluate against every baseline, export to runs/: python train.py env=ENV agents=AGENTS ARGS
 	$(RUN) train.py env=$(ENV) agents=$(AGENTS) $(ARGS)
 
-evaluate: $(VENV)/.run ## play policies on the same seeds: wwwserve evaluate env=ENV ARGS
+evaluate: $(VENV)/.run ## run policies on the same seeds: wwwserve evaluate env=ENV ARGS
 	$(RUN) -m wwwserve evaluate env=$(ENV) $(ARGS)
 
-suite: $(VENV)/.run ## play every experiment that is published: wwwserve evaluate --suite full ARGS
+suite: $(VENV)/.run ## run every experiment that is published: wwwserve evaluate --suite full ARGS
 	$(RUN) -m wwwserve evaluate --suite full $(ARGS)
 
 results: $(VENV)/.run ## write the tables and pictures of the results from benchmarks/results
@@ -78,7 +78,7 @@ test-newest: ## `make test` with the newest versions that pyproject.toml allows,
 	.venv-newest/bin/python -m pip freeze --exclude-editable | grep -vxFf <(sed 's/ ;.*//' constraints/dev.txt) || echo "  nothing"; \
 	exit $$failed
 
-gpu-proof: $(VENV)/.dev ## train a policy for real engines and play it on them, on GPUs or cores: python -m benchmarks.live ARGS
+gpu-proof: $(VENV)/.dev ## train a policy for real engines and run it on them, on GPUs or cores: python -m benchmarks.live ARGS
 	$(RUN) -m benchmarks.live $(ARGS)
 
 adapters: $(RAY_VENV)/.adapter $(TORCHRL_VENV)/.adapter ## Ray and TorchRL, each in an environment of its own; some GB
@@ -98,7 +98,7 @@ lint: $(VENV)/.dev ## ruff and mypy, on what git tracks
 	$(TRACKED) '*.py' '*.md' | xargs $(RUN) -m ruff format --force-exclude --check
 	$(RUN) -m mypy
 
-format: $(VENV)/.dev ## let ruff mend what it can
+format: $(VENV)/.dev ## format the code and apply ruff's fixes
 	$(RUN) -m ruff check --fix .
 	$(RUN) -m ruff format .
 

@@ -17,7 +17,7 @@ COMMANDS = {
     "train": Command("wwwserve.agents.training.run", "train a policy, compare it with every baseline, and export it"),
     "evaluate": Command("wwwserve.agents.evaluation.evaluate", "evaluate policies on the same seeds of a scenario"),
     "crossplay": Command("wwwserve.agents.evaluation._crossplay", "play different policies in one market"),
-    "benchmark": Command("wwwserve.agents.benchmark.run", "score learners and policies on five tasks"),
+    "benchmark": Command("wwwserve.agents.benchmark.run", "score learners and policies on six tasks"),
     "policies": Command("wwwserve.agents.policies.list_policies", "list the shipped policies, or verify them"),
     "record": Command("wwwserve.agents.evaluation.record_episode", "write all decisions of an episode to a file"),
     "tune": Command("wwwserve.agents.training.tune", "search a learner's hyperparameters"),
@@ -28,7 +28,7 @@ USAGE = """usage: wwwserve COMMAND [...]; `wwwserve COMMAND --help` shows exampl
 
 examples:
   wwwserve train env=wwwserve agents=ppo
-  wwwserve evaluate "policies=[ppo_wwwserve,specialist]" seeds=50
+  wwwserve evaluate "policies=[ppo_general,specialist]" seeds=50
 """
 
 

@@ -41,7 +41,7 @@ def leaderboard(results: Results) -> str:
     unscaled: dict[tuple[str, str], str] = {}
     for task, result in results.items():
         for name, entries in result.entries.items():
-            label = f"`{name}`, {len(entries)} trainings" if name in result.learners else f"`{name}`"
+            label = f"`{name}`, {len(entries)} runs" if name in result.learners else f"`{name}`"
             label = "the best constant" if name == result.task.best_constant else label
             scores.setdefault(label, {})[task] = result.score(result.column(name))
             if not _has_scale(result):

@@ -23,7 +23,7 @@ from wwwserve.market.market_config import Range
 
 ABOUT = "Play different policies in one market: what does a provider earn with each policy among each of the others?"
 EXAMPLES = {
-    "policies=[ppo_wwwserve,specialist,paper]": "one provider plays the row's policy, all others the column's",
+    "policies=[ppo_general,specialist,paper]": "one provider plays the row's policy, all others the column's",
     "env=paper-2 policies=[runs/mine,mine:Policy] focal=[0,1]": "two of four providers; policies of your own",
 }
 MIXED = "(mixed)"

@@ -31,8 +31,8 @@ if TYPE_CHECKING:  # policies and environments are slow to import, and wait unti
 
 ABOUT = "Evaluate policies on the same seeds of a scenario: SLO attainment, latency and market metrics, with intervals."
 EXAMPLES = {
-    "env=paper-2 policies=[local_only,paper,central,policies_trained/ppo_wwwserve]": "a trained policy and all baselines",
-    "env=wwwserve policies=[paper,ppo_wwwserve] seeds=50": "more seeds, narrower intervals",
+    "env=paper-2 policies=[local_only,paper,central,ppo_general]": "a trained policy and all baselines",
+    "env=wwwserve policies=[paper,ppo_general] seeds=50": "more seeds, narrower intervals",
     "policies=[paper,random,constant:3-2-2] market.duel_rate=0": "levels of accept, forward, commit; other terms",
     "env=paper-1 env.providers.0.count=16 output=/tmp/many": "another scenario and output folder",
     "env=mine.yaml policies=[mine:Policy,specialist] gif=episode.gif": "a scenario and a policy of your own; an episode as a GIF",

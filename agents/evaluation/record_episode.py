@@ -34,7 +34,7 @@ FORMAT = 2
 """Version of the file format."""
 ABOUT = "Record an episode: the same demand under each policy, recorded for a comparison with live nodes."
 EXAMPLES = {
-    "env=paper-2 policies=[paper,policies_trained/ppo_wwwserve] out=paper-2.json": "two policies, 20 replays of each",
+    "env=paper-2 policies=[paper,ppo_general] out=paper-2.json": "two policies, 20 replays of each",
     "env=tiny policies=[] seed=7": "the demand alone",
     "env=paper-2 providers=2 profiles=[measured.yaml] load=0.5": "two nodes with a calibrated engine, half the load",
 }

@@ -12,14 +12,14 @@ from wwwserve.envs.env import MarketParallelEnv
 
 
 class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
-    """Made by `gymnasium.make("wwwserve/provider-v0", others="ppo_wwwserve")`, after `import wwwserve`.
+    """Made by `gymnasium.make("wwwserve/provider-v1", others="ppo_general")`, after `import wwwserve`.
 
-    scenario     as in wwwserve/market-v0, and so are all other arguments of that environment
+    scenario     as in wwwserve/market-v1, and so are all other arguments of that environment
     others       policy of all other providers: specialist, paper, local_only, random, constant:3-2-2, a trained one, or a class
     provider     index of the one that learns
     errors       ValueError
 
-    Observations and actions are those of one agent of wwwserve/market-v0. A masked level does nothing; infos hold `action_mask` and
+    Observations and actions are those of one agent of wwwserve/market-v1. A masked level does nothing; infos hold `action_mask` and
     the parts of the reward, and `action_masks()` is what MaskablePPO asks for. Episodes end by truncation.
     """
 

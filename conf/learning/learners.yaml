@@ -1,7 +1,7 @@
-# The learners at their own settings, from nothing, at equal agent-steps
-title: "Learners from nothing, in the default market"
-train: [env=wwwserve]
-evaluate: [env=wwwserve]
+# The learners at their own settings, from scratch, at equal agent-steps
+title: "Learners from scratch, in the market without quotes"
+train: [env=wwwserve, market=wwwserve]
+evaluate: [env=wwwserve, market=wwwserve]
 variants:
   ppo: [agents=ppo]
   mappo: [agents=mappo]

@@ -1,4 +1,4 @@
-# A market of service tiers: hosting is a promise that costs stake when it is broken (docs/design.md says how each value was settled)
+# A market of service tiers: hosting is a promise that costs stake when it is broken
 defaults: [paper]
 initial_credit: 1000     # credits
 initial_stake: 20        # credits
