@@ -70,7 +70,7 @@ def words_of(name: str, port: int, engine: str, folder: Path) -> tuple[list[str]
     """
     if name == "plain":
         return [sys.executable, "-m", "benchmarks.gateway.proxy", str(port), engine], "/ready"
-    if name == "node":
+    if name in {"node", "quoted"}:
         settings = {
             "data_dir": str(folder),
             "listen": f"127.0.0.1:{port}",
@@ -97,7 +97,8 @@ def words_of(name: str, port: int, engine: str, folder: Path) -> tuple[list[str]
     raise ValueError(f"{name}: is not a row; one of {', '.join(NAMES)}")
 
 
-NAMES = ("direct", "plain", "node", "vllm-router")
+NAMES = ("direct", "plain", "node", "quoted", "vllm-router")
+"""`quoted` is a node that asks a peer for a quote for every request, and delegates it if the peer is cheaper."""
 
 
 @contextlib.contextmanager
@@ -109,12 +110,25 @@ def server(name: str, engine: str) -> Iterator[Running]:
     if name == "direct":
         yield Running(engine, 0, 0.0, 0.0)
         return
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
         [port] = reserve_ports(1)
         words, path = words_of(name, port, engine, Path(folder))
+        if name == "quoted":
+            words += ["market=pool", "policy=constant:4-4-4", f"join=[{stack.enter_context(_peer(engine))}]"]
         with process(words, cores()[0], Path(folder) / "log") as (started, log):
             ready_s = ready(started, f"http://127.0.0.1:{port}{path}", log)
             yield Running(f"http://127.0.0.1:{port}", started.pid, ready_s, resident_bytes("VmRSS", started.pid) / 1e6)
+
+
+@contextlib.contextmanager
+def _peer(engine: str) -> Iterator[str]:
+    """Run the founder of a pool, on the engine's core; yields its URL."""
+    [port] = reserve_ports(1)
+    with tempfile.TemporaryDirectory() as folder:
+        words, path = words_of("node", port, engine, Path(folder))
+        with process([*words, "market=pool", "policy=constant:4-0-4"], cores()[1], Path(folder) / "log") as (started, log):
+            ready(started, f"http://127.0.0.1:{port}{path}", log)
+            yield f"http://127.0.0.1:{port}"
 
 
 @contextlib.contextmanager
