@@ -3,6 +3,7 @@
 import argparse
 import asyncio
 import sys
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +22,7 @@ from live_bridge.observability.status import _credit_advice
 from live_bridge.peers.client import AddressError, AddressPolicy, clock_lead_s
 from live_bridge.peers.gossip import INFO, fetch_peer_info, load_known_peers
 from live_bridge.scheduler.policy_runner import load_policy
+from wwwserve.market.action import TIER_NAMES
 
 LOOK_UP_S = 2.0
 """Wall-clock seconds for a DNS lookup."""
@@ -89,11 +91,24 @@ class Doctor:
 
     async def engine(self) -> str:
         """Read the engine's metrics as the node does."""
+        self._check_objectives()
         if self._settings.engine.kind == "fake":
             return "a fake one runs inside the node"
         if self._settings.engine.launch_model and self._status is None:
             return "the node will start it"
         return "; ".join([await self._engine_at(url) for url in (self._settings.engine.url, *self._settings.engine.replicas)])
+
+    def _check_objectives(self) -> None:
+        """Reject an objective that is shorter than one iteration of the engine, once its speed is more than a guess."""
+        settings = self._settings
+        profile = saved(settings) if learns(settings) else load_profile(settings.engine.profile)
+        for key, tier in product(("slo_s", "ttft_s", "tpot_s"), TIER_NAMES):
+            limit_s = getattr(getattr(settings, key), tier)
+            if profile and limit_s and limit_s < profile.weight_read_s:
+                raise UserError(
+                    f"{key}.{tier} is {limit_s:g}, but the idle engine needs {profile.weight_read_s:.3g} s per token; "
+                    "raise it, or only faster peers can meet it"
+                )
 
     async def _engine_at(self, url: str) -> str:
         monitor = factory.monitor_of(self._settings, self._client, url, Clock(), lambda _: None)

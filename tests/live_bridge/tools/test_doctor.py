@@ -73,6 +73,7 @@ async def test_each_check_says_what_to_do(
     monkeypatch.setitem(PAGES, "/metrics", f'{metrics_of(0, 0)()}vllm:cache_config_info{{num_gpu_blocks="99999"}} 1\n')
     assert "has 1698 KV blocks of 16 tokens and the engine 99999" in (await lines_of(settings, capsys))["engine"]
     monkeypatch.setitem(PAGES, "/metrics", metrics_of(0, 0)())
+    assert "tpot_s.flex is 0.01" in (await lines_of(settings | {"tpot_s.flex": 0.01}, capsys))["engine"]
     replicas = settings | {"engine.replicas": ["http://127.0.0.1:1"]}
     assert "http://127.0.0.1:1/metrics" in (await lines_of(replicas, capsys))["engine"]
     assert "choose another port" in (await lines_of(settings, capsys))["node"]
