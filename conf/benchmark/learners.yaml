@@ -7,7 +7,7 @@ learners:
   maskable_ppo: [agents=maskable_ppo, agents.steps=1_000_000]
   mappo: [agents=mappo, agents.steps=1_000_000]
   league: [agents=league, agents.steps=1_000_000]
-policies: [ppo_wwwserve, central, paper, random, local_only, round_robin, least_requests, power_of_two]
+policies: [ppo_general, ppo_wwwserve, central, paper, random, local_only, round_robin, least_requests, power_of_two, cache_aware]
 tasks:
   wwwserve:
     question: Which providers should specialise in which service tier?
