@@ -31,6 +31,8 @@ SMALL = [
 """A minute of the default market: enough for every part to run."""
 TINY = ["agents.networks=2", "agents.rollout=4", "agents.minibatch=32", "agents.steps=256", "agents.checkpoint_every=128"]
 """Two iterations of 128 agent-steps."""
+BASELINES = set(KINDS) - {"cache_aware", "sticky"}
+"""Of a scenario without conversations."""
 
 
 def call(*words: str, cwd: Path, **environment: str) -> subprocess.CompletedProcess[str]:
@@ -160,7 +162,7 @@ def test_a_baseline_is_evaluated_and_never_trained(tmp_path: Path) -> None:
     assert {"config.yaml", "evaluation.json", "report.png", "metrics.csv", ".hydra"} <= names
     assert not any(name.endswith((".log", ".npz")) for name in names)
     assert not (tmp_path / "policies_trained").exists()
-    for policy in ("constant", *KINDS):
+    for policy in ("constant", *BASELINES):
         assert policy in done.stdout
     saved = yaml.safe_load((folder / "config.yaml").read_text())
     assert saved["seed"] == 5 and saved["env"]["horizon_s"] == 60
@@ -184,7 +186,7 @@ def test_a_learner_is_trained_exported_judged_and_resumed(tmp_path: Path, agents
     whole = run(tmp_path / "whole", *words)
     assert whole.agent_steps == 256 and whole.wall_s > 0 and whole.name == f"{agents}_wwwserve"
     assert whole.policy == tmp_path / "whole" / "policies" / whole.name
-    assert set(whole.evaluation.played) == {whole.name, *KINDS}
+    assert set(whole.evaluation.played) == {whole.name, *BASELINES}
     card = yaml.safe_load((whole.policy / "card.yaml").read_text())
     assert card["scores"]["wwwserve"]["slo_attainment"][whole.name][0] == pytest.approx(whole.score, abs=1e-6)
     assert card["training"]["agent_steps"] == 256 and card["config"]["agents"]["name"] == agents
