@@ -167,7 +167,7 @@ async def measure(kind: str, seconds: float, repetitions: int, policy: str | Non
         fronts = await _fronts(stack, kind, policy)
         for name, workload in WORKLOADS[kind].items():
             await play(fronts["nodes"], workload, SLO_S[kind], seconds, repetitions)  # the nodes learn the engines and the demand
-            for (front, url), seed in product(fronts.items(), range(repetitions)):
+            for seed, (front, url) in product(range(repetitions), fronts.items()):  # in turn, so that drift affects all alike
                 runs.append(
                     {"workload": name, "front": front, "seed": seed, **await play(url, workload, SLO_S[kind], seconds, seed)}
                 )
