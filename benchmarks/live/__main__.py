@@ -117,11 +117,14 @@ async def run(args: argparse.Namespace) -> None:
                 cores = await stack.enter_async_context(pace.measured(len(urls), keep))
         files = await calibrate(urls, keep)
         world, policies = await train(files, keep, QUICK_STEPS if args.quick else STEPS)
-        loads = args.loads or (LOADS[1:2] if args.quick else LOADS)
+        loads = args.loads or sorted({play["load"] for play in earlier["plays"]}) or (LOADS[1:2] if args.quick else LOADS)
         episodes = [*product(range(first, first + args.repetitions), loads)]
         plays = [*earlier["plays"], *await play(urls, cores, files, world, policies, episodes, keep)]
     versions = [yaml.safe_load(Path(file).read_text(encoding="utf-8"))["source"] for file in files]
-    found: dict[str, Any] = {"command": "python -m benchmarks.live", "source": source()._asdict()}
+    command = (
+        f"python -m benchmarks.live --loads {' '.join(f'{load:g}' for load in loads)} --repetitions {first + args.repetitions}"
+    )
+    found: dict[str, Any] = {"command": command, "source": source()._asdict()}
     found |= {"host": engines.host(), "engines": [*earlier["engines"], *versions], "summary": summarise(plays), "plays": plays}
     write_results(keep / "plays.json", found)
     text = tables.plays(found)
