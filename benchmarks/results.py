@@ -126,7 +126,7 @@ def gains() -> str:
     saved = [100 * (1 - ratio(f"paper/{setting}", LEARNED, "latency_s_mean")) for setting in SETTINGS]
     return (
         "Against providers that stay alone, the paper reports up to 1.5x the SLO attainment and 27.6 % lower latency.\n"
-        f"`{LEARNED}` reaches {default:.2f}x in the default market and {diurnal:.2f}x under diurnal load, "
+        f"`{LEARNED}` reaches {default:.2f}x in the default scenario and {diurnal:.2f}x under diurnal load, "
         f"and {min(saved):.0f} to {max(saved):.0f} % lower mean latency\nin the paper's four settings."
     )
 

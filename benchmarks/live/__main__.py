@@ -36,7 +36,7 @@ from wwwserve.agents.git_info import source
 from wwwserve.conf import ConfigError
 
 EXAMPLES = """examples:
-  python -m benchmarks.live                              two engines on a core each, three hours; goes on after Ctrl-C
+  python -m benchmarks.live                              two engines on a core each, two hours; goes on after Ctrl-C
   python -m benchmarks.live --fake                       the same without vLLM
   python -m benchmarks.live --models Qwen/Qwen3-8B,Qwen/Qwen3-0.6B --python venv/bin/python
 """
