@@ -155,12 +155,12 @@ def live(figure: Figure, found: published.Found | None = None) -> None:
     for axes, (metric, label) in zip(figure.subplots(1, 2), shown.items(), strict=True):
         for number, name in enumerate(summary["policies"]):
             points = np.array([summary["loads"][load][metric]["live"][name] for load in loads])
-            x = np.arange(len(loads)) + 0.06 * (number - 1)
-            look = style(name) | {"linestyle": ("-", "--", ":", "-.")[number % 4]}
+            x = np.arange(len(loads)) + 0.06 * (number - (len(summary["policies"]) - 1) / 2)
+            look = style(name) | {"linestyle": ("-", "--", ":", "-.")[number % 4], "marker": "osv^DX"[number % 6], "markersize": 8}
             axes.errorbar(x, points[:, 0], np.abs(points[:, 1:].T - points[:, 0:1].T), label=name, capsize=3, **look)
         axes.set_xticks(np.arange(len(loads)), loads)
         axes.set(xlabel="load, times that of the scenario", ylabel=label, ylim=(0.0, None))
-    figure.axes[0].legend(frameon=False, fontsize=8)
+    figure.axes[0].legend(frameon=False, fontsize=8, ncols=2)
 
 
 DRAWINGS: dict[str, tuple[Callable[[Figure], None], tuple[float, float]]] = {
