@@ -63,7 +63,7 @@ def test_a_benchmark_goes_on_after_a_full_disk_and_its_entries_can_be_trained_ag
     done.clear()
     assert benchmark() == 0
     assert done == ["tiny: ppo.seed_1"], "what was missing, once for both tasks"
-    assert "`ppo`, 2 trainings" in capsys.readouterr().out and (tmp_path / "mine/figure.png").is_file()
+    assert "`ppo`, 2 runs" in capsys.readouterr().out and (tmp_path / "mine/figure.png").is_file()
 
     entry = json.loads((tmp_path / "mine/tiny/ppo.seed_1.json").read_text())
     again = train(configure(RunConfig, [*shlex.split(entry["command"])[2:], "tracking=none", "eval_seeds=2"]))
