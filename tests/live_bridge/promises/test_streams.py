@@ -17,7 +17,8 @@ from tests.live_bridge.real_nodes import ALWAYS, EVENTS, NEVER, PATIENCE_S, Engi
 from tests.live_bridge.streams import LONG, by_seed, made
 
 NEAR, FAR = range(10), range(10, 30)
-AT_ONCE = 16
+AT_ONCE = 6
+"""Well below the 14 places of a new node with the default profile, beyond which it declines offers."""
 
 
 async def answer(nodes: RunningNodes, at: int, seed: int) -> bytes:
