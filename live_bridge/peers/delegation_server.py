@@ -267,7 +267,7 @@ class DelegationServer:
         if request.body.endswith(ASK_USAGE + b"}"):
             request.body, _ = reading._ask_usage(request.body, reading.NO_USAGE, "final")
         job = InFlightRequest.of(offer.id, request, facts, self._runner.clock.now())
-        job._cached_tokens = offer.details.shared_tokens
+        job._cached_tokens = self._runner.scheduler.engine._cached_tokens(offer.details.session, offer.details.shared_tokens)
         encoder = Encoder(self._identity, self.ledger, hold_id)
         now_us = max(self._wallet.ledger.now_us(), held_us)  # the former lags by the delay of the network
         until_us = now_us + round(offer.remaining_s * 1e6)

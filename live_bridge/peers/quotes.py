@@ -53,7 +53,7 @@ class QuoteExchange:
         peer_client: PeerClient,
         client: DelegationClient,
         server: DelegationServer,
-        engines: Sequence[EngineMonitor] = (),
+        engines: Sequence[EngineMonitor],
     ) -> None:
         self._engines = engines
         self._node, self._peer_client, self._client, self._server = node, peer_client, client, server

@@ -7,7 +7,7 @@ from collections.abc import Container, Sequence
 from typing import Any
 
 from wwwserve.market import linked_list, membership, prefix_cache
-from wwwserve.market.engine_model import ENGINE, NEVER, blocks_for, decode_s, estimate_completion_s, reset_engine
+from wwwserve.market.engine_model import BLOCK_TOKENS, ENGINE, NEVER, blocks_for, decode_s, estimate_completion_s, reset_engine
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.ledger import ACCOUNT
 from wwwserve.market.market_config import MarketConfig, to_record
@@ -50,6 +50,10 @@ class EngineLoadEstimate:
         heap = self.record.heap
         heap[: self.record.running] = [NONE] * self.record.running
         heap[: len(self.running)] = self.running
+
+    def _cached_tokens(self, session: int, claimed: int) -> int:
+        """Limit a peer's claim about a cached prompt to what this engine has kept of the session."""
+        return min(claimed, BLOCK_TOKENS * prefix_cache.blocks_of(self.record, session))
 
     def started(self, r: int) -> None:
         """Add request r, which was sent to the engine; the record counts it already."""

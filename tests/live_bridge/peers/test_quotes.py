@@ -79,6 +79,7 @@ def test_a_quote_reserves_nothing_and_knows_the_cache_and_the_objectives():
     node.handle(on.WorkReceived("ann.1"), 0.0)
     node.handle(on.RequestFinished("ann.1", True, 0.0), 0.0)
     assert cost_of(node, session=7, shared_tokens=7000) < 0.7 * cold
+    assert [node.engine._cached_tokens(session, 6000) for session in (7, 8)] == [6000, 0], "a claim counts only for a known session"
 
 
 def test_the_host_of_the_turn_before_is_always_asked():
@@ -131,14 +132,14 @@ async def test_only_a_timely_valid_quote_is_used_and_all_are_counted(answer, res
         return (200, answer) if answer is not None else await asyncio.Future()
 
     node = context(runner=runner_of(scheduler(terms=TERMS)))
-    assert await quotes.QuoteExchange(node, SimpleNamespace(call=call), Mock(), Mock())._ask(Mock(), "ann", 0.0) == cost
+    assert await quotes.QuoteExchange(node, SimpleNamespace(call=call), Mock(), Mock(), [])._ask(Mock(), "ann", 0.0) == cost
     node.metrics.quote.assert_called_once_with(result)
 
 
 async def test_requests_for_quotes_are_limited_per_peer_and_strangers_get_none(monkeypatch):
     monkeypatch.setattr(quotes, "_PER_MINUTE", 1)
     server = Mock(new_offer=lambda *_: Offer("x.1", PATIENT, 10, 10, 100.0, 10, 0))
-    exchange = quotes.QuoteExchange(context(runner=runner_of(scheduler(terms=TERMS))), Mock(), Mock(), server)
+    exchange = quotes.QuoteExchange(context(runner=runner_of(scheduler(terms=TERMS))), Mock(), Mock(), server, [])
     for sender in ("ann", "ann", "ben", "stranger"):
         await exchange.answer(Mock(sender=sender), Mock())
     assert [call.args[3]["cost"] is None for call in server.reply.call_args_list] == [False, False, True]
