@@ -41,7 +41,8 @@ def test_a_profile_is_whole_and_plausible(name: str) -> None:
     assert 1 <= values["max_num_seqs"] <= min(engine_model.MAX_BATCH, values["max_num_batched_tokens"])
     assert values["kv_blocks"] >= 512
     assert values["provenance"] in ("measured", "derived", "roofline") and len(values["source"]) > 20
-    assert 1.0 < decode_ms(values, 1) < decode_ms(values, 32) < (500.0 if name.startswith("cpu_") else 150.0)
+    assert 1.0 < decode_ms(values, 1) < decode_ms(values, 32)
+    assert round(decode_ms(values, 32)) == 354 if name == "cpu_small" else decode_ms(values, 32) < 150.0
     text = (ROOT / "conf" / "serving" / f"{name}.yaml").read_text(encoding="utf-8")
     lines = [line for line in text.splitlines()[1:] if not line.startswith("source:")]
     assert text.startswith("# ") and all("  # " in line for line in lines), "every line needs its unit"

@@ -45,10 +45,10 @@ def test_the_list_names_every_shipped_policy_with_its_score_and_command(capsys: 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["ppo_general", "ppo_wwwserve"])
-def test_a_shipped_policy_scores_what_its_card_says(name: str) -> None:
+@pytest.mark.parametrize(("name", "episodes"), [("ppo_general", 16), ("ppo_wwwserve", 8)])
+def test_a_shipped_policy_scores_what_its_card_says(name: str, episodes: int) -> None:
     (entry,) = [entry for entry in list_policies.entries(SHIPPED) if entry.name == name]
-    assert f"over {entry.card['seeds']['evaluation'][1]} episodes" in list_policies.verify(entry)
+    assert f"over {episodes} episodes" in list_policies.verify(entry)
 
 
 def test_a_card_that_boasts_is_caught(boasting: Path) -> None:

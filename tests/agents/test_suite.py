@@ -159,7 +159,7 @@ def test_a_wrong_command_line_is_refused_in_one_line(arguments: list[str], said:
 def test_every_entrant_of_a_shipped_suite_can_be_played(name: str, tmp_path: Path) -> None:
     for key, (whose, experiment) in suite.experiments_of(name).items():
         entrants = plan(whose, key, experiment, tmp_path)
-        assert len(entrants) >= (1 if experiment.groups else 2), key
+        assert entrants and max(len(entrants), len(experiment.groups)) >= 2, f"{key} compares nothing"
         assert set(experiment.reported) <= set(entrants) | set(experiment.groups), key
 
 

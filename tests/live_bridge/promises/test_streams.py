@@ -17,8 +17,9 @@ from tests.live_bridge.real_nodes import ALWAYS, EVENTS, NEVER, PATIENCE_S, Engi
 from tests.live_bridge.streams import LONG, by_seed, made
 
 NEAR, FAR = range(10), range(10, 30)
-AT_ONCE = 6
-"""Well below the 14 places of a new node with the default profile, beyond which it declines offers."""
+AT_ONCE = 16
+ROOMY = "h100_qwen3_8b"
+"""A profile with more places than AT_ONCE: a new node with the default one declines the 15th offer."""
 
 
 async def answer(nodes: RunningNodes, at: int, seed: int) -> bytes:
@@ -58,7 +59,7 @@ def test_streams_arrive_byte_for_byte_through_one_node_and_through_two(tmp_path:
         async with (
             Engine(by_seed) as mine,
             Engine(by_seed) as theirs,
-            running_nodes(tmp_path, [mine, theirs], policy=[ALWAYS, NEVER], **steady(initial_credit=5000)) as nodes,
+            running_nodes(tmp_path, [mine, theirs], profile=ROOMY, policy=[ALWAYS, NEVER], **steady(initial_credit=5000)) as nodes,
         ):
             assert await compare(nodes, 1, NEAR) == []
             assert await compare(nodes, 0, FAR) == []

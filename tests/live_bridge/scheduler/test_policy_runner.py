@@ -277,7 +277,7 @@ def test_to_read_a_policy_has_no_effect_until_it_is_taken(tmp_path: Path) -> Non
 
 @pytest.mark.parametrize("name", ["central", "paper_central"])
 def test_a_scheduler_of_a_whole_market_steers_no_node(name: str) -> None:
-    with pytest.raises(PolicyError, match=f"{name} is a central scheduler"):
+    with pytest.raises(PolicyError, match=f"{name} is a central scheduler or load balancer; a node can use paper, local_only"):
         load_policy(name, CONTROL_S, 0)
 
 
