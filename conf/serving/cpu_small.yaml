@@ -1,4 +1,4 @@
-# A small model on a few CPU cores: the slowest kind of engine that a node meets
+# A small model on one shared CPU core
 weight_read_s: 0.1              # s, floor of an iteration
 compute_fixed_s: 0.0            # s, fixed part of a compute-bound iteration
 token_s: 0.004                  # s per token computed
