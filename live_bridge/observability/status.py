@@ -341,6 +341,7 @@ class NodeStatus:
             "works": len(scheduler.slots),
             "duels": scheduler.duels_open(),
             "stakes": {owner: self._balances(index)["stake"] for owner, index in scheduler.peers.index.items()},
+            "funded": [owner for owner in scheduler.peers.index if scheduler.peers.is_member(owner)],
             "audits": self._audits(),
         }
 

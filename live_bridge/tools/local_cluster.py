@@ -144,6 +144,20 @@ class LocalCluster:
         except HttpError:  # the process does not listen yet
             return False
 
+    async def _until_acquainted(self, urls: Sequence[str]) -> None:
+        """Wait until all nodes have read each other's accounts: until then they refuse quotes to a newcomer.
+
+        errors   ClusterError when they have not in time
+        """
+        funded = {state.id for state in await states_of(self._client, urls) if any(state.balances.values())}
+        try:
+            async with asyncio.timeout(self._ready_s):
+                for url in urls:
+                    while not await _ask(self._client, f"{url}/status", lambda status: funded <= set(status["funded"])):
+                        await asyncio.sleep(LOOK_S)
+        except TimeoutError:
+            raise ClusterError(f"{url}: has not read the accounts of all nodes after {self._ready_s:g} s") from None
+
     def ended(self) -> list[tuple[NodeProcess, int]]:
         """Return processes that have ended unexpectedly, with their exit status (negative = signal)."""
         return [(member, process.returncode) for member, process in self._running.values() if process.returncode is not None]

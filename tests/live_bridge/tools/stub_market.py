@@ -57,7 +57,7 @@ async def main(file: Path) -> None:
         actions = {"0-0-0": int(clock.now() / settings.decision_interval_s)}
         return orjson.dumps(
             {"id": me.decode(), "name": settings.name, "balances": balances, "actions": actions, "totals": totals}
-            | {"counters": dict.fromkeys(COUNTERS, 0)}
+            | {"counters": dict.fromkeys(COUNTERS, 0), "funded": [f"127.0.0.1:{peer}" for peer in ports]}
         )
 
     async def answer(request: Request, response: Response) -> None:
