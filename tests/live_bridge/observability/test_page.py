@@ -35,10 +35,15 @@ def browser():
 
 @asynccontextmanager
 async def shown(browser, snapshot=None, width=1280, height=800, *, dark=False, still=True):
-    """The page in a tab, with one snapshot: (tab, feed, address)."""
+    """The page in a tab, behind a reverse proxy at /gpu/, with one snapshot: (tab, feed, address)."""
     feed = DashboardStream()
-    server = HttpServer(feed.handle)
-    address = f"http://127.0.0.1:{await server.listen('127.0.0.1', 0)}/"
+
+    async def proxy(request, response):
+        request.path = request.path.partition("/gpu")[2]
+        await feed.handle(request, response)
+
+    server = HttpServer(proxy)
+    address = f"http://127.0.0.1:{await server.listen('127.0.0.1', 0)}/gpu/"
     if snapshot is not None:
         feed.publish(snapshot)
     try:
