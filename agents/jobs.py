@@ -17,9 +17,9 @@ from multiprocessing import active_children, get_context
 from pathlib import Path
 from typing import Any
 
-from wwwserve import _deprecated
-from wwwserve.agents._signals import exit_status, interrupt_on_sigterm
+from wwwserve import former_names
 from wwwserve.agents.progress import progress_bar
+from wwwserve.agents.signals import exit_status, interrupt_on_sigterm
 from wwwserve.conf import ConfigError
 
 
@@ -88,4 +88,4 @@ def run_jobs(title: str, jobs: Iterable[Job], workers: int | None = None) -> Non
         pool.shutdown(cancel_futures=True)
 
 
-_deprecated.restore(__name__)
+former_names.restore(__name__)

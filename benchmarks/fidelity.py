@@ -100,7 +100,7 @@ def _simulate(row: dict[str, str], version: int) -> np.ndarray:
     return np.array(np.mean(runs, axis=0))
 
 
-def _measurements() -> list[dict[str, str]]:
+def measurements() -> list[dict[str, str]]:
     return list(csv.DictReader((_DATA / "measurements.csv").read_text(encoding="utf-8").splitlines()))
 
 
@@ -156,7 +156,7 @@ def main() -> None:
     parser = argparse.ArgumentParser("python -m benchmarks.fidelity", description=__doc__)
     parser.add_argument("--points", action="store_true", help="also print the signed errors of each point in engine model 2")
     arguments = parser.parse_args()
-    points = [_replay(row) for row in _measurements()]
+    points = [_replay(row) for row in measurements()]
     for row, measured, simulated in points if arguments.points else ():
         label = "{source:42}{profile:20}{prompt_tokens:>7} in{output_tokens:>7} out{concurrency:>4}".format(**row)
         print(label, *(f"{error:+8.1%}" for error in simulated[2] / measured - 1))

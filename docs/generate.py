@@ -23,7 +23,7 @@ from wwwserve.market.jit import allocate_records, copy_into
 from wwwserve.market.market_config import MarketConfig
 
 DOCS = Path(__file__).parent
-MEASURED = {row["profile"] for row in fidelity._measurements()}
+MEASURED = {row["profile"] for row in fidelity.measurements()}
 
 
 def metrics_table() -> str:

@@ -1,4 +1,4 @@
-"""Names and signatures of release 0.1.0, which still work and raise DeprecationWarning; wwwserve/_deprecated.py applies them."""
+"""Names and signatures of release 0.1.0, which still work and raise DeprecationWarning; wwwserve/former_names.py applies them."""
 
 from collections import namedtuple
 from collections.abc import Callable
@@ -8,7 +8,7 @@ from types import SimpleNamespace
 from typing import Any, TypeVar, cast
 
 from live_bridge.scheduler import events as on
-from wwwserve import _deprecated
+from wwwserve import former_names
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -20,7 +20,7 @@ def former_arguments(**names: str) -> Callable[[F], F]:
         @wraps(function)
         def call(*args: Any, **keywords: Any) -> Any:
             for name in keywords.keys() & names.keys():
-                _deprecated.warn(f"the argument {name} of {function.__qualname__}, now {names[name]},")
+                former_names.warn(f"the argument {name} of {function.__qualname__}, now {names[name]},")
             return function(*args, **{names.get(name, name): value for name, value in keywords.items()})
 
         return cast(F, call)
@@ -182,4 +182,4 @@ _FORMER: dict[str, dict[str, Any]] = {
 
 
 def _restore(module: str) -> None:
-    _deprecated.restore(module, _FORMER)
+    former_names.restore(module, _FORMER)

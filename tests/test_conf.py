@@ -91,7 +91,7 @@ def test_a_file_builds_on_those_that_it_names(tmp_path: Path, monkeypatch: pytes
     (tmp_path / "env").mkdir()
     (tmp_path / "env" / "_base.yaml").write_text("reward: {value: 1, penalty: 1}\nrates: [1, 2]\n")
     (tmp_path / "env" / "mine.yaml").write_text("defaults: [_base]\nreward: {penalty: 0}\nrates: [3]\n")
-    monkeypatch.setattr(conf._files, "FOLDER", tmp_path)
+    monkeypatch.setattr(conf.files, "FOLDER", tmp_path)
     assert conf.names("env") == ["mine"]
     assert conf.load("env", "mine")[0] == {"reward": {"value": 1, "penalty": 0}, "rates": [3]}
 

@@ -16,7 +16,7 @@ class Command(NamedTuple):
 COMMANDS = {
     "train": Command("wwwserve.agents.training.run", "train a policy, compare it with every baseline, and export it"),
     "evaluate": Command("wwwserve.agents.evaluation.evaluate", "evaluate policies on the same seeds of a scenario"),
-    "crossplay": Command("wwwserve.agents.evaluation._crossplay", "play different policies in one market"),
+    "crossplay": Command("wwwserve.agents.evaluation.crossplay", "play different policies in one market"),
     "benchmark": Command("wwwserve.agents.benchmark.run", "score learners and policies on six tasks"),
     "policies": Command("wwwserve.agents.policies.list_policies", "list the shipped policies, or verify them"),
     "record": Command("wwwserve.agents.evaluation.record_episode", "write all decisions of an episode to a file"),

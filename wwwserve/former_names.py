@@ -1,16 +1,28 @@
-"""Keeps programs running that import `envs`, `agents`, `conf`, `market` or `train`: the former names of what is `wwwserve` now.
+"""Keeps programs running that were written for earlier releases. The node's part is in live_bridge/former_names.py.
 
-Both names give the same module. A module of the user's own or of another package wins: only when nobody else has one is ours given
-(`setup.py` installs the finder that asks), or when the folder itself was imported, with a checkout as the working directory.
+Modules: `envs`, `agents`, `conf`, `market` and `train` are the former names of what is `wwwserve` now, and both names give the same
+module. A module of the user's own or of another package wins: only when nobody else has one is ours given (`setup.py` installs the
+finder that asks), or when the folder itself was imported, with a checkout as the working directory.
+
+Members: those in `FORMER` still work and raise DeprecationWarning. A module that had some ends with `restore(__name__)`.
 """
 
+import inspect
+import netrc
 import sys
-from collections.abc import Sequence
+import warnings
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import wraps
 from importlib import import_module
 from importlib.abc import Loader, MetaPathFinder, SourceLoader
 from importlib.machinery import ModuleSpec
 from importlib.util import find_spec, spec_from_loader
+from pathlib import Path
+from pkgutil import resolve_name
 from types import CodeType, ModuleType
+from typing import Any
+from urllib.parse import urlsplit
 
 TOP = {"agents": "wwwserve.agents", "conf": "wwwserve.conf", "market": "wwwserve.market", "train": "wwwserve.agents.training.run"}
 FOLDERS = {
@@ -84,3 +96,94 @@ class FormerNames(MetaPathFinder, Loader):
 
 
 FINDER = FormerNames()
+
+
+def warn(what: str) -> None:
+    warnings.warn(f"{what} is deprecated; see CHANGELOG.md", DeprecationWarning, stacklevel=3)
+
+
+def _has_key(environment: Mapping[str, str]) -> bool:
+    keys = [environment.get("WANDB_API_KEY"), environment.get("WANDB_IDENTITY_TOKEN_FILE")]
+    host = urlsplit(environment.get("WANDB_BASE_URL") or "https://api.wandb.ai").netloc
+    home = Path(environment.get("HOME") or Path.home())
+    for file in [Path(environment["NETRC"])] if environment.get("NETRC") else [home / ".netrc", home / "_netrc"]:
+        with suppress(OSError, netrc.NetrcParseError):
+            keys += (netrc.netrc(file).authenticators(host) or ())[2:]
+    return any(keys)
+
+
+def _choose_mode(_new: object, wanted: str, environment: Mapping[str, str]) -> str:
+    from wwwserve.conf import ConfigError
+
+    if wanted == "auto":
+        return "online" if _has_key(environment) else "offline"
+    if wanted in {"offline", "disabled"} or _has_key(environment):
+        return wanted
+    raise ConfigError(f"conf/tracking/wandb.yaml: mode is {wanted}, and there is no API key; run `wandb login`")
+
+
+def _compiled(function: Callable[..., Any]) -> Any:
+    return resolve_name("wwwserve.market.jit:compiled")(function)
+
+
+def _toggle_burst(w: Any, g: int, place: Any = None, driver: Any = None, *, spec: Any = None) -> None:
+    """Release 0.1.0 called the third argument `place`, and 0.2.0 `spec`."""
+    resolve_name("wwwserve.envs.workload:switch_burst")(w, g, spec if place is None else place, driver)
+
+
+FORMER: dict[str, dict[str, Any]] = {
+    "wwwserve.agents.evaluation.evaluate": {"WEALTH_SAMPLES": "wwwserve.agents.evaluation.episodes:WEALTH_SAMPLES"},
+    "wwwserve.agents.jobs": {"ROOT": "wwwserve.agents.policies.registry:ROOT"},
+    "wwwserve.agents.training.mappo": {name: f"wwwserve.agents.training.levels:{name}" for name in ("HEADS", "IMPOSSIBLE")},
+    "wwwserve.agents.training.tracking_wandb": {"has_key": _has_key, "choose_mode": _choose_mode},
+    "wwwserve.envs.workload": {"toggle_burst": _toggle_burst},
+    "wwwserve.market.numba_pipeline": {"OPTIONS": "wwwserve.market.jit:OPTIONS", "compiled": _compiled},
+}
+"""By module and name: a removed value or method, or "module:name" where it is today. For a function that still exists: an adapter,
+which takes that function and the former arguments."""
+
+
+def restore(module_name: str, former: Mapping[str, Mapping[str, Any]] = FORMER) -> None:
+    module, entries = sys.modules[module_name], {} if module_name == "__main__" else former[module_name]
+    for path, value in entries.items():
+        kind, _, name = path.rpartition(".")
+        owner = getattr(module, kind) if kind else module
+        if hasattr(owner, name):
+            setattr(owner, name, _either_signature(path, getattr(owner, name), value))
+        elif kind:
+            setattr(owner, name, _removed_member(path, value))
+
+    def removed(name: str) -> Any:
+        if name not in entries:
+            raise AttributeError(f"module {module_name!r} has no attribute {name!r}")
+        warn(f"{module_name}.{name}")
+        return resolve_name(entries[name]) if isinstance(entries[name], str) else entries[name]
+
+    vars(module)["__getattr__"] = removed
+
+
+def _removed_member(path: str, member: Any) -> property:
+    def get(self: object) -> Any:
+        warn(path)
+        return member.__get__(self)
+
+    return property(get)
+
+
+def _either_signature(path: str, new: Callable[..., Any], adapter: Callable[..., Any]) -> Callable[..., Any]:
+    @wraps(new)
+    def call(*args: Any, **keywords: Any) -> Any:
+        if _takes(new, args, keywords) or not _takes(adapter, (new, *args), keywords):
+            return new(*args, **keywords)
+        warn(f"this signature of {path}")
+        return adapter(new, *args, **keywords)
+
+    return call
+
+
+def _takes(function: Callable[..., Any], args: tuple[Any, ...], keywords: dict[str, Any]) -> bool:
+    try:
+        inspect.signature(function).bind(*args, **keywords)
+    except TypeError:
+        return False
+    return True

@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Annotated, Any
 import numpy as np
 
 from wwwserve.agents.atomic_io import write_results
-from wwwserve.agents.evaluation.episodes import Settings, Simulation, _batch, _chunks, play_episodes
+from wwwserve.agents.evaluation.episodes import Settings, Simulation, make_batch, play_episodes, seed_chunks
 from wwwserve.agents.evaluation.metrics import FIRST_SEED, PROTOCOL_VERSION
 from wwwserve.agents.evaluation.results import rounded
-from wwwserve.agents.evaluation.suite import _input_digests
+from wwwserve.agents.evaluation.suite import input_digests
 from wwwserve.agents.git_info import source
 from wwwserve.agents.jobs import digest
 from wwwserve.agents.training.run import RunConfig, learner_of
@@ -59,7 +59,7 @@ class Task:
 
 def settings_digest(simulation: Settings, episodes: int, entrant: object) -> str:
     """Name the settings of an entry, so that entries of other settings are never mixed with it."""
-    return digest(_without_unused([PROTOCOL_VERSION, *_world(simulation), episodes, entrant]), ())
+    return digest(_without_unused([PROTOCOL_VERSION, *simulation_inputs(simulation), episodes, entrant]), ())
 
 
 def _without_unused(values: Any) -> Any:
@@ -69,18 +69,18 @@ def _without_unused(values: Any) -> Any:
     return [_without_unused(value) for value in values] if isinstance(values, list) else values
 
 
-def _world(simulation: Simulation) -> list[Any]:
+def simulation_inputs(simulation: Simulation) -> list[Any]:
     """List what results in a market depend on; max_requests and max_duels stand for the slots."""
     env = {key: value for key, value in asdict(simulation.env).items() if key not in {"request_slots", "duel_slots", "pool_shares"}}
-    return [env, asdict(simulation.market), *_input_digests(simulation)]
+    return [env, asdict(simulation.market), *input_digests(simulation)]
 
 
 def play(simulation: Settings, policy: "LoadedPolicy", episodes: int) -> dict[str, Any]:
     """Play the first episodes of the protocol; returns the welfare of each, and sums over all."""
     welfare: list[float] = []
     counts: Counter[str] = Counter()
-    for chunk in _chunks(simulation, episodes):
-        market = _batch(simulation, policy, FIRST_SEED, chunk, record=False)
+    for chunk in seed_chunks(simulation, episodes):
+        market = make_batch(simulation, policy, FIRST_SEED, chunk, record=False)
         welfare.extend(play_episodes(market, policy).rewards.sum(axis=1))
         counts.update({name: int(values.sum()) for name, values in market.counters().items()})
     return {

@@ -17,9 +17,9 @@ from typing import Annotated, Any, Literal
 
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.benchmark import scores
-from wwwserve.agents.benchmark.entries import Task, _world, enter_policy, enter_training, settings_digest
+from wwwserve.agents.benchmark.entries import Task, enter_policy, enter_training, settings_digest, simulation_inputs
 from wwwserve.agents.evaluation.results import SCALE
-from wwwserve.agents.evaluation.suite import Entrant, _has_class, file_digests
+from wwwserve.agents.evaluation.suite import Entrant, file_digests, has_class
 from wwwserve.agents.jobs import Job, resumable, run_jobs
 from wwwserve.agents.training.run import RunConfig
 from wwwserve.agents.training.settings import Learner
@@ -120,7 +120,7 @@ def policy_jobs(settings: Settings) -> Iterator[Job]:
                 raise ConfigError(f"policies: {name} and {planned[path]} have the same name, {path.stem}; rename your folder")
             depends = [simulation.env.pool_shares] if name == "tier_pools" else file_digests(Entrant(name))
             facts = {"name": policy.name, "settings": settings_digest(simulation, task.episodes, depends)}
-            if _has_class(Entrant(name)):
+            if has_class(Entrant(name)):
                 path.unlink(missing_ok=True)
             if _is_missing(path, facts):
                 yield Job(f"{task_name}: {name}", path, partial(enter_policy, name, task, facts))
@@ -139,7 +139,7 @@ def training_jobs(settings: Settings, threads: int) -> Iterator[Job]:
             raise ConfigError(f"benchmark.learners.{learner}: agents={run.agents.name} learns nothing; name it under policies")
         search = [asdict(run.quote_search)] if run.quote_search and run.market.quote_peers else []
         agents = asdict(run.agents) | ({} if run.market.quote_peers else {"imitation": None})
-        made_by = settings_digest(task.simulation, task.episodes, [*_world(run), agents, *search, *run.mixture])
+        made_by = settings_digest(task.simulation, task.episodes, [*simulation_inputs(run), agents, *search, *run.mixture])
         for seed in range(settings.seeds or benchmark.seeds):
             path = settings.folder / task_name / f"{_file_name(learner)}.seed_{seed}.json"
             facts = {"name": learner, "seed": seed, "settings": made_by}

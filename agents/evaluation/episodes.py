@@ -12,7 +12,7 @@ from wwwserve.agents.evaluation import metrics
 from wwwserve.agents.evaluation.results import Evaluation, PolicyResult
 from wwwserve.agents.policies.registry import task_difference
 from wwwserve.conf import ConfigError
-from wwwserve.envs import _memory, tables
+from wwwserve.envs import memory, tables
 from wwwserve.envs.config_files import Simulation
 from wwwserve.market.market_config import Range
 
@@ -46,43 +46,43 @@ def run_episodes(
     return _run_chunk(market, policy, first_seed, on_step, None)
 
 
-def _chunks(simulation: Simulation, seeds: int) -> list[range]:
+def seed_chunks(simulation: Simulation, seeds: int) -> list[range]:
     """Split the seeds of an evaluation into batches of bounded memory."""
-    requests = max(tables._mean_requests(simulation.env, simulation.profiles), 1.0)
+    requests = max(tables.mean_requests(simulation.env, simulation.profiles), 1.0)
     size = max(1, min(_CHUNK_PROVIDERS // simulation.env.population, int(_CHUNK_REQUESTS / requests)))
     return [range(first, min(first + size, seeds)) for first in range(0, seeds, size)]
 
 
-def _check_size(simulation: Simulation, key: str, seeds: int, policies: int) -> None:
+def check_size(simulation: Simulation, key: str, seeds: int, policies: int) -> None:
     """Raise ConfigError for an evaluation without demand, or with more results than fit in memory; `key` names the seeds."""
     env = simulation.env
-    requests = tables._mean_requests(env, simulation.profiles)
+    requests = tables.mean_requests(env, simulation.profiles)
     if not requests:
         raise ConfigError(
             f"env={env.name}: providers.*.demand generates no requests; give a schedule a rate above 0, or name a trace"
         )
-    network = tables._network_bytes(env, simulation.market, simulation.profiles, record=True)
+    network = tables.network_bytes(env, simulation.market, simulation.profiles, record=True)
     kept = 8 * (requests + 2 * WEALTH_SAMPLES * env.population)  # latencies and wealth; the report copies those of one policy
-    each, chunk = (policies + 2) * kept + 48 * metrics.RESAMPLES, len(_chunks(simulation, seeds)[0])
-    if chunk * (each + network) > _memory.limit_bytes():
-        _memory.require(key, seeds, each + network)
-    _memory.require(key, seeds, each, chunk * network)
+    each, chunk = (policies + 2) * kept + 48 * metrics.RESAMPLES, len(seed_chunks(simulation, seeds)[0])
+    if chunk * (each + network) > memory.limit_bytes():
+        memory.require(key, seeds, each + network)
+    memory.require(key, seeds, each, chunk * network)
 
 
-def _batch(simulation: Simulation, policy: "LoadedPolicy", seed: int, chunk: range, *, record: bool) -> "BatchedMarket":
+def make_batch(simulation: Simulation, policy: "LoadedPolicy", seed: int, chunk: range, *, record: bool) -> "BatchedMarket":
     return simulation.batch(
         networks=len(chunk), first_network=chunk.start, seed=seed, dispatch=policy.dispatch, record=record, autoreset=False
     )
 
 
-def _run_seeds(
+def run_seeds(
     simulation: Simulation, policy: "LoadedPolicy", seeds: int, first_seed: int, on_step: Callable[[], None] | None = None
 ) -> Evaluation:
     """Do what `run_episodes` does, chunk by chunk."""
     parts: list[Evaluation] = []
-    for chunk in _chunks(simulation, seeds):
+    for chunk in seed_chunks(simulation, seeds):
         first = parts[0] if parts else None
-        parts.append(_run_chunk(_batch(simulation, policy, first_seed, chunk, record=True), policy, first_seed, on_step, first))
+        parts.append(_run_chunk(make_batch(simulation, policy, first_seed, chunk, record=True), policy, first_seed, on_step, first))
     return replace(parts[0], seeds=seeds, played={policy.name: _join([part.played[policy.name] for part in parts])})
 
 

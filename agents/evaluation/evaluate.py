@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from wwwserve import _deprecated
+from wwwserve import former_names
 from wwwserve.agents.atomic_io import write_results, write_whole
-from wwwserve.agents.evaluation.episodes import Settings, _check_size, _chunks, _run_seeds, play_episodes, run_episodes
+from wwwserve.agents.evaluation.episodes import Settings, check_size, play_episodes, run_episodes, run_seeds, seed_chunks
 from wwwserve.agents.evaluation.results import Evaluation, ResultsTable, marl_eval, merge, show, to_json
 from wwwserve.agents.progress import progress_bar
 from wwwserve.conf import ConfigError
@@ -77,12 +77,12 @@ def _check(policies: "Sequence[LoadedPolicy]", seeds: int) -> None:
 def evaluate_in(simulation: Simulation, policies: "Sequence[LoadedPolicy]", seeds: int, first_seed: int) -> Evaluation:
     """Evaluate policies in the market of `simulation`, in chunks of seeds and with a progress bar; the rest as in `evaluate`."""
     _check(policies, seeds)
-    _check_size(simulation, "seeds", seeds, len(policies))
+    check_size(simulation, "seeds", seeds, len(policies))
     from wwwserve.envs.batch import announce_compilation
 
     announce_compilation()
-    with progress_bar("evaluate", len(policies) * len(_chunks(simulation, seeds)) * simulation.env.steps) as advance:
-        return merge([_run_seeds(simulation, policy, seeds, first_seed, advance) for policy in policies])
+    with progress_bar("evaluate", len(policies) * len(seed_chunks(simulation, seeds)) * simulation.env.steps) as advance:
+        return merge([run_seeds(simulation, policy, seeds, first_seed, advance) for policy in policies])
 
 
 def write(evaluation: Evaluation, folder: Path, **more: Any) -> list[Path]:
@@ -152,7 +152,7 @@ def _run(settings: Settings) -> None:
         print(f"wrote {settings.gif}")
 
 
-_deprecated.restore(__name__)
+former_names.restore(__name__)
 
 if __name__ == "__main__":
     sys.exit(main(sys.argv[1:]))

@@ -149,7 +149,7 @@ def plan(suite: str, name: str, experiment: Experiment, folder: Path, seeds: int
         try:
             market = _market(overrides)
             _load(key, entrant, market.env.population)
-            episodes._check_size(market, "seeds", seeds, len(entrants(experiment)))
+            episodes.check_size(market, "seeds", seeds, len(entrants(experiment)))
         except ValueError as error:
             raise ConfigError(f"{label}: {error}") from None
         engines = [asdict(market.profiles[name]) for name in sorted(market.env.profile_names)]
@@ -161,10 +161,10 @@ def plan(suite: str, name: str, experiment: Experiment, folder: Path, seeds: int
             asdict(market.market),
             engines,
             file_digests(entrant),
-            _input_digests(market),
+            input_digests(market),
         ]
         path = folder / f"{name}.{key}.{digest(depends, SOURCES)}.npz"
-        if _has_class(entrant):
+        if has_class(entrant):
             path.unlink(missing_ok=True)
         jobs[key] = Job(
             label, path, partial(_play, key, entrant, overrides, seeds), market.env.steps * market.env.population * seeds
@@ -213,14 +213,14 @@ def file_digests(entrant: Entrant) -> list[str]:
     return [hashlib.sha256(file.read_bytes()).hexdigest() for file in files] + [digest(one, ()) for one in quotes if one]
 
 
-def _has_class(entrant: Entrant) -> bool:
+def has_class(entrant: Entrant) -> bool:
     """Whether a class takes part: it can load weights from anywhere, so its results are never reused."""
     from wwwserve.agents.policies.registry import CLASS, split_quote
 
     return any(CLASS.fullmatch(name) or split_quote(name)[1] for name in (entrant.policy, *entrant.overrides))
 
 
-def _input_digests(simulation: episodes.Simulation) -> list[str]:
+def input_digests(simulation: episodes.Simulation) -> list[str]:
     """Digest the user's files that settings name: traces, profiles, functions, and the policies that a learner loads."""
     from wwwserve.agents.policies.registry import CLASS, FOLDER, POLICY_FILE, ROOT, folder_of
 
@@ -244,7 +244,7 @@ def _play(name: str, entrant: Entrant, overrides: tuple[str, ...], seeds: int, p
     """Run all seeds of one entrant, and write the result."""
     market = _market(overrides)
     who = _load(name, entrant, market.env.population)
-    write_cell(path, episodes._run_seeds(market, who, seeds, FIRST_SEED))
+    write_cell(path, episodes.run_seeds(market, who, seeds, FIRST_SEED))
 
 
 FACTS = ("scenario", "first_seed", "seeds", "horizon_s", "relative", "slo")

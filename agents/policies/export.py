@@ -28,13 +28,13 @@ from stable_baselines3.common.policies import ActorCriticPolicy
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.git_info import Source
 from wwwserve.agents.policies.policy import (
-    _MEMORY_INPUT,
-    _MEMORY_OUTPUT,
     INPUT,
+    MEMORY_INPUT,
+    MEMORY_OUTPUT,
     OUTPUT,
     Actions,
+    Memory,
     OnnxPolicy,
-    _Memory,
     choose_levels,
 )
 from wwwserve.agents.policies.registry import ACTION_LEVELS, CARD_FILE, CARD_VERSION, POLICY_FILE, PolicyError, folder_of
@@ -111,23 +111,23 @@ class ActorPolicy:
 
     def __init__(self, actor: torch.nn.Module, sample_seed: int, memory_interval_s: float = 0.0) -> None:
         self._actor, self._seed, self._draws = actor, sample_seed, 0
-        self._memory = _Memory(getattr(actor, "memory_size", 0), memory_interval_s)
+        self.memory = Memory(getattr(actor, "memory_size", 0), memory_interval_s)
 
     def reset(self, decision_interval_s: float) -> None:
         """The memory is cleared, and the draws go on."""
-        self._memory.reset(decision_interval_s)
+        self.memory.reset(decision_interval_s)
 
     def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
         self._draws += 1
-        return choose_levels(self._step(observation), mask, (self._seed, self._draws))
+        return choose_levels(self.step(observation), mask, (self._seed, self._draws))
 
     @torch.inference_mode()
-    def _step(self, observation: np.ndarray) -> np.ndarray:
-        if not self._memory.size:
+    def step(self, observation: np.ndarray) -> np.ndarray:
+        if not self.memory.size:
             return np.asarray(self._actor(torch.from_numpy(observation)).numpy())
-        logits, memory = self._actor(torch.from_numpy(observation), torch.from_numpy(self._memory.read(len(observation))))
-        self._memory.proposed = memory.numpy()
-        self._memory.advance()
+        logits, memory = self._actor(torch.from_numpy(observation), torch.from_numpy(self.memory.read(len(observation))))
+        self.memory.proposed = memory.numpy()
+        self.memory.advance()
         return np.asarray(logits.numpy())
 
 
@@ -183,8 +183,8 @@ def to_onnx(actor: torch.nn.Module) -> bytes:
             program = torch.onnx.export(
                 actor,
                 tuple(torch.zeros(2, width) for width in widths),
-                input_names=[INPUT, _MEMORY_INPUT][: len(widths)],
-                output_names=[OUTPUT, _MEMORY_OUTPUT][: len(widths)],
+                input_names=[INPUT, MEMORY_INPUT][: len(widths)],
+                output_names=[OUTPUT, MEMORY_OUTPUT][: len(widths)],
                 dynamic_shapes=({0: torch.export.Dim("n", min=1)},) * len(widths),
                 dynamo=True,
                 verbose=False,
@@ -275,9 +275,9 @@ def gap(policy: OnnxPolicy, actor: torch.nn.Module) -> float:
     expected, largest = ActorPolicy(actor, 0), []
     policy.reset(math.inf)
     for step in np.split(rows, 4):  # in sequence, so that a memory counts
-        largest.append(np.abs(policy.logits(step) - expected._step(step)).max())
-        if policy._memory:
-            policy._memory.advance()
+        largest.append(np.abs(policy.logits(step) - expected.step(step)).max())
+        if policy.memory:
+            policy.memory.advance()
     return float(np.max(largest))
 
 

@@ -39,7 +39,7 @@ from wwwserve.market.quote_function import QuoteFunction
 from wwwserve.market.quotes import WEIGHT_NAMES
 
 INPUT, OUTPUT = "observation", "logits"
-_MEMORY_INPUT, _MEMORY_OUTPUT = "memory", "next_memory"
+MEMORY_INPUT, MEMORY_OUTPUT = "memory", "next_memory"
 HEADS = len(ACTION_NVEC)
 _NEUTRAL = (4, 2, 4)
 """Levels that leave routing to the quotes: host everything, and slightly prefer the own engine."""
@@ -101,8 +101,8 @@ class LoadedPolicy:
     def adapt(self, terms: MarketConfig) -> None:
         """Tell the policy in which market it plays: `specialist` has another tuning where there are quotes."""
         for policy in (getattr(self.policy, "_default", self.policy), *(one.policy for one in self.overrides.values())):
-            if isinstance(policy, RulePolicy) and policy._rule in {specialist, specialist_with_quotes}:
-                policy._rule = specialist_with_quotes if terms.quote_peers else specialist
+            if isinstance(policy, RulePolicy) and policy.rule in {specialist, specialist_with_quotes}:
+                policy.rule = specialist_with_quotes if terms.quote_peers else specialist
 
 
 class ConstantPolicy:
@@ -159,7 +159,7 @@ class RulePolicy(ConstantPolicy):
     def __init__(self, name: str, rule: Callable[[np.ndarray, float], Actions]) -> None:
         """Take a rule of wwwserve.agents.policies.rules: observation, and s since the episode began -> levels."""
         super().__init__(name)
-        self._rule = rule
+        self.rule = rule
         self._control_s = 0.0
         self.state = 0.0  # s since the start of the episode
 
@@ -168,7 +168,7 @@ class RulePolicy(ConstantPolicy):
 
     def wanted(self, observation: np.ndarray) -> Actions:
         """See ConstantPolicy.wanted; advances the time."""
-        levels = self._rule(observation, self.state)
+        levels = self.rule(observation, self.state)
         self.state += self._control_s
         return levels
 
@@ -192,7 +192,7 @@ class UniformPolicy:
         return _best(np.random.default_rng((self._seed, self.state)).random(allowed.shape), allowed)
 
 
-class _Memory:
+class Memory:
     """Hidden state of a recurrent network, one row per provider.
 
     It advances once per `interval_s`, as in training, even if the policy is asked more often; 0: at every decision.
@@ -242,7 +242,7 @@ class OnnxPolicy:
         self._draws = 0
         self._seed = sample_seed
         memory = self.card.get("memory")
-        self._memory = _Memory(memory["size"], memory["interval_s"]) if memory else None
+        self.memory = Memory(memory["size"], memory["interval_s"]) if memory else None
         self._model = _read_model(self.folder / POLICY_FILE, self.card)
         self._session = _open(self.folder / POLICY_FILE, self.card, self._model)
         corners = [np.full(OBSERVATION_SIZE, value) for value in (0.0, 1.0, -1.0, 0.5)]
@@ -260,19 +260,19 @@ class OnnxPolicy:
     @property
     def state(self) -> Any:
         """All that is remembered between two decisions: the number of draws, and the memory if there is one."""
-        return (self._draws, self._memory.decisions, self._memory.rows) if self._memory else self._draws
+        return (self._draws, self.memory.decisions, self.memory.rows) if self.memory else self._draws
 
     @state.setter
     def state(self, state: Any) -> None:
-        if self._memory:
-            self._draws, self._memory.decisions, self._memory.rows = state
+        if self.memory:
+            self._draws, self.memory.decisions, self.memory.rows = state
         else:
             self._draws = state
 
     def reset(self, decision_interval_s: float) -> None:
         """See Policy.reset: the memory is cleared, and the draws go on."""
-        if self._memory:
-            self._memory.reset(decision_interval_s)
+        if self.memory:
+            self.memory.reset(decision_interval_s)
 
     def logits(self, observation: np.ndarray) -> NDArray[np.float32]:
         """Compute the logits of all three heads.
@@ -290,8 +290,8 @@ class OnnxPolicy:
                 f"{self.name}: observation must be finite, got {rows[row, entry]} in row {row}, {OBSERVATION_NAMES[entry]}"
             )
         out: NDArray[np.float32]
-        if self._memory:
-            out, self._memory.proposed = self._session.run(None, {INPUT: rows, _MEMORY_INPUT: self._memory.read(len(rows))})
+        if self.memory:
+            out, self.memory.proposed = self._session.run(None, {INPUT: rows, MEMORY_INPUT: self.memory.read(len(rows))})
         else:
             out = self._session.run([OUTPUT], {INPUT: rows})[0]
         if not np.isfinite(out).all():
@@ -303,8 +303,8 @@ class OnnxPolicy:
         """See Policy.act; errors as in `logits`."""
         levels = choose_levels(self.logits(observation), mask, None if self._seed is None else (self._seed, self._draws + 1))
         self._draws += self._seed is not None
-        if self._memory:
-            self._memory.advance()
+        if self.memory:
+            self.memory.advance()
         return levels
 
 
@@ -471,8 +471,8 @@ def _open(path: Path, card: Mapping[str, Any], content: bytes) -> Any:
     except ORT_ERRORS as error:
         raise PolicyError(f"{path}: is not a valid ONNX file ({str(error).splitlines()[0]}); export it again") from error
     for kind, nodes, name, width, memory in (
-        ("input", session.get_inputs(), INPUT, OBSERVATION_SIZE, _MEMORY_INPUT),
-        ("output", session.get_outputs(), OUTPUT, MASK_SIZE, _MEMORY_OUTPUT),
+        ("input", session.get_inputs(), INPUT, OBSERVATION_SIZE, MEMORY_INPUT),
+        ("output", session.get_outputs(), OUTPUT, MASK_SIZE, MEMORY_OUTPUT),
     ):
         shapes = [(node.name, node.type, node.shape[1:], isinstance(node.shape[0], int)) for node in nodes]
         widths = {name: width} | ({memory: card["memory"]["size"]} if "memory" in card else {})

@@ -14,7 +14,7 @@ from typing import NamedTuple
 import torch
 from torch import Tensor, nn
 
-from wwwserve import _deprecated
+from wwwserve import former_names
 from wwwserve.agents.policies.export import put_start
 from wwwserve.agents.training.advantages import above_copies
 from wwwserve.agents.training.league import League, Market
@@ -322,4 +322,4 @@ def advantages(rewards: Tensor, values: Tensor, after: Tensor, ended: Tensor, ga
     return out
 
 
-_deprecated.restore(__name__)
+former_names.restore(__name__)

@@ -23,8 +23,8 @@ from hydra.core.hydra_config import HydraConfig
 from hydra.errors import CompactHydraException
 from omegaconf import DictConfig
 
-from wwwserve.agents._signals import exit_status, interrupt_on_sigterm
 from wwwserve.agents.atomic_io import write_whole
+from wwwserve.agents.signals import exit_status, interrupt_on_sigterm
 from wwwserve.agents.training.settings import Agents, Fixed, Learner, MappoLearner, QuoteSearch, Tracking
 from wwwserve.conf import FOLDER, ConfigError, read_yaml
 from wwwserve.conf.command_line import parser
@@ -299,16 +299,16 @@ def train(
 
 def _check_fits(run: RunConfig) -> None:
     """Refuse, before it trains, a run that has no demand or does not fit in memory."""
-    from wwwserve.agents.evaluation.episodes import _check_size
+    from wwwserve.agents.evaluation.episodes import check_size
     from wwwserve.agents.policies.registry import KINDS
-    from wwwserve.envs import _memory, tables
+    from wwwserve.envs import memory, tables
     from wwwserve.market.observation import OBSERVATION_SIZE
 
-    _check_size(run, "eval_seeds", run.eval_seeds, 1 + len(KINDS))
+    check_size(run, "eval_seeds", run.eval_seeds, 1 + len(KINDS))
     if isinstance(run.agents, Learner):
         rollout = 3 * 4 * OBSERVATION_SIZE * run.agents.rollout * run.env.population  # float32, copied twice for minibatches
-        network = tables._network_bytes(run.env, run.market, run.profiles, record=False)
-        _memory.require(f"with agents.rollout={run.agents.rollout}, agents.networks", run.agents.networks, network + rollout)
+        network = tables.network_bytes(run.env, run.market, run.profiles, record=False)
+        memory.require(f"with agents.rollout={run.agents.rollout}, agents.networks", run.agents.networks, network + rollout)
 
 
 @contextmanager

@@ -9,7 +9,7 @@ from typing import Any
 import wandb
 import wandb.errors
 
-from wwwserve import _deprecated
+from wwwserve import former_names
 from wwwserve.agents.training.settings import Wandb
 from wwwserve.agents.training.tracker import Row, Run
 from wwwserve.wandb_mode import choose_mode, resolved
@@ -114,4 +114,4 @@ class _Environment:
             os.environ.pop(name, None)
 
 
-_deprecated.restore(__name__)
+former_names.restore(__name__)

@@ -17,7 +17,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from wwwserve.conf import ConfigError, import_named
-from wwwserve.envs import _memory, tables
+from wwwserve.envs import memory, tables
 from wwwserve.envs.scenario import Scenario, check
 from wwwserve.envs.state import NETWORK_SIM, REQUEST_LOG, STATE, World, allocate
 from wwwserve.envs.step import PARTS, first_illegal_action, reset_networks, step_networks
@@ -26,7 +26,7 @@ from wwwserve.market.jit import COMPILED, copy_into, is_cached, to_array
 from wwwserve.market.jit import compiled as compile_rule
 from wwwserve.market.market_config import MICRO, MarketConfig, put
 from wwwserve.market.observation import OBSERVATION_SIZE
-from wwwserve.market.prefix_cache import _ENTRIES
+from wwwserve.market.prefix_cache import MAX_ENTRIES
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.protocol import SPARE
 from wwwserve.market.quote_function import QuoteError, QuoteFunction, checked_call, compile_function
@@ -94,7 +94,7 @@ class BatchedMarket:
         self.networks, self.providers = networks, scenario.population
         self.steps_per_episode = scenario.steps
         self.autoreset, self.stagger, self.copies = autoreset, stagger, copies
-        self._copied = False  # and not seeded since
+        self.needs_seed = False  # and not seeded since
         self._quotes: dict[int, QuoteFunction] = {}  # by absolute index of the provider
         self._has_user_quote = False
         self._allocate(scenario)
@@ -113,10 +113,10 @@ class BatchedMarket:
     def _allocate(self, scenario: Scenario) -> None:
         profiles, record, dispatch, compiled = (self._made_of[key] for key in ("profiles", "record", "dispatch", "compiled"))
         terms, networks = self.terms, self.networks
-        _memory.require("networks", networks, tables._network_bytes(scenario, terms, profiles, record))
+        memory.require("networks", networks, tables.network_bytes(scenario, terms, profiles, record))
         log = tables.most_requests(scenario, profiles) if record else 0
         static = tables.static_tables(scenario, terms, profiles, networks, dispatch, log, compiled)
-        sizes = tables._sizes(scenario, terms, profiles)
+        sizes = tables.table_sizes(scenario, terms, profiles)
         self.world: World = allocate(static, networks=networks, providers=self.providers, log=log, compiled=compiled, **sizes)
         put(self.world.setting[0], "autoreset", int(self.autoreset))
         # Slots are first used in order, so the last usable one holds a prompt only if its table has been full.
@@ -143,11 +143,11 @@ class BatchedMarket:
         def column(table: Any, name: str) -> np.ndarray:
             return np.asarray(table[name] if hasattr(table, "dtype") else [getattr(row, name) for row in table])
 
-        is_full = column(self.world.engine, "cache_entries") == _ENTRIES
+        is_full = column(self.world.engine, "cache_entries") == MAX_ENTRIES
         if is_full.any() and (column(self.world.engine, "cache_blocks") < column(self.world.profile, "kv_blocks"))[is_full].any():
             self._watches_caches = False
             warnings.warn(
-                f"env={self.scenario.name}: a prefix cache holds its maximum of {_ENTRIES} sessions and evicts them before its KV "
+                f"env={self.scenario.name}: a prefix cache holds its limit of {MAX_ENTRIES} sessions and evicts them before its KV "
                 "memory is full, so hit rates may be too low; use more providers, or fewer sessions",
                 RuntimeWarning,
                 stacklevel=3,
@@ -172,13 +172,13 @@ class BatchedMarket:
 
     def reset(self, seed: int | None = None) -> None:
         """Start new episodes: the first ones of `seed`, or, without a seed, the next ones of the seed in use."""
-        if seed is None and self._copied:
+        if seed is None and self.needs_seed:
             warnings.warn(
                 "reset: all copies of a seeded environment play the same episodes; call reset(seed=...) with a different seed "
                 "for each copy, or copy the environment before you seed it",
                 stacklevel=2,
             )
-        self._copied = False
+        self.needs_seed = False
         if seed is not None:
             for n in range(self.networks):
                 put(self.world.net[n], "base_key", derive_key(seed, (self._made_of["first_network"] + n) // self.copies))
@@ -399,5 +399,5 @@ def _revive(
     batch.restore(state)
     for index, quote in (quotes or {}).items():
         batch.set_quote(quote, [index % batch.providers], [index // batch.providers])
-    batch._copied = True
+    batch.needs_seed = True
     return batch

@@ -2,7 +2,7 @@
 
 from wwwserve.envs.balancers import assign_pools
 from wwwserve.envs.membership import empty_engine, next_churn_s
-from wwwserve.envs.workload import next_arrival_s, set_wake, toggle_burst
+from wwwserve.envs.workload import next_arrival_s, set_wake, switch_burst
 from wwwserve.market import ledger, membership, protocol, provider
 from wwwserve.market.action import TIERS
 from wwwserve.market.engine_model import BLOCK_TOKENS
@@ -118,11 +118,11 @@ def _set_demand(w, g, spec):
     provider.estimate_capacity(node, w.profile[g])
     unit = node.capacity_tps / node.mean_forecast if spec.of_capacity == 1 else 1.0
     _rotate(w, g, spec, driver, unit)
-    # Both states begin with their share of time: `toggle_burst` goes to the other one and draws how long it lasts.
+    # Both states begin with their share of time: `switch_burst` goes to the other one and draws how long it lasts.
     in_burst = next_uniform(w, g, BURST) < spec.burst_s / (spec.burst_s + spec.calm_s)
     driver.bursting = 0 if in_burst else 1
     driver.toggle_s = 0.0
-    toggle_burst(w, g, spec, driver)
+    switch_burst(w, g, spec, driver)
     driver.trace_place = 0
 
 

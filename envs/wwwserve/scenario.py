@@ -305,7 +305,7 @@ def check(scenario: Scenario, profiles: Mapping[str, EngineProfile]) -> None:
         dealt = None
         if group.demand.trace is not None:
             try:
-                dealt = traces._played(group.demand.trace, group.count, until_s, max_context if group.demand.sessions else None)
+                dealt = traces.played_rows(group.demand.trace, group.count, until_s, max_context if group.demand.sessions else None)
             except ValueError as error:
                 raise ValueError(f"providers.{i}.demand.trace cannot be used: {error}") from None
         for name in group.workloads:

@@ -66,7 +66,7 @@ def static_tables(
             trace_rows.append(np.add(mine, (0, 0, 0, numbered, 0)) if group.demand.sessions else np.pad(mine, ((0, 0), (0, 2))))
     tables = _length_tables([scenario.workloads[name].lengths for name in kinds])
     made = {
-        "setting": _setting(scenario, networks, dispatch, log, tables.shape[1], _sizes(scenario, terms, profiles)),
+        "setting": _setting(scenario, networks, dispatch, log, tables.shape[1], table_sizes(scenario, terms, profiles)),
         "terms": to_array(to_record(terms, scenario.population), TERMS),
         "spec": spec,
         "choice": np.array(choice, np.int64),
@@ -194,7 +194,7 @@ def _trace_rows(scenario: Scenario, group: Group) -> list[np.ndarray]:
     trace = group.demand.trace
     if trace is None:
         return [np.zeros((0, 3))] * group.count
-    return traces._played(trace, group.count, scenario.arrivals_until_s, math.inf if group.demand.sessions else None)
+    return traces.played_rows(trace, group.count, scenario.arrivals_until_s, math.inf if group.demand.sessions else None)
 
 
 def _turns(scenario: Scenario, group: Group) -> float:
@@ -202,7 +202,7 @@ def _turns(scenario: Scenario, group: Group) -> float:
     return max((sessions.turns for name in group.workloads if (sessions := scenario.workloads[name].sessions)), default=1.0)
 
 
-def _mean_requests(scenario: Scenario, profiles: dict[str, EngineProfile]) -> float:
+def mean_requests(scenario: Scenario, profiles: dict[str, EngineProfile]) -> float:
     """Estimate the user requests of an episode in which all providers take part."""
     total = 0.0
     for group in scenario.providers:
@@ -218,11 +218,11 @@ def _mean_requests(scenario: Scenario, profiles: dict[str, EngineProfile]) -> fl
     return total
 
 
-def _sizes(scenario: Scenario, terms: MarketConfig, profiles: dict[str, EngineProfile]) -> dict[str, int]:
+def table_sizes(scenario: Scenario, terms: MarketConfig, profiles: dict[str, EngineProfile]) -> dict[str, int]:
     """Size the tables of a network so that all requests of a mean episode, and their duels, fit at once."""
     requests, duels = scenario.max_requests, scenario.max_duels
     assert requests and duels, "a scenario fills in its slots"
-    demand = min(_mean_requests(scenario, profiles), _BACKLOG * scenario.population)
+    demand = min(mean_requests(scenario, profiles), _BACKLOG * scenario.population)
     duelled = terms.duel_rate * demand
     if duels == scenario.duel_slots:
         duels = max(duels, math.ceil(duelled + 6.0 * math.sqrt(duelled)))
@@ -232,12 +232,12 @@ def _sizes(scenario: Scenario, terms: MarketConfig, profiles: dict[str, EnginePr
     return {"requests": requests, "events": 2 * requests + duels + sessions, "duels": duels, "sessions": sessions + 1}
 
 
-def _network_bytes(scenario: Scenario, terms: MarketConfig, profiles: dict[str, EngineProfile], record: bool) -> float:
+def network_bytes(scenario: Scenario, terms: MarketConfig, profiles: dict[str, EngineProfile], record: bool) -> float:
     """Estimate the resident memory of one network; reading its record makes two copies."""
-    sizes, providers = _sizes(scenario, terms, profiles), scenario.population
+    sizes, providers = table_sizes(scenario, terms, profiles), scenario.population
     rows = {"net": 1, "row": providers**2, "request": sizes["requests"], "event": sizes["events"], "duel": sizes["duels"]}
     rows |= {"reputation": providers**2, "session": sizes["sessions"]}
-    rows["log"] = 3 * round(_mean_requests(scenario, profiles)) if record else 0
+    rows["log"] = 3 * round(mean_requests(scenario, profiles)) if record else 0
     return sum(rows.get(name, providers) * dtype.itemsize for name, dtype in STATE.items())
 
 

@@ -20,7 +20,7 @@ from typing import Any, TextIO
 
 import numpy as np
 
-from wwwserve.envs import _load_generators, _trace_sessions
+from wwwserve.envs import load_generators, trace_sessions
 
 COLUMNS = ("arrival_s", "prompt_tokens", "output_tokens")
 PROVIDER = "provider"
@@ -66,7 +66,7 @@ def deal(path: str | Path, count: int) -> list[np.ndarray]:
     return _deal(path, count, *_read(path))
 
 
-def _played(path: str, count: int, until_s: float, max_context: float | None = None) -> list[np.ndarray]:
+def played_rows(path: str, count: int, until_s: float, max_context: float | None = None) -> list[np.ndarray]:
     """Deal the requests of an episode as `deal` does; a file is read once, and only as far as needed.
 
     max_context   tokens that a turn may have. If given, sessions are dealt whole, and rows end with session and shared tokens
@@ -96,7 +96,7 @@ def _read_played(path: str, count: int, until_s: float, max_context: float | Non
 
 
 def _with_sessions(path: str, rows: np.ndarray, until_s: float, max_context: float) -> np.ndarray:
-    def turns() -> Iterator[_trace_sessions.Turn]:
+    def turns() -> Iterator[trace_sessions.Turn]:
         for (arrival_s, prompt, output), (number, cells) in zip(rows, table, strict=False):
             if arrival_s < until_s and prompt + output > max_context:
                 rule = f"must fit the smallest KV cache, {max_context:.0f} tokens, got {prompt + output:.0f}"
@@ -111,7 +111,7 @@ def _with_sessions(path: str, rows: np.ndarray, until_s: float, max_context: flo
             raise ValueError(f"{path}: sessions are not read from a load generator's results; set sessions: false") from None
         columns = [_plain(name) for name in header]
         try:
-            return np.hstack([rows, _trace_sessions.link(columns, turns())])
+            return np.hstack([rows, trace_sessions.link(columns, turns())])
         except ValueError as error:
             raise ValueError(f"{path}: {error}") from None
 
@@ -148,9 +148,9 @@ def _read(path: str | Path, enough: Callable[[np.ndarray], bool] | None = None) 
             try:
                 table = _table(text, is_json)
             except ValueError:
-                if not is_json or not any(map(_load_generators.MARKS.search, _lines(text))):
+                if not is_json or not any(map(load_generators.MARKS.search, _lines(text))):
                     raise
-                values, failed = _load_generators.read(_documents(text))
+                values, failed = load_generators.read(_documents(text))
                 if failed:
                     _LOG.warning("%s: %d of %d requests have no answer and are left out", source, failed, failed + len(values))
             else:

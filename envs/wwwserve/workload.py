@@ -1,5 +1,6 @@
 """Workload generation: arrival times, prompt lengths and answer lengths of users' requests."""
 
+from wwwserve import former_names
 from wwwserve.envs.sessions import lognormal, plan_next_turn, session_of
 from wwwserve.market.jit import jit
 from wwwserve.market.queues import BURST, GAP, LENGTH, NEVER, RNG_STREAMS, next_uniform
@@ -18,7 +19,7 @@ def _gap(w, g, shape):
 
 
 @jit
-def toggle_burst(w, g, spec, driver):
+def switch_burst(w, g, spec, driver):
     """Begin or end a burst and draw how long the new state lasts."""
     driver.bursting = 1 - driver.bursting
     mean = spec.burst_s if driver.bursting == 1 else spec.calm_s
@@ -45,7 +46,7 @@ def next_arrival_s(w, g, now):
         return _next_of_trace(w, spec, driver, now, setting.arrivals_until_s)
     if spec.burst_factor != 1.0:
         while driver.toggle_s <= now:  # apply the burst switches that occurred while the provider was offline
-            toggle_burst(w, g, spec, driver)
+            switch_burst(w, g, spec, driver)
     left = _gap(w, g, spec.gap_shape)
     t = now
     k = 0
@@ -63,7 +64,7 @@ def next_arrival_s(w, g, now):
         left -= rate * (end - t)
         t = end
         if spec.burst_factor != 1.0 and end == driver.toggle_s:
-            toggle_burst(w, g, spec, driver)
+            switch_burst(w, g, spec, driver)
         if end == driver.until_s[k]:
             k += 1
     return NEVER
@@ -177,3 +178,6 @@ def set_wake(w, g):
     """Update the next event time of provider g."""
     driver = w.driver[g]
     w.wake[g] = min(min(driver.arrival_next_s, w.node[g].engine_next_s), min(driver.gossip_next_s, driver.churn_next_s))
+
+
+former_names.restore(__name__)

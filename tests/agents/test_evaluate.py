@@ -62,7 +62,7 @@ def test_chunks_of_seeds_give_the_results_of_one_batch(monkeypatch: pytest.Monke
 
 
 def test_more_seeds_than_fit_in_memory_are_refused(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
-    monkeypatch.setattr("wwwserve.envs._memory.limit_bytes", lambda: 6 << 30)
+    monkeypatch.setattr("wwwserve.envs.memory.limit_bytes", lambda: 6 << 30)
     assert main(["seeds=100000"]) == 2
     assert "seeds=100000 needs" in capsys.readouterr().err
 

@@ -13,7 +13,7 @@ from wwwserve.envs.config_files import profiles
 
 @pytest.fixture(scope="module")
 def points() -> list[fidelity._Point]:
-    return [fidelity._replay(row) for row in fidelity._measurements()]
+    return [fidelity._replay(row) for row in fidelity.measurements()]
 
 
 @pytest.mark.parametrize(("splits", "ttft"), [({"development", "held out"}, 0.15), ({"held out"}, 0.2)])

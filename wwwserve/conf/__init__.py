@@ -3,9 +3,9 @@
 A serving node imports this module, so it loads no Hydra; `wwwserve.conf.compose` connects the programs that do.
 """
 
-from wwwserve.conf._files import FOLDER, YAML, load, merge, names, read_yaml
-from wwwserve.conf._layers import COMMAND_LINE, Layers, flatten, parse_value, with_value
-from wwwserve.conf._validation import RENAMED, ConfigError, T, concerns, import_named, suggest, validate
+from wwwserve.conf.files import FOLDER, YAML, load, merge, names, read_yaml
+from wwwserve.conf.layers import COMMAND_LINE, Layers, flatten, parse_value, with_value
+from wwwserve.conf.validation import RENAMED, ConfigError, T, concerns, import_named, suggest, validate
 
 __all__ = [
     "COMMAND_LINE",

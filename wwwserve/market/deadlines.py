@@ -26,7 +26,7 @@ def chance_in_time(needed_s, left_s):
 
 
 @jit
-def _chance_lost(needed_s, later_s, left_s):
+def chance_lost(needed_s, later_s, left_s):
     """By how much the chance to be in time falls where a little of the time needed is new: `later_s`."""
     late = SHARPNESS * (MARGIN * needed_s / left_s - 1.0)
     if abs(late) > FAR:
@@ -36,7 +36,7 @@ def _chance_lost(needed_s, later_s, left_s):
 
 
 @jit
-def _steps_left(engine, position, other, omniscient):
+def steps_left(engine, position, other, omniscient):
     """Tokens that the request `other`, at `position` of the engine's heap, has still to make: in truth, or by its forecast."""
     if omniscient:
         return (engine.finish[position] >> ORDER_BITS) - engine.iteration
@@ -67,8 +67,8 @@ def expected_losses(w, q, request, way_s, now, omniscient):
         index = engine.heap[position]
         if index != NONE and w.request[index].kind == USER:
             other = w.request[index]
-            steps = _steps_left(engine, position, other, omniscient)
-            losses += _chance_lost(steps * after_s, steps * (after_s - before_s), max(other.deadline_s - now, 0.05))
+            steps = steps_left(engine, position, other, omniscient)
+            losses += chance_lost(steps * after_s, steps * (after_s - before_s), max(other.deadline_s - now, 0.05))
     return losses
 
 

@@ -16,7 +16,7 @@ from numba.core.compiler_machinery import register_pass
 from numba.core.registry import cpu_target
 from numba.core.typed_passes import NativeLowering
 
-from wwwserve import _deprecated
+from wwwserve import former_names
 
 
 class _Library(JITCodeLibrary):
@@ -134,4 +134,4 @@ def _wide(kind: Any) -> Any:
     return numba.types.int64 if isinstance(kind, numba.types.Integer) and kind.signed else kind
 
 
-_deprecated.restore(__name__)
+former_names.restore(__name__)

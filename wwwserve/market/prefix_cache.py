@@ -8,7 +8,7 @@ from typing import Annotated
 
 from wwwserve.market.jit import Int32, jit
 
-_ENTRIES = 512
+MAX_ENTRIES = 512
 
 
 class PrefixCache:
@@ -19,8 +19,8 @@ class PrefixCache:
     peak_blocks: int  # most blocks in use or cached since the last eviction
     queried_tokens: int  # prompt tokens of sessions, as vLLM's prefix_cache_queries
     hit_tokens: int  # those of them that were cached
-    entry_session: Annotated[list[Int32], _ENTRIES]  # the least recently used first
-    entry_blocks: Annotated[list[Int32], _ENTRIES]
+    entry_session: Annotated[list[Int32], MAX_ENTRIES]  # the least recently used first
+    entry_blocks: Annotated[list[Int32], MAX_ENTRIES]
 
 
 @jit
@@ -80,7 +80,7 @@ def take(cache: PrefixCache, session: int) -> None:
 def store(cache: PrefixCache, session: int, blocks: int) -> None:
     """Keep the blocks that a turn has freed, as the most recently used."""
     take(cache, session)
-    if cache.cache_entries == _ENTRIES:
+    if cache.cache_entries == MAX_ENTRIES:
         cache.peak_blocks -= cache.entry_blocks[0]
         _remove(cache, 0)
     cache.entry_session[cache.cache_entries] = session

@@ -179,11 +179,11 @@ def _survey_batch(world: Tables, host: int, step_s: float, now: float) -> None:
         index = engine.heap[position]
         if index != NONE:
             other = world.request[index]
-            steps = deadlines._steps_left(engine, position, other, 0)
-            per_s = deadlines._chance_lost(steps * step_s, 1.0, max(other.deadline_s - now, 0.05))
+            steps = deadlines.steps_left(engine, position, other, 0)
+            per_s = deadlines.chance_lost(steps * step_s, 1.0, max(other.deadline_s - now, 0.05))
             if other.tpot_slo_s > 0.0:
                 tokens = max(other.forecast_tokens, 1)
-                per_s += deadlines._chance_lost(tokens * step_s, 1.0, tokens * other.tpot_slo_s)
+                per_s += deadlines.chance_lost(tokens * step_s, 1.0, tokens * other.tpot_slo_s)
             node.misses_per_stall += per_s
             node.misses_per_slowdown += per_s * steps
 

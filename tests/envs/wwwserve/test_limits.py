@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 import wwwserve
-from wwwserve.envs import _memory
+from wwwserve.envs import memory
 
 
 def played(compiled: bool = True, **changes) -> wwwserve.BatchedMarket:
@@ -53,4 +53,4 @@ def test_the_limit_of_an_enclosing_cgroup_counts(tmp_path: Path, line: str, file
     for name, text in {"proc/self/cgroup": line, f"sys/fs/cgroup/{file}": "4096", "sys/fs/cgroup/job/a/memory.max": "max"}.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(f"{text}\n")
-    assert _memory.limit_bytes(tmp_path) == 4096
+    assert memory.limit_bytes(tmp_path) == 4096

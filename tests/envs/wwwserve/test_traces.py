@@ -100,10 +100,10 @@ def test_a_trace_is_read_once_as_far_as_it_is_played_and_a_late_one_from_its_sta
 ) -> None:
     monkeypatch.setattr(traces, "_BLOCK", 4)
     file = str(write(tmp_path, HEAD + "".join(f"{first_s + i},1,1\n" for i in range(40)) + "never,read\n"))
-    [rows] = traces._played(file, 1, 20.0)
-    assert rows[:, 0].tolist() == list(arrivals) and traces._played(file, 1, 20.0)[0] is rows
+    [rows] = traces.played_rows(file, 1, 20.0)
+    assert rows[:, 0].tolist() == list(arrivals) and traces.played_rows(file, 1, 20.0)[0] is rows
     write(tmp_path, SAMPLE)
-    assert traces._played(file, 1, 20.0)[0].tolist() == READ[:2]
+    assert traces.played_rows(file, 1, 20.0)[0].tolist() == READ[:2]
 
 
 def test_whole_seconds_of_burstgpt_are_seconds(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from rich.table import Table
 
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.evaluation import statistics
-from wwwserve.agents.evaluation.episodes import Simulation, _batch, _check_size, _chunks, play_episodes
+from wwwserve.agents.evaluation.episodes import Simulation, check_size, make_batch, play_episodes, seed_chunks
 from wwwserve.agents.evaluation.results import Array, rounded, show
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.policy import LoadedPolicy, load, mix_policies
@@ -64,12 +64,12 @@ def lineup(settings: Settings, row: str, column: str) -> LoadedPolicy:
 
 def play(settings: Settings) -> dict[tuple[str, str], Array]:
     """Return the mean reward of the focal providers in each episode, by row and column."""
-    _check_size(settings, "seeds", settings.seeds, 0)
+    check_size(settings, "seeds", settings.seeds, 0)
     cells = {cell: lineup(settings, *cell) for cell in product(settings.policies, [*settings.policies, MIXED])}
-    chunks, rewards = _chunks(settings, settings.seeds), {cell: np.zeros(settings.seeds) for cell in cells}
+    chunks, rewards = seed_chunks(settings, settings.seeds), {cell: np.zeros(settings.seeds) for cell in cells}
     with progress_bar("crossplay", len(cells) * len(chunks) * settings.env.steps) as advance:
         for (cell, policy), chunk in product(cells.items(), chunks):
-            played = play_episodes(_batch(settings, policy, settings.first_seed, chunk, record=False), policy, advance)
+            played = play_episodes(make_batch(settings, policy, settings.first_seed, chunk, record=False), policy, advance)
             rewards[cell][chunk] = played.rewards[:, settings.focal].mean(axis=1)
     return rewards
 

@@ -6,8 +6,8 @@ from typing import Any
 
 import yaml
 
-from wwwserve.conf._files import load, merge, read_yaml
-from wwwserve.conf._validation import ConfigError, T, concerns, validate
+from wwwserve.conf.files import load, merge, read_yaml
+from wwwserve.conf.validation import ConfigError, T, concerns, validate
 
 COMMAND_LINE = "command line"
 

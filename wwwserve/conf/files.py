@@ -6,7 +6,7 @@ from typing import Any
 
 import yaml
 
-from wwwserve.conf._validation import ConfigError, suggest
+from wwwserve.conf.validation import ConfigError, suggest
 
 FOLDER = Path(__file__).parents[1] / "configs"
 """The shipped YAML files: conf/ of the repository."""
