@@ -3,7 +3,7 @@
 import asyncio
 import io
 import json
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, closing
 
 import pytest
 from PIL import Image
@@ -12,13 +12,12 @@ from live_bridge.http.server import HttpServer
 from live_bridge.observability.dashboard import DashboardStream
 from live_bridge.observability.labels import explain_observation, label_tables
 from live_bridge.tools.local_cluster import reserve_ports
-from tests.live_bridge.chromium import MISSING, PATIENCE_S, chromium, found, tab
 from tests.live_bridge.dashboard_demo import Demo, FakeClock, lived
-from tests.live_bridge.take_screenshot import WIDTH, take
+from tests.live_bridge.take_screenshot import CHROMIUM, MISSING, PATIENCE_S, WIDTH, chromium, take, until
 from wwwserve.market.observation import OBSERVATION_SIZE
 
 pytestmark = [
-    pytest.mark.skipif(found() is None, reason=MISSING),
+    pytest.mark.skipif(CHROMIUM is None, reason=MISSING),
     pytest.mark.e2e,
     pytest.mark.xdist_group("browser"),  # one browser, and one processor, for all of them
 ]
@@ -29,48 +28,38 @@ SLOW_CLOCK = "{ const real = performance.now.bind(performance); performance.now 
 
 @pytest.fixture(scope="module")
 def browser():
-    with chromium() as address:
-        yield address
+    """Chromium, and the event loop that drives it."""
+    with asyncio.Runner() as runner:
+        stack = AsyncExitStack()
+        yield runner, runner.run(stack.enter_async_context(chromium()))
+        runner.run(stack.aclose())
 
 
-@asynccontextmanager
-async def shown(browser, snapshot=None, width=1280, height=800, *, dark=False, still=True):
-    """The page in a tab, behind a reverse proxy at /gpu/, with one snapshot: (tab, feed, address)."""
-    feed = DashboardStream()
+def look(browser, scene, snapshot=None, *, still=True, expected_error=None):
+    """Run a scene with the page, behind a reverse proxy at /gpu/. The console must show no error but the expected one."""
+    runner, program = browser
+    feed, errors = DashboardStream(), []
 
     async def proxy(request, response):
         request.path = request.path.partition("/gpu")[2]
         await feed.handle(request, response)
 
-    server = HttpServer(proxy)
-    address = f"http://127.0.0.1:{await server.listen('127.0.0.1', 0)}/gpu/"
-    if snapshot is not None:
-        feed.publish(snapshot)
-    try:
-        async with tab(browser, width, height, dark=dark, still=still) as page:
-            await page.call("Page.addScriptToEvaluateOnNewDocument", source=SLOW_CLOCK)
-            await page.open(address)
-            if snapshot is not None:
-                await page.until(READY)
-            yield page, feed, address
-    finally:
-        server.close()
-        await asyncio.sleep(0.01)
-
-
-def look(browser, scene, *args, **more):
-    """Run a scene with the page; afterwards the console must have nothing to say."""
-
     async def run():
-        async with shown(browser, *args, **more) as (page, feed, address):
-            await scene(page, feed, address)
-            assert page.errors == []
+        window = {"viewport": {"width": 1280, "height": 800}, "reduced_motion": "reduce" if still else "no-preference"}
+        with closing(HttpServer(proxy)) as server:
+            address = f"http://127.0.0.1:{await server.listen('127.0.0.1', 0)}/gpu/"
+            async with await program.new_page(**window) as page:
+                page.on("pageerror", lambda error: errors.append(str(error)))
+                page.on("console", lambda line: line.type in {"error", "warning", "assert"} and errors.append(line.text))
+                await page.add_init_script(SLOW_CLOCK)
+                await page.goto(address, timeout=1000 * PATIENCE_S)
+                if snapshot is not None:
+                    feed.publish(snapshot)
+                    await until(page, READY)
+                await scene(page, feed, address)
 
-    asyncio.run(run())
-
-
-def text_of(selector):
-    return f"[...document.querySelectorAll({selector!r})].map((one) => one.textContent)"
+    runner.run(run())
+    assert (errors and all(expected_error in error for error in errors)) if expected_error else errors == []
 
 
 def small(**more):
@@ -123,7 +112,7 @@ def small(**more):
 
 def test_tiles_say_what_the_snapshot_says(browser):
     async def scene(page, feed, address):
-        tiles = await page.js(
+        tiles = await page.evaluate(
             "[...document.querySelectorAll('.tile')].map((one) => [...one.children].map((x) => x.textContent).filter(Boolean))"
         )
         assert tiles == [
@@ -135,9 +124,9 @@ def test_tiles_say_what_the_snapshot_says(browser):
             ["Credit", "80", "free to spend"],
             ["Stake", "20", "20% of its wealth"],
         ]
-        assert await page.js("document.title") == "ann · 75% · wwwserve"
-        assert await page.js(text_of(".pill")) == ["policy ppo_x", "up 1 min"]
-        assert await page.js("document.querySelector('#news').dataset.state") == "live"
+        assert await page.evaluate("document.title") == "ann · 75% · wwwserve"
+        assert await page.locator(".pill").all_text_contents() == ["policy ppo_x", "up 1 min"]
+        assert await page.evaluate("document.querySelector('#news').dataset.state") == "live"
 
     look(browser, scene, small())
 
@@ -149,15 +138,15 @@ def test_errors_and_tokens_by_model_come_before_what_the_policy_decided(browser)
     ]
 
     async def scene(page, feed, address):
-        assert await page.js(text_of("#models td")) == [
+        assert await page.locator("#models td").all_text_contents() == [
             *("all", "40", "8%", "1,242"),
             *("large <b>", "30", "10%", "1,235"),
             *("small", "10", "0%", "7.3"),
         ]
-        assert (await page.js(text_of(".right h2")))[:2] == ["Requests by model", "What the policy decided"]
+        assert (await page.locator(".right h2").all_text_contents())[:2] == ["Requests by model", "What the policy decided"]
         feed.publish(small())
-        await page.until("document.querySelectorAll('#models tbody tr').length === 1")
-        assert (await page.js(text_of("#models td")))[:2] == ["all", "0"]
+        await until(page, "document.querySelectorAll('#models tbody tr').length === 1")
+        assert (await page.locator("#models td").all_text_contents())[:2] == ["all", "0"]
 
     look(browser, scene, small(models=models))
 
@@ -172,14 +161,14 @@ DRAWN = """[...document.querySelectorAll(".node")].map((node) => {
 
 def test_the_picture_shows_each_node_by_stake_and_load_and_each_flow_by_count(browser):
     async def scene(page, feed, address):
-        nodes = await page.js(DRAWN)
+        nodes = await page.evaluate(DRAWN)
         ann, ben = sorted(nodes, key=lambda node: node["name"])
         assert (ann["name"], ben["name"], ben["percent"], ben["note"]) == ("ann", "ben", "25%", "wait 2.5 s")
         assert ben["r"] == pytest.approx(2**0.5 * ann["r"], rel=0.02)  # twice the stake: twice the area
         assert ben["level"] == pytest.approx(0.25 * 2 * ben["r"], rel=0.02)
-        assert await page.js(text_of("#counts text")) == ["12"]
-        assert await page.js(text_of("#ways title")) == ["ann to ben: 12 requests in the last minute"]
-        wide = await page.js("+document.querySelector('.way').getAttribute('stroke-width')")
+        assert await page.locator("#counts text").all_text_contents() == ["12"]
+        assert await page.locator("#ways title").all_text_contents() == ["ann to ben: 12 requests in the last minute"]
+        wide = await page.evaluate("+document.querySelector('.way').getAttribute('stroke-width')")
         again = small(
             flows=[
                 {"from": "a" * 40, "to": "b" * 40, "kind": "user", "count": 3},
@@ -187,11 +176,11 @@ def test_the_picture_shows_each_node_by_stake_and_load_and_each_flow_by_count(br
             ]
         )
         feed.publish(again)
-        await page.until("document.querySelectorAll('#ways .flow').length === 2")
-        assert await page.js("+document.querySelector('.flow.user .way').getAttribute('stroke-width')") < wide
-        assert await page.js("getComputedStyle(document.querySelector('.flow.copy .way')).strokeDasharray") != "none"
+        await until(page, "document.querySelectorAll('#ways .flow').length === 2")
+        assert await page.evaluate("+document.querySelector('.flow.user .way').getAttribute('stroke-width')") < wide
+        assert await page.evaluate("getComputedStyle(document.querySelector('.flow.copy .way')).strokeDasharray") != "none"
         feed.publish(small(flows=[]))
-        await page.until("document.querySelectorAll('#ways .flow').length === 0")
+        await until(page, "document.querySelectorAll('#ways .flow').length === 0")
 
     look(browser, scene, small())
 
@@ -205,18 +194,20 @@ def test_long_latencies_and_large_sums_fit_their_tiles(browser):
     )
 
     async def scene(page, feed, address):
-        assert (await page.js(text_of(".tile .value")))[1] == "182 s / 993 s"
+        assert (await page.locator(".tile .value").all_text_contents())[1] == "182 s / 993 s"
         for width, height in ((1280, 800), (390, 844)):
-            await page.resize(width, height)
+            await page.set_viewport_size({"width": width, "height": height})
             wide = "[...document.querySelectorAll('.tile .value')].filter((one) => one.scrollWidth > one.clientWidth)"
-            assert await page.js(f"{wide}.map((one) => one.textContent)") == []
+            assert await page.evaluate(f"{wide}.map((one) => one.textContent)") == []
 
     look(browser, scene, long)
 
 
 def test_the_share_of_stake_counts_money_that_is_unbonding_or_held(browser):
     async def scene(page, feed, address):
-        assert (await page.js(text_of(".tile .sub")))[-1] == "10% of its wealth"  # 20 of 200, though credit and stake are 100
+        assert (await page.locator(".tile .sub").all_text_contents())[
+            -1
+        ] == "10% of its wealth"  # 20 of 200, though credit and stake are 100
 
     look(browser, scene, small(series={**small()["series"], "wealth": [150.0, 180.0, 200.0]}))
 
@@ -235,11 +226,11 @@ LAUNCHED_IN_2_S = """(() => {
 
 def test_marks_travel_as_often_as_the_counts_say(browser):
     async def scene(page, feed, address):
-        assert await page.js(LAUNCHED_IN_2_S) == pytest.approx(20, abs=1)  # 600 in a minute
+        assert await page.evaluate(LAUNCHED_IN_2_S) == pytest.approx(20, abs=1)  # 600 in a minute
         feed.publish(small(flows=[{"from": "a" * 40, "to": "b" * 40, "kind": "user", "count": 60_000}]))
-        await page.until("document.querySelector('#legend').textContent.includes('one mark = 50,')")
+        await until(page, "document.querySelector('#legend').textContent.includes('one mark = 50,')")
         feed.publish(small(flows=[]))
-        await page.until("document.querySelectorAll('#marks path').length === 0")
+        await until(page, "document.querySelectorAll('#marks path').length === 0")
 
     look(browser, scene, small(flows=[{"from": "a" * 40, "to": "b" * 40, "kind": "user", "count": 600}]), still=False)
 
@@ -247,22 +238,22 @@ def test_marks_travel_as_often_as_the_counts_say(browser):
 def test_no_mark_travels_where_there_is_no_way_any_more(browser):
     async def scene(page, feed, address):
         feed.publish(small(flows=[{"from": "a" * 40, "to": "b" * 40, "kind": "user", "count": 60}]))
-        await page.until("document.querySelectorAll('#marks .mark').length > 0")
+        await until(page, "document.querySelectorAll('#marks .mark').length > 0")
         feed.publish(small(flows=[]))
-        await page.until("document.querySelectorAll('#ways .flow').length === 0")
+        await until(page, "document.querySelectorAll('#ways .flow').length === 0")
         frames = "new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(() => done(true))))"
-        assert await page.js(frames)
-        assert await page.js("document.querySelectorAll('#marks .mark').length") == 0
+        assert await page.evaluate(frames)
+        assert await page.locator("#marks .mark").count() == 0
 
     look(browser, scene, small(), still=False)
 
 
 def test_reduced_motion_stops_animations(browser):
     async def scene(page, feed, address):
-        await page.js("new Promise((done) => setTimeout(done, 400))")
-        assert await page.js("document.querySelectorAll('#marks path').length") == 0
-        assert await page.js(text_of("#counts text")) == ["600"]
-        assert "counts of the last minute" in await page.js("document.querySelector('#legend').textContent")
+        await page.evaluate("new Promise((done) => setTimeout(done, 400))")
+        assert await page.locator("#marks path").count() == 0
+        assert await page.locator("#counts text").all_text_contents() == ["600"]
+        assert "counts of the last minute" in await page.text_content("#legend")
 
     look(browser, scene, small(flows=[{"from": "a" * 40, "to": "b" * 40, "kind": "user", "count": 600}]), still=True)
 
@@ -289,20 +280,20 @@ def test_a_decision_is_reported_in_words_with_what_was_seen(browser):
     ]
 
     async def scene(page, feed, address):
-        assert await page.js("document.querySelector('#decided').textContent") == "4 s ago, by ppo_x"
+        assert await page.text_content("#decided") == "4 s ago, by ppo_x"
         labels = label_tables()
         levels = labels["accept"][2], labels["forward"][1], labels["commit"][3]
-        assert await page.js(text_of(".says .long")) == [level["long"] for level in levels]
-        rows = await page.js(SEEN)
+        assert await page.locator(".says .long").all_text_contents() == [level["long"] for level in levels]
+        rows = await page.evaluate(SEEN)
         assert ["kv usage", "50%", "same"] in rows
         assert ["queue", "8", "up"] in rows
         width = "document.querySelectorAll('.seen .bar i')[1].style.width"
-        assert await page.js(width) == "50%"
-        await page.js("document.querySelector('.link').click()")
-        assert "requests waiting here, own queue and engine" in await page.js(text_of(".seen dt"))
-        await page.js("document.querySelector('.strip button').click()")
-        assert (await page.js(text_of(".says .long")))[0] == "Accepts no work from peers."
-        assert await page.js("document.querySelector('#decided').textContent") == "9 s ago, by ppo_x"
+        assert await page.evaluate(width) == "50%"
+        await page.click(".link")
+        assert "requests waiting here, own queue and engine" in await page.locator(".seen dt").all_text_contents()
+        await page.click(".strip button")
+        assert (await page.locator(".says .long").all_text_contents())[0] == "Accepts no work from peers."
+        assert await page.text_content("#decided") == "9 s ago, by ppo_x"
 
     look(browser, scene, small(decisions=decisions))
 
@@ -319,14 +310,14 @@ def test_a_failure_of_the_policy_and_low_credit_are_alarms_in_words(browser):
     }
 
     async def scene(page, feed, address):
-        assert await page.js(text_of(".pill.alarm")) == ["the policy fails: the paper\u2019s rules apply"]
-        assert await page.js(text_of(".failure")) == ["The policy failed (not finite)."]
-        assert await page.js("document.querySelector('#decided').textContent") == "1 s ago, by the paper\u2019s rules"
-        assert await page.js("document.querySelectorAll('.strip .failed').length") == 1
+        assert await page.locator(".pill.alarm").all_text_contents() == ["the policy fails: the paper\u2019s rules apply"]
+        assert await page.locator(".failure").all_text_contents() == ["The policy failed (not finite)."]
+        assert await page.text_content("#decided") == "1 s ago, by the paper\u2019s rules"
+        assert await page.locator(".strip .failed").count() == 1
         feed.publish(small(decisions=[{**failed, "failure": None}], me={**small()["me"], "policy": "paper", "controller": "paper"}))
-        await page.until("document.querySelectorAll('.pill.alarm, .failure').length === 0")
+        await until(page, "document.querySelectorAll('.pill.alarm, .failure').length === 0")
         feed.publish(small(me={**small()["me"], "credit_status": "low"}))
-        await page.until("document.querySelector('.pill.alarm')?.textContent === 'credit is low'")
+        await until(page, "document.querySelector('.pill.alarm')?.textContent === 'credit is low'")
 
     look(browser, scene, small(decisions=[failed], me={**small()["me"], "controller": "paper"}))
 
@@ -338,32 +329,29 @@ def test_duels_show_the_winner_and_each_vote_by_name(browser):
     ]
 
     async def scene(page, feed, address):
-        assert await page.js(
+        assert await page.evaluate(
             "[...document.querySelectorAll('#duels li')].map((li) => [...li.children].map((one) => one.textContent).join(' | '))"
         ) == [
             "10 s | ann against dddddddd: no winner | A\u2013B",
             "60 s | ann against ben: ben won | BB=",
         ]
-        assert await page.js(text_of("#duels b")) == ["ben"]
-        assert await page.js("document.querySelector('#duels .votes').getAttribute('aria-label')") == "votes: A, absent, B"
-        assert await page.js("document.querySelector('#duels .vote').title") == "ben: ann"
+        assert await page.locator("#duels b").all_text_contents() == ["ben"]
+        assert await page.get_attribute("#duels .votes", "aria-label") == "votes: A, absent, B"
+        assert await page.evaluate("document.querySelector('#duels .vote').title") == "ben: ann"
 
     look(browser, scene, small(duels=duels))
 
 
 def test_the_table_says_what_the_picture_says(browser):
     async def scene(page, feed, address):
-        assert await page.js(
+        assert await page.evaluate(
             "[...document.querySelectorAll('#nodes tbody tr')].map((row) => [...row.cells].map((cell) => cell.textContent))"
         ) == [
             ["ann this node", "alive", "25%", "3", "\u2013", "2.5 s", "yes", "80", "20", "1\u20132", "own"],
             ["ben", "gone", "25%", "3", "\u2013", "\u2013", "no", "50", "40", "0\u20130", "12 s"],
         ]
-        assert await page.js("document.querySelector('.node.gone .note').textContent") == "gone"
-        assert (
-            await page.js("document.querySelector('#market-sum').textContent")
-            == "1 node alive, 1 silent or gone · 12 delegations in the last minute"
-        )
+        assert await page.text_content(".node.gone .note") == "gone"
+        assert await page.text_content("#market-sum") == "1 node alive, 1 silent or gone · 12 delegations in the last minute"
 
     ann, ben = small()["nodes"]
     look(browser, scene, small(nodes=[{**ben, "status": "gone", "accepts": 0.0, "wait_s": None, "age_s": 12.0}, ann]))
@@ -371,18 +359,16 @@ def test_the_table_says_what_the_picture_says(browser):
 
 def test_curves_are_drawn_and_can_be_read_at_any_point(browser):
     async def scene(page, feed, address):
-        assert await page.js(text_of(".chart b")) == ["2.5 s", "25%", "100", "\u2013"]
-        assert await page.js("document.querySelector('[data-curve=wait] svg').getAttribute('aria-label')") == (
+        assert await page.locator(".chart b").all_text_contents() == ["2.5 s", "25%", "100", "\u2013"]
+        assert await page.get_attribute("[data-curve=wait] svg", "aria-label") == (
             "Queueing delay: now 2.5 s; in the last five minutes from 0 s to 2.5 s"
         )
-        assert (await page.js("document.querySelector('[data-curve=wait] .line').getAttribute('d')")).count("L") == 2
-        box = await page.js(
-            "Object.values(document.querySelector('[data-curve=wait] svg').getBoundingClientRect().toJSON()).slice(0, 4)"
-        )
-        await page.call("Input.dispatchMouseEvent", type="mouseMoved", x=box[0] + box[2] * 0.1, y=box[1] + box[3] / 2)
-        await page.until("document.querySelector('.chart b').textContent === '0 s'")
-        await page.call("Input.dispatchMouseEvent", type="mouseMoved", x=5, y=5)
-        await page.until("document.querySelector('.chart b').textContent === '2.5 s'")
+        assert (await page.get_attribute("[data-curve=wait] .line", "d")).count("L") == 2
+        box = await page.locator("[data-curve=wait] svg").bounding_box()
+        await page.mouse.move(box["x"] + box["width"] * 0.1, box["y"] + box["height"] / 2)
+        await until(page, "document.querySelector('.chart b').textContent === '0 s'")
+        await page.mouse.move(5, 5)
+        await until(page, "document.querySelector('.chart b').textContent === '2.5 s'")
 
     look(browser, scene, small())
 
@@ -391,11 +377,11 @@ def test_an_empty_market_says_so_and_how_to_begin(browser):
     empty = Demo(1, clock=FakeClock(3.0)).snapshot()
 
     async def scene(page, feed, address):
-        veil = await page.js("document.querySelector('#veil').innerText")
+        veil = await page.evaluate("document.querySelector('#veil').innerText")
         assert "This node is alone, and no request has arrived yet." in veil
         assert "live_bridge serve --join http://10.0.0.2:9000" in veil
         assert f"curl {address}v1/completions" in veil
-        body = await page.js("document.body.innerText")
+        body = await page.evaluate("document.body.innerText")
         for content in (
             "no request was due yet",
             "no answer in the last 5 min",
@@ -406,61 +392,60 @@ def test_an_empty_market_says_so_and_how_to_begin(browser):
             assert content in body
         assert "NaN" not in body and "undefined" not in body and "null" not in body
         feed.publish({**lived(4).snapshot(), "now_s": 400.0})
-        await page.until("document.querySelector('#veil').hidden && document.querySelectorAll('.node').length === 4")
+        await until(page, "document.querySelector('#veil').hidden && document.querySelectorAll('.node').length === 4")
 
     look(browser, scene, empty)
 
 
 def test_before_the_first_snapshot_the_page_says_that_it_waits(browser):
     async def scene(page, feed, address):
-        await page.until("document.querySelector('#news').textContent.includes('waiting for the first update')")
-        assert await page.js("document.querySelectorAll('.node, .tile').length") == 0
+        await until(page, "document.querySelector('#news').textContent.includes('waiting for the first update')")
+        assert await page.locator(".node, .tile").count() == 0
         feed.publish(small())
-        await page.until("document.querySelector('#news').dataset.state === 'live'")
+        await until(page, "document.querySelector('#news').dataset.state === 'live'")
 
     look(browser, scene)
 
 
 def test_the_page_says_when_the_feed_is_stale_and_recovers(browser):
     async def scene(page, feed, address):
-        assert "no news for 7 s" in await page.js(
+        assert "no news for 7 s" in await page.evaluate(
             "heard_ms = performance.now() - 7000; look(); document.querySelector('#news').textContent"
         )
-        assert await page.js("document.querySelector('#news').dataset.state") == "late"
-        assert await page.js("document.querySelector('#news').getAttribute('role')") == "status"
-        assert await page.js("document.body.classList.contains('old')")
+        assert await page.evaluate("document.querySelector('#news').dataset.state") == "late"
+        assert await page.get_attribute("#news", "role") == "status"
+        assert await page.evaluate("document.body.classList.contains('old')")
         feed.publish(small())
-        await page.until("document.querySelector('#news').dataset.state === 'live' && !document.body.classList.contains('old')")
+        await until(page, "document.querySelector('#news').dataset.state === 'live' && !document.body.classList.contains('old')")
+
+    look(browser, scene, small())
+
+
+def test_the_page_says_when_the_node_has_stopped(browser):
+    async def scene(page, feed, address):
+        feed.close()
+        await until(page, "document.querySelector('#news').dataset.state === 'over'")
+        assert "this node has stopped" in await page.text_content("#news")
 
     look(browser, scene, small())
 
 
 def test_the_page_reconnects_by_itself_when_the_node_is_back(browser):
-    async def run():
-        async with shown(browser, small()) as (page, feed, _address):
-            feed.close()
-            await page.until("document.querySelector('#news').dataset.state === 'over'")
-            assert "this node has stopped" in await page.js("document.querySelector('#news').textContent")
-        again = DashboardStream()
+    async def scene(page, feed, address):
         [port] = reserve_ports(1)
-        async with tab(browser) as page:
-            first = DashboardStream()
-            server = HttpServer(first.handle)
+        with closing(HttpServer(feed.handle)) as server:
             await server.listen("127.0.0.1", port)
-            first.publish(small())
-            await page.open(f"http://127.0.0.1:{port}/")
-            await page.until(READY)
-            server.close()
-            await page.until("document.querySelector('#news').dataset.state === 'lost' && document.body.classList.contains('old')")
-            server = HttpServer(again.handle)
+            await page.goto(f"http://127.0.0.1:{port}/")
+            await until(page, READY)
+        await until(page, "document.querySelector('#news').dataset.state === 'lost' && document.body.classList.contains('old')")
+        again = DashboardStream()
+        again.publish(small(attainment=0.5))
+        with closing(HttpServer(again.handle)) as server:
             await server.listen("127.0.0.1", port)
-            again.publish(small(attainment=0.5))
-            await page.until("document.querySelector('#news').dataset.state === 'live' && document.title.includes('50%')")
-            assert not await page.js("document.body.classList.contains('old')")
-            server.close()
-            await asyncio.sleep(0.01)
+            await until(page, "document.querySelector('#news').dataset.state === 'live' && document.title.includes('50%')")
+            assert not await page.evaluate("document.body.classList.contains('old')")
 
-    asyncio.run(run())
+    look(browser, scene, small(), expected_error="net::ERR_")
 
 
 EVIL = "<img src=x onerror=alert(1)><script>hacked=1</script>"
@@ -476,55 +461,58 @@ def test_names_of_peers_are_text_whatever_they_hold(browser):
     )
 
     async def scene(page, feed, address):
-        await page.until("document.querySelectorAll('#events li').length === 1")
-        assert await page.js("typeof hacked") == "undefined"
-        assert await page.js("document.querySelectorAll('img, main script, b > b').length") == 0
-        assert EVIL in await page.js("document.querySelector('#events').textContent")
-        assert EVIL in await page.js("document.querySelector('#nodes').textContent")
-        await page.js("document.querySelectorAll('#nodes tbody button')[1].click()")
-        assert await page.js("document.querySelectorAll('.node.chosen').length") == 1
+        await until(page, "document.querySelectorAll('#events li').length === 1")
+        assert await page.evaluate("typeof hacked") == "undefined"
+        assert await page.locator("img, main script, b > b").count() == 0
+        assert EVIL in await page.text_content("#events")
+        assert EVIL in await page.text_content("#nodes")
+        await page.evaluate("document.querySelectorAll('#nodes tbody button')[1].click()")
+        assert await page.locator(".node.chosen").count() == 1
 
     look(browser, scene, evil)
 
 
 def test_the_content_policy_holds_in_a_browser(browser):
-    async def run():
-        async with shown(browser, small()) as (page, _, _address):
-            await page.js(
-                "{ const s = document.createElement('script'); s.textContent = 'window.ran = 1'; document.body.append(s); }"
-            )
-            assert await page.js("window.ran === undefined")
-            assert await page.js("fetch('https://example.org/').then(() => 'sent', () => 'refused')") == "refused"
-            assert page.errors and all("Content Security Policy" in error for error in page.errors)
+    async def scene(page, feed, address):
+        await page.evaluate(
+            "{ const s = document.createElement('script'); s.textContent = 'window.ran = 1'; document.body.append(s); }"
+        )
+        assert await page.evaluate("window.ran === undefined")
+        other_origin = address.replace("127.0.0.1", "localhost")
+        assert await page.evaluate(f"fetch('{other_origin}', {{mode: 'no-cors'}}).then(() => 'sent', () => 'refused')") == "refused"
 
-    asyncio.run(run())
+    look(browser, scene, small(), expected_error="Content Security Policy")
 
 
 def test_everything_can_be_reached_and_used_by_keyboard(browser):
     async def scene(page, feed, address):
         seen = []
         for _ in range(60):
-            await page.press("Tab")
-            seen.append(await page.js("((one) => one.getAttribute('class') || one.id || one.tagName)(document.activeElement)"))
+            await page.keyboard.press("Tab")
+            seen.append(
+                await page.evaluate("((one) => one.getAttribute('class') || one.id || one.tagName)(document.activeElement)")
+            )
             if seen[-1] == "events":
                 break
         assert seen[0] == "skip"
         assert sum("node" in str(one) for one in seen) >= 6
         assert seen[-1] == "events"
-        await page.js("document.querySelector('.node:not(.me)').focus()")
-        await page.press("Enter")
-        assert await page.js("document.activeElement.getAttribute('aria-pressed')") == "true"
-        assert await page.js("document.querySelectorAll('tr.chosen').length") == 1
+        await page.focus(".node:not(.me)")
+        await page.keyboard.press("Enter")
+        assert await page.evaluate("document.activeElement.getAttribute('aria-pressed')") == "true"
+        assert await page.locator("tr.chosen").count() == 1
         feed.publish({**snapshot, "now_s": snapshot["now_s"] + 1})
-        await page.until("now.now_s > " + str(snapshot["now_s"]))
-        assert await page.js("document.activeElement.classList.contains('chosen')")  # a snapshot takes the focus from nobody
-        await page.press("Escape")
-        assert await page.js("document.querySelectorAll('.chosen').length") == 0
-        await page.js("document.querySelector('.strip [aria-pressed=true]').focus()")
+        await until(page, "now.now_s > " + str(snapshot["now_s"]))
+        assert await page.evaluate("document.activeElement.classList.contains('chosen')")  # a snapshot takes the focus from nobody
+        await page.keyboard.press("Escape")
+        assert await page.locator(".chosen").count() == 0
+        await page.focus(".strip [aria-pressed=true]")
         for key, index in (("ArrowLeft", -2), ("Home", 0), ("ArrowRight", 1), ("End", -1)):
-            await page.press(key)
-            assert await page.js("[...document.querySelectorAll('.strip button')].indexOf(document.activeElement)") == index % 20
-            assert await page.js("document.activeElement.getAttribute('aria-pressed')") == "true"
+            await page.keyboard.press(key)
+            assert (
+                await page.evaluate("[...document.querySelectorAll('.strip button')].indexOf(document.activeElement)") == index % 20
+            )
+            assert await page.evaluate("document.activeElement.getAttribute('aria-pressed')") == "true"
 
     snapshot = lived(6).snapshot()
     look(browser, scene, snapshot)
@@ -532,7 +520,8 @@ def test_everything_can_be_reached_and_used_by_keyboard(browser):
 
 def test_a_screen_reader_finds_names_for_all_that_can_be_used(browser):
     async def scene(page, feed, address):
-        tree = (await page.call("Accessibility.getFullAXTree"))["nodes"]
+        devtools = await page.context.new_cdp_session(page)
+        tree = (await devtools.send("Accessibility.getFullAXTree"))["nodes"]
         told = [
             (one["role"]["value"], one.get("name", {}).get("value", "")) for one in tree if not one["ignored"] and "role" in one
         ]
@@ -546,7 +535,7 @@ def test_a_screen_reader_finds_names_for_all_that_can_be_used(browser):
             role == "button" and name.startswith("oslo, alive, ") and "of the KV cache in use" in name for role, name in told
         )
         assert any(name.startswith("KV cache in use: now ") for _, name in told)
-        assert await page.js("document.documentElement.lang") == "en"
+        assert await page.evaluate("document.documentElement.lang") == "en"
 
     look(browser, scene, lived(6).snapshot())
 
@@ -576,9 +565,9 @@ CONTRAST = """(() => {
 
 def test_all_text_has_contrast_enough_to_be_read_in_light_and_dark(browser):
     async def scene(page, feed, address):
-        for dark in (False, True):
-            await page.look_at(dark, still=True)
-            assert await page.js(CONTRAST) == []
+        for scheme in ("light", "dark"):
+            await page.emulate_media(color_scheme=scheme)
+            assert await page.evaluate(CONTRAST) == []
 
     look(browser, scene, lived(6).snapshot(statuses={2: "suspect", 4: "gone"}))
 
@@ -595,14 +584,14 @@ STICKS_OUT = """(() => {
 def test_nothing_sticks_out_at_any_width(browser):
     async def scene(page, feed, address):
         for width, height in ((1920, 1080), (1280, 800), (900, 1100), (390, 844), (320, 640)):
-            await page.resize(width, height)
-            await page.until("Math.abs(view.width - document.querySelector('#market').clientWidth) < 1")
-            assert await page.js("document.documentElement.scrollWidth") <= width
-            assert await page.js(STICKS_OUT) == []
+            await page.set_viewport_size({"width": width, "height": height})
+            await until(page, "Math.abs(view.width - document.querySelector('#market').clientWidth) < 1")
+            assert await page.evaluate("document.documentElement.scrollWidth") <= width
+            assert await page.evaluate(STICKS_OUT) == []
             in_sight = ["#market", "#charts", "#models", ".says"]
             bottoms = f"{in_sight}.map((one) => document.querySelector(one).getBoundingClientRect().bottom)"
             if (width, height) == (1280, 800):  # the market, its curves and the decision are there without scrolling
-                assert max(await page.js(bottoms)) <= 800
+                assert max(await page.evaluate(bottoms)) <= 800
 
     look(browser, scene, lived(6).snapshot())
 
@@ -620,23 +609,20 @@ def test_no_node_covers_another(browser):
     async def scene(page, feed, address):
         for nodes in (1, 3, 25, 300):
             feed.publish(lived(nodes, 20).snapshot())
-            await page.until(f"places.size === {nodes} && document.querySelectorAll('.node').length === {nodes}")
+            await until(page, f"places.size === {nodes} && document.querySelectorAll('.node').length === {nodes}")
             for width, height in ((1280, 800), (390, 844)):
-                await page.resize(width, height)
-                await page.until("Math.abs(view.width - document.querySelector('#market').clientWidth) < 1")
-                assert (nodes, width, await page.js(COVERED), await page.js(INSIDE)) == (nodes, width, 0, True)
-        assert (
-            await page.js("document.querySelector('#more').textContent")
-            == "and 200 more; one that is chosen in the picture comes to the top"
-        )
+                await page.set_viewport_size({"width": width, "height": height})
+                await until(page, "Math.abs(view.width - document.querySelector('#market').clientWidth) < 1")
+                assert (nodes, width, await page.evaluate(COVERED), await page.evaluate(INSIDE)) == (nodes, width, 0, True)
+        assert await page.text_content("#more") == "and 200 more; one that is chosen in the picture comes to the top"
 
     look(browser, scene, lived(4, 20).snapshot())
 
 
 def test_the_picture_for_the_docs_waits_for_what_it_is_to_show(browser):
     async def scene(page, feed, address):
-        taking = asyncio.create_task(take(browser, address, 0.0))
-        await page.until("document.querySelectorAll('.node').length === 2")
+        taking = asyncio.create_task(take(browser[1], address, 0.0))
+        await until(page, "document.querySelectorAll('.node').length === 2")
         feed.publish(small(duels=[], flows=[]))
         feed.publish(lived(6, 300).snapshot())
         picture = Image.open(io.BytesIO(await taking))
@@ -647,11 +633,11 @@ def test_the_picture_for_the_docs_waits_for_what_it_is_to_show(browser):
 
 def test_a_picture_of_the_page_is_as_bright_as_was_asked_and_not_blank(browser):
     async def scene(page, feed, address):
-        for dark, ground, blue in ((False, (244, 243, 239), (0, 114, 178)), (True, (14, 18, 22), (92, 182, 238))):
-            await page.look_at(dark, still=True)
+        for scheme, ground, blue in (("light", (244, 243, 239), (0, 114, 178)), ("dark", (14, 18, 22), (92, 182, 238))):
+            await page.emulate_media(color_scheme=scheme)
             async with asyncio.timeout(PATIENCE_S):
                 while True:  # a busy browser paints some time after the page is ready
-                    picture = Image.open(io.BytesIO(await page.shot())).convert("RGB")
+                    picture = Image.open(io.BytesIO(await page.screenshot())).convert("RGB")
                     count = {colour: number for number, colour in picture.getcolors(1 << 20)}
                     if count.get(blue, 0) > 1_000 and len(count) > 200:
                         break
@@ -673,9 +659,9 @@ def test_a_page_left_open_for_an_hour_does_not_grow(browser):
                 if int(demo.clock.now_s) % 5 == 4:
                     demo.decide()
                 snapshots.append(demo.snapshot())
-            await page.js(f"for (const one of {json.dumps(snapshots)}) {{ now = one; draw(); }}")
+            await page.evaluate(f"for (const one of {json.dumps(snapshots)}) {{ now = one; draw(); }}")
             sizes.append(
-                await page.js("document.querySelectorAll('*').length + flows.size + nodes.size + pool.length + shown.size")
+                await page.evaluate("document.querySelectorAll('*').length + flows.size + nodes.size + pool.length + shown.size")
             )
         assert max(sizes[1:]) <= 1.1 * sizes[0]
 
