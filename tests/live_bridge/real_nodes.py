@@ -93,9 +93,9 @@ class Engine:
     left    how many of them were abandoned by their client
     """
 
-    def __init__(self, script: Script | None = None, model: str = "stub") -> None:
+    def __init__(self, script: Script | None = None, model: str = "stub", context_tokens: int = 4096) -> None:
         self.script = script or whole()
-        self.model = model
+        self.model, self.context_tokens = model, context_tokens
         self.asked: list[Request] = []
         self.left = 0
         self.running = 0
@@ -130,7 +130,7 @@ class Engine:
                 await silent(request, response)
             response.send(self.metrics_status, [], self.metrics().encode())
         elif request.path == "/v1/models":
-            model = {"id": self.model, "object": "model", "created": 1, "owned_by": "vllm", "max_model_len": 4096}
+            model = {"id": self.model, "object": "model", "created": 1, "owned_by": "vllm", "max_model_len": self.context_tokens}
             response.send(200, JSON, json.dumps({"object": "list", "data": [model]}).encode())
         elif request.path == "/health":
             response.send(200, [], b"")

@@ -1,4 +1,4 @@
-"""Parses requests of OpenAI's API as far as they affect an engine's timing, and rejects what vLLM rejects."""
+"""Parses requests of OpenAI's and Anthropic's APIs as far as they affect an engine's timing, and rejects what vLLM rejects."""
 
 import math
 from types import NoneType
@@ -103,6 +103,28 @@ def parse_input(body: bytes) -> CompletionRequest:
         stream=False,
         usage=False,
         usage_each=False,
+    )
+
+
+def parse_messages(body: bytes) -> CompletionRequest:
+    """Parse the body of /v1/messages or /v1/messages/count_tokens. The system prompt, tools and their results count as prompt.
+
+    errors   BadRequest
+    """
+    asked = _object(body)
+    [text_tokens] = _messages(asked.get("messages"), "messages")
+    blocks = [block for message in asked["messages"] if isinstance(message.get("content"), list) for block in message["content"]]
+    others = [asked.get("system"), asked.get("tools"), *(block.get("input") or block.get("content") for block in blocks)]
+    return CompletionRequest(
+        chat=True,
+        model=asked.get("model"),
+        prompts=[text_tokens + sum(tokens_of(str(other)) for other in others if other)],
+        choices=1,
+        limit=_count(asked, "max_tokens", 1),
+        least=0,
+        ignore_eos=False,
+        stream=_flag(asked, "stream"),
+        usage=True,
     )
 
 

@@ -1,4 +1,4 @@
-"""Writes responses in the JSON of OpenAI's API as vLLM does. The text of a fake engine has no meaning.
+"""Writes responses in the JSON of OpenAI's and Anthropic's APIs as vLLM does. The text of a fake engine has no meaning.
 
 Each answer ends with a tag of its engine's quality, and a judge compares the tags: in duels between fake engines, votes follow the
 same logistic probabilities as in the simulator (market/duel.py).
@@ -17,6 +17,7 @@ WORDS = re.findall(
 )
 """The repeated text; nothing in it needs escaping in JSON."""
 DONE = b"data: [DONE]\n\n"
+STOP_REASONS = {"stop": "end_turn", "length": "max_tokens"}
 _LONG = WORDS * 32
 _MARK = "\x00"
 FENCED = re.compile(r"<<ANSWER ([AB]) [0-9a-f]+>>\n(.*?)\n<<END ANSWER", re.DOTALL)
@@ -37,6 +38,8 @@ def words(start: int, count: int) -> list[bytes]:
 
 class ResponseFormat:
     """The format of one response: chat or completion."""
+
+    done = DONE
 
     def __init__(self, answer_id: str, created: int, model: str, *, chat: bool) -> None:
         """Take the id of the response.
@@ -71,7 +74,7 @@ class ResponseFormat:
             absent |= dict.fromkeys(("prompt_logprobs", "prompt_token_ids"))
         return {"index": index, **content, "logprobs": None, "finish_reason": reason, "stop_reason": None, **absent}
 
-    def first(self, index: int) -> bytes:
+    def first(self, index: int, prompt_tokens: int = 0) -> bytes:
         """Return the first event of a chat's stream."""
         if not self.chat:
             return b""
@@ -104,6 +107,9 @@ class ResponseFormat:
             choice |= {"prompt_token_ids": None, "token_ids": None}
         return b"data: %b\n\n" % orjson.dumps({**self._opening(".chunk"), "choices": [choice]})
 
+    def error_event(self, body: bytes) -> bytes:
+        return b"data: %b\n\n" % body + DONE
+
     def usage_event(self, usage: dict[str, int]) -> bytes:
         """Return the event with the token counts of a stream."""
         return b"data: %b\n\n" % orjson.dumps({**self._opening(".chunk"), "choices": [], "usage": usage})
@@ -127,6 +133,41 @@ class ResponsesFormat(ResponseFormat):
         }
         head = {"id": self._head["id"], "object": "response", "created_at": self._head["created"], "model": self._head["model"]}
         return orjson.dumps({**head, "status": "completed", "error": None, "output": [message], "usage": counts})
+
+
+class MessagesFormat(ResponseFormat):
+    """The format of a response of /v1/messages, with one block of text."""
+
+    done = b'event: message_stop\ndata: {"type":"message_stop"}\n\n'
+    _reason = "stop"
+
+    def _message(self, content: list[dict[str, str]], reason: str | None, usage: dict[str, int]) -> dict[str, Any]:
+        head = {"id": self._head["id"], "type": "message", "role": "assistant", "model": self._head["model"]}
+        counts = {"input_tokens": usage["prompt_tokens"], "output_tokens": usage["completion_tokens"]}
+        return {**head, "content": content, "stop_reason": reason and STOP_REASONS[reason], "stop_sequence": None, "usage": counts}
+
+    def whole(self, texts: list[str], reasons: list[str], usage: dict[str, int]) -> bytes:
+        return orjson.dumps(self._message([{"type": "text", "text": texts[0]}], reasons[0], usage))
+
+    def first(self, index: int, prompt_tokens: int = 0) -> bytes:
+        start = _named_event("message_start", message=self._message([], None, usage_of(prompt_tokens, 0)))
+        return start + _named_event("content_block_start", index=0, content_block={"type": "text", "text": ""})
+
+    def last(self, index: int, text: str, reason: str | None) -> bytes:
+        self._reason = reason or self._reason
+        return _named_event("content_block_delta", index=0, delta={"type": "text_delta", "text": text})
+
+    def error_event(self, body: bytes) -> bytes:
+        return _named_event("error", **orjson.loads(body))
+
+    def usage_event(self, usage: dict[str, int]) -> bytes:
+        message = self._message([], self._reason, usage)
+        end = _named_event("message_delta", delta={"stop_reason": message["stop_reason"]}, usage=message["usage"])
+        return _named_event("content_block_stop", index=0) + end
+
+
+def _named_event(kind: str, **content: Any) -> bytes:
+    return b"event: %b\ndata: %b\n\n" % (kind.encode(), orjson.dumps({"type": kind, **content}))
 
 
 class EmbeddingsFormat(ResponseFormat):

@@ -1,4 +1,4 @@
-"""A fake engine behind the OpenAI API: timing by `wwwserve.market.engine_model`, random words, metrics under vLLM's names.
+"""A fake engine behind vLLM's API: timing by `wwwserve.market.engine_model`, random words, metrics under vLLM's names.
 
 `live_bridge fake-engine` serves one as a separate process, in place of a real one.
 """
@@ -18,10 +18,10 @@ import uvloop
 from live_bridge.clock import Clock
 from live_bridge.engine.conversations import Conversations
 from live_bridge.engine.fake.engine import FakeEngine, FakeSequence, Size, Submission
-from live_bridge.engine.fake.requests import BadRequest, CompletionRequest, parse_completion_request, parse_input
+from live_bridge.engine.fake.requests import BadRequest, CompletionRequest, parse_completion_request, parse_input, parse_messages
 from live_bridge.engine.fake.responses import (
-    DONE,
     EmbeddingsFormat,
+    MessagesFormat,
     ResponseFormat,
     ResponsesFormat,
     judge_reply,
@@ -84,6 +84,8 @@ class FakeEngineServer:
             ("POST", "/v1/completions"): self._complete,
             ("POST", "/v1/responses"): self._respond,
             ("POST", "/v1/embeddings"): self._embed,
+            ("POST", "/v1/messages"): self._message,
+            ("POST", "/v1/messages/count_tokens"): self._count_tokens,
             ("GET", "/v1/models"): self._models,
             ("GET", "/metrics"): self._metrics,
             ("GET", "/health"): self._health,
@@ -136,11 +138,25 @@ class FakeEngineServer:
     async def _embed(self, request: Request, response: Response) -> None:
         await self._answer(parse_input(request.body)._replace(limit=1), request, response, EmbeddingsFormat)
 
+    async def _message(self, request: Request, response: Response) -> None:
+        asked = parse_messages(request.body)
+        if asked.limit is None:
+            raise BadRequest(400, "max_tokens: Field required", "max_tokens")
+        await self._answer(asked, request, response, MessagesFormat)
+
+    async def _count_tokens(self, request: Request, response: Response) -> None:
+        asked = parse_messages(request.body)
+        self._check_model(asked)
+        response.send(200, JSON, orjson.dumps({"input_tokens": asked.prompts[0]}))
+
+    def _check_model(self, asked: CompletionRequest) -> None:
+        if asked.model is not None and asked.model != self.model:
+            raise BadRequest(404, f"The model `{asked.model}` does not exist.", "model")
+
     async def _answer(
         self, asked: CompletionRequest, request: Request, response: Response, kind: type[ResponseFormat] = ResponseFormat
     ) -> None:
-        if asked.model is not None and asked.model != self.model:
-            raise BadRequest(404, f"The model `{asked.model}` does not exist.", "model")
+        self._check_model(asked)
         sizes = [self._size(asked, prompt) for prompt in asked.prompts for _ in range(asked.choices)]
         number = next(self._answers)
         request_id = (request.header(b"x-request-id") or b"%d-%d" % (self._began_s, number)).decode("latin-1")
@@ -159,7 +175,7 @@ class FakeEngineServer:
             if asked.stream:
                 response.start(200, EVENTS)
                 last = await self._stream(ticket, form, number, response, verdict or self._mark, fails_at, each=asked.usage_each)
-                await response.write((last or (form.usage_event(usage) if asked.usage else b"")) + DONE)
+                await response.write(last or (form.usage_event(usage) if asked.usage else b"") + form.done)
                 response.end()
             else:
                 while ticket.left:
@@ -213,14 +229,14 @@ class FakeEngineServer:
         pieces = [form.pieces(index) for index in range(len(ticket.jobs))]
         while True:
             if ticket.jobs[0].visible >= fails_at:  # vLLM and SGLang say so behind a status of 200
-                return b"data: %b\n\n" % FAILURE.body()
+                return form.error_event(FAILURE.body())
             out: list[bytes] = []
             for index, job in enumerate(ticket.jobs):
                 ready = self._ready(job)
                 if ready == sent[index]:
                     continue
                 if sent[index] == 0 and form.chat:
-                    first = form.first(index)
+                    first = form.first(index, job.size.prompt)
                     out.append(with_usage(first, job.size.prompt, 0) if each else first)
                 new_words = words(number + index + sent[index], ready - sent[index])
                 if ready == job.size.output:

@@ -392,6 +392,24 @@ def test_an_unmodified_openai_client_is_served() -> None:
     scenario(main, asyncio.run)  # the client asks threads for addresses
 
 
+def test_anthropic_messages_are_counted_answered_and_streamed() -> None:
+    async def main(engine: Up) -> None:
+        asked: dict[str, Any] = {"model": MODEL, "system": "s" * 400, "messages": [{"role": "user", "content": "u" * 40}]}
+        assert await engine.post("/v1/messages/count_tokens", **asked) == (200, {"input_tokens": 110})
+        assert (await engine.post("/v1/messages", **asked))[0] == 400  # without max_tokens
+        asked["max_tokens"], usage = 3, {"input_tokens": 110, "output_tokens": 3}
+        _, whole = await engine.post("/v1/messages", **asked)
+        assert (len(whole["content"][0]["text"].split()), whole["stop_reason"], whole["usage"]) == (3, "max_tokens", usage)
+        body = json.dumps(asked | {"stream": True}).encode()
+        with await engine.client.request("POST", f"{engine.url}/v1/messages", JSON, body) as reply:
+            events = [json.loads(line[6:]) for line in (await reply.body(2**20)).splitlines() if line.startswith(b"data: ")]
+        block = ["content_block_start", *["content_block_delta"] * 3, "content_block_stop"]
+        assert [event["type"] for event in events] == ["message_start", *block, "message_delta", "message_stop"]
+        assert (events[-2]["delta"]["stop_reason"], events[-2]["usage"]) == ("max_tokens", usage)
+
+    scenario(main)
+
+
 def test_latencies_over_sockets_are_those_of_the_rules() -> None:
     async def main(engine: Up) -> None:
         late = []
