@@ -6,7 +6,7 @@ import sys
 from collections.abc import Sequence
 from typing import NamedTuple, NoReturn
 
-from live_bridge.errors import UserError, _without_invites
+from live_bridge.errors import UserError, without_invites
 
 EXTRA = {"asyncpg", "httptools", "nacl", "orjson", "prometheus_client", "uvloop"}  # deprecated; former_names is slow to import
 
@@ -31,12 +31,12 @@ JOBS = {
         ),
     ),
     "invite": Command(
-        "live_bridge._invite",
+        "live_bridge.invite",
         "print a single-use token with which another node joins: `serve --join TOKEN`",
         ("live_bridge invite", "live_bridge invite --hours 1 --config node.yaml"),
     ),
     "members": Command(
-        "live_bridge._network.cli",
+        "live_bridge.network.cli",
         "list or remove the members of an invite-only network, name a successor, or take over",
         ("live_bridge members remove bob", "live_bridge members successor carol", "live_bridge members takeover"),
     ),
@@ -98,7 +98,7 @@ class Parser(argparse.ArgumentParser):
 
     def error(self, message: str) -> NoReturn:
         """Print the error and exit with status 2."""
-        self.exit(2, f"{self.prog}: {_without_invites(message)}; `{self.prog} --help` shows the options\n")
+        self.exit(2, f"{self.prog}: {without_invites(message)}; `{self.prog} --help` shows the options\n")
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -122,14 +122,14 @@ def _run(words: list[str]) -> int:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     module.add_arguments(parser)
-    divided = parser._subparsers is not None  # which cannot be mixed
+    divided = parser._subparsers is not None  # noqa: SLF001 - argparse has no other way to ask; subcommands cannot be mixed
     args = parser.parse_args(words[1:]) if divided else parser.parse_intermixed_args(words[1:])
     if job.needs is not None:
         importlib.import_module(job.needs)
     try:
         return int(module.run(args))
     except user_errors() as error:
-        sys.stderr.write(f"live_bridge {words[0]}: {_without_invites(str(error))}\n")
+        sys.stderr.write(f"live_bridge {words[0]}: {without_invites(str(error))}\n")
         return 2
 
 

@@ -17,9 +17,9 @@ from wwwserve.market.profile import EngineProfile
 
 DEFAULTS = "conf/live/node.yaml"
 NETWORK = re.compile(r"[A-Za-z0-9._-]{1,64}")
-_QUOTES_MARK = "quotes"
+QUOTES_MARK = "quotes"
 """File in the data folder of a node whose default market is `quotes`. A node of release 0.2.0 has none, and keeps its terms."""
-_NETWORK_FILE, _TERMS_FILE = "network.yaml", "terms.yaml"
+NETWORK_FILE, TERMS_FILE = "network.yaml", "terms.yaml"
 """Files in the data folder of a member of an invite-only network: the settings and the market that came with its invite."""
 _TOKEN = re.compile(r"wws1_.*|[\w-]{40,}", re.DOTALL)
 """An invite, or what is left of one."""
@@ -190,34 +190,34 @@ class NodeSettings:
         if not NETWORK.fullmatch(self.network):
             raise ValueError(f"network must be 1 to 64 of A-Z a-z 0-9 . _ -, got {self.network!r}")
         for origin in self.api.cors_origins:
-            if origin != "*" and not (_is_url(origin) and origin.count("/") == 2):
+            if origin != "*" and not (is_url(origin) and origin.count("/") == 2):
                 raise ValueError(f"api.cors_origins must list origins such as https://chat.example.org, or *, got {origin!r}")
         urls = [
             ("engine.url", self.engine.url),
             *(("engine.replicas", url) for url in self.engine.replicas),
             ("ledger.url", self.ledger.url),
-            *(("join", url) for url in self._join_urls),
+            *(("join", url) for url in self.join_urls),
         ]
         for key, url in [*urls, ("advertise", self.advertise)]:
-            if url is not None and not _is_url(url):
+            if url is not None and not is_url(url):
                 token = "a whole token from `live_bridge invite`, " if key == "join" else ""
                 raise ValueError(f"{key} must be {token}http://HOST[:PORT] or https://HOST[:PORT], got {url!r}")
 
     @property
-    def _join_urls(self) -> list[str]:
+    def join_urls(self) -> list[str]:
         return [one for one in self.join if not _TOKEN.fullmatch(one)]
 
     @property
-    def _is_invite_only(self) -> bool:
-        is_member = os.access(Path(self.data_dir, _NETWORK_FILE), os.F_OK)
-        return is_member or self.members.address is not None or len(self._join_urls) < len(self.join)
+    def is_invite_only(self) -> bool:
+        is_member = os.access(Path(self.data_dir, NETWORK_FILE), os.F_OK)
+        return is_member or self.members.address is not None or len(self.join_urls) < len(self.join)
 
     def _check_reach(self) -> None:
         host, _ = self.address()
-        if not self._is_invite_only:
+        if not self.is_invite_only:
             if host in {"0.0.0.0", "::", "*"} and self.advertise is None:  # noqa: S104 - this address is rejected
                 raise ValueError(f"listen is {host}, all addresses: set advertise to a URL at which peers reach this node")
-        elif self._join_urls or len(self.join) > 1:
+        elif self.join_urls or len(self.join) > 1:
             raise ValueError("join must be one token in an invite-only network; to join by URL, use a new data_dir and no --public")
         elif not re.fullmatch(r"127[0-9.]+|::1|localhost", host) and self.api.keys_file is None:
             raise ValueError(
@@ -244,7 +244,7 @@ class NodeSettings:
         return host.strip("[]"), int(port)
 
 
-def _is_url(text: str) -> bool:
+def is_url(text: str) -> bool:
     """Return whether `text` is http://HOST[:PORT] or https://HOST[:PORT], optionally with a path."""
     match = URL.fullmatch(text)
     return match is not None and int(match[1] or 1) in range(1, 65536)
@@ -268,11 +268,11 @@ def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettin
     settings = layers.check(NodeSettings)
     chosen = {key for values in (read_yaml(file) if file else {}, dict(overrides)) for key, _ in flatten(values)}
     folder = Path(settings.data_dir)
-    if os.access(folder / _NETWORK_FILE, os.F_OK):
-        agreed = read_yaml(folder / _NETWORK_FILE) | {"market": str(folder / _TERMS_FILE)}
+    if os.access(folder / NETWORK_FILE, os.F_OK):
+        agreed = read_yaml(folder / NETWORK_FILE) | {"market": str(folder / TERMS_FILE)}
         if unset := {key: agreed.get(key) for key in ("market", "network", "time_scale") if key not in chosen}:
             return node_settings(file, {**unset, **overrides})
-    if "market" not in chosen and os.path.exists(folder / "node.key") and not os.path.exists(folder / _QUOTES_MARK):  # noqa: PTH110 - never raises
+    if "market" not in chosen and os.path.exists(folder / "node.key") and not os.path.exists(folder / QUOTES_MARK):  # noqa: PTH110 - never raises
         settings = replace(settings, market="wwwserve")
     if "policy" not in chosen and not load("market", settings.market)[0].get("quote_peers"):
         settings = replace(settings, policy="policies_trained/ppo_wwwserve")
@@ -296,7 +296,7 @@ def load_terms(name: str) -> MarketConfig:
     return terms
 
 
-def _is_pool(terms: MarketConfig) -> bool:
+def is_pool(terms: MarketConfig) -> bool:
     """Return whether no credit ever moves in a market, so that its nodes need no shared ledger."""
     prices = [getattr(terms, f"price_{tier}") for tier in TIER_NAMES]
     return not any([*prices, terms.price_per_ktoken, terms.duel_rate, terms.stake_rate])

@@ -3,7 +3,7 @@
 import re
 
 
-def _without_invites(text: str) -> str:
+def without_invites(text: str) -> str:
     return re.sub(r"wws1_[\w-]+", "[invite token]", text)
 
 

@@ -15,7 +15,7 @@ from live_bridge.api.auth import ApiKeys
 from live_bridge.api.completions import CompletionsHandler
 from live_bridge.api.proxy import EngineClient
 from live_bridge.clock import Clock
-from live_bridge.config import _QUOTES_MARK, NodeSettings, _is_pool, load_profile, load_terms
+from live_bridge.config import QUOTES_MARK, NodeSettings, is_pool, load_profile, load_terms
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.pool import EnginePool
 from live_bridge.errors import UserError
@@ -78,7 +78,7 @@ def prepare_data_dir(settings: NodeSettings, data_dir: Path) -> None:
         probe.touch()
         probe.unlink()
         if not (data_dir / "node.key").exists():
-            (data_dir / _QUOTES_MARK).touch()
+            (data_dir / QUOTES_MARK).touch()
     except OSError as error:
         raise UserError(f"data_dir: {data_dir}: cannot be written: {error.strerror}; name another folder") from None
     former = [f"mv {data_dir / old} {data_dir / new}" for old, new in FORMER_FILES.items() if (data_dir / old).exists()]
@@ -196,7 +196,7 @@ async def ledger_of(
     """
     url = settings.ledger.url or joined
     try:
-        if _is_pool(load_terms(settings.market)):  # nothing is paid: each node has a ledger of its own, all with the same id
+        if is_pool(load_terms(settings.market)):  # nothing is paid: each node has a ledger of its own, all with the same id
             private = replace(settings, ledger=replace(settings.ledger, storage="memory"))
             identity = Identity(sha256(f"pool {settings.network}".encode()).digest())
             return LedgerHandle(await start_ledger(private, identity, time.time, count), "", None)

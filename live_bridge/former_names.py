@@ -1,11 +1,15 @@
-"""Names and signatures of release 0.1.0, which still work and raise DeprecationWarning; wwwserve/former_names.py applies them."""
+"""Names and signatures of earlier releases, which still work and raise DeprecationWarning."""
 
+import asyncio
+import re
+import time
 from collections import namedtuple
 from collections.abc import Callable
 from functools import wraps
 from pkgutil import resolve_name
 from types import SimpleNamespace
 from typing import Any, TypeVar, cast
+from weakref import WeakKeyDictionary
 
 from live_bridge.scheduler import events as on
 from wwwserve import former_names
@@ -61,6 +65,56 @@ def _delegation_client(
     settings = {"engine.first_byte_timeout_s": first_byte_timeout_s, "engine.idle_timeout_s": idle_timeout_s}
     node = _context(settings, runner=core, directory=directory, metrics=metrics, status=node_status, spawn=spawn)
     new(self, node, peer_client, SimpleNamespace(result=wallet))
+
+
+def _delegation_server(
+    new: Any, self: Any, core: Any, door: Any, relay: Any, identity: Any, genesis: Any, node_status: Any, body_bytes: int,
+    count: Any, deliver: Any,
+) -> None:
+    async def tell_ledger(hold_id: str, digest: str) -> None:
+        deliver(hold_id, digest)
+
+    def now_us() -> int:
+        return int(genesis().at_us(time.time()))
+
+    parts = {"runner": core, "identity": identity, "signer": door, "status": node_status, "spawn": asyncio.ensure_future}
+    node = _context({}, **parts, directory=None, policy_runner=None, metrics=SimpleNamespace(refused=count))
+    wallet = SimpleNamespace(ledger=SimpleNamespace(genesis=_Late(genesis), now_us=now_us), deliver=tell_ledger)
+    new(self, node, relay, wallet, SimpleNamespace(own={}))
+    self._body_bytes = body_bytes
+
+
+def _membership(
+    new: Any, self: Any, core: Any, identity: Any, directory: Any, door: Any, peer_client: Any, metrics: Any,  # noqa: ARG001
+    recent: Any, spawn: Any,
+) -> None:
+    """Its owner assigns `wallet`, `address`, `name` and `models` later. Without a wallet it leaves the ledger alone."""
+    parts = {"runner": core, "identity": identity, "directory": directory, "signer": door, "history": recent, "spawn": spawn}
+    node = _context({}, **parts, name="", status=SimpleNamespace())
+    models = _Late(lambda: SimpleNamespace(contexts=self.models))
+    new(self, node, peer_client, SimpleNamespace(domain=SimpleNamespace(ledger=None)), models, "")
+    self.wallet, self.address, self.name, self.models, self.met = None, "", "", dict, {}
+    self._wallet = _Late(lambda: self.wallet)
+    post, read_ledger, move_stake, exchange = self._post, self.read_ledger, self.move_stake, self._exchange
+
+    def post_as_assigned() -> None:
+        self._name, self._address = self.name, self.address
+        post()
+
+    def exchange_plainly(peer: str, least_s: float) -> Any:
+        self._plain.add(peer)  # the newer form names the ledger
+        return exchange(peer, least_s)
+
+    self._post, self._exchange = post_as_assigned, exchange_plainly
+    self.read_ledger = lambda: read_ledger() if self.wallet else asyncio.sleep(0)
+    self.move_stake = lambda amount_micro: move_stake(amount_micro) if self.wallet else None
+    receive = self.receive
+
+    def receive_any(message: Any, response: Any) -> Any:
+        self._ledger = self.wallet.domain.ledger if self.wallet else "0" * 2 * resolve_name("live_bridge.peers.directory:ID_BYTES")
+        return receive(message, response)
+
+    self.receive = receive_any
 # fmt: on
 
 
@@ -128,17 +182,19 @@ def _paid(self: Any, receipt: Any) -> None:
 _TOKEN_MARKS = ((b"\ndata:", 1), (b"\ndata: [DONE]", -1), (b"\ndata:[DONE]", -1))
 _RESPONSES_MARKS = ((b".delta\n", 1),)
 _LONGEST_MARK = 12
+_TAILS: WeakKeyDictionary[Any, bytes] = WeakKeyDictionary()
 
 
 def _restart_count(self: Any) -> None:
-    self.tokens, self._tail = 0, b"\n"
+    self.tokens, _TAILS[self] = 0, b"\n"
 
 
 def _count_tokens(self: Any, chunk: bytes) -> None:
-    text = self._tail + chunk.replace(b"\r", b"\n")
+    tail = _TAILS.get(self, b"\n")
+    text = tail + chunk.replace(b"\r", b"\n")
     marks = _RESPONSES_MARKS if self.path == "/v1/responses" else _TOKEN_MARKS
-    self.tokens += sum(worth * (text.count(mark) - self._tail.count(mark)) for mark, worth in marks)
-    self._tail = text[-_LONGEST_MARK:]
+    self.tokens += sum(worth * (text.count(mark) - tail.count(mark)) for mark, worth in marks)
+    _TAILS[self] = text[-_LONGEST_MARK:]
     if self.keep is not None and len(self.keep) < resolve_name("live_bridge.api.request:KEEP_BYTES"):
         self.keep += chunk
 
@@ -146,9 +202,15 @@ def _count_tokens(self: Any, chunk: bytes) -> None:
 _Names = namedtuple("_Names", "engine running waiting usage hint")  # noqa: PYI024
 _VLLM = ("vllm:num_requests_running",), ("vllm:num_requests_waiting",), ("vllm:kv_cache_usage_perc", "vllm:gpu_cache_usage_perc")
 _SGLANG = ("sglang:num_running_reqs",), ("sglang:num_queue_reqs",), ("sglang:token_usage",)
-_FORMER: dict[str, dict[str, Any]] = {
+FORMER: dict[str, dict[str, Any]] = {
+    "live_bridge.api.answer_events": {
+        "USAGE": re.compile(rb',\s*"usage":\s*\{[^{}]*(?:\{[^{}]*\}[^{}]*)*\}'),
+        "CHOICE": re.compile(rb'"choices":\s*\[\s*\{(?:\s*"index":\s*([0-9]+))?'),
+        "FIRST_CHOICE": b'"choices":[{"index":0,',
+    },
+    "live_bridge.engine.pool": {name: f"live_bridge.engine.conversations:{name}" for name in ("BLOCK_BYTES", "MOST_BLOCKS")},
     "live_bridge.api.completions": {"CompletionsHandler.__init__": _completions},
-    "live_bridge.api.models": {"ModelCatalog.__init__": _models},
+    "live_bridge.api.models": {"ModelCatalog.__init__": _models, "ModelCatalog.send_list": property(lambda self: self.send)},
     "live_bridge.api.request": {
         "TOKEN_MARKS": _TOKEN_MARKS,
         "RESPONSES_MARKS": _RESPONSES_MARKS,
@@ -157,7 +219,7 @@ _FORMER: dict[str, dict[str, Any]] = {
         "InFlightRequest.restart_count": _restart_count,
     },
     "live_bridge.api.resume": {"MOST_EVENT": 1 << 16},
-    "live_bridge.api.router": {"Router.__init__": _router},
+    "live_bridge.api.router": {"Router.__init__": _router, "MOST_DUELS": "live_bridge.peers.delegation_server:MOST_DUELS"},
     "live_bridge.duels.coordinator": {
         "DuelCoordinator.__init__": _duels,
         "DuelRun.__new__": lambda new, cls, first, copy, votes, beside: new(cls, first, copy, votes, beside),
@@ -171,8 +233,8 @@ _FORMER: dict[str, dict[str, Any]] = {
         }
     },
     "live_bridge.peers.delegation_client": {"DelegationClient.__init__": _delegation_client},
-    "live_bridge.peers.delegation_server": {"DelegationServer.opened": _opened},
-    "live_bridge.peers.gossip": {"Membership.hear": _hear, "Membership.paid": _paid},
+    "live_bridge.peers.delegation_server": {"DelegationServer.__init__": _delegation_server, "DelegationServer.opened": _opened},
+    "live_bridge.peers.gossip": {"Membership.__init__": _membership, "Membership.hear": _hear, "Membership.paid": _paid},
     "live_bridge.scheduler.periodic": {"PeriodicTasks.__init__": _periodic},
     "live_bridge.scheduler.runner": {"SchedulerRunner.__init__": _runner},
     "live_bridge.tools.local_market": {
@@ -181,5 +243,5 @@ _FORMER: dict[str, dict[str, Any]] = {
 }
 
 
-def _restore(module: str) -> None:
-    former_names.restore(module, _FORMER)
+def restore_former_names(module: str) -> None:
+    former_names.restore(module, FORMER)

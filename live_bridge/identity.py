@@ -27,6 +27,11 @@ class Identity:
         self.public, self._secret = crypto_sign_seed_keypair(seed)
         self.id = node_id(self.public)
 
+    @property
+    def seed(self) -> bytes:
+        """The private key."""
+        return self._secret[:KEY_BYTES]
+
     def sign(self, domain: str, payload: bytes) -> bytes:
         """Sign `payload` for one domain; the signature is invalid in every other domain. Returns 64 bytes."""
         return crypto_sign(canonical_bytes(domain, payload), self._secret)[:SIGNATURE_BYTES]

@@ -21,10 +21,10 @@ from live_bridge.api.router import Router
 from live_bridge.clock import Clock
 from live_bridge.config import NodeSettings, engine_profile, load_terms, needs_restart
 from live_bridge.context import NodeContext
-from live_bridge.duels._audits import ModelAudits
+from live_bridge.duels.audits import ModelAudits
 from live_bridge.duels.coordinator import DuelCoordinator
 from live_bridge.duels.judge_server import JudgeServer
-from live_bridge.engine._learner import ProfileLearner, learns
+from live_bridge.engine.learner import ProfileLearner, learns
 from live_bridge.engine.pool import EnginePool, combined
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
@@ -57,7 +57,7 @@ from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.rng import derive_key
 
 if TYPE_CHECKING:
-    from live_bridge._network.network import Network
+    from live_bridge.network.network import Network
 
 VERSION = "0.3.0"
 LOG = logging.getLogger(__name__)
@@ -132,8 +132,8 @@ class Node:
         async with self._cleanup:
             self._start_scheduler()
             node = self._build_context()
-            if settings._is_invite_only:
-                from live_bridge._network.network import Network
+            if settings.is_invite_only:
+                from live_bridge.network.network import Network
 
                 self._network = Network(node)
                 self._cleanup.push_async_callback(self._network.close)
@@ -145,7 +145,7 @@ class Node:
             server = HttpServer(self.router.handle, factory.limits_of(settings), self.metrics.http_error, settings.api.cors_origins)
             try:
                 self.address = await self._listen(server, server_tls)
-                peers, absent = await fetch_all_peer_info(self.client, self.address_policy, settings._join_urls, settings.network)
+                peers, absent = await fetch_all_peer_info(self.client, self.address_policy, settings.join_urls, settings.network)
                 self._absent = [] if self._network else load_known_peers(self._data_dir) + absent
                 ledger = await self._connect_ledger(node, peers[0]["ledger"] if peers else None)
                 wallet.set_result(self.wallet)
@@ -172,7 +172,7 @@ class Node:
             incarnation=factory.next_incarnation(self._data_dir, time.time()),
             max_waiting=settings.limits.max_waiting,
         )
-        self.dashboard._set_labels(has_quotes=config.terms.quote_peers > 0)
+        self.dashboard.set_labels(has_quotes=config.terms.quote_peers > 0)
         scheduler, seed = Scheduler(config), config.key & 0x7FFF_FFFF
         policy_runner = self.policy_runner = PolicyRunner(settings.policy, settings.decision_interval_s, seed)
         self._cleanup.callback(policy_runner.close)
@@ -265,14 +265,12 @@ class Node:
         self._peer_client = PeerClient(node.signer, self.address_policy, self.client, self.directory.address_of)
         if self._network:
             self._peer_client = self._network.peer_client
-        self.delegation_client = self._classes.delegation_client(node, self._peer_client, wallet)
+        audits = ModelAudits(node, self.engine_client, self.models) if self.settings.audits.share else None
+        self.delegation_client = self._classes.delegation_client(node, self._peer_client, wallet, audits)
         self.completions = self._classes.completions(node, self.engine_client, self.delegation_client, self.models)
         self.router = Router(node, self.completions, self.models, self.engines, self.dashboard, self.api_keys)
         if self._network:
-            self._network.guard(self.router)
-        if self.settings.audits.share:
-            audits = self.delegation_client._audits = ModelAudits(node, self.engine_client, self.models)
-            self.node_status._audits = audits.report
+            self._network.guard(self.router, self.api_keys)
 
     async def _listen(self, server: HttpServer, tls: SSLContext | None) -> str:
         """Return the URL at which peers reach this node."""
@@ -299,13 +297,12 @@ class Node:
         """Build the parts that need the ledger: they answer peers and execute the scheduler's other commands."""
         engine_client, models, wallet, peer_client = self.engine_client, self.models, self.wallet, self._peer_client
         self.membership = Membership(node, peer_client, wallet, models, (self._network or self).address)
-        self.node_status._is_ledger_away = lambda: self.membership.cut_off
         self.messenger = Messenger(node, peer_client)
         self.delegation_server = DelegationServer(node, engine_client, wallet, models)
         self.judge_server = JudgeServer(node, self.delegation_server, engine_client, models)
         self.duel_coordinator = DuelCoordinator(node, self.delegation_client, peer_client, wallet)
-        exchange = QuoteExchange(node, peer_client, self.delegation_client, self.delegation_server, self.engines._engines)
-        self.router._peers[QUOTE] = exchange.answer
+        exchange = QuoteExchange(node, peer_client, self.delegation_client, self.delegation_server, self.engines.monitors)
+        self.router.add_peer_route(QUOTE, exchange.answer)
         self.runner.check_handlers()
         self.router.add_peer_routes(self.delegation_server, self.judge_server, self.membership, self.messenger)
         self.router.add_ledger_routes(ledger, self.address)
@@ -348,7 +345,7 @@ class Node:
         if self._learner:
             rounds.append((self.settings.tick_s, self._learner.learn))
         if silence_s := self.settings.api.max_silence_s:
-            rounds.append((silence_s / 2.0 * self.clock.time_scale, self.completions._keep_alive))
+            rounds.append((silence_s / 2.0 * self.clock.time_scale, self.completions.keep_alive))
         parts = [asyncio.create_task(every(self.runner, span_s, work, self._failed)) for span_s, work in rounds]
         self.ready = True
         self.router.report_ready(self.address)

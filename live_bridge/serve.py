@@ -72,8 +72,8 @@ def run(args: argparse.Namespace) -> int:
 
     from live_bridge.node import Node
 
-    if settings._is_invite_only:
-        from live_bridge._network.joining import enrol
+    if settings.is_invite_only:
+        from live_bridge.network.joining import enrol
 
         uvloop.run(enrol(settings))
         settings = node_settings(args.config, overrides(args))  # with the network's terms

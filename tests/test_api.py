@@ -12,6 +12,7 @@ from pathlib import Path
 
 import griffe
 
+from live_bridge.former_names import FORMER as FORMER_OF_NODES
 from wwwserve.former_names import FORMER
 
 ROOT = Path(__file__).parents[1]
@@ -49,7 +50,8 @@ def breaks(old: Sources, new: Sources, folder: Path) -> list[str]:
         versions.append([loader.load(package, try_relative_path=False) for package in PACKAGES])
     changes = [change for pair in zip(*versions, strict=True) for change in griffe.find_breaking_changes(*pair)]
     changes = [change for change in changes if change.kind not in VALUES and not is_still_assigned(change.obj, new, folder)]
-    changes = [change for change in changes if change.obj.name not in FORMER.get(change.obj.parent.path, ())]
+    restored = {f"{module}.{name}" for module, names in (FORMER | FORMER_OF_NODES).items() for name in names}
+    changes = [change for change in changes if change.obj.path not in restored]
     return [f"{change.obj.path}: {change.kind.value}: {change.old_value}" for change in changes]
 
 

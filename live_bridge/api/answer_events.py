@@ -11,16 +11,17 @@ from typing import Any
 import orjson
 
 from live_bridge.api.request import (
-    _MESSAGES,
-    _NO_LAST_USAGE,
     ALL_USAGE,
     KEEP_BYTES,
     LAST_USAGE,
+    MESSAGES,
+    NO_LAST_USAGE,
     NO_USAGE,
     RESPONSES,
     InFlightRequest,
 )
 from live_bridge.encoding import parse_json_or_none
+from live_bridge.former_names import restore_former_names
 
 USED_TOKENS = re.compile(rb'"(?:completion|output)_tokens"\s*:\s*([0-9]{1,9})\b')
 EVENT = re.compile(rb"(?:[^\n]+\n)*?\r?\n")
@@ -48,11 +49,6 @@ _OF_THE_LAST = ("system_fingerprint", "timings")
 
 NO_ANSWER = b'{"error":{"message":"the stream ended without an answer","type":"server_error","param":null,"code":502}}'
 
-# for programs that import them; a node parses events
-USAGE = re.compile(rb',\s*"usage":\s*\{[^{}]*(?:\{[^{}]*\}[^{}]*)*\}')
-CHOICE = re.compile(rb'"choices":\s*\[\s*\{(?:\s*"index":\s*([0-9]+))?')
-FIRST_CHOICE = b'"choices":[{"index":0,'
-
 
 class AnswerError(Exception):
     """An engine reports within its answer that it has failed, or that the request is wrong.
@@ -64,7 +60,7 @@ class AnswerError(Exception):
     def __init__(self, status: int, body: bytes) -> None:
         super().__init__(f"status {status}: {body[:200]!r}")
         self.status, self.body = status, body
-        self._stream = b""  # the events up to this error, as the engine has sent them, if it came before any output
+        self.events = b""  # the events up to this error, as the engine has sent them, if it came before any output
 
 
 def error_in(text: bytes) -> AnswerError | None:
@@ -126,7 +122,7 @@ class AnswerEvents:
         """Whether the client has got anything."""
         self.error: AnswerError | None = None
         """What the engine has reported instead of the rest."""
-        job.tokens, job._error_event = 0, b""
+        job.tokens, job.error_event = 0, b""
 
     def feed(self, chunk: bytes) -> bytes:
         """Return what the client gets of the events that `chunk` completes; nothing until there is output."""
@@ -141,7 +137,7 @@ class AnswerEvents:
         """Return what the client gets at the end of the stream; without output or without an end, that is an error."""
         rest = bytes(self._rest)
         is_torn = self._open and not _LAST.search(rest) and parse_json_or_none(_content(rest[:_PARSED_BYTES])) is None
-        out = self._pass([] if is_torn else [rest]) + self._release()
+        out = self._pass([] if is_torn else [rest]) + self.release()
         if not self.began and self.error is None:
             if b"[DONE]" not in self._held:
                 self.error = AnswerError(HTTPStatus.BAD_GATEWAY, NO_ANSWER)
@@ -176,9 +172,9 @@ class AnswerEvents:
                 self.error = error_in(_content(event))
             if self.error is not None:
                 if not self.began:  # another engine may start anew
-                    self._job.tokens, self.error._stream = 0, out + event
+                    self._job.tokens, self.error.events = 0, out + event
                     return b""
-                self._job._error_event = event
+                self._job.error_event = event
                 break
             out += self.count(event)
             has_begun = has_begun or has_output(event) or len(out) > ERROR_BYTES
@@ -203,7 +199,7 @@ class AnswerEvents:
         choices = content.get("choices") if isinstance(content, dict) else None
         if not isinstance(choices, list):
             self._count_other(event, content if isinstance(content, dict) else {})
-            return self._release() + event
+            return self.release() + event
         index, is_closing = self._follow(choices)
         usage = content.get("usage")
         if not usage:
@@ -214,14 +210,14 @@ class AnswerEvents:
                 del content["usage"]
                 event = _with_content(event, content)
         else:  # an engine that counts in each event unasked would have sent this one, too
-            is_unasked = self._usage == NO_USAGE or (self._usage == _NO_LAST_USAGE and not self._used)
+            is_unasked = self._usage == NO_USAGE or (self._usage == NO_LAST_USAGE and not self._used)
             self._take(usage, None)
             if is_unasked:
-                return self._release({name: content[name] for name in _OF_THE_LAST if content.get(name)})
-        if is_closing and self._usage in (NO_USAGE, _NO_LAST_USAGE):
+                return self.release({name: content[name] for name in _OF_THE_LAST if content.get(name)})
+        if is_closing and self._usage in (NO_USAGE, NO_LAST_USAGE):
             event, self._closing = self._closing, event
             return event
-        return self._release() + event if self._closing else event
+        return self.release() + event if self._closing else event
 
     def _follow(self, choices: list[Any]) -> tuple[int, bool]:
         """Note which choices are unfinished; return the index of the last one in an event, and whether it ends there."""
@@ -239,7 +235,7 @@ class AnswerEvents:
     def _count_other(self, event: bytes, content: dict[str, Any]) -> None:
         """Count an event without choices: of /v1/responses, of /v1/messages, [DONE], or one that is not understood."""
         job, kind = self._job, content.get("type")
-        is_named = job.path in (RESPONSES, _MESSAGES)
+        is_named = job.path in (RESPONSES, MESSAGES)
         if kind == "content_block_delta" or (DELTA if is_named else HAS_DATA).search(event):
             job.tokens += not self._used
         elif _LAST.search(event):
@@ -255,7 +251,7 @@ class AnswerEvents:
         count = _tokens(usage, "completion_tokens", "output_tokens")
         if count is None:
             return
-        job._prompt_tokens = _tokens(usage, "prompt_tokens", "input_tokens") or 0
+        job.prompt_tokens = _tokens(usage, "prompt_tokens", "input_tokens") or 0
         if index is None or not used:
             used.clear()
             job.tokens = 0
@@ -264,7 +260,7 @@ class AnswerEvents:
             job.tokens += count - used.get(key, 0)
             used[key] = count
 
-    def _release(self, fields: dict[str, Any] | None = None) -> bytes:
+    def release(self, fields: dict[str, Any] | None = None) -> bytes:
         """Return the event with a finish reason that has waited, if any, with further fields."""
         event, self._closing = self._closing, b""
         return _with_content(event, orjson.loads(_content(event)) | fields) if event and fields else event
@@ -287,3 +283,6 @@ def _with_content(event: bytes, content: dict[str, Any]) -> bytes:
 def _content(event: bytes) -> bytes:
     """Return the JSON of an event; llama.cpp has written errors as a field of their own."""
     return b'{"error":%b}' % event[6:] if event.startswith(b"error:") else b"".join(DATA.findall(event))
+
+
+restore_former_names(__name__)

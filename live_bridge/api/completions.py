@@ -10,22 +10,22 @@ from live_bridge.api.auth import ApiKey, TokenBucket, retry_after
 from live_bridge.api.models import ModelCatalog
 from live_bridge.api.proxy import FAILED_BEFORE_OUTPUT, INTERRUPTED, REJECTED, SUCCESS, ClientWriter, EngineClient, ResponseWriter
 from live_bridge.api.request import (
-    _RESTRICTED,
     ALL_USAGE,
     LOCAL,
     PEER,
     REJECT,
+    RESTRICTED,
     BadRequestError,
     InFlightRequest,
     RequestInfo,
-    _ask_usage,
+    ask_usage,
     parse_request,
 )
 from live_bridge.api.resume import ResumableWriter
 from live_bridge.context import NodeContext
 from live_bridge.engine.conversations import Conversations
-from live_bridge.former_names import _restore
-from live_bridge.http.server import Response, _error, send_error
+from live_bridge.former_names import restore_former_names
+from live_bridge.http.server import Response, error_body, send_error
 from live_bridge.http.types import Headers, Request
 from live_bridge.observability.metrics import Usage
 from live_bridge.peers.delegation_client import DelegationClient
@@ -70,14 +70,14 @@ _TEMPLATE_TOKENS = 4096
 def _refuse(job: InFlightRequest, response: Response, status: int, text: str, code: str, more: Headers | None = None) -> None:
     """Send an error; as an event, if comments have kept the stream alive."""
     if response.started:
-        job.sink._fail(_error(job.path, status, text, code))
+        job.sink.fail(error_body(job.path, status, text, code))
     else:
         send_error(response, status, text, code, more)
 
 
-def _prompt_tokens(job: InFlightRequest) -> int:
+def _counted_prompt(job: InFlightRequest) -> int:
     """Return the tokens of a prompt as its engine has counted them, or else the estimate."""
-    tokens = job._prompt_tokens or job.facts.prompt
+    tokens = job.prompt_tokens or job.facts.prompt
     return min(tokens, len(job.body) + _TEMPLATE_TOKENS) if job.executor else tokens
 
 
@@ -90,7 +90,7 @@ def _unused(job: InFlightRequest, outcome: str) -> int:
         return 0
     if facts.needs_store and not job.tokens:  # it runs in the background
         return 0
-    return facts.prompt + facts.most - _prompt_tokens(job) - job.tokens
+    return facts.prompt + facts.most - _counted_prompt(job) - job.tokens
 
 
 class CompletionsHandler:
@@ -102,10 +102,10 @@ class CompletionsHandler:
         self._runner = node.runner
         self._metrics = node.metrics
         self._status = node.status
-        self._engine_client = engine_client
+        self.engine_client = engine_client
         self._delegation_client = delegation_client
         self._models = models
-        self._default_max_tokens = node.settings.api.default_max_tokens
+        self.default_max_tokens = node.settings.api.default_max_tokens
         self._default_tier = TIER_NAMES.index(node.settings.service_tier)
         self._max_executions = 1 + node.settings.peers.max_retries
         self._resumes = node.settings.api.resume_streams
@@ -114,13 +114,17 @@ class CompletionsHandler:
         self._has_token_objectives = any(node.runner.scheduler.config.ttft_s + node.runner.scheduler.config.tpot_s)
         self._settings = node.settings
 
+    @property
+    def draining(self) -> bool:
+        return self._status.draining
+
     def _parse(self, request: Request, user: ApiKey | None) -> RequestInfo:
         """Parse a request as this node serves it.
 
         errors   BadRequestError
         """
         tier = self._default_tier if user is None or user.tier is None else user.tier
-        facts = parse_request(request, self._default_max_tokens, tier)
+        facts = parse_request(request, self.default_max_tokens, tier)
         if self._runner.scheduler.config.slo_s[facts.tier] == 0.0:  # not offered: as at OpenAI, the response says which tier it had
             facts = facts._replace(tier=tier, names_tier=False)
         if facts.forecast != facts.most and self._runner.terms.price_per_ktoken_micro > 0:  # the price covers the longest answer
@@ -128,7 +132,7 @@ class CompletionsHandler:
         if facts.usage == ALL_USAGE:
             return facts
         if self._settings.engine.stream_usage == "continuous":  # peers compare the size of an offer with the body that they get
-            body, _ = _ask_usage(request.body, facts.usage, "continuous")
+            body, _ = ask_usage(request.body, facts.usage, "continuous")
             return facts._replace(prompt=parse_request(Request("POST", request.path, "", [], body), 1, tier).prompt)
         if facts.choices > 1 and not (user and user.tokens):  # asking for usage changes the last event of each choice
             return facts._replace(usage=ALL_USAGE)
@@ -142,13 +146,13 @@ class CompletionsHandler:
             raise BadRequestError(400, text)
         account = self._runner.scheduler.world.account[0]
         if peers and account.credit_micro + account.unbonding_micro < self._price(facts):
-            raise BadRequestError(402, f"only peers serve this model, and {self._status._lack_of_credit()}", "no_credit")
+            raise BadRequestError(402, f"only peers serve this model, and {self._status.lack_of_credit()}", "no_credit")
         return peers
 
     def _price(self, facts: RequestInfo) -> int:
         return int(provider.price(self._runner.terms, facts.prompt, facts.forecast, facts.tier))
 
-    def _reserve(self, bucket: TokenBucket, tokens: int, response: Response) -> bool:
+    def reserve(self, bucket: TokenBucket, tokens: int, response: Response) -> bool:
         """Reserve tokens of an API key, or reject the request and return False."""
         wait_s = bucket.take(tokens, time.monotonic())
         if wait_s > 0.0:
@@ -157,11 +161,11 @@ class CompletionsHandler:
             send_error(response, 429, f"{left}: prompt and max_tokens need {tokens}; {_AGAIN}", "key_tokens", retry_after(wait_s))
         return wait_s == 0.0
 
-    async def _keep_alive(self) -> None:
+    async def keep_alive(self) -> None:
         """Send a comment in each stream that has been silent since the last call."""
         for job in self._runner.jobs.values():
             if job.facts.stream and isinstance(job.sink, ClientWriter):
-                job.sink._keep_alive()
+                job.sink.keep_alive()
 
     async def answer(self, request: Request, response: Response, user: ApiKey | None = None) -> None:
         """Handle one completion request from arrival to end, or reject it if its user has no tokens left."""
@@ -176,13 +180,13 @@ class CompletionsHandler:
             send_error(response, error.status, str(error), error.code)
             return
         runner, bucket = self._runner, user.tokens if user else None
-        is_pinned = facts.needs_store or (facts.store and not peers and await self._engine_client._stores_responses())
-        if bucket and not self._reserve(bucket, facts.prompt + facts.most, response):
+        is_pinned = facts.needs_store or (facts.store and not peers and await self.engine_client.stores_responses())
+        if bucket and not self.reserve(bucket, facts.prompt + facts.most, response):
             return
         slo_s = runner.scheduler.config.slo_s[facts.tier]
         job = InFlightRequest.of(runner.next_id(), request, facts, runner.clock.now())
-        job._is_pinned = is_pinned
-        job._is_patient = not (facts.names_tier or self._settings.limits.reject_late or (user and user.tier is not None))
+        job.is_pinned = is_pinned
+        job.is_patient = not (facts.names_tier or self._settings.limits.reject_late or (user and user.tier is not None))
         sink = job.sink = ClientWriter(response, job, runner.me, runner.clock.now)
         self._budget.earn()
         runner.jobs[job.id] = job
@@ -214,21 +218,21 @@ class CompletionsHandler:
             name = facts.model if facts.model in self._models.own or peers else next(iter(self._models.own), "unknown")
             is_slow = self._has_token_objectives and self._is_slow(job, ttft_s, latency_s)
             self._status.ended(outcome, latency_s, facts.tier, job.executor, name, job.tokens, is_slow=is_slow)
-            prompt_tokens = _prompt_tokens(job) if job.executions else 0
+            prompt_tokens = _counted_prompt(job) if job.executions else 0
             used = Usage(user.name if user else "", name, prompt_tokens, job.tokens, job.executor not in ("", runner.me))
             self._metrics.request(outcome, latency_s, ttft_s, 0.0 if is_slow else slo_s, TIER_NAMES[facts.tier], used)
 
     def _arrival(self, job: InFlightRequest, peers: list[str], client: str) -> RequestArrived:
         facts, runner = job.facts, self._runner
-        event = RequestArrived(job.id, facts.tier, facts.prompt, facts.forecast, peers, client, job._is_patient)
+        event = RequestArrived(job.id, facts.tier, facts.prompt, facts.forecast, peers, client, job.is_patient)
         if peers:
-            job._only_at = frozenset(peers)
+            job.only_at = frozenset(peers)
         if (
             runner.scheduler.node.peers_alive
             and runner.terms.quote_peers
             and (turn := self._conversations.turn_of(job.body, facts.prompt))
         ):
-            job._turn, event.session, event.shared_tokens, event.warm_host = turn, turn.session, turn.shared_tokens, turn.host
+            job.turn, event.session, event.shared_tokens, event.warm_host = turn, turn.session, turn.shared_tokens, turn.host
         return event
 
     def _is_slow(self, job: InFlightRequest, ttft_s: float | None, latency_s: float) -> bool:
@@ -253,7 +257,7 @@ class CompletionsHandler:
         """Tell the client why nobody executes its request, and which setting says so; return the outcome."""
         scheduler, tier = self._runner.scheduler, job.facts.tier
         text = reason = str(rest[0])
-        if kind == _RESTRICTED:
+        if kind == RESTRICTED:
             _refuse(job, response, 400, text, kind)
             return REJECTED
         if reason == QUEUE_FULL:
@@ -261,8 +265,8 @@ class CompletionsHandler:
         elif reason in (EXPECTED_LATE, TOO_LATE):
             text += f" (slo_s.{TIER_NAMES[tier]} is {scheduler.config.slo_s[tier]:g})"
         if scheduler.node.peers_alive and scheduler.world.account[0].credit_micro < self._price(job.facts):
-            text += f"; {self._status._lack_of_credit()}"
-        if job._only_at and self._status._is_ledger_away():
+            text += f"; {self._status.lack_of_credit()}"
+        if job.only_at and self._status.is_ledger_away:
             text += "; peers cannot be paid while the ledger does not answer"
         if kind == REJECT:
             _refuse(job, response, 429, f"{text}; {_AGAIN}", OVERLOADED, retry_after(self._runner.clock.to_wall_seconds(rest[1])))
@@ -279,11 +283,11 @@ class CompletionsHandler:
         while True:
             kind, *rest = await job.wait_for_assignment()
             executions = job.executions
-            if job._turn:
-                job._cached_tokens = 0 if job._turn.host else job._turn.shared_tokens
-                job._turn.host = rest[0] if kind == PEER else ""
+            if job.turn:
+                job.cached_tokens = 0 if job.turn.host else job.turn.shared_tokens
+                job.turn.host = rest[0] if kind == PEER else ""
             if kind == LOCAL:
-                outcome = await self._engine_client.run(job, sink, self._runner.clock.now)
+                outcome = await self.engine_client.run(job, sink, self._runner.clock.now)
             elif kind == PEER:
                 outcome = await self._delegation_client.execute(job, sink, tuple(rest))
             elif stream is not None and stream.began:
@@ -320,4 +324,4 @@ class CompletionsHandler:
         return "failed"
 
 
-_restore(__name__)
+restore_former_names(__name__)

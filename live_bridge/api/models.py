@@ -10,7 +10,7 @@ import orjson
 from live_bridge.api.proxy import EngineClient
 from live_bridge.api.request import BadRequestError, RequestInfo
 from live_bridge.context import NodeContext
-from live_bridge.former_names import _restore
+from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response, send_error
 from live_bridge.http.types import JSON, Request
 from live_bridge.peers.directory import PeerRecord
@@ -67,7 +67,7 @@ class ModelCatalog:
             long_enough = [peer for peer, context in found if context == 0 or context > facts.prompt]
             return long_enough or [peer for peer, _ in found]
         await self.refresh()  # engines load LoRA adapters while they run
-        if name in self.own or self._engine._engines.adapter.takes_other_names:
+        if name in self.own or self._engine.takes_other_names:
             return []
         names = dict.fromkeys([*self.own, *(name for row in self._peers() for name in row.models)])
         raise BadRequestError(404, no_model(name, names), "model_not_found")
@@ -91,7 +91,5 @@ class ModelCatalog:
         else:
             send_error(response, 404, no_model(name, entries), "model_not_found")
 
-    send_list = send  # its former name
 
-
-_restore(__name__)
+restore_former_names(__name__)

@@ -11,12 +11,12 @@ from contextlib import suppress
 from typing import Any, Protocol
 
 from live_bridge.api.answer_events import ERROR_BYTES, USED_TOKENS, AnswerError, AnswerEvents, error_in
-from live_bridge.api.request import ALL_USAGE, RESPONSES, InFlightRequest, _ask_usage, passed_out, read_object, with_fields
-from live_bridge.engine._speed import Served
+from live_bridge.api.request import ALL_USAGE, RESPONSES, InFlightRequest, ask_usage, passed_out, read_object, with_fields
 from live_bridge.engine.monitor import EngineMonitor, Execution
 from live_bridge.engine.pool import EnginePool
+from live_bridge.engine.speed import Served
 from live_bridge.http.client import ClientResponse, HttpClient
-from live_bridge.http.server import Response, _error
+from live_bridge.http.server import Response, error_body
 from live_bridge.http.types import JSON, ConnectFailed, Headers, HttpError, Request, header_of
 from wwwserve.market.action import TIER_NAMES
 
@@ -72,7 +72,7 @@ class ResponseWriter(Protocol):
 class ClientWriter:
     """A client's connection as seen by one execution of its request: the execution that starts first answers the client."""
 
-    _tokens_seen = -1  # at the last call of `_keep_alive`
+    _tokens_seen = -1  # at the last call of `keep_alive`
 
     def __init__(self, response: Response, job: InFlightRequest, me: str, now: Now, user: InFlightRequest | None = None) -> None:
         """Take the connection.
@@ -119,7 +119,7 @@ class ClientWriter:
             else:
                 text = body[:ERROR_BYTES].decode(errors="replace")
                 error = read_object(body[:ERROR_BYTES])
-                self._fail(error if "error" in error else _error(self._job.path, status, text, "executor_failed"))
+                self.fail(error if "error" in error else error_body(self._job.path, status, text, "executor_failed"))
 
     async def head(self, status: int, headers: Headers) -> None:
         if self._is_first() and not self._response.started:
@@ -138,14 +138,14 @@ class ClientWriter:
         """End a stream without [DONE]: with the engine's own error event, or else with one that says how many tokens came."""
         if self._user.answerer != self._job.id:
             return
-        if self._job._error_event:
-            self._end_with(self._job._error_event)
+        if self._job.error_event:
+            self._end_with(self._job.error_event)
             return
-        content = _error(self._job.path, 502, f"the answer was interrupted after {tokens} tokens", code)
+        content = error_body(self._job.path, 502, f"the answer was interrupted after {tokens} tokens", code)
         content["error"]["tokens_delivered"] = tokens
-        self._fail(content)
+        self.fail(content)
 
-    def _fail(self, content: dict[str, Any]) -> None:
+    def fail(self, content: dict[str, Any]) -> None:
         """End a stream with an error in the form of its API. Blank lines before it end an unfinished event."""
         if self._job.path == RESPONSES and isinstance(content["error"], dict):
             content = content["error"] | content | {"type": "error"}
@@ -155,7 +155,7 @@ class ClientWriter:
         self._response.write_now(events)
         self._response.end()
 
-    def _keep_alive(self) -> None:
+    def keep_alive(self) -> None:
         """Send a comment if no token has come since the last call: proxies cut silent connections. Later errors are events."""
         response, is_silent = self._response, self._tokens_seen == self._job.tokens
         self._tokens_seen = self._job.tokens
@@ -211,7 +211,7 @@ class StreamWriter:
     async def cut(self, error: Exception) -> str:
         """End an answer that has begun and cannot be completed; return the outcome. Nobody else can do what is the user's fault."""
         is_rejected = isinstance(error, AnswerError) and error.status < 500
-        if last := self._events._release():
+        if last := self._events.release():
             await self._sink.write(last)
         await self._sink.cut(REJECTED if is_rejected else "executor_failed", self._job.tokens)
         return INTERRUPTED
@@ -245,6 +245,10 @@ class EngineClient:
         self._stream_usage = stream_usage
         self._stores, self._stores_until_s = False, -math.inf
 
+    @property
+    def takes_other_names(self) -> bool:
+        return self._engines.adapter.takes_other_names
+
     async def get(self, path: str) -> tuple[int, bytes]:
         """Fetch a small page of the engine.
 
@@ -275,12 +279,12 @@ class EngineClient:
         ) as reply:
             return reply.status, await reply.body(MOST_BODY)
 
-    async def _send(self, request: Request, headers: Headers) -> ClientResponse:
+    async def send(self, request: Request, headers: Headers) -> ClientResponse:
         """Send a client's request as it is. The first engine holds the stored responses.
 
         errors   HttpError
         """
-        engine = self._engines._engines[0] if request.path.startswith(RESPONSES) else self._engines.pick(b"")
+        engine = self._engines.first if request.path.startswith(RESPONSES) else self._engines.pick(b"")
         return await self._client.request(
             request.method,
             f"{engine.root}{request.path}?{request.query}",
@@ -291,7 +295,7 @@ class EngineClient:
             is_at_work=engine.is_at_work,
         )
 
-    async def _stores_responses(self) -> bool:
+    async def stores_responses(self) -> bool:
         """Return whether the engine stores responses. Then only it can continue them, so it must execute them."""
         if time.monotonic() >= self._stores_until_s and self._engines.alive:
             self._stores, self._stores_until_s = True, time.monotonic() + 2 * PAGE_S  # the safe guess, until it answers
@@ -310,28 +314,24 @@ class EngineClient:
         refused: set[EngineMonitor] = set()
         is_retry = False
         while True:
-            engine = self._engines._engines[0] if job._is_pinned else self._engines.pick(job.body)
+            engine = self._engines.first if job.is_pinned else self._engines.pick(job.body)
             engine.in_flight += 1
             job.is_answered = False
             execution = engine.executions[job] = Execution()
-            outcome, execution._start_s = INTERRUPTED, now()
+            outcome, execution.start_s = INTERRUPTED, now()
             try:
                 try:
                     outcome = await self._run(engine, job, sink, now)
                 finally:  # first, since dropping an engine recalls its executions
-                    del engine.executions[job]
-                    if outcome in (SUCCESS, INTERRUPTED):
-                        is_whole = outcome == SUCCESS and job.facts.choices == 1
-                        size = job._prompt_tokens or job.facts.prompt, job.tokens
-                        first_s = job.first_s if job.is_answered else 0.0
-                        engine._served.append(Served(execution._start_s, now(), *size, is_whole, first_s, job._cached_tokens))
+                    _end_execution(engine, job, outcome, now())
             except ConnectFailed as error:
                 job.failure = f"engine: {error}"
                 if self._engines.drop(engine) and engine not in refused:  # its monitor may reach it all the same
                     refused.add(engine)
                     continue
-                job._refusals += 1
-                job.executions -= job._refusals <= _MOST_REFUSALS  # nobody works on it: it can wait for an engine that restarts
+                job.refusals += 1
+                if job.refusals <= _MOST_REFUSALS:  # nobody works on it: it can wait for an engine that restarts
+                    job.executions -= 1
                 outcome = FAILED_BEFORE_OUTPUT
             except asyncio.CancelledError:
                 if not execution.was_recalled():
@@ -340,7 +340,7 @@ class EngineClient:
                 if job.is_answered:  # its answer has begun in this very moment
                     await sink.cut("executor_failed", job.tokens)
                     return INTERRUPTED
-                if self._engines.alive and not job._is_pinned:
+                if self._engines.alive and not job.is_pinned:
                     continue
                 job.executions -= 1  # nobody works on it: to ask a peer adds no load
                 return FAILED_BEFORE_OUTPUT
@@ -356,7 +356,7 @@ class EngineClient:
     async def _run(self, engine: EngineMonitor, job: InFlightRequest, sink: ResponseWriter, now: Now) -> str:
         body, usage = job.body, ALL_USAGE
         if job.facts.usage != ALL_USAGE and engine.adapter.counts_tokens:
-            body, usage = _ask_usage(body, job.facts.usage, self._stream_usage)
+            body, usage = ask_usage(body, job.facts.usage, self._stream_usage)
         if self._has_priorities:
             body = with_priority(body, job.facts.tier)
         try:
@@ -380,6 +380,16 @@ class EngineClient:
             return await forward(reply, job, sink, now, usage)
 
 
+def _end_execution(engine: EngineMonitor, job: InFlightRequest, outcome: str, now_s: float) -> None:
+    """Take a request off its engine, and record what it shows of the engine's speed."""
+    start_s = engine.executions.pop(job).start_s
+    if outcome in (SUCCESS, INTERRUPTED):
+        is_whole = outcome == SUCCESS and job.facts.choices == 1
+        size = job.prompt_tokens or job.facts.prompt, job.tokens
+        first_s = job.first_s if job.is_answered else 0.0
+        engine.served.append(Served(start_s, now_s, *size, is_whole, first_s, job.cached_tokens))
+
+
 async def forward(reply: ClientResponse, job: InFlightRequest, sink: ResponseWriter, now: Now, usage: int = ALL_USAGE) -> str:
     """Forward an engine's response to `sink`; for `usage` see AnswerEvents."""
     status, headers = reply.status, passed_out(reply.headers)
@@ -398,7 +408,7 @@ async def forward(reply: ClientResponse, job: InFlightRequest, sink: ResponseWri
     except HttpError as broken:
         job.failure = f"engine: {broken}"
         return await stream.cut(broken) if stream and stream.began else FAILED_BEFORE_OUTPUT
-    answer = _as_sent(error, status, headers) if error else (status, headers, body)
+    answer = as_sent(error, status, headers) if error else (status, headers, body)
     if error is not None:  # what follows is as if the engine had answered with that status
         if stream and stream.began:
             job.failure = f"engine: {error}"
@@ -411,16 +421,16 @@ async def forward(reply: ClientResponse, job: InFlightRequest, sink: ResponseWri
             job.error = answer
         return FAILED_BEFORE_OUTPUT
     job.first_s = job.first_s or now()
-    job._prompt_tokens, job.tokens = _usage_of(body)
+    job.prompt_tokens, job.tokens = token_counts(body)
     if job.keep is not None:
         job.keep += body
     await sink.whole(*answer)
     return SUCCESS if status < 400 else REJECTED
 
 
-def _as_sent(error: AnswerError, status: int, headers: Headers) -> tuple[int, Headers, bytes]:
+def as_sent(error: AnswerError, status: int, headers: Headers) -> tuple[int, Headers, bytes]:
     """Return the response for an error behind a status of 200: the engine's own stream, or else the error with its status."""
-    return (status, headers, error._stream) if error._stream else (error.status, as_json(headers), error.body)
+    return (status, headers, error.events) if error.events else (error.status, as_json(headers), error.body)
 
 
 def with_priority(body: bytes, tier: int) -> bytes:
@@ -441,10 +451,10 @@ def answer_tokens(body: bytes | bytearray) -> int:
 
     The body is not parsed: a peer could send one that takes seconds and gigabytes.
     """
-    return _usage_of(body)[1]
+    return token_counts(body)[1]
 
 
-def _usage_of(body: bytes | bytearray) -> tuple[int, int]:
+def token_counts(body: bytes | bytearray) -> tuple[int, int]:
     """Return the tokens of prompt and answer, likewise."""
     start = body.rfind(b'"usage":')
     if start < 0:

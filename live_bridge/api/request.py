@@ -13,22 +13,22 @@ from typing import Any, NamedTuple
 import orjson
 
 from live_bridge.engine.conversations import Turn
-from live_bridge.former_names import _restore
+from live_bridge.former_names import restore_former_names
 from live_bridge.http.types import JSON, Headers, Request, header_of
 from wwwserve.market.action import TIER_NAMES
 
 LOCAL, PEER, FAIL, REJECT = "local", "peer", "fail", "reject"
 """What the scheduler can assign a request to."""
-_RESTRICTED = "restricted_field"
+RESTRICTED = "restricted_field"
 """Assigned to a request that only peers could execute, when none of them allows its fields."""
 RESPONSES, EMBEDDINGS = "/v1/responses", "/v1/embeddings"
-_MESSAGES = "/v1/messages"
+MESSAGES = "/v1/messages"
 PATHS = {
     "/v1/chat/completions": ("messages", ("max_tokens", "max_completion_tokens")),
     "/v1/completions": ("prompt", ("max_tokens", "max_completion_tokens")),
     RESPONSES: ("input", ("max_output_tokens",)),
     EMBEDDINGS: ("input", ()),
-    _MESSAGES: ("messages", ("max_tokens",)),
+    MESSAGES: ("messages", ("max_tokens",)),
 }
 """Endpoints that an engine executes: the field that holds the prompt, and those that limit the answer."""
 FORECAST_HEADER = b"x-expected-output-tokens"
@@ -61,7 +61,7 @@ _OF_AN_ANSWER = frozenset(
 """Response headers that a peer may set for a client: no cookies, redirects, browser policies or connection headers."""
 NO_USAGE, LAST_USAGE, ALL_USAGE = range(3)
 """Which of the engine's token counts a client has asked for: none, that at the end of the stream, or all there are."""
-_NO_LAST_USAGE = 3
+NO_LAST_USAGE = 3
 """The node has asked for the count at the end alone, and the client for none."""
 KEEP_BYTES = 4 << 20
 """Part of an answer that is kept for a judge."""
@@ -102,8 +102,10 @@ def parse_request(request: Request, default_max_tokens: int, default_tier: int) 
     body = read_object(request.body)
     stream = is_true(body.get("stream"))
     prompt, limits = PATHS[request.path]
-    choices = _choices(body)
-    most = min(_most(body, limits, default_max_tokens) * choices, MOST_TOKENS) if limits else 1  # an embedding takes one step
+    choices = count_choices(body)
+    most = (
+        min(output_limit(body, limits, default_max_tokens) * choices, MOST_TOKENS) if limits else 1
+    )  # an embedding takes one step
     tier, model = _tier(body), body.get("model")
     usage = _usage(body) if stream and request.path.endswith("completions") else ALL_USAGE
     size = estimate_prompt([body] if "prompt_embeds" in body else body.get(prompt), request.body)
@@ -171,14 +173,14 @@ def with_fields(body: bytes, *fields: bytes) -> bytes:
         return body
 
 
-def _ask_usage(body: bytes, usage: int, mode: str) -> tuple[bytes, int]:
+def ask_usage(body: bytes, usage: int, mode: str) -> tuple[bytes, int]:
     """Ask for the token counts of a stream, as `engine.stream_usage` says; return the body, and which counts its client gets."""
     if usage == ALL_USAGE or mode == "none" or (mode == "final" and usage == LAST_USAGE):
         return body, ALL_USAGE
     options = (read_object(body).get("stream_options") or {}) | {"include_usage": True, "continuous_usage_stats": True}
     if mode == "final":
         del options["continuous_usage_stats"]
-    return with_fields(body, b'"stream_options":' + json.dumps(options).encode()), _NO_LAST_USAGE if mode == "final" else usage
+    return with_fields(body, b'"stream_options":' + json.dumps(options).encode()), NO_LAST_USAGE if mode == "final" else usage
 
 
 def _tier(body: dict[str, Any]) -> int | None:
@@ -197,11 +199,11 @@ def estimate_prompt(prompt: Any, body: bytes) -> int:
         size -= ESCAPE_BYTES * (escapes - body.count(b"\\\\u"))  # the latter stands for a backslash and a u
     is_chat = isinstance(prompt, list) and prompt and isinstance(prompt[0], dict)
     if is_chat and (MAY_HAVE_MEDIA.search(body) or body.find(b'"media_type"') >= 0):
-        size += sum(MEDIA_TOKENS * BYTES_PER_TOKEN - file for file in _files(prompt))
+        size += sum(MEDIA_TOKENS * BYTES_PER_TOKEN - file for file in file_sizes(prompt))
     return max(size // BYTES_PER_TOKEN, 1)
 
 
-def _files(messages: list[Any]) -> Iterator[int]:
+def file_sizes(messages: list[Any]) -> Iterator[int]:
     """Return the size of each file in messages, wherever it is: a tool's result and a screenshot hold files, too."""
     below: list[Any] = [messages]
     while below:
@@ -233,7 +235,7 @@ def _hint(request: Request) -> int | None:
     return int(hint)
 
 
-def _most(body: dict[str, Any], limits: tuple[str, ...], default_max_tokens: int) -> int:
+def output_limit(body: dict[str, Any], limits: tuple[str, ...], default_max_tokens: int) -> int:
     """Return the maximum tokens of one choice."""
     tokens = 0
     for name in limits:  # engines differ in which field they use, if there are two
@@ -243,7 +245,7 @@ def _most(body: dict[str, Any], limits: tuple[str, ...], default_max_tokens: int
     return tokens or default_max_tokens
 
 
-def _choices(body: dict[str, Any]) -> int:
+def count_choices(body: dict[str, Any]) -> int:
     prompt = body.get("prompt")
     prompts = len(prompt) if isinstance(prompt, list) and prompt and not isinstance(prompt[0], int) else 1
     return prompts * max(whole_number(body["n"]) or 1, 1) if "n" in body else prompts
@@ -286,7 +288,7 @@ def from_peer(headers: Headers) -> Headers:
     return list(found.items())
 
 
-@dataclass(slots=True, eq=False, repr=False)  # its text would hold a prompt
+@dataclass(slots=True, weakref_slot=True, eq=False, repr=False)  # its text would hold a prompt
 class InFlightRequest:
     id: str
     path: str
@@ -308,16 +310,15 @@ class InFlightRequest:
     keep: bytearray | None = None  # the answer, if a judge will read it
     _pending: tuple[Any, ...] | None = None
     _waiter: asyncio.Future[tuple[Any, ...]] | None = None
-    _tail: bytes = b"\n"  # of the deprecated count_tokens
-    _error_event: bytes = b""  # by which the engine has ended the stream of the present execution
-    _prompt_tokens: int = 0  # by the engine's count; 0 = unknown
-    _cached_tokens: int = 0  # of its prompt that the own engine has seen in the turn before
-    _refusals: int = 0  # of connections to the own engine
-    _is_patient: bool = False  # nobody has asked for a deadline
-    _turn: Turn | None = None  # its place in a conversation
-    _is_pinned: bool = False  # to the own engine that stores responses
-    _restricted: frozenset[str] | None = None  # its fields that a peer must allow; None until one is asked
-    _only_at: frozenset[str] = frozenset()  # if only peers serve its model: those that have not refused these fields
+    error_event: bytes = b""  # by which the engine has ended the stream of the present execution
+    prompt_tokens: int = 0  # by the engine's count; 0 = unknown
+    cached_tokens: int = 0  # of its prompt that the own engine has seen in the turn before
+    refusals: int = 0  # of connections to the own engine
+    is_patient: bool = False  # nobody has asked for a deadline
+    turn: Turn | None = None  # its place in a conversation
+    is_pinned: bool = False  # to the own engine that stores responses
+    restricted: frozenset[str] | None = None  # its fields that a peer must allow; None until one is asked
+    only_at: frozenset[str] = frozenset()  # if only peers serve its model: those that have not refused these fields
 
     @classmethod
     def of(cls, job_id: str, request: Request, facts: RequestInfo, arrived_s: float) -> "InFlightRequest":
@@ -343,4 +344,4 @@ class InFlightRequest:
             self._waiter = None
 
 
-_restore(__name__)
+restore_former_names(__name__)

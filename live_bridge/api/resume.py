@@ -6,7 +6,7 @@ import orjson
 
 from live_bridge.api.proxy import INTERRUPTED, REJECTED, ResponseWriter
 from live_bridge.api.request import PATHS, InFlightRequest, estimate_prompt, read_object, whole_number
-from live_bridge.former_names import _restore
+from live_bridge.former_names import restore_former_names
 from live_bridge.http.types import Headers
 
 SIMPLE = frozenset(
@@ -106,4 +106,4 @@ class ResumableWriter:
         job.body, job.facts, job.tokens = self._body, self._facts, self._before + job.tokens
 
 
-_restore(__name__)
+restore_former_names(__name__)

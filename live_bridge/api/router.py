@@ -6,24 +6,23 @@ from functools import partial
 
 import orjson
 
-from live_bridge.api._engine_routes import CLOSED, PASSED, pass_on, route_of
 from live_bridge.api.auth import ApiKey, ApiKeys, AuthFailure
 from live_bridge.api.completions import CompletionsHandler
+from live_bridge.api.engine_routes import CLOSED, PASSED, pass_on, route_of
 from live_bridge.api.models import ModelCatalog
-from live_bridge.api.request import _MESSAGES, PATHS
+from live_bridge.api.request import MESSAGES, PATHS
 from live_bridge.context import NodeContext
 from live_bridge.duels.coordinator import DUEL_RESULT, JUDGE
 from live_bridge.duels.judge_server import JudgeServer
 from live_bridge.engine.pool import EnginePool
 from live_bridge.factory import LedgerHandle
-from live_bridge.former_names import _restore
+from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response, send_error
 from live_bridge.http.types import JSON, LIMITS, Request
 from live_bridge.ledger.client import PREFIX
 from live_bridge.observability.dashboard import EVENTS_PATH, PAGE_PATH, DashboardStream
 from live_bridge.observability.metrics import CONTENT_TYPE
 from live_bridge.peers.delegation_client import CANCEL, EXECUTE, OFFER
-from live_bridge.peers.delegation_server import MOST_DUELS as MOST_DUELS  # noqa: PLC0414 - programs import it from here
 from live_bridge.peers.delegation_server import DelegationServer
 from live_bridge.peers.gossip import GOSSIP, INFO, Membership
 from live_bridge.peers.messenger import MESSAGE, Messenger
@@ -78,6 +77,13 @@ class Router:
             MESSAGE: messenger.receive,
         }
 
+    def add_peer_route(self, path: str, answer: Callable[[SignedRequest, Response], Awaitable[None]]) -> None:
+        self._peers[path] = answer
+
+    def add_gate(self, intercept: Callable[[Request, Response], Awaitable[bool]]) -> None:
+        """Let `intercept` see every request but those of the user API; it returns whether it has answered."""
+        self._intercept = intercept
+
     def add_ledger_routes(self, ledger: LedgerHandle, address: str) -> None:
         """Serve the ledger if it is embedded, and tell nodes that want to join where it is."""
         self._ledger = ledger
@@ -107,7 +113,7 @@ class Router:
 
     def _deny(self, path: str, response: Response, failure: AuthFailure) -> None:
         self._node.metrics.http_error(failure.reason)
-        if path.startswith(_MESSAGES):
+        if path.startswith(MESSAGES):
             send_error(
                 response, failure.status, orjson.loads(failure.body)["error"]["message"], failure.reason, failure.headers[1:]
             )
@@ -190,4 +196,4 @@ class Router:
         response.send(200, JSON, orjson.dumps(info | ({"invite_only": True} if self._intercept else {})))
 
 
-_restore(__name__)
+restore_former_names(__name__)

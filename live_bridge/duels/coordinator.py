@@ -8,7 +8,7 @@ from live_bridge.api.proxy import SUCCESS, ResponseWriter
 from live_bridge.api.request import PEER, InFlightRequest, read_object
 from live_bridge.context import NodeContext
 from live_bridge.encoding import parse_json_or_none
-from live_bridge.former_names import _restore, former_arguments
+from live_bridge.former_names import former_arguments, restore_former_names
 from live_bridge.ledger.transactions import VERDICTS, Side, Vote
 from live_bridge.ledger.wallet import Escrow, Wallet, escrow_proof
 from live_bridge.peers.client import PeerClient, PeerUnavailableError
@@ -56,7 +56,7 @@ class DuelCoordinator:
         runner = self._runner
         first = runner.jobs[job_id]
         copy = InFlightRequest(copy_id, first.path, first.headers, first.body, first.facts, first.arrived_s)
-        copy._is_patient = first._is_patient
+        copy.is_patient = first.is_patient
         first.keep, copy.keep = bytearray(), bytearray()
         runner.jobs[copy_id] = copy
         case = self._duels[job_id] = DuelRun(first, copy, {}, [])
@@ -255,4 +255,4 @@ def text_of(content: object) -> str:
     return ""
 
 
-_restore(__name__)
+restore_former_names(__name__)

@@ -16,7 +16,7 @@ from live_bridge.api.request import BYTES_PER_TOKEN, LOCAL, InFlightRequest, Req
 from live_bridge.config import DuelSettings
 from live_bridge.context import NodeContext
 from live_bridge.encoding import canonical_bytes, parse_json_or_none
-from live_bridge.former_names import _restore
+from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response
 from live_bridge.http.types import HttpError
 from live_bridge.ledger.transactions import Vote
@@ -199,4 +199,4 @@ async def judge(ask: Ask, question: str, a: str, b: str) -> str:
     return "abstain" if second in {None, first} else first
 
 
-_restore(__name__)
+restore_former_names(__name__)

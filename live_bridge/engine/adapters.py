@@ -168,7 +168,7 @@ class _Auto(Vllm):
     kind = "auto"
 
 
-def _detect(metrics: bytes, models: bytes) -> Adapter:
+def detect_adapter(metrics: bytes, models: bytes) -> Adapter:
     """Tell the kind of an engine by the prefix of its metrics, or else by the owner of its models."""
     for kind, adapter in ADAPTERS.items():
         if f"\n{kind}:".encode() in b"\n" + metrics:

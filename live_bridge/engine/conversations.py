@@ -28,7 +28,7 @@ class Conversations:
 
     def turn_of(self, body: bytes, prompt_tokens: int) -> Turn | None:
         """Link a request to the turn that it extends, or start a session; None if it is too short to be worth caching."""
-        beginnings = _beginnings(body)
+        beginnings = prefix_hashes(body)
         if not beginnings:
             return None
         matched = next((count for count in range(len(beginnings), 0, -1) if beginnings[count - 1] in self._turns), 0)
@@ -51,7 +51,7 @@ def _extends(body: bytes, before: Turn) -> bool:
     return len(body) > before.body_bytes and (b'"role"' not in body or b'"assistant"' in body or b'"function_call"' in body)
 
 
-def _beginnings(body: bytes) -> list[int]:
+def prefix_hashes(body: bytes) -> list[int]:
     """Return a hash for each beginning of a request that is a whole number of blocks long."""
     found, last = [], 0
     for at in range(0, min(len(body) - BLOCK_BYTES + 1, MOST_BLOCKS * BLOCK_BYTES), BLOCK_BYTES):

@@ -8,9 +8,9 @@ from collections.abc import Callable
 
 from live_bridge.api.request import InFlightRequest
 from live_bridge.clock import Clock
-from live_bridge.engine._speed import Served
-from live_bridge.engine.adapters import ADAPTERS, Adapter, EngineLoad, _detect
+from live_bridge.engine.adapters import ADAPTERS, Adapter, EngineLoad, detect_adapter
 from live_bridge.engine.prometheus import BadMetricError, MissingMetricError
+from live_bridge.engine.speed import Served
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import ConnectFailed, EventCounter, Headers
 
@@ -26,8 +26,8 @@ _REMEMBERED = 2048
 class Execution:
     """The task that waits for an engine's answer, and can be called back. asyncio.timeout costs several times as much."""
 
-    __slots__ = ("_is_recalled", "_start_s", "_task")
-    _start_s: float
+    __slots__ = ("_is_recalled", "_task", "start_s")
+    start_s: float
 
     def __init__(self) -> None:
         task = asyncio.current_task()
@@ -75,7 +75,7 @@ class EngineMonitor:
         """Requests of this node that were sent to it, where there are several."""
         self.executions: dict[InFlightRequest, Execution] = {}
         """Requests that it is executing, and their tasks."""
-        self._served: deque[Served] = deque(maxlen=_REMEMBERED)
+        self.served: deque[Served] = deque(maxlen=_REMEMBERED)
         self._use(ADAPTERS[kind])
         self._detects = self._is_unknown = kind == "auto"
         self.error: str | None = None
@@ -99,7 +99,7 @@ class EngineMonitor:
     async def _detect(self) -> None:
         """Ask the engine what it is. While it loads its model, it may not say."""
         (metrics_status, metrics), (status, models) = [await self._ask(self.root + path) for path in ("/metrics", "/v1/models")]
-        adapter = _detect(metrics, models)
+        adapter = detect_adapter(metrics, models)
         self._is_unknown = adapter.load_path is None and (status != 200 or metrics_status >= 500)
         self._use(adapter)
 
@@ -128,7 +128,7 @@ class EngineMonitor:
     def is_at_work(self) -> bool:
         """Return whether its recent metrics show requests, and tokens for them: it may write a tool call, or think, in silence."""
         if self.adapter.load_path is None:  # without metrics: while it answers others, a request may wait in its queue
-            return any(one.is_whole and self._clock.now() - one.end_s <= STEP_S for one in reversed(self._served))
+            return any(one.is_whole and self._clock.now() - one.end_s <= STEP_S for one in reversed(self.served))
         load = self.load()
         return load is not None and load.running > 0 and (load.tokens is None or self._clock.now() - self._moved_s <= STEP_S)
 

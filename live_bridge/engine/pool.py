@@ -11,8 +11,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from live_bridge.engine.adapters import Adapter, EngineLoad
-from live_bridge.engine.conversations import BLOCK_BYTES, MOST_BLOCKS, MOST_PREFIXES, _beginnings  # noqa: F401 - released here
+from live_bridge.engine.conversations import MOST_PREFIXES, prefix_hashes
 from live_bridge.engine.monitor import EngineMonitor
+from live_bridge.former_names import restore_former_names
 from wwwserve.market.profile import EngineProfile
 
 IMBALANCE = 1.25
@@ -33,23 +34,28 @@ class EnginePool:
 
     def __init__(self, engines: Sequence[EngineMonitor], max_num_seqs: int) -> None:
         """Take the monitors of the engines, and how many requests each runs at once."""
-        self._engines = engines
+        self.monitors = engines
         self._max_num_seqs = max_num_seqs
         self._known: OrderedDict[int, EngineMonitor] = OrderedDict()
 
     @property
+    def first(self) -> EngineMonitor:
+        """The engine that holds stored responses."""
+        return self.monitors[0]
+
+    @property
     def adapter(self) -> Adapter:
-        return self._engines[0].adapter
+        return self.first.adapter
 
     def pick(self, body: bytes) -> EngineMonitor:
         """Return the engine that shall execute a request with this body."""
-        if len(self._engines) == 1:
-            return self._engines[0]
-        alive = [engine for engine in self._engines if engine.alive] or self._engines
+        if len(self.monitors) == 1:
+            return self.monitors[0]
+        alive = [engine for engine in self.monitors if engine.alive] or self.monitors
         alive = [engine for engine in alive if not engine.failing] or alive  # one that fails at once would seem the idlest
         idlest = min(alive, key=lambda engine: (engine.in_flight, engine.requests))
         most = math.ceil(IMBALANCE * (1 + sum(engine.in_flight for engine in alive)) / len(alive))
-        beginnings = _beginnings(body)
+        beginnings = prefix_hashes(body)
         found = next((self._known[each] for each in reversed(beginnings) if each in self._known), idlest)
         if found not in alive or found.in_flight >= most:
             found = idlest
@@ -69,7 +75,7 @@ class EnginePool:
     @property
     def healthy(self) -> bool:
         """Return whether any engine answers and has not just failed."""
-        return any(engine.alive and not engine.failing for engine in self._engines)
+        return any(engine.alive and not engine.failing for engine in self.monitors)
 
     def rescue(self, *, elsewhere: bool) -> None:
         """Take unanswered requests back from engines that have stopped answering, if somebody else can execute them.
@@ -77,7 +83,7 @@ class EnginePool:
         elsewhere   peers can
         """
         elsewhere = elsewhere or self.healthy
-        for engine in self._engines:
+        for engine in self.monitors:
             has_spoken = engine.has_spoken()
             for job, execution in () if engine.alive or has_spoken else engine.executions.items():
                 if not job.is_answered and (elsewhere or job.sink is None):  # a peer's: the peer finds somebody
@@ -85,43 +91,46 @@ class EnginePool:
 
     def load(self) -> EngineLoad | None:
         """Return the load of all engines; None when no metrics are recent. An engine that does not answer counts as full."""
-        known = [load for engine in self._engines if (load := engine.load())]
+        known = [load for engine in self.monitors if (load := engine.load())]
         if not known:
             return None
-        down = sum(not engine.alive for engine in self._engines)
+        down = sum(not engine.alive for engine in self.monitors)
         running = sum(load.running for load in known) + down * self._max_num_seqs
-        usage = (sum(load.usage or 0.0 for load in known) + down) / len(self._engines)
+        usage = (sum(load.usage or 0.0 for load in known) + down) / len(self.monitors)
         blocks = [load.kv_blocks for load in known if load.kv_blocks]
-        size = sum(blocks) if len(blocks) == len(self._engines) else None
-        seqs = sum(load.max_num_seqs or 0 for load in known) if len(known) == len(self._engines) else 0
+        size = sum(blocks) if len(blocks) == len(self.monitors) else None
+        seqs = sum(load.max_num_seqs or 0 for load in known) if len(known) == len(self.monitors) else 0
         waiting, read_s = sum(load.waiting for load in known), min(load.read_s for load in known)
         return EngineLoad(running, waiting, usage, size, read_s, max_num_seqs=seqs or None)
 
     @property
     def age_s(self) -> float:
         """Return the market s since the oldest of the engines' latest metrics."""
-        return max(engine.age_s for engine in self._engines)
+        return max(engine.age_s for engine in self.monitors)
 
     @property
     def alive(self) -> bool:
         """Return whether any engine answers."""
-        return any(engine.alive for engine in self._engines)
+        return any(engine.alive for engine in self.monitors)
 
     @property
     def error(self) -> str | None:
         """Return what is wrong with the engines; None if nothing is."""
-        return "; ".join(engine.error for engine in self._engines if engine.error) or None
+        return "; ".join(engine.error for engine in self.monitors if engine.error) or None
 
     def when_down(self, call: Callable[[], None]) -> None:
         """Call `call` whenever an engine stops answering."""
-        for engine in self._engines:
+        for engine in self.monitors:
             engine.turned = call
 
     async def poll(self) -> None:
-        await asyncio.gather(*(engine.poll() for engine in self._engines))
+        await asyncio.gather(*(engine.poll() for engine in self.monitors))
 
     async def run(self) -> None:
         """Monitor all engines until cancelled, or until an error, which ends all."""
         async with asyncio.TaskGroup() as group:
-            for engine in self._engines:
+            for engine in self.monitors:
                 group.create_task(engine.run())
+
+
+restore_former_names(__name__)

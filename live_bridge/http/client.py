@@ -430,7 +430,7 @@ class HttpClient:
             raise ConnectFailed(f"{url}: no connection: {error}") from error
         if not transport.is_closing():
             with contextlib.suppress(OSError):  # it has been reset already
-                _probe_when_silent(transport.get_extra_info("socket"))
+                probe_when_silent(transport.get_extra_info("socket"))
         return connection
 
     def _take(self, route: Route) -> ClientConnection | None:
@@ -473,7 +473,7 @@ class HttpClient:
             idle.remove(line)
 
 
-def _probe_when_silent(connection: socket.socket, limit_s: int = 20) -> None:
+def probe_when_silent(connection: socket.socket, limit_s: int = 20) -> None:
     """Let the kernel end a connection whose other host has acknowledged nothing for `limit_s`."""
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for option, value in KEEPALIVE.items():

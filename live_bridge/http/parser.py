@@ -37,11 +37,11 @@ class RequestParser:
         self._reset()
 
     def _reset(self) -> None:
-        self._target = b""
+        self.target = b""
         self.headers: Headers = []
         self._body = bytearray()  # not a list of pieces: tiny chunks would take far more memory than they hold
         self._received = 0  # bytes of the head, or since its end; those that share a slice with what came before do not count
-        self._content_length = self._hosts = self._chunks = self._trailer_bytes = 0
+        self.content_length = self._hosts = self._chunks = self._trailer_bytes = 0
         self.in_body = self._expects_continue = self._chunked = False
 
     @property
@@ -87,7 +87,7 @@ class RequestParser:
 
         httptools stops behind such a head, and would take the body for the other protocol. Java's client sends one with each POST.
         """
-        lines = [b"%b %b HTTP/%b" % (self._method.encode(), self._target, self._parser.get_http_version().encode())]
+        lines = [b"%b %b HTTP/%b" % (self._method.encode(), self.target, self._parser.get_http_version().encode())]
         lines += [name + b": " + value for name, value in self.headers if name != b"upgrade"]
         self._parser = httptools.HttpRequestParser(self)
         self._reset()
@@ -101,9 +101,12 @@ class RequestParser:
 
     # -- callbacks of httptools
 
+    def drop_body(self) -> None:
+        self._body = bytearray()
+
     def on_url(self, url: bytes) -> None:
         """Store a piece of the target."""
-        self._target += url
+        self.target += url
 
     def on_header(self, name: bytes, value: bytes) -> None:
         """Store a header, or drop a trailer."""
@@ -124,8 +127,8 @@ class RequestParser:
         if version != "1.1" and not self._http_1_0:
             raise Refusal(505, "bad_request", f"HTTP/{version} is not supported, HTTP/1.1 is")
         if self._received > self._limits.max_header_bytes - SLICE_BYTES:  # else it is within the limit in any case
-            self._check_head(sum(len(name) + len(value) + 4 for name, value in self.headers) + len(self._target))
-        self._check_body(self._content_length)
+            self._check_head(sum(len(name) + len(value) + 4 for name, value in self.headers) + len(self.target))
+        self._check_body(self.content_length)
         if self._hosts != 1 and (self._hosts or not self._http_1_0):
             raise _bad("a request needs exactly one Host header")
         if self._http_1_0 and self._chunked:
@@ -133,7 +136,7 @@ class RequestParser:
         self._method = self._parser.get_method().decode()
         if self._method == "CONNECT":
             raise Refusal(501, "bad_request", "this is not a proxy")
-        self._path, self._query = split_target(self._target, self._method)
+        self._path, self._query = split_target(self.target, self._method)
         self._keep_alive = self._parser.should_keep_alive()
         self.in_body = True
         self._received = 0
@@ -161,7 +164,7 @@ class RequestParser:
         elif name == b"content-length":
             if not value.isdigit():
                 raise _bad("Content-Length must be a number")
-            self._content_length = int(value)
+            self.content_length = int(value)
         elif name == b"expect":
             if value.lower() != b"100-continue":
                 raise Refusal(417, "bad_request", "the only supported expectation is 100-continue")

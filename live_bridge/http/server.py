@@ -14,7 +14,7 @@ from typing import Any, cast
 
 import orjson
 
-from live_bridge.http.client import _probe_when_silent
+from live_bridge.http.client import probe_when_silent
 from live_bridge.http.parser import SLICE_BYTES, Refusal, RequestParser
 from live_bridge.http.types import BODILESS, JSON, LIMITS, EventCounter, Headers, Limits, Request, header_bytes, header_of
 
@@ -45,17 +45,17 @@ LOG = logging.getLogger(__name__)
 class Response:
     """The response to one request. After the client has disconnected all methods do nothing; the handler is being cancelled."""
 
-    __slots__ = ("_chunked", "_connection", "_fixed", "_http_1_0", "_keep_alive", "_no_body", "_path", "ended", "started")
+    __slots__ = ("_chunked", "_fixed", "_http_1_0", "_keep_alive", "_no_body", "connection", "ended", "path", "started")
 
     def __init__(
         self, connection: "Connection", method: str, asked: Headers | None = None, *, keep_alive: bool, http_1_0: bool
     ) -> None:
         """Prepare the response to a request with the headers `asked`."""
-        self._connection = connection
+        self.connection = connection
         self._keep_alive, self._http_1_0 = keep_alive, http_1_0
         self._no_body = method == "HEAD"
         self._chunked = False
-        self._path = ""  # of the request: it decides the format of errors
+        self.path = ""  # of the request: it decides the format of errors
         self._fixed = fixed_headers(asked or [], connection.server.origins)  # instead of a handler's of the same name
         self.started = False  # the head has been written
         self.ended = False  # complete or aborted
@@ -70,8 +70,8 @@ class Response:
             data = head + b"\r\n"
         else:
             data = b"%bcontent-length: %d\r\n\r\n%b" % (head, len(body), b"" if self._no_body else body)
-        self._connection.transport.write(data)
-        self._connection.response_ended(keep_alive=self._keep_alive)
+        self.connection.transport.write(data)
+        self.connection.response_ended(keep_alive=self._keep_alive)
 
     def start(self, status: int, headers: Headers) -> None:
         """Start a response of unknown length."""
@@ -80,15 +80,15 @@ class Response:
         self._keep_alive = self._keep_alive and (self._chunked or self._no_body)  # else closing marks the end of the body
         head = self._head(status, headers)
         if not self.ended:
-            self._connection.transport.write(head + (b"transfer-encoding: chunked\r\n\r\n" if self._chunked else b"\r\n"))
+            self.connection.transport.write(head + (b"transfer-encoding: chunked\r\n\r\n" if self._chunked else b"\r\n"))
 
     async def write(self, data: bytes) -> bool:
         """Send a piece of the body; waits while the client reads too slowly, and returns whether it did."""
-        return self.write_now(data) and not self.is_writable() and await self._connection.writable.wait()
+        return self.write_now(data) and not self.is_writable() and await self.connection.writable.wait()
 
     def is_writable(self) -> bool:
         """Return whether the client reads fast enough."""
-        return self._connection.writable.is_set()
+        return self.connection.writable.is_set()
 
     def write_now(self, data: bytes) -> bool:
         """Send a piece of the body without waiting; return whether anything was sent."""
@@ -96,7 +96,7 @@ class Response:
             raise RuntimeError("write: the response has not been started")
         if not data or self._no_body or self.ended:
             return False
-        self._connection.transport.write(b"%x\r\n%b\r\n" % (len(data), data) if self._chunked else data)
+        self.connection.transport.write(b"%x\r\n%b\r\n" % (len(data), data) if self._chunked else data)
         return True
 
     def end(self) -> None:
@@ -106,14 +106,14 @@ class Response:
             return
         self.ended = True
         if self._chunked:
-            self._connection.transport.write(b"0\r\n\r\n")
-        self._connection.response_ended(keep_alive=self._keep_alive)
+            self.connection.transport.write(b"0\r\n\r\n")
+        self.connection.response_ended(keep_alive=self._keep_alive)
 
     def abort(self) -> None:
         """Close the connection, so that the client notices that the response is incomplete."""
         if not self.ended:
             self.ended = True
-            self._connection.abort()
+            self.connection.abort()
 
     def _head(self, status: int, headers: Headers) -> bytes:
         if self.started:
@@ -123,7 +123,7 @@ class Response:
             headers = [*(pair for pair in headers if pair[0] not in names), *self._fixed]
         text = header_bytes(headers)
         self.started = True
-        server = self._connection.server
+        server = self.connection.server
         self._keep_alive = self._keep_alive and not server.draining
         line = STATUS_LINES.get(status) or b"HTTP/1.1 %d \r\n" % status
         if self._keep_alive and not self._http_1_0:
@@ -240,19 +240,19 @@ class Connection(asyncio.Protocol):
         errors   Refusal
         """
         server, size = self.server, self._parser.body_bytes
-        server._body_bytes += size - self._arriving
-        self._arriving, whole, limit = size, max(size, self._parser._content_length), server.limits.max_queue_bytes
-        if whole > SLICE_BYTES and server._body_bytes - size + whole > limit:
+        server.body_bytes += size - self._arriving
+        self._arriving, whole, limit = size, max(size, self._parser.content_length), server.limits.max_queue_bytes
+        if whole > SLICE_BYTES and server.body_bytes - size + whole > limit:
             raise Refusal(429, "queue_full", f"requests would hold more than {limit} bytes (limits.max_queue_mb); try again later")
 
     def _drop_body(self) -> None:
-        self._parser._body = bytearray()
-        self.server._body_bytes -= self._arriving
+        self._parser.drop_body()
+        self.server.body_bytes -= self._arriving
         self._arriving = 0
 
     def _on_request(self, request: Request, keep_alive: bool, http_1_0: bool) -> None:
         response = Response(self, request.method, request.headers, keep_alive=keep_alive, http_1_0=http_1_0)
-        response._path = request.path
+        response.path = request.path
         if self._response is None:
             self._handle(request, response)
         else:
@@ -277,7 +277,7 @@ class Connection(asyncio.Protocol):
 
     def _send_error(self, refusal: Refusal) -> None:
         response = Response(self, "GET", self._parser.headers, keep_alive=False, http_1_0=False)
-        response._path = self._parser._target.decode("latin-1")
+        response.path = self._parser.target.decode("latin-1")
         send_error(
             response, refusal.status, refusal.message, refusal.code, [(b"retry-after", b"1")] if refusal.status == 429 else None
         )
@@ -432,7 +432,7 @@ class HttpServer:
         self.date = b""  # the header Date, updated by the timer
         self._connections: set[Connection] = set()
         self._handlers: dict[asyncio.Task[None], tuple[Request, Response]] = {}
-        self._body_bytes = 0  # of all requests that arrive or are handled
+        self.body_bytes = 0  # of all requests that arrive or are handled
         self._listeners: list[asyncio.Server] = []
         self._timer: asyncio.TimerHandle | None = None
         self._period_s = min(1.0, min(limits.header_timeout_s, limits.body_timeout_s, limits.keepalive_timeout_s) / SWEEPS)
@@ -455,7 +455,7 @@ class HttpServer:
             ssl_handshake_timeout=self.limits.header_timeout_s if tls else None,
         )
         for listening in listener.sockets:  # connections inherit the options
-            _probe_when_silent(listening, _GONE_S)
+            probe_when_silent(listening, _GONE_S)
         self._listeners.append(listener)
         return int(listener.sockets[0].getsockname()[1])
 
@@ -515,14 +515,14 @@ class HttpServer:
     def start_handler(self, request: Request, response: Response) -> "asyncio.Task[None]":
         task = self._loop.create_task(self._handler(request, response))
         self._handlers[task] = request, response
-        self._body_bytes += len(request.body)
+        self.body_bytes += len(request.body)
         task.add_done_callback(self._handler_done)
         return task
 
     def _handler_done(self, task: "asyncio.Task[None]") -> None:
         """Send a 500, or abort the stream, when the handler failed or returned without a complete response."""
         request, response = self._handlers.pop(task)
-        self._body_bytes -= len(request.body)
+        self.body_bytes -= len(request.body)
         if task.cancelled():
             response.abort()
             return
@@ -556,10 +556,10 @@ def fixed_headers(asked: Headers, origins: Collection[bytes]) -> Headers:
 
 def send_error(response: Response, status: int, message: str, code: str, more: Headers | None = None) -> None:
     """Send an error in the JSON format of OpenAI's API, or of Anthropic's on its routes; `more` are further headers."""
-    response.send(status, [*JSON, *(more or [])], orjson.dumps(_error(getattr(response, "_path", ""), status, message, code)))
+    response.send(status, [*JSON, *(more or [])], orjson.dumps(error_body(getattr(response, "path", ""), status, message, code)))
 
 
-def _error(path: str, status: int, message: str, code: str) -> dict[str, Any]:
+def error_body(path: str, status: int, message: str, code: str) -> dict[str, Any]:
     kind = "rate_limit_error" if status == 429 else "invalid_request_error" if status < 500 else "server_error"
     if not path.startswith("/v1/messages"):
         return {"error": {"message": message, "type": kind, "param": None, "code": code}}

@@ -76,13 +76,13 @@ class Auditor:
             )
         if entry.at_us < last.at_us:
             raise AuditFailure(height, f"entry {height}: time goes backwards, from {last.at_us} to {entry.at_us} us")
-        transactions = self._transactions(entry) if entry.account else ()
+        transactions = self.transactions(entry) if entry.account else ()
         self._store.write_now(transactions, entry.at_us, self._book.apply)
         made = self._store.since(height)
         if made != [entry]:
             raise AuditFailure(height, f"entry {height}: does not follow from the rules: {_difference(entry, made)}")
 
-    def _transactions(self, entry: ChainEntry) -> tuple[Any, ...]:
+    def transactions(self, entry: ChainEntry) -> tuple[Any, ...]:
         try:
             transaction = decode(orjson.loads(entry.body))
             checked = check(transaction, self.genesis.domain)

@@ -9,7 +9,7 @@ from pathlib import Path
 from shutil import copy2
 from typing import Any
 
-from live_bridge.config import _NETWORK_FILE, _QUOTES_MARK, _TERMS_FILE, NodeSettings, _is_url, node_settings
+from live_bridge.config import NETWORK_FILE, QUOTES_MARK, TERMS_FILE, NodeSettings, is_url, node_settings
 from live_bridge.errors import UserError
 from live_bridge.factory import certificates, limits_of
 from live_bridge.http.client import HttpClient
@@ -26,7 +26,7 @@ from live_bridge.ledger.sqlite import SqliteStore, backup
 from live_bridge.ledger.store import Store, StoreError
 from live_bridge.ledger.transactions import Pay, TransactionSigner
 from live_bridge.peers.gossip import INFO
-from live_bridge.tools.doctor import _node_url
+from live_bridge.tools.doctor import node_url
 from wwwserve.market.market_config import MICRO
 
 OPTIONS = {
@@ -185,7 +185,7 @@ async def _backup(args: argparse.Namespace) -> int:
     if to.exists():
         raise UserError(f"{to}: already exists; name a new folder")
     args.to.mkdir(parents=True, exist_ok=True, mode=0o700)
-    for key in (KEY, "node.key", "members", "invited", _NETWORK_FILE, _TERMS_FILE, _QUOTES_MARK):
+    for key in (KEY, "node.key", "members", "invited", NETWORK_FILE, TERMS_FILE, QUOTES_MARK):
         if (file.parent / key).is_file():
             copy2(file.parent / key, args.to)
     await asyncio.to_thread(backup, file, to)
@@ -202,14 +202,14 @@ async def _pay(args: argparse.Namespace) -> int:
     key = Path(args.data_dir or settings.data_dir) / "node.key"
     if not 1 / MICRO <= args.credits <= 1e9:
         raise UserError(f"command line: CREDITS must be between 0.000001 and 1e9, got {args.credits:g}")
-    if args.url and not _is_url(args.url):
+    if args.url and not is_url(args.url):
         raise UserError(f"command line: --url must be http://HOST[:PORT] or https://HOST[:PORT], got {args.url!r}")
     if not key.is_file():
         raise UserError(f"{key}: does not exist; name the paying node's folder by --data-dir, or its settings by --config")
     async with HttpClient(trust=certificates(settings)[1]) as client:
         url, network = settings.ledger.url, settings.network
         if args.url or url is None:
-            info = await read_json(client, "GET", (args.url or _node_url(settings)).rstrip("/") + INFO, b"")
+            info = await read_json(client, "GET", (args.url or node_url(settings)).rstrip("/") + INFO, b"")
             url, network = info["ledger"], info["network"]
             if info.get("invite_only") and info["id"] != load(key).id:
                 raise UserError(f"{url}: is another member, and pays only from its own account; name the paying node by --url")

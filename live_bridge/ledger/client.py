@@ -112,7 +112,7 @@ class LedgerClient:
         self._receipts = {name: receipt for name, receipt in self._receipts.items() if receipt.place > self._height}
         return self._accounts | {name: receipt.balances for name, receipt in self._receipts.items()}
 
-    async def _start_over(self) -> None:
+    async def start_over(self) -> None:
         """Accept a shorter journal: a successor has taken over with its copy."""
         async with self._reading:
             self._height, self._cursor, self._accounts, self._receipts, self._clock = 0, "0", {}, {}, None

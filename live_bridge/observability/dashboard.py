@@ -71,7 +71,7 @@ class DashboardStream:
         self._unwatched: Callable[[], dict[str, Any]] | None = None  # makes the snapshot for the next browser
         self._serial = 0
         self._closed = False
-        self._set_labels(has_quotes=False)
+        self.set_labels(has_quotes=False)
         self._page = (resources.files("live_bridge.observability") / "dashboard.html").read_bytes()
         self._tag = b'"%s"' % hashlib.sha256(self._page).hexdigest()[:32].encode()
         self._page_headers: Headers = [
@@ -83,7 +83,7 @@ class DashboardStream:
             (b"referrer-policy", b"no-referrer"),
         ]
 
-    def _set_labels(self, *, has_quotes: bool) -> None:
+    def set_labels(self, *, has_quotes: bool) -> None:
         self._words = b"retry: 2000\nevent: words\ndata: %b\n\n" % orjson.dumps(label_tables(has_quotes=has_quotes))
 
     def publish(self, snapshot: dict[str, Any]) -> None:

@@ -198,7 +198,7 @@ def _attainment(totals: dict[str, int]) -> float | None:
     return totals["attained"] / due if due else None
 
 
-def _credit_advice(account: str, balances: dict[str, float]) -> str:
+def credit_advice(account: str, balances: dict[str, float]) -> str:
     return (
         f"the node has {balances['credit']:g} credits left to pay peers ({balances['stake']:g} are staked); "
         f"send it credit with `live_bridge ledger pay {account[:8]} CREDITS`, or run your own nodes with market=pool"
@@ -220,7 +220,7 @@ class NodeStatus:
         self._metrics = metrics
         self._directory = directory
         self._policy_runner = policy_runner
-        self._is_ledger_away: Callable[[], bool] = lambda: False
+        self.is_ledger_away = False
         self._history = history
         self._name = name
         self._arrived = self._delegated = self._for_others = 0
@@ -231,6 +231,12 @@ class NodeStatus:
         self._audits: Callable[[], dict[str, dict[str, int]]] = dict  # results by peer
         self._warned_s: dict[str, float] = {}
 
+    def show_members(self, describe: Callable[[str], dict[str, str]]) -> None:
+        self._member = describe
+
+    def show_audits(self, report: Callable[[], dict[str, dict[str, int]]]) -> None:
+        self._audits = report
+
     def _credit(self) -> str:
         """Return ok, low, or exhausted: the node cannot pay for a usual request. A node without peers needs no credit."""
         scheduler, terms = self._runner.scheduler, self._runner.terms
@@ -240,8 +246,8 @@ class NodeStatus:
             return "ok"
         return "exhausted" if credit < price else "low" if credit < _LOW_CREDIT * terms.initial_credit_micro else "ok"
 
-    def _lack_of_credit(self) -> str:
-        return _credit_advice(self._runner.me, self._balances(0))
+    def lack_of_credit(self) -> str:
+        return credit_advice(self._runner.me, self._balances(0))
 
     def arrived(self) -> None:
         self._arrived += 1
@@ -361,7 +367,7 @@ class NodeStatus:
         self._history.sample(row.wait_s, row.usage, wealth, _attainment(totals))
         credit, now = self._credit(), self._runner.clock.now()
         if credit != "ok" and now - self._warned_s.get(credit, -math.inf) >= _WARN_S:
-            self._warned_s[credit], text = now, f"credit is {credit}: {self._lack_of_credit()}"
+            self._warned_s[credit], text = now, f"credit is {credit}: {self.lack_of_credit()}"
             _LOG.warning(text)
             self._history.event(text)
 

@@ -17,31 +17,31 @@ from live_bridge.api.proxy import (
     SUCCESS,
     ResponseWriter,
     StreamWriter,
-    _as_sent,
-    _usage_of,
     answer_tokens,
+    as_sent,
     is_streamed,
+    token_counts,
 )
 from live_bridge.api.request import (
-    _RESTRICTED,
     ALL_USAGE,
     BYTES_PER_TOKEN,
     EMBEDDINGS,
     KEEP_BYTES,
+    RESTRICTED,
     InFlightRequest,
-    _ask_usage,
+    ask_usage,
     from_peer,
     parse_request,
 )
 from live_bridge.context import NodeContext
-from live_bridge.former_names import _restore
+from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import ClientResponse
 from live_bridge.http.types import JSON, HttpError, Request
 from live_bridge.ledger.transactions import LARGEST, Side
 from live_bridge.ledger.wallet import Escrow, Wallet, escrow_proof
-from live_bridge.peers._fields import MAX_NAMES, restricted_fields
 from live_bridge.peers.client import PeerClient, PeerUnavailableError
-from live_bridge.peers.delegation_server import _UPLOAD_BYTES_S, RESERVATION_S, RESERVATION_WALL_S
+from live_bridge.peers.delegation_server import RESERVATION_S, RESERVATION_WALL_S, UPLOAD_BYTES_S
+from live_bridge.peers.fields import MAX_NAMES, restricted_fields
 from live_bridge.peers.framing import DEADLINE, Deadline, Decoder, Delivery, ErrorFrame, FrameError, Head, billable_tokens
 from live_bridge.scheduler.events import AbandonPeer, Answer, Details, OfferAnswered, PeerUnresponsive, SendOffer
 from live_bridge.scheduler.state_machine import DUPLICATE_SUFFIX
@@ -58,8 +58,8 @@ GRACE_S = 5.0
 """Additional seconds of silence allowed to a peer: if its engine stalls, the peer reports that itself."""
 
 
-class _Audits(Protocol):
-    """See duels/_audits.py."""
+class Audits(Protocol):
+    """See duels/audits.py."""
 
     def avoids(self, peer: str) -> bool: ...
     def selects(self, job: InFlightRequest) -> bool: ...
@@ -69,7 +69,9 @@ class _Audits(Protocol):
 class DelegationClient:
     """The origin's side of delegated requests."""
 
-    def __init__(self, node: NodeContext, peer_client: PeerClient, wallet: asyncio.Future[Wallet]) -> None:
+    def __init__(
+        self, node: NodeContext, peer_client: PeerClient, wallet: asyncio.Future[Wallet], audits: Audits | None = None
+    ) -> None:
         """`wallet` is done once the ledger answers. Until then the node knows no peer, so it offers nothing."""
         self._runner = node.runner
         self._directory = node.directory
@@ -81,7 +83,7 @@ class DelegationClient:
         engine = node.settings.engine
         self._limits = engine.first_byte_timeout_s + GRACE_S, engine.idle_timeout_s + GRACE_S
         self._stream_usage = engine.stream_usage
-        self._audits: _Audits | None = None
+        self._audits = audits
         self._held: dict[str, Escrow] = {}
         self._away: dict[str, asyncio.Timeout] = {}
         self.delivered: dict[str, Side] = {}
@@ -128,30 +130,30 @@ class DelegationClient:
 
     async def _answer(self, job: InFlightRequest, peer: str) -> Answer:
         runner = self._runner
-        if not self._may_go_to(job, peer):
+        if not self.may_go_to(job, peer):
             return "declined"
         if job.path == EMBEDDINGS and job.id.endswith(DUPLICATE_SUFFIX):
             return "declined"  # no duel: judges compare texts
         patience_s = max(runner.clock.to_wall_seconds(runner.terms.offer_timeout_s), 0.25)
         try:
-            status, answer = await self._peer_client.call(peer, OFFER, self._describe(job, peer, is_offer=True), patience_s)
+            status, answer = await self._peer_client.call(peer, OFFER, self.describe(job, peer, is_offer=True), patience_s)
         except PeerUnavailableError:
             return "timeout"
         if status != 200 or not isinstance(answer, dict):
             return "declined"
         refused = answer.get("fields")
-        if isinstance(refused, list) and (names := sorted(name for name in job._restricted or () if name in refused)):
-            if job._only_at == {peer}:
+        if isinstance(refused, list) and (names := sorted(name for name in job.restricted or () if name in refused)):
+            if job.only_at == {peer}:
                 advice = "change the request, or ask their operators about peers.allowed_fields and peers.require_max_tokens"
-                job.assign(_RESTRICTED, f"{', '.join(names)}: not allowed by the peers that serve this model; {advice}")
-            job._only_at -= {peer}
+                job.assign(RESTRICTED, f"{', '.join(names)}: not allowed by the peers that serve this model; {advice}")
+            job.only_at -= {peer}
             return "declined"
         return "accepted" if answer.get("accept") is True else "busy" if answer.get("busy") is True else "declined"
 
-    def _may_go_to(self, job: InFlightRequest, peer: str) -> bool:
-        return not job._is_pinned and self._serves(peer, job.facts.model) and not (self._audits and self._audits.avoids(peer))
+    def may_go_to(self, job: InFlightRequest, peer: str) -> bool:
+        return not job.is_pinned and self._serves(peer, job.facts.model) and not (self._audits and self._audits.avoids(peer))
 
-    def _describe(self, job: InFlightRequest, peer: str, *, is_offer: bool = False) -> dict[str, object]:
+    def describe(self, job: InFlightRequest, peer: str, *, is_offer: bool = False) -> dict[str, object]:
         """Describe a request for a quote or an offer. Only its executors learn which conversation it belongs to."""
         message: dict[str, object] = {
             "id": job.id,
@@ -163,12 +165,12 @@ class DelegationClient:
             "remaining_s": self._remaining_s(job),
             "model": job.facts.model,
         }
-        if job._restricted is None:
-            job._restricted = restricted_fields(job.path, job.body)
-        if job._restricted:
-            message["fields"] = sorted(job._restricted)[:MAX_NAMES]
+        if job.restricted is None:
+            job.restricted = restricted_fields(job.path, job.body)
+        if job.restricted:
+            message["fields"] = sorted(job.restricted)[:MAX_NAMES]
         if self._runner.terms.quote_peers:
-            config, tier, turn = self._runner.scheduler.config, job.facts.tier, job._turn
+            config, tier, turn = self._runner.scheduler.config, job.facts.tier, job.turn
             details = Details(max(config.slo_s[tier] - self._remaining_s(job), 0.0), config.ttft_s[tier], config.tpot_s[tier])
             if turn and (is_offer or turn.host == peer):
                 details = details._replace(session=turn.session, shared_tokens=turn.shared_tokens if turn.host == peer else 0)
@@ -178,12 +180,12 @@ class DelegationClient:
     def _remaining_s(self, job: InFlightRequest) -> float:
         """Return the market seconds until a request's deadline; without one, a peer gets the whole time of the tier."""
         slo_s = self._runner.scheduler.config.slo_s[job.facts.tier]
-        return slo_s if job._is_patient else job.arrived_s + slo_s - self._runner.clock.now()
+        return slo_s if job.is_patient else job.arrived_s + slo_s - self._runner.clock.now()
 
     def _latest_us(self, job: InFlightRequest, held: Escrow) -> int:
         """Return the latest deadline that an executor may sign, on the ledger's clock; it counts from the arrival of the work."""
         scale = self._runner.clock.time_scale
-        way_s = max(RESERVATION_S, RESERVATION_WALL_S * scale) + len(job.body) / _UPLOAD_BYTES_S * scale
+        way_s = max(RESERVATION_S, RESERVATION_WALL_S * scale) + len(job.body) / UPLOAD_BYTES_S * scale
         return held.receipt.at_us + round((self._remaining_s(job) + way_s) * 1e6)
 
     def _serves(self, peer: str, model: str) -> bool:
@@ -204,7 +206,7 @@ class DelegationClient:
             return FAILED_BEFORE_OUTPUT
         decoder = Decoder(self._wallet.result().domain.ledger, held.hold_id if held else job.id, record.public, MOST_ANSWER)
         response = PeerResponse(job, sink, self._runner.clock.now, decoder, self._latest_us(job, held) if held else LARGEST)
-        body, response._usage = _body_for_peer(job, self._stream_usage)
+        body, response.usage = _body_for_peer(job, self._stream_usage)
         outcome = INTERRUPTED
         audits = self._audits if self._audits and job.keep is None and self._audits.selects(job) else None
         kept = bytearray()
@@ -279,7 +281,7 @@ class PeerResponse:
         self._head: Head | None = None
         self._whole = bytearray()
         self._bytes = 0
-        self._usage = job.facts.usage  # which token counts the client gets
+        self.usage = job.facts.usage  # which token counts the client gets
         self._stream: StreamWriter | None = None
         self.delivery: Delivery | None = None
         self.claimed: int | None = None  # tokens by the executor's signed receipt or error; None until it arrives
@@ -324,7 +326,7 @@ class PeerResponse:
             self._head, job = frame, self._job
             if is_streamed(frame.headers) and frame.status < 400:
                 head = frame.status, from_peer(frame.headers)
-                self._stream = StreamWriter(self._sink, job, self._now, *head, self._usage)
+                self._stream = StreamWriter(self._sink, job, self._now, *head, self.usage)
         elif isinstance(frame, Delivery):
             self.delivery, self.claimed = frame, frame.tokens
         else:
@@ -352,7 +354,7 @@ class PeerResponse:
         job, body = self._job, bytes(self._whole)
         error = error or (error_in(body) if head.status < 400 else None)
         headers = from_peer(head.headers)
-        answer = _as_sent(error, head.status, headers) if error else (head.status, headers, body)
+        answer = as_sent(error, head.status, headers) if error else (head.status, headers, body)
         if error is not None:
             head, body = Head(error.status, JSON), error.body
         # 404: it lacks the model or the endpoint, whatever it announced; 401: its engine refuses its key
@@ -360,7 +362,7 @@ class PeerResponse:
             if head.status != HTTPStatus.UNAUTHORIZED:  # else users would take their own key for wrong
                 job.error = answer
             return await self.cut("executor_failed", f"its engine: status {head.status}: {body[:200]!r}")
-        job._prompt_tokens, job.tokens = _usage_of(body)[0], self.counted()
+        job.prompt_tokens, job.tokens = token_counts(body)[0], self.counted()
         if job.keep is not None:
             job.keep += body[:KEEP_BYTES]
         await self._sink.whole(*answer)
@@ -368,8 +370,8 @@ class PeerResponse:
 
 
 def _body_for_peer(job: InFlightRequest, mode: str) -> tuple[bytes, int]:
-    """As `_ask_usage`, unless the peer would refuse the body since its size is no longer that of the offer."""
-    body, usage = _ask_usage(job.body, job.facts.usage, mode)
+    """As `ask_usage`, unless the peer would refuse the body since its size is no longer that of the offer."""
+    body, usage = ask_usage(job.body, job.facts.usage, mode)
     if usage == ALL_USAGE:
         return body, usage
     prompt = parse_request(Request("POST", job.path, "", [], body), 1, 0).prompt
@@ -393,4 +395,4 @@ def encode_work(job: InFlightRequest, held: Escrow | None, body: bytes | None = 
     return len(head).to_bytes(4, "big") + head + (body or _body_for_peer(job, "final")[0])
 
 
-_restore(__name__)
+restore_former_names(__name__)

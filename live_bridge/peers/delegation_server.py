@@ -14,12 +14,12 @@ from live_bridge.api.proxy import ASK_USAGE, FAILED_BEFORE_OUTPUT, SUCCESS, Engi
 from live_bridge.api.request import ALL_USAGE, LOCAL, BadRequestError, InFlightRequest, RequestInfo, passed_in
 from live_bridge.context import NodeContext
 from live_bridge.encoding import parse_json_or_none
-from live_bridge.former_names import _restore
+from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response
 from live_bridge.http.types import Headers, Request
 from live_bridge.ledger.transactions import Hold
 from live_bridge.ledger.wallet import Wallet, verify_duel_result, verify_escrow
-from live_bridge.peers._fields import MAX_NAMES, NO_LIMIT, restricted_fields
+from live_bridge.peers.fields import MAX_NAMES, NO_LIMIT, restricted_fields
 from live_bridge.peers.framing import DEADLINE, Encoder, is_header
 from live_bridge.peers.signing import SignedRequest
 from live_bridge.scheduler.events import Accept, Details, DuelFinished, OfferReceived, RequestFinished, WorkReceived
@@ -35,7 +35,7 @@ RESERVATION_S = 10.0
 """Market seconds until accepted work must arrive: one escrow and one network hop."""
 RESERVATION_WALL_S = 5.0
 """The same in wall-clock seconds, at any clock speed: a durable escrow takes time on a busy host."""
-_UPLOAD_BYTES_S = 1e6
+UPLOAD_BYTES_S = 1e6
 """Both are extended by the upload of the body at this rate, that of a home connection."""
 MOST_DUELS = 10_000
 """Number of recent duel results about this node's work to remember, so that each counts once."""
@@ -151,11 +151,11 @@ class DelegationServer:
         if offer is None:
             return
         if refused := offer.fields - self._allowed:
-            self._metrics.refused(reading._RESTRICTED)
+            self._metrics.refused(reading.RESTRICTED)
             self._status.offered(False)
             self.reply(message, response, 200, {"accept": False, "fields": sorted(refused)})
             return
-        fits = self._fits(offer)
+        fits = self.can_take(offer)
         if not fits:
             self._metrics.refused("too_large")
         accepted = fits and not self._status.draining and self.reserve(message.sender, offer, "work")
@@ -168,7 +168,7 @@ class DelegationServer:
         is_shared = model in self._models.own and self._policy_runner.name != "local_only"
         return is_shared and model not in self._directory.models_of(peer)
 
-    def _fits(self, offer: Offer) -> bool:
+    def can_take(self, offer: Offer) -> bool:
         """Return whether the engine's context, the message size limit and peers.allowed_fields allow the work."""
         if not offer.fields <= self._allowed:
             return False
@@ -191,7 +191,7 @@ class DelegationServer:
         price = terms.judge_fee_micro
         if purpose == "work":
             price = provider.price(terms, offer.prompt_tokens, offer.max_tokens, offer.tier)
-        wait_s = max(runner.clock.to_wall_seconds(RESERVATION_S), RESERVATION_WALL_S) + offer.body_bytes / _UPLOAD_BYTES_S
+        wait_s = max(runner.clock.to_wall_seconds(RESERVATION_S), RESERVATION_WALL_S) + offer.body_bytes / UPLOAD_BYTES_S
         timer = asyncio.get_running_loop().call_later(wait_s, self.forget, offer.id)
         self._reservations[offer.id] = Reservation(origin, offer, purpose, price, timer)
         return True
@@ -258,16 +258,16 @@ class DelegationServer:
         offer, hold_id, held_us = paid
         facts, reason = _facts(request, offer), "wrong_size"
         if not isinstance(facts, str) and (refused := restricted_fields(request.path, request.body) - self._allowed):
-            facts, reason = f"{', '.join(sorted(refused)[:MAX_NAMES])}: not in peers.allowed_fields", reading._RESTRICTED
+            facts, reason = f"{', '.join(sorted(refused)[:MAX_NAMES])}: not in peers.allowed_fields", reading.RESTRICTED
         if isinstance(facts, str):
             self._runner.dispatch(RequestFinished(offer.id, answered=False, latency_s=0.0))
             self.refuse(message, response, 400, reason, facts)
             return
         request.headers = []  # engines take options from headers, too
         if request.body.endswith(ASK_USAGE + b"}"):
-            request.body, _ = reading._ask_usage(request.body, reading.NO_USAGE, "final")
+            request.body, _ = reading.ask_usage(request.body, reading.NO_USAGE, "final")
         job = InFlightRequest.of(offer.id, request, facts, self._runner.clock.now())
-        job._cached_tokens = self._runner.scheduler.engine._cached_tokens(offer.details.session, offer.details.shared_tokens)
+        job.cached_tokens = self._runner.scheduler.engine.cached_tokens(offer.details.session, offer.details.shared_tokens)
         encoder = Encoder(self._identity, self.ledger, hold_id)
         now_us = max(self._wallet.ledger.now_us(), held_us)  # the former lags by the delay of the network
         until_us = now_us + round(offer.remaining_s * 1e6)
@@ -369,8 +369,8 @@ class FrameWriter:
         self._response.end()
 
     async def cut(self, code: str, tokens: int) -> None:
-        if self._job._error_event:
-            await self._response.write(self._encoder.data(self._job._error_event))
+        if self._job.error_event:
+            await self._response.write(self._encoder.data(self._job.error_event))
         await self._response.write(self._encoder.error(code, tokens))
         self._response.end()
 
@@ -438,4 +438,4 @@ def work_of(body: bytes) -> tuple[str, Request, object] | None:
     return None
 
 
-_restore(__name__)
+restore_former_names(__name__)

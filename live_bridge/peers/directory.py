@@ -183,6 +183,9 @@ class PeerDirectory:
         self.outranked = -1
         """Greatest version of a record signed with this node's key and newer than its own: from an earlier run."""
 
+    def admit_only(self, is_member: Callable[[str], bool]) -> None:
+        self._admits = is_member
+
     def __len__(self) -> int:
         return len(self._rows)
 

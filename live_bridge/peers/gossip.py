@@ -13,10 +13,10 @@ from typing import Any
 import orjson
 
 from live_bridge.api.models import ModelCatalog
-from live_bridge.config import _is_pool
+from live_bridge.config import is_pool
 from live_bridge.context import NodeContext
 from live_bridge.errors import UserError
-from live_bridge.former_names import _restore
+from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import Response
 from live_bridge.http.types import HttpError
@@ -83,6 +83,7 @@ class Membership:
         self._directory = node.directory
         self._signer = node.signer
         self._history = node.history
+        self._status = node.status
         self._spawn = node.spawn
         self._peer_client = peer_client
         self._wallet = wallet
@@ -90,7 +91,7 @@ class Membership:
         self._address = address
         self._most_peers = node.settings.peers.max_peers
         self._ledger = wallet.domain.ledger
-        self._is_pool = _is_pool(node.runner.scheduler.config.terms)
+        self.is_pool = is_pool(node.runner.scheduler.config.terms)
         self._left: set[str] = set()
         self._plain: set[str] = set()  # peers of release 0.1.0
         self._uncalled = 0
@@ -114,7 +115,7 @@ class Membership:
         self._post()
         self._directory.allow_silence(runner.terms.suspect_s + runner.terms.gone_s)
         for peer in self._directory.evict_silent(runner.clock.now()):
-            if self._is_pool:
+            if self.is_pool:
                 runner.dispatch(BalancesUpdated([[peer, 0, 0, 0, 0]]))
             runner.dispatch(PeerEvicted(peer))
         self._left &= runner.scheduler.peers.index.keys()
@@ -328,15 +329,15 @@ class Membership:
             accounts = await self._wallet.ledger.accounts()
         except StoreError as error:
             if type(error.__cause__) not in self._ledger_faults:
-                self.cut_off = True
+                self.cut_off = self._status.is_ledger_away = True
                 self._ledger_faults.add(type(error.__cause__))
                 raise
             return
         if self.cut_off:
             self._ledger_faults.clear()
-            self.cut_off = False
+            self.cut_off = self._status.is_ledger_away = False
             self._history.event("the ledger answers again")
-        if self._is_pool:  # all have what this node has
+        if self.is_pool:  # all have what this node has
             accounts = accounts | {row.id: accounts[self._runner.me] for row in self._directory.records()}
         known = self._runner.scheduler.peers.balances
         changed: list[list[str | int]] = [[owner, *held] for owner, held in accounts.items() if held != known(owner)]
@@ -439,4 +440,4 @@ async def fetch_all_peer_info(
     return found, list(absent)
 
 
-_restore(__name__)
+restore_former_names(__name__)

@@ -12,7 +12,7 @@ from live_bridge.api.auth import TokenBucket
 from live_bridge.api.request import InFlightRequest
 from live_bridge.config import defaults
 from live_bridge.context import NodeContext
-from live_bridge.engine._learner import learns
+from live_bridge.engine.learner import learns
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.http.server import Response
 from live_bridge.peers.client import PeerClient, PeerUnavailableError
@@ -78,13 +78,13 @@ class QuoteExchange:
 
     async def _ask(self, job: InFlightRequest, peer: str, since_s: float) -> float | None:
         known, now_s = self._peer(peer), time.monotonic()
-        if not self._client._may_go_to(job, peer) or known.late_s > since_s:
+        if not self._client.may_go_to(job, peer) or known.late_s > since_s:
             return None
         if now_s < known.unable_s + _ASK_AGAIN_S or known.sent.take(1, now_s):
             return CANNOT_QUOTE
         try:
             async with asyncio.timeout(self._wait_s):
-                status, answer = await self._peer_client.call(peer, QUOTE, self._client._describe(job, peer), self._wait_s)
+                status, answer = await self._peer_client.call(peer, QUOTE, self._client.describe(job, peer), self._wait_s)
         except (TimeoutError, PeerUnavailableError) as error:
             status, answer = getattr(error, "status", 0), None
         result, cost = _read(status, answer)
@@ -105,7 +105,7 @@ class QuoteExchange:
             server.refuse(message, response, 429, "quote_rate", f"a peer may ask for {_PER_MINUTE} quotes per minute")
         elif offer := server.new_offer(message, response):
             cost = None
-            if server._fits(offer) and not self._node.status.draining:
+            if server.can_take(offer) and not self._node.status.draining:
                 size = offer.prompt_tokens, offer.forecast_tokens
                 asked = QuoteRequested(offer.id, offer.tier, *size, offer.remaining_s, list(offer.details))
                 cost = next(command.cost for command in runner.dispatch(asked) if isinstance(command, Quote))
@@ -114,7 +114,7 @@ class QuoteExchange:
     def _discount(self) -> float:
         if not self._guesses or self._node.runner.scheduler.slots:
             return 0.0
-        return _OPTIMISM / math.sqrt(1 + sum(len(engine._served) for engine in self._engines))
+        return _OPTIMISM / math.sqrt(1 + sum(len(engine.served) for engine in self._engines))
 
 
 def _read(status: int, answer: object) -> tuple[str, float | None]:

@@ -9,9 +9,9 @@ from live_bridge.api.models import ModelCatalog
 from live_bridge.config import defaults
 from live_bridge.context import NodeContext
 from live_bridge.engine import adapters
-from live_bridge.engine._learner import learns
+from live_bridge.engine.learner import learns
 from live_bridge.engine.pool import EnginePool
-from live_bridge.former_names import _restore, former_arguments
+from live_bridge.former_names import former_arguments, restore_former_names
 from live_bridge.scheduler.events import (
     EngineDown,
     EngineLoad,
@@ -185,4 +185,4 @@ class PeriodicTasks:
         self._status.decided(verdict)
 
 
-_restore(__name__)
+restore_former_names(__name__)

@@ -5,7 +5,7 @@ from typing import Any, TypeVar, get_args
 
 from live_bridge.api.request import FAIL, LOCAL, PEER, REJECT, InFlightRequest
 from live_bridge.clock import Clock
-from live_bridge.former_names import _restore
+from live_bridge.former_names import restore_former_names
 from live_bridge.observability.metrics import NodeMetrics
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.event_log import EventLog
@@ -93,4 +93,4 @@ class SchedulerRunner:
             job.assign(*where)
 
 
-_restore(__name__)
+restore_former_names(__name__)

@@ -323,7 +323,7 @@ class Scheduler:
         if record.state != QUEUED:
             return []
         tags = self._shares[record.tier].tags
-        if r in tags and tags[r] >= self._shares[record.tier]._highest and r == self.node.queue_tail[record.tier]:
+        if r in tags and tags[r] >= self._shares[record.tier].highest and r == self.node.queue_tail[record.tier]:
             pass  # it is in its place, and a long queue need not be walked
         elif r in tags:
             self._remove(r)

@@ -51,7 +51,7 @@ class EngineLoadEstimate:
         heap[: self.record.running] = [NONE] * self.record.running
         heap[: len(self.running)] = self.running
 
-    def _cached_tokens(self, session: int, claimed: int) -> int:
+    def cached_tokens(self, session: int, claimed: int) -> int:
         """Limit a peer's claim about a cached prompt to what this engine has kept of the session."""
         return min(claimed, BLOCK_TOKENS * prefix_cache.blocks_of(self.record, session))
 
@@ -285,7 +285,7 @@ class FairQueue:
     A request's tag is the virtual time at which its key has used what it got before. The lowest tag is served first.
     """
 
-    _highest = math.inf  # no tag is above it
+    highest = math.inf  # no tag is above it
 
     def __init__(self) -> None:
         self.tags: dict[int, float] = {}  # by request slot
@@ -296,7 +296,7 @@ class FairQueue:
     def arrive(self, r: int, key: str, tokens: float) -> None:
         """Tag request `r` of a key, which is expected to use `tokens`."""
         self.tags[r] = max(self._now, self._used.get(key, 0.0))
-        self._highest = max(self._highest, self.tags[r]) if len(self.tags) > 1 else self.tags[r]
+        self.highest = max(self.highest, self.tags[r]) if len(self.tags) > 1 else self.tags[r]
         self._used[key] = self.tags[r] + tokens
         self._expected[r] = key, tokens
 

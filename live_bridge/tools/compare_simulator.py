@@ -175,7 +175,7 @@ async def play(
         async with LocalCluster(client, ready_s=stage.ready_s, stop_s=staging.STOP_S) as cluster:
             await cluster.start(members[:1])
             await cluster.start(members[1:])
-            await cluster._until_acquainted(urls)
+            await cluster.until_acquainted(urls)
             targets = await targets_of(client, urls)
             before = await states_of(client, urls)
             clock, begun_s = Clock(stage.time_scale), time.time()

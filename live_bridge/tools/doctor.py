@@ -10,15 +10,15 @@ from typing import Any
 from live_bridge import factory, serve
 from live_bridge.cli import user_errors
 from live_bridge.clock import Clock
-from live_bridge.config import NodeSettings, _is_pool, load_profile, load_terms, node_settings
-from live_bridge.engine._learner import FILE, learns, saved
+from live_bridge.config import NodeSettings, is_pool, load_profile, load_terms, node_settings
+from live_bridge.engine.learner import FILE, learns, saved
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import ConnectFailed, HttpError
 from live_bridge.ledger.chain import ChainError
 from live_bridge.ledger.client import LedgerClient, read_json
 from live_bridge.ledger.store import StoreError
-from live_bridge.observability.status import _credit_advice
+from live_bridge.observability.status import credit_advice
 from live_bridge.peers.client import AddressError, AddressPolicy, clock_lead_s
 from live_bridge.peers.gossip import INFO, fetch_peer_info, load_known_peers
 from live_bridge.scheduler.policy_runner import load_policy
@@ -58,7 +58,7 @@ async def examine(settings: NodeSettings) -> int:
     return status
 
 
-def _node_url(settings: NodeSettings) -> str:
+def node_url(settings: NodeSettings) -> str:
     """Return the URL of a node for programs on its host."""
     if settings.tls.cert_file:  # a certificate is for a name
         return settings.advertise or f"https://{settings.listen}"
@@ -76,7 +76,7 @@ class Doctor:
 
     async def node(self) -> str:
         """Find the running node."""
-        url = _node_url(self._settings)
+        url = node_url(self._settings)
         try:
             status = await read_json(self._client, "GET", f"{url}/status", b"")
             self._ledger_url = (await read_json(self._client, "GET", url + INFO, b""))["ledger"]
@@ -133,13 +133,13 @@ class Doctor:
 
     async def peers(self) -> str:
         """Ask the nodes to join, and the running node whom it knows."""
-        for url in self._settings._join_urls:
+        for url in self._settings.join_urls:
             found = await fetch_peer_info(self._client, self._address_policy, url, self._settings.network)
             self._ledger_url = self._ledger_url or found["ledger"]
-        if self._settings._is_invite_only:
+        if self._settings.is_invite_only:
             return await self._members()
         if self._status is None:
-            return f"nodes to join that answer: {len(self._settings._join_urls)}"
+            return f"nodes to join that answer: {len(self._settings.join_urls)}"
         alive = len(self._status["alive"])
         if self._settings.join and not alive:
             raise UserError(
@@ -148,8 +148,8 @@ class Doctor:
         return f"alive: {alive}"
 
     async def _members(self) -> str:
-        from live_bridge._network.cli import command
-        from live_bridge._network.invites import Token
+        from live_bridge.network.cli import command
+        from live_bridge.network.invites import Token
 
         for token in self._settings.join:
             Token.decode(token)
@@ -162,10 +162,10 @@ class Doctor:
 
     async def ledger(self) -> str:
         """Read the accounts."""
-        if _is_pool(load_terms(self._settings.market)):
+        if is_pool(load_terms(self._settings.market)):
             return "a pool needs none"
         url = self._ledger_url
-        if url is None and self._settings._is_invite_only:
+        if url is None and self._settings.is_invite_only:
             return "only a running member reaches it"
         if url is None:
             return f"the node keeps it; `live_bridge ledger audit {self._settings.data_dir}/ledger.sqlite` verifies it"
@@ -181,13 +181,13 @@ class Doctor:
         if status is None:
             return "only a running node knows it"
         if status.get("credit_status", "ok") != "ok":
-            raise UserError(f"{status['credit_status']}: {_credit_advice(status['id'], status['balances'])}")
-        return "work is free" if _is_pool(load_terms(self._settings.market)) else f"{status['balances']['credit']:g} credits free"
+            raise UserError(f"{status['credit_status']}: {credit_advice(status['id'], status['balances'])}")
+        return "work is free" if is_pool(load_terms(self._settings.market)) else f"{status['balances']['credit']:g} credits free"
 
     async def clock(self) -> str:
         """Compare the time with that of peers: they reject messages that seem too old, or to come from the future."""
         most_s, compared = self._settings.peers.signature_ttl_s, 0
-        for url in [*self._settings._join_urls, *load_known_peers(Path(self._settings.data_dir))][:MOST_CLOCKS]:
+        for url in [*self._settings.join_urls, *load_known_peers(Path(self._settings.data_dir))][:MOST_CLOCKS]:
             try:
                 pinned = await self._address_policy.resolve(url)
                 with await self._client.request(

@@ -144,7 +144,7 @@ class LocalCluster:
         except HttpError:  # the process does not listen yet
             return False
 
-    async def _until_acquainted(self, urls: Sequence[str]) -> None:
+    async def until_acquainted(self, urls: Sequence[str]) -> None:
         """Wait until all nodes have read each other's accounts: until then they refuse quotes to a newcomer.
 
         errors   ClusterError when they have not in time

@@ -18,7 +18,7 @@ from rich.table import Table
 from rich.text import Text
 
 from live_bridge.clock import Clock
-from live_bridge.former_names import _restore
+from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import HttpError
 from live_bridge.tools import cluster_config as staging
@@ -253,4 +253,4 @@ def _service(show: MarketRun, mine: Sequence[tuple[RequestSpec, RequestResult]])
     return [*counts, f"{within:.1%}", *times, f"{delegated:.1%}"]
 
 
-_restore(__name__)
+restore_former_names(__name__)

@@ -91,7 +91,7 @@ async def test_a_node_shows_its_parts_and_they_take_their_former_arguments(tmp_p
 
     assert vars(built("api.models:ModelCatalog", relay, node.directory, "me", {})).keys() == vars(node.models).keys()
     handler = built("api.completions:CompletionsHandler", core, relay, trade, metrics, status, 7, 2, 3, node.models)
-    assert (handler._default_max_tokens, handler._default_tier, handler._max_executions) == (7, 2, 4)
+    assert (handler.default_max_tokens, handler._default_tier, handler._max_executions) == (7, 2, 4)
     client = built(
         "peers.delegation_client:DelegationClient", core, peers, wallet, {"a": b"k"}.get, list, metrics, status, id, 1, 1
     )
@@ -103,6 +103,17 @@ async def test_a_node_shows_its_parts_and_they_take_their_former_arguments(tmp_p
     built("scheduler.periodic:PeriodicTasks", runner, node.policy_runner, node.engines, metrics, decided)
     node.policy_runner.late(Mock(action=None, failure=None))
     decided.assert_called_once()
+    parts = core, node.router._node.signer, relay, node.identity, lambda: node.genesis, status, 1 << 20, Mock(), Mock()
+    server = built("peers.delegation_server:DelegationServer", *parts)
+    assert server.ledger == node.wallet.domain.ledger
+    assert abs(server._wallet.ledger.now_us() - node.wallet.ledger.now_us()) < 60e6
+    directory = Mock(evict_silent=Mock(return_value=[]), outranked=0)
+    members = built("peers.gossip:Membership", runner, node.identity, directory, Mock(), peers, metrics, node.history, Mock())
+    members.name, members.models = "ann", lambda: {"m": 8}
+    members.move_stake(1)
+    await members.read_ledger()
+    await members.round()
+    assert (directory.post.call_args.args[1].name, directory.post.call_args.args[1].models) == ("ann", {"m": 8})
     runner.trade = Mock()
     runner._handlers[on.SendOffer](on.SendOffer("request", "peer", 5))
     runner.trade.offer.assert_called_once_with("request", "peer", 5)

@@ -12,14 +12,14 @@ from openai._streaming import SSEDecoder
 
 from live_bridge.api.answer_events import MOST_CHOICES, AnswerEvents, error_in
 from live_bridge.api.request import (
-    _NO_LAST_USAGE,
     ALL_USAGE,
     LAST_USAGE,
+    NO_LAST_USAGE,
     NO_USAGE,
     RESPONSES,
     InFlightRequest,
     RequestInfo,
-    _ask_usage,
+    ask_usage,
     estimate_prompt,
     parse_request,
 )
@@ -207,17 +207,17 @@ def test_usage_is_asked_for_once_with_a_boolean_and_peers_get_the_size_that_was_
     assert json.loads(body) == asked | {"stream_options": (options.get("stream_options") or {}) | {"include_usage": True}}
     assert body.count(b"stream_options") == 1 and json.loads(body)["stream_options"]["include_usage"] is True
     assert abs(estimate_prompt("", body) - job.facts.prompt) <= BLOCK_TOKENS
-    assert _ask_usage(job.body, NO_USAGE, "none") == _ask_usage(job.body, LAST_USAGE, "final") == (job.body, ALL_USAGE)
+    assert ask_usage(job.body, NO_USAGE, "none") == ask_usage(job.body, LAST_USAGE, "final") == (job.body, ALL_USAGE)
 
 
 def test_a_stream_is_what_it_would_be_had_the_node_not_asked_for_usage() -> None:
     choices, usage = [{"finish_reason": "stop"}], {"a": {"b": {}}, "prompt_tokens": 7, "completion_tokens": 5}
     last = event(usage=usage, choices=[], system_fingerprint="v1")
-    job, events = reader(_NO_LAST_USAGE)
+    job, events = reader(NO_LAST_USAGE)
     assert events.feed(event(choices=choices) + last + DONE) == event(choices=choices, system_fingerprint="v1") + DONE
-    assert (job._prompt_tokens, job.tokens) == (7, 5)
+    assert (job.prompt_tokens, job.tokens) == (7, 5)
     forced = event(choices=choices, usage=usage) + last + DONE  # by vLLM's --enable-force-include-usage
-    assert reader(_NO_LAST_USAGE)[1].feed(forced) == forced
+    assert reader(NO_LAST_USAGE)[1].feed(forced) == forced
 
 
 @pytest.mark.parametrize(
@@ -236,7 +236,7 @@ def test_a_stream_is_what_it_would_be_had_the_node_not_asked_for_usage() -> None
 )
 def test_a_stream_without_its_end_is_an_error(path: str, begun: bytes, end: bytes) -> None:
     for rest in (b"", end[:9], end):
-        _, events = reader(_NO_LAST_USAGE, path)
+        _, events = reader(NO_LAST_USAGE, path)
         assert events.feed(begun + rest) + events.finish() == begun + end * (rest == end)
         assert (events.error is None) == (rest == end)
 

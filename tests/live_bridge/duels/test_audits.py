@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import orjson
 import pytest
 
-from live_bridge.duels._audits import FAILURES, ModelAudits, is_greedy
+from live_bridge.duels.audits import FAILURES, ModelAudits, is_greedy
 from tests.live_bridge.real_nodes import ALWAYS, JSON, NEVER, Engine, running_nodes, steady, stream
 from tests.live_bridge.schedulers import context
 

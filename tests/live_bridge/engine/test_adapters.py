@@ -7,7 +7,7 @@ import pytest
 
 from live_bridge.api.proxy import EngineClient
 from live_bridge.clock import Clock
-from live_bridge.engine.adapters import ADAPTERS, Adapter, EngineLoad, Vllm, _detect
+from live_bridge.engine.adapters import ADAPTERS, Adapter, EngineLoad, Vllm, detect_adapter
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.pool import EnginePool
 from live_bridge.http.client import HttpClient
@@ -69,4 +69,4 @@ def test_an_incomplete_adapter_is_refused(base, fields, error):
     ],
 )
 def test_an_engine_is_known_by_its_metrics_or_its_models(metrics, owner, kind):
-    assert _detect(metrics, orjson.dumps({"data": [{"owned_by": owner}]})).kind == kind
+    assert detect_adapter(metrics, orjson.dumps({"data": [{"owned_by": owner}]})).kind == kind

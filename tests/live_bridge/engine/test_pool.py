@@ -15,9 +15,10 @@ from live_bridge.api.request import InFlightRequest, RequestInfo
 from live_bridge.clock import Clock
 from live_bridge.config import load_profile
 from live_bridge.engine import pool
+from live_bridge.engine.conversations import BLOCK_BYTES
 from live_bridge.engine.metrics import EngineLoad
 from live_bridge.engine.monitor import EngineMonitor
-from live_bridge.engine.pool import BLOCK_BYTES, EnginePool, combined
+from live_bridge.engine.pool import EnginePool, combined
 from live_bridge.http.types import ConnectFailed
 from live_bridge.scheduler import events as on
 from tests.live_bridge.real_nodes import Engine, calm, running_nodes, status

@@ -695,7 +695,7 @@ async def test_bodies_beyond_the_memory_of_all_requests_are_refused_before_they_
         whole, half, refused, small = wires = [await one.wire() for _ in range(4)]
         whole.say(post(b"x" * 40_000))
         half.say(post(b"x" * 50_000)[:-1])
-        await until(lambda: one.server._body_bytes == 89_999)
+        await until(lambda: one.server.body_bytes == 89_999)
         refused.say(post(b"x" * 20_000)[:-20_000])
         answer = await refused.answer()
         assert answer.status == 429 and b"limits.max_queue_mb" in answer.body
@@ -703,7 +703,7 @@ async def test_bodies_beyond_the_memory_of_all_requests_are_refused_before_they_
         await until(lambda: len(one.asked) == 2)
         for wire in wires:
             wire.leave()
-        await until(lambda: one.server._body_bytes == 0)
+        await until(lambda: one.server.body_bytes == 0)
 
 
 async def test_a_connection_ends_when_its_client_acknowledges_nothing():

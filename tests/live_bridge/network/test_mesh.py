@@ -12,17 +12,17 @@ import orjson
 import pytest
 
 from live_bridge import cli
-from live_bridge._network import handshake, link, relay
-from live_bridge._network.client import KEEPER, MemberClient
-from live_bridge._network.custody import LEDGER_KEY
-from live_bridge._network.gate import ENTRY, Gate, MemberConnection
-from live_bridge._network.joining import enrol
-from live_bridge._network.mesh import Mesh, locate
 from live_bridge.config import node_settings
 from live_bridge.errors import UserError
 from live_bridge.http.server import HttpServer
 from live_bridge.http.types import Request
 from live_bridge.identity import Identity, load
+from live_bridge.network import handshake, link, relay
+from live_bridge.network.client import KEEPER, MemberClient
+from live_bridge.network.custody import LEDGER_KEY
+from live_bridge.network.gate import ENTRY, Gate, MemberConnection
+from live_bridge.network.joining import enrol
+from live_bridge.network.mesh import Mesh, locate
 from live_bridge.observability.json_logs import redact
 from live_bridge.tools.local_cluster import reserve_ports
 from wwwserve.conf import ConfigError
@@ -101,7 +101,7 @@ def test_a_token_in_the_wrong_place_is_not_printed(capsys) -> None:
 
 def test_a_member_opens_its_user_api_to_other_hosts_only_with_keys() -> None:
     values = {"join": ["wws1_a"], "listen": "0.0.0.0:9000"}
-    assert node_settings(None, values | {"api.keys_file": "keys"})._is_invite_only
+    assert node_settings(None, values | {"api.keys_file": "keys"}).is_invite_only
     with pytest.raises(ConfigError, match="unless api.keys_file"):
         node_settings(None, values)
 
@@ -139,7 +139,7 @@ async def test_a_tunnel_outlives_an_impatient_caller_and_a_stalled_stream_and_is
 
 
 async def test_a_dead_relay_is_replaced_by_one_that_is_willing(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr("live_bridge._network.mesh._RETRY_S", 0.0)
+    monkeypatch.setattr("live_bridge.network.mesh._RETRY_S", 0.0)
     async with Members(tmp_path) as members:
         await members.add("keeper", relay_mbps=0)
         first, ann, bob = await members.add("first", is_public=True), await members.add("ann"), await members.add("bob")
@@ -163,7 +163,7 @@ async def test_a_relay_keeps_one_tunnel_per_pair_and_stops_reading_beyond_the_qu
     pipe.data_received(bytes(1000))
     assert old.abort.called and not new.pause_reading.called
     pipe.data_received(bytes(20_000_000))
-    assert new.pause_reading.called and one.connect("ann", "eve", target)._is_closed
+    assert new.pause_reading.called and one.connect("ann", "eve", target).is_closed
 
 
 @pytest.mark.parametrize(
@@ -187,7 +187,7 @@ async def test_a_member_acts_only_under_its_own_key_and_role(tmp_path: Path) -> 
     async with Members(tmp_path) as members:
         keeper, ann = await members.add("keeper"), await members.add("ann")
         behind = Mock(handle=AsyncMock(side_effect=lambda _, response: response.send(204, [], b"")))
-        server = HttpServer(Gate(keeper, Mock(), Mock(api=behind, ledger=Mock(identity=EVE)), Mock(), behind).handle)
+        server = HttpServer(Gate(keeper, Mock(), Mock(api=behind, ledger=Mock(identity=EVE)), Mock(), behind, None).handle)
         await server.listen("127.0.0.1", 0)
         members.callback(server.close)
         keeper.serve_http = lambda member: MemberConnection(server, member)
@@ -208,13 +208,13 @@ async def test_a_member_acts_only_under_its_own_key_and_role(tmp_path: Path) -> 
 
 
 async def test_pages_are_for_the_own_host_and_commands_for_the_operator() -> None:
-    gate = Gate(Mock(), Mock(), Mock(), Mock(), Mock(_api_keys=None))
+    gate = Gate(Mock(), Mock(), Mock(), Mock(), Mock(), None)
     for host, path in (("10.0.0.9", "/"), ("10.0.0.9", "/ledger/v1/accounts"), ("127.0.0.1", "/peer/v1/gossip")):
         response = Mock(_path=path)
-        response._connection.transport.get_extra_info = {"peername": (host, 1), "sockname": ("10.0.0.8", 2)}.get
+        response.connection.transport.get_extra_info = {"peername": (host, 1), "sockname": ("10.0.0.8", 2)}.get
         for handler in (gate.intercept, gate.handle):
             await handler(Request("GET", path, "", [], b'["list"]'), response)
         assert [call.args[0] for call in response.send.call_args_list] == [403, 401]
     response = Mock(ended=False)  # `doctor` beside a node that listens on one address of its host
-    response._connection.transport.get_extra_info = {"peername": ("10.0.0.8", 1), "sockname": ("10.0.0.8", 2)}.get
+    response.connection.transport.get_extra_info = {"peername": ("10.0.0.8", 1), "sockname": ("10.0.0.8", 2)}.get
     assert not await gate.intercept(Request("GET", "/status", "", [], b""), response) and not response.send.called

@@ -3,7 +3,6 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from live_bridge._network.replica import DivergedError, catch_up
 from live_bridge.config import load_terms
 from live_bridge.ledger.audit import AuditFailure
 from live_bridge.ledger.chain import NOTHING, genesis_entry, hash_chained, make_genesis
@@ -11,12 +10,13 @@ from live_bridge.ledger.rules import LedgerRules
 from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.ledger.store import MemoryStore
 from live_bridge.ledger.transactions import Hold, Open, Pay, TransactionSigner, check
+from live_bridge.network.replica import DivergedError, catch_up
 from tests.live_bridge.network.test_roster import ANN, BOB, EVE
 
 
 @pytest.mark.parametrize("page", [2, 3, 500])
 async def test_a_copy_equals_the_ledger_and_takes_no_forged_or_shortened_journal(tmp_path: Path, monkeypatch, page: int) -> None:
-    monkeypatch.setattr("live_bridge._network.replica.PAGE", page)
+    monkeypatch.setattr("live_bridge.network.replica.PAGE", page)
     genesis = make_genesis(EVE, "n", load_terms("paper"), 0.0, 1.0)
     ledger, copy = MemoryStore(), SqliteStore(tmp_path / "copy")
     for store in (ledger, copy):

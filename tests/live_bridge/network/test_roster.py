@@ -2,8 +2,8 @@
 
 import pytest
 
-from live_bridge._network.roster import ForkError, Grant, Member, Roster
 from live_bridge.identity import Identity
+from live_bridge.network.roster import ForkError, Grant, Member, Roster
 
 ANN, BOB, EVE = (Identity(bytes([k]) * 32) for k in range(3))
 MEMBERS = {one.id: Member(name="", address="") for one in (ANN, BOB, EVE)}

@@ -341,7 +341,7 @@ async def test_an_executor_signs_for_no_answer_that_only_its_reader_has_made_lat
 async def test_both_sides_allow_for_the_upload_of_a_large_body() -> None:
     node, job = context(runner=runner_of(scheduler(policy=ALWAYS))), a_job()
     server, client = DelegationServer(node, Mock(), Mock(), Mock(own={})), DelegationClient(node, Mock(), Mock())
-    job.body, job._is_patient = bytes(20_000_000), True
+    job.body, job.is_patient = bytes(20_000_000), True
     assert server.reserve("ann", Offer("ann.1", PATIENT, 8, 8, 100.0, 8, len(job.body)), "work")
     assert server._reservations["ann.1"].timer.when() - asyncio.get_running_loop().time() == pytest.approx(30.0, abs=2.0)
     assert client._latest_us(job, Mock(receipt=Mock(at_us=0))) == (SLO_S[job.facts.tier] + 30.0) * 1e6

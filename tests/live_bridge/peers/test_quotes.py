@@ -79,7 +79,7 @@ def test_a_quote_reserves_nothing_and_knows_the_cache_and_the_objectives():
     node.handle(on.WorkReceived("ann.1"), 0.0)
     node.handle(on.RequestFinished("ann.1", True, 0.0), 0.0)
     assert cost_of(node, session=7, shared_tokens=7000) < 0.7 * cold
-    assert [node.engine._cached_tokens(session, 6000) for session in (7, 8)] == [6000, 0], "a claim counts only for a known session"
+    assert [node.engine.cached_tokens(session, 6000) for session in (7, 8)] == [6000, 0], "a claim counts only for a known session"
 
 
 def test_the_host_of_the_turn_before_is_always_asked():
@@ -90,8 +90,8 @@ def test_the_host_of_the_turn_before_is_always_asked():
 
 def test_only_executors_learn_of_a_conversation():
     client = DelegationClient(context(runner=runner_of(scheduler(terms=TERMS))), Mock(), Mock())
-    job = Mock(body=b"secret", facts=Mock(tier=PATIENT), _restricted=frozenset(), _turn=conversations.Turn(7, 6, 64, "ann"))
-    assert [(one["session"], one["shared_tokens"]) for one in (client._describe(job, "ann"), client._describe(job, "ben"))] == [
+    job = Mock(body=b"secret", facts=Mock(tier=PATIENT), restricted=frozenset(), turn=conversations.Turn(7, 6, 64, "ann"))
+    assert [(one["session"], one["shared_tokens"]) for one in (client.describe(job, "ann"), client.describe(job, "ben"))] == [
         (7, 64),
         (0, 0),
     ]
@@ -152,7 +152,7 @@ async def test_an_idle_engine_quotes_low_until_its_speed_is_measured():
         context(runner=runner_of(scheduler(terms=TERMS))),
     )
     for served in (0, 8, 2000):
-        await quotes.QuoteExchange(node, Mock(), Mock(), server, [Mock(_served=range(served))]).answer(Mock(sender="ann"), Mock())
+        await quotes.QuoteExchange(node, Mock(), Mock(), server, [Mock(served=range(served))]).answer(Mock(sender="ann"), Mock())
     untried, uncertain, measured = (call.args[3]["cost"] for call in server.reply.call_args_list)
     assert [untried / measured, uncertain / measured] == pytest.approx([0.1, 0.7], rel=0.05)
 

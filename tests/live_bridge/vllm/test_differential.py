@@ -15,7 +15,7 @@ import httpx
 import pytest
 
 from benchmarks.gateway import servers
-from live_bridge.api._engine_routes import CLOSED, PASSED
+from live_bridge.api.engine_routes import CLOSED, PASSED
 from live_bridge.api.request import PATHS
 from live_bridge.tools.local_cluster import reserve_ports
 from tests.live_bridge.real_nodes import ALWAYS, NEVER, PATIENCE_S, running_nodes, steady

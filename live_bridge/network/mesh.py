@@ -13,15 +13,15 @@ from typing import Any
 from websockets.asyncio.connection import Connection
 from websockets.asyncio.server import Server, serve
 
-from live_bridge._network import handshake
-from live_bridge._network.handshake import FAILURES, Hello, RefusedError, Welcome, WrongKeyError
-from live_bridge._network.invites import ASK_AGAIN, Invites
-from live_bridge._network.link import HTTP, Link
-from live_bridge._network.relay import TUNNEL, Pipe, Relay
-from live_bridge._network.roster import MAX_MEMBERS, ForkError, Roster
 from live_bridge.config import NodeSettings
 from live_bridge.errors import UserError
 from live_bridge.identity import Identity
+from live_bridge.network import handshake
+from live_bridge.network.handshake import FAILURES, Hello, RefusedError, Welcome, WrongKeyError
+from live_bridge.network.invites import ASK_AGAIN, Invites
+from live_bridge.network.link import HTTP, Link
+from live_bridge.network.relay import TUNNEL, Pipe, Relay
+from live_bridge.network.roster import MAX_MEMBERS, ForkError, Roster
 from live_bridge.peers.client import AddressPolicy, parse
 
 _NETWORKS = ("0.0.0.0/0", "::/0", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7")

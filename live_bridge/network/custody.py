@@ -6,10 +6,6 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
-from live_bridge._network import replica
-from live_bridge._network.client import KEEPER, MemberClient
-from live_bridge._network.mesh import Mesh
-from live_bridge._network.roster import write_private
 from live_bridge.context import NodeContext
 from live_bridge.errors import UserError
 from live_bridge.http.types import HttpError
@@ -21,6 +17,10 @@ from live_bridge.ledger.client import PREFIX, read_json
 from live_bridge.ledger.local import FILE, KEY, LocalLedger, open_ledger
 from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.ledger.store import StoreError
+from live_bridge.network import replica
+from live_bridge.network.client import KEEPER, MemberClient
+from live_bridge.network.mesh import Mesh
+from live_bridge.network.roster import write_private
 
 LEDGER_KEY = "/members/v1/ledger-key"
 _FOLLOW_S = 0.5

@@ -60,6 +60,7 @@ class ModelAudits:
         self._turn = asyncio.Lock()
         self._waiting = 0
         self._has_warned = False
+        node.status.show_audits(self.report)
 
     def avoids(self, peer: str) -> bool:
         return peer in self._records and time.monotonic() < self._records[peer].avoided_until_s

@@ -22,9 +22,9 @@ from websockets.asyncio.client import ClientConnection, connect
 from websockets.asyncio.connection import Connection
 from websockets.exceptions import WebSocketException
 
-from live_bridge._network.roster import Member, Roster
 from live_bridge.encoding import canonical_bytes
-from live_bridge.identity import KEY_BYTES, Identity, node_id, verify
+from live_bridge.identity import Identity, node_id, verify
+from live_bridge.network.roster import Member, Roster
 
 TIMEOUT_S = 5.0
 FAILURES = (OSError, ValueError, EOFError, WebSocketException)
@@ -67,7 +67,7 @@ class Welcome(BaseModel):
 
 
 def server_context(identity: Identity, data_dir: Path) -> ssl.SSLContext:
-    key = Ed25519PrivateKey.from_private_bytes(identity._secret[:KEY_BYTES])
+    key = Ed25519PrivateKey.from_private_bytes(identity.seed)
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, identity.id)])
     builder = x509.CertificateBuilder().subject_name(name).issuer_name(name).public_key(key.public_key()).serial_number(1)
     builder = builder.not_valid_before(datetime(2000, 1, 1, tzinfo=UTC)).not_valid_after(datetime(9999, 1, 1, tzinfo=UTC))

@@ -9,9 +9,9 @@ from pathlib import Path
 import yaml
 
 from live_bridge.config import NodeSettings, engine_profile, load_profile
-from live_bridge.engine._speed import COSTS, Served, fit
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.pool import combined
+from live_bridge.engine.speed import COSTS, Served, fit
 from live_bridge.scheduler.events import EngineMeasured
 from live_bridge.scheduler.runner import SchedulerRunner
 from wwwserve.conf import ConfigError
@@ -54,13 +54,13 @@ class ProfileLearner:
 
     async def learn(self) -> None:
         """Fit the profile again if requests have ended since the last time. Replicas are alike, so any of them will do."""
-        engine = max(self._engines, key=lambda one: one._served[-1].end_s if one._served else -math.inf)
-        ended, now = engine._served, self._runner.clock.now()
+        engine = max(self._engines, key=lambda one: one.served[-1].end_s if one.served else -math.inf)
+        ended, now = engine.served, self._runner.clock.now()
         if not ended or ended[-1].end_s <= self._fitted_s or (len(ended) >= SETTLED and now - self._fitted_s < SETTLED_S):
             return
         self._fitted_s = now
         running = [
-            Served(one._start_s, now, job.facts.prompt, job.tokens, False, 0.0, job._cached_tokens)
+            Served(one.start_s, now, job.facts.prompt, job.tokens, False, 0.0, job.cached_tokens)
             for job, one in engine.executions.items()
         ]
         since_s = ended[0].end_s if len(ended) == ended.maxlen else -math.inf

@@ -6,7 +6,7 @@ from collections import defaultdict
 from contextlib import suppress
 from typing import cast
 
-from live_bridge._network.link import CHUNK, Link
+from live_bridge.network.link import CHUNK, Link
 
 TUNNEL = "tunnel"
 """Target of the stream from a relay to the member that is called."""
@@ -31,61 +31,61 @@ class Pipe(asyncio.Protocol):
     def __init__(self, other: "Pipe | None" = None) -> None:
         self.other: Pipe = other or Pipe(self)
         self.quota: Quota | None = None  # of what this end receives
-        self._transport: asyncio.Transport | None = None
-        self._early = bytearray()
-        self._is_full = self._is_throttled = self._is_closed = False
+        self.transport: asyncio.Transport | None = None
+        self.early = bytearray()
+        self.is_full = self._is_throttled = self.is_closed = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast("asyncio.Transport", transport)
-        if self._is_closed:
-            self._transport.abort()
+        self.transport = cast("asyncio.Transport", transport)
+        if self.is_closed:
+            self.transport.abort()
             return
-        self._transport.write(bytes(self._early))
-        self._early.clear()
-        self.other._regulate()
+        self.transport.write(bytes(self.early))
+        self.early.clear()
+        self.other.regulate()
 
     def data_received(self, data: bytes) -> None:
-        if self.other._transport is None:
-            self.other._early += data
-            self._regulate()
-        elif not self.other._transport.is_closing():
-            self.other._transport.write(data)
+        if self.other.transport is None:
+            self.other.early += data
+            self.regulate()
+        elif not self.other.transport.is_closing():
+            self.other.transport.write(data)
         if self.quota and self.quota.spend(len(data)) and not self._is_throttled:
             self._throttle(self.quota)
 
     def _throttle(self, quota: Quota) -> None:
         wait_s = quota.spend(0)
-        self._is_throttled = wait_s > 0.0 and not self._is_closed
+        self._is_throttled = wait_s > 0.0 and not self.is_closed
         if self._is_throttled:
             asyncio.get_running_loop().call_later(max(wait_s, 0.01), self._throttle, quota)
-        self._regulate()
+        self.regulate()
 
     def pause_writing(self) -> None:
-        self._is_full = True
-        self.other._regulate()
+        self.is_full = True
+        self.other.regulate()
 
     def resume_writing(self) -> None:
-        self._is_full = False
-        self.other._regulate()
+        self.is_full = False
+        self.other.regulate()
 
-    def _regulate(self) -> None:
-        if self._transport is None or self._transport.is_closing():
+    def regulate(self) -> None:
+        if self.transport is None or self.transport.is_closing():
             return
-        if self._is_throttled or self.other._is_full or self.other._transport is None:
-            self._transport.pause_reading()
+        if self._is_throttled or self.other.is_full or self.other.transport is None:
+            self.transport.pause_reading()
         else:
-            self._transport.resume_reading()
+            self.transport.resume_reading()
 
     def connection_lost(self, error: Exception | None) -> None:
-        self._is_closed = self.other._is_closed = True
-        if self.other._transport is not None:
-            self.other._transport.close()
+        self.is_closed = self.other.is_closed = True
+        if self.other.transport is not None:
+            self.other.transport.close()
 
     def abort(self) -> None:
         for end in (self, self.other):
-            end._is_closed = True
-            if end._transport is not None:
-                end._transport.abort()
+            end.is_closed = True
+            if end.transport is not None:
+                end.transport.abort()
 
 
 class Relay:

@@ -75,9 +75,9 @@ class Roster(BaseModel, frozen=True):
         if successor is not None:
             changes["grants"] = [*self.grants, Grant.sign(keeper, successor, self.grants[-1].signature)]
         roster = self.model_copy(update=changes | {"version": self.version + 1})
-        return roster.model_copy(update={"signature": keeper.sign(_ROSTER, roster._payload()).hex()})
+        return roster.model_copy(update={"signature": keeper.sign(_ROSTER, roster.signed_bytes()).hex()})
 
-    def _payload(self) -> bytes:
+    def signed_bytes(self) -> bytes:
         terms = [part for key, value in self.terms.items() for part in (key, float(value).hex())]
         members = [part for key, member in self.members.items() for part in (key, member.name, member.address)]
         head = self.network, self.time_scale.hex(), self.grants[-1].signature, self.genesis, self.version
@@ -91,7 +91,7 @@ class Roster(BaseModel, frozen=True):
             if grant.keeper not in entitled or not verify(bytes.fromhex(grant.public), *signed):
                 raise ValueError("the list of members belongs to another network")
             entitled, previous = {grant.keeper, grant.successor}, grant.signature
-        if not verify(bytes.fromhex(self.grants[-1].public), _ROSTER, self._payload(), bytes.fromhex(self.signature)):
+        if not verify(bytes.fromhex(self.grants[-1].public), _ROSTER, self.signed_bytes(), bytes.fromhex(self.signature)):
             raise ValueError("the list of members is not signed by its keeper")
         return self
 

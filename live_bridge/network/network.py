@@ -7,23 +7,24 @@ from contextlib import suppress
 from pathlib import Path
 
 from live_bridge import factory
-from live_bridge._network.admin import Admin
-from live_bridge._network.cli import CONTROL
-from live_bridge._network.client import KEEPER, MemberAddresses, MemberClient, url_of
-from live_bridge._network.custody import Custody
-from live_bridge._network.gate import ENTRY, Gate, MemberConnection
-from live_bridge._network.handshake import RefusedError
-from live_bridge._network.joining import entry_of
-from live_bridge._network.mesh import Mesh
-from live_bridge._network.roster import Roster, write_private
+from live_bridge.api.auth import ApiKeys
 from live_bridge.api.router import Router
-from live_bridge.config import _is_pool
+from live_bridge.config import is_pool
 from live_bridge.context import NodeContext
 from live_bridge.errors import UserError
 from live_bridge.http.server import HttpServer
 from live_bridge.ledger.chain import ChainError
 from live_bridge.ledger.client import LedgerClient, read_json
 from live_bridge.ledger.wallet import Wallet
+from live_bridge.network.admin import Admin
+from live_bridge.network.cli import CONTROL
+from live_bridge.network.client import KEEPER, MemberAddresses, MemberClient, url_of
+from live_bridge.network.custody import Custody
+from live_bridge.network.gate import ENTRY, Gate, MemberConnection
+from live_bridge.network.handshake import RefusedError
+from live_bridge.network.joining import entry_of
+from live_bridge.network.mesh import Mesh
+from live_bridge.network.roster import Roster, write_private
 from live_bridge.peers.client import PeerClient
 from live_bridge.peers.gossip import WARN_S, Membership
 from live_bridge.scheduler.events import PeerLeaving
@@ -50,18 +51,18 @@ class Network:
             raise UserError(f"{settings.data_dir}/node.key: is not the key of a member; restore it, or join with a new invite")
         self._entry = entry_of(settings, roster.members[mesh.me])
         self._client = MemberClient(mesh)
-        self._custody = None if _is_pool(terms) else Custody(node, mesh, self._client, self._warn)
+        self._custody = None if is_pool(terms) else Custody(node, mesh, self._client, self._warn)
         self._admin = Admin(mesh, self._client, self._custody)
         self._account_at = ""  # the keeper that has confirmed this node's account
         self._server: HttpServer | None = None
         self.address = url_of(mesh.me)
         self.peer_client = PeerClient(node.signer, MemberAddresses(), self._client, url_of)
-        node.directory._admits = lambda peer: peer in mesh.roster.members
-        node.status._member = self._describe
+        node.directory.admit_only(lambda peer: peer in mesh.roster.members)
+        node.status.show_members(self._describe)
 
-    def guard(self, router: Router) -> None:
-        self._gate = Gate(self._mesh, self._client, self._custody, self._admin, router)
-        router._intercept = self._gate.intercept
+    def guard(self, router: Router, api_keys: ApiKeys | None) -> None:
+        self._gate = Gate(self._mesh, self._client, self._custody, self._admin, router, api_keys)
+        router.add_gate(self._gate.intercept)
 
     async def start(self) -> factory.LedgerHandle | None:
         """Link to the other members, and return the ledger unless this is a pool. A node also starts while the keeper is away."""
@@ -130,7 +131,7 @@ class Network:
         with suppress(OSError, ChainError):  # the next round tries again
             if self._account_at != roster.keeper:
                 if isinstance(ledger, LedgerClient):
-                    await ledger._start_over()
+                    await ledger.start_over()
                 await self._wallet.open()
                 await self._membership.read_ledger()
                 self._account_at = roster.keeper

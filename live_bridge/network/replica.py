@@ -38,7 +38,7 @@ async def catch_up(store: SqliteStore, genesis: Genesis, pages: Pages) -> None:
 async def _append(store: SqliteStore, genesis: Genesis, head: ChainEntry, entries: list[ChainEntry]) -> None:
     """Replay entries in one database transaction, which is rolled back unless it reproduces all of them."""
     auditor, rules = Auditor(genesis_entry(genesis)), LedgerRules(genesis)
-    signed = await asyncio.to_thread(lambda: [auditor._transactions(entry) if entry.account else () for entry in entries])
+    signed = await asyncio.to_thread(lambda: [auditor.transactions(entry) if entry.account else () for entry in entries])
 
     def replay(batch: Batch, _: Sequence[VerifiedTransaction]) -> list[TransactionReceipt]:
         batch.at_us = head.at_us

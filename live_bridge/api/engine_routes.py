@@ -5,8 +5,17 @@ import sys
 
 from live_bridge.api.auth import ApiKey
 from live_bridge.api.completions import CompletionsHandler
-from live_bridge.api.proxy import _usage_of, is_streamed
-from live_bridge.api.request import MEDIA_TOKENS, RESPONSES, _choices, _most, estimate_prompt, passed_in, passed_out, read_object
+from live_bridge.api.proxy import is_streamed, token_counts
+from live_bridge.api.request import (
+    MEDIA_TOKENS,
+    RESPONSES,
+    count_choices,
+    estimate_prompt,
+    output_limit,
+    passed_in,
+    passed_out,
+    read_object,
+)
 from live_bridge.http.server import Response, send_error
 from live_bridge.http.types import HttpError, Request
 
@@ -50,18 +59,18 @@ def route_of(path: str) -> str:
 
 async def pass_on(handler: CompletionsHandler, request: Request, response: Response, user: ApiKey | None) -> None:
     """Send a request to the own engine, and its response back unchanged."""
-    if handler._status.draining:
+    if handler.draining:
         send_error(response, 503, "this node is shutting down", "draining", [(b"retry-after", b"1")])
         return
     bucket = user.tokens if user and request.path in (*GENERATING, *READING) else None
-    reserved = used = _most_tokens(request, handler._default_max_tokens) if bucket else 0
-    if bucket and not handler._reserve(bucket, reserved, response):
+    reserved = used = _most_tokens(request, handler.default_max_tokens) if bucket else 0
+    if bucket and not handler.reserve(bucket, reserved, response):
         return
     headers, kind = passed_in(request.headers), request.header(b"content-type") or b""
     if kind.lower().startswith(b"multipart/"):
         headers[0] = b"content-type", kind
     try:
-        with await handler._engine_client._send(request, headers) as reply:
+        with await handler.engine_client.send(request, headers) as reply:
             if reply.status == 401:  # users would take their own key for wrong
                 used = 0
                 send_error(response, 502, "the engine refuses the node's key; set engine.api_key_file", "executor_failed")
@@ -72,7 +81,7 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
                 response.end()
             else:
                 body = await reply.body(sys.maxsize)
-                used = (sum(_usage_of(body)) or reserved) if reply.status < 400 else 0
+                used = (sum(token_counts(body)) or reserved) if reply.status < 400 else 0
                 response.send(reply.status, passed_out(reply.headers), body)
     except HttpError:
         if response.started:
@@ -93,4 +102,6 @@ def _most_tokens(request: Request, default_max_tokens: int) -> int:
     if request.path not in GENERATING:
         return prompt
     limits = body["sampling_params"] if isinstance(body.get("sampling_params"), dict) else body
-    return prompt + _choices(limits) * _most(limits, ("max_tokens", "max_completion_tokens", "n_predict"), default_max_tokens)
+    return prompt + count_choices(limits) * output_limit(
+        limits, ("max_tokens", "max_completion_tokens", "n_predict"), default_max_tokens
+    )

@@ -4,10 +4,10 @@ import asyncio
 import time
 from contextlib import suppress
 
-from live_bridge._network.client import KEEPER, MemberClient
-from live_bridge._network.custody import Custody
-from live_bridge._network.mesh import Mesh
 from live_bridge.errors import UserError
+from live_bridge.network.client import KEEPER, MemberClient
+from live_bridge.network.custody import Custody
+from live_bridge.network.mesh import Mesh
 
 _PROBE_S, _COPY_S = 3.0, 20.0
 

@@ -6,14 +6,14 @@ from pathlib import Path
 
 import yaml
 
-from live_bridge._network import handshake
-from live_bridge._network.invites import ASK_AGAIN, Token, digest
-from live_bridge._network.mesh import locate
-from live_bridge._network.roster import Grant, Member, Roster, write_private
-from live_bridge.config import _NETWORK_FILE, _TERMS_FILE, NodeSettings, load_terms
+from live_bridge.config import NETWORK_FILE, TERMS_FILE, NodeSettings, load_terms
 from live_bridge.errors import UserError
 from live_bridge.factory import prepare_data_dir
 from live_bridge.identity import KEY_BYTES, Identity, load
+from live_bridge.network import handshake
+from live_bridge.network.invites import ASK_AGAIN, Token, digest
+from live_bridge.network.mesh import locate
+from live_bridge.network.roster import Grant, Member, Roster, write_private
 from live_bridge.peers.client import AddressError, parse
 
 
@@ -32,7 +32,7 @@ async def enrol(settings: NodeSettings) -> None:
     folder = Path(settings.data_dir)
     _check(settings, folder)
     key, used = folder / "node.key", folder / "invited"
-    known = Roster.load(folder) if (folder / _NETWORK_FILE).exists() else None
+    known = Roster.load(folder) if (folder / NETWORK_FILE).exists() else None
     token = Token.decode(settings.join[0]) if settings.join else None
     if known and (token is None or (used.exists() and used.read_text() == digest(token.secret))):
         return
@@ -45,8 +45,8 @@ async def enrol(settings: NodeSettings) -> None:
     if not key.exists():
         write_private(key, seed.hex() + "\n")
     roster.save(folder)
-    write_private(folder / _TERMS_FILE, yaml.safe_dump(roster.terms))
-    write_private(folder / _NETWORK_FILE, yaml.safe_dump({"network": roster.network, "time_scale": roster.time_scale}))
+    write_private(folder / TERMS_FILE, yaml.safe_dump(roster.terms))
+    write_private(folder / NETWORK_FILE, yaml.safe_dump({"network": roster.network, "time_scale": roster.time_scale}))
     if token:  # the same command starts the node again
         write_private(used, digest(token.secret))
 

@@ -4,10 +4,10 @@ import asyncio
 import socket
 from typing import Any
 
-from live_bridge._network.link import HTTP
-from live_bridge._network.mesh import Mesh
 from live_bridge.http.client import ClientConnection, ClientResponse, HttpClient, Route
 from live_bridge.http.types import ConnectFailed, ParsedUrl, parse_url
+from live_bridge.network.link import HTTP
+from live_bridge.network.mesh import Mesh
 from live_bridge.peers.client import AddressPolicy, ResolvedAddress
 
 KEEPER = "https://keeper"

@@ -8,12 +8,7 @@ from ipaddress import ip_address
 
 import orjson
 
-from live_bridge._network.admin import Admin
-from live_bridge._network.client import KEEPER, MemberClient
-from live_bridge._network.custody import LEDGER_KEY, Custody
-from live_bridge._network.mesh import Mesh
-from live_bridge._network.roster import Member
-from live_bridge.api.auth import AuthFailure
+from live_bridge.api.auth import ApiKeys, AuthFailure
 from live_bridge.api.router import Router
 from live_bridge.encoding import parse_json_or_none
 from live_bridge.errors import UserError
@@ -21,6 +16,11 @@ from live_bridge.http.server import Connection, HttpServer, Response, send_error
 from live_bridge.http.types import JSON, LIMITS, HttpError, Request
 from live_bridge.identity import KEY_BYTES, node_id
 from live_bridge.ledger.client import ANSWER_S, MOST_BYTES, PREFIX
+from live_bridge.network.admin import Admin
+from live_bridge.network.client import KEEPER, MemberClient
+from live_bridge.network.custody import LEDGER_KEY, Custody
+from live_bridge.network.mesh import Mesh
+from live_bridge.network.roster import Member
 from live_bridge.peers.gossip import INFO
 from live_bridge.peers.signing import FROM
 
@@ -50,14 +50,17 @@ def _are_transactions_of(member: str, body: bytes) -> bool:
 
 
 class Gate:
-    def __init__(self, mesh: Mesh, client: MemberClient, custody: Custody | None, admin: Admin, router: Router) -> None:
+    def __init__(
+        self, mesh: Mesh, client: MemberClient, custody: Custody | None, admin: Admin, router: Router, api_keys: ApiKeys | None
+    ) -> None:
+        self._api_keys = api_keys
         self._mesh, self._client, self._custody, self._admin, self._router = mesh, client, custody, admin, router
         self._changed_s: dict[str, float] = {}
         self.operator_key = secrets.token_hex(32)
 
     async def handle(self, request: Request, response: Response) -> None:
         """Answer a member, who acts under its own key only, or the operator on the control port."""
-        connection = response._connection
+        connection = response.connection
         if not isinstance(connection, MemberConnection):
             await self._command(request, response)
         elif request.path.startswith("/peer/v1/"):
@@ -101,7 +104,7 @@ class Gate:
         if custody is None or custody.ledger is None or custody.api is None:
             send_error(response, 503, "this node runs no ledger now", "ledger_unavailable")
         elif request.path == LEDGER_KEY and member == self._mesh.roster.successor:
-            response.send(200, JSON, orjson.dumps(custody.ledger.identity._secret[:KEY_BYTES].hex()))
+            response.send(200, JSON, orjson.dumps(custody.ledger.identity.seed.hex()))
             self._admin.key_fetched.set()
         elif request.method == "POST" and not _are_transactions_of(member, request.body):
             send_error(response, 403, "a member submits only the transactions of its own account", "not_a_member")
@@ -115,7 +118,7 @@ class Gate:
 
     async def intercept(self, request: Request, response: Response) -> bool:
         """Guard all but the user API on the user port; return whether the request has been answered."""
-        connection, path, keys = response._connection, request.path, self._router._api_keys
+        connection, path, keys = response.connection, request.path, self._api_keys
         if isinstance(connection, MemberConnection) or path in {"/health", "/ready"}:
             return False
         if request.method == "OPTIONS":  # browsers send it without a key

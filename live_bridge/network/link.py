@@ -12,7 +12,7 @@ from typing import Any
 
 from websockets.asyncio.connection import Connection
 
-from live_bridge._network.handshake import FAILURES
+from live_bridge.network.handshake import FAILURES
 
 HEADER = struct.Struct(">QBI")
 """Stream, kind of frame, and bytes of its payload. The caller's streams have odd numbers."""

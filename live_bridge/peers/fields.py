@@ -8,7 +8,16 @@ import json
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from live_bridge.api.request import BYTES_PER_TOKEN, MEDIA, MEDIA_TOKENS, PATHS, _choices, _files, read_object, whole_number
+from live_bridge.api.request import (
+    BYTES_PER_TOKEN,
+    MEDIA,
+    MEDIA_TOKENS,
+    PATHS,
+    count_choices,
+    file_sizes,
+    read_object,
+    whole_number,
+)
 
 NO_LIMIT = "no_max_tokens"
 MAX_NAMES = 32
@@ -64,7 +73,7 @@ def restricted_fields(path: str, body: bytes) -> frozenset[str]:
         names.add("prompt_logprobs")
     if "messages" in request and "input" in request:  # the offer may have counted only one of them
         names.add("messages")
-    if _choices(request) > _MAX_CHOICES:
+    if count_choices(request) > _MAX_CHOICES:
         names.add("n")
     keys = ("max_tokens",) if path == "/v1/completions" else PATHS[path][1]
     limits = [whole_number(request[key]) for key in keys if key in request]
@@ -81,7 +90,7 @@ def _media(below: list[Any]) -> Iterator[str]:
             below += [part for part in one if isinstance(part, (dict, list))]
         for name, value in one.items() if isinstance(one, dict) else ():
             if name in {"input", "arguments"}:  # of a tool call: nothing is fetched, but long text must not pass for a file
-                yield from ("file" for size in _files([value]) if size > MEDIA_TOKENS * BYTES_PER_TOKEN)
+                yield from ("file" for size in file_sizes([value]) if size > MEDIA_TOKENS * BYTES_PER_TOKEN)
             elif name in {"url", "image_url"} and isinstance(value, str):
                 if not value.startswith("data:"):
                     yield "media_url"
