@@ -9,6 +9,7 @@ import json
 import logging
 import math
 import re
+import sys
 import zlib
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack
@@ -26,9 +27,25 @@ COLUMNS = ("arrival_s", "prompt_tokens", "output_tokens")
 PROVIDER = "provider"
 """Column with the index of the provider within its group; without it, requests are distributed in turn."""
 NAMES = {
-    "arrival_s": ("arrival_s", "arrival_ms", "arrival_days", "timestamp"),
-    "prompt_tokens": ("prompt_tokens", "input_tokens", "input_length", "contexttokens", "request_tokens"),
-    "output_tokens": ("output_tokens", "completion_tokens", "output_length", "generatedtokens", "response_tokens"),
+    "arrival_s": ("arrival_s", "arrival_ms", "arrival_days", "timestamp", "arrived_at", "arrival_time_us", "arrival_time_ns"),
+    "prompt_tokens": (
+        "prompt_tokens",
+        "input_tokens",
+        "input_length",
+        "contexttokens",
+        "request_tokens",
+        "num_prefill_tokens",
+        "input_toks",
+    ),
+    "output_tokens": (
+        "output_tokens",
+        "completion_tokens",
+        "output_length",
+        "generatedtokens",
+        "response_tokens",
+        "num_decode_tokens",
+        "output_toks",
+    ),
     PROVIDER: (PROVIDER,),
 }
 """What public traces and the APIs of engines call the columns, in small letters with _ for spaces; the first one found counts."""
@@ -39,6 +56,8 @@ Row = tuple[int, list[str]]
 """Number of a row in its file, and its cells."""
 _BLOCK = 16_384
 """Rows that are always read; then the number doubles until they cover an episode."""
+_PER_SECOND = {"arrival_ms": 1e3, "arrival_time_us": 1e6, "arrival_time_ns": 1e9}
+"""Columns whose names state their unit."""
 _DAYS = 36_526, 73_051
 """The years 2000 to 2099 as day numbers of a spreadsheet."""
 _LOG = logging.getLogger(__name__)
@@ -101,7 +120,7 @@ def _with_sessions(path: str, rows: np.ndarray, until_s: float, max_context: flo
             if arrival_s < until_s and prompt + output > max_context:
                 rule = f"must fit the smallest KV cache, {max_context:.0f} tokens, got {prompt + output:.0f}"
                 raise ValueError(f"row {number}: prompt and answer {rule}; choose larger profiles, or leave the row out")
-            yield number, dict(zip(columns, map(str.strip, cells), strict=False)), int(prompt)
+            yield number, dict(zip(map(_plain, header), map(str.strip, cells), strict=False)), int(prompt)
 
     with ExitStack() as files:
         text = _open(path, files)
@@ -109,9 +128,8 @@ def _with_sessions(path: str, rows: np.ndarray, until_s: float, max_context: flo
             header, table, _ = _table(text, _is_json(text))
         except ValueError:  # `_read` has accepted the file
             raise ValueError(f"{path}: sessions are not read from a load generator's results; set sessions: false") from None
-        columns = [_plain(name) for name in header]
         try:
-            return np.hstack([rows, trace_sessions.link(columns, turns())])
+            return np.hstack([rows, trace_sessions.link(path, list(turns()))])
         except ValueError as error:
             raise ValueError(f"{path}: {error}") from None
 
@@ -155,6 +173,10 @@ def _read(path: str | Path, enough: Callable[[np.ndarray], bool] | None = None) 
                     _LOG.warning("%s: %d of %d requests have no answer and are left out", source, failed, failed + len(values))
             else:
                 values = _parse(*table, enough)
+                if enough and str(path) not in names():
+                    columns = ", ".join(f"{name} from {table[0][i].strip()}" for name, i in _find_columns(table[0]).items())
+                    span = f"{values[0, 0]:.6g} to {values[-1, 0]:.6g} s"
+                    sys.stderr.write(f"{source}: read {len(values)} requests, {span}; {columns}\n")
     except (OSError, EOFError, zlib.error) as error:
         raise ValueError(f"{source}: cannot be read: {error}") from None
     except (ValueError, csv.Error) as error:
@@ -172,6 +194,8 @@ def _parse(header: list[str], rows: Iterator[Row], separator: str, enough: Calla
         table += [(number, _pick(number, row, len(header), found)) for number, row in block]
         if not table:
             raise ValueError("holds no request")
+        if late := [header[i] for i in _find_columns(header).values() if i not in found.values()]:
+            raise ValueError(f"row {table[0][0]}: lacks {late[0]}, which later rows have; give it in every row or in none")
         try:
             values = _values(table, labels, separator)
             values[:, 0] = _seconds(table, values[:, 0], labels[0], header)
@@ -247,7 +271,7 @@ def _rows(lines: Iterable[str], separator: str) -> Iterator[Row]:
 
 
 def _objects(lines: Iterable[str]) -> Iterator[Row]:
-    """Rows of a JSON Lines file, below one with the names that its first object has."""
+    """Rows of a JSON Lines file, below a header that grows as later objects bring new keys. A null is an empty cell."""
     keys: list[str] = []
     for number, line in enumerate(lines, 1):
         if not line.strip():
@@ -258,10 +282,11 @@ def _objects(lines: Iterable[str]) -> Iterator[Row]:
             raise ValueError(f"row {number}: must be one JSON object: {error}") from None
         if not isinstance(values, dict):
             raise ValueError(f"row {number}: must be one JSON object, got {line.strip()[:40]}")  # noqa: TRY004  # the file is wrong
-        if not keys:
-            keys = list(values)
+        is_first = not keys
+        keys += [key for key in values if key not in keys]
+        if is_first:
             yield 0, keys
-        yield number, [str(values.get(key, "")) for key in keys]
+        yield number, ["" if values.get(key) is None else str(values[key]) for key in keys]
 
 
 def _find_columns(header: list[str]) -> dict[str, int]:
@@ -272,6 +297,7 @@ def _find_columns(header: list[str]) -> dict[str, int]:
     return {column: index[name] for column, known in NAMES.items() for name in reversed(known) if name in index}
 
 
+@lru_cache(maxsize=1024)
 def _plain(name: str) -> str:
     """Write a name in small letters, with _ for all that stands between words."""
     return re.sub(r"\W+", "_", name.strip().lower()).strip("_")
@@ -332,9 +358,11 @@ def _seconds(table: list[Row], times: np.ndarray, label: str, header: list[str])
         times = np.array([(date - dates[0]).total_seconds() for date in dates])
     elif name == "arrival_days":
         times = np.round((times - first) * 86_400.0, 4)
+    elif name in _PER_SECOND and first < 1e9 * (1.0 if name == "arrival_ms" else _PER_SECOND[name]):
+        times = times / _PER_SECOND[name]
     elif first >= 1e9:  # Unix time in s, ms, us or ns
         times = np.round((times - first) / 1000.0 ** (int(math.log10(first)) // 3 - 3), 6)
-    elif name == "arrival_ms" or (name == "timestamp" and "hash_ids" in others and is_whole):
+    elif name == "timestamp" and "hash_ids" in others and is_whole:
         times = times / 1000.0
     elif _DAYS[0] <= first < _DAYS[1] and not is_whole and (name == "timestamp" or np.ptp(times) < 0.01 * (len(times) - 1)):
         raise ValueError(

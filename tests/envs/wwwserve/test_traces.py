@@ -83,6 +83,9 @@ FORMS: dict[str, str | bytes] = {
         [{"start_time": s, "info": {"input_tokens": p, "output_tokens": o}} for s, p, o in SENT], indent=2
     ),
     "Mooncake": MOONCAKE,
+    "Vidur": SAMPLE.replace(HEAD, "arrived_at,num_prefill_tokens,num_decode_tokens\n"),
+    "BLIS": times("0", "80000", "1234500000").replace("timestamp", "arrival_time_us"),
+    "LLMServingSim": "\n".join(json.dumps({"input_toks": p, "output_toks": o, "arrival_time_ns": s * 1e9}) for s, p, o in READ),
     "JSON Lines in seconds": MOONCAKE.replace(" 80,", " 0.08,").replace("1234500", "1234.5"),
 }
 
@@ -104,6 +107,22 @@ def test_a_trace_is_read_once_as_far_as_it_is_played_and_a_late_one_from_its_sta
     assert rows[:, 0].tolist() == list(arrivals) and traces.played_rows(file, 1, 20.0)[0] is rows
     write(tmp_path, SAMPLE)
     assert traces.played_rows(file, 1, 20.0)[0].tolist() == READ[:2]
+
+
+def sessions(folder: Path, rows: list[dict[str, object]]) -> list[list[float]]:
+    lines = [json.dumps({"arrival_s": i, "input_length": 1280, "output_length": 5} | row) for i, row in enumerate(rows)]
+    return traces.played_rows(str(write(folder, "\n".join(lines))), 1, 20.0, 1e6)[0][:, 3:].tolist()
+
+
+@pytest.mark.parametrize("block", [16, 64])
+def test_the_size_of_a_hash_block_follows_from_the_prompts(tmp_path: Path, block: int) -> None:
+    shares = [[k if k * block < shared else 1000 * shared + k for k in range(1280 // block)] for shared in (1280, 192, 640)]
+    assert sessions(tmp_path, [{"hash_ids": ids} for ids in shares]) == [[1, 0], [2, 0], [1, 640]]
+
+
+def test_a_null_is_no_session_and_a_key_counts_from_the_row_that_has_it(tmp_path: Path) -> None:
+    rows = [{}, *({"session_id": name} for name in (None, None, "a", "a"))]
+    assert [number for number, _ in sessions(tmp_path, rows)] == [1, 2, 3, 4, 4]
 
 
 def test_whole_seconds_of_burstgpt_are_seconds(tmp_path: Path) -> None:
@@ -163,7 +182,7 @@ def test_a_parquet_file_is_read_or_says_what_it_needs(tmp_path: Path) -> None:
         (json.dumps(VLLM).replace("374", "-1"), "request 2: prompt_tokens must be a number >= 1, got -1"),
         (MOONCAKE + "[]", r"row 4: must be one JSON object, got \[\]"),
         (f"[{MOONCAKE}]", "row 1: must be one JSON object"),
-        (MOONCAKE.replace("4077", "null"), "row 2: input_length must be a number >= 1, got 'None'"),
+        (MOONCAKE.replace("4077", "null"), "row 2: input_length must be a number >= 1, got ''"),
         ("PK\3\4", "is a workbook or a zip archive; save its table as CSV"),
         ("\x1f\x8b", "cannot be read"),
     ],
