@@ -1,6 +1,6 @@
-"""The public names and signatures of release 0.2.0 still exist, as griffe compares them.
+"""The public names and signatures of releases 0.2.0 and 0.3.0 still exist, as griffe compares them.
 
-`python -m tests.test_api CHECKOUT` writes the snapshot from the checkout of a release: its sources without function bodies.
+`python -m tests.test_api CHECKOUT COMMIT` writes the snapshot from the checkout of a release: its sources without function bodies.
 """
 
 import ast
@@ -11,12 +11,13 @@ import sys
 from pathlib import Path
 
 import griffe
+import pytest
 
 from live_bridge.former_names import FORMER as FORMER_OF_NODES
 from wwwserve.former_names import FORMER
 
 ROOT = Path(__file__).parents[1]
-SNAPSHOT = ROOT / "tests" / "released" / "48e6f95" / "api.json.xz"
+RELEASED = ROOT / "tests" / "released"
 PACKAGES = ("wwwserve", "live_bridge")
 VALUES = {griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE, griffe.BreakageKind.PARAMETER_CHANGED_DEFAULT}
 Sources = dict[str, str]
@@ -64,8 +65,9 @@ def is_still_assigned(member: griffe.Object, new: Sources, folder: Path) -> bool
     return any(re.search(rf"self\.{member.name}(: .+)? = ", text) for text in classes)
 
 
-def test_nothing_of_the_release_is_removed_or_called_differently(tmp_path: Path) -> None:
-    released = json.loads(lzma.decompress(SNAPSHOT.read_bytes()))
+@pytest.mark.parametrize("commit", ["48e6f95", "6e62315"])
+def test_nothing_of_the_release_is_removed_or_called_differently(tmp_path: Path, commit: str) -> None:
+    released = json.loads(lzma.decompress((RELEASED / commit / "api.json.xz").read_bytes()))
     released["wwwserve/envs/batch.py"] += "\ndef canary(): pass"  # shows that the comparison finds a break
     changes = breaks(released, sources(ROOT), tmp_path)
     assert [change.partition(":")[0] for change in changes] == ["wwwserve.envs.batch.canary"], "\n".join(changes)
@@ -73,4 +75,4 @@ def test_nothing_of_the_release_is_removed_or_called_differently(tmp_path: Path)
 
 if __name__ == "__main__":
     outlines = {name: ast.unparse(Outline().visit(ast.parse(text))) for name, text in sources(Path(sys.argv[1])).items()}
-    SNAPSHOT.write_bytes(lzma.compress(json.dumps(outlines).encode()))
+    (RELEASED / sys.argv[2] / "api.json.xz").write_bytes(lzma.compress(json.dumps(outlines).encode()))

@@ -1,4 +1,4 @@
-"""What users have from releases 0.1.0 and 0.2.0 keeps opening: a test for each row of tests/released/README.md."""
+"""What users have from releases 0.1.0 to 0.3.0 keeps opening: a test for each row of tests/released/README.md."""
 
 import json
 import shutil
@@ -11,10 +11,12 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from urllib.request import urlopen
 
+import numpy as np
 import pytest
 
 from tests.serve import serve
 from wwwserve.agents.evaluation import evaluate
+from wwwserve.agents.policies.policy import load
 from wwwserve.agents.training.loop import read_checkpoint
 from wwwserve.agents.training.run import RunConfig, resumed, train
 from wwwserve.conf.compose import configure
@@ -110,3 +112,29 @@ def test_a_run_of_0_2_0_continues_and_its_policy_plays(second: None) -> None:
     steps: list[int] = []
     train(configure(RunConfig, resumed(["resume=run", "agents.steps=9000"])), watch=lambda _, step: steps.append(step))
     assert read_checkpoint(Path("run")).steps < steps[0] and steps[-1] >= 9000
+
+
+@pytest.fixture
+def third(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Unpack the data of 0.3.0 into the working directory."""
+    monkeypatch.chdir(tmp_path)
+    with tarfile.open(ROOT / "tests" / "released" / "6e62315" / "data.tar.gz") as archive:
+        archive.extractall(filter="data")
+
+
+@pytest.mark.parametrize(("folder", "logits"), [("run/kept", 7.944), ("remembers", 1.889), ("ppo_general", 149.380)])
+def test_a_policy_of_0_3_0_computes_the_same_logits(third: None, folder: str, logits: float) -> None:
+    policy = load(str(Path(folder).resolve()), seed=None).policy
+    rows = np.random.default_rng(0).random((3, 4, 73), np.float32)
+    policy.reset(20)
+    for observation in rows[:2]:
+        policy.act(observation, np.ones((4, 15), np.int8))
+    assert np.abs(policy.logits(rows[2])).sum() == pytest.approx(logits, abs=2e-3)
+
+
+def test_the_ledger_and_the_event_logs_of_0_3_0_open(third: None) -> None:
+    audit = live_bridge("ledger", "audit", "founder/ledger.sqlite")
+    assert all(fact in audit for fact in ("31 entries", "2040.000000 credits", "18c72ea3"))
+    for folder, events in ("founder", 91), ("member", 76):
+        replayed = live_bridge("replay", f"{folder}/event_log.jsonl")
+        assert f"{events} events" in replayed and "the same commands" in replayed
