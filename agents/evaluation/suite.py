@@ -233,7 +233,7 @@ def input_digests(simulation: episodes.Simulation) -> list[str]:
             files.append(Path(str(sys.modules[name.partition(":")[0]].__file__)))
         elif (folder := folder_of(name)) and folder.resolve().parent != ROOT / FOLDER:
             files.append(folder / POLICY_FILE)
-    digests = [digest(asdict(simulation.profiles[name]), ()) for name in sorted(env.profile_names) if name.endswith(YAML)]
+    digests = [digest(asdict(simulation.profiles[name]), ()) for name in sorted(env.profile_names) if name.lower().endswith(YAML)]
     for file in filter(Path.is_file, files):
         with file.open("rb") as content:
             digests.append(hashlib.file_digest(content, "sha256").hexdigest())

@@ -52,5 +52,5 @@ def terms(name: str = "wwwserve") -> MarketConfig:
 def profiles(wanted: set[str] | None = None) -> dict[str, EngineProfile]:
     """Read serving profiles: all of conf/serving, or those of `wanted` that exist there or are files."""
     known = names("serving")
-    chosen = known if wanted is None else [name for name in sorted(wanted) if name in known or name.endswith(YAML)]
+    chosen = known if wanted is None else [name for name in sorted(wanted) if name in known or name.lower().endswith(YAML)]
     return {name: validate(EngineProfile, *load("serving", name)) for name in chosen}

@@ -1,6 +1,7 @@
 """Command lines of programs, and settings that are composed without Hydra, which a node's installation has not."""
 
 import argparse
+import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
@@ -33,6 +34,23 @@ def _groups(defaults: list[Any]) -> dict[str, str]:
     return {group: name for entry in defaults if isinstance(entry, dict) for group, name in entry.items()}
 
 
+class _Parser(argparse.ArgumentParser):
+    """Also takes settings as --KEY=VALUE, which sweep agents write."""
+
+    def parse_args(self, args: Any = None, namespace: Any = None) -> Any:
+        return super().parse_args(self._without_hyphens(args), namespace)
+
+    def parse_intermixed_args(self, args: Any = None, namespace: Any = None) -> Any:
+        return super().parse_intermixed_args(self._without_hyphens(args), namespace)
+
+    def _without_hyphens(self, args: Sequence[str] | None) -> list[str]:
+        def is_setting(arg: str) -> bool:
+            key, equals, _ = arg.partition("=")
+            return bool(equals) and not any(option.startswith(key) for option in self._option_string_actions)
+
+        return [arg.removeprefix("--") if is_setting(arg) else arg for arg in (sys.argv[1:] if args is None else args)]
+
+
 def parser(command: str, about: str, examples: Mapping[str, str], config: str = "config") -> argparse.ArgumentParser:
     """Make the parser of a program: its --help shows examples, the groups with their files, and conf/CONFIG.yaml itself."""
     width = max(map(len, examples)) + 2
@@ -42,9 +60,7 @@ def parser(command: str, about: str, examples: Mapping[str, str], config: str = 
             lines += ["", f"{group}=..."]
             lines += [f"  {name:<20} {_first_comment(FOLDER / group / f'{name}.yaml')}" for name in names(group)]
     lines += ["", f"conf/{config}.yaml:", (FOLDER / f"{config}.yaml").read_text(encoding="utf-8")]
-    made = argparse.ArgumentParser(
-        prog=command, description=about, epilog="\n".join(lines), formatter_class=argparse.RawDescriptionHelpFormatter
-    )
+    made = _Parser(prog=command, description=about, epilog="\n".join(lines), formatter_class=argparse.RawDescriptionHelpFormatter)
     made.add_argument("overrides", nargs="*", metavar="GROUP=OPTION | GROUP=FILE.yaml | KEY=VALUE")
     return made
 

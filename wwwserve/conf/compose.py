@@ -70,7 +70,7 @@ def checked(kind: type[T], values: DictConfig, hydra_config: Any, config: str = 
         raise ConfigError(f"command line: {' '.join(str(error).split())}") from None
     layers = Layers(plain, f"conf/{config}.yaml")
     for group, choice in hydra_config.runtime.choices.items():
-        layers.note_source(group, choice if str(choice).endswith(YAML) else f"conf/{group}/{choice}.yaml", f"{group}.")
+        layers.note_source(group, choice if str(choice).lower().endswith(YAML) else f"conf/{group}/{choice}.yaml", f"{group}.")
     for override in hydra_config.overrides.task:
         if override.startswith("++"):
             layers.note_source(override[2:].partition("=")[0], COMMAND_LINE)
@@ -79,7 +79,7 @@ def checked(kind: type[T], values: DictConfig, hydra_config: Any, config: str = 
 
 def _store_file(group: str, path: str) -> None:
     """Let Hydra find a file outside conf/ under its path, if GROUP=PATH.yaml names one."""
-    if not path.endswith(YAML) or not (FOLDER / group).is_dir():
+    if not path.lower().endswith(YAML) or not (FOLDER / group).is_dir():
         return
     if (FOLDER / group / path).is_file() and not Path(path).is_absolute():
         raise ConfigError(f"command line: {group}={path} names a file of conf/{group}, too; rename yours, or give its whole path")

@@ -23,7 +23,7 @@ def load(group: str, name: str) -> tuple[dict[str, Any], str]:
 
     errors   ConfigError
     """
-    if name.endswith(YAML):
+    if name.lower().endswith(YAML):
         return _with_parents(group, Path(name)), name
     if name not in names(group):
         raise ConfigError(f"conf/{group}: has no {name}.yaml; {suggest(name, names(group))}")
@@ -44,7 +44,7 @@ def _with_parents(group: str, path: Path) -> dict[str, Any]:
         if parent == "_self_":
             values = merge(values, _find_traces(own, path.parent))
             continue
-        file = path.parent / parent if parent.endswith(YAML) else FOLDER / group / f"{parent}.yaml"
+        file = path.parent / parent if parent.lower().endswith(YAML) else FOLDER / group / f"{parent}.yaml"
         if not file.is_file():
             raise ConfigError(f"{path}: defaults names {parent}, which does not exist; {suggest(parent, names(group))}")
         values = merge(values, _with_parents(group, file))

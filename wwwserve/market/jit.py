@@ -77,10 +77,28 @@ def compiled(rule: F) -> F:
     if PIPELINE[0] <= numba.version_info.short <= PIPELINE[1]:
         from wwwserve.market.numba_pipeline import entry_point
 
-        return entry_point(rule, RULES, OPTIONS)
+        return _repairing(entry_point(rule, RULES, OPTIONS))
     # what numba offers everybody: the same results, after five times as long
     _callable.extend(numba.extending.register_jitable(**OPTIONS)(other) for other in RULES[len(_callable) :])
-    return numba.njit(cache=True, **OPTIONS)(rule)
+    return _repairing(numba.njit(cache=True, **OPTIONS)(rule))
+
+
+def _repairing(dispatcher: Any) -> Any:
+    """Let a compiled rule replace cache files that cannot be read, as after a full disk or a crash."""
+    cache = getattr(dispatcher, "_cache", None)
+    if cache is None:  # NUMBA_DISABLE_JIT
+        return dispatcher
+    load = cache.load_overload
+
+    def load_or_discard(*args: Any) -> Any:
+        try:
+            return load(*args)
+        except Exception:  # noqa: BLE001 - unpickling damaged bytes can raise anything
+            cache.flush()
+            return None
+
+    cache.load_overload = load_or_discard
+    return dispatcher
 
 
 def is_cached(rule: Callable[..., Any]) -> bool:
