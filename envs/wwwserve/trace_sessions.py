@@ -50,7 +50,7 @@ def _block_tokens(path: str, turns: list[Turn]) -> int:
     """Find the block size with which the most prompts have their number of hashes; a partial last block may have one."""
     counts = [(prompt, hashes) for _, cells, prompt in turns if (hashes := len(_hashes(cells)))]
     misfits = {size: sum(abs(hashes * size - prompt) >= size for prompt, hashes in counts) for size in _BLOCK_SIZES}
-    size = min(misfits, key=misfits.__getitem__)
+    size: int = min(misfits, key=misfits.__getitem__)
     if misfits[size]:
         _LOG.warning("%s: hash_ids are read as blocks of %d tokens, which %d prompts do not fit", path, size, misfits[size])
     return size
