@@ -90,6 +90,8 @@ class Provider(Participation):
     surveyed_step_s: float  # time per token then
     misses_per_stall: float  # expected among the running requests, per s that the engine pauses
     misses_per_slowdown: float  # likewise, per s that each token takes longer
+    tier_answers: Annotated[list[int], TIERS]  # answers in the mean below
+    tier_answer_tokens: Annotated[list[float], TIERS]  # mean length of recent answers to own requests
 
 
 PROVIDER = dtype_of(Provider)
@@ -111,6 +113,8 @@ def reset_provider(node, slo_s):
         node.tier_running[tier] = 0
         node.tier_arrivals[tier] = 0
         node.tier_rate[tier] = 0.0
+        node.tier_answers[tier] = 0
+        node.tier_answer_tokens[tier] = 0.0
         node.tier_output[tier] = INITIAL_OUTPUT_TOKENS
         node.market_demand[tier] = 0.0
         node.free_places[tier] = 0.0
