@@ -1,6 +1,7 @@
 """The command `live_bridge`. The code of a subcommand is imported only when it runs."""
 
 import argparse
+import errno
 import importlib
 import sys
 from collections.abc import Sequence
@@ -130,6 +131,12 @@ def _run(words: list[str]) -> int:
         return int(module.run(args))
     except user_errors() as error:
         sys.stderr.write(f"live_bridge {words[0]}: {without_invites(str(error))}\n")
+        return 2
+    except OSError as error:
+        if error.errno not in {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}:
+            raise
+        place = error.filename or "a file"
+        sys.stderr.write(f"live_bridge {words[0]}: {place} cannot be written: {error.strerror}; make room on its disk\n")
         return 2
 
 

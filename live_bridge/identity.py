@@ -57,7 +57,7 @@ def verify(public: bytes, domain: str, payload: bytes, signature: bytes) -> bool
 def load(path: Path) -> Identity:
     """Read a key file, or create it with mode 0600.
 
-    errors   IdentityError when other users can read the file, or it holds no key
+    errors   IdentityError when other users can read the file, it holds no key, or it cannot be written
     """
     path.parent.mkdir(parents=True, exist_ok=True)
     try:
@@ -65,10 +65,14 @@ def load(path: Path) -> Identity:
     except FileExistsError:
         return _read(path)
     seed = os.urandom(KEY_BYTES)
-    with os.fdopen(handle, "w", encoding="ascii") as file:
-        file.write(seed.hex() + "\n")
-        file.flush()
-        os.fsync(file.fileno())
+    try:
+        with os.fdopen(handle, "w", encoding="ascii") as file:
+            file.write(seed.hex() + "\n")
+            file.flush()
+            os.fsync(file.fileno())
+    except OSError as error:
+        path.unlink()  # an empty file would stop the next start too
+        raise IdentityError(f"{path}: cannot be written: {error.strerror}; make room on its disk") from None
     return Identity(seed)
 
 

@@ -394,6 +394,8 @@ class Node:
         self.history.event("shutting down: new requests are rejected, running ones finish")
         LOG.info("leaving", extra={"jobs": len(self.runner.jobs), "shutdown_grace_s": self.settings.limits.shutdown_grace_s})
         self.spawn(self.membership.announce_leave())
+        if self._network:
+            await self._network.drain(until)
         while self.runner.jobs and time.monotonic() < until:
             await asyncio.sleep(0.02)
         self.dashboard.close()

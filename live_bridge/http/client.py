@@ -288,6 +288,9 @@ class ClientConnection(asyncio.Protocol):
 
     # -- the rest
 
+    def is_idle(self) -> bool:
+        return self._reply is None
+
     def resume_reading(self) -> None:
         """Go on after the caller has read what was buffered."""
         if self._reading_paused:

@@ -188,7 +188,9 @@ class SqliteStore:
                 raise StoreError(
                     f"{path}: needs SQLite 3.37 or later, which has written it; here is {sqlite3.sqlite_version}"
                 ) from error
-            raise StoreError(f"{path}: cannot be used as a ledger: {error}; is it another kind of file, or damaged?") from error
+            raise StoreError(
+                f"{path}: cannot be used as a ledger: {error}; is its disk full, or is it another kind of file, or damaged?"
+            ) from error
 
     def _make(self, has_log: bool) -> None:
         """Create missing tables, and mark the file as in use: a copy of it alone lacks what is still in the write-ahead log.

@@ -6,7 +6,7 @@ from typing import Any
 
 from live_bridge.http.client import ClientConnection, ClientResponse, HttpClient, Route
 from live_bridge.http.types import ConnectFailed, ParsedUrl, parse_url
-from live_bridge.network.link import HTTP
+from live_bridge.network.link import HTTP, Stream
 from live_bridge.network.mesh import Mesh
 from live_bridge.peers.client import AddressPolicy, ResolvedAddress
 
@@ -34,6 +34,12 @@ class MemberClient(HttpClient):
     async def request(self, *args: Any, address: str | None = None, **kwargs: Any) -> ClientResponse:
         """Send a request to the member whose id is `address`; None = the keeper."""
         return await super().request(*args, address=address or self._mesh.roster.keeper, **kwargs)
+
+    def keep(self, line: ClientConnection) -> None:
+        if isinstance(line.transport, Stream) and line.transport.is_retired():
+            line.transport.close()
+        else:
+            super().keep(line)
 
     async def _connect(self, parsed: ParsedUrl, route: Route, url: str, connect_timeout_s: float) -> ClientConnection:
         mesh, member, connection = self._mesh, str(route[1]), ClientConnection(self, route, connect_timeout_s)

@@ -20,7 +20,7 @@ from live_bridge.network.admin import Admin
 from live_bridge.network.client import KEEPER, MemberClient
 from live_bridge.network.custody import LEDGER_KEY, Custody
 from live_bridge.network.mesh import Mesh
-from live_bridge.network.roster import Member
+from live_bridge.network.roster import Member, WriteError
 from live_bridge.peers.gossip import INFO
 from live_bridge.peers.signing import FROM
 
@@ -96,6 +96,8 @@ class Gate:
             self._mesh.amend(members=members | {member: Member.model_validate_json(request.body)})
         except ValueError:
             send_error(response, 400, "an entry has a name and an address", "malformed")
+        except WriteError:
+            send_error(response, 503, "the keeper cannot write to its data_dir; try again once it has room", "disk_full")
         else:
             response.send(200, JSON, b"{}")
 

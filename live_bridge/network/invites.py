@@ -4,6 +4,8 @@ import secrets
 import struct
 import zlib
 from base64 import urlsafe_b64decode, urlsafe_b64encode
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from hashlib import sha256
 from pathlib import Path
@@ -12,7 +14,7 @@ from typing import Self
 from pydantic import TypeAdapter
 
 from live_bridge.errors import UserError
-from live_bridge.network.roster import Roster, write_private
+from live_bridge.network.roster import Roster, WriteError, write_private
 
 PREFIX = "wws1_"
 ASK_AGAIN = "ask for a new one from `live_bridge invite`"
@@ -64,8 +66,12 @@ class Invites:
         self._record(token.secret, unix_s + valid_s, "")
         return token
 
-    def redeem(self, secret: str, node: str, unix_s: float) -> None:
-        """Use an invite up, or raise UserError."""
+    def user_of(self, secret: str) -> str:
+        return self._records.get(digest(secret), (0.0, ""))[1]
+
+    @contextmanager
+    def redeeming(self, secret: str, node: str, unix_s: float) -> Iterator[None]:
+        """Use an invite up, or raise UserError. It stays valid if it, or what the block writes, cannot be stored."""
         if digest(secret) not in self._records:
             raise UserError(f"the token is unknown to this network; {ASK_AGAIN}")
         expires_s, used_by = self._records[digest(secret)]
@@ -73,7 +79,12 @@ class Invites:
             raise UserError(f"the token has already been used, by node {used_by[:8]}; {ASK_AGAIN}")
         if unix_s >= expires_s:
             raise UserError(f"the token has expired; {ASK_AGAIN}")
-        self._record(secret, expires_s, node)
+        try:
+            self._record(secret, expires_s, node)
+            yield
+        except WriteError:
+            self._record(secret, expires_s, "")  # in memory, even if this write fails too
+            raise
 
     def _record(self, secret: str, expires_s: float, used_by: str) -> None:
         self._records[digest(secret)] = expires_s, used_by

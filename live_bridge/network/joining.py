@@ -1,6 +1,7 @@
 """Founds an invite-only network or joins one, before the node starts. A refused token creates nothing."""
 
 import os
+from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
 
@@ -15,6 +16,10 @@ from live_bridge.network.invites import ASK_AGAIN, Token, digest
 from live_bridge.network.mesh import locate
 from live_bridge.network.roster import Grant, Member, Roster, write_private
 from live_bridge.peers.client import AddressError, parse
+
+
+class _NotJoinedError(UserError):
+    """The keeper has certainly not admitted this node."""
 
 
 def entry_of(settings: NodeSettings, former: Member | None = None) -> Member:
@@ -38,12 +43,21 @@ async def enrol(settings: NodeSettings) -> None:
         return
     if known and token and token.founder != known.founder:
         raise UserError(f"join: the token is for another network than the one that {folder} belongs to; use another --data-dir")
-    seed = os.urandom(KEY_BYTES)
-    identity = load(key) if key.exists() else Identity(seed)
-    roster = await _redeem(token, identity, settings) if token else _found(identity, settings)
+    # The key is stored before the token is used: if the join breaks off, only this key may show the token again.
+    draft = key if key.exists() else folder / "joining.key"
+    created = [path for path in (draft, *draft.parents) if not path.exists()]
+    if created:
+        folder.mkdir(parents=True, exist_ok=True)
+        write_private(draft, os.urandom(KEY_BYTES).hex() + "\n")
+    try:
+        roster = await _redeem(token, load(draft), settings) if token else _found(load(draft), settings)
+    except _NotJoinedError:
+        with suppress(OSError):  # another node may use a parent folder by now
+            for path in created:
+                (path.unlink if path == draft else path.rmdir)()
+        raise
     prepare_data_dir(settings, folder)
-    if not key.exists():
-        write_private(key, seed.hex() + "\n")
+    draft.replace(key)
     roster.save(folder)
     write_private(folder / TERMS_FILE, yaml.safe_dump(roster.terms))
     write_private(folder / NETWORK_FILE, yaml.safe_dump({"network": roster.network, "time_scale": roster.time_scale}))
@@ -89,9 +103,10 @@ async def _redeem(token: Token, identity: Identity, settings: NodeSettings) -> R
         await connection.close()
         return roster.check(token.founder)
     except (handshake.RefusedError, AddressError) as error:
-        reason = str(error)
+        raise _NotJoinedError(f"join: {token.address}: {error}") from None
     except handshake.WrongKeyError as error:
-        reason = f"{error}, which issued the token; {ASK_AGAIN}"
+        raise _NotJoinedError(f"join: {token.address}: {error}, which issued the token; {ASK_AGAIN}") from None
     except handshake.FAILURES as error:
         reason = f"{str(error) or 'no answer in time'}; check that the inviting node runs and that its firewall opens this port"
-    raise UserError(f"join: {token.address}: {reason}")
+        kind = _NotJoinedError if isinstance(error, ConnectionRefusedError) else UserError
+        raise kind(f"join: {token.address}: {reason}") from None

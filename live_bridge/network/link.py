@@ -12,11 +12,14 @@ from typing import Any
 
 from websockets.asyncio.connection import Connection
 
+from live_bridge.http.client import ClientConnection
 from live_bridge.network.handshake import FAILURES
 
 HEADER = struct.Struct(">QBI")
 """Stream, kind of frame, and bytes of its payload. The caller's streams have odd numbers."""
-OPEN, DATA, CREDIT, CLOSE = range(4)
+OPEN, DATA, CREDIT, CLOSE, RETIRE = range(5)
+_NO_STREAM = 2**64 - 1
+"""The number in a RETIRE frame. Older nodes ignore frames of streams that they do not know."""
 HTTP = "http"
 """Target of a stream to the member's own server. The id of a third member asks for a tunnel to it."""
 WINDOW, TUNNEL_WINDOW = 512 << 10, 4 << 20
@@ -77,6 +80,13 @@ class Stream(asyncio.Transport):
             self._is_lost = self._is_closing = True
             asyncio.get_running_loop().call_soon(self._protocol.connection_lost, None)
 
+    def is_retired(self) -> bool:
+        return self._link.retired.is_set()
+
+    def close_if_idle(self) -> None:
+        if isinstance(self._protocol, ClientConnection) and self._protocol.is_idle():
+            self.close()
+
     def receive(self, kind: int, payload: bytes) -> None:
         if kind == DATA:
             self._received += len(payload)
@@ -127,6 +137,8 @@ class Link:
         self._roster = ""
         self._wake = asyncio.Event()
         self._is_closed = False
+        self._notice = b""  # a frame of no stream, until it is sent
+        self.retired = asyncio.Event()  # the link will end soon: it keeps no stream open for a later request
 
     def open(self, target: str, protocol: asyncio.Protocol) -> None:
         """Connect `protocol` to what the other side has for `target`, or raise ConnectionError."""
@@ -142,6 +154,18 @@ class Link:
     def announce(self, roster: str) -> None:
         self._roster = roster
         self._wake.set()
+
+    def retire(self) -> None:
+        """Set `retired` on both sides."""
+        if not self.retired.is_set():
+            self.retired.set()
+            self._notice = HEADER.pack(_NO_STREAM, RETIRE, 0)
+            self._wake.set()
+            for stream in self._streams[self.side].values():
+                stream.close_if_idle()
+
+    def has_streams(self) -> bool:
+        return any(self._streams)
 
     def schedule(self, stream: Stream) -> None:
         if self._streams[stream.number % 2].get(stream.number) is stream:
@@ -186,6 +210,8 @@ class Link:
                 if number % 2 == self.side or number in streams or len(streams) >= MAX_STREAMS:
                     raise ValueError("a stream has a wrong number, or is one too many")
                 self._add(number, accept(payload.decode()), payload.decode())
+            elif kind == RETIRE:
+                self.retire()
             elif number in streams:  # otherwise this side has closed it meanwhile
                 streams[number].receive(kind, payload)
 
@@ -195,7 +221,7 @@ class Link:
                 if self._roster:
                     roster, self._roster = self._roster, ""
                     await self.socket.send(roster)
-                message = bytearray()
+                message, self._notice = bytearray(self._notice), b""
                 while self._due and len(message) < CHUNK:
                     stream = next(iter(self._due))
                     del self._due[stream]

@@ -8,10 +8,9 @@ from contextlib import suppress
 from functools import partial
 from hashlib import sha256
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
-from websockets.asyncio.connection import Connection
-from websockets.asyncio.server import Server, serve
+from websockets.asyncio.server import Server, ServerConnection, serve
 
 from live_bridge.config import NodeSettings
 from live_bridge.errors import UserError
@@ -21,15 +20,14 @@ from live_bridge.network.handshake import FAILURES, Hello, RefusedError, Welcome
 from live_bridge.network.invites import ASK_AGAIN, Invites
 from live_bridge.network.link import HTTP, Link
 from live_bridge.network.relay import TUNNEL, Pipe, Relay
-from live_bridge.network.roster import MAX_MEMBERS, ForkError, Roster
+from live_bridge.network.roster import MAX_MEMBERS, ForkError, Roster, WriteError
+from live_bridge.network.strangers import Caller, Strangers
 from live_bridge.peers.client import AddressPolicy, parse
 
 _NETWORKS = ("0.0.0.0/0", "::/0", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7")
 """Where members may be, besides peers.allowed_networks. A host without the member's key gets only a TLS handshake."""
 _RELAYS = 2
 _LINKS_PER_MEMBER = 3
-_MAX_STRANGERS = 256
-"""Connections that have yet to identify themselves; the oldest makes room."""
 _RETRY_S = 1.0
 
 
@@ -62,7 +60,6 @@ class Mesh:
         self._relay = Relay(settings.members.relay_mbps * 1e6 / 8)
         self._links: dict[str, list[Link]] = {}
         self._dials: dict[tuple[str, bool], asyncio.Task[Link | Exception]] = {}
-        self._strangers: dict[Connection, None] = {}
         self._servers: list[Server] = []
         self._tasks: set[asyncio.Task[Any]] = set()
 
@@ -75,7 +72,8 @@ class Mesh:
 
     async def listen(self, address: str) -> None:
         """Accept tunnels on a loopback port, and direct links if this node has an address."""
-        options = handshake.OPTIONS | {"ssl": handshake.server_context(self._identity, self._data_dir), "server_header": None}
+        strangers = Strangers(handshake.server_context(self._identity, self._data_dir), self.spawn)
+        options = handshake.OPTIONS | {"create_connection": strangers.create_connection, "server_header": None}
         self._servers.append(await serve(partial(self._answer, is_direct=False), "127.0.0.1", 0, **options))
         if address:
             _, host, port = parse(f"https://{self._settings.members.listen or address}")
@@ -84,6 +82,18 @@ class Mesh:
                 self._servers.append(await serve(self._answer, host if is_exact else None, port, **options))
             except OSError as error:
                 raise UserError(f"members.address: port {port} cannot be used: {error.strerror}; choose another") from None
+
+    def stop_relaying(self) -> None:
+        """Refuse new tunnels, and ask the members to close theirs once no request is under way in them."""
+        self._relay.is_on = False
+        for links in self._links.values():
+            for link in links:
+                if link.is_direct:
+                    link.retire()
+
+    @property
+    def is_relaying(self) -> bool:
+        return self._relay.has_tunnels()
 
     async def close(self) -> None:
         for server in self._servers:
@@ -113,7 +123,12 @@ class Mesh:
         except ForkError as error:
             self._warn(str(error))
             raise
-        roster.save(self._data_dir)
+        try:
+            roster.save(self._data_dir)
+        except WriteError as error:
+            if roster.keeper == self.me:  # after a restart it would sign another roster of this version
+                raise
+            self._warn(str(error))  # a removal must take effect all the same
         self.roster, text = roster, roster.model_dump_json()
         for peer, links in self._links.items():
             for link in links:
@@ -125,25 +140,22 @@ class Mesh:
 
     # -- incoming
 
-    async def _answer(self, connection: Connection, *, is_direct: bool = True) -> None:
-        if len(self._strangers) >= _MAX_STRANGERS:
-            oldest = next(iter(self._strangers))
-            del self._strangers[oldest]
-            oldest.transport.abort()
-        self._strangers[connection] = None
+    async def _answer(self, connection: ServerConnection, *, is_direct: bool = True) -> None:
         try:
             peer, hello = await handshake.identify(connection, self.me)
             try:
                 self._admit(peer, hello)
                 welcome = Welcome(roster=self.roster)
+            except WriteError as error:
+                self._warn(f"node {peer[:8]} cannot join: {error}")
+                welcome = Welcome(refusal="the keeper cannot write to its data_dir; use the same token again once it has room")
             except (UserError, ValueError) as error:
                 welcome = Welcome(refusal=str(error))
             await connection.send(welcome.model_dump_json())
         except FAILURES:
             return
-        finally:
-            self._strangers.pop(connection, None)
         if welcome.roster and not hello.invite:
+            cast("Caller", connection).settled.set()
             await asyncio.wait([self._carry(peer, Link(connection, is_caller=False, is_direct=is_direct))])
 
     def _admit(self, peer: str, hello: Hello) -> None:
@@ -158,8 +170,9 @@ class Mesh:
                 raise UserError("this data_dir holds the key of the inviting node; give each node its own --data-dir")
             if len(members) > MAX_MEMBERS:
                 raise UserError(f"the network is full at {MAX_MEMBERS} members; `live_bridge members remove` makes room")
-            self.invites.redeem(secret, peer, time.time())
-            self.amend(members=members)
+            if peer not in self.roster.members or self.invites.user_of(secret) != peer:  # else it repeats an unfinished join
+                with self.invites.redeeming(secret, peer, time.time()):
+                    self.amend(members=members)
         if peer not in self.roster.members:
             raise UserError(f"node {peer[:8]} was removed from the network, or never joined it; join with a new invite")
 
@@ -242,19 +255,36 @@ class Mesh:
         except ConnectionError:
             for relay in sorted(self._relays_of(peer), key=lambda relay: self.link_to(relay) is None):
                 with suppress(*FAILURES):
-                    return self.link_to(peer) or await self._call_through(await self.reach(relay, is_direct=True), peer)
+                    if (link := self.link_to(peer)) and not link.retired.is_set():
+                        return link
+                    return await self._call_through(await self.reach(relay, is_direct=True), peer)
             raise
 
     async def _call_through(self, relay: Link, peer: str) -> Link:
+        if relay.retired.is_set():
+            raise ConnectionError("its relay is stopping")
         pipe = Pipe()
         relay.open(peer, pipe)
         try:
             outer, inner = socket.socketpair()  # the event loop runs TLS only over sockets
             await asyncio.get_running_loop().create_connection(lambda: pipe.other, sock=outer)
-            return await self._call(peer, sock=inner)
+            tunnel = await self._call(peer, sock=inner)
         except BaseException:
             pipe.abort()
             raise
+        mover = self.spawn(self._move_off(relay, tunnel, peer))
+        self.spawn(tunnel.socket.wait_closed()).add_done_callback(lambda _: mover.cancel())
+        return tunnel
+
+    async def _move_off(self, relay: Link, tunnel: Link, peer: str) -> None:
+        """When the relay stops, open another way to `peer` if there is one, and close the tunnel after its last request."""
+        await relay.retired.wait()
+        tunnel.retire()
+        with suppress(*FAILURES):
+            await self._call_anyhow(peer)
+        while tunnel.has_streams():
+            await asyncio.sleep(0.05)
+        await tunnel.socket.close()
 
     async def _call(self, peer: str, **where: Any) -> Link:
         connection, roster = await handshake.call(self._identity, peer, Hello(roster=self.roster), **where)

@@ -33,6 +33,7 @@ from live_bridge.scheduler.periodic import Round
 _LOG = logging.getLogger(__name__)
 _MAX_WARNINGS = 32
 """Different ones within WARN_S."""
+_REJOIN = "restart with --join and a new token from `live_bridge invite`, which keeps the account"
 
 
 class Network:
@@ -90,6 +91,12 @@ class Network:
         rounds: list[Round] = [self._mesh.keep_relays, self._stay_linked, self._register, self._greet]
         return [*rounds, self._custody.assume_role] if self._custody else rounds
 
+    async def drain(self, until_s: float) -> None:
+        """Wait until the requests that this node relays have ended, or until `until_s` on the monotonic clock."""
+        self._mesh.stop_relaying()
+        while self._mesh.is_relaying and time.monotonic() < until_s:
+            await asyncio.sleep(0.02)
+
     async def close(self) -> None:
         await self._client.close()
         await self._mesh.close()
@@ -112,10 +119,13 @@ class Network:
             except RefusedError as error:
                 return f"{who} refuses this node: {error}"
             except ConnectionError:
-                advice = "if it is lost, run `live_bridge members takeover` on the successor"
+                lost = "run `live_bridge members takeover` on the successor"
                 if not roster.successor:
-                    advice = "it has named no successor, so start it again, or restore a backup of its data_dir"
-                self._warn(f"{who} does not answer; {advice if peer == roster.keeper else 'check that it has not taken over'}")
+                    lost = "restore a backup of its data_dir, since it has named no successor"
+                advice = f"start it if it is down; if its address has changed, {_REJOIN}; if it is lost, {lost}"
+                if peer != roster.keeper:
+                    advice = "check that it has not taken over"
+                self._warn(f"{who} does not answer at {roster.members[peer].address}; {advice}")
             return ""
 
         return max(await asyncio.gather(*map(call, {roster.keeper, roster.successor} - {self._mesh.me, ""})), default="")
@@ -152,6 +162,9 @@ class Network:
             self._tell(f"{former.label(peer)} was removed")
         for peer in roster.members.keys() - former.members.keys():
             self._tell(f"{roster.label(peer)} has joined")
+        me = self._mesh.me
+        if roster.keeper == me and roster.members[me].address != former.members[me].address and len(roster.members) > 1:
+            self._warn(f"the keeper's address is now {roster.members[me].address}; members that stay without a link must {_REJOIN}")
         if roster.successor not in {former.successor, ""}:
             self._tell(f"{roster.label(roster.successor)} is the successor")
         if roster.keeper != former.keeper:

@@ -92,14 +92,17 @@ class Relay:
     """Grants each member one tunnel to each other member, and `bytes_s` for all that it sends; 0 = no tunnels."""
 
     def __init__(self, bytes_s: float) -> None:
-        self._is_on = bytes_s > 0.0
+        self.is_on = bytes_s > 0.0
         self._quotas: defaultdict[str, Quota] = defaultdict(lambda: Quota(bytes_s))
         self._tunnels: dict[tuple[str, str], Pipe] = {}
+
+    def has_tunnels(self) -> bool:
+        return not all(pipe.is_closed for pipe in self._tunnels.values())
 
     def connect(self, caller: str, target: str, link: Link | None) -> Pipe:
         """Return the caller's end of a tunnel over the link to `target`; a refusal is an end that closes at once."""
         pipe = Pipe()
-        if self._is_on and link and link.is_direct and caller != target and self._quotas[caller].spend(0) < 1.0:
+        if self.is_on and link and link.is_direct and caller != target and self._quotas[caller].spend(0) < 1.0:
             self._quotas[caller].spend(CHUNK)  # for the handshake that it costs the target
             if former := self._tunnels.get((caller, target)):
                 former.abort()

@@ -21,6 +21,10 @@ class ForkError(ValueError):
     """Two rosters of one network disagree on who has succeeded whom."""
 
 
+class WriteError(UserError, OSError):
+    """A file in the data folder cannot be written."""
+
+
 class Member(BaseModel, frozen=True):
     name: Annotated[str, Field(pattern=r"^\P{Cc}*$", max_length=64)]
     address: Annotated[str, Field(pattern=r"^[a-z0-9.:\[\]-]*$", max_length=192)]  # HOST:PORT; empty = reached through a relay
@@ -121,10 +125,13 @@ class Roster(BaseModel, frozen=True):
 
 
 def write_private(path: Path, text: str) -> None:
-    """Replace a file atomically and durably; only its owner can read it."""
+    """Replace a file atomically and durably; only its owner can read it. Raises WriteError."""
     part = path.with_name(f"{path.name}.next")
-    with os.fdopen(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w", encoding="utf-8") as file:
-        file.write(text)
-        file.flush()
-        os.fsync(file.fileno())
-    part.replace(path)
+    try:
+        with os.fdopen(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w", encoding="utf-8") as file:
+            file.write(text)
+            file.flush()
+            os.fsync(file.fileno())
+        part.replace(path)
+    except OSError as error:
+        raise WriteError(f"{path}: cannot be written: {error.strerror}; make room on its disk, or check its permissions") from None

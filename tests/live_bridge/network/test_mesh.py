@@ -1,9 +1,10 @@
 """Invites, links and relays on real sockets, without nodes."""
 
 import asyncio
+import errno
 import os
 import time
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
 from dataclasses import replace
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
@@ -16,15 +17,17 @@ from live_bridge.config import node_settings
 from live_bridge.errors import UserError
 from live_bridge.http.server import HttpServer
 from live_bridge.http.types import Request
-from live_bridge.identity import Identity, load
-from live_bridge.network import handshake, link, relay
+from live_bridge.identity import Identity, IdentityError, load
+from live_bridge.network import handshake, link, relay, strangers
 from live_bridge.network.client import KEEPER, MemberClient
 from live_bridge.network.custody import LEDGER_KEY
 from live_bridge.network.gate import ENTRY, Gate, MemberConnection
 from live_bridge.network.joining import enrol
 from live_bridge.network.mesh import Mesh, locate
+from live_bridge.network.roster import Member
 from live_bridge.observability.json_logs import redact
 from live_bridge.tools.local_cluster import reserve_ports
+from tests.live_bridge.http.raw_sockets import until
 from wwwserve.conf import ConfigError
 
 EVE = Identity(b"e" * 32)
@@ -94,6 +97,69 @@ async def test_a_bad_token_is_refused_in_one_line_and_creates_nothing(tmp_path: 
         assert good.secret not in (tmp_path / "keeper" / "invites").read_text()
 
 
+@pytest.mark.parametrize("file", ["keeper/invites", "keeper/members", "ann/joining.key", "ann/members"])
+async def test_a_join_that_cannot_be_stored_says_so_and_can_be_repeated(tmp_path: Path, file: str) -> None:
+    async with Members(tmp_path) as members:
+        keeper = await members.add("keeper")
+        token, obstacle = members.invite().encode(), tmp_path / f"{file}.next"
+        obstacle.mkdir(parents=True)
+        with pytest.raises(UserError, match="cannot (write|be written)"):
+            await members.add("ann", token)
+        obstacle.rmdir()
+        ann = await members.add("ann", token)
+        assert keeper.roster.members.keys() == {keeper.me, ann.me}
+        keeper.amend(members={keeper.me: keeper.roster.members[keeper.me]})
+        (tmp_path / "ann" / "invited").unlink()
+        with pytest.raises(UserError, match="already been used"):  # a removed member cannot repeat its join
+            await members.add("ann", token)
+
+
+async def test_a_member_that_cannot_store_a_removal_obeys_it(tmp_path: Path) -> None:
+    async with Members(tmp_path) as members:
+        keeper, bob, ann = [await members.add(name) for name in ("keeper", "bob", "ann")]
+        (tmp_path / "ann" / "members.next").mkdir()
+        keeper.amend(members={key: entry for key, entry in keeper.roster.members.items() if key != bob.me})
+        await until(lambda: bob.me not in ann.roster.members)
+
+
+async def test_a_new_invite_leads_a_member_to_a_keeper_that_has_moved(tmp_path: Path) -> None:
+    async with Members(tmp_path) as members:
+        keeper, ann = await members.add("keeper"), await members.add("ann")
+        await keeper.close()
+        members.keeper, address = None, f"127.0.0.1:{reserve_ports(1)[0]}"
+        keeper = await members.add("keeper")
+        await keeper.listen(address)
+        keeper.amend(members=keeper.roster.members | {keeper.me: Member(name="", address=address)})
+        again = await members.add("ann")
+        assert again.me == ann.me and again.link_to(keeper.me)
+
+
+async def test_a_host_with_many_idle_connections_displaces_only_its_own(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(strangers, "MAX_STRANGERS", 3)
+    monkeypatch.setattr(strangers, "TIMEOUT_S", 600.0)
+    async with Members(tmp_path) as members:
+        keeper, ann = await members.add("keeper"), await members.add("ann")
+        where, readers = await locate(members.invite().address, ["127.0.0.0/8"]), []
+        for host in ("127.0.0.1", *["127.0.0.2"] * 5):
+            reader, writer = await asyncio.open_connection(**where, local_addr=(host, 0))
+            members.callback(writer.close)
+            readers.append(reader)
+        await until(readers[3].at_eof)
+        assert [reader.at_eof() for reader in readers] == [False, True, True, True, False, False]
+        await members.add("bob")
+        assert await send(ann.link_to(keeper.me), b"a").read(1) == b"a"
+
+
+def test_a_full_disk_at_the_start_is_one_line_and_leaves_no_empty_key(tmp_path: Path, monkeypatch, capsys) -> None:
+    fail = Mock(side_effect=OSError(errno.ENOSPC, "No space left on device"))
+    monkeypatch.setattr("live_bridge.serve.run", fail)
+    assert cli.main(["serve"]) == 2 and "No space left" in capsys.readouterr().err
+    monkeypatch.setattr(os, "fsync", fail)
+    with pytest.raises(IdentityError, match="No space left"):
+        load(tmp_path / "node.key")
+    assert not (tmp_path / "node.key").exists()
+
+
 def test_a_token_in_the_wrong_place_is_not_printed(capsys) -> None:
     assert cli.main(["serve", "wws1_secret"]) == cli.main(["serve", "join=wws1_secret"]) == 2
     assert "secret" not in capsys.readouterr().err + redact("join wws1_secret")
@@ -152,6 +218,45 @@ async def test_a_dead_relay_is_replaced_by_one_that_is_willing(tmp_path: Path, m
         await members.add("second", is_public=True)
         await ann.keep_relays()
         assert await send(await bob.reach(ann.me), b"a").read(1) == b"a"
+
+
+@pytest.mark.parametrize("has_spare", [False, True])
+async def test_a_stopping_relay_waits_for_requests_under_way_but_not_for_idle_connections(
+    tmp_path: Path, has_spare: bool, monkeypatch
+) -> None:
+    monkeypatch.setattr("live_bridge.http.client.KEPT_S", 600.0)
+    release = asyncio.Event()
+
+    async def answer(request: Request, response) -> None:
+        response.start(200, [])
+        if request.path == "/slow":
+            await release.wait()
+        await response.write(b"whole")
+        response.end()
+
+    async def ask(at: int, path: str):
+        return await clients[at].request("GET", KEEPER + path, address=(bob, ann)[at].me)
+
+    async with Members(tmp_path) as members:
+        keeper, ann, bob = [await members.add(name) for name in ("keeper", "ann", "bob")]
+        server = members.enter_context(closing(HttpServer(answer)))
+        await server.listen("127.0.0.1", 0)
+        ann.serve_http = bob.serve_http = lambda member: MemberConnection(server, member)
+        clients = [await members.enter_async_context(MemberClient(mesh)) for mesh in (ann, bob)]
+        await bob.reach(ann.me)
+        slow = await ask(0, "/slow")  # from the side that has not opened the tunnel
+        assert [await (await ask(at, "/")).body(9) for at in (0, 1)] == [b"whole"] * 2
+        if has_spare:
+            spare = await members.add("spare", is_public=True)
+            await until(lambda: spare.me in ann.roster.members and spare.me in bob.roster.members)
+            await ann.keep_relays()
+        keeper.stop_relaying()
+        await until(lambda: ann.link_to(bob.me).retired.is_set() != has_spare and (not has_spare or spare.is_relaying))
+        assert await (await ask(1, "/")).body(9) == b"whole" and keeper.is_relaying
+        release.set()
+        assert await slow.body(9) == b"whole"
+        await until(lambda: not keeper.is_relaying)
+        assert not has_spare or await (await ask(0, "/")).body(9) == b"whole"
 
 
 async def test_a_relay_keeps_one_tunnel_per_pair_and_stops_reading_beyond_the_quota() -> None:

@@ -14,7 +14,7 @@ from live_bridge.ledger.audit import audit_url
 from live_bridge.network.cli import command
 from live_bridge.tools.local_cluster import node, reserve_ports
 from tests.live_bridge.forked_nodes import ForkedCluster
-from tests.live_bridge.real_nodes import ALWAYS, NEVER, PATIENCE_S, Engine, RunningNodes, market_file
+from tests.live_bridge.real_nodes import ALWAYS, NEVER, PATIENCE_S, Engine, RunningNodes, market_file, stream, whole
 
 FOUNDER, HEIR, ANN, BOB = range(4)
 
@@ -74,8 +74,18 @@ async def test_invited_nodes_trade_through_a_relay_and_outlive_their_founder(tmp
             assert [await asyncio.to_thread(main, [*pay, nodes.urls[at]]) for at in (ANN, FOUNDER)] == [0, 2]
             assert "is another member" in capsys.readouterr().err
 
-        for at in (FOUNDER, HEIR):
-            await nodes.tell(at, signal.SIGKILL)
+        if market == "pool":  # relays that are told to stop finish the streams that they carry
+            engines[BOB].script = stream(hold=(release := asyncio.Event()), after=1)
+            answer = asyncio.create_task(nodes.ask(ANN, model="bob", stream=True))
+            await engines[BOB].until(lambda: engines[BOB].running == 1)
+            stops = [asyncio.create_task(nodes.tell(at, signal.SIGTERM)) for at in (FOUNDER, HEIR)]
+            assert (await asyncio.wait(stops, timeout=2.0))[1]
+            release.set()
+            assert (await answer)[1].endswith(b"[DONE]\n\n") and await asyncio.gather(*stops) == [0, 0]
+            engines[BOB].script = whole()
+        else:
+            for at in (FOUNDER, HEIR):
+                await nodes.tell(at, signal.SIGKILL)
         await nodes.revive(HEIR)
         await command(folders[HEIR], "takeover", False)
         await nodes.until(trades)
