@@ -3,11 +3,12 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help train evaluate suite results up test test-e2e test-slow test-live test-adapters test-newest gpu-proof vllm llama clients adapters compile lint format docs site lock clean
+.PHONY: help train evaluate suite results up test test-e2e test-slow test-live test-adapters test-newest gpu-proof vllm llama clients coding-agents adapters compile lint format docs site lock clean
 
 VENV ?= .venv
 VLLM_VENV ?= .venv-vllm
 CLIENTS_VENV ?= .venv-clients
+CODING_AGENTS := @openai/codex@0.177.3 @anthropic-ai/claude-code@2.1.358
 RAY_VENV ?= .venv-ray
 TORCHRL_VENV ?= .venv-torchrl
 ENV := wwwserve
@@ -65,7 +66,7 @@ test-e2e: compile clients ## the page in a browser, other people's clients, the 
 test-slow: $(VENV)/.dev ## the tests that take more than 20 s; ARGS go to pytest
 	$(RUN) -m pytest -m slow $(ARGS)
 
-test-live: $(VENV)/.dev clients ## the tests that need real engines; without `make vllm llama` they skip and say why; ARGS go to pytest
+test-live: $(VENV)/.dev clients $(if $(shell command -v npm),coding-agents) ## real engines and coding agents; without `make vllm llama` they skip and say why; ARGS go to pytest
 	$(RUN) -m pytest tests/live_bridge/vllm -m live $(ARGS)
 
 test-adapters: $(VENV)/.dev ## Ray, RLlib, TorchRL and BenchMARL, each in its environment; without `make adapters` they skip and say why
@@ -89,6 +90,8 @@ llama: ## llama.cpp's server for tests, by micromamba, unless it is installed
 	command -v llama-server .venv-llama/bin/llama-server || micromamba create -qy -p "$(CURDIR)/.venv-llama" -c conda-forge 'llama.cpp=*=cpu*'
 
 clients: $(CLIENTS_VENV)/.clients ## programs that chat with a node in tests, in an environment of their own, as users install them
+
+coding-agents: .venv-coding-agents/.installed ## Codex and Claude Code for tests, by npm
 
 compile: $(VENV)/.dev ## compile the market's rules now: otherwise each process that needs them first would, at the same time
 	$(RUN) -c "from wwwserve.envs.env import parallel_env; e = parallel_env(); e.reset(0); e.step({a: e.action_space(a).sample() for a in e.agents})"
@@ -136,6 +139,10 @@ $(VLLM_VENV)/.vllm: constraints/vllm.txt | $(VENV)/.dev
 $(CLIENTS_VENV)/.clients: Makefile | $(VENV)/.dev
 	$(make_venv)
 	$(VENV)/bin/uv pip install --python $(@D)/bin/python --compile-bytecode $(WHEELS) anthropic gguf langchain-openai llm openai-agents
+	@touch $@
+
+.venv-coding-agents/.installed: Makefile
+	npm install --prefix $(@D) --ignore-scripts --no-package-lock --no-audit --no-fund --save-exact $(CODING_AGENTS)
 	@touch $@
 
 $(RAY_VENV)/.adapter: PINS := constraints/ray.txt
