@@ -1,4 +1,4 @@
-"""The public names and signatures of releases 0.2.0 and 0.3.0 still exist, as griffe compares them.
+"""The public names and signatures of releases 0.1.0 to 0.3.0 still exist, as griffe compares them.
 
 `python -m tests.test_api CHECKOUT COMMIT` writes the snapshot from the checkout of a release: its sources without function bodies.
 """
@@ -20,6 +20,19 @@ ROOT = Path(__file__).parents[1]
 RELEASED = ROOT / "tests" / "released"
 PACKAGES = ("wwwserve", "live_bridge")
 VALUES = {griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE, griffe.BreakageKind.PARAMETER_CHANGED_DEFAULT}
+KNOWN_OF_0_1_0 = {
+    # griffe cannot see that these work: they are callable as before, or the former constructor's owner assigns them
+    "wwwserve.agents.evaluation.results.table",
+    "live_bridge.config.Objectives",
+    "live_bridge.tools.local_cluster.free_ports",
+    *(f"live_bridge.peers.gossip.Membership.{name}" for name in ("met", "wallet", "address", "name", "models")),
+    *(f"live_bridge.scheduler.runner.SchedulerRunner.{name}" for name in ("trade", "duel_coordinator", "membership")),
+    # later releases broke these
+    "wwwserve.market.tables.TableType",  # in numba_types
+    "wwwserve.market.tables.WorldType",
+    "live_bridge.peers.delegation_server.DelegationServer.draining",  # in NodeStatus
+    "live_bridge.api.request.InFlightRequest.__init__",  # has another 13th positional argument
+}
 Sources = dict[str, str]
 
 
@@ -41,6 +54,17 @@ def sources(root: Path) -> Sources:
     return {file.relative_to(root).as_posix(): file.read_text("utf-8") for file in files}
 
 
+def sources_of_0_1_0(root: Path) -> Sources:
+    """Give the modules the names that they have today."""
+    files, modules = sources(root), dict(map(str.split, (RELEASED / "modules.txt").read_text("utf-8").splitlines()))
+    for former, today in modules.items():
+        path = root / former.replace(".", "/")
+        suffix = "/__init__.py" if path.is_dir() and not path.with_suffix(".py").exists() else ".py"
+        text = Path(f"{path}{suffix}").read_text("utf-8")
+        files[today.replace(".", "/") + suffix] = re.sub(r"(?m)(?<=^from )\S+", lambda name: modules.get(name[0], name[0]), text)
+    return {f"{folder}/__init__.py": "" for folder in {name.rpartition("/")[0] for name in files} | {*PACKAGES}} | files
+
+
 def breaks(old: Sources, new: Sources, folder: Path) -> list[str]:
     versions = []
     for side, files in (("old", old), ("new", new)):
@@ -52,27 +76,38 @@ def breaks(old: Sources, new: Sources, folder: Path) -> list[str]:
     changes = [change for pair in zip(*versions, strict=True) for change in griffe.find_breaking_changes(*pair)]
     changes = [change for change in changes if change.kind not in VALUES and not is_still_assigned(change.obj, new, folder)]
     restored = {f"{module}.{name}" for module, names in (FORMER | FORMER_OF_NODES).items() for name in names}
-    changes = [change for change in changes if change.obj.path not in restored]
+    changes = [change for change in changes if change.obj.path not in restored and not is_renamed_or_private(change)]
     return [f"{change.obj.path}: {change.kind.value}: {change.old_value}" for change in changes]
 
 
+def is_renamed_or_private(change: griffe.Breakage) -> bool:
+    """`former_arguments` keeps a parameter's former name, and a field with an underscore is not promised."""
+    if change.kind not in {griffe.BreakageKind.PARAMETER_REMOVED, griffe.BreakageKind.PARAMETER_ADDED_REQUIRED}:
+        return False
+    name, decorators = (change.old_value or change.new_value).name, "\n".join(str(one.value) for one in change.obj.decorators)
+    is_private = change.kind is griffe.BreakageKind.PARAMETER_REMOVED and name.startswith("_")
+    return is_private or re.search(rf"former_arguments\(.*\b{name}\b", decorators) is not None
+
+
 def is_still_assigned(member: griffe.Object, new: Sources, folder: Path) -> bool:
-    """griffe sees the attributes that __init__ assigns, and not those of the methods that it calls."""
+    """griffe sees the attributes that __init__ assigns one by one, and not those in tuples or in the methods that it calls."""
     if member.is_alias or not member.is_attribute:
         return False
     module = ast.parse(new.get("/".join(member.filepath.relative_to(folder).parts[1:]), ""))
-    classes = [ast.unparse(node) for node in module.body if getattr(node, "name", None) == member.parent.name]
-    return any(re.search(rf"self\.{member.name}(: .+)? = ", text) for text in classes)
+    nodes = [part for node in module.body if getattr(node, "name", None) == member.parent.name for part in ast.walk(node)]
+    return f"self.{member.name}" in {ast.unparse(node) for node in nodes if isinstance(getattr(node, "ctx", None), ast.Store)}
 
 
-@pytest.mark.parametrize("commit", ["48e6f95", "6e62315"])
+@pytest.mark.parametrize("commit", ["2a9b608", "48e6f95", "6e62315"])
 def test_nothing_of_the_release_is_removed_or_called_differently(tmp_path: Path, commit: str) -> None:
     released = json.loads(lzma.decompress((RELEASED / commit / "api.json.xz").read_bytes()))
     released["wwwserve/envs/batch.py"] += "\ndef canary(): pass"  # shows that the comparison finds a break
     changes = breaks(released, sources(ROOT), tmp_path)
-    assert [change.partition(":")[0] for change in changes] == ["wwwserve.envs.batch.canary"], "\n".join(changes)
+    expected = {"wwwserve.envs.batch.canary", *(KNOWN_OF_0_1_0 if commit == "2a9b608" else ())}
+    assert {change.partition(":")[0] for change in changes} == expected, "\n".join(changes)
 
 
 if __name__ == "__main__":
-    outlines = {name: ast.unparse(Outline().visit(ast.parse(text))) for name, text in sources(Path(sys.argv[1])).items()}
+    texts = (sources_of_0_1_0 if sys.argv[2] == "2a9b608" else sources)(Path(sys.argv[1]))
+    outlines = {name: ast.unparse(Outline().visit(ast.parse(text))) for name, text in sorted(texts.items())}
     (RELEASED / sys.argv[2] / "api.json.xz").write_bytes(lzma.compress(json.dumps(outlines).encode()))

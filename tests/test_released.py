@@ -1,6 +1,7 @@
 """What users have from releases 0.1.0 to 0.3.0 keeps opening: a test for each row of tests/released/README.md."""
 
 import json
+import re
 import shutil
 import socket
 import subprocess
@@ -9,9 +10,10 @@ import tarfile
 import time
 from contextlib import AbstractContextManager
 from pathlib import Path
-from urllib.request import urlopen
+from urllib.request import Request, urlopen
 
 import numpy as np
+import pettingzoo
 import pytest
 
 from tests.serve import serve
@@ -42,6 +44,10 @@ def live_bridge(*words: str) -> str:
 def node(*words: str) -> AbstractContextManager[str]:
     """Run a node with the released settings; gives its URL when it is ready."""
     return serve(sys.executable, "-m", "live_bridge", "serve", "--config", "node.yaml", "--data-dir", "node", *words)
+
+
+def fake_node(*words: str) -> AbstractContextManager[str]:
+    return serve(sys.executable, "-m", "live_bridge", "serve", "--engine=fake", *words)
 
 
 def test_a_node_starts_on_its_data_and_keeps_every_credit(released: Path) -> None:
@@ -100,7 +106,7 @@ def test_the_event_log_of_0_2_0_replays(second: None) -> None:
 def test_a_node_starts_on_the_ledger_and_the_policy_of_0_2_0(second: None, folder: str) -> None:
     audit = live_bridge("ledger", "audit", f"{folder}/ledger.sqlite")
     assert all(fact in audit for fact in ("46 entries", "2040.000000 credits", "5971a49f"))
-    with serve(sys.executable, "-m", "live_bridge", "serve", "--engine=fake", f"--data-dir={folder}", "--policy=run/kept") as url:
+    with fake_node(f"--data-dir={folder}", "--policy=run/kept") as url:
         while not (status := json.load(urlopen(f"{url}/status")))["actions"]:
             time.sleep(0.05)
     assert "paper" not in status["actions"]
@@ -122,9 +128,14 @@ def third(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         archive.extractall(filter="data")
 
 
-@pytest.mark.parametrize(("folder", "logits"), [("run/kept", 7.944), ("remembers", 1.889), ("ppo_general", 149.380)])
-def test_a_policy_of_0_3_0_computes_the_same_logits(third: None, folder: str, logits: float) -> None:
-    policy = load(str(Path(folder).resolve()), seed=None).policy
+@pytest.mark.parametrize(
+    ("folder", "logits", "quote_weights"),
+    [("run/kept", 7.944, 2.6607), ("remembers", 1.889, 1.6520), ("ppo_general", 149.380, 6.7262)],
+)
+def test_a_policy_of_0_3_0_has_the_same_logits_and_quotes(third: None, folder: str, logits: float, quote_weights: float) -> None:
+    loaded = load(str(Path(folder).resolve()), seed=None)
+    assert sum(loaded.quote.weights) == pytest.approx(quote_weights, abs=1e-4)
+    policy = loaded.policy
     rows = np.random.default_rng(0).random((3, 4, 73), np.float32)
     policy.reset(20)
     for observation in rows[:2]:
@@ -135,6 +146,74 @@ def test_a_policy_of_0_3_0_computes_the_same_logits(third: None, folder: str, lo
 def test_the_ledger_and_the_event_logs_of_0_3_0_open(third: None) -> None:
     audit = live_bridge("ledger", "audit", "founder/ledger.sqlite")
     assert all(fact in audit for fact in ("31 entries", "2040.000000 credits", "18c72ea3"))
-    for folder, events in ("founder", 91), ("member", 76):
-        replayed = live_bridge("replay", f"{folder}/event_log.jsonl")
-        assert f"{events} events" in replayed and "the same commands" in replayed
+    accounts = [line.split() for line in live_bridge("ledger", "accounts", "founder/ledger.sqlite").splitlines()[1:]]
+    assert {
+        name[:8]: (round(float(free) + float(unbonding), 6), float(staked), float(escrow))
+        for name, free, staked, unbonding, escrow in accounts
+    } == {
+        "9662f0ec": (973.912, 42.088, 0),
+        "0bf3394c": (1005.504, 18.496, 0),
+    }
+    for folder, events, queries in ("founder", 91, 3), ("member", 76, 2):
+        replayed = live_bridge("replay", f"{folder}/event_log.jsonl", "--policy", str(Path("ppo_general").resolve()))
+        assert f"{events} events, the same commands, {queries} policy queries" in replayed
+
+
+def test_market_v1_plays_the_episodes_of_0_3_0() -> None:
+    env = pettingzoo.make("parallel", "wwwserve/market-v1")
+    # steps, return, attained, missed; None continues with the second episode of seed 1
+    for seed, expected in (0, [240, 3131.8, 4491, 863]), (1, [240, 1495.0, 3640, 1399]), (None, [240, 52.3, 4766, 3509]):
+        random, totals = np.random.default_rng(0), np.zeros(4)
+        env.reset(seed=seed)
+        while env.agents:
+            _, rewards, _, _, infos = env.step({agent: random.integers(0, 5, 3) for agent in env.agents})
+            totals += [1, sum(rewards.values()), *(sum(info[key] for info in infos.values()) for key in ("attained", "missed"))]
+        assert totals.round(1).tolist() == expected
+
+
+@pytest.mark.e2e
+def test_a_run_of_0_3_0_continues(third: None) -> None:
+    steps: list[int] = []
+    train(configure(RunConfig, resumed(["resume=run", "agents.steps=9000"])), watch=lambda _, step: steps.append(step))
+    assert steps[0] > 6144 and steps[-1] == 9216
+
+
+@pytest.mark.e2e
+def test_the_policies_of_0_3_0_play(third: None) -> None:
+    assert evaluate.main(["env=tiny", "policies=[run/kept,./remembers,./ppo_general]", "seeds=2"]) == 0
+
+
+@pytest.mark.e2e
+@pytest.mark.parametrize("policy", ["run/kept", "./remembers"])
+def test_a_policy_of_0_3_0_serves_a_node(third: None, policy: str) -> None:
+    with fake_node(f"--policy={policy}") as url:
+        while not (status := json.load(urlopen(f"{url}/status")))["actions"]:
+            time.sleep(0.05)
+    assert "paper" not in status["actions"]
+
+
+@pytest.mark.e2e
+def test_the_founder_and_the_member_of_0_3_0_restart_and_trade(third: None) -> None:
+    address = "127.0.0.1:22111"  # in the signed list of members; the member starts only when the founder has this port
+    body = json.dumps({"messages": [{"role": "user", "content": "Hello"}], "max_tokens": 4}).encode()
+    with (
+        fake_node(
+            "--data-dir=founder",
+            "--profile=l4_qwen3_4b",
+            "--policy=constant:4-4-4",
+            f"--public={address}",
+            f"members.listen={address}",
+        ) as url,
+        fake_node("--data-dir=member", "--profile=a100_qwen3_32b", "--policy=constant:4-0-4"),
+    ):
+        deadline = time.monotonic() + 30.0
+        while True:
+            with urlopen(Request(f"{url}/v1/chat/completions", body, {"content-type": "application/json"})) as reply:
+                reply.read()
+            if reply.headers["x-served-by"].startswith("0bf3394c"):
+                break
+            assert time.monotonic() < deadline, "the member serves no request of the founder"
+        members = live_bridge("members", "--data-dir=founder")
+    assert re.search(r"founder .*keeper", members) and re.search(r"member .*member", members), members
+    audit = live_bridge("ledger", "audit", "founder/ledger.sqlite")
+    assert int(audit.split()[1]) > 31 and "2 accounts, 2040.000000 credits" in audit
