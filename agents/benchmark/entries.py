@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 _UNUSED: dict[str, tuple[object, ...]] = {
     **dict.fromkeys(("quote_peers", "latency_cost", "understatement", "sessions"), (0, None)),
-    **dict.fromkeys(("latency", "ttft_s", "tpot_s", "imitation"), (None,)),
+    **dict.fromkeys(("latency", "ttft_s", "tpot_s", "imitation", "trace_format"), (None,)),
     "quote_timeout_s": (0.25,),
     "engine_model": (1,),
     "weight": (1,),

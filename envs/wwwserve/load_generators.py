@@ -9,6 +9,8 @@ import numpy as np
 START = ("start_time", "request_start_time", "metadata.request_start_ns")
 PROMPT = ("prompt_tokens", "metrics.input_sequence_length.value", "info.input_tokens", "info.request_metrics.text.input_tokens")
 OUTPUT = ("output_tokens", "metrics.output_sequence_length.value", "info.output_tokens", "info.response_metrics.output_tokens")
+_VLLM = ("start_times", "input_lens", "output_lens")
+_FIELDS = [(*paths, name) for paths, name in zip((START, PROMPT, OUTPUT), _VLLM, strict=True)]
 MARKS = re.compile(r'"(total_input_tokens|input_lens|request_start_ns|benchmarks|start_time)"\s*:')
 """Keys that occur in such results."""
 
@@ -17,15 +19,25 @@ def read(documents: Iterable[Any]) -> tuple[np.ndarray, int]:
     """Return the answered requests as a trace that starts at 0, and the number of failed ones; ValueError."""
     rows, failed = [], 0
     for number, record in enumerate((record for document in documents for record in _records(document)), 1):
-        if _lookup(record, "error") or not _field(number, record, OUTPUT, 0):
+        if _lookup(record, "error") or not _field(number, record, _FIELDS[2], 0):
             failed += 1
         else:
-            rows.append([_field(number, record, START, 0), _field(number, record, PROMPT, 1), _field(number, record, OUTPUT, 1)])
+            rows.append([_field(number, record, paths, least) for paths, least in zip(_FIELDS, (0, 1, 1), strict=True)])
     if not rows:
         raise ValueError(f"holds no answered request, and {failed} failed ones; run the load generator again")
     trace = np.array(sorted(rows, key=lambda row: row[0]))
     trace[:, 0] = np.round(trace[:, 0] - trace[0, 0], 6)
     return trace, failed
+
+
+def keys(documents: Iterable[Any]) -> list[str]:
+    """Name the keys from which `read` takes start, prompt and output."""
+    records = [record for document in documents for record in _records(document)]
+    return [next(path for record in records for path in paths if _lookup(record, path) is not None) for paths in _FIELDS]
+
+
+def time_unit(key: str) -> str:
+    return "ns" if key.endswith("_ns") else "s"
 
 
 def _records(document: Any) -> Iterator[Any]:
@@ -37,11 +49,10 @@ def _records(document: Any) -> Iterator[Any]:
             for status in ("errored", "incomplete"):
                 yield from ({"error": status} for _ in _lookup(benchmark, f"requests.{status}") or ())
     elif _lookup(document, "total_input_tokens") is not None or _lookup(document, "input_lens"):  # vLLM
-        names = ("start_times", "input_lens", "output_lens")
-        columns = [document.get(name) for name in names]
+        columns = [document.get(name) for name in _VLLM]
         if not all(isinstance(column, list) and len(column) == len(columns[0]) for column in columns):
-            raise ValueError(f"needs {', '.join(names)} of every request; run `vllm bench serve --save-result --save-detailed`")
-        yield from ({START[0]: start, PROMPT[0]: prompt, OUTPUT[0]: output} for start, prompt, output in zip(*columns, strict=True))
+            raise ValueError(f"needs {', '.join(_VLLM)} of every request; run `vllm bench serve --save-result --save-detailed`")
+        yield from (dict(zip(_VLLM, row, strict=True)) for row in zip(*columns, strict=True))
     else:  # a line of AIPerf
         yield document
 
@@ -57,5 +68,5 @@ def _field(number: int, record: Any, paths: tuple[str, ...], least: int) -> floa
         if (value := _lookup(record, path)) is not None:
             if not isinstance(value, int | float) or not least <= value < 1e20:
                 raise ValueError(f"request {number}: {path} must be a number >= {least}, got {value!r}; correct or remove it")
-            return value / (1e9 if path.endswith("_ns") else 1.0)
+            return value / (1e9 if time_unit(path) == "ns" else 1.0)
     raise ValueError(f"request {number}: needs one of {', '.join(paths)}; docs/traces.md lists the files that are read")

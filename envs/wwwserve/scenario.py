@@ -99,10 +99,12 @@ class Demand:
     burst: Burst | None = None
     trace: str | None = None  # file of arrival_s, prompt_tokens, output_tokens (docs/traces.md); instead of schedule and lengths
     sessions: bool = False  # read conversations from the trace
+    trace_format: traces.TraceFormat | None = None  # its columns, time unit and hash block size; null = inferred
 
     def __post_init__(self) -> None:
         if self.trace is not None:
             return
+        require(self.trace_format is None, "trace_format needs a trace, got none; set trace, or remove trace_format")
         require(not self.sessions, "sessions needs a trace, got none; generated conversations are set in workloads.NAME.sessions")
         times = [until for until, _, _ in self.schedule]
         require(0 < len(times) <= SEGMENTS, f"schedule must have 1 to {SEGMENTS} pieces where there is no trace, got {len(times)}")
@@ -305,7 +307,8 @@ def check(scenario: Scenario, profiles: Mapping[str, EngineProfile]) -> None:
         dealt = None
         if group.demand.trace is not None:
             try:
-                dealt = traces.played_rows(group.demand.trace, group.count, until_s, max_context if group.demand.sessions else None)
+                limit = max_context if group.demand.sessions else None
+                dealt = traces.played_rows(group.demand.trace, group.count, until_s, limit, group.demand.trace_format)
             except ValueError as error:
                 raise ValueError(f"providers.{i}.demand.trace cannot be used: {error}") from None
         for name in group.workloads:

@@ -194,7 +194,8 @@ def _trace_rows(scenario: Scenario, group: Group) -> list[np.ndarray]:
     trace = group.demand.trace
     if trace is None:
         return [np.zeros((0, 3))] * group.count
-    return traces.played_rows(trace, group.count, scenario.arrivals_until_s, math.inf if group.demand.sessions else None)
+    limit = math.inf if group.demand.sessions else None
+    return traces.played_rows(trace, group.count, scenario.arrivals_until_s, limit, group.demand.trace_format)
 
 
 def _turns(scenario: Scenario, group: Group) -> float:

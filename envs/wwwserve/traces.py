@@ -13,15 +13,17 @@ import sys
 import zlib
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import lru_cache
 from importlib import import_module, resources
 from pathlib import Path
-from typing import Any, TextIO
+from typing import Annotated, Any, Literal, NamedTuple, TextIO
 
 import numpy as np
 
 from wwwserve.envs import load_generators, trace_sessions
+from wwwserve.market.market_config import Range
 
 COLUMNS = ("arrival_s", "prompt_tokens", "output_tokens")
 PROVIDER = "provider"
@@ -36,6 +38,7 @@ NAMES = {
         "request_tokens",
         "num_prefill_tokens",
         "input_toks",
+        "context_tokens",
     ),
     "output_tokens": (
         "output_tokens",
@@ -45,6 +48,7 @@ NAMES = {
         "response_tokens",
         "num_decode_tokens",
         "output_toks",
+        "generated_tokens",
     ),
     PROVIDER: (PROVIDER,),
 }
@@ -56,13 +60,39 @@ Row = tuple[int, list[str]]
 """Number of a row in its file, and its cells."""
 _BLOCK = 16_384
 """Rows that are always read; then the number doubles until they cover an episode."""
-_PER_SECOND = {"arrival_ms": 1e3, "arrival_time_us": 1e6, "arrival_time_ns": 1e9}
+_PER_SECOND = {"s": 1.0, "ms": 1e3, "us": 1e6, "ns": 1e9}
+_UNITS = {"arrival_ms": "ms", "arrival_time_us": "us", "arrival_time_ns": "ns", "arrival_days": "days"}
 """Columns whose names state their unit."""
 _DAYS = 36_526, 73_051
 """The years 2000 to 2099 as day numbers of a spreadsheet."""
 _LOG = logging.getLogger(__name__)
 # columns and numbers are the same in all 8-bit encodings of spreadsheets
 codecs.register_error("wwwserve.latin-1", lambda error: (error.object[error.start : error.end].decode("latin-1"), error.end))  # type: ignore[attr-defined]
+
+
+@dataclass(frozen=True)
+class TraceFormat:
+    """How to read a trace; what is null is inferred from the file."""
+
+    arrival_column: str | None = None
+    prompt_column: str | None = None
+    output_column: str | None = None
+    provider_column: str | None = None
+    session_column: str | None = None
+    time_unit: Literal["s", "ms", "us", "ns", "days"] | None = None  # of numbers in the arrival column
+    block_tokens: Annotated[int, Range(1, 1_000_000, "tokens")] | None = None  # that one of hash_ids stands for
+
+    @property
+    def columns(self) -> dict[str, str]:
+        """The names that are given, by the keys of NAMES."""
+        given = self.arrival_column, self.prompt_column, self.output_column, self.provider_column
+        return {column: name for column, name in zip(NAMES, given, strict=True) if name}
+
+
+class _Trace(NamedTuple):
+    values: np.ndarray  # COLUMNS, then PROVIDER if the file has it
+    labels: list[str]  # what the file calls them
+    time_unit: str  # and how it is known
 
 
 class _AmbiguousError(ValueError):
@@ -82,65 +112,83 @@ def deal(path: str | Path, count: int) -> list[np.ndarray]:
     returns   as `load`, for each provider
     errors    as `load`; ValueError when the column names others than these providers
     """
-    return _deal(path, count, *_read(path))
+    return _deal(path, count, _read(path, TraceFormat()).values)
 
 
-def played_rows(path: str, count: int, until_s: float, max_context: float | None = None) -> list[np.ndarray]:
-    """Deal the requests of an episode as `deal` does; a file is read once, and only as far as needed.
+def played_rows(
+    path: str, count: int, until_s: float, max_context: float | None = None, form: TraceFormat | None = None
+) -> list[np.ndarray]:
+    """Deal the requests of an episode as `deal` does; a file is read once, only as far as needed, and summarised on stderr.
 
     max_context   tokens that a turn may have. If given, sessions are dealt whole, and rows end with session and shared tokens
     """
     status = Path(path).stat() if Path(path).is_file() else None
-    return _read_played(path, count, until_s, max_context, status and (status.st_ino, status.st_ctime_ns, status.st_size))
+    version = status and (status.st_ino, status.st_ctime_ns, status.st_size)
+    dealt, (tokens, row) = _read_played(path, count, until_s, form or TraceFormat(), max_context is not None, version)
+    if max_context is not None and tokens > max_context:
+        rule = f"must fit the smallest KV cache, {max_context:.0f} tokens, got {tokens:.0f}"
+        raise ValueError(f"{path}: row {row}: prompt and answer {rule}; choose larger profiles, or leave the row out")
+    return dealt
 
 
 @lru_cache(maxsize=64)
-def _read_played(path: str, count: int, until_s: float, max_context: float | None, _version: object) -> list[np.ndarray]:
+def _read_played(
+    path: str, count: int, until_s: float, form: TraceFormat, has_sessions: bool, _version: object
+) -> tuple[list[np.ndarray], tuple[float, int]]:
+    """Return the rows of each provider, and the tokens and the row of the longest turn of a session."""
+
     def covers(values: np.ndarray) -> bool:
         everyone = values.shape[1] == len(COLUMNS) or len(np.unique(values[:, -1])) >= count
         return everyone and bool(values[-1, 0] - values[0, 0] >= until_s)
 
-    rows, whose = _read(path, covers)
-    if (first_s := rows[0, 0]) >= until_s:
+    values, labels, time_unit = _read(path, form, covers)
+    if (first_s := values[0, 0]) >= until_s:
         _LOG.warning(
             "%s: starts at %.12g s, after arrivals_until_s = %g; playing it from its first request", path, first_s, until_s
         )
-        rows[:, 0] -= first_s
-    if max_context is not None:
-        rows = _with_sessions(path, rows, until_s, max_context)
-        if whose is None:
-            return [rows[(rows[:, 3] % count == k) & (rows[:, 0] < until_s)] for k in range(count)]
+        values[:, 0] -= first_s
+    played = values[:, 0] < until_s
+    links, sessions, longest = np.zeros((len(values), 0)), "not read (sessions: false)", (0.0, 0)
+    if has_sessions:
+        turns = _turns(path, form, values[:, 1])
+        links, sessions = trace_sessions.link(path, turns, form.session_column and _plain(form.session_column), form.block_tokens)
+        longest = max(zip(values[played, 1:3].sum(axis=1), (row for row, _, _ in turns), strict=False), default=longest)
+    if path not in names():
+        sys.stderr.write(
+            f"{path}: read {len(values)} requests, {values[0, 0]:.6g} to {values[-1, 0]:.6g} s; {played.sum()} are played\n"
+            f"  columns: {', '.join(f'{name} from {label}' for name, label in zip(NAMES, labels, strict=False))}\n"
+            f"  time unit: {time_unit}\n  sessions: {sessions}\n"
+        )
+    if has_sessions and len(labels) == len(COLUMNS):
+        return [np.hstack([values, links])[(links[:, 0] % count == k) & played] for k in range(count)], longest
+    dealt = _deal(path, count, values, links)
     # each provider keeps a row, even a late one: without rows it would skip random draws, and its episodes would change
-    return [mine[: max(1, int(np.searchsorted(mine[:, 0], until_s)))].copy() for mine in _deal(path, count, rows, whose)]
+    return [mine[: max(1, int(np.searchsorted(mine[:, 0], until_s)))].copy() for mine in dealt], longest
 
 
-def _with_sessions(path: str, rows: np.ndarray, until_s: float, max_context: float) -> np.ndarray:
-    def turns() -> Iterator[trace_sessions.Turn]:
-        for (arrival_s, prompt, output), (number, cells) in zip(rows, table, strict=False):
-            if arrival_s < until_s and prompt + output > max_context:
-                rule = f"must fit the smallest KV cache, {max_context:.0f} tokens, got {prompt + output:.0f}"
-                raise ValueError(f"row {number}: prompt and answer {rule}; choose larger profiles, or leave the row out")
-            yield number, dict(zip(map(_plain, header), map(str.strip, cells), strict=False)), int(prompt)
-
+def _turns(path: str, form: TraceFormat, prompts: np.ndarray) -> list[trace_sessions.Turn]:
     with ExitStack() as files:
         text = _open(path, files)
         try:
-            header, table, _ = _table(text, _is_json(text))
+            header, table, _ = _table(text, _is_json(text), form)
         except ValueError:  # `_read` has accepted the file
             raise ValueError(f"{path}: sessions are not read from a load generator's results; set sessions: false") from None
-        try:
-            return np.hstack([rows, trace_sessions.link(path, list(turns()))])
-        except ValueError as error:
-            raise ValueError(f"{path}: {error}") from None
+        return [
+            (number, dict(zip(map(_plain, header), map(str.strip, cells), strict=False)), int(prompt))
+            for prompt, (number, cells) in zip(prompts, table, strict=False)
+        ]
 
 
 def _is_json(text: TextIO) -> bool:
     return re.match(r"(.*\n)?\s*\{|\s*\[", text.read(1 << 16)) is not None
 
 
-def _deal(path: str | Path, count: int, rows: np.ndarray, whose: np.ndarray | None) -> list[np.ndarray]:
-    if whose is None:
+def _deal(path: str | Path, count: int, values: np.ndarray, *more: np.ndarray) -> list[np.ndarray]:
+    """Distribute the COLUMNS of `values`, followed by `more` columns."""
+    rows = np.hstack([values[:, :3], *more])
+    if values.shape[1] == len(COLUMNS):
         return [rows[k::count] for k in range(count)]
+    whose = values[:, 3].astype(int)
     if set(whose.tolist()) != set(range(count)):
         raise ValueError(f"{path}: column {PROVIDER} must name each of 0 to {count - 1}, got {sorted(set(whose.tolist()))}")
     return [rows[whose == k] for k in range(count)]
@@ -153,39 +201,41 @@ def load(path: str | Path) -> np.ndarray:
     returns   (requests, 3) float64: arrival (s, not falling), prompt tokens, output tokens (>= 1)
     errors    ValueError naming file, row, column, rule and value
     """
-    return _read(path)[0]
+    return _read(path, TraceFormat()).values[:, :3]
 
 
-def _read(path: str | Path, enough: Callable[[np.ndarray], bool] | None = None) -> tuple[np.ndarray, np.ndarray | None]:
-    """Read a trace as `load` does, or until the rows are `enough`, and the provider of each request if the file has that column."""
+def _read(path: str | Path, form: TraceFormat, enough: Callable[[np.ndarray], bool] | None = None) -> _Trace:
+    """Read a trace as `load` does, or until the rows are `enough`."""
     source = f"envs/wwwserve/traces/{path}.csv" if str(path) in names() else str(path)
     try:
         with ExitStack() as files:
             text = _open(path, files)
             is_json = _is_json(text)
             try:
-                table = _table(text, is_json)
-            except ValueError:
+                table = _table(text, is_json, form)
+            except ValueError as error:
                 if not is_json or not any(map(load_generators.MARKS.search, _lines(text))):
                     raise
-                values, failed = load_generators.read(_documents(text))
-                if failed:
-                    _LOG.warning("%s: %d of %d requests have no answer and are left out", source, failed, failed + len(values))
+                if form != TraceFormat():
+                    raise ValueError(f"{error}. For a load generator's results, remove trace_format") from None
             else:
-                values = _parse(*table, enough)
-                if enough and str(path) not in names():
-                    columns = ", ".join(f"{name} from {table[0][i].strip()}" for name, i in _find_columns(table[0]).items())
-                    span = f"{values[0, 0]:.6g} to {values[-1, 0]:.6g} s"
-                    sys.stderr.write(f"{source}: read {len(values)} requests, {span}; {columns}\n")
+                return _parse(*table, form, enough)
+            documents = list(_documents(text))
+            values, failed = load_generators.read(documents)
+            if failed:
+                _LOG.warning("%s: %d of %d requests have no answer and are left out", source, failed, failed + len(values))
+            labels = load_generators.keys(documents)
+            return _Trace(values, labels, f"{load_generators.time_unit(labels[0])} (inferred from the load generator's keys)")
     except (OSError, EOFError, zlib.error) as error:
         raise ValueError(f"{source}: cannot be read: {error}") from None
     except (ValueError, csv.Error) as error:
         raise ValueError(f"{source}: {error}") from None
-    return values[:, :3], values[:, 3].astype(int) if values.shape[1] > 3 else None
 
 
-def _parse(header: list[str], rows: Iterator[Row], separator: str, enough: Callable[[np.ndarray], bool] | None) -> np.ndarray:
-    found = _find_columns(header)
+def _parse(
+    header: list[str], rows: Iterator[Row], separator: str, form: TraceFormat, enough: Callable[[np.ndarray], bool] | None
+) -> _Trace:
+    found = _find_columns(header, form)
     labels = [header[i].strip() for i in found.values()]
     table: list[Row] = []
     while True:
@@ -194,17 +244,17 @@ def _parse(header: list[str], rows: Iterator[Row], separator: str, enough: Calla
         table += [(number, _pick(number, row, len(header), found)) for number, row in block]
         if not table:
             raise ValueError("holds no request")
-        if late := [header[i] for i in _find_columns(header).values() if i not in found.values()]:
+        if late := [header[i] for i in _find_columns(header, form).values() if i not in found.values()]:
             raise ValueError(f"row {table[0][0]}: lacks {late[0]}, which later rows have; give it in every row or in none")
         try:
             values = _values(table, labels, separator)
-            values[:, 0] = _seconds(table, values[:, 0], labels[0], header)
+            values[:, 0], time_unit = _seconds(table, values[:, 0], labels[0], header, form.time_unit)
         except _AmbiguousError:
             if len(table) != wanted:
                 raise
         else:
             if enough is None or len(table) != wanted or enough(values):
-                return values
+                return _Trace(values, labels, time_unit)
 
 
 def _open(path: str | Path, files: ExitStack) -> TextIO:
@@ -248,18 +298,19 @@ def _documents(text: TextIO) -> Iterator[Any]:
         yield document
 
 
-def _table(text: TextIO, is_json: bool) -> tuple[list[str], Iterator[Row], str]:
+def _table(text: TextIO, is_json: bool, form: TraceFormat) -> tuple[list[str], Iterator[Row], str]:
     """Find the row that names the columns, below a title if there is one; returns it, the rows below, and the separator."""
-    forms = [(",", _objects(_lines(text)))] if is_json else [(separator, _rows(_lines(text), separator)) for separator in ",;\t"]
+    tables = [(",", _objects(_lines(text)))] if is_json else [(separator, _rows(_lines(text), separator)) for separator in ",;\t"]
+    needed = dict(zip(COLUMNS, COLUMNS, strict=True)) | form.columns
     best: dict[str, int] = {}
-    for separator, rows in forms:
+    for separator, rows in tables:
         for _, header in itertools.islice(rows, 100):
-            found = _find_columns(header)
-            if found.keys() >= set(COLUMNS):
+            found = _find_columns(header, form)
+            if found.keys() >= needed.keys():
                 return header, rows, separator
             best = max(best, found, key=len)
-    missing = ", ".join(name for name in COLUMNS if name not in best)
-    raise ValueError(f"needs the columns {', '.join(COLUMNS)}; {missing} missing")
+    missing = ", ".join(name for column, name in needed.items() if column not in best)
+    raise ValueError(f"needs the columns {', '.join(needed.values())}; {missing} missing; name the file's columns in trace_format")
 
 
 def _rows(lines: Iterable[str], separator: str) -> Iterator[Row]:
@@ -279,7 +330,7 @@ def _objects(lines: Iterable[str]) -> Iterator[Row]:
         try:
             values = json.loads(line)
         except json.JSONDecodeError as error:
-            raise ValueError(f"row {number}: must be one JSON object: {error}") from None
+            raise ValueError(f"row {number}: must be one JSON object: {error}; write one request on each line") from None
         if not isinstance(values, dict):
             raise ValueError(f"row {number}: must be one JSON object, got {line.strip()[:40]}")  # noqa: TRY004  # the file is wrong
         is_first = not keys
@@ -289,12 +340,14 @@ def _objects(lines: Iterable[str]) -> Iterator[Row]:
         yield number, ["" if values.get(key) is None else str(values[key]) for key in keys]
 
 
-def _find_columns(header: list[str]) -> dict[str, int]:
-    """Find COLUMNS and PROVIDER in a row; where all have their own names, capitals and public traces don't matter."""
-    if not set(COLUMNS) <= set(header):
-        header = [_plain(name) for name in header]
+def _find_columns(header: list[str], form: TraceFormat) -> dict[str, int]:
+    """Find COLUMNS and PROVIDER in a row; where all have their exact names, capitals and public traces don't matter."""
+    given = form.columns
+    if not {*COLUMNS, *given.values()} <= set(header):
+        header, given = [_plain(name) for name in header], {column: _plain(name) for column, name in given.items()}
     index = {name: i for i, name in enumerate(header)}
-    return {column: index[name] for column, known in NAMES.items() for name in reversed(known) if name in index}
+    aliases = NAMES | {column: (name,) for column, name in given.items()}
+    return {column: index[name] for column, known in aliases.items() for name in reversed(known) if name in index}
 
 
 @lru_cache(maxsize=1024)
@@ -349,34 +402,50 @@ def _number(cell: str, mark: str) -> float:
     return math.nan
 
 
-def _seconds(table: list[Row], times: np.ndarray, label: str, header: list[str]) -> np.ndarray:
-    """Return arrivals in seconds: dates and Unix times from the first on, others as they are."""
-    first, name, others = float(times[0]), _plain(label), {_plain(other) for other in header}
-    is_whole = not (times % 1.0).any()
+def _seconds(table: list[Row], times: np.ndarray, label: str, header: list[str], unit: str | None) -> tuple[np.ndarray, str]:
+    """Return arrivals in seconds, and how they were read. Dates, days and Unix times count from the first request."""
     if DATE.match(table[0][1][0]):
         dates = [_date(number, label, row[0]) for number, row in table]
-        times = np.array([(date - dates[0]).total_seconds() for date in dates])
-    elif name == "arrival_days":
-        times = np.round((times - first) * 86_400.0, 4)
-    elif name in _PER_SECOND and first < 1e9 * (1.0 if name == "arrival_ms" else _PER_SECOND[name]):
-        times = times / _PER_SECOND[name]
-    elif first >= 1e9:  # Unix time in s, ms, us or ns
-        times = np.round((times - first) / 1000.0 ** (int(math.log10(first)) // 3 - 3), 6)
-    elif name == "timestamp" and "hash_ids" in others and is_whole:
-        times = times / 1000.0
-    elif _DAYS[0] <= first < _DAYS[1] and not is_whole and (name == "timestamp" or np.ptp(times) < 0.01 * (len(times) - 1)):
-        raise ValueError(
-            f"row {table[0][0]}: {label} can be seconds or a spreadsheet's day number, got {table[0][1][0]!r}; "
-            "call the column arrival_days, or count the seconds from 0"
-        )
-    elif name == "timestamp" and "request_tokens" not in others and is_whole and times.any():
-        number, row = table[int(times.argmax())]
-        raise _AmbiguousError(
-            f"row {number}: {label} can be in seconds or milliseconds, got {row[0]!r}; call the column arrival_s or arrival_ms"
-        )
+        times, unit, reason = np.array([(date - dates[0]).total_seconds() for date in dates]), "ISO dates", "UTC by default"
+    else:
+        unit, reason = (unit, "set by trace_format") if unit else _infer_unit(table, times, label, header)
+        if unit == "days":
+            times = np.round((times - times[0]) * 86_400.0, 4)
+        elif times[0] >= 1e9 * _PER_SECOND[unit]:
+            times, unit = np.round((times - times[0]) / _PER_SECOND[unit], 6), f"Unix time in {unit}"
+        else:
+            times = times / _PER_SECOND[unit]
     for i in np.flatnonzero(np.diff(times) < 0.0)[:1]:
         raise ValueError(f"row {table[i + 1][0]}: {label} must not decrease, got {table[i + 1][1][0]!r}; sort the trace by time")
-    return times
+    return times, f"{unit} ({reason})"
+
+
+def _infer_unit(table: list[Row], times: np.ndarray, label: str, header: list[str]) -> tuple[str, str]:
+    """Return the unit of arrival times, and the reason for it."""
+    first, name, others = float(times[0]), _plain(label), {_plain(other) for other in header}
+    is_whole, is_neutral = not (times % 1.0).any(), name not in {"arrival_s", "arrived_at"}
+    if name in _UNITS:
+        return _UNITS[name], "inferred from the column's name"
+    if first >= 1e9:
+        return list(_PER_SECOND)[int(math.log10(first)) // 3 - 3], "inferred from the size of the numbers"
+    if name == "timestamp" and "hash_ids" in others and is_whole:
+        return "ms", "inferred from integers beside hash_ids, as in Mooncake"
+    if _DAYS[0] <= first < _DAYS[1] and not is_whole and (is_neutral or np.ptp(times) < 0.01 * (len(times) - 1)):
+        raise ValueError(
+            f"row {table[0][0]}: {label} can be seconds or a spreadsheet's day number, got {table[0][1][0]!r}; "
+            "call the column arrival_days, or set trace_format.time_unit"
+        )
+    if not is_neutral:
+        return "s", "inferred from the column's name"
+    if name == "timestamp" and "request_tokens" in others:
+        return "s", "inferred from the columns of BurstGPT"
+    if name != "timestamp" or (is_whole and times.any()):
+        number, row = table[int(times.argmax())]
+        raise _AmbiguousError(
+            f"row {number}: {label} can be in seconds or milliseconds, got {row[0]!r}; "
+            "call the column arrival_s or arrival_ms, or set trace_format.time_unit"
+        )
+    return "s", "inferred from the fractions"
 
 
 def _date(number: int, label: str, cell: str) -> datetime:

@@ -2,14 +2,18 @@
 
 import gzip
 import json
+import re
 from importlib.util import find_spec
 from pathlib import Path
 
 import numpy as np
 import pytest
 
-from wwwserve.conf import load
+from wwwserve.agents.evaluation.evaluate import Settings
+from wwwserve.conf import ConfigError, load
+from wwwserve.conf.compose import configure
 from wwwserve.envs import traces
+from wwwserve.envs.traces import TraceFormat
 
 HEAD = "arrival_s,prompt_tokens,output_tokens\n"
 
@@ -75,6 +79,7 @@ FORMS: dict[str, str | bytes] = {
     "columns of Azure's traces": times("2024-05-10", "2024-05-10 00:00:00.080000+00:00", "2024-05-10 00:20:34.5").replace(
         "timestamp,prompt_tokens,output_tokens", "TIMESTAMP,ContextTokens,GeneratedTokens"
     ),
+    "columns of Azure's traces in words": SAMPLE.replace("prompt_tokens,output_tokens", "Context Tokens,Generated Tokens"),
     "day numbers": times(*(str(45_300.5 + row[0] / 86_400) for row in READ)).replace("timestamp", "arrival_days"),
     "vllm bench serve": json.dumps(VLLM),
     "AIPerf": "\n".join(map(json.dumps, AIPERF)),
@@ -109,9 +114,9 @@ def test_a_trace_is_read_once_as_far_as_it_is_played_and_a_late_one_from_its_sta
     assert traces.played_rows(file, 1, 20.0)[0].tolist() == READ[:2]
 
 
-def sessions(folder: Path, rows: list[dict[str, object]]) -> list[list[float]]:
+def sessions(folder: Path, rows: list[dict[str, object]], form: TraceFormat | None = None) -> list[list[float]]:
     lines = [json.dumps({"arrival_s": i, "input_length": 1280, "output_length": 5} | row) for i, row in enumerate(rows)]
-    return traces.played_rows(str(write(folder, "\n".join(lines))), 1, 20.0, 1e6)[0][:, 3:].tolist()
+    return traces.played_rows(str(write(folder, "\n".join(lines))), 1, 20.0, 1e6, form)[0][:, 3:].tolist()
 
 
 @pytest.mark.parametrize("block", [16, 64])
@@ -123,6 +128,88 @@ def test_the_size_of_a_hash_block_follows_from_the_prompts(tmp_path: Path, block
 def test_a_null_is_no_session_and_a_key_counts_from_the_row_that_has_it(tmp_path: Path) -> None:
     rows = [{}, *({"session_id": name} for name in (None, None, "a", "a"))]
     assert [number for number, _ in sessions(tmp_path, rows)] == [1, 2, 3, 4, 4]
+
+
+def test_missing_values_are_no_session_and_a_decimal_point_names_no_other(tmp_path: Path) -> None:
+    rows: list[dict[str, object]] = [{"session": name} for name in (np.nan, np.nan, "NULL", "NULL", 7, 7.0)]
+    assert [number for number, _ in sessions(tmp_path, rows)] == [1, 2, 3, 4, 5, 5]
+    assert sessions(tmp_path, [{"hash_ids": [0, 1, 2]}, {"hash_ids": [0.0, 1.0, 3.0]}]) == [[1, 0], [1, 1024]]
+
+
+def test_a_given_block_size_counts_and_misfits_warn(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    rows: list[dict[str, object]] = [{"hash_ids": [0, 1, 2]}, {"hash_ids": [0, 1, 3]}]
+    assert sessions(tmp_path, rows, TraceFormat(block_tokens=500)) == [[1, 0], [1, 1000]] and not caplog.messages
+    sessions(tmp_path, rows, TraceFormat(block_tokens=16))
+    assert "2 prompts do not fit hash blocks of 16 tokens" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("text", "form", "arrivals"),
+    [
+        (times("0", "5", "9"), TraceFormat(time_unit="s"), [0, 5, 9]),
+        (SAMPLE, TraceFormat(time_unit="ms"), [0, 0.00008, 1.2345]),
+        (times("45300.5", "45300.75", "45301"), TraceFormat(time_unit="days"), [0, 21_600, 43_200]),
+        (times("2000000000", "2000000500", "2000001000").replace("timestamp", "arrival_ms"), None, [0, 0.5, 1]),
+    ],
+)
+def test_a_stated_unit_wins_over_the_look_of_the_numbers(
+    tmp_path: Path, text: str, form: TraceFormat | None, arrivals: list[float]
+) -> None:
+    assert traces.played_rows(str(write(tmp_path, text)), 1, 1e5, form=form)[0][:, 0] == pytest.approx(arrivals)
+
+
+@pytest.mark.parametrize(
+    ("text", "form", "words"),
+    [
+        (SAMPLE, TraceFormat(prompt_column="in"), "; in missing"),
+        (SAMPLE, TraceFormat(provider_column="node"), "; node missing"),
+        (MOONCAKE, TraceFormat(session_column="chat"), "needs a column chat for its sessions"),
+        (
+            SAMPLE.replace("arrival_s", "sent"),
+            TraceFormat(arrival_column="sent"),
+            "row 4: sent can be .* set trace_format.time_unit",
+        ),
+        (json.dumps(VLLM), TraceFormat(time_unit="ms"), "For a load generator's results, remove trace_format"),
+    ],
+)
+def test_a_format_that_does_not_fit_is_refused(tmp_path: Path, text: str, form: TraceFormat, words: str) -> None:
+    with pytest.raises(ValueError, match=words):
+        traces.played_rows(str(write(tmp_path, text)), 1, 20.0, 1e6, form)
+
+
+def test_settings_name_the_columns_and_the_summary_is_printed_once(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    file = write(tmp_path, "Sent,prompt_tokens,In,Out,Node,Chat ID\n0,1,30,4,0,a\n1500,1,50,6,0,a\n9e9,1,70,8,0,b\n")
+    form = "{arrival_column: sent,prompt_column: In,output_column: Out,provider_column: Node,session_column: Chat ID,time_unit: ms}"
+    given = ["count=1", f"demand.trace={file}", "demand.sessions=true", f"demand.trace_format={form}"]
+    settings = configure(Settings, ["env=trace-azure", *(f"env.providers.0.{one}" for one in given)], "evaluate")
+    assert [(row.arrival_s, row.prompt_tokens) for row in settings.batch(compiled=False).world.trace] == [(0, 30), (1.5, 50)]
+    assert capsys.readouterr().err.splitlines() == [
+        f"{file}: read 3 requests, 0 to 9e+06 s; 2 are played",
+        "  columns: arrival_s from Sent, prompt_tokens from In, output_tokens from Out, provider from Node",
+        "  time unit: ms (set by trace_format)",
+        "  sessions: 2 from chat_id",
+    ]
+
+
+def test_a_format_needs_a_trace() -> None:
+    with pytest.raises(ConfigError, match="trace_format needs a trace"):
+        configure(Settings, ["env=tiny", "env.providers.0.demand.trace_format={time_unit: ms}"], "evaluate")
+
+
+@pytest.mark.parametrize(
+    ("form", "max_context", "words"),
+    [
+        ("Mooncake", 1e6, r"ms \(inferred .* 3 from hash_ids, in blocks of \d+ tokens \(inferred"),
+        ("Unix times in milliseconds", None, r"Unix time in ms \(inferred .* sessions: not read"),
+        ("vllm bench serve", None, r"from start_times, .* from input_lens, .* unit: s \(inferred"),
+        ("AIPerf", None, r"from metadata.request_start_ns, .* unit: ns \(inferred"),
+    ],
+)
+def test_the_summary_says_what_was_inferred(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], form: str, max_context: float | None, words: str
+) -> None:
+    traces.played_rows(str(write(tmp_path, str(FORMS[form]))), 1, 20.0, max_context)
+    assert re.search(rf"3 requests, 0 to 1234.5 s.*{words}", capsys.readouterr().err, re.DOTALL)
 
 
 def test_whole_seconds_of_burstgpt_are_seconds(tmp_path: Path) -> None:
@@ -179,7 +266,7 @@ def test_a_parquet_file_is_read_or_says_what_it_needs(tmp_path: Path) -> None:
         (HEAD + "45300.5,1,1\n45300.5001,1,1\n", "row 2: arrival_s .* call the column arrival_days"),
         ('{"total_input_tokens": 9}', "needs start_times.*--save-detailed"),
         (json.dumps(VLLM)[:-9], "must be JSON"),
-        (json.dumps(VLLM).replace("374", "-1"), "request 2: prompt_tokens must be a number >= 1, got -1"),
+        (json.dumps(VLLM).replace("374", "-1"), "request 2: input_lens must be a number >= 1, got -1"),
         (MOONCAKE + "[]", r"row 4: must be one JSON object, got \[\]"),
         (f"[{MOONCAKE}]", "row 1: must be one JSON object"),
         (MOONCAKE.replace("4077", "null"), "row 2: input_length must be a number >= 1, got ''"),
