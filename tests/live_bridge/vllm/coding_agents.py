@@ -129,7 +129,10 @@ async def run(clients: list[str], folder: Path, *, is_equal: bool) -> dict[str, 
                 await asyncio.sleep(2.0 if event is first else 0.0)  # as long as a GPU takes, so that conversations overlap
             response.end()
 
-        return Engine(script, model, context_tokens=131_072)
+        engine = Engine(script, model, context_tokens=131_072)
+        gauges = engine.metrics  # vLLM also reports its KV cache, which holds at least one whole context
+        engine.metrics = lambda: gauges() + 'vllm:cache_config_info{block_size="16",num_gpu_blocks="8192"} 1\n'
+        return engine
 
     async with (
         coder(0, MODEL if is_equal else "other") as own,
