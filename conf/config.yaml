@@ -1,7 +1,7 @@
 # python train.py GROUP=OPTION KEY=VALUE ...
 defaults:
   - env: wwwserve
-  - market: quotes
+  - market: elastic
   - agents: ppo
   - tracking: wandb
   - _self_
@@ -14,9 +14,10 @@ resume: null                # checkpoint or run folder to continue from
 output: null                # folder for exported policies; null = the run's own folder; output=policies_trained ships what was learned
 eval_seeds: 64              # episodes of the evaluation, the same for the trained policy and every baseline; published results have more
 eval_first_seed: 4_000_000  # seed of those episodes, which training must not use
+curve_seeds: 16             # fixed episodes of the learning curve in an elastic market; 0 = no curve
 mixture: []                 # further scenarios to train on beside env, by name or file; with agents=ppo, maskable_ppo or recurrent_ppo
 quote_search:               # in a market with quotes, evolution strategies then learn the quote function
-  share: 0.5                # their agent-steps over those of the learner; 0 = keep the quote function
+  share: null               # their agent-steps over those of the learner; 0 = keep the quote function; null = 0.5, and 0 in an elastic market
   pairs: 12                 # of episodes in a generation
   sigma: 0.3                # of the perturbations
   learning_rate: 0.3        # at the start; it falls to 0

@@ -1,7 +1,7 @@
 # wwwserve crossplay GROUP=OPTION KEY=VALUE ...
 defaults:
   - env: wwwserve
-  - market: quotes
+  - market: elastic
   - _self_
 
 policies: [ppo_general, specialist, paper]   # as in wwwserve evaluate, without central schedulers

@@ -1,10 +1,10 @@
 # wwwserve evaluate GROUP=OPTION KEY=VALUE ...
 defaults:
   - env: wwwserve
-  - market: quotes
+  - market: elastic
   - _self_
 
-policies: [local_only, paper, paper_central, central]       # also omniscient, specialist, random, constant:ACCEPT-FORWARD-COMMIT, a name in policies_trained, a folder, or package.module:Class
+policies: null                                              # null = the market's baselines; a list of tuned_autoscaler, hpa, always_on, paper, omniscient, specialist, random, constant:ACCEPT-FORWARD-COMMIT, a name in policies_trained, a folder, or package.module:Class
 seeds: 20                                                   # episodes of each policy, the same for all
 first_seed: 4_000_000                                       # of the episodes; training uses small seeds
 output: null                                                # folder for evaluation.json, marl_eval.json and report.png; null = runs/ENV/evaluate/TIME

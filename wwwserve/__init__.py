@@ -1,6 +1,6 @@
 """An open market of LLM providers: environment, policies, training and evaluation.
 
-`import wwwserve` registers `wwwserve/market-v1` with PettingZoo, and `wwwserve/provider-v1` with Gymnasium, and their v0.
+`import wwwserve` registers `wwwserve/market-v2` with PettingZoo, and `wwwserve/provider-v2` with Gymnasium, and their v0 and v1.
 What is listed here is imported when it is first used.
 """
 
@@ -67,7 +67,7 @@ try:
 except ModuleNotFoundError:  # a node needs none
     pass
 else:
-    for _version, _arguments in (("v0", _V0), ("v1", {"market": "quotes"})):
+    for _version, _arguments in (("v0", _V0), ("v1", {"market": "quotes"}), ("v2", {"market": "elastic", "mask": "info"})):
         pettingzoo.register("parallel", f"wwwserve/market-{_version}", "wwwserve.envs.env:parallel_env", kwargs=_arguments)
         pettingzoo.register("aec", f"wwwserve/market-{_version}", "wwwserve.envs.env:env", kwargs=_arguments)
         if (_name := f"wwwserve/provider-{_version}") not in gymnasium.registry:

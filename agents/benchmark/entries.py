@@ -36,6 +36,12 @@ _UNUSED: dict[str, tuple[object, ...]] = {
     "quote_timeout_s": (0.25,),
     "engine_model": (1,),
     "weight": (1,),
+    **dict.fromkeys(("wave", "length_predictor", "cost_per_hour", "start_s", "enabled"), (None,)),
+    "elastic": (0,),
+    "observation_version": (2,),
+    "gpu_cost": (400,),
+    "gpu_cost_spread": (1,),
+    "releasable": (1,),
 }
 CURVE_POINTS = 5
 CURVE_SHARE = 0.25
@@ -51,6 +57,7 @@ class Task:
     episodes: Annotated[int, Range(2, 100_000, "episodes")]
     train: list[str] | None = None  # overrides of a training; null = `set`
     best_constant: str | None = None  # of all constant actions, found on other episodes
+    others: str | None = None  # policy of all providers but the first, whose reward is then the score; null = all play the entrant
 
     @cached_property
     def simulation(self) -> Settings:
@@ -63,7 +70,7 @@ def settings_digest(simulation: Settings, episodes: int, entrant: object) -> str
 
 
 def _without_unused(values: Any) -> Any:
-    """Drop the settings that release 0.2.0 lacked where they change nothing, so that its entries stay valid."""
+    """Drop the settings that earlier releases lacked where they change nothing, so that their entries stay valid."""
     if isinstance(values, dict):
         return {key: _without_unused(value) for key, value in values.items() if value not in _UNUSED.get(key, ())}
     return [_without_unused(value) for value in values] if isinstance(values, list) else values
@@ -75,16 +82,28 @@ def simulation_inputs(simulation: Simulation) -> list[Any]:
     return [env, asdict(simulation.market), *input_digests(simulation)]
 
 
-def play(simulation: Settings, policy: "LoadedPolicy", episodes: int) -> dict[str, Any]:
-    """Play the first episodes of the protocol; returns the welfare of each, and sums over all."""
+def play(simulation: Settings, policy: "LoadedPolicy", episodes: int, others: str | None = None) -> dict[str, Any]:
+    """Play the first episodes of the protocol; returns the welfare of each, and sums over all. `others` is as in Task."""
+    from wwwserve.agents.policies.policy import load, mix_policies
+
+    if others:
+        policy = mix_policies(load(others, seed=FIRST_SEED), {0: policy}, simulation.env.population)
+    scored = slice(1 if others else None)
     welfare: list[float] = []
+    plain: dict[str, list[float]] = {"attainment": [], "gpu_cost": []}
     counts: Counter[str] = Counter()
     for chunk in seed_chunks(simulation, episodes):
         market = make_batch(simulation, policy, FIRST_SEED, chunk, record=False)
-        welfare.extend(play_episodes(market, policy).rewards.sum(axis=1))
+        trajectory, engines = play_episodes(market, policy), market.engines()
+        welfare.extend(trajectory.rewards[:, scored].sum(axis=1))
+        attained, missed = trajectory.outcomes[:, scored].sum(axis=1).T
+        dollars, always_on = (engines[name][:, scored].sum(axis=1) for name in ("dollars", "always_on_dollars"))
+        plain["attainment"].extend(attained / np.maximum(attained + missed, 1.0))
+        plain["gpu_cost"].extend(dollars / np.maximum(always_on, 1e-12))
         counts.update({name: int(values.sum()) for name, values in market.counters().items()})
     return {
         "welfare": rounded(np.round(welfare, 3)),
+        **{name: rounded(np.round(values, 4)) for name, values in plain.items() if simulation.market.elastic},
         "hosted": counts["offers_received"] - counts["offers_declined"],
         "careless": counts["careless_answers"],
         "duels": counts["duels_won"],
@@ -94,7 +113,7 @@ def play(simulation: Settings, policy: "LoadedPolicy", episodes: int) -> dict[st
 def enter_policy(name: str, task: Task, facts: Mapping[str, Any], path: Path) -> None:
     from wwwserve.agents.policies.policy import load
 
-    played = play(task.simulation, load(name, seed=FIRST_SEED), task.episodes)
+    played = play(task.simulation, load(name, seed=FIRST_SEED), task.episodes, task.others)
     write_results(path, {**facts, "commit": source().commit, **played})
 
 
@@ -116,7 +135,7 @@ def enter_training(
     }
     for path, (task, facts) in entries.items():
         simulation, few = task.simulation, max(2, round(CURVE_SHARE * task.episodes))
-        played = play(simulation, replace(_policy_of(stages[-1], run), quote=quote), task.episodes)
+        played = play(simulation, replace(_policy_of(stages[-1], run), quote=quote), task.episodes, task.others)
         curve = [play(simulation, _policy_of(stage, run), few)["welfare"] for stage in stages[:-1]]
         write_results(path, {**facts, **training, **played, "curve": [*curve, played["welfare"][:few]]})
 

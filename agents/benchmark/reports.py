@@ -12,12 +12,13 @@ from matplotlib.ticker import EngFormatter, MaxNLocator, PercentFormatter
 
 from wwwserve.agents.benchmark.scores import TaskResult
 from wwwserve.agents.evaluation.plots import BLUE, GREEN, INK, ORANGE, PURPLE, RED
-from wwwserve.agents.evaluation.results import SCALE
-from wwwserve.agents.evaluation.statistics import Estimate, cell, estimate, mean, on_scale
+from wwwserve.agents.evaluation.results import BEST_RULE, SCALE
+from wwwserve.agents.evaluation.statistics import Estimate, cell, crossed, estimate, mean, on_scale
 
 Results = Mapping[str, TaskResult]
 COLOURS = (RED, BLUE, GREEN, ORANGE, PURPLE)
 RULE = SCALE[0]
+_PLAIN = {"attainment": ".3f", "gpu_cost": ".2f", "welfare": ",.0f"}
 UNKNOWN = Estimate(math.nan, math.nan, math.nan)
 
 
@@ -159,6 +160,77 @@ def effort_over_duels(results: Results, figure: Figure) -> None:
     figure.axes[0].legend(loc="lower right", frameon=False)
 
 
+def plain_leaderboard(results: Results) -> str:
+    """For each task, the means of everybody, the highest welfare first; intervals resample trainings and episodes."""
+    tables = []
+    for task, result in results.items():
+        rule = BEST_RULE if BEST_RULE in result.entries else "merit_order"
+        rows = []
+        for name in sorted(result.entries, key=lambda name: -result.column(name).mean()):
+            gains = result.column(name) - result.column(rule)
+            label = f"`{name}`" + (f", {len(gains)} runs" if name in result.learners else "")
+            above = sum(estimate(run, mean).low > 0.0 for run in gains)
+            means = [f"{result.column(name, key).mean():{form}}" for key, form in _PLAIN.items()]
+            rows.append(
+                [
+                    label,
+                    *means,
+                    *(
+                        ["-", "-"]
+                        if name == rule
+                        else [
+                            cell(crossed(gains, mean) if len(gains) > 1 else estimate(gains, mean), "+,.0f"),
+                            f"{above} of {len(gains)}",
+                        ]
+                    ),
+                ]
+            )
+        heads = [task, "attainment", "GPU cost", "reward" if result.task.others else "welfare", f"minus `{rule}`", "runs above it"]
+        tables.append(f"{result.task.question} ({result.task.episodes} episodes)\n\n{markdown(heads, rows)}")
+    return "\n\n".join(tables)
+
+
+def cost_and_attainment(results: Results, figure: Figure) -> None:
+    """Attainment over GPU cost in the first task: a point for each training and each policy."""
+    axes, result = figure.subplots(), next(iter(results.values()))
+    for colour, name in zip(cycle(COLOURS), result.entries):
+        points = [result.column(name, key).mean(axis=1) for key in ("gpu_cost", "attainment")]
+        axes.scatter(*points, color=colour)
+        axes.annotate(name, (points[0][0], points[1][0]), (4, 4), textcoords="offset points", fontsize=8)
+    axes.set(xlabel="GPU cost, share of always on", ylabel="SLO attainment")
+
+
+def prices(results: Results) -> str:
+    """What the learners of each task reach, a row for each task."""
+    rows = [
+        [task, *(f"{result.column(name, key).mean():{form}}" for key, form in _PLAIN.items()), _each_run(result, name)]
+        for task, result in results.items()
+        for name in result.learners
+    ]
+    return markdown(["training", "attainment", "GPU cost", "welfare", "welfare of each run"], rows)
+
+
+def _each_run(result: TaskResult, name: str) -> str:
+    return "; ".join(f"{welfare:,.0f}" for welfare in result.column(name).mean(axis=1))
+
+
+def welfare_over_price(results: Results, figure: Figure) -> None:
+    """The welfare of selfish learners over the price, beside that of a shared reward and of the best rule."""
+    axes, selfish = figure.subplots(), []
+    for result in (result for result in results.values() if result.learners):
+        welfare = result.column(result.learners[0]).mean(axis=1)
+        if any("team_share" in override for override in result.task.train or ()):
+            axes.axhspan(welfare.min(), welfare.max(), color=BLUE, alpha=0.25, label="shared reward, range of runs")
+        else:
+            selfish.append((result.task.simulation.market.price_default, welfare.mean()))
+            axes.scatter([selfish[-1][0]] * len(welfare), welfare, color=RED, s=14)
+    if selfish:
+        axes.plot(*zip(*sorted(selfish), strict=True), color=RED, label="selfish rewards, each run")
+    axes.axhline(next(iter(results.values())).column(BEST_RULE).mean(), color=GREEN, linestyle="--", label=BEST_RULE)
+    axes.set(xlabel="price of a request (credits)", ylabel="welfare")
+    axes.legend(frameon=False, fontsize=9)
+
+
 class Report(NamedTuple):
     table: Callable[[Results], str]
     figure: Callable[[Results, Figure], None]
@@ -166,6 +238,8 @@ class Report(NamedTuple):
 
 
 REPORTS = {
+    "elastic": Report(plain_leaderboard, cost_and_attainment, (6.5, 4.2)),
+    "prices": Report(prices, welfare_over_price, (6.5, 3.8)),
     "learners": Report(leaderboard, curves, (15, 3.6)),
     "speed": Report(trainings, welfare_over_minutes, (6.5, 3.8)),
     "trust": Report(duels, effort_over_duels, (12, 3.2)),

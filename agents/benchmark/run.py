@@ -18,7 +18,7 @@ from typing import Annotated, Any, Literal
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.benchmark import scores
 from wwwserve.agents.benchmark.entries import Task, enter_policy, enter_training, settings_digest, simulation_inputs
-from wwwserve.agents.evaluation.results import SCALE
+from wwwserve.agents.evaluation.results import BEST_RULE, SCALE
 from wwwserve.agents.evaluation.suite import Entrant, file_digests, has_class
 from wwwserve.agents.jobs import Job, resumable, run_jobs
 from wwwserve.agents.training.run import RunConfig
@@ -31,7 +31,8 @@ from wwwserve.market.market_config import Range
 ABOUT = "Score learners and policies on tasks: 0 is the best hand-written rule, 1 the greedy scheduler `omniscient`."
 EXAMPLES = {
     "--quick": "a quick smoke test",
-    "": "every learner on every task with five seeds; resumes if interrupted",
+    "benchmark=elastic": "the leaderboard of market-v2, in plain units; resumes if interrupted",
+    "": "the same for market-v0 and v1, as scores",
     "learners=[] policies=[runs/mine,mine:Policy]": "score a trained policy and a class of your own",
     "tasks=[trust] learners=[ppo]": "a part",
     "benchmark=trust": "how strong duels must be to deter learned cheating",
@@ -44,7 +45,7 @@ class Benchmark:
     """One file of conf/benchmark."""
 
     name: str
-    report: Literal["learners", "trust", "speed"]  # which table and figure
+    report: Literal["learners", "trust", "speed", "elastic", "prices"]  # which table and figure
     seeds: Annotated[int, Range(2, 1000, "trainings")]
     tasks: dict[str, Task]
     learners: dict[str, list[str]]  # name -> overrides of its trainings
@@ -112,9 +113,12 @@ def policy_jobs(settings: Settings) -> Iterator[Job]:
 
     for task_name, task in settings.chosen_tasks.items():
         simulation = task.simulation
+        ends = ("merit_order" if task.others else BEST_RULE,) if simulation.market.elastic else SCALE
         planned: dict[Path, str] = {}
-        for name in dict.fromkeys([*SCALE, *settings.benchmark.policies, *filter(None, [task.best_constant]), *settings.policies]):
+        for name in dict.fromkeys([*ends, *settings.benchmark.policies, *filter(None, [task.best_constant]), *settings.policies]):
             policy = load(name)
+            if task.others and (policy.dispatch != "market" or policy.name.startswith(BEST_RULE)):
+                continue  # it is central
             path = settings.folder / task_name / f"{_file_name(policy.name)}.json"
             if planned.setdefault(path, name) != name:
                 raise ConfigError(f"policies: {name} and {planned[path]} have the same name, {path.stem}; rename your folder")
@@ -147,7 +151,7 @@ def training_jobs(settings: Settings, threads: int) -> Iterator[Job]:
                 missing[seed, overrides][path] = task, facts
     for (seed, overrides), entries in missing.items():
         path = next(iter(entries))
-        work = partial(enter_training, [*overrides, f"seed={seed}"], entries, threads, benchmark.report != "trust")
+        work = partial(enter_training, [*overrides, f"seed={seed}"], entries, threads, benchmark.report in {"learners", "speed"})
         yield Job(f"{path.parent.name}: {path.stem}", path, work)
 
 

@@ -1,8 +1,8 @@
 """Plays one policy in a batch of episodes, and measures them."""
 
-import sys
+import os
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Annotated
 
 import numpy as np
@@ -10,7 +10,6 @@ from numpy.typing import NDArray
 
 from wwwserve.agents.evaluation import metrics
 from wwwserve.agents.evaluation.results import Evaluation, PolicyResult
-from wwwserve.agents.policies.registry import task_difference
 from wwwserve.conf import ConfigError
 from wwwserve.envs import memory, tables
 from wwwserve.envs.config_files import Simulation
@@ -29,11 +28,19 @@ _CHUNK_PROVIDERS, _CHUNK_REQUESTS = 8192, 8_000_000
 class Settings(Simulation):
     """conf/evaluate.yaml and the files of its groups."""
 
-    policies: list[str]
+    policies: list[str] | None
     seeds: Annotated[int, Range(2, 100_000, "seeds")]
     first_seed: Annotated[int, Range(0, 2**31, "")]
     output: str | None
     gif: str | None
+
+    @property
+    def policy_names(self) -> list[str]:
+        if self.policies is not None:
+            return self.policies
+        return (
+            ["tuned_autoscaler", "hpa", "always_on"] if self.market.elastic else ["local_only", "paper", "paper_central", "central"]
+        )
 
 
 def run_episodes(
@@ -71,7 +78,13 @@ def check_size(simulation: Simulation, key: str, seeds: int, policies: int) -> N
 
 def make_batch(simulation: Simulation, policy: "LoadedPolicy", seed: int, chunk: range, *, record: bool) -> "BatchedMarket":
     return simulation.batch(
-        networks=len(chunk), first_network=chunk.start, seed=seed, dispatch=policy.dispatch, record=record, autoreset=False
+        networks=len(chunk),
+        first_network=chunk.start,
+        seed=seed,
+        dispatch=policy.dispatch,
+        record=record,
+        autoreset=False,
+        threads=os.cpu_count() or 1,
     )
 
 
@@ -135,24 +148,14 @@ class Trajectory:
     rewards: NDArray[np.float64]  # (networks, providers) summed, without the latency term
     times_s: list[float]
     wealth: list[NDArray[np.float64]]  # (networks, providers) at each time
+    outcomes: NDArray[np.float64] = field(default_factory=lambda: np.zeros(0))  # (networks, providers, 2) attained and missed
 
 
 def play_episodes(market: "BatchedMarket", policy: "LoadedPolicy", on_step: Callable[[], None] | None = None) -> Trajectory:
     """Run a policy for all providers of all networks for one episode."""
-    parties = [getattr(policy.policy, "_default", policy.policy), *(one.policy for one in policy.overrides.values())]
-    for name, card in {getattr(one, "name", policy.name): getattr(one, "card", None) for one in parties}.items():
-        if card and (difference := task_difference(card, market.scenario.name, low_effort=market.scenario.low_effort is not None)):
-            print(f"{name}: {difference}", file=sys.stderr)
-    market.set_controller(policy.controller)
-    for provider, override in policy.overrides.items():
-        market.set_controller(override.controller, [provider])
-    if hasattr(market, "set_quote"):  # a user's own market class may not have it
-        policy.adapt(market.terms)
-        market.set_quote(policy.quote)
-        for provider, override in policy.overrides.items():
-            market.set_quote(override.quote, [provider])
+    policy.install(market)
     shape = (market.networks, market.providers, 3)
-    trajectory = Trajectory(np.zeros(shape[:2]), [0.0], [np.array(market.accounts()["wealth"])])
+    trajectory = Trajectory(np.zeros(shape[:2]), [0.0], [np.array(market.accounts()["wealth"])], np.zeros((*shape[:2], 2)))
     every = max(1, market.steps_per_episode // WEALTH_SAMPLES)
     rows = market.networks * market.providers
     player = policy.player
@@ -164,6 +167,8 @@ def play_episodes(market: "BatchedMarket", policy: "LoadedPolicy", on_step: Call
         except ValueError as error:
             raise ConfigError(f"{policy.name}: {error}") from error
         trajectory.rewards[:] += market.rewards + getattr(market, "latency_penalties", 0.0)
+        if hasattr(market, "reward_parts"):
+            trajectory.outcomes[:] += market.reward_parts[..., :2]
         if step % every == 0 or step == market.steps_per_episode:
             trajectory.times_s.append(step * market.scenario.decision_interval_s)
             trajectory.wealth.append(np.array(market.accounts()["wealth"]))
@@ -183,6 +188,7 @@ def _measure(
 ) -> PolicyResult:
     """Measure every network at the end of an episode."""
     horizon, accounts, counters = market.scenario.horizon_s, market.accounts(), market.counters()
+    engines = market.engines() if getattr(getattr(market, "terms", None), "elastic", 0) else {}
     found: list[dict[str, float]] = []
     curves, latencies, each, times = [], [], [], []
     for n, mine in enumerate(np.split(outcomes, np.searchsorted(outcomes["network"], range(1, market.networks)))):
@@ -190,7 +196,11 @@ def _measure(
         times.append(metrics.latency_over_time(mine, horizon))
         counts = {name: values[n] for name, values in counters.items()}
         economy = metrics.measure_market(wealth=accounts["wealth"][n], rewards=trajectory.rewards[n], counters=counts)
-        found.append(metrics.measure(mine, horizon_s=horizon) | economy)
+        found.append(
+            metrics.measure(mine, horizon_s=horizon)
+            | economy
+            | metrics.measure_engines({name: values[n] for name, values in engines.items()})
+        )
         curves.append(metrics.attainment_curve(mine, thresholds, horizon, relative=relative))
         latencies.append(metrics.latencies(mine, horizon))
     card = getattr(policy.policy, "card", None)

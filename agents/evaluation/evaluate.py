@@ -141,14 +141,14 @@ def _run(settings: Settings) -> None:
     from wwwserve.agents.git_info import source
     from wwwserve.agents.policies.policy import load
 
-    policies = [load(name, seed=settings.first_seed) for name in settings.policies]
+    policies = [load(name, seed=settings.first_seed) for name in settings.policy_names]
     evaluation = evaluate_in(settings, policies, settings.seeds, settings.first_seed)
     show(ResultsTable(evaluation))
     folder = Path(settings.output) if settings.output else new_folder(f"runs/{settings.env.name}/evaluate")
     for path in write(evaluation, folder, config=asdict(settings), source=source()._asdict()):
         print(f"wrote {path}")
     if settings.gif:
-        record_gif(settings, load(settings.policies[0], seed=settings.first_seed), settings.first_seed, Path(settings.gif))
+        record_gif(settings, load(settings.policy_names[0], seed=settings.first_seed), settings.first_seed, Path(settings.gif))
         print(f"wrote {settings.gif}")
 
 

@@ -64,6 +64,10 @@ METRICS: dict[str, Metric] = {
     "delegated_share": Metric("share", "due requests executed by another provider than their origin", "neither"),
     "offers_declined_share": Metric("share", "offers received that were declined", "neither"),
     "cache_hit_rate": Metric("share", "prompt tokens of conversations that were found in a prefix cache", "higher"),
+    "gpu_cost": Metric(
+        "share", "dollars spent on engines, over those of running all that are online; elastic markets only", "lower"
+    ),
+    "engine_starts": Metric("starts", "starts of engines after a release; elastic markets only", "lower"),
     "duels": Metric("duels", "duels that were settled with a winner", "neither"),
     "gini_wealth": Metric("0..1", "Gini coefficient of wealth (credit and stake) at the end; 0 = all equal", "neither"),
     "welfare": Metric("reward", "sum of all providers' rewards over the episode, without the latency term", "higher"),
@@ -84,6 +88,7 @@ TRAINING_METRICS: dict[str, Metric] = {
     "reward_wealth": Metric("reward", "part of reward_mean for the change of own wealth", "higher"),
     "reward_energy": Metric("reward", "part of reward_mean for tokens executed (negative)", "higher"),
     "reward_latency": Metric("reward", "part of reward_mean for the latency of own requests (negative)", "higher"),
+    "reward_gpu": Metric("reward", "part of reward_mean for the cost of the own engine (negative); elastic markets only", "higher"),
     "wall_s": Metric("s", "wall time since training began", "lower"),
 }
 """Metrics of a training run, beside those that the learner itself reports."""
@@ -152,6 +157,15 @@ def measure_market(*, wealth: ArrayLike, rewards: ArrayLike, counters: Mapping[s
         "duels": _total(counters["duels_won"]),
         "gini_wealth": gini(wealth),
         "welfare": _total(rewards),
+    }
+
+
+def measure_engines(engines: Mapping[str, ArrayLike]) -> dict[str, float]:
+    """Measure what the engines of one network's episode cost: (providers,) each as in BatchedMarket.engines, or empty for nan."""
+    always_on = _total(engines.get("always_on_dollars", 0))
+    return {
+        "gpu_cost": _total(engines["dollars"]) / always_on if always_on else math.nan,
+        "engine_starts": _total(engines.get("starts", math.nan)),
     }
 
 

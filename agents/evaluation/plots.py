@@ -40,6 +40,7 @@ LEGEND_MOST = 8
 """Providers that get a line in the legend; more would hide the picture."""
 INK = "#333333"
 CURVE_COLUMNS = 4
+WELFARE_CURVE = "curve/welfare"
 
 
 def draw(evaluation: Evaluation, path: Path) -> None:
@@ -65,15 +66,23 @@ def draw_curves(metrics: Path, path: Path) -> None:
     if metrics.exists():
         with metrics.open(newline="", encoding="utf-8") as text:
             rows = list(csv.DictReader(text))
-    names = [name for name in (rows[0] if rows else ()) if name != "agent_steps" and len({row[name] for row in rows}) > 1]
+    series = {
+        name: [(float(row["agent_steps"]), float(row[name])) for row in rows if row[name]] for name in (rows[0] if rows else ())
+    }
+    names = [name for name, points in series.items() if name != "agent_steps" and len({value for _, value in points}) > 1]
+    names.sort(key=lambda name: name != WELFARE_CURVE)
     if not names:
         return
     figure = Figure(figsize=(16, 2.6 * math.ceil(len(names) / CURVE_COLUMNS)), dpi=100, layout="constrained")
     FigureCanvasAgg(figure)
     for index, name in enumerate(names, 1):
         axes = figure.add_subplot(math.ceil(len(names) / CURVE_COLUMNS), CURVE_COLUMNS, index)
-        points = [(float(row["agent_steps"]), float(row[name])) for row in rows if row[name]]
-        axes.plot(*zip(*points, strict=True), color=BLUE)
+        axes.plot(*zip(*series[name], strict=True), color=BLUE)
+        if name == WELFARE_CURVE:
+            baselines = [other for other in series if other.startswith("curve/") and other != name]
+            for other, colour in zip(baselines, (GREEN, ORANGE, "#777777"), strict=False):
+                axes.axhline(series[other][-1][1], color=colour, linestyle="--", label=other.removeprefix("curve/"))
+            axes.legend(frameon=False, fontsize=8)
         axes.xaxis.set_major_formatter(EngFormatter(sep=""))
         axes.set_title(name, fontsize=10)
         _plain_frame(axes)

@@ -22,7 +22,8 @@ from wwwserve.agents.evaluation.statistics import Estimate
 if TYPE_CHECKING:
     from wwwserve.agents.policies.registry import Controller, Dispatch
 
-REFERENCES = ("ppo_general", "ppo_wwwserve", "specialist", "least_requests", "paper", "local_only")
+BEST_RULE = "tuned_autoscaler"
+REFERENCES = (BEST_RULE, "always_on", "ppo_general", "ppo_wwwserve", "specialist", "least_requests", "paper", "local_only")
 """Policies that all others are compared with, seed by seed."""
 BOUND = "central"
 SCALE = "specialist", "omniscient"
@@ -77,6 +78,11 @@ class Evaluation:
     times_s: Array  # (times,) of wealth
     played: Mapping[str, PolicyResult]
 
+    @property
+    def is_elastic(self) -> bool:
+        """Whether engines could be released."""
+        return any(np.isfinite(one.metrics.get("engine_starts", np.nan)).any() for one in self.played.values())
+
     def estimate(self, policy: str, metric: str) -> Estimate | None:
         """Give the interquartile mean over seeds and its 95 % interval; None when a seed has no value.
 
@@ -122,7 +128,7 @@ class Evaluation:
         return {
             self.scenario: {
                 metric: {name: rounded(summary[metric]) for name, summary in summaries.items()}
-                for metric in (*SHOWN, "latency_s_p99", "score", "price_of_anarchy")
+                for metric in (*SHOWN, "latency_s_p99", "score", "price_of_anarchy", *(["gpu_cost"] if self.is_elastic else []))
             }
         }
 
@@ -135,7 +141,7 @@ class Evaluation:
         return ["policy", "metric", "unit", "point", "low", "high"], rows
 
     def _values(self, policy: str, metric: str) -> Array | None:
-        values = self.played[policy].metrics[metric]
+        values = self.played[policy].metrics.get(metric, np.array([math.nan]))
         return values if np.isfinite(values).all() else None
 
 
@@ -158,6 +164,9 @@ class ResultsTable:
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
         """Give the title, the tables and the comparisons, as rich asks for them."""
+        if self.evaluation.is_elastic:
+            yield _elastic_table(self.evaluation)
+            return
         yield Text(f"{self.evaluation.scenario}: interquartile mean of {self.evaluation.seeds} seeds, and its 95 % interval")
         has_sessions = any(np.isfinite(one.metrics.get("cache_hit_rate", np.nan)).any() for one in self.evaluation.played.values())
         given = [*SHOWN, *(["cache_hit_rate"] if has_sessions else [])]
@@ -180,6 +189,25 @@ class ResultsTable:
 
 table = ResultsTable
 """Its former name."""
+
+
+def _elastic_table(evaluation: Evaluation) -> Table:
+    """One row a policy, the highest welfare first, with its paired difference from the best rule."""
+    welfare = {name: statistics.estimate(one.metrics["welfare"]).point for name, one in evaluation.played.items()}
+    ranked = sorted(welfare, key=lambda name: -welfare[name])
+    best_rule = next((name for name in ranked if evaluation.played[name].agent_steps is None), ranked[0])
+    title = f"{evaluation.scenario}: interquartile means of {evaluation.seeds} episodes"
+    shown = Table(title=title, caption="gpu_cost: share of always on. Differences are paired, with 95 % intervals.")
+    shown.add_column("policy", overflow="fold", max_width=20)
+    formats = {"slo_attainment": ".3f", "gpu_cost": ".2f", "latency_s_mean": ".1f", "welfare": ",.0f"}
+    for header in ("attainment", "gpu_cost", "latency (s)", "welfare"):
+        shown.add_column(header, justify="right")
+    shown.add_column(Text(f"welfare minus\n{best_rule}"), justify="right", overflow="fold", max_width=25)
+    for name in ranked:
+        cells = [format(one.point, spec) if (one := evaluation.estimate(name, key)) else "-" for key, spec in formats.items()]
+        gain = None if name == best_rule else evaluation.difference(name, best_rule, "welfare")
+        shown.add_row(Text(name), *cells, Text("{:+,.0f} [{:+,.0f}, {:+,.0f}]".format(*gain) if gain else "-"))
+    return shown
 
 
 def _width(column: Sequence[str]) -> int:

@@ -85,7 +85,7 @@ def paired_difference(
     return estimate(first - second, statistic, resamples=resamples, seed=seed)
 
 
-def crossed(scores: ArrayLike, *, resamples: int = RESAMPLES, seed: int = 0) -> Estimate:
+def crossed(scores: ArrayLike, statistic: Statistic = iqm, *, resamples: int = RESAMPLES, seed: int = 0) -> Estimate:
     """Estimate the interquartile mean where trainings and episodes are both samples, and its percentile interval.
 
     A resample draws as many trainings with replacement, and as many episodes, the same for all trainings; each draw of a
@@ -95,7 +95,7 @@ def crossed(scores: ArrayLike, *, resamples: int = RESAMPLES, seed: int = 0) -> 
     source  Owen 2007, The pigeonhole bootstrap (doi 10.1214/07-AOAS122); with few trainings it ends at the best and the worst
     errors  as in `estimate`
     """
-    return _cross([_matrix(scores, "scores")], resamples, seed)
+    return _cross([_matrix(scores, "scores")], resamples, seed, statistic)
 
 
 def crossed_difference(x: ArrayLike, y: ArrayLike, *, resamples: int = RESAMPLES, seed: int = 0) -> Estimate:
@@ -110,16 +110,16 @@ def crossed_difference(x: ArrayLike, y: ArrayLike, *, resamples: int = RESAMPLES
     return _cross([first, second], resamples, seed)
 
 
-def _cross(matrices: list[Array], resamples: int, seed: int) -> Estimate:
-    """Estimate the interquartile mean of one matrix, or that of the first less that of the second."""
+def _cross(matrices: list[Array], resamples: int, seed: int, statistic: Statistic = iqm) -> Estimate:
+    """Estimate the statistic of one matrix, or that of the first less that of the second."""
     random = np.random.default_rng(seed)
     episodes = matrices[0].shape[1]
     columns = random.integers(episodes, size=(resamples, 1, episodes))
     point, draws = 0.0, np.zeros(resamples)
     for sign, matrix in zip((1.0, -1.0), matrices, strict=False):
         rows = random.integers(len(matrix), size=(resamples, len(matrix), 1))
-        point += sign * float(iqm(matrix))
-        draws += sign * iqm(matrix[rows, columns])
+        point += sign * float(statistic(matrix))
+        draws += sign * statistic(matrix[rows, columns])
     return _percentiles(point, draws)
 
 

@@ -186,8 +186,8 @@ def expand_levels(policy: str) -> list[str]:
 
 @lru_cache(maxsize=16)
 def _market(overrides: tuple[str, ...]) -> episodes.Settings:
-    """Compose a market; the cache serves all entrants with the same settings."""
-    return configure(episodes.Settings, overrides, "evaluate")
+    """Compose a market; the cache serves all entrants with the same settings. Suites name any market but `quotes`."""
+    return configure(episodes.Settings, ["market=quotes", *overrides], "evaluate")
 
 
 def _load(name: str, entrant: Entrant, providers: int) -> "LoadedPolicy":

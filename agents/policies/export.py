@@ -12,6 +12,7 @@ import tempfile
 import warnings
 from collections import OrderedDict
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -20,7 +21,7 @@ import numpy as np
 import onnx
 import torch
 import yaml
-from gymnasium.spaces import Box, MultiDiscrete
+from gymnasium.spaces import Box, MultiDiscrete, flatdim
 from sb3_contrib.common.maskable.policies import MaskableActorCriticPolicy
 from sb3_contrib.common.recurrent.policies import RecurrentActorCriticPolicy
 from stable_baselines3.common.policies import ActorCriticPolicy
@@ -36,11 +37,12 @@ from wwwserve.agents.policies.policy import (
     Memory,
     OnnxPolicy,
     choose_levels,
+    draw_stride,
 )
 from wwwserve.agents.policies.registry import ACTION_LEVELS, CARD_FILE, CARD_VERSION, POLICY_FILE, PolicyError, folder_of
 from wwwserve.agents.training.settings import Learner
 from wwwserve.market.action import ACTION_NVEC, ACTION_VERSION
-from wwwserve.market.observation import OBSERVATION_NAMES, OBSERVATION_SIZE, OBSERVATION_VERSION
+from wwwserve.market.observation import NAMES_BY_VERSION, OBSERVATION_SIZE, SIZE_BY_VERSION
 from wwwserve.market.quotes import WEIGHT_NAMES
 
 TOLERANCE = 1e-5
@@ -74,6 +76,7 @@ class Actor(torch.nn.Module):
 
     def __init__(self, policy: SB3Policy) -> None:
         super().__init__()
+        self.observation_size = flatdim(policy.observation_space)
         self.features = policy.pi_features_extractor
         self.hidden = policy.mlp_extractor.policy_net
         self.heads = policy.action_net
@@ -89,7 +92,7 @@ class _RecurrentActor(torch.nn.Module):
 
     def __init__(self, policy: RecurrentActorCriticPolicy) -> None:
         super().__init__()
-        lstm = policy.lstm_actor
+        lstm, self.observation_size = policy.lstm_actor, flatdim(policy.observation_space)
         self.features, self.hidden, self.heads = policy.pi_features_extractor, policy.mlp_extractor.policy_net, policy.action_net
         self.units, self.memory_size = lstm.hidden_size, 2 * lstm.num_layers * lstm.hidden_size
         self.cells = torch.nn.ModuleList()
@@ -111,15 +114,18 @@ class ActorPolicy:
 
     def __init__(self, actor: torch.nn.Module, sample_seed: int, memory_interval_s: float = 0.0) -> None:
         self._actor, self._seed, self._draws = actor, sample_seed, 0
+        self.observation_version = version_of(actor)
+        self._trained_s, self._stride = memory_interval_s if self.observation_version > 2 else 0.0, 1
         self.memory = Memory(getattr(actor, "memory_size", 0), memory_interval_s)
 
     def reset(self, decision_interval_s: float) -> None:
         """The memory is cleared, and the draws go on."""
+        self._stride = draw_stride(self._trained_s, decision_interval_s)
         self.memory.reset(decision_interval_s)
 
     def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
         self._draws += 1
-        return choose_levels(self.step(observation), mask, (self._seed, self._draws))
+        return choose_levels(self.step(observation), mask, (self._seed, (self._draws - 1) // self._stride + 1))
 
     @torch.inference_mode()
     def step(self, observation: np.ndarray) -> np.ndarray:
@@ -129,6 +135,17 @@ class ActorPolicy:
         self.memory.proposed = memory.numpy()
         self.memory.advance()
         return np.asarray(logits.numpy())
+
+
+def version_of(actor: torch.nn.Module) -> int:
+    """Find the observation version that an actor reads: by its attribute `observation_size`, or by trying the oldest first."""
+    for version, size in SIZE_BY_VERSION.items():
+        with suppress(RuntimeError, IndexError), torch.no_grad():
+            if not hasattr(actor, "observation_size"):
+                actor(*(torch.zeros(2, width) for width in (size, getattr(actor, "memory_size", 0)) if width))
+            if getattr(actor, "observation_size", size) == size:
+                return version
+    return 2  # exporting it says what fails
 
 
 def export(policy: torch.nn.Module, folder: str | Path, origin: Origin) -> Path:
@@ -172,7 +189,7 @@ def add_scores(folder: str | Path, scores: Scores) -> None:
 
 def to_onnx(actor: torch.nn.Module) -> bytes:
     """Translate an actor to one self-contained ONNX file with any number of rows; the same actor gives the same bytes."""
-    widths = [OBSERVATION_SIZE, *filter(None, [getattr(actor, "memory_size", 0)])]
+    widths = [SIZE_BY_VERSION[version_of(actor)], *filter(None, [getattr(actor, "memory_size", 0)])]
     logger = logging.getLogger("torch.onnx")
     level = logger.level
     logger.setLevel(logging.ERROR)  # it warns that torchvision is not there
@@ -229,15 +246,16 @@ def actor_of(policy: torch.nn.Module, name: str) -> torch.nn.Module:
 
 def _check_layout(policy: SB3Policy, name: str) -> None:
     spaces = policy.observation_space, policy.action_space
-    fits = isinstance(spaces[0], Box) and spaces[0].shape == (OBSERVATION_SIZE,)
+    fits = isinstance(spaces[0], Box) and spaces[0].shape in [(size,) for size in SIZE_BY_VERSION.values()]
     if not fits or not isinstance(spaces[1], MultiDiscrete) or tuple(spaces[1].nvec) != ACTION_NVEC:
-        expected = f"Box({OBSERVATION_SIZE},) to MultiDiscrete({list(ACTION_NVEC)})"
+        expected = f"Box({SIZE_BY_VERSION[3]},) or Box({OBSERVATION_SIZE},) to MultiDiscrete({list(ACTION_NVEC)})"
         raise PolicyError(f"{name}: the policy must map {expected}, got {spaces[0]} to {spaces[1]}")
 
 
 def _card(name: str, origin: Origin, digest: str, actor: torch.nn.Module) -> str:
     """Write the card of a policy as YAML."""
-    memory_size = getattr(actor, "memory_size", 0)
+    memory_size, version = getattr(actor, "memory_size", 0), version_of(actor)
+    interval = {"interval_s": _interval_s(origin.config)} if version > 2 else {}
     return _dump(
         {
             "format": CARD_VERSION,
@@ -250,8 +268,8 @@ def _card(name: str, origin: Origin, digest: str, actor: torch.nn.Module) -> str
             "wandb": origin.wandb,
             "seeds": plain(origin.seeds),
             "scores": plain(origin.scores),
-            "observation": {"version": OBSERVATION_VERSION, "names": list(OBSERVATION_NAMES)},
-            "action": {"version": ACTION_VERSION, "levels": plain(ACTION_LEVELS)},
+            "observation": {"version": version, "names": list(NAMES_BY_VERSION[version])},
+            "action": {"version": ACTION_VERSION, "levels": plain(ACTION_LEVELS), **interval},
             **({"memory": {"size": memory_size, "interval_s": _interval_s(origin.config)}} if memory_size else {}),
             **({"quote_weights": dict(zip(WEIGHT_NAMES, origin.quote_weights, strict=True))} if any(origin.quote_weights) else {}),
             "config": plain(origin.config),
@@ -271,7 +289,7 @@ def _dump(card: Mapping[str, Any]) -> str:
 
 def gap(policy: OnnxPolicy, actor: torch.nn.Module) -> float:
     """Find the largest difference of a logit from torch's, on random observations."""
-    rows = np.random.default_rng(0).random((CHECKED_ROWS, OBSERVATION_SIZE)).astype(np.float32)
+    rows = np.random.default_rng(0).random((CHECKED_ROWS, SIZE_BY_VERSION[policy.observation_version])).astype(np.float32)
     expected, largest = ActorPolicy(actor, 0), []
     policy.reset(math.inf)
     for step in np.split(rows, 4):  # in sequence, so that a memory counts
@@ -293,6 +311,10 @@ def put_start(settings: Learner, hidden: torch.nn.Module, heads: torch.nn.Module
         raise PolicyError(f"agents.warm_start: {policy.name} is recurrent, and this learner is not; continue its run with resume=")
     stored = onnx.load(folder / POLICY_FILE).graph.initializer  # named by wwwserve.agents.policies.export as in `actor`
     weights = {weight.name: torch.from_numpy(onnx.numpy_helper.to_array(weight).copy()) for weight in stored}
+    first, own = next(iter(actor.state_dict().items()))
+    added = SIZE_BY_VERSION[3] - SIZE_BY_VERSION[policy.observation_version] if own.shape[1] == SIZE_BY_VERSION[3] else 0
+    if first in weights:
+        weights[first] = torch.nn.functional.pad(weights[first], (0, added))  # an older policy ignores the newer entries
     if {name: weight.shape for name, weight in weights.items()} != {name: own.shape for name, own in actor.state_dict().items()}:
         sizes = [len(weights[name]) for name in sorted(weights) if name.startswith("hidden.") and name.endswith(".bias")]
         raise PolicyError(
@@ -300,7 +322,7 @@ def put_start(settings: Learner, hidden: torch.nn.Module, heads: torch.nn.Module
             f"write agents.hidden={str(sizes).replace(' ', '')}, or start from another policy"
         )
     actor.load_state_dict(weights)
-    found = gap(policy, actor)
+    found = gap(policy, torch.nn.Sequential(torch.nn.ZeroPad1d((0, added)), actor))
     if not found <= TOLERANCE:
         raise PolicyError(
             f"agents.warm_start: the layers of {policy.name} compute something else in this learner (logits differ by {found:g}); "

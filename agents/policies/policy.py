@@ -6,11 +6,12 @@ Live nodes import this module, so it must not import learners or environments.
 import hashlib
 import inspect
 import os
+import sys
 import warnings
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 import numpy as np
 from numpy.typing import NDArray
@@ -18,25 +19,33 @@ from numpy.typing import NDArray
 os.environ.setdefault("ORT_DISABLE_TELEMETRY", "1")  # onnxruntime sends usage data to its maker by default
 import onnxruntime
 
+from wwwserve.agents.policies.autoscalers import AUTOSCALERS, TunedAutoscaler
 from wwwserve.agents.policies.registry import (
     CARD_FILE,
     CLASS,
     POLICY_FILE,
+    TARGET,
     Controller,
     Dispatch,
     PolicyError,
     entry_of,
     find,
+    market_difference,
     read_card,
     split_quote,
+    task_difference,
 )
 from wwwserve.agents.policies.rules import RULES, specialist, specialist_with_quotes
 from wwwserve.conf import ConfigError, import_named
 from wwwserve.market.action import ACTION_NAMES, ACTION_NVEC, LEVELS, MASK_SIZE, NOOP
 from wwwserve.market.market_config import MarketConfig
-from wwwserve.market.observation import OBSERVATION_NAMES, OBSERVATION_SIZE
+from wwwserve.market.observation import AT, NAMES_BY_VERSION, OBSERVATION_SIZE, SIZE_BY_VERSION
+from wwwserve.market.power import RELEASE
 from wwwserve.market.quote_function import QuoteFunction
 from wwwserve.market.quotes import WEIGHT_NAMES
+
+if TYPE_CHECKING:
+    from wwwserve.envs.batch import BatchedMarket
 
 INPUT, OUTPUT = "observation", "logits"
 MEMORY_INPUT, MEMORY_OUTPUT = "memory", "next_memory"
@@ -65,7 +74,10 @@ not where it was in 1.32."""
 
 
 class Policy(Protocol):
-    """Chooses the actions of providers."""
+    """Chooses the actions of providers.
+
+    One that releases GPUs has the attribute `observation_version = 3`. Others get version 2, and their commit level 0 becomes 1.
+    """
 
     def reset(self, decision_interval_s: float) -> None:
         """Begin an episode.
@@ -96,20 +108,75 @@ class LoadedPolicy:
     @property
     def player(self) -> Policy:
         """What a loop asks that has set the market's controller and dispatch: the policy, or nothing where the market decides."""
-        return ConstantPolicy(self.name) if isinstance(self.policy, MarketRules) else self.policy
+        policy = ConstantPolicy(self.name, releases=False) if isinstance(self.policy, MarketRules) else self.policy
+        return policy if isinstance(policy, OnnxPolicy) or getattr(policy, "observation_version", 2) > 2 else AlwaysOn(policy)
+
+    def install(self, market: "BatchedMarket") -> None:
+        """Prepare a batch for an episode of this policy: who controls each provider, and how it quotes."""
+        parties = self._parties()
+        for name, card in {getattr(one, "name", self.name): getattr(one, "card", None) for one in parties}.items():
+            if card and (other := task_difference(card, market.scenario.name, low_effort=market.scenario.low_effort is not None)):
+                print(f"{name}: {other}", file=sys.stderr)
+        market.set_controller(self.controller)
+        for provider, override in self.overrides.items():
+            market.set_controller(override.controller, [provider])
+        if not hasattr(market, "set_quote"):  # a user's own market class may not have it
+            return
+        self.adapt(market.terms)
+        market.set_quote(self.quote)
+        for provider, override in self.overrides.items():
+            market.set_quote(override.quote, [provider])
+        for party in parties:
+            if other := market_difference(getattr(party, "card", {}), market.terms):
+                print(f"{getattr(party, 'name', self.name)}: {other}", file=sys.stderr)
+            if hasattr(party, "attach"):
+                if not market.terms.elastic:
+                    raise PolicyError(f"{self.name}: an autoscaler needs market.elastic = 1, got 0; use market=elastic")
+                party.attach(market)
 
     def adapt(self, terms: MarketConfig) -> None:
         """Tell the policy in which market it plays: `specialist` has another tuning where there are quotes."""
-        for policy in (getattr(self.policy, "_default", self.policy), *(one.policy for one in self.overrides.values())):
+        for policy in self._parties():
             if isinstance(policy, RulePolicy) and policy.rule in {specialist, specialist_with_quotes}:
                 policy.rule = specialist_with_quotes if terms.quote_peers else specialist
 
+    def _parties(self) -> list[Policy]:
+        default = self.policy.default.policy if isinstance(self.policy, MixedPolicy) else self.policy
+        return [default, *(one.policy for one in self.overrides.values())]
+
+
+def without_release(act: Callable[[np.ndarray, np.ndarray], Actions], observation: np.ndarray, mask: np.ndarray) -> Actions:
+    """Ask a policy of observation version 2. In an elastic market, the lowest commit level that it means is 1."""
+    if np.shape(observation)[-1:] != (SIZE_BY_VERSION[3],):
+        return act(observation, mask)
+    older_mask = np.array(mask)
+    older_mask[:, 2 * LEVELS + RELEASE] = 1
+    levels = np.array(act(np.ascontiguousarray(observation[:, :OBSERVATION_SIZE]), older_mask))
+    if levels.shape == (len(observation), HEADS):  # the market refuses any other
+        levels[(levels[:, 2] == RELEASE) & (observation[:, AT.online] > 0.0), 2] = RELEASE + 1
+    return levels
+
+
+class AlwaysOn:
+    """Plays a user's policy of observation version 2 in any market."""
+
+    def __init__(self, policy: Policy) -> None:
+        self._policy = policy
+
+    def reset(self, decision_interval_s: float) -> None:
+        self._policy.reset(decision_interval_s)
+
+    def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
+        return without_release(self._policy.act, observation, mask)
+
 
 class ConstantPolicy:
-    """Takes the same levels at every decision; a masked level becomes 0."""
+    """Takes the same levels at every decision; a masked level becomes the lowest allowed one."""
 
-    def __init__(self, name: str, levels: Sequence[int] = NOOP) -> None:
-        """Take three levels of accept, forward, commit.
+    observation_version = 3
+
+    def __init__(self, name: str, levels: Sequence[int] = NOOP, *, releases: bool = True) -> None:
+        """Take three levels of accept, forward, commit, and whether commit level 0 may release a GPU.
 
         errors  PolicyError for levels that do not exist
         """
@@ -120,11 +187,15 @@ class ConstantPolicy:
             )
         self.name = name
         self.levels = tuple(int(level) for level in levels)
+        self._releases = releases
 
     def reset(self, decision_interval_s: float) -> None:
         """See Policy.reset; there is no state."""
 
     def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
+        return self._act(observation, mask) if self._releases else without_release(self._act, observation, mask)
+
+    def _act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
         allowed = _allowed(mask, len(observation))
         wanted = np.broadcast_to(self.wanted(observation), (len(allowed), HEADS))
         possible = np.take_along_axis(allowed, wanted[..., None], axis=2)[..., 0]
@@ -140,7 +211,7 @@ class MarketRules(ConstantPolicy):
 
     def __init__(self, name: str, way: str) -> None:
         """Take how a loop of one's own lets the market play them."""
-        super().__init__(name)
+        super().__init__(name, releases=False)
         self._way = way
 
     def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
@@ -158,7 +229,7 @@ class RulePolicy(ConstantPolicy):
 
     def __init__(self, name: str, rule: Callable[[np.ndarray, float], Actions]) -> None:
         """Take a rule of wwwserve.agents.policies.rules: observation, and s since the episode began -> levels."""
-        super().__init__(name)
+        super().__init__(name, releases=False)
         self.rule = rule
         self._control_s = 0.0
         self.state = 0.0  # s since the start of the episode
@@ -175,6 +246,8 @@ class RulePolicy(ConstantPolicy):
 
 class UniformPolicy:
     """Samples each head uniformly from its allowed levels."""
+
+    observation_version = 3
 
     def __init__(self, seed: int) -> None:
         """Take the seed of the draws; equal seeds and inputs give equal actions."""
@@ -239,14 +312,16 @@ class OnnxPolicy:
         self.folder = Path(folder)
         self.name = self.folder.resolve().name
         self.card = read_card(self.folder)
-        self._draws = 0
+        self.observation_version: int = self.card["observation"]["version"]
+        self._size = SIZE_BY_VERSION[self.observation_version]
+        self._draws, self._stride = 0, 1
         self._seed = sample_seed
         memory = self.card.get("memory")
         self.memory = Memory(memory["size"], memory["interval_s"]) if memory else None
         self._model = _read_model(self.folder / POLICY_FILE, self.card)
         self._session = _open(self.folder / POLICY_FILE, self.card, self._model)
-        corners = [np.full(OBSERVATION_SIZE, value) for value in (0.0, 1.0, -1.0, 0.5)]
-        slopes = [np.linspace(-1, 1, OBSERVATION_SIZE), np.linspace(1, -1, OBSERVATION_SIZE)]
+        corners = [np.full(self._size, value) for value in (0.0, 1.0, -1.0, 0.5)]
+        slopes = [np.linspace(-1, 1, self._size), np.linspace(1, -1, self._size)]
         self.logits(np.stack([*corners, *slopes]))  # a weight that is not a number shows here
 
     def __getstate__(self) -> dict[str, Any]:
@@ -254,7 +329,7 @@ class OnnxPolicy:
         return self.__dict__ | {"_session": None}
 
     def __setstate__(self, attributes: dict[str, Any]) -> None:
-        self.__dict__.update(attributes)
+        self.__dict__.update({"observation_version": 2, "_size": OBSERVATION_SIZE, "_stride": 1} | attributes)
         self._session = _open(self.folder / POLICY_FILE, self.card, self._model)
 
     @property
@@ -271,6 +346,7 @@ class OnnxPolicy:
 
     def reset(self, decision_interval_s: float) -> None:
         """See Policy.reset: the memory is cleared, and the draws go on."""
+        self._stride = draw_stride(self.card["action"].get("interval_s", 0.0), decision_interval_s)
         if self.memory:
             self.memory.reset(decision_interval_s)
 
@@ -282,12 +358,12 @@ class OnnxPolicy:
         errors       PolicyError for another shape, or for values that are not finite, going in or coming out
         """
         rows = np.ascontiguousarray(observation, np.float32)
-        if rows.ndim != 2 or rows.shape[1] != OBSERVATION_SIZE:
-            raise PolicyError(f"{self.name}: observation must have shape (n, {OBSERVATION_SIZE}), got {np.shape(observation)}")
+        if rows.ndim != 2 or rows.shape[1] != self._size:
+            raise PolicyError(f"{self.name}: observation must have shape (n, {self._size}), got {np.shape(observation)}")
         if not np.isfinite(rows).all():
             row, entry = np.argwhere(~np.isfinite(rows))[0]
             raise PolicyError(
-                f"{self.name}: observation must be finite, got {rows[row, entry]} in row {row}, {OBSERVATION_NAMES[entry]}"
+                f"{self.name}: observation must be finite, got {rows[row, entry]} in row {row}, {NAMES_BY_VERSION[3][entry]}"
             )
         out: NDArray[np.float32]
         if self.memory:
@@ -301,11 +377,26 @@ class OnnxPolicy:
 
     def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
         """See Policy.act; errors as in `logits`."""
-        levels = choose_levels(self.logits(observation), mask, None if self._seed is None else (self._seed, self._draws + 1))
+        if self.observation_version == 2:
+            return without_release(self._act, observation, mask)
+        if np.shape(observation)[1:] == (OBSERVATION_SIZE,):  # an older market: the engine runs, and cannot be released
+            observation, mask = np.pad(observation, ((0, 0), (0, self._size - OBSERVATION_SIZE))), np.array(mask)
+            observation[:, [AT.committed, AT.powered]] = 1.0
+            mask[:, 2 * LEVELS + RELEASE] = observation[:, AT.online] == 0.0
+        return self._act(observation, mask)
+
+    def _act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
+        seed = None if self._seed is None else (self._seed, self._draws // self._stride + 1)
+        levels = choose_levels(self.logits(observation), mask, seed)
         self._draws += self._seed is not None
         if self.memory:
             self.memory.advance()
         return levels
+
+
+def draw_stride(trained_s: float, decision_interval_s: float) -> int:
+    """Decisions that share their random numbers, so that asking a policy more often than in training releases no more GPUs."""
+    return max(1, round(trained_s / decision_interval_s)) if decision_interval_s else 1
 
 
 def choose_levels(logits: np.ndarray, mask: np.ndarray, seed: Sequence[int] | None) -> Actions:
@@ -334,9 +425,11 @@ class PartlyFixedPolicy(OnnxPolicy):
 class MixedPolicy:
     """Asks the policies of individual providers for their rows, and a default policy for the others."""
 
+    observation_version = 3
+
     def __init__(self, default: LoadedPolicy, overrides: Mapping[int, LoadedPolicy], providers: int) -> None:
         """Take overrides by provider (index within a network); rows are all providers of network 0, then of network 1, ..."""
-        self._default, self._providers = default.player, providers
+        self.default, self._default, self._providers = default, default.player, providers
         parties: dict[int, tuple[Policy, list[int]]] = {}
         for provider, override in overrides.items():
             parties.setdefault(id(override), (override.player, []))[1].append(provider)
@@ -366,6 +459,7 @@ def mix_policies(default: LoadedPolicy, overrides: Mapping[int, LoadedPolicy], p
         if not 0 <= provider < providers:
             raise PolicyError(f"{override.name}: provider must be in [0, {providers - 1}], got {provider}")
         scheduler = next((one.name for one in (override, default) if one.dispatch != "market"), None)
+        scheduler = override.name if isinstance(override.policy, TunedAutoscaler) else scheduler
         if scheduler:
             raise PolicyError(f"{scheduler} controls the whole market and cannot be combined; compare it by wwwserve evaluate")
     if not overrides:
@@ -399,6 +493,8 @@ def load(name_or_path: str | Path, *, seed: int = 0) -> LoadedPolicy:
         policy = PartlyFixedPolicy(found.folder, found.levels, sample_seed=seed)
     elif CLASS.fullmatch(text):
         policy = _make(text)
+    elif scaler := TARGET.fullmatch(text):
+        policy = AUTOSCALERS[scaler[1]](*([float(scaler[2])] if scaler[2] else []))
     elif text in RULES:
         policy = RulePolicy(text, RULES[text])
     elif text == "random":
@@ -408,7 +504,7 @@ def load(name_or_path: str | Path, *, seed: int = 0) -> LoadedPolicy:
     elif found.dispatch != "market":
         policy = MarketRules(text, f"make a BatchedMarket with dispatch='{found.dispatch}'")
     else:
-        policy = ConstantPolicy(text, found.levels or NOOP)
+        policy = ConstantPolicy(text, found.levels or NOOP, releases=found.levels is not None)
     return LoadedPolicy(text, found.controller, found.dispatch, policy, quote=_quote_of(policy))
 
 
@@ -471,7 +567,7 @@ def _open(path: Path, card: Mapping[str, Any], content: bytes) -> Any:
     except ORT_ERRORS as error:
         raise PolicyError(f"{path}: is not a valid ONNX file ({str(error).splitlines()[0]}); export it again") from error
     for kind, nodes, name, width, memory in (
-        ("input", session.get_inputs(), INPUT, OBSERVATION_SIZE, MEMORY_INPUT),
+        ("input", session.get_inputs(), INPUT, SIZE_BY_VERSION[card["observation"]["version"]], MEMORY_INPUT),
         ("output", session.get_outputs(), OUTPUT, MASK_SIZE, MEMORY_OUTPUT),
     ):
         shapes = [(node.name, node.type, node.shape[1:], isinstance(node.shape[0], int)) for node in nodes]

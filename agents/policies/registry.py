@@ -13,7 +13,8 @@ import yaml
 
 from wwwserve.conf import ConfigError
 from wwwserve.market.action import ACCEPT_LEVELS, ACTION_NAMES, ACTION_NVEC, ACTION_VERSION, COMMIT_LEVELS, FORWARD_LEVELS, LEVELS
-from wwwserve.market.observation import OBSERVATION_NAMES, OBSERVATION_VERSION
+from wwwserve.market.market_config import MarketConfig
+from wwwserve.market.observation import NAMES_BY_VERSION
 from wwwserve.market.quotes import WEIGHT_NAMES
 
 FOLDER = "policies_trained"
@@ -37,6 +38,7 @@ Dispatch = Literal[
     "tier_pools",
     "cache_aware",
     "sticky",
+    "packing",
 ]
 KINDS: dict[str, tuple[Controller, Dispatch]] = {
     "local_only": ("policy", "market"),
@@ -55,6 +57,17 @@ KINDS: dict[str, tuple[Controller, Dispatch]] = {
     "time_only": ("policy", "market"),
 }
 """Built-in policies, without a folder."""
+ELASTIC_KINDS: dict[str, tuple[Controller, Dispatch]] = {
+    "tuned_autoscaler": ("policy", "market"),
+    "merit_order": ("policy", "market"),
+    "hpa": ("policy", "least_requests"),
+    "knative": ("policy", "least_requests"),
+    "idle_timeout": ("policy", "packing"),
+    "always_on": ("policy", "market"),
+}
+"""Built-in policies of the elastic market."""
+TARGET = re.compile(r"(tuned_autoscaler|merit_order|hpa|knative|idle_timeout)(?::(?=.*[1-9])(\d*\.?\d+))?")
+"""An autoscaler, with a target other than its default: hpa:0.5."""
 CARD_VERSION = 1
 CARD_FILE, POLICY_FILE = "card.yaml", "policy.onnx"
 ACTION_LEVELS = {"accept": ACCEPT_LEVELS, "forward": FORWARD_LEVELS, "commit": COMMIT_LEVELS}
@@ -87,6 +100,8 @@ def find(text: str) -> Named:
     text = split_quote(text)[0]
     if text in KINDS:
         return Named(*KINDS[text], None, None)
+    if text in ELASTIC_KINDS or TARGET.fullmatch(text):
+        return Named(*ELASTIC_KINDS[text.partition(":")[0]], None, None)
     if text.startswith("constant"):
         return Named("policy", "market", _levels(text), None)
     if CLASS.fullmatch(text):
@@ -101,7 +116,7 @@ def find(text: str) -> Named:
 def folder_of(name: str) -> Path | None:
     """Find the folder of a policy: by its path, in FOLDER here, or among those that are shipped; None for a policy without one."""
     name = split_quote(name)[0]
-    if name in KINDS or name.startswith("constant"):
+    if name in KINDS or name in ELASTIC_KINDS or name.startswith("constant"):
         return None
     name = HELD.sub("", name)
     places = (Path(name), Path(FOLDER) / name, ROOT / name, ROOT / FOLDER / name)
@@ -127,7 +142,7 @@ def _levels(text: str) -> tuple[int, ...]:
 
 def _did_you_mean(text: str) -> str:
     """Suggest the closest policy name, or list all."""
-    known = [*KINDS, "constant:3-2-2", *trained()]
+    known = [*KINDS, *ELASTIC_KINDS, "constant:3-2-2", *trained()]
     close = difflib.get_close_matches(Path(text).name, known, n=1, cutoff=0.5)
     return f"did you mean {close[0]}?" if close else f"choose from {', '.join(known)}, or give a folder or package.module:Class"
 
@@ -151,8 +166,10 @@ def read_card(folder: Path) -> dict[str, Any]:
     steps = entry_of(path, card, "training.agent_steps")
     if isinstance(steps, bool) or not isinstance(steps, int) or steps < 0:
         raise PolicyError(f"{path}: training.agent_steps must be an integer >= 0, got {steps!r}; export the policy again")
-    _expect(path, card, "observation.version", OBSERVATION_VERSION, way_out)
-    _expect(path, card, "observation.names", list(OBSERVATION_NAMES), way_out)
+    version = entry_of(path, card, "observation.version")
+    if version not in list(NAMES_BY_VERSION):
+        raise PolicyError(f"{path}: observation.version is {version}, this build needs 2 or 3; {way_out}")
+    _expect(path, card, "observation.names", list(NAMES_BY_VERSION[version]), way_out)
     _expect(path, card, "action.version", ACTION_VERSION, way_out)
     for head in ACTION_NAMES:
         _expect(path, card, f"action.levels.{head}", list(ACTION_LEVELS[head]), way_out)
@@ -177,6 +194,17 @@ def task_difference(card: Mapping[str, Any], scenario: str, *, low_effort: bool)
         f"was trained in {learned.get('name')}, where levels 2 and 4 of accept {meanings[not low_effort]}; "
         f"in {scenario} they {meanings[low_effort]} (env.low_effort). Train it for this task"
     )
+
+
+def market_difference(card: Mapping[str, Any], terms: MarketConfig) -> str | None:
+    """Say what a trained policy loses in a market of another kind than that of its training."""
+    if "observation" not in card or (card["observation"]["version"] > 2) == (terms.observation_version > 2):
+        return None
+    if terms.observation_version > 2:
+        trained = card.get("config", {}).get("market")
+        name = "quotes" if isinstance(trained, Mapping) and trained.get("quote_peers") else "wwwserve"
+        return f"was trained for market={name}; in this market it never releases a GPU, as ppo_elastic does"
+    return "was trained for market=elastic; in this market it sees neither costs nor goodput, and cannot release a GPU"
 
 
 def entry_of(path: Path, card: Any, key: str) -> Any:

@@ -63,5 +63,9 @@ def time_only(_seen: NDArray[np.float32], now_s: float) -> NDArray[np.int64]:
 
 TIMETABLE = ((300.0, (4, 2, 3)), (600.0, (4, 1, 4)), (900.0, (4, 1, 3)), (float("inf"), (4, 2, 4)))
 """End time (s) and levels of accept, forward, commit: the best found for each quarter of the default scenario."""
-RULES: dict[str, Callable[[NDArray[np.float32], float], NDArray[np.int64]]] = {"specialist": specialist, "time_only": time_only}
+RULES: dict[str, Callable[[NDArray[np.float32], float], NDArray[np.int64]]] = {
+    "specialist": specialist,
+    "time_only": time_only,
+    "always_on": specialist_with_quotes,
+}
 """Rules by policy name."""

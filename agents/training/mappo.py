@@ -43,10 +43,11 @@ def layers(sizes: Sequence[int]) -> nn.Sequential:
 class Actor(nn.Module):
     """One provider's observation -> logits of all heads; its layers are named as those of an exported policy."""
 
-    def __init__(self, hidden: Sequence[int], view: str | None = None) -> None:
+    def __init__(self, hidden: Sequence[int], view: str | None = None, inputs: int = OBSERVATION_SIZE) -> None:
         super().__init__()
-        self.view = View(view) if view else nn.Identity()
-        sizes = [self.view.size if isinstance(self.view, View) else OBSERVATION_SIZE, *hidden]
+        self.observation_size = inputs
+        self.view = View(view, inputs) if view else nn.Identity()
+        sizes = [self.view.size if isinstance(self.view, View) else inputs, *hidden]
         self.hidden = layers(sizes)
         self.heads = nn.Linear(sizes[-1], MASK_SIZE)
 
@@ -74,11 +75,11 @@ class Critic(nn.Module):
     square: Tensor  # mean square of returns, running
     updates: Tensor
 
-    def __init__(self, hidden: Sequence[int]) -> None:
+    def __init__(self, hidden: Sequence[int], inputs: int = OBSERVATION_SIZE) -> None:
         super().__init__()
         embedded, *above = hidden
         above = above or [embedded]
-        self.embed = layers([OBSERVATION_SIZE, embedded])
+        self.embed = layers([inputs, embedded])
         self.own = nn.Linear(embedded, above[0])
         self.others = nn.Linear(2 * embedded, above[0], bias=False)
         self.above = nn.Sequential(Tanh(), *layers(above))
@@ -198,7 +199,8 @@ class MappoAlgorithm:
         torch.set_num_threads(settings.torch_threads)
         self.market, self.settings = market, settings
         self.random = torch.Generator().manual_seed(seed)
-        self.actor, self.critic = Actor(settings.hidden, settings.observation), Critic(settings.critic_hidden)
+        inputs = market.observations.shape[-1]
+        self.actor, self.critic = Actor(settings.hidden, settings.observation, inputs), Critic(settings.critic_hidden, inputs)
         start_small(self.actor, self.actor.heads, 0.01, self.random)
         start_small(self.critic, self.critic.value, 1.0, self.random)
         self.actor_adam = torch.optim.Adam(self.actor.parameters(), eps=1e-5)

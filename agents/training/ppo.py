@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 import torch
 from gymnasium import Space
+from gymnasium.spaces import flatdim
 from sb3_contrib import MaskablePPO, RecurrentPPO
 from sb3_contrib.common.maskable.buffers import MaskableRolloutBuffer
 from sb3_contrib.common.recurrent.buffers import RecurrentRolloutBuffer
@@ -64,7 +65,7 @@ def learn(
         model.num_timesteps = resumed.steps
     elif settings.warm_start:
         put_start(settings, policy.mlp_extractor.policy_net, policy.action_net)
-    elif settings.imitation and (batch := getattr(vec_env, "batch", None)) and batch.terms.quote_peers:
+    elif settings.imitation and (batch := getattr(vec_env, "batch", None)) and settings.imitation.applies_in(batch.terms):
         teachers = imitate(settings.imitation, Actor(policy), getattr(batch, "batches", [batch]), seed)
         print(f"{settings.name}: starts as a clone of {', '.join(teachers)}", file=sys.stderr)
     iterations = TrainingLoop(settings, tracker, parts, folder, resumed, probe, lambda *at: on_checkpoint(Trained(policy, *at)))
@@ -132,7 +133,7 @@ class ViewExtractor(BaseFeaturesExtractor):
     """A view in the form of Stable-Baselines3."""
 
     def __init__(self, observation_space: Space[Any], view: str) -> None:
-        made = View(view)
+        made = View(view, flatdim(observation_space))
         super().__init__(observation_space, made.size)
         self.view = made
 

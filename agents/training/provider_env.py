@@ -26,7 +26,7 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
     metadata = MarketParallelEnv.metadata
 
     def __init__(self, scenario: Any = "wwwserve", *, others: str = "specialist", provider: int = 0, **arguments: Any) -> None:
-        self.market = MarketParallelEnv(scenario, mask="info", **arguments)
+        self.market = MarketParallelEnv(scenario, **(arguments | {"mask": "info"}))
         agents = self.market.possible_agents
         if not 0 <= provider < len(agents):
             raise ValueError(f"wwwserve/provider: provider must be in [0, {len(agents) - 1}], got {provider}")

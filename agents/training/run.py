@@ -14,8 +14,9 @@ import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, cast
+from typing import TYPE_CHECKING, Annotated, Any, cast
 
 import hydra
 import yaml
@@ -36,6 +37,7 @@ from wwwserve.market.quote_function import QuoteFunction
 
 if TYPE_CHECKING:
     from wwwserve.agents.evaluation.results import Evaluation
+    from wwwserve.agents.policies.export import Origin
     from wwwserve.agents.policies.policy import LoadedPolicy
     from wwwserve.agents.training.loop import Checkpoint, Trained
     from wwwserve.agents.training.tracker import Tracker
@@ -47,10 +49,13 @@ STOPPED = 130
 """Exit code of a run that was stopped from the keyboard."""
 BEFORE = {
     "agents": {"copies": 1, "whiten": False},
-    "market": {"most_losses": 0, "engine_model": 1, "quote_peers": 0, "latency_cost": 0},
+    "market": {"most_losses": 0, "engine_model": 1, "quote_peers": 0, "latency_cost": 0, "elastic": 0, "observation_version": 2},
 }
 """Settings that earlier versions did not have, and the values that do what those did."""
 METRICS = "metrics.csv"
+ELASTIC_BASELINES = ("least_requests", "constant:4-2-4", "paper", "random")
+"""What a run in an elastic market is compared with beside the autoscalers; the constant is the best in the default scenario."""
+CURVE_BASELINES = ("tuned_autoscaler", "hpa", "always_on")
 ABOUT = "Train, evaluate and export a policy for providers in an open market of LLM services."
 EXAMPLES = {
     "": "train PPO in the default market, compare with every baseline",
@@ -76,9 +81,12 @@ class RunConfig(Simulation):
     tracking: Tracking
     mixture: tuple[str, ...] = ()
     quote_search: QuoteSearch | None = None
+    curve_seeds: Annotated[int, Range(0, 100_000, "seeds")] = 0
 
     def __post_init__(self) -> None:
         super().__post_init__()
+        if self.quote_search and self.quote_search.share is None:
+            object.__setattr__(self, "quote_search", replace(self.quote_search, share=0.0 if self.market.elastic else 0.5))
         if self.seed == self.eval_first_seed:
             raise ValueError(f"seed must differ from eval_first_seed, got {self.seed} for both")
         if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]*", self.title):
@@ -99,6 +107,15 @@ class RunConfig(Simulation):
         return self.name or f"{self.agents.name}_{self.env.name}"
 
     @property
+    def baselines(self) -> list[str]:
+        """The policies that the run is compared with."""
+        from wwwserve.agents.policies.registry import ELASTIC_KINDS, KINDS
+
+        for_sessions = ("cache_aware", "sticky")  # without sessions both equal least_requests
+        names = [*ELASTIC_KINDS, *ELASTIC_BASELINES, "cache_aware"] if self.market.elastic else KINDS
+        return [name for name in names if self.env.has_sessions or name not in for_sessions]
+
+    @property
     def training_env(self) -> "Scenario":
         """The scenario with the learner's decision interval."""
         asked_s = self.agents.decision_interval_s if isinstance(self.agents, Learner) else None
@@ -112,9 +129,11 @@ class RunConfig(Simulation):
 
     def training_batch(self, seed: int, threads: int) -> "BatchedMarket":
         """Make the networks in which the learner learns."""
+        from wwwserve.envs.batch import announce_compilation
         from wwwserve.envs.mixture import Mixture
 
         assert isinstance(self.agents, Learner)
+        announce_compilation()
         batches = self._batches(
             networks=self.agents.networks, seed=seed, stagger=True, copies=self.agents.same_demand, threads=threads
         )
@@ -343,29 +362,31 @@ def _open_tracker(run: RunConfig, folder: Path, resumed_id: str | None) -> "Trac
 
 
 def _run(run: RunConfig, folder: Path, tracker: "Tracker", resumed: "Checkpoint | None", command: str | None) -> Result:
-    """Train and export a policy if the agent learns; evaluate the exported policy; log the results."""
+    """The whole run: make the environment, learn, export, evaluate."""
     from wwwserve.agents.evaluation.evaluate import evaluate_in
     from wwwserve.agents.policies.policy import load, load_trained
-    from wwwserve.agents.policies.registry import KINDS
 
     write_whole(folder / "config.yaml", yaml.safe_dump(asdict(run), sort_keys=False).encode())
     policy, steps, wall_s = None, 0, 0.0
     if isinstance(run.agents, Learner):
-        policy, steps, wall_s = _learn(run, run.agents, folder, tracker, resumed, command)
+        from wwwserve.agents.policies.export import add_scores, export
+
+        seed = 2**31 + (run.seed + resumed.steps) % 2**31 if resumed else run.seed  # a resumed run gets episodes of no other
+        batch = run.training_batch(seed, os.cpu_count() or 1)
+        trained, quote = _learn(run, run.agents, batch, tracker, seed=seed, folder=folder, resumed=resumed)
+        policy = export(trained.policy, Path(run.output or folder) / run.title, _origin(run, trained, quote, tracker, command))
         subject = load_trained(policy, sample_seed=run.eval_first_seed)  # as `wwwserve evaluate` draws
+        steps, wall_s = trained.steps, trained.wall_s
     elif isinstance(run.agents, Fixed):
         subject = replace(load(f"constant:{run.agents.accept}-{run.agents.forward}-{run.agents.commit}"), name="constant")
     else:
         subject = load(run.agents.name, seed=run.eval_first_seed)
-    left_out = {subject.name, *(() if run.env.has_sessions else ("cache_aware", "sticky"))}  # both would equal least_requests
-    policies = [subject, *(load(name, seed=run.eval_first_seed) for name in KINDS if name not in left_out)]
-    evaluation = evaluate_in(run, policies, run.eval_seeds, run.eval_first_seed)
-    if policy:
-        from wwwserve.agents.policies.export import add_scores
 
-        add_scores(policy, evaluation.card_scores())
+    baselines = [load(name, seed=run.eval_first_seed) for name in run.baselines if name != subject.name]
+    evaluation = evaluate_in(run, [subject, *baselines], run.eval_seeds, run.eval_first_seed)
     _report(run, evaluation, subject, folder, tracker, steps)
     if policy:
+        add_scores(policy, evaluation.card_scores())
         metadata = {"env": run.env.name, "agent_steps": steps, "scores": evaluation.card_scores()}
         tracker.artifact(policy, f"policy-{run.title}", metadata, steps)
         print(f"policy: {policy}")
@@ -373,42 +394,49 @@ def _run(run: RunConfig, folder: Path, tracker: "Tracker", resumed: "Checkpoint 
 
 
 def _learn(
-    run: RunConfig, settings: Learner, folder: Path, tracker: "Tracker", resumed: "Checkpoint | None", command: str | None
-) -> tuple[Path, int, float]:
-    """Train and export; returns the policy's folder, the agent-steps and the seconds of learning."""
+    run: RunConfig, settings: Learner, batch: "BatchedMarket", tracker: "Tracker", *, folder: Path, **start: Any
+) -> "tuple[Trained, QuoteFunction]":
+    """Learn the levels, then the quote function, and draw the curves; `start` is the seed and the checkpoint to resume."""
     import torch
 
     from wwwserve.agents.evaluation.plots import draw_curves
-    from wwwserve.agents.git_info import source
-    from wwwserve.agents.policies.export import Origin, export
-    from wwwserve.envs.batch import PART_NAMES, announce_compilation
+    from wwwserve.agents.training import curve
 
-    announce_compilation()
     threads = torch.get_num_threads()
-    seed = run.seed
-    if resumed:  # new episodes; seeds from 2**31 on can be given to no other run
-        seed = 2**31 + (seed + resumed.steps) % 2**31
-    batch = run.training_batch(seed, os.cpu_count() or 1)
-    pay = run.env.reward
-    weights = dict(
-        zip((f"reward_{name}" for name in PART_NAMES), (pay.slo_met, -pay.slo_missed, pay.credit, -pay.token_cost), strict=True)
-    )
-
-    def parts() -> dict[str, float]:
-        """Return the parts of the mean reward."""
-        means = batch.reward_parts.mean(axis=(0, 1)).tolist()
-        weighted = {name: weight * mean for (name, weight), mean in zip(weights.items(), means, strict=True)}
-        return weighted | {"reward_latency": -float(batch.latency_penalties.mean())}
-
+    if run.market.elastic and run.curve_seeds:
+        interval_s = run.training_env.decision_interval_s
+        start["on_checkpoint"] = curve.LearningCurve(run, run.curve_seeds, CURVE_BASELINES, interval_s, tracker)
+        settings = replace(settings, checkpoint_every=min(settings.checkpoint_every, max(1, settings.steps // curve.POINTS)))
     try:
-        trained = learner_of(settings)(batch, settings, tracker, seed=seed, folder=folder, resumed=resumed, probe=parts)
+        trained = learner_of(settings)(batch, settings, tracker, folder=folder, probe=partial(_reward_parts, run, batch), **start)
         began_s = time.perf_counter()
         quote = run.learn_quote(trained, os.cpu_count() or 1)
-        trained = replace(trained, wall_s=trained.wall_s + time.perf_counter() - began_s)
     finally:  # a run that is stopped has its curves, too
         torch.set_num_threads(threads)
         draw_curves(folder / METRICS, folder / "curves.png")
-    origin = Origin(
+    if "on_checkpoint" in start and (folder / "curves.png").exists():
+        tracker.picture("curve/all", folder / "curves.png", trained.steps)
+    return replace(trained, wall_s=trained.wall_s + time.perf_counter() - began_s), quote
+
+
+def _reward_parts(run: RunConfig, batch: "BatchedMarket") -> dict[str, float]:
+    """Return the weighted parts of the mean reward of the last step."""
+    pay = run.env.reward
+    attained, missed, wealth, energy = batch.reward_parts.mean(axis=(0, 1)).tolist()
+    return {
+        "reward_attained": pay.slo_met * attained,
+        "reward_missed": -pay.slo_missed * missed,
+        "reward_wealth": pay.credit * wealth,
+        "reward_energy": -pay.token_cost * energy,
+        "reward_latency": -float(batch.latency_penalties.mean()),
+    } | ({"reward_gpu": -pay.gpu_cost * float(batch.dollars.mean())} if run.market.elastic else {})
+
+
+def _origin(run: RunConfig, trained: "Trained", quote: QuoteFunction, tracker: "Tracker", command: str | None) -> "Origin":
+    from wwwserve.agents.git_info import source
+    from wwwserve.agents.policies.export import Origin
+
+    return Origin(
         config=asdict(run),
         seeds={"train": run.seed, "evaluation": [run.eval_first_seed, run.eval_seeds]},
         source=source(),
@@ -419,8 +447,6 @@ def _learn(
         scores={},
         quote_weights=quote.weights,
     )
-    policy = export(trained.policy, Path(run.output or folder) / run.title, origin)
-    return policy, trained.steps, trained.wall_s
 
 
 def learner_of(settings: Learner) -> Callable[..., "Trained"]:

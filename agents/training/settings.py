@@ -10,7 +10,7 @@ from typing import Annotated, Literal
 from pydantic import Field
 
 from wwwserve.market.action import LEVELS
-from wwwserve.market.market_config import Range
+from wwwserve.market.market_config import MarketConfig, Range
 
 Share = Annotated[float, Range(0, 1, "share")]
 Level = Annotated[int, Range(0, LEVELS - 1, "")]
@@ -70,6 +70,10 @@ class Imitation:
     episodes: Annotated[int, Range(1, 10_000, "episodes of each network")]
     epochs: Annotated[int, Range(1, 10_000, "")]
     noise: Share
+    enabled: bool | None = None  # null = in a market with quotes that is not elastic
+
+    def applies_in(self, terms: MarketConfig) -> bool:
+        return bool(terms.quote_peers and not terms.elastic) if self.enabled is None else self.enabled
 
     def __post_init__(self) -> None:
         from wwwserve.agents.policies.registry import find
@@ -141,7 +145,7 @@ class MappoLearner(Learner):
 class QuoteSearch:
     """Evolution strategies for the quote function, after a learner has trained the levels."""
 
-    share: Annotated[float, Range(0, 1e6, "of the learner's agent-steps")]
+    share: Annotated[float, Range(0, 1e6, "of the learner's agent-steps")] | None  # null = 0.5, and 0 in an elastic market
     pairs: Annotated[int, Range(1, 4096, "pairs of episodes")]
     sigma: Annotated[float, Range(1e-6, 2, "")]
     learning_rate: Annotated[float, Range(0, 2, "")]
@@ -165,6 +169,12 @@ class Baseline:
         "tier_pools",
         "cache_aware",
         "sticky",
+        "always_on",
+        "hpa",
+        "knative",
+        "idle_timeout",
+        "merit_order",
+        "tuned_autoscaler",
     ]
 
 

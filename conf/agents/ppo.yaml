@@ -1,7 +1,8 @@
 # Stable-Baselines3 PPO: one policy, shared by all providers
 name: ppo
 warm_start: null             # policy to start from: a folder, or its name in policies_trained; null = untrained
-imitation:                   # in a market with quotes and without warm_start, begin as a clone; null = untrained
+imitation:                   # without warm_start, begin as a clone; null = untrained
+  enabled: null              # null = in a market with quotes that is not elastic
   teachers: [specialist]     # each scenario is demonstrated by the one that earns most in it
   episodes: 1                # of each network
   epochs: 20                 # passes over the demonstrations

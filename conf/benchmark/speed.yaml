@@ -8,5 +8,5 @@ policies: []
 tasks:
   wwwserve:
     question: How soon is a learner above the best rule?
-    set: [env=wwwserve]
+    set: [env=wwwserve, market=quotes]
     episodes: 64

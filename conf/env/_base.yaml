@@ -9,12 +9,14 @@ request_slots: 8192         # requests that a network can hold at least; the tab
 duel_slots: 256             # the same for duels within duel_timeout_s
 max_requests: null          # another, fixed size instead of request_slots; further requests fail, with a warning
 max_duels: null             # the same for duel_slots; further duels are skipped, with a warning
-length_forecast_sigma: 0.5  # sigma of the length predictor's log error; null = forecasts are max_tokens
+length_predictor: null      # true: forecasts are true lengths with an error; false: recent answers; null = false in an elastic market
+length_forecast_sigma: 0.5  # sigma of that predictor's log error; null = forecasts are max_tokens
 engine_jitter: 0.1          # engine coefficients vary by +- this an episode: the gap between simulator and hardware
 reward:
   slo_met: 1                # of an own request attained
   slo_missed: 1             # of an own request missed; losing one costs 2, hosting one earns 1: nobody sells out its own users
   credit: 1                 # of a credit
   token_cost: 0             # of a token executed
+  gpu_cost: 400             # of a dollar spent on the own engine, in an elastic market: a miss is worth half a cent
   team_share: 0             # 0 = selfish, 1 = one team
   function: null            # my_module:reward, called with the parts by name instead of these weights; docs/training.md

@@ -1,7 +1,7 @@
 # What a provider is rewarded for: itself (0), the mean of all (1), and between
 title: "Rewards from selfish to social, in the default market"
-train: [env=wwwserve]
-evaluate: [env=wwwserve, env.reward.team_share=0]          # welfare in one unit, whatever was learned from
+train: [env=wwwserve, market=quotes]
+evaluate: [env=wwwserve, market=quotes, env.reward.team_share=0]          # welfare in one unit, whatever was learned from
 variants:
   social-0: [agents=ppo, env.reward.team_share=0]
   social-0.25: [agents=ppo, env.reward.team_share=0.25]

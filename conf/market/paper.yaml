@@ -39,4 +39,6 @@ most_losses: 0                # deadlines                         0 = no limit o
 engine_model: 1               # version                           2 applies the corrections of the serving profiles
 quote_peers: 0                # peers asked for a quote at once   0 = none: offers go to drawn peers in turn, as in the paper
 quote_timeout_s: 0.25         # s                                 longer than a round trip between continents
+elastic: 0                    # 1 = engines cost money, and commit level 0 releases them
+observation_version: 2        # version                           3 adds engine state, cost and goodput
 latency_cost: 0               # deadlines that a latency as long as the objective is worth

@@ -12,6 +12,8 @@ max_num_seqs: 256               # requests running at once
 max_num_batched_tokens: 2048    # tokens an iteration may compute
 quality: 0.58                   # log-odds against the mean opponent; extrapolated: 0.15 a doubling of size above 8B, as from 4B to 8B
 async_scheduling: 0             # 1 = an iteration is planned a step ahead
+cost_per_hour: 10.96            # dollars; source: RunPod's serverless flex rate
+start_s: 98                     # s; source: vLLM's blog on sleep mode, cold start on four GPUs
 provenance: roofline                  # measured | derived | roofline
 error: 0.25                     # share, not measured: an estimate
 source: "a100_qwen3_32b scaled: a, a2, b, d, e by 1/4 at a parallel efficiency of 0.75 (assumed, for the all-reduce), c kept; KV: 4 x (0.9 of memory - 2 GB) - weights"

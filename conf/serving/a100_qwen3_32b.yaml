@@ -12,6 +12,7 @@ max_num_seqs: 256               # requests running at once
 max_num_batched_tokens: 2048    # tokens an iteration may compute
 quality: 0.58                   # log-odds against the mean opponent; extrapolated: 0.15 a doubling of size above 8B, as from 4B to 8B
 async_scheduling: 0             # 1 = an iteration is planned a step ahead
+cost_per_hour: 2.74             # dollars; source: RunPod's serverless flex rate
 provenance: derived                   # measured | derived | roofline
 error: 0.10                     # share, measured by benchmarks.fidelity: median in throughput or TPOT, the larger
 source: "aiconfigurator 0.12, vLLM tables measured on this card; max form fitted to its step times"

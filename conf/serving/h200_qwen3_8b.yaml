@@ -12,6 +12,7 @@ max_num_seqs: 256               # requests running at once
 max_num_batched_tokens: 2048    # tokens an iteration may compute
 quality: 0.28                   # log-odds against the mean opponent; log-odds of the published duel win rate 0.57
 async_scheduling: 0             # 1 = an iteration is planned a step ahead
+cost_per_hour: 5.58             # dollars; estimated from RunPod's flex rates for similar cards
 provenance: derived                   # measured | derived | roofline
 error: 0.07                     # share, not measured: an estimate
 source: "aiconfigurator 0.12, vLLM tables measured on this card; max form fitted to its step times"

@@ -12,6 +12,7 @@ max_num_seqs: 256               # requests running at once
 max_num_batched_tokens: 2048    # tokens an iteration may compute
 quality: 0.0                    # log-odds against the mean opponent; guess: below Qwen3-4B in mathematics
 async_scheduling: 0             # 1 = an iteration is planned a step ahead
+cost_per_hour: 0.68             # dollars; source: RunPod's serverless flex rate
 provenance: roofline                  # measured | derived | roofline
 error: 0.2                      # share, not measured: an estimate
 source: "rtx3090_qwen3_8b scaled: a, a2, b by parameters (7.62/8.19 G), d by KV bytes a token (56/144 KiB), KV blocks by the bytes left"

@@ -12,6 +12,7 @@ max_num_seqs: 256               # requests running at once
 max_num_batched_tokens: 2048    # tokens an iteration may compute
 quality: -0.45                  # log-odds against the mean opponent; log-odds of the published duel win rate 0.39
 async_scheduling: 0             # 1 = an iteration is planned a step ahead
+cost_per_hour: 0.68             # dollars; source: RunPod's serverless flex rate
 provenance: roofline                  # measured | derived | roofline
 error: 0.3                      # share, not measured: an estimate
 source: "roofline: 0.90 of memory bandwidth for weights, 0.92 for KV, 0.9 ms + 12 us a layer, 60 TFLOP/s bf16; through its decode steps at batch 1 and 32 (context 1024) and its prefill rate"

@@ -12,6 +12,7 @@ max_num_seqs: 256               # requests running at once
 max_num_batched_tokens: 2048    # tokens an iteration may compute
 quality: -0.3                   # log-odds against the mean opponent; guess: answers without thinking, above Qwen3-0.6B
 async_scheduling: 0             # 1 = an iteration is planned a step ahead
+cost_per_hour: 1.12             # dollars; source: RunPod's serverless flex rate
 provenance: measured                  # measured | derived | roofline
 error: 0.03                     # share, measured by benchmarks.fidelity: median in throughput or TPOT, the larger
 source: "LLMServingSim, vLLM profile of this card and KV blocks of its recorded run; that run's latencies are met within 3.3 %"

@@ -12,6 +12,7 @@ max_num_seqs: 256               # requests running at once
 max_num_batched_tokens: 2048    # tokens an iteration may compute
 quality: 0.38                   # log-odds against the mean opponent; as bf16 (0.58, extrapolated) less 0.20, the published int4 loss on 8B
 async_scheduling: 0             # 1 = an iteration is planned a step ahead
+cost_per_hour: 1.12             # dollars; source: RunPod's serverless flex rate
 provenance: roofline                  # measured | derived | roofline
 error: 0.2                      # share, not measured: an estimate
 source: "roofline: 0.90 of memory bandwidth for weights, 0.92 for KV, 0.9 ms + 12 us a layer, 150 TFLOP/s bf16; through its decode steps at batch 1 and 32 (context 1024) and its prefill rate"

@@ -12,6 +12,7 @@ max_num_seqs: 256               # requests running at once
 max_num_batched_tokens: 2048    # tokens an iteration may compute
 quality: -0.3                   # log-odds against the mean opponent; guess: answers without thinking, above Qwen3-0.6B
 async_scheduling: 0             # 1 = an iteration is planned a step ahead
+cost_per_hour: 1.91             # dollars; estimated from RunPod's flex rates for similar cards
 provenance: roofline                  # measured | derived | roofline
 error: 0.2                      # share, not measured: an estimate
 source: "rtx6000ada_qwen3_8b scaled: a, a2, b by parameters (8.03/8.19 G), d by KV bytes a token (128/144 KiB), KV blocks by the bytes left"

@@ -12,6 +12,7 @@ max_num_seqs: 256               # requests running at once
 max_num_batched_tokens: 2048    # tokens an iteration may compute
 quality: -0.12                  # log-odds against the mean opponent; log-odds of the published duel win rate 0.47
 async_scheduling: 0             # 1 = an iteration is planned a step ahead
+cost_per_hour: 1.91             # dollars; estimated from RunPod's flex rates for similar cards
 provenance: derived                   # measured | derived | roofline
 error: 0.3                      # share, not measured: an estimate
 source: "rtx6000ada_qwen3_8b with 5 / 16 of the bytes of its 7.55 G weights that are read (all but the embedding): less time for them at 0.90 of memory bandwidth, more room for KV; arithmetic in bf16 as before, unpacking not counted"

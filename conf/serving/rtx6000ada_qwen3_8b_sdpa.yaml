@@ -12,6 +12,7 @@ max_num_seqs: 256               # requests running at once
 max_num_batched_tokens: 2048    # tokens an iteration may compute
 quality: 0.28                   # log-odds against the mean opponent; log-odds of the published duel win rate 0.57
 async_scheduling: 0             # 1 = an iteration is planned a step ahead
+cost_per_hour: 1.91             # dollars; estimated from RunPod's flex rates for similar cards
 provenance: derived                   # measured | derived | roofline
 error: 0.5                      # share, not measured: an estimate
 source: "rtx6000ada_qwen3_8b, taken for FlashInfer; SGLang's torch_native_backend.py loops over the requests of a batch in Python and gathers each one's KV before attention; time of a launch is a guess; nothing fitted to the 426 executions of WWW.Serve"

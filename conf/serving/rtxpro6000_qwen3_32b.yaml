@@ -12,6 +12,7 @@ max_num_seqs: 256               # requests running at once
 max_num_batched_tokens: 2048    # tokens an iteration may compute
 quality: 0.58                   # log-odds against the mean opponent; extrapolated: 0.15 a doubling of size above 8B, as from 4B to 8B
 async_scheduling: 0             # 1 = an iteration is planned a step ahead
+cost_per_hour: 4.0              # dollars; estimated from RunPod's flex rates for similar cards
 provenance: derived                   # measured | derived | roofline
 error: 0.12                     # share, not measured: an estimate
 source: "aiconfigurator 0.12, vLLM tables measured on this card; through its decode steps at batch 1 and 32 (context 1024) and its prefill rate"

@@ -2,7 +2,7 @@
 
 import math
 
-from wwwserve.envs.state import CACHE_AWARE, POWER_OF_TWO, ROUND_ROBIN, STICKY, TIER_POOLS, SimTables
+from wwwserve.envs.state import CACHE_AWARE, PACKING, POWER_OF_TWO, ROUND_ROBIN, STICKY, TIER_POOLS, SimTables
 from wwwserve.market import engine_model, provider
 from wwwserve.market.action import TIERS
 from wwwserve.market.jit import jit
@@ -13,11 +13,14 @@ _IMBALANCE_REQUESTS = 64
 _IMBALANCE_RATIO = 1.5
 _MATCHED_SHARE = 0.3
 """Defaults of `cache_aware` in vllm-project/router (src/policies/cache_aware.rs) and in SGLang's gateway."""
+_PACKED, _PACKED_TIME = 0.3, 0.7
+"""Shares of an engine's places, and of a request's objective, up to which `packing` fills an engine."""
 
 
 @jit
 def _is_healthy(world: SimTables, host: int) -> bool:
-    return world.node[host].online == 1 and world.profile[host].max_num_seqs > 0
+    node = world.node[host]
+    return node.online == 1 and node.power == provider.SERVING and world.profile[host].max_num_seqs > 0
 
 
 @jit
@@ -70,6 +73,21 @@ def _least_requests(world: SimTables, origin: int, pool: int) -> int:
 
 
 @jit
+def _pack(world: SimTables, origin: int, request: Request) -> int:
+    """The cheapest healthy engine that would answer well in time, so that the others fall idle; NONE if there is none."""
+    first = world.node[origin].first
+    best, cheapest = NONE, math.inf
+    for host in range(first, first + world.setting[0].providers):
+        node, engine, profile = world.node[host], world.engine[host], world.profile[host]
+        if _is_healthy(world, host) and node.token_cost * node.lot < cheapest:
+            engine_model.advance(engine, profile, world.request, request.arrival_s)
+            done_s = provider.local_completion(node, engine, profile, request.prompt_tokens, request.forecast_tokens, request.tier)
+            if done_s < _PACKED_TIME * (request.deadline_s - request.arrival_s) and _in_flight(world, host) < _PACKED * node.places:
+                best, cheapest = host, node.token_cost * node.lot
+    return best
+
+
+@jit
 def _follows_cache(world: SimTables, origin: int, request: Request) -> bool:
     """Whether enough of a prompt is known, and the load is even enough, for the router to choose by the prefix."""
     first = world.node[origin].first
@@ -105,6 +123,8 @@ def balance(world: SimTables, origin: int, request: Request) -> int:
         host = _round_robin(world, origin)
     elif dispatch == POWER_OF_TWO:
         host = _power_of_two(world, origin)
+    elif dispatch == PACKING:
+        host = _pack(world, origin, request)
     elif dispatch == TIER_POOLS:
         host = _least_requests(world, origin, request.tier)
     elif dispatch == STICKY or (dispatch == CACHE_AWARE and _follows_cache(world, origin, request)):

@@ -25,7 +25,7 @@ from wwwserve.market.action import ACTION_NAMES, ACTION_NVEC, LEVELS, MASK_SIZE
 from wwwserve.market.jit import COMPILED, copy_into, is_cached, to_array
 from wwwserve.market.jit import compiled as compile_rule
 from wwwserve.market.market_config import MICRO, MarketConfig, put
-from wwwserve.market.observation import OBSERVATION_SIZE
+from wwwserve.market.observation import SIZE_BY_VERSION
 from wwwserve.market.prefix_cache import MAX_ENTRIES
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.protocol import SPARE
@@ -102,8 +102,8 @@ class BatchedMarket:
         self._reset_networks, self._step_networks, self._first_illegal_action = map(compile_rule, rules) if compiled else rules
         function = scenario.reward.function
         self._reward_function = import_named("env.reward.function", function) if function else None
-        pay = scenario.reward
-        self.latency_weight = terms.latency_cost * (pay.slo_met + pay.slo_missed) if pay.latency is None else pay.latency
+        self.latency_weight = tables.latency_weight(scenario, terms)
+        self.observation_size = SIZE_BY_VERSION[terms.observation_version]
         self._make_arrays()
         self._pool = ThreadPoolExecutor(threads) if threads > 1 else None
         bounds = np.linspace(0, networks, min(threads, networks) + 1).astype(int).tolist()
@@ -156,18 +156,19 @@ class BatchedMarket:
     def _make_arrays(self) -> None:
         everyone = self.networks * self.providers
         shape = (self.networks, self.providers)
-        self._observations = np.zeros((everyone, OBSERVATION_SIZE), np.float32)
-        self._final = np.zeros((everyone, OBSERVATION_SIZE), np.float32)
+        self._observations = np.zeros((everyone, self.observation_size), np.float32)
+        self._final = np.zeros((everyone, self.observation_size), np.float32)
         self._masks = np.zeros((everyone, MASK_SIZE), np.int8)
         self._rewards = np.zeros(everyone)
         self._parts = np.zeros((everyone, PARTS))
-        self.observations: NDArray[np.float32] = self._observations.reshape(*shape, OBSERVATION_SIZE)
-        self.final_observations: NDArray[np.float32] = self._final.reshape(*shape, OBSERVATION_SIZE)
+        self.observations: NDArray[np.float32] = self._observations.reshape(*shape, self.observation_size)
+        self.final_observations: NDArray[np.float32] = self._final.reshape(*shape, self.observation_size)
         self.masks: NDArray[np.int8] = self._masks.reshape(*shape, MASK_SIZE)
         self.rewards: NDArray[np.float64] = self._rewards.reshape(shape)
         self.reward_parts: NDArray[np.float64] = self._parts.reshape(*shape, PARTS)
         self.latencies: NDArray[np.float64] = np.zeros(shape)  # of the last step, over their objectives; a miss counts 1
         self.latency_penalties: NDArray[np.float64] = np.zeros(shape)  # what `rewards` has lost by them
+        self.dollars: NDArray[np.float64] = np.zeros(shape)  # spent on engines in the last step
         self.truncated: NDArray[np.bool_] = np.zeros(self.networks, np.bool_)
 
     def reset(self, seed: int | None = None) -> None:
@@ -189,7 +190,7 @@ class BatchedMarket:
                 turn = (n // self.copies + 1) * self.copies
                 put(self.world.net[n], "end_step", max(1, self.steps_per_episode * turn // self.networks))
         self._rewards[:] = 0.0
-        self._parts[:] = self.latencies[:] = self.latency_penalties[:] = 0.0
+        self._parts[:] = self.latencies[:] = self.latency_penalties[:] = self.dollars[:] = 0.0
         self.truncated[:] = False
 
     def set_controller(self, controller: str, providers: list[int] | None = None, networks: list[int] | None = None) -> None:
@@ -257,16 +258,17 @@ class BatchedMarket:
             self._raise_quote_failure()
         if self.latency_weight:
             self.latencies.ravel()[:] = self.world.latency
+        if self.terms.elastic:
+            self.dollars.ravel()[:] = self.world.dollars
         if self._reward_function is not None:
             self._reward_by(self._reward_function)
         elif self.latency_weight:
-            own, team_share = self.latency_weight * self.latencies, self.scenario.reward.team_share
-            self.latency_penalties[:] = own + team_share * (own.mean(axis=1, keepdims=True) - own) if team_share else own
-            self.rewards -= self.latency_penalties
+            self.latency_penalties.ravel()[:] = self.world.latency_penalty
 
     def named_parts(self) -> dict[str, NDArray[np.float64]]:
-        """Copy the unweighted parts of the last rewards, each (networks, providers); `latency` only where it has a weight."""
+        """Copy the unweighted parts of the last rewards, each (networks, providers); `latency` and `dollars` where they count."""
         parts = {name: self.reward_parts[..., index].copy() for index, name in enumerate(PART_NAMES)}
+        parts |= {"dollars": self.dollars.copy()} if self.terms.elastic else {}
         return parts | ({"latency": self.latencies.copy()} if self.latency_weight else {})
 
     def _reward_by(self, function: Callable[..., Any]) -> None:
@@ -318,6 +320,11 @@ class BatchedMarket:
         counts = {name: self._per_provider("node", name) for name in COUNTERS}
         counts["careless_answers"] = self._per_provider("driver", "careless_answers")
         return counts | {name: self._per_provider("engine", name) for name in ("executed_tokens", "queried_tokens", "hit_tokens")}
+
+    def engines(self) -> dict[str, NDArray[Any]]:
+        """The engines, (networks, providers): `power` (an index of power.STATE_NAMES), and starts and dollars since the reset."""
+        spent = {name: self._per_provider("driver", name) for name in ("dollars", "always_on_dollars")}
+        return spent | {name: self._per_provider("node", name) for name in ("power", "starts")}
 
     def totals(self) -> dict[str, NDArray[np.int64]]:
         """Requests of users since each network's last reset, (networks,): arrived, answered, failed."""

@@ -151,6 +151,7 @@ from numpy.typing import NDArray
 from pettingzoo.utils.env import AECEnv, ParallelEnv
 from pettingzoo.utils.wrappers import OrderEnforcingWrapper
 
+from wwwserve.conf.files import scenario_for
 from wwwserve.envs import config_files
 from wwwserve.envs.batch import PART_NAMES, BatchedMarket
 from wwwserve.envs.render import FRAMES_PER_S, MODES, Renderer
@@ -165,7 +166,6 @@ from wwwserve.envs.spaces import (
 )
 from wwwserve.market.action import ACTION_NAMES, ACTION_NVEC, LEVELS, MASK_SIZE
 from wwwserve.market.market_config import MarketConfig
-from wwwserve.market.observation import OBSERVATION_SIZE
 
 Thing = TypeVar("Thing")
 ByAgent = dict[str, Thing]
@@ -204,8 +204,10 @@ class MarketView:
                 raise ValueError(f"wwwserve/market: {name} must be one of {', '.join(CHOICES[name])}, got {value!r}")
         if max_cycles is not None and max_cycles < 1:
             raise ValueError(f"wwwserve/market: max_cycles must be >= 1 or None, got {max_cycles}")
-        chosen = scenario if isinstance(scenario, Scenario) else config_files.scenario(str(scenario))
         terms = market if isinstance(market, MarketConfig) else config_files.terms(str(market))
+        chosen = (
+            scenario if isinstance(scenario, Scenario) else config_files.scenario(scenario_for(str(scenario), terms.elastic == 1))
+        )
         if decision_interval_s is not None:
             try:
                 chosen = replace(chosen, decision_interval_s=decision_interval_s)
@@ -216,7 +218,7 @@ class MarketView:
         profiles = config_files.profiles(chosen.profile_names)
         self.batch = BatchedMarket(chosen, terms, profiles, networks=1, autoreset=False)
         if terms.quote_peers > 0:
-            self.metadata = self.metadata | {"name": "wwwserve_market_v1"}
+            self.metadata = self.metadata | {"name": f"wwwserve_market_v{1 + terms.elastic}"}
         self.render_mode = render_mode
         self.max_cycles: float = math.inf if max_cycles is None else max_cycles
         self._flat, self._dict, self._strict = actions == "flat", mask == "observation", invalid_action == "raise"
@@ -232,11 +234,11 @@ class MarketView:
         self._action_spaces: dict[str, Space[Any]] = {}
         self._observation_spaces: dict[str, Space[Any]] = {}
         for agent in self.possible_agents:
-            seen: Space[Any] = observation_box()
+            seen: Space[Any] = observation_box(self.batch.observation_size)
             mask = Box(0, 1, (FLAT_SIZE if self._flat else MASK_SIZE,), np.int8)
             self._observation_spaces[agent] = Dict({"observation": seen, "action_mask": mask}) if self._dict else seen
             self._action_spaces[agent] = Discrete(FLAT_SIZE) if self._flat else Levels()
-        self.state_space = Box(0.0, 1.0, (self.batch.providers * OBSERVATION_SIZE,), np.float32)
+        self.state_space = Box(0.0, 1.0, (self.batch.observations.size,), np.float32)
 
     def observation_space(self, agent: str) -> Space[Any]:
         """Give the observation space of an agent, the same object each time."""
@@ -322,6 +324,9 @@ class MarketView:
         if self.batch.latency_weight:
             for info, latency in zip(infos.values(), self.batch.latencies[0].tolist(), strict=True):
                 info["latency"] = latency
+        if self.batch.terms.elastic:
+            for info, dollars in zip(infos.values(), self.batch.dollars[0].tolist(), strict=True):
+                info["dollars"] = dollars
         if not self._dict:
             for agent, mask in zip(self.possible_agents, self._masks(), strict=True):
                 infos[agent]["action_mask"] = mask

@@ -11,7 +11,6 @@ from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.render import FRAMES_PER_S, MODES, Renderer
 from wwwserve.envs.spaces import Levels, noop_where_masked, observation_box
 from wwwserve.market.action import ACTION_NVEC, MASK_SIZE
-from wwwserve.market.observation import OBSERVATION_SIZE
 
 INVALID_ACTION = ("noop", "raise")
 
@@ -38,7 +37,7 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
         self.batch, self.invalid_action, self.render_mode = batch, invalid_action, render_mode
         self.metadata = {"autoreset_mode": AutoresetMode.SAME_STEP, "render_modes": list(MODES), "render_fps": FRAMES_PER_S}
         self.num_envs = batch.networks * batch.providers
-        self.single_observation_space = observation_box()
+        self.single_observation_space = observation_box(batch.observations.shape[-1])
         self.single_action_space = Levels()
         self.observation_space = batch_space(self.single_observation_space, self.num_envs)
         self.action_space = batch_space(self.single_action_space, self.num_envs)
@@ -63,7 +62,7 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
         return self.batch.masks.reshape(self.num_envs, MASK_SIZE)
 
     def _observe(self) -> NDArray[np.float32]:
-        return self.batch.observations.reshape(self.num_envs, OBSERVATION_SIZE).copy()
+        return self.batch.observations.reshape(self.num_envs, -1).copy()
 
     def step(self, actions: NDArray[np.int64]) -> tuple[Any, Any, Any, Any, dict[str, Any]]:
         """Advance by one control step; returns observations, rewards, terminations, truncations and infos.
@@ -94,7 +93,7 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
             infos |= {name: values * ~ended, f"_{name}": np.ones(self.num_envs, bool)}
         if ended.any():
             last = np.full(self.num_envs, None, object)
-            rows = self.batch.final_observations.reshape(self.num_envs, OBSERVATION_SIZE)
+            rows = self.batch.final_observations.reshape(self.num_envs, -1)
             for slot in np.flatnonzero(ended).tolist():
                 last[slot] = rows[slot].copy()
             final = {name: values * ended for name, values in found.items()}

@@ -7,6 +7,7 @@ from wwwserve.envs.workload import next_arrival_s
 from wwwserve.market import engine_model, ledger, linked_list, membership, protocol
 from wwwserve.market.action import TIERS
 from wwwserve.market.jit import jit
+from wwwserve.market.provider import SERVING
 from wwwserve.market.queues import CHURN, GOSSIP, LOST, NEVER, NONE, USER, empty_queue, free_request, next_uniform
 from wwwserve.market.rng import exponential
 
@@ -170,6 +171,7 @@ def _contact(w, g):
 def _join(w, g, now):
     """Bring provider g online in a new incarnation; it gets the membership table from its bootstrap peer."""
     w.node[g].online = 1
+    w.node[g].power, w.node[g].withdrawn, w.node[g].ready_s = SERVING, 0, 0.0
     protocol.write_heartbeat(w, g, now, membership.INCARNATION)
     peer = _contact(w, g)
     if peer != NONE:

@@ -12,7 +12,8 @@ from wwwserve.envs.state import NETWORK_SIM, REQUEST_SIM
 from wwwserve.market.engine_model import ENGINE
 from wwwserve.market.jit import to_array
 from wwwserve.market.observation import AT
-from wwwserve.market.provider import PROVIDER
+from wwwserve.market.power import STATE_NAMES
+from wwwserve.market.provider import PROVIDER, SERVING
 from wwwserve.market.queues import REMOTE, RUNNING
 
 if TYPE_CHECKING:
@@ -106,6 +107,7 @@ class Renderer:
             market_attainment=float(attainment[-1]),
             credits={name: values[0] for name, values in batch.accounts().items()},
             flows=self._flows(),
+            power=node["power"] if batch.terms.elastic else None,
         )
 
     def _rows(self, table: str, dtype: np.dtype, count: int) -> NDArray[Any]:
@@ -151,6 +153,7 @@ def _row(scene: Snapshot, p: int) -> list[str]:
     sums = scene.credits
     share = scene.attainment[p]
     load: list[Any] = [scene.running[p], scene.waiting[p], scene.delegated_in[p], scene.delegated_out[p]]
+    state = STATE_NAMES[scene.power[p]] if scene.power is not None and scene.power[p] != SERVING else ""
     return [
         f"provider_{p}",
         *(str(value) for value in load),
@@ -159,7 +162,7 @@ def _row(scene: Snapshot, p: int) -> list[str]:
         f"{sums['credit'][p]:.1f}",
         f"{sums['stake'][p]:.1f}",
         f"{sums['escrow'][p] + sums['unbonding'][p]:.1f}",
-        _executors(scene, p) if scene.online[p] else "offline",
+        f"{state} {_executors(scene, p)}".strip() if scene.online[p] else "offline",
     ]
 
 

@@ -12,6 +12,7 @@ from numpy.typing import NDArray
 from PIL import Image, ImageDraw, ImageFont
 
 from wwwserve.envs.snapshot import Snapshot
+from wwwserve.market.provider import RELEASED, STARTING
 
 WIDTH, HEIGHT = 960, 640
 FINE = 2
@@ -89,6 +90,9 @@ def _head(canvas: _Canvas, scene: Snapshot) -> None:
     canvas.text(28, 58, f"{scene.now_s:g} of {scene.horizon_s:g} s", 13, FAINT)
     canvas.text(572, 32, f"{mean}", 22, INK, "rm")
     canvas.text(572, 58, "attained, of the latest requests", 13, FAINT, "rm")
+    if scene.power is not None:
+        canvas.text(CENTRE[0], 32, f"{(scene.online & (scene.power != RELEASED)).sum()} of {scene.online.sum()}", 22, INK, "mm")
+        canvas.text(CENTRE[0], 58, "GPUs run", 13, FAINT, "mm")
     canvas.bar(28, 74, 544, 3, GREY)
     canvas.bar(28, 74, 544 * min(scene.now_s / scene.horizon_s, 1.0), 3, INK)
 
@@ -107,6 +111,9 @@ def _provider(canvas: _Canvas, scene: Snapshot, p: int, centre: tuple[float, flo
         canvas.disc(x, y, 13, PAPER, GREY, 2)
         canvas.line([(x - 6, y - 6), (x + 6, y + 6)], FAINT, 2)
         canvas.line([(x - 6, y + 6), (x + 6, y - 6)], FAINT, 2)
+    elif scene.power is not None and scene.power[p] in (RELEASED, STARTING):
+        canvas.disc(x, y, 17, PAPER, *((GREY, 2) if scene.power[p] == RELEASED else (FAIR, 4)))
+        canvas.text(x, y, "off" if scene.power[p] == RELEASED else "start", 11, FAINT, "mm")
     else:
         stakes = scene.credits["stake"]
         ring = 8.0 * float(stakes[p] / max(stakes.max(), 1e-9))

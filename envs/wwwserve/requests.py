@@ -2,6 +2,7 @@
 
 from wwwserve.market.action import TIERS
 from wwwserve.market.deadlines import meets_token_objectives
+from wwwserve.market.forecast import record_answer
 from wwwserve.market.jit import jit
 from wwwserve.market.queues import HONEST, NEVER, NONE, free_request
 
@@ -103,6 +104,7 @@ def complete_request(w, r, executor, answered_s, first_token_s, is_right=True):
         return
     request.answered = 1
     g = request.origin
+    record_answer(w.node[g], request.tier, request.output_tokens)
     latency = answered_s - request.arrival_s
     if request.missed == 0:
         _drop_due(w, g, r)

@@ -2,14 +2,19 @@
 
 from wwwserve.envs.balancers import assign_pools
 from wwwserve.envs.membership import empty_engine, next_churn_s
+from wwwserve.envs.state import ProviderSpec, Rent, SimTables
+from wwwserve.envs.wave import draw_wave
 from wwwserve.envs.workload import next_arrival_s, set_wake, switch_burst
-from wwwserve.market import ledger, membership, protocol, provider
+from wwwserve.market import ledger, membership, power, protocol, provider
 from wwwserve.market.action import TIERS
 from wwwserve.market.engine_model import BLOCK_TOKENS
 from wwwserve.market.jit import jit
 from wwwserve.market.queues import BURST, EPISODE, FREE, GOSSIP, NEVER, NONE, RNG_STREAMS, SETUP, next_uniform
 from wwwserve.market.rng import uniform
 from wwwserve.market.tables import copy_record
+
+LOT_SPREAD = 0.2
+"""Most by which a provider raises its published cost at random: above the noise in the estimates of equal providers."""
 
 
 @jit
@@ -25,8 +30,9 @@ def _vary(w, g, share):
 
 @jit
 def _set_profile(w, g, spec):
-    """Give provider g a profile drawn from its choices, its coefficients varied within the setting's error."""
-    source = w.profiles[_pick(w, g, spec.profile_first, spec.profile_count)]
+    """Give provider g a profile drawn from its choices, its coefficients varied within the setting's error; returns its index."""
+    chosen = _pick(w, g, spec.profile_first, spec.profile_count)
+    source = w.profiles[chosen]
     target = w.profile[g]
     error = w.setting[0].engine_jitter
     speed = _vary(w, g, error)
@@ -39,6 +45,22 @@ def _set_profile(w, g, spec):
     target.prefill_fixed_s *= speed
     target.prefill_attention_s *= speed
     _cut(target, spec.engine)
+    return chosen
+
+
+@jit
+def _set_rent(world: SimTables, index: int, spec: ProviderSpec, rent: Rent) -> None:
+    """Draw what a provider's engine costs, how long it starts, and whether it can be released."""
+    node, driver, setting = world.node[index], world.driver[index], world.setting[0]
+    driver.dollars = driver.dollars_mark = driver.always_on_dollars = 0.0
+    if world.terms[0].elastic == 0:
+        return
+    driver.dollars_per_s = (spec.engine * rent.cost_per_hour if spec.cost_per_hour < 0.0 else spec.cost_per_hour) / 3600.0
+    node.cost_per_s = driver.dollars_per_s * world.net[node.network].gpu_cost / max(setting.slo_met + setting.slo_missed, 1e-9)
+    drawn_s = spec.start_s[0] + (spec.start_s[1] - spec.start_s[0]) * next_uniform(world, index, SETUP)
+    node.start_s = rent.start_s if drawn_s < 0.0 else drawn_s
+    node.releasable = 1 if next_uniform(world, index, SETUP) < spec.releasable and spec.engine > 0.0 else 0
+    node.lot = 1.0 + LOT_SPREAD * next_uniform(world, index, SETUP)
 
 
 @jit
@@ -138,14 +160,14 @@ def _open_provider(w, n, g):
     spec = w.spec[g - node.first]
     for stream in range(RNG_STREAMS):
         node.draws[stream] = 0
-    _set_profile(w, g, spec)
+    chosen = _set_profile(w, g, spec)
     provider.reset_provider(node, 1.0)
     _set_demand(w, g, spec)
     node.region = _pick(w, g, spec.region_first, spec.region_count)
     empty_engine(w, g, 0.0)
     w.engine[g].executed_tokens = w.engine[g].queried_tokens = w.engine[g].hit_tokens = 0
     ledger.open_account(w.account[g], spec.credit_micro, spec.stake_micro)
-    protocol.apply_action(w, g, 0, 0, 0, 0.0)
+    protocol.apply_action(w, g, 0, 0, power.START * terms.elastic, 0.0)
     for tier in range(TIERS):
         driver.due_head[tier] = NONE
         driver.due_tail[tier] = NONE
@@ -162,6 +184,7 @@ def _open_provider(w, n, g):
     node.dispatch_next_s = 0.0
     node.review_next_s = terms.redispatch_interval_s * next_uniform(w, g, SETUP)
     node.online = 1 if spec.join_s <= 0.0 and g - node.first < w.net[n].present else 0
+    _set_rent(w, g, spec, w.rent[chosen])
 
 
 @jit
@@ -179,7 +202,9 @@ def _open_peer_table(w, g):
         row.usage = 0.0
         for tier in range(TIERS):
             row.hosts[tier] = 1 if known else 0
-            row.demand_tps[tier] = 0.0
+            row.demand_tps[tier] = row.goodput_tps[tier] = 0.0
+        row.withdrawn = 0
+        row.token_cost = 0.0
         row.free_places = 0.0
         row.capacity_tps = 0.0
         row.pace_s = 0.0
@@ -236,6 +261,8 @@ def reset_network(w, n):
     _open_slots(w, n)
     choices = setting.providers - setting.min_providers + 1
     net.present = setting.min_providers + min(int(uniform(net.key, EPISODE, 0) * choices), choices - 1)
+    draw_wave(w, net)
+    net.gpu_cost = setting.gpu_cost * setting.gpu_cost_spread ** (2.0 * uniform(net.key, EPISODE, 6) - 1.0)
     first = n * setting.providers
     for g in range(first, first + setting.providers):
         _open_provider(w, n, g)
@@ -252,3 +279,5 @@ def reset_network(w, n):
         joins_s = w.spec[g - first].join_s if g - first < net.present else NEVER
         driver.churn_next_s = next_churn_s(w, g, 0.0) if online else joins_s
         set_wake(w, g)
+        if w.terms[0].observation_version > 2:
+            protocol.survey_capacity(w, g, 0.0)

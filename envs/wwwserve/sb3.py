@@ -15,7 +15,6 @@ from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.render import Renderer
 from wwwserve.envs.spaces import noop_where_masked, observation_box
 from wwwserve.market.action import ACTION_NVEC, MASK_SIZE
-from wwwserve.market.observation import OBSERVATION_SIZE
 
 METHODS = ("action_masks", "render")
 
@@ -38,7 +37,7 @@ class MarketVecEnv(VecEnv):
         self.batch, self.render_mode = batch, render_mode
         self._renderer = Renderer(batch, render_mode) if render_mode is not None else None
         slots = batch.networks * batch.providers
-        super().__init__(slots, observation_box(), MultiDiscrete(list(ACTION_NVEC)))
+        super().__init__(slots, observation_box(batch.observations.shape[-1]), MultiDiscrete(list(ACTION_NVEC)))
         self._seed: int | None = None
         self._fresh = True
         self._returns = np.zeros(slots)
@@ -59,7 +58,7 @@ class MarketVecEnv(VecEnv):
         return self.batch.masks.reshape(self.num_envs, MASK_SIZE)
 
     def _observe(self) -> NDArray[np.float32]:
-        return self.batch.observations.reshape(self.num_envs, OBSERVATION_SIZE).copy()
+        return self.batch.observations.reshape(self.num_envs, -1).copy()
 
     def step_async(self, actions: NDArray[np.int64]) -> None:
         """Take the actions, (slots, 3); ValueError for a wrong shape or type."""
@@ -89,7 +88,7 @@ class MarketVecEnv(VecEnv):
 
     def _note_ends(self, infos: list[dict[str, Any]], dones: NDArray[np.bool_]) -> None:
         """Fill the infos of the slots whose episode is over."""
-        last = self.batch.final_observations.reshape(self.num_envs, OBSERVATION_SIZE)
+        last = self.batch.final_observations.reshape(self.num_envs, -1)
         for slot in np.flatnonzero(dones).tolist():
             infos[slot] = {
                 "terminal_observation": last[slot].copy(),

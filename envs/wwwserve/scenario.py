@@ -13,7 +13,7 @@ from wwwserve.envs import lengths, traces
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s, estimate_completion_after_s
 from wwwserve.market.market_config import Range
-from wwwserve.market.profile import EngineProfile
+from wwwserve.market.profile import EngineProfile, HourlyCost, StartTime
 
 Time = Annotated[float, Range(0.0, 1e7, "s")]
 Span = Annotated[float, Range(1e-3, 1e7, "s")]
@@ -47,6 +47,8 @@ class Reward:
     team_share: Share  # 0 = selfish, 1 = one team
     function: str | None = None  # package.module:name, called with the parts instead of the weights
     latency: Weight | None = None  # of an own request's latency over its objective; null = the market's latency_cost of a miss
+    gpu_cost: Weight = 400.0  # of a dollar spent on the own engine, in an elastic market
+    gpu_cost_spread: Annotated[float, Range(1.0, 100.0, "ratio")] = 1.0  # each episode draws that weight up to this factor off
 
 
 @dataclass(frozen=True)
@@ -115,6 +117,37 @@ class Demand:
 
 
 @dataclass(frozen=True)
+class Wave:
+    """A factor on the generated demand of all providers; each episode draws one value from each range."""
+
+    level: tuple[Rate, Rate]  # mean factor
+    depth: tuple[Share, Share]  # of its swing around the mean
+    period_s: tuple[Span, Span]
+    curves: list[list[Rate]] | None = (
+        None  # rates at equal intervals of a period, one drawn per episode; null = a sine of any phase
+    )
+
+    def __post_init__(self) -> None:
+        for key in ("level", "depth", "period_s"):
+            low, high = getattr(self, key)
+            require(low <= high, f"{key} must have low <= high, got {low:g} > {high:g}")
+        lengths = {len(curve) for curve in self.curves or [[1.0]]}
+        is_usable = len(lengths) == 1 and all(map(any, self.curves or ()))
+        require(is_usable, f"curves must be equally long and each have a rate above 0, got lengths {sorted(lengths)}")
+
+    @property
+    def shapes(self) -> np.ndarray:
+        """(curves, points) factors whose mean is 1."""
+        rates = np.array(self.curves or [1.0 + np.sin(np.linspace(0.0, 2.0 * np.pi, 64, endpoint=False))], np.float64)
+        return np.asarray(rates / rates.mean(axis=1, keepdims=True))
+
+    @property
+    def peak(self) -> float:
+        """The highest factor that any episode can have."""
+        return float(self.level[1] * (1.0 + self.depth[1] * (self.shapes.max() - 1.0)))
+
+
+@dataclass(frozen=True)
 class Availability:
     """When a provider is online."""
 
@@ -152,10 +185,14 @@ class Group:
     demand: Demand
     availability: Availability = Availability()
     endowment: Endowment = Endowment()
+    cost_per_hour: HourlyCost | None = None  # null = that of the profile
+    start_s: tuple[StartTime, StartTime] | None = None  # each provider draws its start time between these; null = the profile's
+    releasable: Share = 1.0  # probability that a provider's engine can be released
 
     def __post_init__(self) -> None:
         for key in ("profiles", "regions", "workloads"):
             require(bool(getattr(self, key)), f"{key} must name at least one")
+        require(not self.start_s or self.start_s[0] <= self.start_s[1], f"start_s must have low <= high, got {self.start_s}")
         stated = self.endowment.engine > 0.0 or self.demand.unit == "requests_per_s" or self.demand.trace is not None
         require(stated, "demand.unit must be requests_per_s where endowment.engine = 0, got share_of_capacity")
 
@@ -192,6 +229,8 @@ class Scenario:
     request_slots: _Slots | None = None  # least size of a table that is sized by the demand, unless max_requests differs
     duel_slots: Count | None = None  # likewise, for max_duels
     pool_shares: dict[Literal[TIER_NAMES], Share] | None = None  # type: ignore[valid-type]  # of the engines, for `tier_pools`
+    wave: Wave | None = None
+    length_predictor: bool | None = None  # forecasts are true lengths with an error, which no node has; null = unless elastic
 
     @property
     def steps(self) -> int:

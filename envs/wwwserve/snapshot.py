@@ -23,3 +23,4 @@ class Snapshot(NamedTuple):
     market_attainment: float  # the same over all providers
     credits: dict[str, NDArray[np.float64]]  # credit, stake, escrow, unbonding, wealth
     flows: NDArray[np.int64]  # (providers, providers) requests of row's provider that column's provider executes
+    power: NDArray[np.int64] | None = None  # in an elastic market, indices of power.STATE_NAMES

@@ -17,9 +17,9 @@ FLAT_LEVELS: NDArray[np.int64] = np.stack(np.unravel_index(np.arange(FLAT_SIZE),
 _FIRST = np.arange(0, MASK_SIZE, LEVELS)
 
 
-def observation_box() -> Box:
+def observation_box(size: int = OBSERVATION_SIZE) -> Box:
     """Make the space of one provider's observation."""
-    return Box(0.0, 1.0, (OBSERVATION_SIZE,), np.float32)
+    return Box(0.0, 1.0, (size,), np.float32)
 
 
 class Levels(MultiDiscrete[np.int64]):
@@ -51,7 +51,7 @@ def _places(rows: int) -> NDArray[np.int64]:
 
 
 def noop_where_masked(levels: NDArray[np.int64], masks: NDArray[np.int8]) -> NDArray[np.int64]:
-    """Replace masked levels by level 0, which does nothing and is always allowed; `step` refuses levels out of range, which stay.
+    """Replace masked levels by the lowest allowed one, which does least; `step` refuses levels out of range, which stay.
 
     levels   (rows, 3)
     masks    (rows, 15)
@@ -59,4 +59,4 @@ def noop_where_masked(levels: NDArray[np.int64], masks: NDArray[np.int8]) -> NDA
     levels = np.ascontiguousarray(levels, np.int64)
     allowed = masks.reshape(-1).take(_places(len(levels)) + levels, mode="clip")
     outside = levels.view(np.uint64) >= LEVELS  # as unsigned integers, negative levels are large ones
-    return np.where(outside | (allowed == 1), levels, 0)
+    return np.where(outside | (allowed == 1), levels, 1 - masks.reshape(-1, MASK_SIZE)[:, _FIRST])

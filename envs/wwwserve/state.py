@@ -4,7 +4,7 @@ Every table is flat: provider p of network n stands at n * providers + p, its pe
 providers + q, request slot r of network n at n * requests + r. An index into `request` is always absolute.
 """
 
-from collections.abc import Sequence
+from collections.abc import MutableSequence, Sequence
 from typing import Annotated, Any, Protocol
 
 import numpy as np
@@ -25,6 +25,7 @@ from wwwserve.market.tables import World
 MARKET_DISPATCH, PAPER_CENTRAL, CENTRAL, OMNISCIENT, ROUND_ROBIN, LEAST_REQUESTS, POWER_OF_TWO, TIER_POOLS, CACHE_AWARE, STICKY = (
     range(10)
 )
+PACKING = 10
 """Dispatchers: the providers themselves, central schedulers (central.py), load balancers (balancers.py)."""
 
 
@@ -42,11 +43,21 @@ class SimConfig(Limits):
     arrivals_until_s: float
     length_forecast_sigma: float  # sigma of the length predictor's log error; < 0: the forecast is max_tokens
     engine_jitter: float  # engine coefficients vary by +- this share an episode
+    length_predictor: int  # 0: forecasts come from recent answers
     slo_met: float
     slo_missed: float
     credit: float
     token_cost: float
     team_share: float
+    latency: float
+    gpu_cost: float
+    gpu_cost_spread: float
+    wave_points: int  # of each curve in the table `wave`; 0 = no wave
+    wave_curves: int
+    wave_any_phase: int
+    wave_level: Annotated[list[float], 2]  # this and the next two: low and high, as in scenario.Wave
+    wave_depth: Annotated[list[float], 2]
+    wave_period_s: Annotated[list[float], 2]
     min_providers: int  # fewest that take part in an episode
     mix_s: float  # time in which the mix of kinds moves from one draw to the next
     dispatch: int
@@ -92,9 +103,20 @@ class ProviderSpec:
     engine: float  # share of the profile's engine; 0 = none
     coalition: int  # 0 = none
     understatement: float
+    cost_per_hour: float  # < 0: the profile's
+    start_s: Annotated[list[float], 2]  # low and high; < 0: the profile's
+    releasable: float
 
 
 PROVIDER_SPEC = dtype_of(ProviderSpec)
+
+
+class Rent:
+    cost_per_hour: float
+    start_s: float
+
+
+RENT = dtype_of(Rent)
 
 
 class WorkloadRow:
@@ -177,6 +199,10 @@ class Driver:
     rate: Annotated[list[float], SEGMENTS + 1]  # requests per s
     inbound: int  # requests that a central dispatcher has sent here and that are still under way
     pool: int  # tier that the load balancer with pools sends here
+    dollars_per_s: float  # that the engine costs unless it is released
+    dollars: float  # spent in this episode
+    dollars_mark: float
+    always_on_dollars: float  # that it would have spent without a release
 
 
 PROVIDER_SIM = dtype_of(Driver)
@@ -194,6 +220,12 @@ class SimNetwork(Network):
     failed: int
     turn: int  # of round robin
     sessions: int  # highest number of a session so far
+    gpu_cost: float  # weight of a dollar in this episode
+    wave_first: int  # of this episode's curve
+    wave_level: float
+    wave_depth: float
+    wave_period_s: float
+    wave_phase: float
 
 
 NETWORK_SIM = dtype_of(SimNetwork)
@@ -240,6 +272,12 @@ class SimTables(Tables, Protocol):
     event: Sequence[Message]
     kind: Sequence[WorkloadRow]
     session: Sequence[Session]
+    spec: Sequence[ProviderSpec]
+    rent: Sequence[Rent]
+    wave: Sequence[float]
+    latency: MutableSequence[float]
+    latency_penalty: MutableSequence[float]
+    dollars: MutableSequence[float]
 
 
 STATIC = (
@@ -248,6 +286,8 @@ STATIC = (
     "spec",  # (providers,) PROVIDER_SPEC
     "choice",  # (choices,) int64: profiles, regions and workloads that providers draw from
     "profiles",  # (profiles,) PROFILE
+    "rent",  # (profiles,) RENT
+    "wave",  # (curves * points,) float64
     "kind",  # (kinds,) WORKLOAD_CLASS
     "trace",  # (trace rows,) TRACE
     "length",  # (kinds * rows,) QUANTILE: length tables
@@ -310,4 +350,5 @@ def allocate(
     tables = {name: allocate_records(STATE[name], size, compiled) for name, size in sizes.items()}
     tables["mix"] = allocate_records(MIX, networks * len(static["kind"]), compiled)
     tables["quoter"] = allocate_records(QUOTER, everyone, compiled)
-    return World(**static, **tables, wake=column(everyone, compiled), latency=column(everyone, compiled))
+    tables |= {name: column(everyone, compiled) for name in ("wake", "latency", "latency_penalty", "dollars")}
+    return World(**static, **tables)

@@ -4,11 +4,12 @@ from wwwserve.envs.central import schedule
 from wwwserve.envs.membership import gossip_round, join_or_crash, reclaim_lost
 from wwwserve.envs.requests import expire_deadlines, fail_request, open_request
 from wwwserve.envs.reset import reset_network
+from wwwserve.envs.reward import write_rewards
 from wwwserve.envs.sessions import NEXT_TURN, recall_host
 from wwwserve.envs.state import MARKET_DISPATCH, SimTables
 from wwwserve.envs.transport import deliver, run_engine
 from wwwserve.envs.workload import draw_request, next_arrival_s, set_wake
-from wwwserve.market import engine_model, ledger, protocol, provider
+from wwwserve.market import capacity, ledger, protocol, provider
 from wwwserve.market.action import LEVELS
 from wwwserve.market.jit import jit
 from wwwserve.market.queues import USER, alloc_request, pop_message
@@ -39,6 +40,7 @@ def _on_arrival(w: SimTables, g: int, session: int, now: float) -> None:
     elif w.setting[0].dispatch == MARKET_DISPATCH:
         protocol.receive_request(w, g, r, now)
     else:
+        capacity.record_shape(w.node[g], request)
         schedule(w, g, r, now)
 
 
@@ -105,12 +107,20 @@ def _run_until(w, n, until):
 
 @jit
 def _before_tick(w, g, now):
-    """Update the paper's participation rules and the stake of provider g before a tick, if it is online."""
+    """Update the rules, the engine's state and the stake of provider g before a tick, and pay for its engine, if it is online."""
     account = w.account[g]
     ledger.release_unbonded(account, now)
     if w.node[g].online == 0:
         return
-    change = protocol.before_tick(w, g, now, w.setting[0].tick_s)
+    node, driver, tick_s = w.node[g], w.driver[g], w.setting[0].tick_s
+    was_starting = node.power == provider.STARTING
+    change = protocol.before_tick(w, g, now, tick_s)
+    if was_starting and node.power != provider.STARTING:
+        run_engine(w, g, now)
+        set_wake(w, g)
+    driver.always_on_dollars += tick_s * driver.dollars_per_s
+    if node.power != provider.RELEASED:
+        driver.dollars += tick_s * driver.dollars_per_s
     if change > 0:
         ledger.stake(account, change)
     else:
@@ -128,37 +138,6 @@ def _after_tick(w, g, now):
     if setting.dispatch == MARKET_DISPATCH and protocol.review_queue(w, g, now):
         run_engine(w, g, now)
     set_wake(w, g)
-
-
-@jit
-def _reward(w, g, now, rewards, parts):
-    """Write the reward of provider g for what happened since the last one, and its parts."""
-    setting = w.setting[0]
-    driver = w.driver[g]
-    engine = w.engine[g]
-    engine_model.advance(engine, w.profile[g], w.request, now)
-    wealth = ledger.total_balance(w.account[g])
-    parts[g, 0] = driver.attained
-    parts[g, 1] = driver.missed
-    parts[g, 2] = (wealth - driver.balance_mark) / 1e6
-    parts[g, 3] = engine.executed_tokens - driver.tokens_mark
-    gain = setting.slo_met * parts[g, 0] - setting.slo_missed * parts[g, 1]
-    rewards[g] = gain + setting.credit * parts[g, 2] - setting.token_cost * parts[g, 3]
-    driver.attained = 0
-    driver.missed = 0
-    driver.balance_mark = wealth
-    driver.tokens_mark = engine.executed_tokens
-
-
-@jit
-def _mix_team_reward(first, last, team_share, rewards):
-    """Mix each reward with the mean of its network, providers first .. last - 1."""
-    total = 0.0
-    for g in range(first, last):
-        total += rewards[g]
-    mean = total / (last - first)
-    for g in range(first, last):
-        rewards[g] += team_share * (mean - rewards[g])
 
 
 @jit
@@ -200,10 +179,7 @@ def step_network(w, n, actions, observations, masks, rewards, parts, truncated, 
         for g in range(first, last):
             _after_tick(w, g, (tick + 1) * setting.tick_s)
     until = (first_tick + setting.ticks) * setting.tick_s
-    for g in range(first, last):
-        _reward(w, g, until, rewards, parts)
-    if setting.team_share > 0.0:
-        _mix_team_reward(first, last, setting.team_share, rewards)
+    write_rewards(w, n, until, rewards, parts)
     net.step += 1
     truncated[n] = net.step >= net.end_step
     if truncated[n] and setting.autoreset == 1:

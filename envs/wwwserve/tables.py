@@ -7,8 +7,8 @@ from typing import Any
 import numpy as np
 
 from wwwserve.envs import lengths, traces
-from wwwserve.envs.scenario import Burst, Group, LowEffort, Scenario, WorkloadClass
-from wwwserve.envs.state import PROVIDER_SPEC, QUANTILE, SIM_CONFIG, STATE, TRACE, WORKLOAD_CLASS
+from wwwserve.envs.scenario import Burst, Group, LowEffort, Scenario, Wave, WorkloadClass
+from wwwserve.envs.state import PROVIDER_SPEC, QUANTILE, RENT, SIM_CONFIG, STATE, TRACE, WORKLOAD_CLASS
 from wwwserve.market import provider
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.jit import COMPILED, allocate_records, copy_into, to_array
@@ -29,6 +29,7 @@ DISPATCHES = (
     "tier_pools",
     "cache_aware",
     "sticky",
+    "packing",
 )
 _BACKLOG = 8192
 """Most slots per provider that demand adds to a table: a longer episode does not need larger ones."""
@@ -66,11 +67,13 @@ def static_tables(
             trace_rows.append(np.add(mine, (0, 0, 0, numbered, 0)) if group.demand.sessions else np.pad(mine, ((0, 0), (0, 2))))
     tables = _length_tables([scenario.workloads[name].lengths for name in kinds])
     made = {
-        "setting": _setting(scenario, networks, dispatch, log, tables.shape[1], table_sizes(scenario, terms, profiles)),
+        "setting": _setting(scenario, terms, networks, dispatch, log, tables.shape[1], table_sizes(scenario, terms, profiles)),
         "terms": to_array(to_record(terms, scenario.population), TERMS),
         "spec": spec,
         "choice": np.array(choice, np.int64),
         "profiles": _table(PROFILE, [asdict(profiles[n]) for n in names]),
+        "rent": _table(RENT, [asdict(profiles[n]) for n in names]),
+        "wave": scenario.wave.shapes.ravel() if scenario.wave else np.ones(1),
         "kind": _table(WORKLOAD_CLASS, [_kind_row(scenario.workloads[name], i) for i, name in enumerate(kinds)]),
         "trace": _trace_table(trace_rows),
         "length": _table(QUANTILE, [dict(zip(QUANTILE.names or (), row, strict=True)) for row in tables.reshape(-1, 3).tolist()]),
@@ -145,6 +148,9 @@ def _spec_values(group: Group, terms: MarketConfig) -> dict[str, Any]:
         "stake_micro": round(terms.initial_stake * endowment.wealth * MICRO),
         "engine": endowment.engine,
         "understatement": endowment.understatement,
+        "cost_per_hour": -1.0 if group.cost_per_hour is None else group.cost_per_hour,
+        "start_s": group.start_s or (-1.0, -1.0),
+        "releasable": group.releasable,
     }
 
 
@@ -156,7 +162,21 @@ def _fill_spec(spec: Any, values: dict[str, Any], schedule: list[tuple[float, fl
             spec[name][i] = value
 
 
-def _setting(scenario: Scenario, networks: int, dispatch: str, log: int, length_rows: int, sizes: dict[str, int]) -> Any:
+def latency_weight(scenario: Scenario, terms: MarketConfig) -> float:
+    """Weight in the reward of an own request's latency over its objective."""
+    pay = scenario.reward
+    return terms.latency_cost * (pay.slo_met + pay.slo_missed) if pay.latency is None else pay.latency
+
+
+def _wave_values(wave: Wave | None) -> dict[str, Any]:
+    curves, points = wave.shapes.shape if wave else (0, 0)
+    ranges = {f"wave_{key}": getattr(wave, key, (0.0, 0.0)) for key in ("level", "depth", "period_s")}
+    return ranges | {"wave_curves": curves, "wave_points": points, "wave_any_phase": int(not (wave and wave.curves))}
+
+
+def _setting(
+    scenario: Scenario, terms: MarketConfig, networks: int, dispatch: str, log: int, length_rows: int, sizes: dict[str, int]
+) -> Any:
     if dispatch not in DISPATCHES:
         raise ValueError(f"dispatch must be one of {', '.join(DISPATCHES)}, got {dispatch!r}")
     reward = {name: float(weight) for name, weight in asdict(scenario.reward).items() if name not in {"function", "latency"}}
@@ -179,6 +199,9 @@ def _setting(scenario: Scenario, networks: int, dispatch: str, log: int, length_
         "horizon_s": float(scenario.horizon_s),
         "arrivals_until_s": float(scenario.arrivals_until_s),
         "length_forecast_sigma": -1.0 if scenario.length_forecast_sigma is None else float(scenario.length_forecast_sigma),
+        "length_predictor": int(not terms.elastic if scenario.length_predictor is None else scenario.length_predictor),
+        "latency": latency_weight(scenario, terms),
+        **_wave_values(scenario.wave),
         "engine_jitter": float(scenario.engine_jitter),
         "min_providers": scenario.min_providers or scenario.population,
         "mix_s": float(scenario.mix_s),
@@ -214,16 +237,24 @@ def mean_requests(scenario: Scenario, profiles: dict[str, EngineProfile]) -> flo
         if group.demand.unit == "share_of_capacity":
             kind = scenario.workloads[group.workloads[0]]
             unit = float(np.mean([_requests_per_s(profiles[name], kind, 0.0) for name in group.profiles]))
+        unit *= sum(scenario.wave.level) / 2 if scenario.wave else 1.0
         until_s, low, high = np.array(group.demand.schedule).T
         total += group.count * _turns(scenario, group) * unit * float(np.diff(until_s, prepend=0.0) @ (low + high)) / 2
     return total
 
 
 def table_sizes(scenario: Scenario, terms: MarketConfig, profiles: dict[str, EngineProfile]) -> dict[str, int]:
-    """Size the tables of a network so that all requests of a mean episode, and their duels, fit at once."""
+    """Size the tables of a network so that all requests of a mean episode, and their duels, fit at once.
+
+    Under a wave, requests that are given up at their deadline need slots only for that long.
+    """
     requests, duels = scenario.max_requests, scenario.max_duels
     assert requests and duels, "a scenario fills in its slots"
     demand = min(mean_requests(scenario, profiles), _BACKLOG * scenario.population)
+    if scenario.wave and terms.give_up:
+        held_s = max(kind.slo_s for kind in scenario.workloads.values())
+        at_peak = mean_requests(scenario, profiles) * scenario.wave.peak / max(sum(scenario.wave.level) / 2, 1e-9)
+        demand = min(demand, at_peak * held_s / scenario.arrivals_until_s)
     duelled = terms.duel_rate * demand
     if duels == scenario.duel_slots:
         duels = max(duels, math.ceil(duelled + 6.0 * math.sqrt(duelled)))
@@ -256,6 +287,7 @@ def most_requests(scenario: Scenario, profiles: dict[str, EngineProfile]) -> int
         burst = group.demand.burst
         # An episode that is all burst is the worst case of a modulated process.
         unit *= burst.factor * (burst.burst_s + burst.calm_s) / (burst.factor * burst.burst_s + burst.calm_s) if burst else 1.0
+        unit *= scenario.wave.peak if scenario.wave else 1.0
         begin = 0.0
         for until, _, high in group.demand.schedule:
             total += group.count * _turns(scenario, group) * unit * high * (until - begin)

@@ -2,6 +2,8 @@
 
 from wwwserve import former_names
 from wwwserve.envs.sessions import lognormal, plan_next_turn, session_of
+from wwwserve.envs.wave import STEP_S, wave_factor
+from wwwserve.market.forecast import forecast_output
 from wwwserve.market.jit import jit
 from wwwserve.market.queues import BURST, GAP, LENGTH, NEVER, RNG_STREAMS, next_uniform
 from wwwserve.market.rng import exponential, gamma, uniform
@@ -37,7 +39,7 @@ def _burst_weight(spec, bursting):
 def next_arrival_s(w, g, now):
     """Arrival time of the next own request of provider g after `now` (s), or NEVER.
 
-    method   a gap of unit mean is used up at the current rate: piecewise constant, times the burst state
+    method   a gap of unit mean is used up at the current rate: piecewise constant, times the burst state and the wave
     """
     setting = w.setting[0]
     spec = w.spec[g - w.node[g].first]
@@ -58,6 +60,9 @@ def next_arrival_s(w, g, now):
         if spec.burst_factor != 1.0:
             rate *= _burst_weight(spec, driver.bursting)
             end = min(end, driver.toggle_s)
+        if setting.wave_points > 0:
+            rate *= wave_factor(w, w.net[w.node[g].network], t)
+            end = min(end, STEP_S * (int(t / STEP_S) + 1))
         if rate * (end - t) >= left:
             t += left / rate
             return t if t < setting.arrivals_until_s else NEVER
@@ -166,7 +171,9 @@ def draw_request(w, g, request, now):
     request.prompt_tokens = min(max(prompt, 1), max(longest_prompt - longest, 1))
     request.output_tokens = min(max(output, 1), longest)
     request.forecast_tokens = longest
-    if setting.length_forecast_sigma >= 0.0:
+    if setting.length_predictor == 0:
+        request.forecast_tokens = forecast_output(w.node[g], kind.tier, longest)
+    elif setting.length_forecast_sigma >= 0.0:
         forecast = int(request.output_tokens * lognormal(w, g, setting.length_forecast_sigma))
         request.forecast_tokens = min(max(forecast, 1), longest)
     if kind.turns > 0.0 and spec.trace_count == 0:

@@ -18,6 +18,7 @@ from omegaconf.errors import OmegaConfBaseException
 
 from wwwserve.conf import COMMAND_LINE, FOLDER, YAML, ConfigError, Layers, load, suggest
 from wwwserve.conf.command_line import parser as parser  # noqa: PLC0414 - programs import it from here
+from wwwserve.conf.files import scenario_for
 from wwwserve.conf.run_folder import new_folder
 
 T = TypeVar("T")
@@ -65,6 +66,10 @@ def checked(kind: type[T], values: DictConfig, hydra_config: Any, config: str = 
     errors         ConfigError
     """
     try:
+        chosen = hydra_config.runtime.choices.get("env")
+        if (meant := scenario_for(chosen, OmegaConf.select(values, "market.elastic") == 1)) != chosen:
+            others = [word for word in hydra_config.overrides.task if not word.startswith("env=")]
+            return configure(kind, [f"env={meant}", f"env.name={chosen}", *others], config)
         plain = OmegaConf.to_container(values, resolve=True)
     except OmegaConfBaseException as error:
         raise ConfigError(f"command line: {' '.join(str(error).split())}") from None

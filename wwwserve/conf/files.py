@@ -18,6 +18,11 @@ def names(group: str) -> list[str]:
     return sorted(path.stem for path in (FOLDER / group).glob("[!_]*.yaml"))
 
 
+def scenario_for(name: str, is_elastic: bool) -> str:
+    """Name the file of a scenario: in an elastic market, `wwwserve` is the one whose demand comes in waves."""
+    return "waves" if name == "wwwserve" and is_elastic else name
+
+
 def load(group: str, name: str) -> tuple[dict[str, Any], str]:
     """Read a file of conf/GROUP by its name, or any YAML file by its path; returns the values and how to name the file.
 

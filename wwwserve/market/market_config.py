@@ -78,6 +78,12 @@ class MarketConfig:
     quote_peers: Annotated[int, Range(0, MAX_QUOTES, "peers")] = 0  # peers asked for a quote at once; 0 = offers without quotes
     quote_timeout_s: Positive = 0.25  # a quote that takes longer is ignored
     latency_cost: Annotated[float, Range(0.0, 1000.0, "deadlines")] = 0.0  # of a latency as long as the request's objective
+    elastic: Switch = 0  # engines cost money, commit level 0 releases them, and forecasts know only recent answers
+    observation_version: Annotated[int, Range(2, 3, "version")] = 2  # 3 adds engine state, cost and goodput
+
+    def __post_init__(self) -> None:
+        if self.elastic and self.observation_version < 3:
+            raise ValueError("observation_version must be 3 where elastic = 1, got 2; policies of version 2 play in it unchanged")
 
 
 _MONEY = {field.name for field in fields(MarketConfig) if field.type == Credits}

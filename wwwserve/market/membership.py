@@ -26,6 +26,9 @@ class Member:
     status: Int32  # ALIVE, SUSPECT, DEAD: the observer's own belief
     duels_won: Int32
     duels_lost: Int32
+    withdrawn: Int32  # 1: its policy has released its engine
+    token_cost: float  # this and the next as in provider.Capacity; 0 = not published
+    goodput_tps: Annotated[list[float], TIERS]
 
 
 MEMBER = dtype_of(Member)

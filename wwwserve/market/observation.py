@@ -1,18 +1,29 @@
 """The observation of a policy: what a provider knows about itself and the market.
 
 The vector's length does not depend on the number of providers. Every entry lies in [0, 1]. Quantities without an upper end are
-squashed by x / (half + x) around a stated half-way point. To add an entry, name it in OBSERVATION_TABLE and write it below;
-docs/architecture.md has the other steps.
+squashed by x / (half + x) around a stated half-way point. Version 2 is OBSERVATION_TABLE; version 3 appends
+CAPACITY_TABLE, so that older policies read its beginning. docs/architecture.md says how to add an entry.
 """
 
 from collections import namedtuple
+from collections.abc import MutableSequence
 from typing import Any, NamedTuple
 
 from wwwserve.market.action import TIER_NAMES, TIERS
+from wwwserve.market.capacity import load
 from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s, kv_cache_usage
 from wwwserve.market.jit import jit
 from wwwserve.market.ledger import total_balance
-from wwwserve.market.provider import local_completion_after, local_queue_delay, needed_pace_s, places_at_pace, up_to
+from wwwserve.market.provider import (
+    RELEASED,
+    STARTING,
+    Provider,
+    local_completion_after,
+    local_queue_delay,
+    needed_pace_s,
+    places_at_pace,
+    up_to,
+)
 
 OBSERVATION_VERSION = 2
 
@@ -89,7 +100,33 @@ OBSERVATION_TABLE = (
 )
 OBSERVATION_SIZE = len(OBSERVATION_TABLE)
 OBSERVATION_NAMES = tuple(entry.name for entry in OBSERVATION_TABLE)
-AT: Any = namedtuple("At", OBSERVATION_NAMES)(*range(OBSERVATION_SIZE))  # noqa: PYI024 - its fields are those of the table
+CAPACITY_TABLE = (
+    Feature("committed", "1 unless the policy has released the engine"),
+    Feature("powered", "1 while the engine costs money"),
+    Feature("starting", "1 while the engine starts"),
+    Feature("releasable", "1 when the engine can be released"),
+    Feature("since_switch", "time since the policy released or started the engine", "s", 120),
+    Feature("start_time", "time that a start takes", "s", 60),
+    Feature("start_over_slo", "time that a start takes, over own objective", "1", 1),
+    Feature("miss_worth", "time of this engine that costs as much as a miss", "s", 10),
+    Feature("request_cost", "cost of a request here at full goodput, over that of a miss", "1", 0.15),
+    Feature("cost_rank", "share of peers whose tokens cost less"),
+    Feature("peers_withdrawn", "peers that have released their engine", "peers", 4),
+    Feature("peers_usage", "KV usage of committed peers"),
+    Feature("load_alone", "demand of all over the goodput of this engine", "1", 4),
+    Feature("load_with", "demand of all over the goodput of this engine and committed peers", "1", 0.7),
+    Feature("load_without", "demand of all over the goodput of committed peers", "1", 0.7),
+    Feature("slow_load_without", "the same for the demand over 150 s", "1", 0.7),
+    Feature("load_cheaper", "demand of all over the goodput of cheaper peers", "1", 0.7),
+    Feature("slow_load_cheaper", "the same for the demand over 150 s", "1", 0.7),
+    Feature("load_cheaper_committed", "demand of all over the goodput of cheaper committed peers", "1", 0.7),
+    Feature("load_faster", "priority demand of all over the goodput of faster committed peers", "1", 0.7),
+    Feature("trend", "demand of all over its mean of 150 s", "1", 1),
+    Feature("shared_prompt", "share of prompt tokens that an earlier turn had"),
+)
+NAMES_BY_VERSION = {2: OBSERVATION_NAMES, 3: OBSERVATION_NAMES + tuple(entry.name for entry in CAPACITY_TABLE)}
+SIZE_BY_VERSION = {version: len(names) for version, names in NAMES_BY_VERSION.items()}
+AT: Any = namedtuple("At", NAMES_BY_VERSION[3])(*range(SIZE_BY_VERSION[3]))  # noqa: PYI024 - its fields are those of the table
 """Where each entry stands, by its name."""
 TIER_ENTRIES = len(_of_tier(""))
 
@@ -211,3 +248,37 @@ def write_observation(out, node, engine, profile, account, price_micro, oldest_s
     _write_market(out, node, node.slo_s, gap_s, demand)
     for tier in range(TIERS):
         _write_tier(out, node, engine, profile, tier, demand)
+
+
+@jit
+def write_capacity(out: MutableSequence[float], node: Provider, now: float) -> None:
+    """Write the entries of CAPACITY_TABLE."""
+    demand, slow, own = node.market_demand, node.slow_demand, node.goodput_tps
+    total = up_to(demand, TIERS - 1)
+    out[AT.committed] = 1 - node.withdrawn
+    out[AT.powered] = node.power != RELEASED
+    out[AT.starting] = node.power == STARTING
+    out[AT.releasable] = node.releasable
+    out[AT.since_switch] = _squash(now - node.switched_s, 120.0)
+    out[AT.start_time] = _squash(node.start_s, 60.0)
+    out[AT.start_over_slo] = _squash(node.start_s, node.slo_s)
+    out[AT.miss_worth] = 1.0 / (1.0 + 10.0 * node.cost_per_s)
+    out[AT.request_cost] = _squash(node.token_cost * node.mean_forecast, 0.15)
+    out[AT.cost_rank] = node.peers_cheaper / max(node.peers_alive + node.peers_withdrawn, 1)
+    out[AT.peers_withdrawn] = _squash(float(node.peers_withdrawn), 4.0)
+    out[AT.peers_usage] = min(node.peers_usage, 1.0)
+    out[AT.load_alone] = _squash(load(demand, own, own, 0.0), 4.0)
+    out[AT.load_with] = _squash(load(demand, node.committed_tps, own, 1.0), 0.7)
+    out[AT.load_without] = _squash(load(demand, node.committed_tps, own, 0.0), 0.7)
+    out[AT.slow_load_without] = _squash(load(slow, node.committed_tps, own, 0.0), 0.7)
+    out[AT.load_cheaper] = _squash(load(demand, node.cheaper_tps, own, 0.0), 0.7)
+    out[AT.slow_load_cheaper] = _squash(load(slow, node.cheaper_tps, own, 0.0), 0.7)
+    out[AT.load_cheaper_committed] = _squash(load(demand, node.cheaper_committed_tps, own, 0.0), 0.7)
+    out[AT.load_faster] = _squash(demand[0], 0.7 * node.faster_tps + 1.0)
+    out[AT.trend] = _squash(total, up_to(slow, TIERS - 1) + 1.0)
+    shared = prompt = 0.0
+    for tier in range(TIERS):
+        if node.shape_count[tier] > 0:
+            shared += node.shape_shared[tier]
+            prompt += node.shape_prompt[tier]
+    out[AT.shared_prompt] = min(shared / (prompt + 1.0), 1.0)

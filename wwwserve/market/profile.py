@@ -9,6 +9,8 @@ from wwwserve.market.market_config import Range, Switch, put
 MAX_BATCH = 256
 """Most requests that any engine can run at once (capacity of the finish heap)."""
 Cost = Annotated[float, Range(0.0, 10.0, "s")]
+HourlyCost = Annotated[float, Range(0.0, 1e6, "dollars per hour")]
+StartTime = Annotated[float, Range(0.0, 1e5, "s")]
 _Blocks = Annotated[int, Range(8, 10_000_000, "blocks")]
 
 
@@ -44,6 +46,8 @@ class EngineProfile:
     source: str
     async_scheduling: Switch = 0  # an iteration is planned when the one before it starts
     corrections: _Corrections | None = None
+    cost_per_hour: HourlyCost = 1.0  # of the hardware while it is not released
+    start_s: StartTime = 47.0  # from a release until it serves; source: vLLM's blog on sleep mode, cold start of a 30B model
 
     def for_engine_model(self, version: int) -> "EngineProfile":
         """Return the profile as a market with this `engine_model` runs it.
@@ -56,7 +60,7 @@ class EngineProfile:
         return replace(self, **changes, corrections=None)
 
 
-_NOTES = ("provenance", "error", "source", "corrections")
+_NOTES = ("provenance", "error", "source", "corrections", "cost_per_hour", "start_s")
 PROFILE = record_dtype(**{field.name: get_args(field.type)[0] for field in fields(EngineProfile) if field.name not in _NOTES})
 
 

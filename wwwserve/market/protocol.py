@@ -14,11 +14,11 @@ messages into HTTP. A handler for provider g changes the records of g, and of th
     a decision                              `observe`, `apply_action`
 """
 
-from wwwserve.market import deadlines, engine_model, ledger, membership, provider, quotes, selection
-from wwwserve.market.action import NO_LIMIT, apply_levels, apply_paper_rules, write_mask
+from wwwserve.market import capacity, deadlines, engine_model, ledger, membership, power, provider, quotes, selection
+from wwwserve.market.action import LEVELS, NO_LIMIT, apply_levels, apply_paper_rules, write_mask
 from wwwserve.market.duel import ABSTAIN, PENDING
 from wwwserve.market.jit import jit
-from wwwserve.market.observation import write_observation
+from wwwserve.market.observation import OBSERVATION_SIZE, write_capacity, write_observation
 from wwwserve.market.queues import (
     DUPLICATE,
     GOSSIP,
@@ -178,6 +178,7 @@ def _may_decide(w, g, request, now):
 def receive_request(w, g, r, now):
     """Route a new own request r of provider g in its turn; until then it stands in the queue, undecided."""
     w.request[r].placed = 0
+    capacity.record_shape(w.node[g], w.request[r])
     if (w.terms[0].dispatch_interval_s == 0.0 or w.node[g].queue_head == NONE) and _may_decide(w, g, w.request[r], now):
         route_request(w, g, r, now)
     else:
@@ -385,6 +386,8 @@ def consider_offer(w, g, r, now):
 def take_work(w, g, r):
     """Record that provider g accepted request r of a peer; a restart of g loses the request."""
     w.node[g].delegated_in += 1
+    if w.request[r].kind == USER:
+        capacity.record_shape(w.node[g], w.request[r])
     w.request[r].incarnation = w.row[peer_row(w, g, g)].version // membership.INCARNATION
 
 
@@ -571,6 +574,7 @@ def write_heartbeat(w, g, now, step):
     """Write the row that provider g publishes about itself, and increase its version by `step`."""
     engine_model.advance(w.engine[g], w.profile[g], w.request, now)
     provider.fill_heartbeat(w.row[peer_row(w, g, g)], w.node[g], w.engine[g], w.profile[g], now, step)
+    capacity.publish(w.row[peer_row(w, g, g)], w.node[g])
 
 
 @jit
@@ -603,6 +607,16 @@ def aggregate_peers(w, g, now):
     first = w.node[g].first
     providers = w.setting[0].providers
     provider.aggregate_peers(w.node[g], w.row, g * providers, w.account, first, providers, g - first, now)
+    if w.terms[0].observation_version > 2:
+        survey_capacity(w, g, now)
+
+
+@jit
+def survey_capacity(world: quotes.Tables, index: int, now: float) -> None:
+    """Estimate the goodput of a provider's engine, and sum up that of its peers."""
+    node, providers = world.node[index], world.setting[0].providers
+    capacity.estimate(node, world.profile[index])
+    capacity.survey(node, world.row, index * providers, providers, index - node.first, now)
 
 
 @jit
@@ -619,6 +633,7 @@ def is_lost(w, g, r):
 def apply_action(w, g, accept, forward, commit, now):
     """Put a decision of provider g in force until the next one."""
     apply_levels(w.node[g], accept, forward, commit)
+    power.commit(w.node[g], commit, now)
     w.node[g].decision_s = now
 
 
@@ -628,6 +643,8 @@ def before_tick(w, g, now, span_s):
     node = w.node[g]
     terms = w.terms[0]
     account = w.account[g]
+    if node.releasable == 1:
+        power.update(node, w.engine[g], now)
     if node.paper_rules == 1:
         engine = w.engine[g]
         engine_model.advance(engine, w.profile[g], w.request, now)
@@ -719,7 +736,7 @@ def _forecast_behind(w, g, r, ahead, ahead_prompt, ahead_output):
 
 @jit
 def observe(w, g, now, observation, mask):
-    """Write the observation and the action mask of provider g."""
+    """Write the action mask of provider g, and its observation in the version that has the length of `observation`."""
     node = w.node[g]
     account = w.account[g]
     engine_model.advance(w.engine[g], w.profile[g], w.request, now)
@@ -727,3 +744,8 @@ def observe(w, g, now, observation, mask):
     cost = provider.price(w.terms[0], int(node.mean_prompt), int(node.mean_forecast), 1)
     write_observation(observation, node, w.engine[g], w.profile[g], account, cost, oldest_s, now - node.decision_s)
     write_mask(mask, 0, node.online, account.credit_micro, cost)
+    if len(observation) > OBSERVATION_SIZE:
+        if w.terms[0].observation_version == 2:  # a node whose policy is newer than the terms of its network
+            survey_capacity(w, g, now)
+        write_capacity(observation, node, now)
+        mask[2 * LEVELS + power.RELEASE] = node.releasable if node.online == 1 else 1

@@ -18,6 +18,9 @@ OFFER = 1
 HOLD = 2
 """Keep the request in the queue without a decision, and reconsider it later."""
 
+SERVING, DRAINING, RELEASED, STARTING = range(4)
+"""States of an engine; power.py moves it between them."""
+
 MIN_REMAINING_S = 1.0
 """Lower bound of a request's remaining SLO time, so that late requests are still compared by ratio."""
 FAST_S = 30.0
@@ -30,7 +33,37 @@ INITIAL_OUTPUT_TOKENS = 1000.0
 """Assumed tokens of an answer before the first request of its tier."""
 
 
-class Provider(Participation):
+class Capacity:
+    """The part of a provider's record that power.py and capacity.py keep; all zero for an engine that always runs."""
+
+    power: int  # SERVING, DRAINING, RELEASED or STARTING
+    releasable: int  # 1: commit level 0 releases the engine
+    withdrawn: int  # 1: the policy has released it
+    switched_s: float  # when `withdrawn` changed
+    start_s: float  # time that a start takes
+    ready_s: float  # when the latest start ends
+    starts: int
+    cost_per_s: float  # of the engine, in misses
+    token_cost: float  # of an output token of the market's mix at full goodput, likewise
+    lot: float  # factor just above 1 on the published cost, so that equal providers have an order
+    shape_count: Annotated[list[int], TIERS]  # requests in the means below
+    shape_prompt: Annotated[list[float], TIERS]  # tokens
+    shape_shared: Annotated[list[float], TIERS]  # tokens of the prompt that a turn before had
+    shape_output: Annotated[list[float], TIERS]  # tokens, forecast
+    shape_budget_s: Annotated[list[float], TIERS]
+    goodput_tps: Annotated[list[float], TIERS]  # output tokens per s within the objectives, if it served only this tier
+    committed_tps: Annotated[list[float], TIERS]  # goodput of the peers that are not withdrawn
+    cheaper_tps: Annotated[list[float], TIERS]  # of those whose tokens cost less
+    cheaper_committed_tps: Annotated[list[float], TIERS]  # of those that are both
+    faster_tps: float  # of committed peers with faster hardware, in the most urgent tier
+    peers_withdrawn: int
+    peers_cheaper: int
+    peers_usage: float  # KV usage of committed peers, weighted by capacity
+    slow_demand: Annotated[list[float], TIERS]  # market_demand, averaged over time
+    trend_s: float  # when that was updated
+
+
+class Provider(Participation, Capacity):
     network: int  # to which it belongs
     first: int  # index of that network's first provider
     region: int
@@ -70,7 +103,7 @@ class Provider(Participation):
     delegated_in: int  # delegated requests here
     capacity_tps: float  # output tokens per s at a full batch of requests like its own
     news_s: float  # mean age of the rows about peers, s
-    peers_alive: int
+    peers_alive: int  # and not withdrawn
     peers_stake_micro: int
     peers_wait_mean_s: float  # weighted by stake
     peers_wait_min_s: float
@@ -113,11 +146,16 @@ def reset_provider(node, slo_s):
         node.tier_running[tier] = 0
         node.tier_arrivals[tier] = 0
         node.tier_rate[tier] = 0.0
+        node.slow_demand[tier] = 0.0
+        node.shape_count[tier] = 0
         node.tier_answers[tier] = 0
         node.tier_answer_tokens[tier] = 0.0
         node.tier_output[tier] = INITIAL_OUTPUT_TOKENS
         node.market_demand[tier] = 0.0
         node.free_places[tier] = 0.0
+    node.power = SERVING
+    node.withdrawn = node.starts = 0
+    node.switched_s = node.ready_s = node.trend_s = 0.0
     node.places = 1.0
     node.market_capacity = 0.0
     node.faster = 0.5
@@ -255,7 +293,13 @@ def should_accept(node, engine, kv_use, alone_s, remaining_s, tier, u_accept):
 
     alone_s   forecast (s) to its last token on an empty engine: a request that would be late even then is declined
     """
-    if node.online == 0 or node.hosts[tier] == 0 or node.queued > node.accept_queue or kv_use >= node.accept_usage:
+    if (
+        node.online == 0
+        or node.power != SERVING
+        or node.hosts[tier] == 0
+        or node.queued > node.accept_queue
+        or kv_use >= node.accept_usage
+    ):
         return False
     return has_place(node, engine, node.commit) and alone_s <= remaining_s and u_accept < node.p_accept
 
@@ -269,6 +313,7 @@ def can_admit(node, engine, profile, backlog, placed):
     return (
         engine.waiting < backlog
         and profile.max_num_seqs > 0
+        and (node.power == SERVING or node.power == DRAINING)
         and (placed == 1 or kv_cache_usage(engine, profile) < node.usage_target)
     )
 
@@ -331,7 +376,7 @@ def fill_heartbeat(row, node, engine, profile, now, step):
     row.capacity_tps = node.capacity_tps
     row.pace_s = decode_s(profile, *REFERENCE_BATCH)
     for tier in range(TIERS):
-        row.hosts[tier] = node.hosts[tier]
+        row.hosts[tier] = node.hosts[tier] if node.power == SERVING else 0
         row.demand_tps[tier] = node.tier_rate[tier] * node.tier_output[tier]
     row.duels_won = node.duels_won
     row.duels_lost = node.duels_lost
@@ -387,6 +432,10 @@ def aggregate_peers(node, rows, first_row, accounts, first_account, providers, s
         row = rows[first_row + peer]
         if peer == self_index or row.status != 0:
             continue
+        for tier in range(TIERS):
+            node.market_demand[tier] += row.demand_tps[tier]
+        if row.withdrawn == 1:
+            continue
         alive += 1
         stake = accounts[first_account + peer].stake_micro
         stakes += stake
@@ -395,7 +444,6 @@ def aggregate_peers(node, rows, first_row, accounts, first_account, providers, s
         waits += share * row.wait_s
         accepts += share if up_to(row.hosts, TIERS - 1) > 0 else 0.0
         for tier in range(TIERS):
-            node.market_demand[tier] += row.demand_tps[tier]
             node.free_places[tier] += row.hosts[tier] * row.free_places
         node.market_capacity += row.capacity_tps
         faster += 1 if row.pace_s < mine.pace_s else 0

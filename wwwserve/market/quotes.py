@@ -23,11 +23,37 @@ NO_QUOTE = math.inf
 """The quote of a peer that does not want the request, or whose answer is late or invalid."""
 CANNOT_QUOTE = -1.0
 """Stands for the quote of a peer whose version or terms have no quotes."""
-WEIGHT_NAMES = (
-    "miss_chance", "other_misses", "added_delay", "latency", "own", "credit", "fill", "waiting", "kv_usage", "size_by_speed",
-    "too_fast", "too_slow", "patient_by_speed", "urgent_by_speed", "patient_by_fill", "urgent_by_fill", "beside_urgent",
-    "beside_patient", "patient", "urgent", "size_beside_urgent", "size_by_rank", "market_load", "at_risk", "tight", "cached",
-)  # fmt: skip
+
+
+class _Context(NamedTuple):
+    """The terms by which the built-in quote function scales latency; each has the weight of its name."""
+
+    latency: float
+    own: float
+    credit: float
+    fill: float
+    waiting: float
+    kv_usage: float
+    size_by_speed: float
+    too_fast: float
+    too_slow: float
+    patient_by_speed: float
+    urgent_by_speed: float
+    patient_by_fill: float
+    urgent_by_fill: float
+    beside_urgent: float
+    beside_patient: float
+    patient: float
+    urgent: float
+    size_beside_urgent: float
+    size_by_rank: float
+    market_load: float
+    at_risk: float
+    tight: float
+    cached: float
+
+
+WEIGHT_NAMES = ("miss_chance", "other_misses", "added_delay", *_Context._fields)
 """The weights of the built-in quote function, as logarithms of factors: all 0 gives the plain sum of its terms."""
 _WEIGHTS = len(WEIGHT_NAMES)
 _NEGLIGIBLE_S = 0.1
@@ -154,7 +180,7 @@ def _miss_chance(request: Request, first_s: float, done_s: float, now: float) ->
 @jit
 def is_negligible(world: Tables, origin: int, request: Request, now: float) -> bool:
     """Whether a request is safely in time at home, about as fast as on an empty engine, and cached at no peer."""
-    if request.shared_tokens > 0 and request.warm_host != origin:
+    if world.node[origin].power != provider.SERVING or (request.shared_tokens > 0 and request.warm_host != origin):
         return False
     first_s, done_s = forecast(world, origin, request, 0)
     if done_s > 0.5 * world.node[origin].forward_above[request.tier] * (request.deadline_s - now):
@@ -273,30 +299,30 @@ def weighted_cost(features: QuoteFeatures, weights: Sequence[float]) -> float:
     slow = 2.0 * features.speed_rank - 1.0
     size = 4.0 * features.output_tokens / (features.output_tokens + 1500.0) - 2.0
     fill = 2.0 * _fill(features)
-    context = (
-        1.0,
-        0.5 * features.is_own,
-        -2.0 / (1.0 + features.credit / 200.0),
-        fill,
-        features.waiting / (features.waiting + 4.0),
-        features.kv_usage,
-        size * slow * urgent,
-        4.0 * max(features.more_urgent_demand - features.speed_rank, 0.0),
-        4.0 * max(features.less_urgent_demand + features.speed_rank - 1.0, 0.0),
-        patient * slow,
-        urgent * slow,
-        patient * fill,
-        urgent * fill,
-        2.0 * features.more_urgent_here,
-        2.0 * features.less_urgent_here,
-        patient,
-        urgent,
-        size * features.more_urgent_here,
-        size * slow * patient,
-        2.0 * features.market_load / (1.0 + features.market_load),
-        2.0 * features.miss_chance,
-        2.0 * features.completion_s / (features.completion_s + features.slo_s),
-        features.cached_tokens / (features.prompt_tokens + 1.0),
+    context = _Context(
+        latency=1.0,
+        own=0.5 * features.is_own,
+        credit=-2.0 / (1.0 + features.credit / 200.0),
+        fill=fill,
+        waiting=features.waiting / (features.waiting + 4.0),
+        kv_usage=features.kv_usage,
+        size_by_speed=size * slow * urgent,
+        too_fast=4.0 * max(features.more_urgent_demand - features.speed_rank, 0.0),
+        too_slow=4.0 * max(features.less_urgent_demand + features.speed_rank - 1.0, 0.0),
+        patient_by_speed=patient * slow,
+        urgent_by_speed=urgent * slow,
+        patient_by_fill=patient * fill,
+        urgent_by_fill=urgent * fill,
+        beside_urgent=2.0 * features.more_urgent_here,
+        beside_patient=2.0 * features.less_urgent_here,
+        patient=patient,
+        urgent=urgent,
+        size_beside_urgent=size * features.more_urgent_here,
+        size_by_rank=size * slow * patient,
+        market_load=2.0 * features.market_load / (1.0 + features.market_load),
+        at_risk=2.0 * features.miss_chance,
+        tight=2.0 * features.completion_s / (features.completion_s + features.slo_s),
+        cached=features.cached_tokens / (features.prompt_tokens + 1.0),
     )
     exponent = 0.0
     for index in range(len(context)):
@@ -326,7 +352,7 @@ def _cost(world: Tables, host: int, features: QuoteFeatures, markup: float) -> f
 @jit
 def own_cost(world: Tables, origin: int, request: Request, now: float) -> float:
     """What it costs an origin to keep its request: the more readily it forwards, the more."""
-    if world.profile[origin].max_num_seqs == 0:
+    if world.profile[origin].max_num_seqs == 0 or world.node[origin].power != provider.SERVING:
         return NO_QUOTE
     markup = _NEUTRAL_FORWARD / max(world.node[origin].forward_above[request.tier], 0.1) - 1.0
     return _cost(world, origin, features_of(world, origin, request, now), markup)
@@ -336,7 +362,9 @@ def own_cost(world: Tables, origin: int, request: Request, now: float) -> float:
 def quote(world: Tables, host: int, request: Request, now: float) -> float:
     """What provider `host` asks for a peer's request, or NO_QUOTE if it would decline the offer. Reserves nothing."""
     node = world.node[host]
-    if node.online == 0 or node.hosts[request.tier] == 0 or world.profile[host].max_num_seqs == 0:
+    if node.online == 0 or node.power != provider.SERVING or world.profile[host].max_num_seqs == 0:
+        return NO_QUOTE
+    if node.hosts[request.tier] == 0:
         return NO_QUOTE
     if node.queued > node.commit * node.places * (_WARM_QUEUE if warm_host(request) == host else 1.0):
         return NO_QUOTE

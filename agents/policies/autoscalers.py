@@ -1,0 +1,197 @@
+"""Autoscalers: the rules that an operator would run instead of a trained policy, as baselines of the elastic market.
+
+All but `merit_order` are central: they read exact counts of every engine, without delay. Their defaults are the best that
+`python -m benchmarks.elastic tune` finds in the default scenario.
+"""
+
+from collections import deque
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from wwwserve.agents.policies.rules import specialist_with_quotes, unsquash
+from wwwserve.market.action import ALL_TIERS, LEVELS
+from wwwserve.market.jit import to_array
+from wwwserve.market.observation import AT, OBSERVATION_SIZE
+from wwwserve.market.power import RELEASE, START
+from wwwserve.market.provider import PROVIDER
+
+if TYPE_CHECKING:
+    from wwwserve.envs.batch import BatchedMarket
+
+Array = NDArray[Any]
+WARM_UP_S = 40.0
+"""No engine is released before the demand has been measured for this long."""
+
+
+@dataclass
+class Autoscaler:
+    """Decides which engines run; the others are released."""
+
+    target: float  # utilisation; NAME:TARGET sets it
+    observation_version = 3
+
+    def attach(self, market: "BatchedMarket") -> None:
+        self._market = market
+
+    def reset(self, decision_interval_s: float) -> None:
+        self._interval_s, self._now_s = decision_interval_s, 0.0
+        self._history: dict[str, deque[Array]] = {}
+
+    def act(self, observation: Array, mask: Array) -> NDArray[np.int64]:
+        runs = self.runs(observation).ravel() | (self._now_s < WARM_UP_S)
+        self._now_s += self._interval_s
+        levels = self.routing(observation)
+        levels[:, 2] = np.where(runs | (observation[:, AT.releasable] == 0.0), START, RELEASE)
+        allowed = np.take_along_axis(mask.reshape(len(levels), -1, LEVELS), levels[..., None], axis=2)[..., 0]
+        return np.where(allowed, levels, 0)
+
+    def runs(self, observation: Array) -> Array:
+        """Return whether each engine should run."""
+        raise NotImplementedError
+
+    def routing(self, observation: Array) -> NDArray[np.int64]:
+        """Return the levels of accept and forward, which a load balancer ignores."""
+        return specialist_with_quotes(observation[:, :OBSERVATION_SIZE])
+
+    def _engines(self) -> Array:
+        """The providers' records, (networks, providers)."""
+        if not hasattr(self, "_market"):
+            raise ValueError(
+                f"{type(self).__name__} is central: call install(batch) of the loaded policy, or use wwwserve.evaluate"
+            )
+        return to_array(self._market.world.node, PROVIDER).reshape(self._market.networks, -1)
+
+    def _recent(self, name: str, value: Array, window_s: float) -> Array:
+        """Record a value, and return those of the last `window_s`, the oldest first."""
+        values = self._history.setdefault(name, deque(maxlen=max(1, round(window_s / self._interval_s))))
+        values.append(value)
+        return np.array(values)
+
+
+def _in_flight(engines: Array) -> Array:
+    return np.asarray(engines["tier_running"].sum(axis=2) + engines["queued"])
+
+
+def _is_committed(engines: Array) -> Array:
+    return np.asarray((engines["online"] == 1) & (engines["withdrawn"] == 0))
+
+
+def _merit(engines: Array, factor: Array | float = 1.0) -> Array:
+    """The order in which engines start: those that cannot be released, then the cheapest tokens; last those that are offline."""
+    cost = engines["releasable"] * engines["cost_per_s"] / np.maximum(engines["capacity_tps"], 1.0) * factor
+    return np.argsort(np.where(engines["online"] == 1, cost, np.inf), axis=1, kind="stable")
+
+
+def _count_for(engines: Array, order: Array, places: Array) -> Array:
+    """The fewest engines, at least one, that have this many places."""
+    return np.asarray(1 + (np.take_along_axis(engines["places"], order, 1).cumsum(axis=1) < places[:, None]).sum(axis=1))
+
+
+def _first(order: Array, count: Array) -> Array:
+    return np.asarray(order.argsort(axis=1) < count[:, None])
+
+
+@dataclass
+class Hpa(Autoscaler):
+    """Kubernetes' HorizontalPodAutoscaler on requests in flight per place, with its default behaviour."""
+
+    target: float = 0.3
+
+    def runs(self, observation: Array) -> Array:
+        engines = self._engines()
+        order, committed = _merit(engines), _is_committed(engines)
+        count, places = committed.sum(axis=1), _in_flight(engines).sum(axis=1) / self.target
+        is_tolerated = np.abs(places / np.maximum((engines["places"] * committed).sum(axis=1), 1.0) - 1.0) <= 0.1
+        wanted = np.where(is_tolerated, count, np.minimum(_count_for(engines, order, places), count + np.maximum(count, 4)))
+        return _first(order, self._recent("wanted", wanted, 300.0).max(axis=0))
+
+
+@dataclass
+class Knative(Autoscaler):
+    """Knative's autoscaler: mean concurrency over 60 s; a panic when it doubles; at most half the engines stop at once."""
+
+    target: float = 0.3
+
+    def runs(self, observation: Array) -> Array:
+        engines = self._engines()
+        order, count, places = _merit(engines), _is_committed(engines).sum(axis=1), _in_flight(engines).sum(axis=1) / self.target
+        stable, urgent = (_count_for(engines, order, one) for one in (self._recent("places", places, 60.0).mean(axis=0), places))
+        in_panic = self._recent("panic", urgent >= 2 * count, 60.0).any(axis=0)
+        return _first(order, np.where(in_panic, np.maximum(np.maximum(stable, urgent), count), np.maximum(stable, count // 2)))
+
+
+@dataclass
+class IdleTimeout(Autoscaler):
+    """Releases an engine that has been idle, as llama-swap and KEDA do, and starts one when the others are fuller than `target`."""
+
+    target: float = 0.3
+    idle_s: float = 60.0
+
+    def runs(self, observation: Array) -> Array:
+        engines = self._engines()
+        committed, in_flight, rank = _is_committed(engines), _in_flight(engines), _merit(engines).argsort(axis=1)
+        is_needed = self._recent("busy", (in_flight > 0) | (engines["power"] != 0), self.idle_s).any(axis=0)
+        is_full = in_flight.sum(axis=1) >= self.target * (engines["places"] * committed).sum(axis=1)
+        is_next = rank == np.where(committed, rank.size, rank).min(axis=1, keepdims=True)
+        return np.asarray((committed & is_needed) | (is_full[:, None] & is_next) | (rank == 0))
+
+
+@dataclass
+class MeritOrder(Autoscaler):
+    """Each provider runs while the demand exceeds `target` of the goodput of all cheaper ones; it sees only its observation."""
+
+    target: float = 0.7
+    band: float = 1.3  # a running engine stops only at a load this factor lower
+    fast_share: float = 0.5  # weight of the demand over 30 s against that over 150 s
+
+    def runs(self, observation: Array) -> Array:
+        fast, slow = (unsquash(observation[:, entry], 0.7) for entry in (AT.load_cheaper, AT.slow_load_cheaper))
+        threshold = np.where(observation[:, AT.committed] > 0.0, self.target / self.band, self.target)
+        return np.asarray((slow + self.fast_share * (fast - slow) > threshold) | (observation[:, AT.cost_rank] == 0.0))
+
+
+@dataclass
+class TunedAutoscaler(Autoscaler):
+    """Central, with quotes and tiers: runs the fewest engines whose goodput and places cover a forecast of the demand."""
+
+    target: float = 0.7  # of the forecast demand over the goodput of the running engines
+    fill: float = 0.5  # of the requests in flight over their places
+    fill_share: float = 0.5  # weight of the second ratio against the first
+    fast_share: float = 0.5  # weight of the demand over 30 s against that over 150 s; above 1, it extrapolates
+    window_s: float = 100.0  # for which the highest count of engines holds
+    speed: float = 1.0  # exponent of an engine's pace in its cost: urgent work needs fast ones
+    loyalty: float = 1.2  # factor on the cost of an engine that would have to start
+    least: float = 2.0  # engines that always run
+    specialise_from: float = 3.0  # running engines from which they divide the tiers
+    forward: float = 1.0  # level
+
+    def runs(self, observation: Array) -> Array:
+        engines = self._engines()
+        pace_s = unsquash(observation[:, AT.decode_step], 0.02).reshape(engines.shape)
+        order = _merit(engines, pace_s**self.speed * np.where(_is_committed(engines), 1.0, self.loyalty))
+        fast = (engines["tier_rate"] * engines["tier_output"]).sum(axis=1)
+        slow = self._recent("demand", fast, 150.0).mean(axis=0)
+        demand = np.maximum(slow + self.fast_share * (fast - slow), 0.0)
+        ordered = np.take_along_axis(engines, order, 1)
+        load = (demand[:, None] / (ordered["goodput_tps"].cumsum(axis=1) + 1e-3)).sum(axis=2) / self.target
+        fill = _in_flight(engines).sum(axis=1, keepdims=True) / ordered["places"].cumsum(axis=1) / self.fill
+        count = 1 + (load + self.fill_share * (fill - load) > 1.0).sum(axis=1)
+        return _first(order, np.maximum(self._recent("count", count, self.window_s).max(axis=0), round(self.least)))
+
+    def routing(self, observation: Array) -> NDArray[np.int64]:
+        levels = super().routing(observation)
+        levels[1.0 + unsquash(observation[:, AT.peers_alive], 8.0) < self.specialise_from, 0] = ALL_TIERS
+        levels[:, 1] = round(self.forward)
+        return levels
+
+
+AUTOSCALERS: dict[str, Any] = {
+    "hpa": Hpa,
+    "knative": Knative,
+    "idle_timeout": IdleTimeout,
+    "merit_order": MeritOrder,
+    "tuned_autoscaler": TunedAutoscaler,
+}

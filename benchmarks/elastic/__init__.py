@@ -1,0 +1,1 @@
+"""Experiments of the elastic market: `python -m benchmarks.elastic --help`."""

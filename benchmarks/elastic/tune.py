@@ -1,0 +1,77 @@
+"""Tunes the autoscalers, the best constant and the best clock-only policy, on episodes that no comparison uses."""
+
+from collections.abc import Callable
+from dataclasses import asdict, replace
+from itertools import product
+from typing import Any
+
+import numpy as np
+
+from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
+from wwwserve.agents.policies.autoscalers import AUTOSCALERS
+from wwwserve.agents.policies.policy import ConstantPolicy, LoadedPolicy, load
+from wwwserve.envs.config_files import Simulation, scenario, terms
+from wwwserve.market.observation import AT
+from wwwserve.market.power import RELEASE, START
+
+SEED, EPISODES = 1_000_000, 24
+
+
+class Timetable(ConstantPolicy):
+    """Sees only the clock and its seat: `running[k]` of every four seats run in the k-th quarter of the default scenario."""
+
+    def __init__(self, running: tuple[int, ...]) -> None:
+        super().__init__("timetable", (4, 2, START))
+        self._running = running
+
+    def reset(self, decision_interval_s: float) -> None:
+        self._interval_s, self._now_s = decision_interval_s, 0.0
+
+    def wanted(self, observation: np.ndarray) -> np.ndarray:
+        levels = np.tile(self.levels, (len(observation), 1))
+        is_off = np.arange(len(levels)) % 4 >= self._running[min(int(self._now_s / 600.0), 3)]
+        levels[is_off & (observation[:, AT.releasable] > 0.0), 2] = RELEASE
+        self._now_s += self._interval_s
+        return levels
+
+
+def timetable(running: tuple[int, ...]) -> LoadedPolicy:
+    return LoadedPolicy("clock_only", "policy", "market", Timetable(running))
+
+
+def _welfare_of() -> Callable[[LoadedPolicy], float]:
+    simulation = Simulation(env=scenario("waves"), market=terms("elastic"))
+
+    def welfare(policy: LoadedPolicy) -> float:
+        market = make_batch(simulation, policy, SEED, range(EPISODES), record=False)
+        return float(play_episodes(market, policy).rewards.sum() / EPISODES)
+
+    return welfare
+
+
+def search(name: str, trials: int) -> tuple[float, dict[str, Any]]:
+    """A (1+1) evolution strategy over the logarithms of an autoscaler's settings, from its defaults."""
+    welfare, base, random = _welfare_of(), load(name), np.random.default_rng(0)
+    best = asdict(AUTOSCALERS[name]())
+    highest = welfare(base)
+    for trial in range(trials):
+        changed = random.choice(list(best), min(3, len(best)), replace=False)
+        sigma = 0.6 * (1.0 - 0.7 * trial / trials)
+        tried = best | {key: float(f"{best[key] * np.exp(sigma * random.normal()):.2g}") for key in changed}
+        tried |= {"forward": min(tried["forward"], 4.0)} if "forward" in tried else {}
+        if (reached := welfare(replace(base, policy=AUTOSCALERS[name](**tried)))) > highest:
+            best, highest = tried, reached
+    return highest, best
+
+
+def main(names: list[str], trials: int) -> None:
+    welfare = _welfare_of()
+    for name in names or [*AUTOSCALERS, "constant", "clock_only"]:
+        if name == "constant":
+            constants = ["constant:{}-{}-{}".format(*levels) for levels in product((0, 1, 3, 4), (1, 2, 3), (0, 3, 4))]
+            print(name, max((welfare(load(one)), one) for one in constants), flush=True)
+        elif name == "clock_only":
+            tables = [one for one in product((2, 3, 4), repeat=4) if max(one) - min(one) <= 1]
+            print(name, max((welfare(timetable(one)), one) for one in tables), flush=True)
+        else:
+            print(name, *search(name, trials * len(asdict(AUTOSCALERS[name]()))), flush=True)

@@ -1,0 +1,2 @@
+# Baseline: `specialist`, whose engines all run
+name: always_on

@@ -1,0 +1,2 @@
+# Autoscaler: Kubernetes' HorizontalPodAutoscaler, with least requests
+name: hpa

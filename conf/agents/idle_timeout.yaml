@@ -1,0 +1,2 @@
+# Autoscaler: releases idle engines, with routing that packs
+name: idle_timeout

@@ -1,0 +1,2 @@
+# Autoscaler: Knative's, with least requests
+name: knative

@@ -1,0 +1,112 @@
+"""How much of the market's demand an engine can serve in time, and what the engines of the peers add to that.
+
+A load of 1 means the same for chats and for long answers: goodput counts prefill, and only batches that meet the objectives.
+"""
+
+from collections.abc import Sequence
+
+from wwwserve.market.action import TIERS
+from wwwserve.market.decoding import BLOCK_TOKENS
+from wwwserve.market.engine_model import decode_s, prefill_s
+from wwwserve.market.jit import jit
+from wwwserve.market.membership import ALIVE, Member
+from wwwserve.market.profile import EngineProfile
+from wwwserve.market.provider import Provider, up_to
+from wwwserve.market.queues import Request
+
+SHAPE_REQUESTS = 50
+"""Requests in the moving averages of their sizes."""
+BUDGET = 0.9
+"""Share of its objective that a request may spend in the engine."""
+TREND_S = 150.0
+
+
+@jit
+def record_shape(node: Provider, request: Request) -> None:
+    """Record the size and objectives of an own request, or of one that is executed here."""
+    tier = request.tier
+    node.shape_count[tier] = min(node.shape_count[tier] + 1, SHAPE_REQUESTS)
+    weight = 1.0 / node.shape_count[tier]
+    budget_s = BUDGET * (request.deadline_s - request.arrival_s)
+    if request.tpot_slo_s > 0.0:
+        budget_s = min(budget_s, BUDGET * request.tpot_slo_s * request.forecast_tokens)
+    node.shape_prompt[tier] += weight * (request.prompt_tokens - node.shape_prompt[tier])
+    node.shape_shared[tier] += weight * (request.shared_tokens - node.shape_shared[tier])
+    node.shape_output[tier] += weight * (request.forecast_tokens - node.shape_output[tier])
+    node.shape_budget_s[tier] += weight * (budget_s - node.shape_budget_s[tier])
+
+
+@jit
+def goodput_tps(profile: EngineProfile, prompt: float, shared: float, output: float, budget_s: float) -> float:
+    """Output tokens per s of the largest batch of such requests that fits the KV cache and ends within `budget_s`."""
+    if profile.max_num_seqs == 0:
+        return 0.0
+    size = prompt + 0.5 * output
+    own_prefill_s = prefill_s(profile, shared, max(prompt - shared, 1.0))
+    each_s = own_prefill_s + output * (profile.token_s + profile.sequence_s + profile.kv_read_s * size)
+    in_time = (budget_s - output * max(profile.compute_fixed_s, profile.weight_read_s)) / each_s
+    batch = max(min(in_time, profile.max_num_seqs, BLOCK_TOKENS * profile.kv_blocks / (prompt + output)), 1.0)
+    return float(batch * output / (batch * own_prefill_s + output * decode_s(profile, batch, batch * size)))
+
+
+@jit
+def estimate(node: Provider, profile: EngineProfile) -> None:
+    """Estimate the goodput in each tier, and what a token of the market's mix costs here."""
+    mixed = 0.0
+    for tier in range(TIERS):
+        node.goodput_tps[tier] = node.capacity_tps
+        if node.shape_count[tier] > 0:
+            node.goodput_tps[tier] = goodput_tps(
+                profile, node.shape_prompt[tier], node.shape_shared[tier], node.shape_output[tier], node.shape_budget_s[tier]
+            )
+        mixed += (node.market_demand[tier] + 1.0) * node.goodput_tps[tier]
+    node.token_cost = node.cost_per_s * (up_to(node.market_demand, TIERS - 1) + TIERS) / max(mixed, 1e-9)
+
+
+@jit
+def publish(row: Member, node: Provider) -> None:
+    """Write what peers need to know of an engine's capacity into its provider's row."""
+    row.withdrawn, row.token_cost = node.withdrawn, node.token_cost * node.lot
+    for tier in range(TIERS):
+        row.goodput_tps[tier] = node.goodput_tps[tier]
+
+
+@jit
+def survey(node: Provider, rows: Sequence[Member], first_row: int, providers: int, self_index: int, now: float) -> None:
+    """Sum up the goodput of the peers. One that publishes none is scaled from this engine by the throughput of a full batch."""
+    mine = rows[first_row + self_index]
+    node.peers_withdrawn = node.peers_cheaper = 0
+    node.peers_usage = node.faster_tps = 0.0
+    committed = 0.0
+    for tier in range(TIERS):
+        node.committed_tps[tier] = node.cheaper_tps[tier] = node.cheaper_committed_tps[tier] = 0.0
+    for peer in range(providers):
+        row = rows[first_row + peer]
+        if peer == self_index or row.status != ALIVE:
+            continue
+        is_cheaper, is_committed = row.token_cost < mine.token_cost, 1 - row.withdrawn
+        node.peers_withdrawn += row.withdrawn
+        node.peers_cheaper += is_cheaper
+        node.peers_usage += is_committed * row.capacity_tps * row.usage
+        committed += is_committed * row.capacity_tps
+        for tier in range(TIERS):
+            goodput = row.goodput_tps[tier] or node.goodput_tps[tier] * row.capacity_tps / max(node.capacity_tps, 1.0)
+            node.committed_tps[tier] += is_committed * goodput
+            node.cheaper_tps[tier] += is_cheaper * goodput
+            node.cheaper_committed_tps[tier] += is_cheaper * is_committed * goodput
+            if tier == 0 and row.pace_s < mine.pace_s:
+                node.faster_tps += is_committed * goodput
+    node.peers_usage /= max(committed, 1.0)
+    weight = min((now - node.trend_s) / min(TREND_S, max(now, 1.0)), 1.0)
+    node.trend_s = now
+    for tier in range(TIERS):
+        node.slow_demand[tier] += weight * (node.market_demand[tier] - node.slow_demand[tier])
+
+
+@jit
+def load(demand_tps: Sequence[float], others_tps: Sequence[float], own_tps: Sequence[float], own_share: float) -> float:
+    """The share of their time that other engines, and `own_share` of the own one, need for a demand; all are by tier."""
+    total = 0.0
+    for tier in range(TIERS):
+        total += demand_tps[tier] / (others_tps[tier] + own_share * own_tps[tier] + 1e-3)
+    return total

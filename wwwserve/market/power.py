@@ -1,0 +1,40 @@
+"""Whether an engine runs: it is serving, draining, released or starting, and costs money in all states but released.
+
+In an elastic market, commit level 0 releases an engine and the highest level starts it. The levels between change neither:
+a release that the next random action ended would cost a start and save nothing, so that no learner would find its worth.
+"""
+
+from wwwserve.market.action import LEVELS, TIERS
+from wwwserve.market.decoding import Engine
+from wwwserve.market.jit import jit
+from wwwserve.market.provider import DRAINING, RELEASED, SERVING, STARTING, Provider, up_to
+
+STATE_NAMES = ("serving", "draining", "released", "starting")
+RELEASE, START = 0, LEVELS - 1
+"""Levels of commit."""
+
+
+@jit
+def commit(node: Provider, level: int, now: float) -> None:
+    """Apply a level of commit."""
+    withdrawn = node.withdrawn
+    if level == RELEASE:
+        withdrawn = node.releasable
+    elif level == START:
+        withdrawn = 0
+    if withdrawn != node.withdrawn:
+        node.withdrawn, node.switched_s = withdrawn, now
+
+
+@jit
+def update(node: Provider, engine: Engine, now: float) -> None:
+    """Move the engine to its next state. A request that no peer took starts it, even if it is withdrawn."""
+    has_work = node.queued + up_to(node.tier_running, TIERS - 1) + node.delegated_in > 0
+    if node.withdrawn == 1 and not has_work:
+        node.power = RELEASED
+        engine.cache_entries = engine.cache_blocks = engine.peak_blocks = 0
+    elif node.power == RELEASED:
+        node.power, node.ready_s = STARTING, now + node.start_s
+        node.starts += 1
+    elif now >= node.ready_s:
+        node.power = DRAINING if node.withdrawn == 1 else SERVING
