@@ -98,7 +98,7 @@ def _first(order: Array, count: Array) -> Array:
 class Hpa(Autoscaler):
     """Kubernetes' HorizontalPodAutoscaler on requests in flight per place, with its default behaviour."""
 
-    target: float = 0.3
+    target: float = 0.26
 
     def runs(self, observation: Array) -> Array:
         engines = self._engines()
@@ -113,7 +113,7 @@ class Hpa(Autoscaler):
 class Knative(Autoscaler):
     """Knative's autoscaler: mean concurrency over 60 s; a panic when it doubles; at most half the engines stop at once."""
 
-    target: float = 0.3
+    target: float = 0.23
 
     def runs(self, observation: Array) -> Array:
         engines = self._engines()
@@ -127,8 +127,8 @@ class Knative(Autoscaler):
 class IdleTimeout(Autoscaler):
     """Releases an engine that has been idle, as llama-swap and KEDA do, and starts one when the others are fuller than `target`."""
 
-    target: float = 0.3
-    idle_s: float = 60.0
+    target: float = 0.28
+    idle_s: float = 88.0
 
     def runs(self, observation: Array) -> Array:
         engines = self._engines()
@@ -143,9 +143,9 @@ class IdleTimeout(Autoscaler):
 class MeritOrder(Autoscaler):
     """Each provider runs while the demand exceeds `target` of the goodput of all cheaper ones; it sees only its observation."""
 
-    target: float = 0.7
-    band: float = 1.3  # a running engine stops only at a load this factor lower
-    fast_share: float = 0.5  # weight of the demand over 30 s against that over 150 s
+    target: float = 0.78
+    band: float = 2.0  # a running engine stops only at a load this factor lower
+    fast_share: float = 0.59  # weight of the demand over 30 s against that over 150 s
 
     def runs(self, observation: Array) -> Array:
         fast, slow = (unsquash(observation[:, entry], 0.7) for entry in (AT.load_cheaper, AT.slow_load_cheaper))
@@ -157,16 +157,16 @@ class MeritOrder(Autoscaler):
 class TunedAutoscaler(Autoscaler):
     """Central, with quotes and tiers: runs the fewest engines whose goodput and places cover a forecast of the demand."""
 
-    target: float = 0.7  # of the forecast demand over the goodput of the running engines
-    fill: float = 0.5  # of the requests in flight over their places
-    fill_share: float = 0.5  # weight of the second ratio against the first
-    fast_share: float = 0.5  # weight of the demand over 30 s against that over 150 s; above 1, it extrapolates
-    window_s: float = 100.0  # for which the highest count of engines holds
-    speed: float = 1.0  # exponent of an engine's pace in its cost: urgent work needs fast ones
-    loyalty: float = 1.2  # factor on the cost of an engine that would have to start
-    least: float = 2.0  # engines that always run
-    specialise_from: float = 3.0  # running engines from which they divide the tiers
-    forward: float = 1.0  # level
+    target: float = 0.44  # of the forecast demand over the goodput of the running engines
+    fill: float = 2.2  # of the requests in flight over their places
+    fill_share: float = 0.59  # weight of the second ratio against the first
+    fast_share: float = 1.6  # weight of the demand over 30 s against that over 150 s; above 1, it extrapolates
+    window_s: float = 160.0  # for which the highest count of engines holds
+    speed: float = 0.64  # exponent of an engine's pace in its cost: urgent work needs fast ones
+    loyalty: float = 6.0  # factor on the cost of an engine that would have to start
+    least: float = 2.9  # engines that always run
+    specialise_from: float = 4.8  # running engines from which they divide the tiers
+    forward: float = 1.6  # level
 
     def runs(self, observation: Array) -> Array:
         engines = self._engines()

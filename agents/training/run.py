@@ -53,7 +53,7 @@ BEFORE = {
 }
 """Settings that earlier versions did not have, and the values that do what those did."""
 METRICS = "metrics.csv"
-ELASTIC_BASELINES = ("least_requests", "constant:4-2-4", "paper", "random")
+ELASTIC_BASELINES = ("least_requests", "constant:4-1-4", "paper", "random")
 """What a run in an elastic market is compared with beside the autoscalers; the constant is the best in the default scenario."""
 CURVE_BASELINES = ("tuned_autoscaler", "hpa", "always_on")
 ABOUT = "Train, evaluate and export a policy for providers in an open market of LLM services."

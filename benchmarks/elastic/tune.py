@@ -21,7 +21,7 @@ class Timetable(ConstantPolicy):
     """Sees only the clock and its seat: `running[k]` of every four seats run in the k-th quarter of the default scenario."""
 
     def __init__(self, running: tuple[int, ...]) -> None:
-        super().__init__("timetable", (4, 2, START))
+        super().__init__("timetable", (4, 1, START))
         self._running = running
 
     def reset(self, decision_interval_s: float) -> None:

@@ -11,7 +11,7 @@ tasks:
   default:
     question: Which GPUs should run while demand rises and falls?
     set: &default [env=wwwserve, market=elastic]
-    best_constant: "constant:4-2-4"
+    best_constant: "constant:4-1-4"
     episodes: 128
   day:
     question: Does what was learned in 40 minutes hold for a recorded day?

@@ -138,7 +138,7 @@ class Wave:
     @property
     def shapes(self) -> np.ndarray:
         """(curves, points) factors whose mean is 1."""
-        rates = np.array(self.curves or [1.0 + np.sin(np.linspace(0.0, 2.0 * np.pi, 64, endpoint=False))], np.float64)
+        rates = np.array(self.curves, float) if self.curves else 1.0 + np.sin(np.arange(64)[None] * np.pi / 32)
         return np.asarray(rates / rates.mean(axis=1, keepdims=True))
 
     @property
