@@ -74,7 +74,7 @@ class PeerSettings:
     signature_ttl_s: Positive
     max_peers: Annotated[int, Range(1, 1000, "peers")]
     max_retries: Annotated[int, Range(0, 5, "executors")]
-    allowed_fields: list[str] = field(default_factory=list)
+    allowed_fields: list[str] | None = field(default_factory=list)
     require_max_tokens: bool = False
 
 

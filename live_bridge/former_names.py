@@ -53,7 +53,8 @@ def _completions(
     default_tier: int, retries: int, models: Any, *, resumes: bool = False,
 ) -> None:
     settings = {"api.default_max_tokens": default_max_tokens, "peers.max_retries": retries, "api.resume_streams": resumes}
-    new(self, _context(settings, runner=core, metrics=metrics, status=node_status), relay, trade, models)
+    node = _context(settings, runner=core, metrics=metrics, status=node_status, policy_runner=SimpleNamespace(name=""))
+    new(self, node, relay, trade, models)
     self._default_tier = default_tier
 
 
@@ -91,7 +92,7 @@ def _membership(
     """Its owner assigns `wallet`, `address`, `name` and `models` later. Without a wallet it leaves the ledger alone."""
     parts = {"runner": core, "identity": identity, "directory": directory, "signer": door, "history": recent, "spawn": spawn}
     node = _context({}, **parts, name="", status=SimpleNamespace())
-    models = _Late(lambda: SimpleNamespace(contexts=self.models))
+    models = _Late(lambda: SimpleNamespace(contexts=self.models, note=list))
     new(self, node, peer_client, SimpleNamespace(domain=SimpleNamespace(ledger=None)), models, "")
     self.wallet, self.address, self.name, self.models, self.met = None, "", "", dict, {}
     self._wallet = _Late(lambda: self.wallet)
@@ -120,6 +121,7 @@ def _membership(
 
 def _models(_new: Any, self: Any, engine: Any, directory: Any, me: str, prices: dict[str, float]) -> None:
     self._engine, self._directory, self._me, self._prices, self.own = engine, directory, me, prices, {}
+    self._announced, self._saved = {}, {}
 
 
 def _router(new: Any, self: Any, node: Any) -> None:

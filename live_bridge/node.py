@@ -254,6 +254,8 @@ class Node:
             stream_usage=engine.stream_usage,
         )
         self.models = ModelCatalog(node, self.engine_client)
+        self.models.load(self._data_dir)
+        self._cleanup.callback(self.models.save, self._data_dir)
         self.periodic = PeriodicTasks(node, self.engines, self.models)
         self._learner = ProfileLearner(settings, self.runner, monitors) if learns(settings) else None
         await self.engines.poll()
@@ -432,6 +434,7 @@ class Node:
 
     async def _publish_status(self) -> None:
         self.dashboard.publish_if_watched(self.node_status.snapshot)
+        self.models.save(self._data_dir)
         if not self._network:
             self.membership.keep(self._data_dir)
 

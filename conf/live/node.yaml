@@ -46,7 +46,7 @@ engine:
   fake_seed: 0                                # seed for the lengths of a fake engine's answers
 api:
   keys_file: null                             # file of API keys, made by `live_bridge keys add`; null = no key needed
-  default_max_tokens: 1024                    # expected length of an answer whose request states no limit
+  default_max_tokens: 1024                    # limit that forecasts, prices and API keys assume for a request that states none
   resume_streams: false                       # let another provider finish a streamed answer that breaks off; chats need vLLM or SGLang everywhere
   max_silence_s: 30                           # s (wall clock) within which a silent stream gets a comment, so that proxies keep it; null = never
   cors_origins: []                            # websites whose scripts may use the node, such as https://chat.example.org; "*" = all
@@ -55,7 +55,7 @@ peers:
   signature_ttl_s: 30                         # s (wall clock) for which a signed message is valid
   max_peers: 1000                             # peers to remember
   max_retries: 1                              # further executors to try when one fails before its first byte
-  allowed_fields: []                          # restricted request fields that peers may send to this node's engine, such as prompt_logprobs or media_url
+  allowed_fields: null                        # restricted request fields that peers may send to this node's engine, such as prompt_logprobs; "*" = all; null = all in a pool, otherwise none
   require_max_tokens: false                   # decline peers' requests that set no limit on the length of the answer
 members:
   address: null                               # HOST:PORT at which members reach this node; without a token it founds an invite-only network; null = as last time, or through relays

@@ -5,6 +5,7 @@ the status nor the number of events says what a client has received.
 """
 
 import re
+import time
 from http import HTTPStatus
 from typing import Any
 
@@ -43,6 +44,8 @@ _PARSED_BYTES = 1 << 20
 """A longer event is passed on unread: a peer could send one that takes seconds to parse."""
 _LAST = re.compile(rb'^data: ?\[DONE\]|(?:^event: ?|"type": ?")(?:response\.(?:completed|incomplete)|message_stop)', re.MULTILINE)
 """The event that ends a complete answer."""
+_GREETING_S = 0.5
+"""Wall-clock seconds in which a comment waits with the headers, so that an error soon after it still has its status."""
 _UNFINISHED = (b'"finish_reason":null', b'"finish_reason": null')
 _OF_THE_LAST = ("system_fingerprint", "timings")
 """Fields that vLLM and llama.cpp put into the last event, which is the one with usage if that is asked for."""
@@ -115,6 +118,7 @@ class AnswerEvents:
         self._job, self._usage = job, usage
         self._rest = bytearray()  # an event that is incomplete
         self._held = b""  # events before the first output
+        self._since_s = time.monotonic()
         self._used: dict[int, int] = {}  # tokens of each choice by the engine's count
         self._open: set[int] = set()  # choices that have begun, and have no finish reason yet
         self._closing = b""  # an event with a finish reason, which waits for the fields _OF_THE_LAST
@@ -122,7 +126,7 @@ class AnswerEvents:
         """Whether the client has got anything."""
         self.error: AnswerError | None = None
         """What the engine has reported instead of the rest."""
-        job.tokens, job.error_event = 0, b""
+        job.tokens, job.prompt_tokens, job.error_event = 0, 0, b""
 
     def feed(self, chunk: bytes) -> bytes:
         """Return what the client gets of the events that `chunk` completes; nothing until there is output."""
@@ -168,6 +172,8 @@ class AnswerEvents:
     def _pass(self, events: list[bytes]) -> bytes:
         out, has_begun = self._held, self.began
         for event in events:
+            if not has_begun and self._keeps_alive(event):
+                continue
             if b"error" in event:
                 self.error = error_in(_content(event))
             if self.error is not None:
@@ -188,6 +194,14 @@ class AnswerEvents:
         if keep is not None and len(keep) < KEEP_BYTES:
             keep += out
         return out
+
+    def _keeps_alive(self, event: bytes) -> bool:
+        """If an event is the comment of an engine that takes its time, send one to the receiver and return True."""
+        keep_alive, is_comment = self._job.keep_alive, event.startswith(b":") and event.count(b"\n") == 2
+        if keep_alive is None or not is_comment or time.monotonic() - self._since_s < _GREETING_S:
+            return False
+        keep_alive()
+        return True
 
     def count(self, event: bytes) -> bytes:
         """Count the tokens of an event; return it as the client gets it."""
@@ -242,6 +256,8 @@ class AnswerEvents:
             self._open.clear()
         if kind in ("response.created", "message_start"):
             self._open.add(0)
+            if isinstance(message := content.get("message"), dict):
+                job.prompt_tokens = _prompt_tokens(message.get("usage"))
         elif isinstance(holder := content.get("response", content), dict) and kind != "response.in_progress":
             self._take(holder.get("usage"), None)
 
@@ -251,7 +267,7 @@ class AnswerEvents:
         count = _tokens(usage, "completion_tokens", "output_tokens")
         if count is None:
             return
-        job.prompt_tokens = _tokens(usage, "prompt_tokens", "input_tokens") or 0
+        job.prompt_tokens = max(job.prompt_tokens, _prompt_tokens(usage))  # the last event of a message may repeat only a part
         if index is None or not used:
             used.clear()
             job.tokens = 0
@@ -266,7 +282,13 @@ class AnswerEvents:
         return _with_content(event, orjson.loads(_content(event)) | fields) if event and fields else event
 
 
-def _tokens(usage: Any, name: str, other_name: str) -> int | None:
+def _prompt_tokens(usage: Any) -> int:
+    """Return the tokens of the whole prompt: Anthropic's `input_tokens` leaves out those that a cache holds or stores."""
+    names = "input_tokens", "cache_creation_input_tokens", "cache_read_input_tokens"
+    return _tokens(usage, "prompt_tokens") or sum(_tokens(usage, name) or 0 for name in names)
+
+
+def _tokens(usage: Any, name: str, other_name: str = "") -> int | None:
     count = usage.get(name, usage.get(other_name)) if isinstance(usage, dict) else None
     return count if type(count) is int and 0 <= count < 10**9 else None
 

@@ -11,10 +11,15 @@ from live_bridge.api.models import ModelCatalog
 from live_bridge.api.proxy import FAILED_BEFORE_OUTPUT, INTERRUPTED, REJECTED, SUCCESS, ClientWriter, EngineClient, ResponseWriter
 from live_bridge.api.request import (
     ALL_USAGE,
+    FAIL,
     LOCAL,
+    PATHS,
     PEER,
     REJECT,
     RESTRICTED,
+    TOKENIZING,
+    TOO_LARGE,
+    TOO_SLOW,
     BadRequestError,
     InFlightRequest,
     RequestInfo,
@@ -27,13 +32,14 @@ from live_bridge.engine.conversations import Conversations
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response, error_body, send_error
 from live_bridge.http.types import Headers, Request
-from live_bridge.observability.metrics import Usage
+from live_bridge.observability.metrics import KEPT, Usage
 from live_bridge.peers.delegation_client import DelegationClient
 from live_bridge.scheduler.events import ExecutorFailed, RequestArrived, RequestFinished
 from live_bridge.scheduler.state_machine import EXPECTED_LATE, QUEUE_FULL, TOO_LATE
 from wwwserve.market import provider
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.deadlines import meets_token_objectives
+from wwwserve.market.forecast import forecast_output
 
 LOG = logging.getLogger(__name__)
 OVERLOADED = "overloaded"
@@ -63,6 +69,7 @@ class RetryBudget:
 
 
 _AGAIN = "send the request again after the seconds in retry-after"
+_NO_LEDGER = "peers cannot be paid while the ledger does not answer"
 _TEMPLATE_TOKENS = 4096
 """By how many tokens a peer may count a prompt longer than its request has bytes."""
 
@@ -73,6 +80,19 @@ def _refuse(job: InFlightRequest, response: Response, status: int, text: str, co
         job.sink.fail(error_body(job.path, status, text, code))
     else:
         send_error(response, status, text, code, more)
+
+
+def _permanent_refusal(job: InFlightRequest) -> tuple[str, str]:
+    """Return text and code for a request that all peers with its model refuse. Clients shorten a prompt on these words."""
+    if RESTRICTED in job.replies.values():
+        names = ", ".join(sorted(job.refused_fields)) or job.failure
+        advice = "change the request, or ask their operators about peers.allowed_fields and peers.require_max_tokens"
+        return f"{names}: not allowed by the peers that serve this model; {advice}", RESTRICTED
+    size = f"about {job.facts.prompt} tokens in {len(job.body)} bytes"
+    text = (
+        f"prompt is too long: {size} exceed the maximum context length, or limits.max_body_mb, of the peers that serve this model"
+    )
+    return f"{text}; shorten it", "context_length_exceeded"
 
 
 def _counted_prompt(job: InFlightRequest) -> int:
@@ -102,6 +122,7 @@ class CompletionsHandler:
         self._runner = node.runner
         self._metrics = node.metrics
         self._status = node.status
+        self._policy_runner = node.policy_runner
         self.engine_client = engine_client
         self._delegation_client = delegation_client
         self._models = models
@@ -118,17 +139,61 @@ class CompletionsHandler:
     def draining(self) -> bool:
         return self._status.draining
 
-    def _parse(self, request: Request, user: ApiKey | None) -> RequestInfo:
-        """Parse a request as this node serves it.
+    def is_of_peers(self, model: str) -> bool:
+        return self._models.is_of_peers(model)
+
+    async def answer(self, request: Request, response: Response, user: ApiKey | None = None) -> None:
+        """Handle one request from arrival to end: find who can execute it, let the scheduler choose, and forward the answer."""
+        if self._status.draining:
+            send_error(response, 503, "this node is shutting down", "draining", [(b"retry-after", b"1")])
+            return
+        try:
+            job = await self._admit(request, user)
+        except BadRequestError as error:
+            self._metrics.http_error(error.code)
+            send_error(response, error.status, str(error), error.code, [(b"retry-after", b"1")] if error.status == 503 else None)
+            return
+        runner, bucket = self._runner, user.tokens if user and job.path not in TOKENIZING else None
+        if bucket and not self.reserve(bucket, job.facts.prompt + job.facts.most, response):
+            return
+        sink = job.sink = ClientWriter(response, job, runner.me, runner.clock.now)
+        job.keep_alive = sink.keep_alive
+        self._budget.earn()
+        runner.jobs[job.id] = job
+        self._status.arrived()
+        outcome = "failed"
+        try:
+            runner.dispatch(self._arrival(job, user.pseudonym if user else ""))
+            outcome = "cancelled"
+            outcome = await self._serve(job, sink, response)
+            if job.duplicate is not None and job.answerer not in {"", job.id}:
+                await asyncio.wait((job.duplicate,))
+        finally:
+            self._finish(job, outcome, user, bucket)
+
+    # -- who can execute it
+
+    async def _admit(self, request: Request, user: ApiKey | None) -> InFlightRequest:
+        """Size a request, and find out whether it needs a peer or must stay.
 
         errors   BadRequestError
         """
+        facts = self._parse(request, user)
+        peers = await self._providers(facts) if facts.model else []
+        is_pinned = facts.needs_store or (facts.store and not peers and await self.engine_client.stores_responses())
+        job = InFlightRequest.of(self._runner.next_id(), request, facts, self._runner.clock.now())
+        job.only_at, job.own_context, job.is_pinned = peers, self._models.context(facts.model), is_pinned
+        job.is_patient = not (facts.names_tier or self._settings.limits.reject_late or (user and user.tier is not None))
+        return job
+
+    def _parse(self, request: Request, user: ApiKey | None) -> RequestInfo:
+        scheduler = self._runner.scheduler
         tier = self._default_tier if user is None or user.tier is None else user.tier
         facts = parse_request(request, self.default_max_tokens, tier)
-        if self._runner.scheduler.config.slo_s[facts.tier] == 0.0:  # not offered: as at OpenAI, the response says which tier it had
+        if scheduler.config.slo_s[facts.tier] == 0.0:  # not offered: as at OpenAI, the response says which tier it had
             facts = facts._replace(tier=tier, names_tier=False)
-        if facts.forecast != facts.most and self._runner.terms.price_per_ktoken_micro > 0:  # the price covers the longest answer
-            facts = facts._replace(forecast=facts.most)
+        if not facts.states_length:
+            facts = facts._replace(forecast=forecast_output(scheduler.node, facts.tier, facts.most))
         if facts.usage == ALL_USAGE:
             return facts
         if self._settings.engine.stream_usage == "continuous":  # peers compare the size of an offer with the body that they get
@@ -139,18 +204,26 @@ class CompletionsHandler:
         return facts
 
     async def _providers(self, facts: RequestInfo) -> list[str]:
-        """As ModelCatalog.providers, and refuse at once what no peer will execute."""
+        """As ModelCatalog.providers. What no peer will execute goes to the own engine if that has the model, or is refused."""
         peers = await self._models.providers(facts)
-        if peers and facts.needs_store:
+        if not peers:
+            return []
+        account, price = self._runner.scheduler.world.account[0], self._price(facts)
+        if facts.needs_store:
             text = "previous_response_id, background: peers serve this model and store no response; send the whole conversation"
-            raise BadRequestError(400, text)
-        account = self._runner.scheduler.world.account[0]
-        if peers and account.credit_micro + account.unbonding_micro < self._price(facts):
-            raise BadRequestError(402, f"only peers serve this model, and {self._status.lack_of_credit()}", "no_credit")
-        return peers
+            error = BadRequestError(400, text)
+        elif price and self._status.is_ledger_away:
+            error = BadRequestError(503, f"only peers serve this model, and {_NO_LEDGER}; {_AGAIN}", "no_executor")
+        elif account.credit_micro + account.unbonding_micro < price:
+            error = BadRequestError(402, f"only peers serve this model, and {self._status.lack_of_credit()}", "no_credit")
+        else:
+            return [] if facts.model in self._models.own and self._policy_runner.name == "local_only" else peers
+        if facts.model in self._models.own:
+            return []
+        raise error
 
     def _price(self, facts: RequestInfo) -> int:
-        return int(provider.price(self._runner.terms, facts.prompt, facts.forecast, facts.tier))
+        return int(provider.price(self._runner.terms, facts.prompt, facts.most, facts.tier))
 
     def reserve(self, bucket: TokenBucket, tokens: int, response: Response) -> bool:
         """Reserve tokens of an API key, or reject the request and return False."""
@@ -161,90 +234,22 @@ class CompletionsHandler:
             send_error(response, 429, f"{left}: prompt and max_tokens need {tokens}; {_AGAIN}", "key_tokens", retry_after(wait_s))
         return wait_s == 0.0
 
-    async def keep_alive(self) -> None:
-        """Send a comment in each stream that has been silent since the last call."""
-        for job in self._runner.jobs.values():
-            if job.facts.stream and isinstance(job.sink, ClientWriter):
-                job.sink.keep_alive()
-
-    async def answer(self, request: Request, response: Response, user: ApiKey | None = None) -> None:
-        """Handle one completion request from arrival to end, or reject it if its user has no tokens left."""
-        if self._status.draining:
-            send_error(response, 503, "this node is shutting down", "draining", [(b"retry-after", b"1")])
-            return
-        try:
-            facts, own = self._parse(request, user), self._models.own
-            peers = await self._providers(facts) if facts.model and own and facts.model not in own else []
-        except BadRequestError as error:
-            self._metrics.http_error(error.code)
-            send_error(response, error.status, str(error), error.code)
-            return
-        runner, bucket = self._runner, user.tokens if user else None
-        is_pinned = facts.needs_store or (facts.store and not peers and await self.engine_client.stores_responses())
-        if bucket and not self.reserve(bucket, facts.prompt + facts.most, response):
-            return
-        slo_s = runner.scheduler.config.slo_s[facts.tier]
-        job = InFlightRequest.of(runner.next_id(), request, facts, runner.clock.now())
-        job.is_pinned = is_pinned
-        job.is_patient = not (facts.names_tier or self._settings.limits.reject_late or (user and user.tier is not None))
-        sink = job.sink = ClientWriter(response, job, runner.me, runner.clock.now)
-        self._budget.earn()
-        runner.jobs[job.id] = job
-        self._status.arrived()
-        outcome = "failed"
-        try:
-            runner.dispatch(self._arrival(job, peers, user.pseudonym if user else ""))
-            outcome = "cancelled"
-            outcome = await self._serve(job, sink, response)
-            if job.duplicate is not None and job.answerer not in {"", job.id}:
-                await asyncio.wait((job.duplicate,))
-        finally:
-            if outcome == "cancelled" and job.duplicate is not None:
-                job.duplicate.cancel()  # the client may have received part of it
-            latency_s = runner.clock.now() - job.arrived_s
-            ttft_s = job.first_s - job.arrived_s if job.first_s else None
-            del runner.jobs[job.id]
-            self._delegation_client.forget(job.id)
-            job.sink = None
-            if job.failure:
-                LOG.info("the execution has failed", extra={"request": job.id, "outcome": outcome, "reason": job.failure})
-            runner.dispatch(RequestFinished(job.id, outcome == SUCCESS, latency_s, job.tokens))
-            if job.answered_s and job.answerer != job.id:  # the client received the duplicate's answer
-                outcome, latency_s = SUCCESS, job.answered_s - job.arrived_s
-            elif job.answerer not in ("", job.id) and outcome != "cancelled":  # or a part of it
-                outcome = INTERRUPTED
-            if bucket:
-                bucket.give_back(_unused(job, outcome))
-            name = facts.model if facts.model in self._models.own or peers else next(iter(self._models.own), "unknown")
-            is_slow = self._has_token_objectives and self._is_slow(job, ttft_s, latency_s)
-            self._status.ended(outcome, latency_s, facts.tier, job.executor, name, job.tokens, is_slow=is_slow)
-            prompt_tokens = _counted_prompt(job) if job.executions else 0
-            used = Usage(user.name if user else "", name, prompt_tokens, job.tokens, job.executor not in ("", runner.me))
-            self._metrics.request(outcome, latency_s, ttft_s, 0.0 if is_slow else slo_s, TIER_NAMES[facts.tier], used)
-
-    def _arrival(self, job: InFlightRequest, peers: list[str], client: str) -> RequestArrived:
+    def _arrival(self, job: InFlightRequest, client: str) -> RequestArrived:
         facts, runner = job.facts, self._runner
-        event = RequestArrived(job.id, facts.tier, facts.prompt, facts.forecast, peers, client, job.is_patient)
-        if peers:
-            job.only_at = frozenset(peers)
-        if (
-            runner.scheduler.node.peers_alive
-            and runner.terms.quote_peers
-            and (turn := self._conversations.turn_of(job.body, facts.prompt))
-        ):
-            job.turn, event.session, event.shared_tokens, event.warm_host = turn, turn.session, turn.shared_tokens, turn.host
+        event = RequestArrived(job.id, facts.tier, facts.prompt, facts.forecast, [*job.only_at], client, job.is_patient)
+        event.max_tokens, event.asks_quotes = facts.most, bool(runner.terms.quote_peers)
+        if event.asks_quotes and runner.scheduler.node.peers_alive and job.path in PATHS:
+            job.turn = job.turn or self._conversations.turn_of(job.body, facts.prompt)
+        if job.turn:
+            event.session, event.shared_tokens, event.warm_host = job.turn.session, job.turn.shared_tokens, job.turn.host
         return event
 
-    def _is_slow(self, job: InFlightRequest, ttft_s: float | None, latency_s: float) -> bool:
-        """Return whether a stream has missed its TTFT or TPOT objective; other answers have no first token to time."""
-        config, tier = self._runner.scheduler.config, job.facts.tier
-        if ttft_s is None or not job.facts.stream:
-            return False
-        return not meets_token_objectives(ttft_s, latency_s, job.tokens, config.ttft_s[tier], config.tpot_s[tier])
+    # -- execution
 
     def _serve(self, job: InFlightRequest, sink: ResponseWriter, response: Response) -> Awaitable[str]:
         """Execute the scheduler's assignments until the request has ended."""
-        return (self._execute_resumably if self._resumes and job.facts.stream else self._execute)(job, sink, response)
+        resumes = self._resumes and job.facts.stream and job.path in PATHS
+        return (self._execute_resumably if resumes else self._execute)(job, sink, response)
 
     async def _execute_resumably(self, job: InFlightRequest, sink: ResponseWriter, response: Response) -> str:
         stream = ResumableWriter(sink, job)
@@ -253,39 +258,12 @@ class CompletionsHandler:
         finally:
             stream.restore()
 
-    def _send_failure(self, job: InFlightRequest, response: Response, kind: str, rest: list[Any]) -> str:
-        """Tell the client why nobody executes its request, and which setting says so; return the outcome."""
-        scheduler, tier = self._runner.scheduler, job.facts.tier
-        text = reason = str(rest[0])
-        if kind == RESTRICTED:
-            _refuse(job, response, 400, text, kind)
-            return REJECTED
-        if reason == QUEUE_FULL:
-            text += f" (limits.max_waiting is {scheduler.config.max_waiting})"
-        elif reason in (EXPECTED_LATE, TOO_LATE):
-            text += f" (slo_s.{TIER_NAMES[tier]} is {scheduler.config.slo_s[tier]:g})"
-        if scheduler.node.peers_alive and scheduler.world.account[0].credit_micro < self._price(job.facts):
-            text += f"; {self._status.lack_of_credit()}"
-        if job.only_at and self._status.is_ledger_away:
-            text += "; peers cannot be paid while the ledger does not answer"
-        if kind == REJECT:
-            _refuse(job, response, 429, f"{text}; {_AGAIN}", OVERLOADED, retry_after(self._runner.clock.to_wall_seconds(rest[1])))
-            return OVERLOADED
-        if reason == TOO_LATE:  # an automatic retry by the client would add load to an overloaded node
-            _refuse(job, response, 504, text, "too_late", [(b"x-should-retry", b"false")])
-        else:
-            _refuse(job, response, 503, text, "no_executor", [(b"retry-after", b"1")])
-        return "failed"
-
     async def _execute(
         self, job: InFlightRequest, sink: ResponseWriter, response: Response, stream: ResumableWriter | None = None
     ) -> str:
         while True:
-            kind, *rest = await job.wait_for_assignment()
+            kind, *rest = await self._assignment(job)
             executions = job.executions
-            if job.turn:
-                job.cached_tokens = 0 if job.turn.host else job.turn.shared_tokens
-                job.turn.host = rest[0] if kind == PEER else ""
             if kind == LOCAL:
                 outcome = await self.engine_client.run(job, sink, self._runner.clock.now)
             elif kind == PEER:
@@ -308,8 +286,60 @@ class CompletionsHandler:
                 self._metrics.retry(kind)
             self._runner.dispatch(ExecutorFailed(job.id, refused and kind == PEER))
 
+    async def _assignment(self, job: InFlightRequest) -> tuple[Any, ...]:
+        """Wait for an executor. If no peer takes what seems too long for the own engine, that engine judges it."""
+        assignment = await job.wait_for_assignment()
+        if assignment[0] == FAIL and job.only_at and job.own_context:
+            job.only_at = ()
+            self._runner.dispatch(RequestFinished(job.id, answered=False, latency_s=0.0))
+            self._runner.dispatch(self._arrival(job, ""))
+            assignment = await job.wait_for_assignment()
+        if job.turn and assignment[0] in (LOCAL, PEER):
+            job.cached_tokens = 0 if job.turn.host else job.turn.shared_tokens
+            job.turn.host = assignment[1] if assignment[0] == PEER else ""
+        return assignment
+
     def _may_retry(self, job: InFlightRequest) -> bool:
         return job.executions < self._max_executions and self._budget.spend()
+
+    async def keep_alive(self) -> None:
+        """Send a comment in each stream that has been silent since the last call."""
+        for job in self._runner.jobs.values():
+            if job.facts.stream and isinstance(job.sink, ClientWriter):
+                job.sink.keep_alive_if_silent()
+
+    # -- failures
+
+    def _send_failure(self, job: InFlightRequest, response: Response, kind: str, rest: list[Any]) -> str:
+        """Tell the client why nobody executes its request, and which setting says so; return the outcome."""
+        scheduler, tier = self._runner.scheduler, job.facts.tier
+        text = reason = str(rest[0])
+        refusals = {job.replies.get(peer) for peer in job.only_at}
+        if refusals and refusals <= {RESTRICTED, TOO_LARGE}:
+            _refuse(job, response, 400, *_permanent_refusal(job))
+            return REJECTED
+        if refusals and refusals <= {RESTRICTED, TOO_LARGE, TOO_SLOW}:
+            text, reason = "the peers that serve this model would answer after the deadline even when idle", TOO_LATE
+        if reason == QUEUE_FULL:
+            text += f" (limits.max_waiting is {scheduler.config.max_waiting})"
+        elif reason in (EXPECTED_LATE, TOO_LATE):
+            text += f" (slo_s.{TIER_NAMES[tier]} is {scheduler.config.slo_s[tier]:g})"
+        if self._status.is_ledger_away:
+            text += f"; {_NO_LEDGER}" if job.only_at else ""
+        elif self._lacks_credit(job):
+            text += f"; {self._status.lack_of_credit()}"
+        if kind == REJECT:
+            _refuse(job, response, 429, f"{text}; {_AGAIN}", OVERLOADED, retry_after(self._runner.clock.to_wall_seconds(rest[1])))
+            return OVERLOADED
+        if reason == TOO_LATE:  # an automatic retry by the client would add load to an overloaded node
+            _refuse(job, response, 504, text, "too_late", [(b"x-should-retry", b"false")])
+        else:
+            _refuse(job, response, 503, text, "no_executor", [(b"retry-after", b"1")])
+        return "failed"
+
+    def _lacks_credit(self, job: InFlightRequest) -> bool:
+        scheduler = self._runner.scheduler
+        return bool(scheduler.node.peers_alive and scheduler.world.account[0].credit_micro < self._price(job.facts))
 
     async def _send_last_error(self, job: InFlightRequest, sink: ResponseWriter, response: Response) -> str:
         """End a request that runs no more, unless its duplicate still answers the client; return the outcome."""
@@ -322,6 +352,55 @@ class CompletionsHandler:
         else:
             await sink.whole(*job.error)
         return "failed"
+
+    # -- the end
+
+    def _finish(self, job: InFlightRequest, outcome: str, user: ApiKey | None, bucket: TokenBucket | None) -> None:
+        """Release what a request holds, and count it."""
+        runner, facts = self._runner, job.facts
+        if outcome == "cancelled" and job.duplicate is not None:
+            job.duplicate.cancel()  # the client may have received part of it
+        latency_s = runner.clock.now() - job.arrived_s
+        ttft_s = job.first_s - job.arrived_s if job.first_s else None
+        del runner.jobs[job.id]
+        self._delegation_client.forget(job.id)
+        job.sink = job.keep_alive = None
+        if job.failure:
+            LOG.info("the execution has failed", extra={"request": job.id, "outcome": outcome, "reason": job.failure})
+        runner.dispatch(RequestFinished(job.id, outcome == SUCCESS, latency_s, job.tokens))
+        if job.answered_s and job.answerer != job.id:  # the client received the duplicate's answer
+            outcome, latency_s = SUCCESS, job.answered_s - job.arrived_s
+        elif job.answerer not in ("", job.id) and outcome != "cancelled":  # or a part of it
+            outcome = INTERRUPTED
+        if bucket:
+            bucket.give_back(_unused(job, outcome))
+        if job.refused_fields:
+            self._status.fields_refused(job.refused_fields)
+        if job.executions and not job.executor:
+            self._status.kept(self._why_kept(job))
+        name = facts.model if facts.model in self._models.own or job.only_at else next(iter(self._models.own), "unknown")
+        is_slow = self._has_token_objectives and self._is_slow(job, ttft_s, latency_s)
+        self._status.ended(outcome, latency_s, facts.tier, job.executor, name, job.tokens, is_slow=is_slow)
+        prompt_tokens = _counted_prompt(job) if job.executions and job.path not in TOKENIZING else 0
+        used = Usage(user.name if user else "", name, prompt_tokens, job.tokens, job.executor not in ("", runner.me))
+        slo_s = 0.0 if is_slow else runner.scheduler.config.slo_s[facts.tier]
+        self._metrics.request(outcome, latency_s, ttft_s, slo_s, TIER_NAMES[facts.tier], used)
+
+    def _why_kept(self, job: InFlightRequest) -> str:
+        if job.is_pinned:
+            return "stored_response"
+        if not self._runner.scheduler.node.peers_alive:
+            return "no_peer"
+        if self._lacks_credit(job):
+            return "no_credit"
+        return next((reason for reason in KEPT if reason in job.replies.values()), "not_asked")
+
+    def _is_slow(self, job: InFlightRequest, ttft_s: float | None, latency_s: float) -> bool:
+        """Return whether a stream has missed its TTFT or TPOT objective; other answers have no first token to time."""
+        config, tier = self._runner.scheduler.config, job.facts.tier
+        if ttft_s is None or not job.facts.stream:
+            return False
+        return not meets_token_objectives(ttft_s, latency_s, job.tokens, config.ttft_s[tier], config.tpot_s[tier])
 
 
 restore_former_names(__name__)

@@ -6,35 +6,15 @@ import sys
 from live_bridge.api.auth import ApiKey
 from live_bridge.api.completions import CompletionsHandler
 from live_bridge.api.proxy import is_streamed, token_counts
-from live_bridge.api.request import (
-    MEDIA_TOKENS,
-    RESPONSES,
-    count_choices,
-    estimate_prompt,
-    output_limit,
-    passed_in,
-    passed_out,
-    read_object,
-)
+from live_bridge.api.request import GENERATING, READING, RESPONSES, ROUTES, TOKENIZING, engine_headers, parse_request, passed_out
 from live_bridge.http.server import Response, send_error
 from live_bridge.http.types import HttpError, Request
 
 STORED = f"{RESPONSES}/{{response_id}}"
 STORED_ID = re.compile(rf"^{RESPONSES}/(?!render$|input_tokens$)[\w-]+(?=/|$)", re.ASCII)
 """Without dots and escapes, so that no id leads to another route of the engine."""
-GENERATING = ("/v1/chat/completions/batch", "/inference/v1/generate", "/invocations", "/cohere/v2/chat", "/completion", "/infill")
-READING = (
-    *("/rerank", "/v1/rerank", "/v2/rerank", "/score", "/v1/score", "/generative_scoring", "/classify", "/pooling", "/v2/embed"),
-    *("/v1/systemone", "/v1/audio/transcriptions", "/v1/audio/translations", "/v1/audio/speech"),
-)
-FREE = (
-    *("/tokenize", "/detokenize", "/apply-template", "/v1/messages/count_tokens", f"{RESPONSES}/input_tokens", f"{STORED}/cancel"),
-    *(f"/v1/{api}/render" for api in ("chat/completions", "completions", "messages", "responses")),
-    *("/v1/chat/completions/derender", "/v1/completions/derender", "/ping"),
-)
-"""The model does not run for these, so they cost an API key no tokens."""
 PASSED = (
-    *(("POST", path) for path in (*GENERATING, *READING, *FREE)),
+    *(("POST", path) for path in (*GENERATING, *READING, *TOKENIZING, f"{STORED}/cancel", "/ping")),
     *(("GET", path) for path in ("/version", "/ping", "/load", "/tokenizer_info", STORED, f"{STORED}/input_items")),
     ("DELETE", STORED),
 )
@@ -58,19 +38,21 @@ def route_of(path: str) -> str:
 
 
 async def pass_on(handler: CompletionsHandler, request: Request, response: Response, user: ApiKey | None) -> None:
-    """Send a request to the own engine, and its response back unchanged."""
+    """Send a request to the own engine, and its response back unchanged; one for a peer's model goes the way of completions."""
+    sent = Request(request.method, request.path, request.query, engine_headers(request), request.body)
+    facts = parse_request(sent, handler.default_max_tokens, 0) if request.path in ROUTES else None
+    if facts and handler.is_of_peers(facts.model):
+        await handler.answer(request, response, user)
+        return
     if handler.draining:
         send_error(response, 503, "this node is shutting down", "draining", [(b"retry-after", b"1")])
         return
     bucket = user.tokens if user and request.path in (*GENERATING, *READING) else None
-    reserved = used = _most_tokens(request, handler.default_max_tokens) if bucket else 0
+    reserved = used = facts.prompt + facts.most if facts else 0
     if bucket and not handler.reserve(bucket, reserved, response):
         return
-    headers, kind = passed_in(request.headers), request.header(b"content-type") or b""
-    if kind.lower().startswith(b"multipart/"):
-        headers[0] = b"content-type", kind
     try:
-        with await handler.engine_client.send(request, headers) as reply:
+        with await handler.engine_client.send(sent) as reply:
             if reply.status == 401:  # users would take their own key for wrong
                 used = 0
                 send_error(response, 502, "the engine refuses the node's key; set engine.api_key_file", "executor_failed")
@@ -91,17 +73,3 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
             send_error(response, 502, "the engine does not answer; GET /ready says why", "executor_failed")
     if bucket:
         bucket.give_back(reserved - used)
-
-
-def _most_tokens(request: Request, default_max_tokens: int) -> int:
-    """Estimate the tokens of a request and of its longest answer."""
-    body = read_object(request.body)
-    if not body:  # a form with a file
-        return MEDIA_TOKENS
-    prompt = estimate_prompt([body], request.body)
-    if request.path not in GENERATING:
-        return prompt
-    limits = body["sampling_params"] if isinstance(body.get("sampling_params"), dict) else body
-    return prompt + count_choices(limits) * output_limit(
-        limits, ("max_tokens", "max_completion_tokens", "n_predict"), default_max_tokens
-    )

@@ -1,7 +1,10 @@
 """The models that a market offers: those of the node's engine, and those that peers announce by gossip."""
 
+import math
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path
 from typing import Any
 from urllib.parse import unquote
 
@@ -10,6 +13,7 @@ import orjson
 from live_bridge.api.proxy import EngineClient
 from live_bridge.api.request import BadRequestError, RequestInfo
 from live_bridge.context import NodeContext
+from live_bridge.encoding import parse_json_or_none
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response, send_error
 from live_bridge.http.types import JSON, Request
@@ -20,6 +24,8 @@ from wwwserve.market.market_config import MICRO
 
 LISTED = 20
 """Maximum number of names in an error message."""
+_FILE, _MAX_NAMES, _REMEMBERED_H = "peer_models.json", 10_000, 24
+"""Models that peers have announced: where they are kept in the data folder, how many, and for how many hours."""
 
 
 def no_model(name: str, names: Collection[str]) -> str:
@@ -41,6 +47,33 @@ class ModelCatalog:
         }
         self.own: dict[str, dict[str, Any]] = {}
         """The engine's entries of GET /v1/models by name; empty while they are unknown."""
+        self._announced: dict[str, int] = {}  # the latest hour since 1970 in which a peer announced each model
+        self._saved: dict[str, int] = {}
+
+    def note(self, names: Iterable[str]) -> None:
+        """Remember models that a peer announces: while it is away they are unavailable, and not unknown."""
+        hour = int(time.time() // 3600)
+        for name in names:
+            if name in self._announced or len(self._announced) < _MAX_NAMES:
+                self._announced[name] = hour
+
+    def load(self, data_dir: Path) -> None:
+        with suppress(OSError):
+            if isinstance(saved := parse_json_or_none((data_dir / _FILE).read_bytes()), dict):
+                self._announced = {name: hour for name, hour in saved.items() if isinstance(hour, int)}
+
+    def save(self, data_dir: Path) -> None:
+        """Forget what no peer has announced for long, and keep the rest for the next start."""
+        since = time.time() // 3600 - _REMEMBERED_H
+        self._announced = {name: hour for name, hour in self._announced.items() if hour >= since}
+        if self._announced != self._saved:
+            with suppress(OSError):  # the next call tries again
+                (data_dir / _FILE).write_bytes(orjson.dumps(self._announced))
+                self._saved = dict(self._announced)
+
+    def is_of_peers(self, name: str) -> bool:
+        """Return whether peers serve a model, or did of late, and the own engine does not list it."""
+        return name in self._announced and name not in self.own
 
     async def refresh(self) -> None:
         """Read which models the engine serves; if it does not answer, the former ones stay."""
@@ -48,26 +81,42 @@ class ModelCatalog:
         if models is not None:
             self.own = models
 
+    def context(self, name: str) -> int:
+        """Return the context length of a model of the engine in tokens; 0 = unknown."""
+        length = self.own[name].get("max_model_len") if name in self.own else 0
+        return length if isinstance(length, int) else 0
+
     def contexts(self) -> dict[str, int]:
-        """Return the context length of each model of the engine in tokens; 0 = unknown."""
-        lengths = {name: entry.get("max_model_len") for name, entry in self.own.items()}
-        return {name: length if isinstance(length, int) else 0 for name, length in lengths.items()}
+        return {name: self.context(name) for name in self.own}
 
     def _peers(self) -> Iterator[PeerRecord]:
         return (row for row in self._directory.records() if row.id != self._me and not row.leaving)
 
     async def providers(self, facts: RequestInfo) -> list[str]:
-        """Return the peers that can execute a request whose model is not in `own`; none = the engine serves it after all.
+        """Return the peers that must execute a request since the own engine lacks the model or the context; none = it can.
+
+        They are those whose context holds it, or else those with the longest: the size of a request is an estimate.
 
         errors   BadRequestError when nobody serves the model
         """
         name = facts.model
-        found = [(row.id, row.models[name]) for row in self._peers() if name in row.models]
-        if found:
-            long_enough = [peer for peer, context in found if context == 0 or context > facts.prompt]
-            return long_enough or [peer for peer, _ in found]
-        await self.refresh()  # engines load LoRA adapters while they run
-        if name in self.own or self._engine.takes_other_names:
+        if not self.own and name in self._announced and self._engine.alive:
+            await self.refresh()
+        if not name or not self.own:
+            return []
+        own = self.context(name) if name in self.own else -1
+        if own == 0 or own >= facts.context_tokens:
+            return []
+        contexts = {row.id: min(row.models[name] or math.inf, facts.context_tokens) for row in self._peers() if name in row.models}
+        if (longest := max(contexts.values(), default=-1)) > own:
+            return [peer for peer, context in contexts.items() if context == longest]
+        if name not in self.own:
+            await self.refresh()  # engines load LoRA adapters while they run
+        if self.is_of_peers(name):
+            raise BadRequestError(
+                503, f"model: the peers that serve {name!r} are away; send the request again later", "no_executor"
+            )
+        if name in self.own or self._engine.adapter.takes_other_names:
             return []
         names = dict.fromkeys([*self.own, *(name for row in self._peers() for name in row.models)])
         raise BadRequestError(404, no_model(name, names), "model_not_found")

@@ -12,6 +12,7 @@ from typing import Any, Protocol
 
 from live_bridge.api.answer_events import ERROR_BYTES, USED_TOKENS, AnswerError, AnswerEvents, error_in
 from live_bridge.api.request import ALL_USAGE, RESPONSES, InFlightRequest, ask_usage, passed_out, read_object, with_fields
+from live_bridge.engine.adapters import Adapter
 from live_bridge.engine.monitor import EngineMonitor, Execution
 from live_bridge.engine.pool import EnginePool
 from live_bridge.engine.speed import Served
@@ -39,7 +40,10 @@ PRIORITY = b'"priority":%d'
 USAGE_BYTES = 1000
 """Maximum length of `usage` that is searched."""
 _PROMPT_TOKENS = re.compile(rb'"(?:prompt|input)_tokens"\s*:\s*([0-9]{1,9})\b')
-_EVENTS: Headers = [(b"content-type", b"text/event-stream; charset=utf-8"), (b"cache-control", b"no-cache")]
+_CACHED_TOKENS = re.compile(rb'"cache_(?:creation|read)_input_tokens"\s*:\s*([0-9]{1,9})\b')
+"""Anthropic's API leaves these out of `input_tokens`."""
+KEEP_ALIVE = b": keep-alive\n\n"
+EVENTS: Headers = [(b"content-type", b"text/event-stream; charset=utf-8"), (b"cache-control", b"no-cache")]
 _NO_SUCH_RESPONSE = b'{"input":"","max_output_tokens":1,"background":true,"previous_response_id":"resp_none"}'
 """An engine that stores responses finds none by this id. Any other refuses the request for another reason."""
 _STORES_S = 600.0
@@ -72,7 +76,7 @@ class ResponseWriter(Protocol):
 class ClientWriter:
     """A client's connection as seen by one execution of its request: the execution that starts first answers the client."""
 
-    _tokens_seen = -1  # at the last call of `keep_alive`
+    _tokens_seen = -1  # at the last call of `keep_alive_if_silent`
 
     def __init__(self, response: Response, job: InFlightRequest, me: str, now: Now, user: InFlightRequest | None = None) -> None:
         """Take the connection.
@@ -155,14 +159,19 @@ class ClientWriter:
         self._response.write_now(events)
         self._response.end()
 
+    def keep_alive_if_silent(self) -> None:
+        """Send a comment if no token has come since the last call."""
+        is_silent, self._tokens_seen = self._tokens_seen == self._job.tokens, self._job.tokens
+        if is_silent:
+            self.keep_alive()
+
     def keep_alive(self) -> None:
-        """Send a comment if no token has come since the last call: proxies cut silent connections. Later errors are events."""
-        response, is_silent = self._response, self._tokens_seen == self._job.tokens
-        self._tokens_seen = self._job.tokens
-        if is_silent and response.is_writable():
+        """Send a comment: proxies cut silent connections. Later errors are events."""
+        response = self._response
+        if response.is_writable():
             if not response.started:  # another executor may still take over
-                response.start(200, [pair for pair in self._headers(_EVENTS) if pair[0] != b"x-served-by"])
-            response.write_now(b": keep-alive\n\n")
+                response.start(200, [pair for pair in self._headers(EVENTS) if pair[0] != b"x-served-by"])
+            response.write_now(KEEP_ALIVE)
 
 
 class StreamWriter:
@@ -246,8 +255,12 @@ class EngineClient:
         self._stores, self._stores_until_s = False, -math.inf
 
     @property
-    def takes_other_names(self) -> bool:
-        return self._engines.adapter.takes_other_names
+    def adapter(self) -> Adapter:
+        return self._engines.adapter
+
+    @property
+    def alive(self) -> bool:
+        return self._engines.alive
 
     async def get(self, path: str) -> tuple[int, bytes]:
         """Fetch a small page of the engine.
@@ -279,7 +292,7 @@ class EngineClient:
         ) as reply:
             return reply.status, await reply.body(MOST_BODY)
 
-    async def send(self, request: Request, headers: Headers) -> ClientResponse:
+    async def send(self, request: Request) -> ClientResponse:
         """Send a client's request as it is. The first engine holds the stored responses.
 
         errors   HttpError
@@ -288,7 +301,7 @@ class EngineClient:
         return await self._client.request(
             request.method,
             f"{engine.root}{request.path}?{request.query}",
-            headers + self._headers,
+            request.headers + self._headers,
             request.body,
             connect_timeout_s=self._connect_s,
             first_byte_timeout_s=self._first_byte_s,
@@ -321,7 +334,7 @@ class EngineClient:
             outcome, execution.start_s = INTERRUPTED, now()
             try:
                 try:
-                    outcome = await self._run(engine, job, sink, now)
+                    outcome = await (self._run_in_turn if engine.shared_cache_tokens else self._run)(engine, job, sink, now)
                 finally:  # first, since dropping an engine recalls its executions
                     _end_execution(engine, job, outcome, now())
             except ConnectFailed as error:
@@ -352,6 +365,13 @@ class EngineClient:
                 return outcome
             is_retry = True
             job.executions += 1
+
+    async def _run_in_turn(self, engine: EngineMonitor, job: InFlightRequest, sink: ResponseWriter, now: Now) -> str:
+        """Wait for room in a cache that must not overflow. A peer's work needs it for its limit: its forecast may be a lie."""
+        facts = job.facts
+        async with engine.room_for(facts.prompt + (facts.most if job.sink is None else facts.forecast)):
+            engine.executions[job].start_s = now()
+            return await self._run(engine, job, sink, now)
 
     async def _run(self, engine: EngineMonitor, job: InFlightRequest, sink: ResponseWriter, now: Now) -> str:
         body, usage = job.body, ALL_USAGE
@@ -460,4 +480,5 @@ def token_counts(body: bytes | bytearray) -> tuple[int, int]:
     if start < 0:
         return 0, 0
     prompt, answer = _PROMPT_TOKENS.search(body, start, start + USAGE_BYTES), USED_TOKENS.search(body, start, start + USAGE_BYTES)
-    return int(prompt[1]) if prompt else 0, int(answer[1]) if answer else 0
+    cached = sum(map(int, _CACHED_TOKENS.findall(body, start, start + USAGE_BYTES))) if prompt and b"input" in prompt[0] else 0
+    return int(prompt[1]) + cached if prompt else 0, int(answer[1]) if answer else 0

@@ -6,8 +6,8 @@ The body is forwarded unchanged, except for the fields that `with_fields` sets.
 import asyncio
 import json
 import re
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 import orjson
@@ -19,8 +19,10 @@ from wwwserve.market.action import TIER_NAMES
 
 LOCAL, PEER, FAIL, REJECT = "local", "peer", "fail", "reject"
 """What the scheduler can assign a request to."""
-RESTRICTED = "restricted_field"
-"""Assigned to a request that only peers could execute, when none of them allows its fields."""
+RESTRICTED, TOO_LARGE, TOO_SLOW = "restricted_field", "too_large", "too_slow"
+"""Permanent refusals of a peer: it does not allow a field, cannot hold the request, or would miss the deadline even when idle."""
+NO_ENGINE = "no_engine"
+"""A refusal for the time being: the peer has no running engine with the model."""
 RESPONSES, EMBEDDINGS = "/v1/responses", "/v1/embeddings"
 MESSAGES = "/v1/messages"
 PATHS = {
@@ -31,6 +33,24 @@ PATHS = {
     MESSAGES: ("messages", ("max_tokens",)),
 }
 """Endpoints that an engine executes: the field that holds the prompt, and those that limit the answer."""
+GENERATING = ("/v1/chat/completions/batch", "/inference/v1/generate", "/invocations", "/cohere/v2/chat", "/completion", "/infill")
+READING = (
+    *("/rerank", "/v1/rerank", "/v2/rerank", "/score", "/v1/score", "/generative_scoring", "/classify", "/pooling", "/v2/embed"),
+    *("/v1/systemone", "/v1/audio/transcriptions", "/v1/audio/translations", "/v1/audio/speech"),
+)
+TOKENIZING = (
+    *("/tokenize", "/detokenize", "/apply-template", f"{MESSAGES}/count_tokens", f"{RESPONSES}/input_tokens"),
+    *(f"/v1/{api}/render" for api in ("chat/completions", "completions", "messages", "responses")),
+    *("/v1/chat/completions/derender", "/v1/completions/derender"),
+)
+"""The model does not run for these, so they cost an API key no tokens."""
+ROUTES = {
+    **PATHS,
+    **dict.fromkeys(GENERATING, ("messages", ("max_tokens", "max_completion_tokens", "n_predict"))),
+    **dict.fromkeys((*READING, *TOKENIZING), ("messages", ())),
+}
+"""As PATHS, all endpoints whose requests name a model, so that a peer can execute them."""
+_FORM_MODEL = re.compile(rb'; name="model"\r\n(?:[^\r\n]{1,200}\r\n){0,4}\r\n([^\r\n]{1,200})\r\n')
 FORECAST_HEADER = b"x-expected-output-tokens"
 """Header with the client's own estimate of the answer's length; it is not forwarded to the engine."""
 BYTES_PER_TOKEN = 4
@@ -81,7 +101,7 @@ class RequestInfo(NamedTuple):
     """Properties of a request; sizes are in tokens."""
 
     prompt: int
-    forecast: int  # expected length of the answer: `most`, unless the client has sent an estimate
+    forecast: int  # expected length of the answer
     stream: bool
     model: str
     most: int  # maximum length of the answer
@@ -91,30 +111,47 @@ class RequestInfo(NamedTuple):
     names_tier: bool = False
     store: bool = False  # the engine is to keep the response, if it keeps any
     needs_store: bool = False  # it continues a stored response, or runs in the background
+    states_length: bool = False  # of its answer, by a header or by `ignore_eos`
+
+    @property
+    def context_tokens(self) -> int:
+        """The context that holds the prompt and the longest answer."""
+        return self.prompt + self.most // self.choices
 
 
 def parse_request(request: Request, default_max_tokens: int, default_tier: int) -> RequestInfo:
-    """Parse the properties of a request to one of PATHS. Whatever makes no sense here is the engine's to refuse.
+    """Parse the properties of a request to one of ROUTES. Whatever makes no sense here is the engine's to refuse.
 
     default_tier   service tier of a request that names none
     errors   BadRequestError
     """
+    if _form_type(request):
+        named = _FORM_MODEL.search(request.body)
+        return RequestInfo(MEDIA_TOKENS, 1, False, named[1].decode(errors="replace") if named else "", 1, default_tier)
     body = read_object(request.body)
     stream = is_true(body.get("stream"))
-    prompt, limits = PATHS[request.path]
-    choices = count_choices(body)
-    most = (
-        min(output_limit(body, limits, default_max_tokens) * choices, MOST_TOKENS) if limits else 1
-    )  # an embedding takes one step
+    prompt, limits = ROUTES[request.path]
+    options = body["sampling_params"] if request.path in GENERATING and isinstance(body.get("sampling_params"), dict) else body
+    choices = count_choices(options)
+    most = min(_output_limit(options, limits, default_max_tokens) * choices, MOST_TOKENS) if limits else 1  # one step
     tier, model = _tier(body), body.get("model")
     usage = _usage(body) if stream and request.path.endswith("completions") else ALL_USAGE
     size = estimate_prompt([body] if "prompt_embeds" in body else body.get(prompt), request.body)
     model, level = model if isinstance(model, str) else "", default_tier if tier is None else tier
-    facts = RequestInfo(size, _hint(request) or most, stream, model, most, level, usage, choices, tier is not None)
+    length = _hint(request) or (most if options.get("ignore_eos") else 0)
+    facts = RequestInfo(
+        size, length or most, stream, model, most, level, usage, choices, tier is not None, states_length=length > 0
+    )
     if request.path != RESPONSES:
         return facts
     store = is_true(body.get("store", True))
     return facts._replace(store=store, needs_store=bool(body.get("previous_response_id") or body.get("background")))
+
+
+def _form_type(request: Request) -> bytes:
+    """Return the content type of a form with a file, such as audio; empty for other requests."""
+    kind = b"" if request.path in PATHS else request.header(b"content-type") or b""
+    return kind if kind.lower().startswith(b"multipart/") else b""
 
 
 def read_object(body: bytes) -> dict[str, Any]:
@@ -235,7 +272,7 @@ def _hint(request: Request) -> int | None:
     return int(hint)
 
 
-def output_limit(body: dict[str, Any], limits: tuple[str, ...], default_max_tokens: int) -> int:
+def _output_limit(body: dict[str, Any], limits: tuple[str, ...], default_max_tokens: int) -> int:
     """Return the maximum tokens of one choice."""
     tokens = 0
     for name in limits:  # engines differ in which field they use, if there are two
@@ -248,6 +285,8 @@ def output_limit(body: dict[str, Any], limits: tuple[str, ...], default_max_toke
 def count_choices(body: dict[str, Any]) -> int:
     prompt = body.get("prompt")
     prompts = len(prompt) if isinstance(prompt, list) and prompt and not isinstance(prompt[0], int) else 1
+    if isinstance(chats := body.get("messages"), list) and chats and isinstance(chats[0], list):  # a batch
+        prompts = max(prompts, len(chats))
     return prompts * max(whole_number(body["n"]) or 1, 1) if "n" in body else prompts
 
 
@@ -272,6 +311,14 @@ def passed_in(headers: Headers) -> Headers:
     it is told otherwise, which engines refuse.
     """
     return JSON + _passed(headers, _NOT_PASSED_IN, (b"x-peer-",))
+
+
+def engine_headers(request: Request) -> Headers:
+    """As `passed_in`; a form keeps its content type."""
+    headers = passed_in(request.headers)
+    if kind := _form_type(request):
+        headers[0] = b"content-type", kind
+    return headers
 
 
 def passed_out(headers: Headers) -> Headers:
@@ -318,12 +365,21 @@ class InFlightRequest:
     turn: Turn | None = None  # its place in a conversation
     is_pinned: bool = False  # to the own engine that stores responses
     restricted: frozenset[str] | None = None  # its fields that a peer must allow; None until one is asked
-    only_at: frozenset[str] = frozenset()  # if only peers serve its model: those that have not refused these fields
+    own_context: int = 0  # tokens that the own engine holds of its model; 0 = unknown
+    only_at: Sequence[str] = ()  # peers that can execute it, if the own engine cannot
+    replies: dict[str, str] = field(default_factory=dict)  # by peer: why it did not get the request; a refusal, or see KEPT
+    refused_fields: frozenset[str] = frozenset()  # by any peer
+    keep_alive: Callable[[], None] | None = None  # sends its receiver a comment
 
     @classmethod
     def of(cls, job_id: str, request: Request, facts: RequestInfo, arrived_s: float) -> "InFlightRequest":
         """Create the in-flight request of a client's HTTP request."""
-        return cls(job_id, request.path, passed_in(request.headers), request.body, facts, arrived_s)
+        return cls(job_id, request.path, engine_headers(request), request.body, facts, arrived_s)
+
+    @property
+    def has_deadline(self) -> bool:
+        """Whether a peer must answer in time to be paid: not if nobody has asked for that, and the own engine is no option."""
+        return not (self.is_patient and self.only_at)
 
     def assign(self, *outcome: Any) -> None:
         """Assign the request: LOCAL, PEER with its details, FAIL with a reason, or REJECT with a reason and seconds."""

@@ -28,6 +28,7 @@ class EngineLoad(NamedTuple):
     tokens: float | None = None  # processed since the engine's start: while it works, this grows
     asleep: bool = False  # it takes requests, and answers them when somebody wakes it
     max_num_seqs: int | None = None  # requests that it can run at once
+    fails_when_full: bool = False  # it starts requests that its KV cache cannot hold, and then all running ones fail
 
 
 class Adapter:
@@ -41,6 +42,7 @@ class Adapter:
     counts_tokens = False  # of a stream, if `stream_options` of a request asks for it
     has_priorities = False  # it can schedule by the field `priority` of a request
     takes_other_names = False  # of models than those that it lists
+    may_search_web = True  # for a request with the tool `web_search`
 
     def __init_subclass__(cls) -> None:
         if "kind" not in vars(cls) or cls.kind in ADAPTERS:
@@ -82,6 +84,7 @@ class Adapter:
 class Vllm(Adapter):
     kind = "vllm"
     counts_tokens = has_priorities = True
+    may_search_web = False  # only for `web_search_preview`
 
     def load(self, text: str, url: str, now_s: float) -> EngineLoad:
         page = MetricsPage(text, url, "(vLLM 0.32 exports it); is this a vLLM server?")
@@ -141,14 +144,24 @@ class LlamaCpp(Adapter):
     load_path = "/slots"
     version_path = "/props"
     counts_tokens = takes_other_names = True
+    may_search_web = False
 
     def load(self, text: str, url: str, now_s: float) -> EngineLoad:
         try:
             slots = orjson.loads(text)
-            running, tokens = sum(bool(slot["is_processing"]) for slot in slots), sum(int(slot["n_ctx"]) for slot in slots)
+            running, sizes = sum(bool(slot["is_processing"]) for slot in slots), [int(slot["n_ctx"]) for slot in slots]
         except (ValueError, KeyError, TypeError):
             raise BadMetricError(f"{url}: must list slots with is_processing and n_ctx; is this a llama-server?") from None
-        return EngineLoad(running, 0, None, tokens // BLOCK_TOKENS or None, now_s, max_num_seqs=len(slots))
+        is_shared = len(slots) == 4  # as without --parallel: each slot then reports the whole cache, and no page says so
+        blocks = (max(sizes) if is_shared else sum(sizes)) // BLOCK_TOKENS or None
+        return EngineLoad(running, 0, None, blocks, now_s, max_num_seqs=len(slots), fails_when_full=is_shared)
+
+    def models(self, text: str | bytes) -> dict[str, dict[str, Any]]:
+        models = super().models(text)
+        for entry in models.values():
+            if isinstance(meta := entry.get("meta"), dict) and "n_ctx" in meta:
+                entry.setdefault("max_model_len", meta["n_ctx"])
+        return models
 
     def version(self, page: Any) -> str:
         return f"llama.cpp {page.get('build_info')}" if isinstance(page, dict) else super().version(page)

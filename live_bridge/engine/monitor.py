@@ -4,7 +4,8 @@ import asyncio
 import logging
 import math
 from collections import deque
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 
 from live_bridge.api.request import InFlightRequest
 from live_bridge.clock import Clock
@@ -13,6 +14,7 @@ from live_bridge.engine.prometheus import BadMetricError, MissingMetricError
 from live_bridge.engine.speed import Served
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import ConnectFailed, EventCounter, Headers
+from wwwserve.market.engine_model import BLOCK_TOKENS
 
 LOG = logging.getLogger(__name__)
 ANSWER_BYTES = 16 * 2**20
@@ -88,6 +90,7 @@ class EngineMonitor:
         self._answered_s = self._failed_s = -math.inf
         self._refused = False
         self._wake = asyncio.Event()
+        self._reserved_tokens, self._turn, self._freed = 0, asyncio.Lock(), asyncio.Event()
         self.turned: Callable[[], None] = lambda: None
         """Called when the engine stops answering."""
 
@@ -108,6 +111,26 @@ class EngineMonitor:
         if self._load is None or self.age_s > self._stale_s or not self.alive:
             return None
         return self._load
+
+    @property
+    def shared_cache_tokens(self) -> int:
+        """Return the size of the KV cache if all running requests fail when it overflows, or else 0."""
+        load = self._load
+        return BLOCK_TOKENS * (load.kv_blocks or 0) if load and load.fails_when_full else 0
+
+    @asynccontextmanager
+    async def room_for(self, tokens: int) -> AsyncIterator[None]:
+        """Reserve a part of such a cache, in the order of arrival. What is larger than the cache runs alone."""
+        async with self._turn:
+            while self._reserved_tokens and self._reserved_tokens + tokens > self.shared_cache_tokens:
+                self._freed.clear()
+                await self._freed.wait()
+        self._reserved_tokens += tokens
+        try:
+            yield
+        finally:
+            self._reserved_tokens -= tokens
+            self._freed.set()
 
     @property
     def age_s(self) -> float:

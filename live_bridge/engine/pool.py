@@ -101,7 +101,8 @@ class EnginePool:
         size = sum(blocks) if len(blocks) == len(self.monitors) else None
         seqs = sum(load.max_num_seqs or 0 for load in known) if len(known) == len(self.monitors) else 0
         waiting, read_s = sum(load.waiting for load in known), min(load.read_s for load in known)
-        return EngineLoad(running, waiting, usage, size, read_s, max_num_seqs=seqs or None)
+        fails = any(load.fails_when_full for load in known)
+        return EngineLoad(running, waiting, usage, size, read_s, max_num_seqs=seqs or None, fails_when_full=fails)
 
     @property
     def age_s(self) -> float:

@@ -31,6 +31,18 @@ TIERS = TIER_NAMES  # its former name
 FAILURES = ("not_finite", "wrong_shape", "masked_action", "timeout", "error")
 ANSWERS = ("accepted", "declined", "timeout")
 IGNORED = ("answer_without_offer", "work_without_offer", "failure_without_work", "end_without_work", "vote_without_duel")
+KEPT = {
+    "stored_response": "stored response",
+    "no_peer": "no peer",
+    "no_credit": "no credit",
+    "cheaper_here": "cheaper here",
+    "restricted_field": "restricted field",
+    "too_large": "too large for peers",
+    "declined": "declined",
+    "no_engine": "no peer has the model",
+    "not_asked": "no need to ask",
+}
+"""Why a request runs on the own engine, and the dashboard's words for it. Of several reasons the first counts."""
 PEERS = ("alive", "suspect", "gone")
 
 
@@ -142,6 +154,9 @@ class NodeMetrics:
         self._offers = self._counter(
             "wwwserve_offers", "Offers of work by direction and answer.", {"direction": ("sent", "received"), "result": ANSWERS}
         )
+        self._kept = self._counter(
+            "wwwserve_requests_kept", "Local clients' requests that no peer got, by reason.", {"reason": KEPT}
+        )
         self._quotes = self._counter(
             "wwwserve_quotes",
             "Answers of peers that were asked for a quote; late and invalid ones are ignored.",
@@ -192,7 +207,7 @@ class NodeMetrics:
             return Gauge(name, meaning, registry=self.registry)
 
         self._in_flight = gauge("wwwserve_requests_in_flight", "Local clients' requests in flight.")
-        self._queue = gauge("wwwserve_requests_waiting", "Requests in the node's queue, not yet sent to the engine.")
+        self._queue = gauge("wwwserve_requests_waiting", "Requests that wait in the node for the engine or for a peer.")
         self._credit = gauge("wwwserve_credit_balance", "Free credit, as last read from the ledger.")
         self._stake = gauge("wwwserve_staked_credits", "Staked credit, as last read from the ledger.")
         self._up = gauge("wwwserve_engine_up", "1 while the engine answers.")
@@ -248,6 +263,9 @@ class NodeMetrics:
     def retry(self, after: str) -> None:
         """Count a retry; `after` is where the first execution failed, local or peer."""
         self._retries[(after,)] += 1
+
+    def kept(self, reason: str) -> None:
+        self._kept[(reason,)] += 1
 
     def quote(self, result: str) -> None:
         self._quotes[(result,)] += 1

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from live_bridge.former_names import former_arguments
 from live_bridge.observability.labels import explain_observation
-from live_bridge.observability.metrics import GaugeValues, NodeMetrics
+from live_bridge.observability.metrics import KEPT, GaugeValues, NodeMetrics
 from live_bridge.peers.directory import PeerDirectory
 from live_bridge.scheduler.events import Verdict
 from live_bridge.scheduler.policy_runner import PolicyDecision, PolicyRunner
@@ -35,6 +35,7 @@ LONGEST_EVENT = 200
 _LOW_CREDIT = 0.1
 """Share of the initial credit below which a node warns."""
 _WARN_S = 600.0
+_MAX_FIELDS = 100
 _LOG = logging.getLogger(__name__)
 
 
@@ -226,6 +227,8 @@ class NodeStatus:
         self._arrived = self._delegated = self._for_others = 0
         self._results: defaultdict[tuple[str, int], int] = defaultdict(int)  # by result and service tier
         self.actions: Counter[str] = Counter()
+        self._kept: Counter[str] = Counter()
+        self._told_fields: set[str] = set()
         self.draining = False
         self._member: Callable[[str], dict[str, str]] = lambda _: {}  # role and link, in an invite-only network
         self._audits: Callable[[], dict[str, dict[str, int]]] = dict  # results by peer
@@ -242,7 +245,7 @@ class NodeStatus:
         scheduler, terms = self._runner.scheduler, self._runner.terms
         node, credit = scheduler.node, scheduler.world.account[0].credit_micro
         price = max(provider.price(terms, int(node.mean_prompt), int(node.mean_forecast), k) for k in range(len(TIER_NAMES)))
-        if not price or not node.peers_alive:
+        if not price or not node.peers_alive or self.is_ledger_away:
             return "ok"
         return "exhausted" if credit < price else "low" if credit < _LOW_CREDIT * terms.initial_credit_micro else "ok"
 
@@ -272,6 +275,19 @@ class NodeStatus:
         elif late:
             self._results["missed", tier] += 1
 
+    def kept(self, reason: str) -> None:
+        """Record why an own request ran on the own engine: one of KEPT."""
+        self._kept[reason] += 1
+        self._metrics.kept(reason)
+
+    def fields_refused(self, names: frozenset[str]) -> None:
+        """Tell the operator of each field that peers refuse, once."""
+        if (new := names - self._told_fields) and len(self._told_fields) < _MAX_FIELDS:
+            self._told_fields |= new
+            text = f"peers refuse requests with {', '.join(sorted(new))}; their operators can allow it in peers.allowed_fields"
+            _LOG.warning(text)
+            self._history.event(text)
+
     def offered(self, accepted: bool) -> None:
         """Record the answer to a peer's offer."""
         self._metrics.offer("received", "accepted" if accepted else "declined")
@@ -291,7 +307,7 @@ class NodeStatus:
         scheduler = self._runner.scheduler
         peers = {name: len(scheduler.peers.with_status(status)) for status, name in STATUS.items()}
         mine = scheduler.world.account[0]
-        return GaugeValues(scheduler.own_requests(), scheduler.node.queued, mine.credit_micro, mine.stake_micro, peers)
+        return GaugeValues(scheduler.own_requests(), scheduler.waiting(), mine.credit_micro, mine.stake_micro, peers)
 
     @property
     def _controller(self) -> str:
@@ -308,7 +324,7 @@ class NodeStatus:
             "delegated": self._delegated,
             "executed_for_others": self._for_others,
             "in_flight": self._runner.scheduler.own_requests(),
-            "queued": self._runner.scheduler.node.queued,
+            "queued": self._runner.scheduler.waiting(),
         }
 
     def _ended_as(self, result: str) -> int:
@@ -349,6 +365,7 @@ class NodeStatus:
             "stakes": {owner: self._balances(index)["stake"] for owner, index in scheduler.peers.index.items()},
             "funded": [owner for owner in scheduler.peers.index if scheduler.peers.is_member(owner)],
             "audits": self._audits(),
+            "kept": dict(self._kept),
         }
 
     def _balances(self, index: int) -> dict[str, float]:
@@ -384,6 +401,7 @@ class NodeStatus:
             "draining": self.draining,
             "credit_status": self._credit(),
             "uptime_s": now,
+            "kept": [[KEPT[reason], count] for reason, count in self._kept.most_common()],
             "tiers": self.tiers(),
         }
         audits = {peer: {"audits": results} for peer, results in self._audits().items()}
@@ -408,7 +426,7 @@ class NodeStatus:
             "wait_s": row.wait_s,  # estimated delay before the first prefill
             "usage": row.usage,  # used share of the KV cache
             "running": scheduler.engine.record.running if mine else None,
-            "waiting": scheduler.engine.record.waiting + scheduler.node.queued if mine else None,
+            "waiting": scheduler.engine.record.waiting + scheduler.waiting() if mine else None,
             "accepts": float(any(row.hosts)),  # 1: peers' work of at least one tier
             "credit": balances["credit"],
             "stake": balances["stake"],

@@ -27,7 +27,12 @@ from live_bridge.api.request import (
     BYTES_PER_TOKEN,
     EMBEDDINGS,
     KEEP_BYTES,
+    NO_ENGINE,
+    PATHS,
     RESTRICTED,
+    ROUTES,
+    TOO_LARGE,
+    TOO_SLOW,
     InFlightRequest,
     ask_usage,
     from_peer,
@@ -116,7 +121,7 @@ class DelegationClient:
         if is_wanted:
             if isinstance(held, Escrow):
                 self._held[job_id] = held
-            self._metrics.offer("sent", "declined" if answer == "busy" else answer)
+            self._metrics.offer("sent", "declined" if answer in {"busy", "refused"} else answer)
             self._runner.dispatch(OfferAnswered(job_id, peer, answer))
         elif isinstance(held, Escrow):
             self._pay(held, 0, 0, None)
@@ -132,7 +137,7 @@ class DelegationClient:
         runner = self._runner
         if not self.may_go_to(job, peer):
             return "declined"
-        if job.path == EMBEDDINGS and job.id.endswith(DUPLICATE_SUFFIX):
+        if (job.path == EMBEDDINGS or job.path not in PATHS) and job.id.endswith(DUPLICATE_SUFFIX):
             return "declined"  # no duel: judges compare texts
         patience_s = max(runner.clock.to_wall_seconds(runner.terms.offer_timeout_s), 0.25)
         try:
@@ -140,18 +145,33 @@ class DelegationClient:
         except PeerUnavailableError:
             return "timeout"
         if status != 200 or not isinstance(answer, dict):
-            return "declined"
-        refused = answer.get("fields")
-        if isinstance(refused, list) and (names := sorted(name for name in job.restricted or () if name in refused)):
-            if job.only_at == {peer}:
-                advice = "change the request, or ask their operators about peers.allowed_fields and peers.require_max_tokens"
-                job.assign(RESTRICTED, f"{', '.join(names)}: not allowed by the peers that serve this model; {advice}")
-            job.only_at -= {peer}
-            return "declined"
+            answer = {}
+        if self.note_reply(job, peer, answer, "declined"):
+            return "refused"
         return "accepted" if answer.get("accept") is True else "busy" if answer.get("busy") is True else "declined"
 
+    def note_reply(self, job: InFlightRequest, peer: str, reply: object, otherwise: str) -> bool:
+        """Record a peer's reply to an offer or a question for a quote; return whether it refuses, so that no other is to follow."""
+        reply = reply if isinstance(reply, dict) else {}
+        refusal, fields = reply.get("refusal"), reply.get("fields")
+        if isinstance(fields, list) and (names := {name for name in job.restricted or () if name in fields}):
+            job.refused_fields |= names
+            job.replies[peer] = RESTRICTED
+        else:
+            job.replies[peer] = refusal if refusal in (TOO_LARGE, TOO_SLOW, NO_ENGINE) else otherwise
+        return job.replies[peer] != otherwise
+
     def may_go_to(self, job: InFlightRequest, peer: str) -> bool:
-        return not job.is_pinned and self._serves(peer, job.facts.model) and not (self._audits and self._audits.avoids(peer))
+        """Return whether a peer may be asked; if not, record why."""
+        record, facts = self._directory.get(peer), job.facts
+        context = record.models.get(facts.model, 0) if record and facts.model else 0
+        if job.is_pinned or not self._serves(peer, facts.model) or (self._audits and self._audits.avoids(peer)):
+            job.replies[peer] = NO_ENGINE
+        elif 0 < context < min(facts.context_tokens, job.own_context or facts.context_tokens) and not job.only_at:
+            job.replies[peer] = TOO_LARGE  # its engine would refuse what the own one may take
+        else:
+            return True
+        return False
 
     def describe(self, job: InFlightRequest, peer: str, *, is_offer: bool = False) -> dict[str, object]:
         """Describe a request for a quote or an offer. Only its executors learn which conversation it belongs to."""
@@ -165,6 +185,8 @@ class DelegationClient:
             "remaining_s": self._remaining_s(job),
             "model": job.facts.model,
         }
+        if not job.has_deadline:
+            message["has_deadline"] = False
         if job.restricted is None:
             job.restricted = restricted_fields(job.path, job.body)
         if job.restricted:
@@ -205,7 +227,8 @@ class DelegationClient:
                 self._pay(held, 0, 0, None)
             return FAILED_BEFORE_OUTPUT
         decoder = Decoder(self._wallet.result().domain.ledger, held.hold_id if held else job.id, record.public, MOST_ANSWER)
-        response = PeerResponse(job, sink, self._runner.clock.now, decoder, self._latest_us(job, held) if held else LARGEST)
+        latest_us = self._latest_us(job, held) if held and job.has_deadline else LARGEST
+        response = PeerResponse(job, sink, self._runner.clock.now, decoder, latest_us)
         body, response.usage = _body_for_peer(job, self._stream_usage)
         outcome = INTERRUPTED
         audits = self._audits if self._audits and job.keep is None and self._audits.selects(job) else None
@@ -251,7 +274,7 @@ class DelegationClient:
             self._pay(held, held.amount_micro, max(tokens, 1), delivery, response.deadline)
             return
         # without the executor's signature the ledger never pays the full amount
-        part = held.amount_micro * tokens // max(job.facts.forecast, 1)
+        part = held.amount_micro * tokens // max(job.facts.most, 1)  # not the forecast, which a peer's short answers would lower
         self._pay(held, min(part, held.amount_micro - 1), tokens, None, response.deadline)
 
     def _pay(
@@ -298,6 +321,8 @@ class PeerResponse:
         if reply.status != 200:
             answer = await anext(reply, b"")
             self._job.executions -= 1  # nothing was executed
+            if b"peers.allowed_fields" in answer:  # its release restricts more fields than the offer has named
+                self._job.replies[self._job.executor] = RESTRICTED
             return await self.cut("executor_failed", f"status {reply.status}: {answer[:200]!r}")
         try:
             self.deadline = self._decoder.deadline(reply.header(DEADLINE), self._latest_us, self._job.facts.forecast)
@@ -336,7 +361,7 @@ class PeerResponse:
                 return
             self._job.first_s = self._job.first_s or self._now()
             self._whole += frame
-            if len(self._whole) > (MOST_EMBEDDINGS if self._job.path == EMBEDDINGS else MOST_BODY):
+            if len(self._whole) > (MOST_BODY if ROUTES[self._job.path][1] else MOST_EMBEDDINGS):
                 raise FrameError("oversize", "is longer than this node accepts unless it is streamed")
 
     async def cut(self, code: str, reason: str) -> str:

@@ -2,16 +2,19 @@
 
 import asyncio
 import heapq
+import math
 from collections.abc import Callable
-from functools import partial
+from dataclasses import dataclass
+from functools import lru_cache, partial
 from typing import NamedTuple, TypeGuard
 
 import orjson
 
 from live_bridge.api import request as reading
 from live_bridge.api.models import ModelCatalog
-from live_bridge.api.proxy import ASK_USAGE, FAILED_BEFORE_OUTPUT, SUCCESS, EngineClient
-from live_bridge.api.request import ALL_USAGE, LOCAL, BadRequestError, InFlightRequest, RequestInfo, passed_in
+from live_bridge.api.proxy import ASK_USAGE, EVENTS, FAILED_BEFORE_OUTPUT, KEEP_ALIVE, SUCCESS, EngineClient, is_streamed
+from live_bridge.api.request import ALL_USAGE, LOCAL, BadRequestError, InFlightRequest, RequestInfo
+from live_bridge.config import is_pool
 from live_bridge.context import NodeContext
 from live_bridge.encoding import parse_json_or_none
 from live_bridge.former_names import restore_former_names
@@ -19,7 +22,7 @@ from live_bridge.http.server import Response
 from live_bridge.http.types import Headers, Request
 from live_bridge.ledger.transactions import Hold
 from live_bridge.ledger.wallet import Wallet, verify_duel_result, verify_escrow
-from live_bridge.peers.fields import MAX_NAMES, NO_LIMIT, restricted_fields
+from live_bridge.peers.fields import MAX_NAMES, NO_LIMIT, OTHER_ROUTE, WEB_SEARCH, restricted_fields
 from live_bridge.peers.framing import DEADLINE, Encoder, is_header
 from live_bridge.peers.signing import SignedRequest
 from live_bridge.scheduler.events import Accept, Details, DuelFinished, OfferReceived, RequestFinished, WorkReceived
@@ -41,6 +44,10 @@ MOST_DUELS = 10_000
 """Number of recent duel results about this node's work to remember, so that each counts once."""
 HOLD_LEFT_S = 10.0
 """Minimum remaining lifetime (market seconds) of an escrow when the work arrives, so that it does not expire unpaid."""
+NEVER_US = 10**18 - 1
+"""The deadline that an executor signs for work that has none."""
+_OVERESTIMATE = 4
+"""By this factor the estimate of a prompt may exceed the context, and the engine still judges it if nobody else can."""
 
 
 class Offer(NamedTuple):
@@ -54,6 +61,15 @@ class Offer(NamedTuple):
     model: str = ""
     details: Details = Details()
     fields: frozenset[str] = frozenset()  # restricted ones that the request has
+    has_deadline: bool = True
+
+
+@dataclass
+class _Lengths:
+    """Recent means of one origin's forecasts, and of the answers to them (tokens)."""
+
+    forecast: float = 0.0
+    answer: float = 0.0
 
 
 class Reservation(NamedTuple):
@@ -111,7 +127,10 @@ class DelegationServer:
         self._models = models
         self._genesis = wallet.ledger.genesis
         self._body_bytes = node.settings.limits.max_body_mb << 20
-        self._allowed = {*node.settings.peers.allowed_fields, *(() if node.settings.peers.require_max_tokens else (NO_LIMIT,))}
+        peers = node.settings.peers
+        allowed = ["*"] if peers.allowed_fields is None and is_pool(node.runner.scheduler.config.terms) else peers.allowed_fields
+        self._allowed = {*(allowed or ()), OTHER_ROUTE, *(() if peers.require_max_tokens else (NO_LIMIT,))}
+        self._lengths = lru_cache(peers.max_peers)(lambda _origin: _Lengths())
         if node.settings.engine.priority_scheduling:  # the node overwrites this field
             self._allowed.add("priority")
         self._reservations: dict[str, Reservation] = {}
@@ -150,41 +169,74 @@ class DelegationServer:
         offer = self.new_offer(message, response)
         if offer is None:
             return
-        if refused := offer.fields - self._allowed:
-            self._metrics.refused(reading.RESTRICTED)
+        if refusal := self.refusal(message.sender, offer):
+            if refusal["refusal"] in (reading.RESTRICTED, reading.TOO_LARGE):
+                self._metrics.refused(str(refusal["refusal"]))
             self._status.offered(False)
-            self.reply(message, response, 200, {"accept": False, "fields": sorted(refused)})
+            self.reply(message, response, 200, {"accept": False} | refusal)
             return
-        fits = self.can_take(offer)
-        if not fits:
-            self._metrics.refused("too_large")
-        accepted = fits and not self._status.draining and self.reserve(message.sender, offer, "work")
+        accepted = self.reserve(message.sender, offer, "work")
         self._status.offered(accepted)
-        is_busy = fits and not accepted and not self._status.draining and self._is_only_here(message.sender, offer.model)
+        is_busy = not accepted and self.is_only_here(message.sender, offer)
         self.reply(message, response, 200, {"accept": accepted} | ({"busy": True} if is_busy else {}))
 
-    def _is_only_here(self, peer: str, model: str) -> bool:
-        """Return whether this node shares a model that a peer lacks: it takes such work whenever its engine has room."""
-        is_shared = model in self._models.own and self._policy_runner.name != "local_only"
-        return is_shared and model not in self._directory.models_of(peer)
+    def refusal(self, origin: str, offer: Offer) -> dict[str, object]:
+        """Say why this node would not take the work even with a free place, as part of a reply; empty if it would."""
+        scheduler, own, is_only_here = self._runner.scheduler, self._models.own, self.is_only_here(origin, offer)
+        context = scheduler.world.net[0].max_prompt
+        if self._status.draining or scheduler.engine.is_down or (offer.model and own and offer.model not in own):
+            return {"refusal": reading.NO_ENGINE}
+        if fields := self._not_allowed(offer.fields):
+            return {"refusal": reading.RESTRICTED, "fields": fields}
+        fits = (
+            offer.prompt_tokens <= _OVERESTIMATE * context
+            if is_only_here
+            else offer.prompt_tokens + offer.forecast_tokens <= context
+        )
+        if not fits or offer.body_bytes + ENVELOPE_BYTES > self._body_bytes:
+            return {"refusal": reading.TOO_LARGE}
+        if (
+            is_only_here
+            and offer.has_deadline
+            and scheduler.is_too_slow(offer.tier, *self.size_of(origin, offer), offer.remaining_s)
+        ):
+            return {"refusal": reading.TOO_SLOW}
+        return {}
 
-    def can_take(self, offer: Offer) -> bool:
-        """Return whether the engine's context, the message size limit and peers.allowed_fields allow the work."""
-        if not offer.fields <= self._allowed:
+    def _not_allowed(self, fields: frozenset[str]) -> list[str]:
+        refused = (fields & {NO_LIMIT} if "*" in self._allowed else fields) - self._allowed
+        if WEB_SEARCH in refused and not self._engine_client.adapter.may_search_web:
+            refused -= {WEB_SEARCH}
+        return sorted(refused)[:MAX_NAMES]
+
+    def is_only_here(self, origin: str, offer: Offer) -> bool:
+        """Return whether the origin lacks the model, or the context for the work: this node takes it whenever it has room."""
+        if offer.model not in self._models.own or self._policy_runner.name == "local_only":
             return False
-        tokens = self._runner.scheduler.world.net[0].max_prompt
-        return offer.prompt_tokens + offer.forecast_tokens <= tokens and offer.body_bytes + ENVELOPE_BYTES <= self._body_bytes
+        record = self._directory.get(origin)
+        context = record.models.get(offer.model) if record else None
+        if context is None:
+            return True
+        return 0 < context < min(offer.prompt_tokens + offer.max_tokens, self._models.context(offer.model))
+
+    def size_of(self, origin: str, offer: Offer) -> tuple[int, int]:
+        """Return the tokens of prompt and answer to plan with: the forecast grows by what its origin has understated."""
+        lengths, context = self._lengths(origin), self._runner.scheduler.world.net[0].max_prompt
+        factor = max(lengths.answer / lengths.forecast, 1.0) if lengths.forecast else 1.0
+        forecast = max(min(round(factor * offer.forecast_tokens), offer.max_tokens), offer.forecast_tokens)
+        prompt = min(offer.prompt_tokens, context - 1)
+        return prompt, min(forecast, context - prompt)
 
     def reserve(self, origin: str, offer: Offer, purpose: str) -> bool:
         """Pass an offer to the scheduler; accepted work gets a reservation for some seconds."""
         runner = self._runner
-        size = offer.prompt_tokens, offer.forecast_tokens
-        is_only_here = purpose == "work" and self._is_only_here(origin, offer.model)
-        answer = runner.dispatch(
-            OfferReceived(
-                offer.id, origin, offer.tier, *size, offer.remaining_s, purpose == "judge", is_only_here, list(offer.details)
-            )
-        )
+        if purpose == "work":
+            event = OfferReceived(offer.id, origin, offer.tier, *self.size_of(origin, offer), offer.remaining_s, is_vote=False)
+            event.is_only_here, event.max_tokens = self.is_only_here(origin, offer), offer.max_tokens
+        else:
+            event = OfferReceived(offer.id, origin, offer.tier, offer.prompt_tokens, offer.forecast_tokens, offer.remaining_s, True)
+        event.details, event.has_deadline = list(offer.details), offer.has_deadline
+        answer = runner.dispatch(event)
         if Accept(offer.id) not in answer:
             return False
         terms = runner.terms
@@ -257,24 +309,33 @@ class DelegationServer:
             return
         offer, hold_id, held_us = paid
         facts, reason = _facts(request, offer), "wrong_size"
-        if not isinstance(facts, str) and (refused := restricted_fields(request.path, request.body) - self._allowed):
-            facts, reason = f"{', '.join(sorted(refused)[:MAX_NAMES])}: not in peers.allowed_fields", reading.RESTRICTED
+        if not isinstance(facts, str) and (refused := self._not_allowed(restricted_fields(request.path, request.body))):
+            facts, reason = f"{', '.join(refused)}: not in peers.allowed_fields", reading.RESTRICTED
         if isinstance(facts, str):
             self._runner.dispatch(RequestFinished(offer.id, answered=False, latency_s=0.0))
             self.refuse(message, response, 400, reason, facts)
             return
-        request.headers = []  # engines take options from headers, too
         if request.body.endswith(ASK_USAGE + b"}"):
             request.body, _ = reading.ask_usage(request.body, reading.NO_USAGE, "final")
         job = InFlightRequest.of(offer.id, request, facts, self._runner.clock.now())
         job.cached_tokens = self._runner.scheduler.engine.cached_tokens(offer.details.session, offer.details.shared_tokens)
         encoder = Encoder(self._identity, self.ledger, hold_id)
         now_us = max(self._wallet.ledger.now_us(), held_us)  # the former lags by the delay of the network
-        until_us = now_us + round(offer.remaining_s * 1e6)
+        until_us = now_us + round(offer.remaining_s * 1e6) if offer.has_deadline else NEVER_US
         response.start(200, [*FRAMES, (DEADLINE, encoder.deadline(until_us, offer.forecast_tokens))])
         deliver = partial(self._deliver, hold_id) if proof else lambda _: None  # free work is not in the ledger
-        sink = FrameWriter(response, encoder, job, self._runner.clock.now, offer.remaining_s, deliver)
-        await self.run(job, sink, message.sender)
+        sink = FrameWriter(
+            response, encoder, job, self._runner.clock.now, offer.remaining_s if offer.has_deadline else math.inf, deliver
+        )
+        job.keep_alive = sink.keep_alive
+        try:
+            await self.run(job, sink, message.sender)
+        finally:
+            job.keep_alive = None
+            if job.tokens:
+                lengths = self._lengths(message.sender)
+                lengths.forecast += provider.EMA_WEIGHT * (offer.forecast_tokens - lengths.forecast)
+                lengths.answer += provider.EMA_WEIGHT * (job.tokens - lengths.answer)
 
     async def run(self, job: InFlightRequest, sink: "FrameWriter", origin: str) -> None:
         """Run a peer's request from the arrival of its content to its end."""
@@ -342,16 +403,28 @@ class FrameWriter:
         self._deadline_s = job.arrived_s + remaining_s
         self._deliver = deliver
         self._waited_s = 0.0  # so that the peer can read on
+        self._has_head = False
+
+    def _head(self, status: int, headers: Headers) -> bytes:
+        had_head, self._has_head = self._has_head, True
+        return b"" if had_head else self._encoder.head(status, headers)
+
+    def keep_alive(self) -> None:
+        """Pass on a comment of the engine. Later errors are events."""
+        if self._response.is_writable():
+            self._response.write_now(self._head(200, EVENTS) + self._encoder.data(KEEP_ALIVE))
 
     async def whole(self, status: int, headers: Headers, body: bytes) -> None:
         encoder = self._encoder
-        frames = encoder.head(status, headers) + encoder.data(body) + encoder.end(self._job.tokens)
+        if self._has_head and not is_streamed(headers):
+            body = b"data: %b\n\n" % orjson.dumps({"error": {"message": body[:1000].decode(errors="replace"), "code": status}})
+        frames = self._head(status, headers) + encoder.data(body) + encoder.end(self._job.tokens)
         self._deliver(encoder.digest)
         await self._response.write(frames)
         self._response.end()
 
     async def head(self, status: int, headers: Headers) -> None:
-        await self._response.write(self._encoder.head(status, headers))
+        await self._response.write(self._head(status, headers))
 
     async def write(self, chunk: bytes) -> None:
         began_s = self._now()
@@ -395,7 +468,7 @@ def offer_of(message: SignedRequest) -> Offer | None:
             if not _is_valid(details) or not _are_names(fields):
                 return None
             if min(prompt, forecast, most) >= 1 and max(prompt, forecast, most) <= MOST_TOKENS and size >= 0 and -1e9 < left < 1e9:
-                rest = str(more.get("model", "")), details, frozenset(fields)
+                rest = str(more.get("model", "")), details, frozenset(fields), more.get("has_deadline") is not False
                 return Offer(work_id, TIER_NAMES.index(tier), prompt, forecast, float(left), most, size, *rest)
     return None
 
@@ -418,6 +491,8 @@ def _facts(request: Request, offer: Offer) -> RequestInfo | str:
         facts = reading.parse_request(request, 1, offer.tier)
     except BadRequestError as error:
         return str(error)
+    if offer.model and facts.model != offer.model:
+        return "model: the body names another than the offer"
     if facts.needs_store:
         return "previous_response_id, background: stored responses are for this node's own users"
     if abs(facts.prompt - offer.prompt_tokens) > BLOCK_TOKENS:
@@ -431,9 +506,10 @@ def work_of(body: bytes) -> tuple[str, Request, object] | None:
     """Split a work message into its id, the client's request and the proof of payment; None if it is malformed."""
     size = int.from_bytes(body[:4], "big")
     match parse_json_or_none(body[4 : 4 + size]):
-        case {"id": str(work_id), "path": str(path), "headers": list(pairs), "proof": dict(proof)} if path in reading.PATHS:
+        case {"id": str(work_id), "path": str(path), "headers": list(pairs), "proof": dict(proof)} if path in reading.ROUTES:
             if all(is_header(pair) for pair in pairs):
-                headers = passed_in([(name.encode("latin-1"), value.encode("latin-1")) for name, value in pairs])
+                # engines take options from other headers, too
+                headers = [(b"content-type", value.encode("latin-1")) for name, value in pairs if name == "content-type"]
                 return work_id, Request("POST", path, "", headers, body[4 + size :]), proof
     return None
 

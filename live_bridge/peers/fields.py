@@ -10,9 +10,11 @@ from typing import Any
 
 from live_bridge.api.request import (
     BYTES_PER_TOKEN,
+    GENERATING,
     MEDIA,
     MEDIA_TOKENS,
     PATHS,
+    ROUTES,
     count_choices,
     file_sizes,
     read_object,
@@ -20,6 +22,9 @@ from live_bridge.api.request import (
 )
 
 NO_LIMIT = "no_max_tokens"
+OTHER_ROUTE = "other_route"
+"""Names a route outside PATHS, so that nodes of release 0.3.0 decline the offer: they would refuse the work."""
+WEB_SEARCH = "web_search"
 MAX_NAMES = 32
 _PLAIN = frozenset(
     """
@@ -31,9 +36,16 @@ _PLAIN = frozenset(
     add_generation_prompt continue_final_message add_special_tokens skip_special_tokens spaces_between_special_tokens
     include_stop_str_in_output truncation truncation_side truncate_prompt_tokens return_token_ids return_tokens_as_token_ids
     user metadata store safety_identifier prompt_cache_key prompt_cache_retention cache_salt cache_control cache_prompt
+    client_metadata prediction
     dimensions encoding_format embed_dtype endianness use_activation
     """.split()  # noqa: SIM905 - grouped by purpose
 )
+_OF_OTHER_ROUTES = frozenset(
+    "query queries documents top_n text_1 text_2 data_1 data_2 items texts input_type task tokens content return_token_strs".split()  # noqa: SIM905
+)
+_CLIENT_TOOLS = None, "function", "custom", "tool_search", "apply_patch", "local_shell"
+"""The client runs tools of these types; the engine itself would run others."""
+_THINKING = {"enable_thinking", "thinking", "preserve_thinking", "clear_thinking", "reasoning_effort"}
 
 
 def _at_most(items: int) -> Callable[[Any], bool]:
@@ -44,6 +56,12 @@ def _is_type(value: Any, *types: str | None) -> bool:
     return isinstance(value, dict) and value.get("type") in types
 
 
+def _is_harmless_tool(tool: Any) -> bool:
+    if _is_type(tool, "namespace"):
+        return isinstance(tool.get("tools"), list) and all(_is_type(one, *_CLIENT_TOOLS) for one in tool["tools"])
+    return _is_type(tool, *_CLIENT_TOOLS, WEB_SEARCH)  # the last has a name of its own: it depends on the engine
+
+
 _BOUNDED: dict[str, Callable[[Any], bool]] = {
     **dict.fromkeys(("logprobs", "top_logprobs"), lambda value: whole_number(value) in range(21)),  # -1 is the whole vocabulary
     **dict.fromkeys(("stop", "stop_sequences", "stop_token_ids"), _at_most(32)),
@@ -51,11 +69,11 @@ _BOUNDED: dict[str, Callable[[Any], bool]] = {
     "best_of": lambda value: value == 1,
     "logit_bias": _at_most(300),
     "response_format": lambda value: _is_type(value, "text", "json_object", "json_schema"),
-    # the engine itself would run tools of other types
-    "tools": lambda value: isinstance(value, list) and all(_is_type(tool, None, "function", "custom") for tool in value),
+    "modalities": lambda value: value == ["text"],
+    "tools": lambda value: isinstance(value, list) and all(map(_is_harmless_tool, value)),
     "chat_template_kwargs": lambda value: (
         isinstance(value, dict)
-        and all(key in {"enable_thinking", "thinking"} and isinstance(on, bool) for key, on in value.items())
+        and all(key in _THINKING and isinstance(level, (bool, str)) and len(str(level)) <= 16 for key, level in value.items())
     ),
 }
 _MAX_CHOICES = 16
@@ -67,15 +85,20 @@ def restricted_fields(path: str, body: bytes) -> frozenset[str]:
     if not request and body.strip() != b"{}":  # the engine's parser may read what ours cannot
         return frozenset({"unreadable_body"})
     request = {name: value for name, value in request.items() if value is not None}
-    names = {name for name in request.keys() - _PLAIN if name not in _BOUNDED or not _BOUNDED[name](request[name])}
-    names.update(_media([request.get(name) for name in ("messages", "input", "system", "prompt")]))
+    others = request.keys() - _PLAIN - (frozenset() if path in PATHS or path in GENERATING else _OF_OTHER_ROUTES)
+    names = {name for name in others if name not in _BOUNDED or not _BOUNDED[name](request[name])}
+    if path not in PATHS:
+        names.add(OTHER_ROUTE)
+    if isinstance(request.get("tools"), list) and any(_is_type(tool, WEB_SEARCH) for tool in request["tools"]):
+        names.add(WEB_SEARCH)
+    names.update(_media([request.get(name) for name in ("messages", "input", "system", "prompt", *_OF_OTHER_ROUTES)]))
     if request.get("echo") and (request.get("logprobs", False) is not False or request.get("top_logprobs")):
         names.add("prompt_logprobs")
     if "messages" in request and "input" in request:  # the offer may have counted only one of them
         names.add("messages")
     if count_choices(request) > _MAX_CHOICES:
         names.add("n")
-    keys = ("max_tokens",) if path == "/v1/completions" else PATHS[path][1]
+    keys = ("max_tokens",) if path == "/v1/completions" else ROUTES[path][1]
     limits = [whole_number(request[key]) for key in keys if key in request]
     if keys and (not limits or any(limit is None or limit < 0 for limit in limits)):
         names |= {NO_LIMIT, *(name for name in ("ignore_eos", "min_tokens") if request.get(name))}

@@ -84,6 +84,7 @@ class Membership:
         self._signer = node.signer
         self._history = node.history
         self._status = node.status
+        node.status.is_ledger_away = True  # until it is read, balances are unknown
         self._spawn = node.spawn
         self._peer_client = peer_client
         self._wallet = wallet
@@ -257,6 +258,7 @@ class Membership:
         runner = self._runner
         update = self._directory.merge(payload, runner.clock.now())
         for one in update.rows:
+            self._models.note(one.row.models)
             if one.row.id not in runner.scheduler.peers.index:
                 self._history.event(f"{one.row.name} ({one.row.id[:8]}) has joined")
         changed, ages = runner.scheduler.peers.split_news([_as_event(one) for one in update.rows])
@@ -333,9 +335,10 @@ class Membership:
                 self._ledger_faults.add(type(error.__cause__))
                 raise
             return
+        self._status.is_ledger_away = False
         if self.cut_off:
             self._ledger_faults.clear()
-            self.cut_off = self._status.is_ledger_away = False
+            self.cut_off = False
             self._history.event("the ledger answers again")
         if self.is_pool:  # all have what this node has
             accounts = accounts | {row.id: accounts[self._runner.me] for row in self._directory.records()}

@@ -89,6 +89,7 @@ class QuoteExchange:
             status, answer = getattr(error, "status", 0), None
         result, cost = _read(status, answer)
         self._node.metrics.quote(result)
+        self._client.note_reply(job, peer, answer, "cheaper_here" if result == "quoted" else "declined")
         if result == "late":
             known.late_s = time.monotonic()
         elif result == "unsupported":
@@ -104,12 +105,13 @@ class QuoteExchange:
         elif self._peer(message.sender).received.take(1, time.monotonic()):
             server.refuse(message, response, 429, "quote_rate", f"a peer may ask for {_PER_MINUTE} quotes per minute")
         elif offer := server.new_offer(message, response):
-            cost = None
-            if server.can_take(offer) and not self._node.status.draining:
-                size = offer.prompt_tokens, offer.forecast_tokens
-                asked = QuoteRequested(offer.id, offer.tier, *size, offer.remaining_s, list(offer.details))
+            origin, cost = message.sender, None
+            refusal = server.refusal(origin, offer)
+            if not refusal:
+                asked = QuoteRequested(offer.id, offer.tier, *server.size_of(origin, offer), offer.remaining_s, list(offer.details))
+                asked.is_only_here, asked.has_deadline = server.is_only_here(origin, offer), offer.has_deadline
                 cost = next(command.cost for command in runner.dispatch(asked) if isinstance(command, Quote))
-            server.reply(message, response, 200, {"cost": cost and cost * (1.0 - self._discount())})
+            server.reply(message, response, 200, {"cost": cost and cost * (1.0 - self._discount())} | refusal)
 
     def _discount(self) -> float:
         if not self._guesses or self._node.runner.scheduler.slots:

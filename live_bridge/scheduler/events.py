@@ -10,8 +10,8 @@ from functools import cache
 from operator import attrgetter
 from typing import Any, Literal, NamedTuple
 
-Answer = Literal["accepted", "declined", "timeout", "busy"]
-"""Busy: the peer takes such work as soon as it has a free place."""
+Answer = Literal["accepted", "declined", "timeout", "busy", "refused"]
+"""Busy: the peer takes such work as soon as it has a free place. Refused: to ask it again is of no use."""
 Verdict = Literal["A", "B", "abstain", "absent"]
 MESSAGES: dict[str, type["Message"]] = {}
 """Subclasses of `Message` by name."""
@@ -39,12 +39,14 @@ class RequestArrived:
     tier: int  # index of TIER_NAMES in market/action.py
     prompt_tokens: int
     forecast_tokens: int
-    peers: list[str] = field(default_factory=list)  # that serve its model, if this node's engine does not
+    peers: list[str] = field(default_factory=list)  # that can execute it, if this node's engine cannot
     client: str = ""  # pseudonym of its API key; requests of different ones share their tier fairly
     is_patient: bool = False  # nobody has asked for a deadline: the target of its tier guides routing, and never ends it
     session: int = 0  # its conversation; 0 = none
     shared_tokens: int = 0  # of its prompt, which the turn before had too
     warm_host: str = ""  # the peer that executed that turn; empty = this node
+    max_tokens: int = 0  # limit of its answer, which the price covers; 0 = the forecast
+    asks_quotes: bool = False  # of `peers`, which are otherwise drawn by stake
 
 
 class Details(NamedTuple):
@@ -67,6 +69,8 @@ class QuoteRequested:
     forecast_tokens: int
     remaining_s: float
     details: list[Any]  # the fields of Details
+    is_only_here: bool = False  # as in OfferReceived
+    has_deadline: bool = True
 
 
 @dataclass(slots=True)
@@ -96,8 +100,10 @@ class OfferReceived:
     forecast_tokens: int
     remaining_s: float
     is_vote: bool
-    is_only_here: bool = False  # this node serves its model, and the origin does not
+    is_only_here: bool = False  # this node can execute it, and the origin cannot
     details: list[Any] = field(default_factory=list)  # the fields of Details
+    max_tokens: int = 0  # as in RequestArrived
+    has_deadline: bool = True  # otherwise it is paid however late, and `remaining_s` only guides
 
 
 @dataclass(slots=True)

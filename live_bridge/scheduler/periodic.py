@@ -133,6 +133,8 @@ class PeriodicTasks:
             return
         if load.max_num_seqs and load.max_num_seqs != profile.max_num_seqs and not self._has_limit:
             self._runner.dispatch(EngineMeasured({"max_num_seqs": load.max_num_seqs}))
+        if load.fails_when_full:
+            return
         may_grow = not self._has_limit and not load.max_num_seqs and profile.max_num_seqs < _MOST_SEQS
         usage = load.usage or 0.0
         if load.waiting > 1 + load.running // 10 and usage >= _FULL:

@@ -23,6 +23,7 @@ from wwwserve.agents.policies.policy import Policy
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.profile import EngineProfile
+from wwwserve.market.provider import PROVIDER
 from wwwserve.market.quotes import QUOTER, REPUTATION
 from wwwserve.market.tables import World
 
@@ -121,8 +122,13 @@ def load(dumped: list[Any], classes: tuple[type, ...]) -> Any:
 
 
 def _upgrade(scheduler: Scheduler) -> None:
-    """Add what the state of release 0.2.0 lacks: it has no quotes, conversations or token objectives."""
+    """Add what the state of earlier releases lacks: that of 0.2.0 has no quotes, conversations or token objectives."""
     world = scheduler.world
+    for name in ("_quoted", "_limits"):
+        vars(scheduler).setdefault(name, {})
+    if not hasattr(scheduler.node, "tier_answers"):
+        fresh = allocate_records(PROVIDER, 1)[0]
+        scheduler.node.tier_answers, scheduler.node.tier_answer_tokens = fresh.tier_answers, fresh.tier_answer_tokens
     if not hasattr(world, "quoter"):
         scheduler.config = SchedulerConfig(*scheduler.config)
         world.terms[0].quote_peers = 0

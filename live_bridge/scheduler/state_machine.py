@@ -13,7 +13,7 @@ import numpy as np
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.tables import SELF, EngineLoadEstimate, FairQueue, PeerTable, dequeue, drop_late, push_fairly
 from live_bridge.scheduler.user_quote import NamedQuote
-from wwwserve.market import membership, protocol, provider, quotes, selection
+from wwwserve.market import forecast, membership, protocol, provider, quotes, selection
 from wwwserve.market.action import MASK_SIZE, TIERS
 from wwwserve.market.duel import ABSTAIN, DUEL, FOR_A, FOR_B, PENDING
 from wwwserve.market.engine_model import BLOCK_TOKENS
@@ -125,6 +125,8 @@ class Scheduler:
         self._duels: dict[int, str] = {}  # the duelled request by duel slot
         self._income: dict[int, int] = {}  # price of delegated work (micro-credits), by slot
         self._only_at: dict[int, list[str]] = {}  # peers that serve a request's model when this node does not, by slot
+        self._quoted: dict[int, dict[int, float]] = {}  # for such a request, once they are in: quotes by peer
+        self._limits: dict[int, int] = {}  # max_tokens, by slot; 0 = the forecast
         self.seen = np.empty((0, 0)), np.empty((0, 0))  # the latest observation of the policy
         self._down_since_s = 0.0
         self._answer_tokens = [0.0] * TIERS  # mean length of answers, by service tier; 0 = none yet
@@ -253,6 +255,8 @@ class Scheduler:
         free_request(self.world, 0, r)
         del self.slots[self._ids.pop(r)]
         self._only_at.pop(r, None)
+        self._quoted.pop(r, None)
+        self._limits.pop(r, None)
         if self._patient:
             self._patient.pop(r, None)
 
@@ -265,11 +269,21 @@ class Scheduler:
         """Return the number of own duels that wait for answers or votes."""
         return len(self._duels)
 
+    def waiting(self) -> int:
+        """Return the number of requests that wait for the own engine, or for a peer since it cannot execute them."""
+        return int(self.node.queued + sum(self.world.request[r].state == OFFERED for r in self._only_at))
+
     def price(self, r: int) -> int:
-        """Return the price of delegating a request (micro-credits)."""
+        """Return the price of delegating a request (micro-credits). It covers the longest answer, whatever the forecast."""
         record = self.world.request[r]
-        cost: int = provider.price(self.world.terms[0], record.prompt_tokens, record.forecast_tokens, record.tier)
+        tokens = self._limits.get(r) or record.forecast_tokens
+        cost: int = provider.price(self.world.terms[0], record.prompt_tokens, tokens, record.tier)
         return cost
+
+    def is_too_slow(self, tier: int, prompt_tokens: int, forecast_tokens: int, remaining_s: float) -> bool:
+        """Return whether even the idle engine would miss the deadline of a peer's request."""
+        alone_s: float = provider.forecast_alone(self.engine.profile, prompt_tokens, forecast_tokens)
+        return alone_s > min(remaining_s, self.config.slo_s[tier] or max(self.config.slo_s))
 
     # -- own requests
 
@@ -277,6 +291,7 @@ class Scheduler:
         tier, size = event.tier, (event.prompt_tokens, event.forecast_tokens)
         r = self._open(event.request, SELF, tier, size, now, self.config.slo_s[tier])
         record = self.world.request[r]
+        self._limits[r] = event.max_tokens
         record.ttft_slo_s, record.tpot_slo_s = self.config.ttft_s[tier], self.config.tpot_s[tier]
         if event.session:
             record.session, record.warm_host = event.session, self.peers.index.get(event.warm_host or self.config.me, NONE)
@@ -290,7 +305,7 @@ class Scheduler:
                 return [self._reject(r)]
             self._only_at[r] = event.peers
             record.excluded[0], record.excluded_count, record.offered_s = SELF, 1, now
-            return self._offer_by_model(r, now)
+            return (event.asks_quotes and self._ask_providers(r)) or self._offer_by_model(r, now)
         if event.client:
             # not what the client expects: a low number would get it more than its share
             self._shares[tier].arrive(r, event.client, size[0] + (self._answer_tokens[tier] or size[1]))
@@ -353,11 +368,41 @@ class Scheduler:
         late = drop_late(self.world, self._answer_tokens, now, only, patient)
         return [on.Reject(self._ids[r], EXPECTED_LATE, late_s) for r, late_s in late]
 
-    def _offer_by_model(self, r: int, now: float) -> list[on.Command]:
-        """Offer a request to the next peer that serves its model, drawn by stake, whatever levels the policy has chosen.
+    def _ask_providers(self, r: int) -> list[on.Command]:
+        """Ask for quotes among the peers that can execute a request: the host of the turn before, and others by stake."""
+        w, record = self.world, self.world.request[r]
+        known = (self.peers.index.get(peer, SELF) for peer in self._only_at[r])
+        alive = [index for index in known if index != SELF and w.row[index].status == membership.ALIVE]
+        if len(alive) < 2:
+            return []
+        lots = {index: math.log(next_uniform(w, SELF, MARKET)) / max(w.account[index].stake_micro, 1) for index in alive}
+        bidders = sorted(alive, key=lambda index: (index != quotes.warm_host(record), -lots[index]))[: w.terms[0].quote_peers]
+        record.state, record.asked, record.bidders = OFFERED, 0, len(bidders)
+        record.bidder[: len(bidders)] = bidders
+        record.bidder_offers[: len(bidders)] = [w.reputation[index].offers for index in bidders]
+        return [on.AskQuotes(self._ids[r], [self.peers.ids[index] for index in bidders])]
 
-        Peers that host its tier come first, then the others. When all have declined, it waits for the next tick; when none has
-        hosted its tier or been busy for DOWN_PATIENCE_S, it fails.
+    def _take_cheapest(self, r: int, candidates: list[int], now: float) -> int:
+        """Return the position of the live candidate with the lowest quote for such a request, or NONE."""
+        w, record, quoted = self.world, self.world.request[r], self._quoted.get(r, {})
+        costs = {
+            index: quotes.believed_cost(w.reputation[index], quoted[index], record.bidder_offers[slot], now)
+            for slot, index in enumerate(record.bidder[: record.bidders])
+            if index in quoted and index in candidates and w.row[index].status == membership.ALIVE
+        }
+        if not costs:
+            record.quoted = 1.0  # a peer that gave no quote has promised nothing
+            return int(NONE)
+        best = min(costs, key=costs.__getitem__)
+        record.quoted = quoted[best]
+        w.reputation[best].offers += 1
+        return candidates.index(best)
+
+    def _offer_by_model(self, r: int, now: float) -> list[on.Command]:
+        """Offer a request to the next peer that can execute it, whatever levels the policy has chosen.
+
+        Peers that have quoted come first, then by stake those that host its tier, then the others. When all have declined, it waits
+        for the next tick; when none has hosted its tier or been busy for DOWN_PATIENCE_S, it fails.
         """
         w, record = self.world, self.world.request[r]
         record.state = OFFERED
@@ -367,7 +412,9 @@ class Scheduler:
             candidates = []
         accounts, rows = [w.account[index] for index in candidates], [w.row[index] for index in candidates]
         chance, least = next_uniform(w, SELF, MARKET), w.terms[0].min_stake_micro
-        drawn = selection.sample_by_stake(accounts, rows, 0, 0, len(candidates), (), 0, least, record.tier, chance)
+        drawn = self._take_cheapest(r, candidates, now)
+        if drawn == NONE:
+            drawn = selection.sample_by_stake(accounts, rows, 0, 0, len(candidates), (), 0, least, record.tier, chance)
         if drawn != NONE:
             record.offered_s = now
         elif others := [k for k, row in enumerate(rows) if row.status == membership.ALIVE]:
@@ -383,6 +430,10 @@ class Scheduler:
         r = self.slots.get(request)
         if r is None or (record := self.world.request[r]).state != OFFERED or record.asked or record.bidders != len(costs):
             return [on.Ignored("answer_without_offer")]
+        if r in self._only_at:
+            record.asked = 1
+            self._quoted[r] = {record.bidder[slot]: cost for slot, cost in enumerate(costs) if cost is not None and cost >= 0.0}
+            return self._offer_by_model(r, now)
         record.quote[: len(costs)] = [quotes.NO_QUOTE if cost is None else cost for cost in costs]
         self.engine.list_running()
         protocol.quotes_received(self.world, SELF, r, now)
@@ -400,7 +451,9 @@ class Scheduler:
                 self.peers.suspect(peer, now)
             elif answer == "busy":
                 record.offered_s = now
-            return self._offer_by_model(r, now)
+            elif answer == "refused":
+                self._only_at[r] = [other for other in self._only_at[r] if other != peer]
+            return self._offer_by_model(r, now) if self._only_at[r] else self._give_up(r)
         if answer != "accepted":
             protocol.offer_refused(self.world, SELF, r, index, now, int(answer == "timeout"))
             return self._dropped(r) or self._queued(r, now)
@@ -410,6 +463,10 @@ class Scheduler:
         self._shares[record.tier].start(r)
         protocol.offer_accepted(self.world, SELF, r, now)
         return [on.SendWork(request, peer)]
+
+    def _give_up(self, r: int) -> list[on.Command]:
+        self.world.request[r].state = RETURNING
+        return [on.Fail(self._ids[r], NO_PROVIDER)]
 
     def _dropped(self, r: int) -> list[on.Command]:
         """Report that no peer accepts a duplicate: its slot is free again."""
@@ -468,6 +525,8 @@ class Scheduler:
         if answered and tokens:
             mean = self._answer_tokens[record.tier]
             self._answer_tokens[record.tier] += (provider.EMA_WEIGHT if mean else 1.0) * (tokens - mean)
+            if record.origin == SELF and record.kind == USER:  # a peer can report any length
+                forecast.record_answer(node, record.tier, min(tokens, self._limits.get(r) or tokens))
         if r in self._shares[record.tier].tags:
             used = tokens or (int(record.generated) if record.state == RUNNING else 0)  # the latter is an estimate
             self._shares[record.tier].end(r, record.prompt_tokens + used if record.state in {RUNNING, REMOTE} else 0)
@@ -505,6 +564,8 @@ class Scheduler:
         self.world.request[r].arrival_s -= details.age_s
         self.engine.list_running()
         cost = quotes.quote(self.world, SELF, self.world.request[r], now)
+        if cost == quotes.NO_QUOTE and asked.is_only_here and self._has_room(r, now, has_deadline=asked.has_deadline):
+            cost = quotes.own_cost(self.world, SELF, self.world.request[r], now)  # as for its own users
         self._close(r)
         return on.Quote(asked.request, cost if cost < quotes.NO_QUOTE else None)
 
@@ -516,12 +577,13 @@ class Scheduler:
         remaining_s = offer.remaining_s if offer.is_vote else min(offer.remaining_s, slo_s)
         r = self._open(offer.request, origin, offer.tier, (offer.prompt_tokens, offer.forecast_tokens), now, remaining_s)
         w, node = self.world, self.node
+        self._limits[r] = offer.max_tokens
         self._add_details(r, on.Details(*offer.details))
         if w.terms[0].most_losses > 0.0 or w.terms[0].quote_peers > 0:
             self.engine.list_running()
         may_vote = node.online == 1 and not self.engine.is_down
         taken = may_vote if offer.is_vote else protocol.consider_offer(w, SELF, r, now)
-        if not taken and offer.is_only_here and self._has_room(r, now):
+        if not taken and offer.is_only_here and self._has_room(r, now, has_deadline=offer.has_deadline):
             taken, node.offers_declined = True, node.offers_declined - 1
         if not taken:
             self._close(r)
@@ -533,12 +595,12 @@ class Scheduler:
         count_queued(node, record, 1)
         return on.Accept(offer.request)
 
-    def _has_room(self, r: int, now: float) -> bool:
+    def _has_room(self, r: int, now: float, *, has_deadline: bool) -> bool:
         """Return whether the engine has a place for a request and would answer in time, whatever levels the policy has chosen."""
         node, record = self.node, self.world.request[r]
         fits = provider.has_place(node, self.engine.record, 1.0)
         alone_s = provider.forecast_alone(self.world.profile[SELF], record.prompt_tokens, record.forecast_tokens)
-        return node.online == 1 and not self.engine.is_down and fits and alone_s <= record.deadline_s - now
+        return node.online == 1 and not self.engine.is_down and fits and (alone_s <= record.deadline_s - now or not has_deadline)
 
     def _receive_work(self, request: str, now: float) -> list[on.Command]:
         r = self.slots.get(request)
@@ -562,7 +624,8 @@ class Scheduler:
         out: list[on.Command] = [*([on.MoveStake(change)] if change else []), *self._reject_late(now)]
         for r in islice(self._only_at, _MOST_OFFERED + node.delegated_out if self._patient else None):
             record = w.request[r]
-            if record.state == OFFERED and record.excluded_count == 1:  # all peers that serve its model have declined
+            is_asking = record.bidders and r not in self._quoted
+            if record.state == OFFERED and record.excluded_count == 1 and not is_asking:  # all have declined
                 late = record.deadline_s < now
                 if r in (self._patient or ()):  # it waits as long as peers take such work at all
                     late = max(record.arrival_s, self._accepted_s) + self.config.slo_s[record.tier] < now
@@ -677,6 +740,7 @@ class Scheduler:
         k = self.world.request[duplicate].duel
         duel = self._duels[k] = self._ids[self.world.duel[k].request]
         self._name(duplicate, duel + DUPLICATE_SUFFIX)
+        self._limits[duplicate] = self._limits.get(self.slots[duel], 0)
         return on.StartDuel(duel, duel + DUPLICATE_SUFFIX)
 
 

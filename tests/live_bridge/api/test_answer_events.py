@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from openai._streaming import SSEDecoder
 
 from live_bridge.api.answer_events import MOST_CHOICES, AnswerEvents, error_in
+from live_bridge.api.proxy import token_counts
 from live_bridge.api.request import (
     ALL_USAGE,
     LAST_USAGE,
@@ -248,3 +249,11 @@ def test_a_peer_cannot_fill_the_memory_with_greetings_or_choices() -> None:
     for index in range(5000):
         events.feed(delta_event("x", 1, index))
     assert len(events._used) == job.tokens == MOST_CHOICES
+
+
+def test_the_prompt_of_a_message_includes_its_cached_tokens() -> None:
+    usage = {"input_tokens": 8, "output_tokens": 1, "cache_creation_input_tokens": 92, "cache_read_input_tokens": 400}
+    job, events = reader(path="/v1/messages")
+    events.feed(event(type="message_start", message={"usage": usage}) + event(type="message_delta", usage={"output_tokens": 5}))
+    assert (job.prompt_tokens, job.tokens) == (500, 5)
+    assert token_counts(json.dumps({"usage": usage}).encode()) == (500, 1)

@@ -1,11 +1,13 @@
 """A new kind of engine is one class, and a forgotten step fails when it is defined."""
 
-from unittest.mock import patch
+import asyncio
+from unittest.mock import AsyncMock, patch
 
 import orjson
 import pytest
 
 from live_bridge.api.proxy import EngineClient
+from live_bridge.api.request import InFlightRequest, RequestInfo
 from live_bridge.clock import Clock
 from live_bridge.engine.adapters import ADAPTERS, Adapter, EngineLoad, Vllm, detect_adapter
 from live_bridge.engine.monitor import EngineMonitor
@@ -70,3 +72,28 @@ def test_an_incomplete_adapter_is_refused(base, fields, error):
 )
 def test_an_engine_is_known_by_its_metrics_or_its_models(metrics, owner, kind):
     assert detect_adapter(metrics, orjson.dumps({"data": [{"owned_by": owner}]})).kind == kind
+
+
+@pytest.mark.parametrize(("slots", "most_at_once"), [(4, 1), (2, 3)])
+async def test_requests_take_turns_where_the_slots_of_llama_server_share_one_cache(slots, most_at_once):
+    running, peak = set(), 0
+
+    async def engine(request, response):
+        nonlocal peak
+        if request.method == "POST":
+            running.add(response)
+            await asyncio.sleep(0.05)
+            peak = max(peak, len(running))
+            running.remove(response)
+        response.send(200, [], orjson.dumps([{"is_processing": False, "n_ctx": 2048}] * slots))
+
+    server = HttpServer(engine)
+    url = f"http://127.0.0.1:{await server.listen('127.0.0.1', 0)}"
+    async with HttpClient() as client:
+        engines = EnginePool([EngineMonitor(client, url, "llamacpp", Clock(), 30.0, 100.0, [], lambda _: None)], 8)
+        await engines.poll()
+        facts = RequestInfo(200, 1, False, "", 1000, 0)  # of peers, whose limit counts
+        jobs = [InFlightRequest(name, "/v1/completions", [], b"{}", facts, 0.0) for name in "abc"]
+        await asyncio.gather(*(EngineClient(client, engines, [], 5.0, 5.0, 5.0).run(job, AsyncMock(), float) for job in jobs))
+    server.close()
+    assert (peak, engines.load().kv_blocks) == (most_at_once, 128 if slots == 4 else 256)

@@ -81,7 +81,8 @@ async def test_engines_that_refuse_requests_but_answer_their_monitors_keep_no_cl
         await asyncio.sleep(0)
         raise ConnectFailed("no place")
 
-    some = [Mock(in_flight=0, requests=0, failing=False, alive=True, root="http://engine", executions={}) for _ in range(2)]
+    state = {"in_flight": 0, "requests": 0, "failing": False, "alive": True, "shared_cache_tokens": 0}
+    some = [Mock(**state, root="http://engine", executions={}) for _ in range(2)]
     job = InFlightRequest("1", "", [], b"{}", RequestInfo(1, 1, stream=False, model="", most=1, tier=0), 0.0)
     async with asyncio.timeout(60):
         client = EngineClient(cast(Any, SimpleNamespace(request=refuse)), EnginePool(some, 8), [], 1.0, 1.0, 1.0)

@@ -5,7 +5,7 @@ from pathlib import Path
 import orjson
 import pytest
 
-from live_bridge.peers.fields import NO_LIMIT, restricted_fields
+from live_bridge.peers.fields import NO_LIMIT, OTHER_ROUTE, restricted_fields
 from tests.live_bridge.fake_peers import Outsider
 from tests.live_bridge.real_nodes import ALWAYS, NEVER, Engine, running_nodes, steady
 
@@ -29,6 +29,10 @@ def chat(**part) -> dict:
         ({"top_logprobs": -1, "n": "17", "priority": -1, "stop": ["a"] * 33}, "top_logprobs n priority stop"),
         ({"input": [1], "messages": []}, "messages"),
         ({"tools": [{"type": "mcp"}]}, "tools"),
+        ({"tools": [{"type": "namespace", "tools": [{"type": "function"}]}], "client_metadata": {"a": "b"}}, ""),
+        ({"tools": [{"type": "namespace", "tools": [{"type": "mcp"}]}, {"type": "web_search"}]}, "tools web_search"),
+        ({"tools": [{"type": "web_search_preview"}], "modalities": ["audio"]}, "tools modalities"),
+        ({"chat_template_kwargs": {"reasoning_effort": "high"}, "prediction": {}, "modalities": ["text"]}, ""),
         (chat(image_url=URL), "media_url"),
         (chat(image_url={"url": URL}, uuid="a"), "media_url uuid"),
         (chat(type="tool_result", content=[{"source": {"type": "url", "url": URL}}]), "media_url"),
@@ -44,6 +48,11 @@ def test_what_an_offer_does_not_cover_is_named(fields: dict, names: str) -> None
 @pytest.mark.parametrize("body", [b'{"a":' * 5000, '{"max_tokens":1}'.encode("utf-16")], ids=["deep", "utf-16"])
 def test_a_body_that_cannot_be_sized_is_restricted(body: bytes) -> None:
     assert restricted_fields("/v1/completions", body) == {"unreadable_body"}
+
+
+def test_documents_pass_for_reranking_but_not_their_urls() -> None:
+    body = {"query": "a", "documents": {"content": [{"image_url": {"url": URL}}]}}
+    assert restricted_fields("/v1/rerank", orjson.dumps(body)) == {OTHER_ROUTE, "media_url"}
 
 
 async def test_restricted_fields_reach_only_an_executor_that_allows_them(tmp_path: Path) -> None:

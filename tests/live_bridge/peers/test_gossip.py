@@ -64,7 +64,7 @@ class Member:
             history=self.recent,
             spawn=self.beside.append,
         )
-        models = SimpleNamespace(contexts=lambda: self.models)
+        models = SimpleNamespace(note=list, contexts=lambda: self.models)
         self.membership = Membership(self.node, self, self.wallet, models, f"http://127.0.0.1:{9000 + number}")
         world[self.identity.id] = self
 

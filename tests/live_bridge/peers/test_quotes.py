@@ -1,6 +1,7 @@
 """Quotes in a node: what it asks, believes, answers and remembers."""
 
 import asyncio
+from dataclasses import replace
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -13,13 +14,16 @@ from live_bridge.engine import conversations
 from live_bridge.peers import quotes
 from live_bridge.peers.client import _UnsignedError
 from live_bridge.peers.delegation_client import DelegationClient
-from live_bridge.peers.delegation_server import Offer, offer_of
+from live_bridge.peers.delegation_server import DelegationServer, Offer, offer_of
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.event_log import read
 from live_bridge.scheduler.replay import replay
 from live_bridge.scheduler.user_quote import register
+from tests.live_bridge.fake_peers import BODY
+from tests.live_bridge.peers.test_delegation_client import PEER
 from tests.live_bridge.real_nodes import Engine, market_file, running_nodes, steady
 from tests.live_bridge.schedulers import ALWAYS, PATIENT, context, runner_of, scheduler
+from wwwserve.market.forecast import forecast_output
 from wwwserve.market.quote_function import QuoteFunction
 from wwwserve.market.quotes import CANNOT_QUOTE
 
@@ -31,6 +35,11 @@ def offered(node, name, costs, now=0.0):
     [ask] = node.handle(on.RequestArrived(name, PATIENT, 100, 500), now)
     [command] = node.handle(on.QuotesReceived(name, [costs.get(peer) for peer in ask.peers]), now)
     return getattr(command, "peer", None)
+
+
+def willing_server():
+    offer = Offer("x.1", PATIENT, 10, 10, 100.0, 10, 0)
+    return Mock(new_offer=lambda *_: offer, refusal=lambda *_: {}, size_of=lambda *_: (10, 10))
 
 
 def cost_of(node, **details):
@@ -88,6 +97,53 @@ def test_the_host_of_the_turn_before_is_always_asked():
     assert ask.peers[0] == "p33" and len(set(ask.peers)) == 4
 
 
+def test_a_peers_model_goes_to_the_cheapest_of_its_providers_and_shows_as_waiting():
+    node = scheduler(terms=TERMS, peers=[f"p{k}" for k in range(40)])
+    providers = [f"p{k}" for k in range(20)]
+    [ask] = node.handle(on.RequestArrived("r", PATIENT, 100, 100, providers, "", False, 7, 64, "p13", 100, True), 0.0)
+    assert ask.peers[0] == "p13" and len(set(ask.peers) & set(providers)) == 4
+    assert not any(isinstance(command, on.SendOffer) for command in node.handle(on.Tick(0.1, {}), 0.1)) and node.waiting() == 1
+    assert node.handle(on.QuotesReceived("r", [0.3, None, 0.1, 0.2]), 0.1)[0].peer == ask.peers[2]
+    assert node.handle(on.OfferAnswered("r", ask.peers[2], "busy"), 0.1)[0].peer == ask.peers[3]
+
+
+def test_the_forecast_follows_own_answers_and_the_price_follows_the_limit():
+    node = scheduler(terms=replace(TERMS, price_per_ktoken=1.0))
+    for name, tokens in (("a", 50), ("b", 10**8)):
+        [offer] = node.handle(on.RequestArrived(name, PATIENT, 850, 10, ["ann"], max_tokens=150), 0.0)
+        node.handle(on.RequestFinished(name, True, 1.0, tokens), 0.0)
+    assert (offer.price_micro, forecast_output(node.node, PATIENT, 32_000)) == (2_000_000, 100)
+
+
+async def test_an_origin_that_understates_is_planned_with_its_real_lengths():
+    async def answer(job, *_):
+        job.tokens = 800
+
+    node = context({"market": "pool"}, runner=runner_of(scheduler(terms=load_terms("pool"))), identity=PEER)
+    ledger = Mock(now_us=lambda: 0, genesis=Mock(domain=Mock(ledger="test")))
+    server = DelegationServer(node, Mock(run=answer), Mock(ledger=ledger), Mock(own={}))
+    offer = Offer("ann.1", PATIENT, 8, 10, 200.0, 1000, 0)
+    assert server.reserve("ann", offer, "work")
+    head = orjson.dumps({"id": offer.id, "path": "/v1/completions", "headers": [], "proof": {}})
+    await server.work(Mock(sender="ann", body=len(head).to_bytes(4, "big") + head + BODY), Mock())
+    assert [server.size_of(origin, offer)[1] for origin in ("ann", "ben")] == [800, 10]
+    assert server.size_of("ann", offer._replace(max_tokens=100))[1] == 100
+
+
+def test_turns_are_linked_by_their_messages_whatever_else_a_client_changes():
+    known = conversations.Conversations()
+
+    def turn(*texts):
+        messages = [{"role": ("user", "assistant")[k % 2], "content": text} for k, text in enumerate(texts)]
+        messages[-1]["content"] = [{"type": "text", "text": texts[-1], "cache_control": {"type": "ephemeral"}}]
+        system = [{"text": f"x-anthropic-billing-header: {len(texts)}"}, {"text": "rule " * 20_000}]
+        return known.turn_of(orjson.dumps({"messages": messages, "system": system}), 1000)
+
+    firsts, laters = [turn("a"), turn("b")], [turn("a", "answer", "go on"), turn("b", "answer", "go on")]
+    assert [one.session for one in firsts] == [one.session for one in laters] and firsts[0].session != firsts[1].session
+    assert laters[0].shared_tokens > 990
+
+
 def test_only_executors_learn_of_a_conversation():
     client = DelegationClient(context(runner=runner_of(scheduler(terms=TERMS))), Mock(), Mock())
     job = Mock(body=b"secret", facts=Mock(tier=PATIENT), restricted=frozenset(), turn=conversations.Turn(7, 6, 64, "ann"))
@@ -138,7 +194,7 @@ async def test_only_a_timely_valid_quote_is_used_and_all_are_counted(answer, res
 
 async def test_requests_for_quotes_are_limited_per_peer_and_strangers_get_none(monkeypatch):
     monkeypatch.setattr(quotes, "_PER_MINUTE", 1)
-    server = Mock(new_offer=lambda *_: Offer("x.1", PATIENT, 10, 10, 100.0, 10, 0))
+    server = willing_server()
     exchange = quotes.QuoteExchange(context(runner=runner_of(scheduler(terms=TERMS))), Mock(), Mock(), server, [])
     for sender in ("ann", "ann", "ben", "stranger"):
         await exchange.answer(Mock(sender=sender), Mock())
@@ -148,7 +204,7 @@ async def test_requests_for_quotes_are_limited_per_peer_and_strangers_get_none(m
 
 async def test_an_idle_engine_quotes_low_until_its_speed_is_measured():
     server, node = (
-        Mock(new_offer=lambda *_: Offer("x.1", PATIENT, 10, 10, 100.0, 10, 0)),
+        willing_server(),
         context(runner=runner_of(scheduler(terms=TERMS))),
     )
     for served in (0, 8, 2000):

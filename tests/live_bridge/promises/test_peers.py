@@ -133,7 +133,7 @@ def test_work_that_is_not_of_the_size_that_was_offered_reaches_no_engine(tmp_pat
                 "forecast_tokens": 8,
                 "remaining_s": 1e8,
             }
-            assert await peer.say(node, OFFER, too_large) == (200, {"accept": False})
+            assert await peer.say(node, OFFER, too_large) == (200, {"accept": False, "refusal": "too_large"})
             assert await refusals(nodes, "too_large") == 1
             await peer.leave()
 

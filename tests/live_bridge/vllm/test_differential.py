@@ -16,7 +16,7 @@ import pytest
 
 from benchmarks.gateway import servers
 from live_bridge.api.engine_routes import CLOSED, PASSED
-from live_bridge.api.request import PATHS
+from live_bridge.api.request import PATHS, ROUTES
 from live_bridge.tools.local_cluster import reserve_ports
 from tests.live_bridge.real_nodes import ALWAYS, NEVER, PATIENCE_S, running_nodes, steady
 from tests.live_bridge.streams import events_of
@@ -95,16 +95,18 @@ def model() -> Path:
 
 
 @contextmanager
-def three_ways(url: str, folder: Path, kind: str = "auto") -> Iterator[list[str]]:
-    """URLs of an engine, of a node before it, and of a node that sends all its work to that one."""
+def three_ways(url: str, folder: Path, kind: str = "auto", *, lacks_model: bool = False) -> Iterator[list[str]]:
+    """URLs of an engine, of a node before it, and of a node that sends all its work to that one, or lacks the model."""
     settings = steady(initial_credit=5000)
     settings["engine"]["kind"] = kind
     settings["peers"] = {"allowed_fields": ["prompt_logprobs"]}  # for "text echo"
+    settings |= {"policy": [NEVER, NEVER], "last": {"engine": {"kind": "fake"}}} if lacks_model else {"policy": [ALWAYS, NEVER]}
     with asyncio.Runner() as runner:
         stack = AsyncExitStack()
-        nodes = running_nodes(folder, [SimpleNamespace(url=url)] * 2, policy=[ALWAYS, NEVER], **settings)
+        nodes = running_nodes(folder, [SimpleNamespace(url=url)] * 2, **settings)
         try:
-            yield [url, *reversed(runner.run(stack.enter_async_context(nodes)).urls)]
+            urls = runner.run(stack.enter_async_context(nodes)).urls
+            yield [url, *(urls if lacks_model else reversed(urls))]
         finally:
             runner.run(stack.aclose())
 
@@ -179,6 +181,14 @@ def test_each_route_of_vllm_is_passed_or_closed_on_purpose(vllm: list[str]) -> N
     assert "/sleep" in paths and ask(vllm[1], "/sleep", {}).status_code == 403
 
 
+def test_every_route_answers_alike_when_only_a_peer_serves_the_model(vllm: list[str], tmp_path: Path) -> None:
+    cases = [case for name, case in CASES.items() if case[1] is not None and not name.startswith("responses wrong")]
+    with three_ways(vllm[0], tmp_path, lacks_model=True) as urls:
+        for path, more in (*cases, *((path, {}) for path in ROUTES)):
+            compare(urls, path, more)
+        assert ask(urls[2], *CASES["responses wrong"]).status_code == 400, "peers store no response"
+
+
 def test_a_stored_response_is_read_and_continued_at_the_node_that_was_asked(vllm: list[str]) -> None:
     first = ask(vllm[2], RESPONSES, {"store": True})
     second = ask(vllm[2], RESPONSES, {"previous_response_id": first.json()["id"]})
@@ -217,5 +227,5 @@ def test_llama_server_is_detected_and_chats_are_alike(model: Path, tmp_path: Pat
                 assert compare(urls, CHAT, CASES[name][1] | {"cache_prompt": False}).is_error == ("wrong" in name)
             assert "Paris" in ask(urls[1], TEXT, {"model": "any name", "prompt": "The capital of France is"}).text
     events = (tmp_path / "n1" / "data" / "event_log.jsonl").read_text()
-    assert '["EngineSize",64,1024]' in events and '{"max_num_seqs":2}' in events, "as its slots say"
+    assert '["EngineSize",64,512]' in events and '{"max_num_seqs":2}' in events, "as its slots say"
     (tmp_path / "m.gguf").unlink()
