@@ -6,6 +6,7 @@ import sys
 from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
+from copy import copy
 from pathlib import Path
 from typing import Any, NamedTuple, cast
 
@@ -23,7 +24,6 @@ from wwwserve.agents.policies.policy import Policy
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.profile import EngineProfile
-from wwwserve.market.provider import PROVIDER
 from wwwserve.market.quotes import QUOTER, REPUTATION
 from wwwserve.market.tables import World
 
@@ -122,19 +122,19 @@ def load(dumped: list[Any], classes: tuple[type, ...]) -> Any:
 
 
 def _upgrade(scheduler: Scheduler) -> None:
-    """Add what the state of earlier releases lacks: that of 0.2.0 has no quotes, conversations or token objectives."""
+    """Give the state of an earlier release the fields that it lacks, with the values of a new scheduler."""
     world = scheduler.world
-    for name in ("_quoted", "_limits"):
-        vars(scheduler).setdefault(name, {})
-    if not hasattr(scheduler.node, "tier_answers"):
-        fresh = allocate_records(PROVIDER, 1)[0]
-        scheduler.node.tier_answers, scheduler.node.tier_answer_tokens = fresh.tier_answers, fresh.tier_answer_tokens
+    scheduler.config = SchedulerConfig(*scheduler.config)
+    new = Scheduler(scheduler.config)
     if not hasattr(world, "quoter"):
-        scheduler.config = SchedulerConfig(*scheduler.config)
-        world.terms[0].quote_peers = 0
         vars(world).update(quoter=allocate_records(QUOTER, 1), reputation=allocate_records(REPUTATION, len(world.row)))
-        for request in world.request:
-            request.bidders = request.session = request.shared_tokens = 0
+    pairs = [(scheduler, new), (scheduler.engine.profile, new.engine.profile)]
+    for table in ("setting", "terms", "net", "node", "profile", "engine", "row", "request", "quoter", "reputation"):
+        pairs += [(record, getattr(new.world, table)[0]) for record in getattr(world, table)]
+    for old, model in pairs:
+        for name in getattr(model, "__slots__", None) or vars(model):
+            if not hasattr(old, name):
+                setattr(old, name, copy(getattr(model, name)))
 
 
 class PolicyReplayer:
