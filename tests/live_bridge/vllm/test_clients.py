@@ -1,6 +1,7 @@
 """Programs that users have chat through one node, and through two, with a fake engine and with a real vLLM."""
 
 import asyncio
+import json
 import re
 import shutil
 import subprocess
@@ -10,10 +11,12 @@ from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from pathlib import Path
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
 from tests.live_bridge.real_nodes import ALWAYS, NEVER, PATIENCE_S, RunningNodes, running_nodes, steady
+from tests.live_bridge.vllm import coding_agents
 from tests.live_bridge.vllm.servers import ROOT
 
 FOLDER = Path(__file__).parent
@@ -57,3 +60,18 @@ def test_a_client_chats_through_nodes(market: tuple[str, RunningNodes], client: 
     with urllib.request.urlopen(f"{network.urls[-nodes]}/metrics", timeout=PATIENCE_S) as page:
         delegated = re.search(rb'offers_total{direction="sent",result="accepted"} ([0-9]+)', page.read())
     assert (delegated is not None and int(delegated[1]) > 0) == (nodes == 2)
+
+
+def converse(*args: str) -> dict[str, Any]:
+    if not coding_agents.PACKAGES.exists():
+        pytest.skip("Codex and Claude Code are not installed; `make coding-agents` needs npm")
+    if not shutil.which("unshare") or subprocess.run([*coding_agents.LOOPBACK_ONLY, "true"], check=False).returncode:
+        pytest.skip("needs `unshare`, `ip` and user namespaces, to keep the clients on loopback")
+    words = [sys.executable, "-m", coding_agents.__name__, *args]
+    return dict(json.loads(subprocess.run(words, cwd=ROOT, stdout=subprocess.PIPE, timeout=4 * PATIENCE_S, check=True).stdout))
+
+
+@pytest.mark.live
+def test_codex_and_claude_code_call_tools_with_a_model_that_only_a_peer_serves() -> None:
+    result = converse("codex", "claude")
+    assert result["answers"] == ["secret-0", "secret-1"] and result["hosts"] == [[1] * coding_agents.TURNS] * 2
