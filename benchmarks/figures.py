@@ -11,6 +11,7 @@ import numpy as np
 from matplotlib.figure import Figure
 
 from benchmarks import capacity, published
+from benchmarks.elastic import report as elastic
 from benchmarks.live.summary import LEARNED, OVERALL
 from benchmarks.scale import report as scale
 from wwwserve.agents.benchmark.reports import REPORTS
@@ -172,14 +173,20 @@ DRAWINGS: dict[str, tuple[Callable[[Figure], None], tuple[float, float]]] = {
     "behaviour": (behaviour, (10, 3.6)),
     "constants": (constants, (4.6, 4.2)),
     "capacity": (lambda figure: capacity.draw(figure, published.kept("simulator/capacity")), (12, 3.4)),
+    "learning": (elastic.learning_curve, (6.5, 3.4)),
+    "frontier": (elastic.frontier, (6.5, 4.2)),
+    "day": (elastic.day, (8, 4)),
     "live": (live, (10, 3.4)),
     "scale": (lambda figure: scale.draw(figure, published.kept("live/scale")), scale.SIZE),
 }
+UNPUBLISHED = ("learners", "speed", "elastic")
+"""Benchmarks whose figure no page shows."""
 
 
 def draw_all(folder: Path) -> list[Path]:
     """Draw every picture; returns the files."""
     drawings = dict(DRAWINGS)
     for name, report in REPORTS.items():
-        drawings[name] = partial(report.figure, published.benchmark(name)), report.size
+        if name not in UNPUBLISHED:
+            drawings[name] = partial(report.figure, published.benchmark(name)), report.size
     return [draw_figure(folder / f"{name}.png", *drawing) for name, drawing in drawings.items()]

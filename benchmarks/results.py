@@ -8,6 +8,7 @@ import re
 from collections.abc import Callable
 
 from benchmarks import capacity, figures, routing
+from benchmarks.elastic import report as elastic
 from benchmarks.live import tables
 from benchmarks.measure import ROOT
 from benchmarks.published import LEARNED, SETTINGS, Found, benchmark, kept, most
@@ -17,7 +18,7 @@ from wwwserve.agents.evaluation.statistics import cell
 
 PAGES = (*(ROOT / "docs" / f"{page}.md" for page in ("results", "tables", "leaderboard", "trust", "scaling")), ROOT / "README.md")
 FIGURES = ROOT / "docs" / "figures"
-KINDS = "table|groups|best|plays|scale|projection|claims|headline|gains|benchmark|capacity|routing"
+KINDS = "table|groups|best|plays|scale|projection|claims|headline|gains|benchmark|capacity|routing|transfer|fixed"
 MARK = re.compile(rf"<!-- (?P<kind>{KINDS})(?:: (?P<name>[\w/-]+))? -->\n.*?<!-- end -->", re.DOTALL)
 METRICS = {
     "slo_attainment": ("SLO attainment", ".3f"),
@@ -35,14 +36,6 @@ GROUP_METRICS = {
     "slo_attainment": ("SLO attainment", ".3f"),
     "duel_win_rate": ("duel win rate", ".2f"),
 }
-ENTRANTS = {
-    LEARNED: "shipped policy",
-    "specialist": "best hand-written rule",
-    "least_requests": "load balancer",
-    "cache_aware": "vllm-router's rule",
-    "paper": "the paper's rules",
-}
-"""Policies in the README."""
 BALANCER = "least_requests"
 SCENARIOS = ("default", "three-tiers", "crowd", "trace-azure", "trace-servegen", "conversations", "coding-agents")
 
@@ -100,21 +93,6 @@ def claims() -> str:
     )
 
 
-def headline() -> str:
-    """Write attainment and latency of the main entrants in three scenarios."""
-    experiments = {"two tiers": "default", "recorded chats": "trace-azure", "coding agents": "coding-agents"}
-
-    def brief(experiment: str, name: str) -> str:
-        part = kept(f"learning/{experiment}")["entrants"].get(name)
-        if part is None:
-            return "-"
-        share, median_s, p95_s = (part["summary"][metric][0] for metric in ("slo_attainment", "latency_s_p50", "latency_s_p95"))
-        return f"{100 * share:.1f} % ({median_s:.0f} / {p95_s:.0f} s)"
-
-    rows = [[f"{label} (`{name}`)", *(brief(one, name) for one in experiments.values())] for name, label in ENTRANTS.items()]
-    return markdown(["SLO attainment (median / p95 latency)", *experiments], rows)
-
-
 def gains() -> str:
     """Write what the market gains over providers that stay alone, beside the paper's claim."""
 
@@ -141,7 +119,7 @@ def _number(value: float | None) -> str:
 
 WRITERS: dict[str, Callable[[], str]] = {
     "claims": claims,
-    "headline": headline,
+    "headline": elastic.headline,
     "gains": gains,
 }
 TABLES: dict[str, Callable[[Found], str]] = {"table": table, "groups": groups, "best": best}
@@ -151,6 +129,8 @@ TABLES |= {
     "projection": scale.projection,
     "capacity": capacity.table,
     "routing": routing.table,
+    "transfer": elastic.transfer,
+    "fixed": elastic.fixed,
 }
 
 

@@ -1,8 +1,8 @@
 """Speed and memory of the batched environment: `python -m benchmarks.simulator [--quick] [--json PATH]`.
 
-Everything is on: gossip, duels, churn. The scenario is the default one, once as it is shipped and once with a decision at every
-tick: an agent-step of the first lets five times as much of the market pass. Only `Batch.step` is timed. The peer is PettingZoo's
-own `simple_spread_v4` (package mpe2), stepped in the same run.
+The market is that of v2, and the scenario the default one with 8 providers, once as it is and once with a decision
+at every tick: an agent-step of the first lets 20 times as much of the market pass. Only `Batch.step` is timed. The peer is
+PettingZoo's own `simple_spread_v4` (package mpe2), stepped in the same run.
 """
 
 import argparse
@@ -24,9 +24,10 @@ from wwwserve.envs.scenario import Scenario
 from wwwserve.envs.spaces import noop_where_masked
 from wwwserve.market.jit import COMPILED
 
-BEHAVIOURS = {"idle": (0, 0, 0), "typical": (3, 2, 2), "busy": (4, 4, 3)}
+BEHAVIOURS = {"idle": (0, 0, 1), "typical": (4, 1, 4), "busy": (4, 4, 3)}
 """Levels of accept, forward, commit of all providers, where the mask allows them."""
 NETWORKS = 64
+WARM_UP_S = 400.0
 SIZES = (16, 64, 256)
 CROWD = 64
 """Providers of the large market; it has an eighth of the networks, so that the agents are as many."""
@@ -37,8 +38,9 @@ CLOCKS = ("by the clock", "of CPU time")
 
 
 def default(*, every_tick: bool) -> Scenario:
-    """Read the default scenario, with a decision at every tick or as it is."""
-    scenario = config_files.scenario("wwwserve")
+    """Read the default scenario with 8 providers, with a decision at every tick or as it is."""
+    scenario = config_files.scenario("waves")
+    scenario = replace(scenario, min_providers=None, providers=[replace(scenario.providers[0], count=8)])
     return replace(scenario, decision_interval_s=scenario.tick_s) if every_tick else scenario
 
 
@@ -52,7 +54,7 @@ def crowd(scenario: Scenario) -> Scenario:
 def batch_of(scenario: Scenario, networks: int, threads: int = 1) -> BatchedMarket:
     """Make a batch whose networks are at different times of their episodes, as in training."""
     return BatchedMarket(
-        scenario, config_files.terms(), config_files.profiles(), networks=networks, seed=1, stagger=True, threads=threads
+        scenario, config_files.terms("elastic"), config_files.profiles(), networks=networks, seed=1, stagger=True, threads=threads
     )
 
 
@@ -71,9 +73,9 @@ def play(batch: BatchedMarket, levels: Sequence[int], agent_steps: int) -> Rate:
 
 
 def runner(scenario: Scenario, networks: int, behaviour: str, agent_steps: int, threads: int = 1) -> Callable[[], Rate]:
-    """Prepare one measurement; its first call plays an episode first, so that queues are as long as they get."""
+    """Prepare one measurement; its first call plays WARM_UP_S first, so that queues are as long as they get."""
     batch = batch_of(scenario, networks, threads)
-    play(batch, BEHAVIOURS[behaviour], batch.networks * batch.providers * batch.steps_per_episode)
+    play(batch, BEHAVIOURS[behaviour], batch.networks * batch.providers * round(WARM_UP_S / scenario.decision_interval_s))
     return lambda: play(batch, BEHAVIOURS[behaviour], agent_steps)
 
 
@@ -103,7 +105,7 @@ def behaviours(repeats: int, agent_steps: int) -> dict[str, Any]:
 
 def pairs(repeats: int, agent_steps: int) -> dict[str, Any]:
     """Measure what is best said as a ratio: 64 providers against 8, two threads against one."""
-    scenario = default(every_tick=True)
+    scenario = default(every_tick=False)
     runs = {
         "8 providers": runner(scenario, NETWORKS, "typical", agent_steps),
         "64 providers": runner(crowd(scenario), NETWORKS * scenario.population // CROWD, "typical", agent_steps),
@@ -124,7 +126,7 @@ def market_view(steps: int) -> Rate:
     """Step the ParallelEnv; returns agent-steps/s."""
     from wwwserve.envs.env import parallel_env
 
-    env = parallel_env(default(every_tick=True))
+    env = parallel_env(default(every_tick=False), market="elastic", mask="info")
     env.reset(seed=0)
     actions = {agent: np.array(BEHAVIOURS["typical"]) for agent in env.agents}
     return _rate(lambda: env.step(actions) if env.agents else env.reset(), steps, len(env.possible_agents))
@@ -134,7 +136,7 @@ def turn_view(steps: int) -> Rate:
     """Step the AEC environment, looking before every turn; returns agent-steps/s."""
     from wwwserve.envs.env import env as turns
 
-    env = turns(default(every_tick=True))
+    env = turns(default(every_tick=False), market="elastic", mask="info")
     env.reset(seed=0)
     action = np.array(BEHAVIOURS["typical"])
 
@@ -171,7 +173,7 @@ def _rate(step: Callable[[], object], steps: int, agents: int) -> Rate:
 def views(repeats: int, steps: int) -> dict[str, Any]:
     """Measure PettingZoo's interfaces beside PettingZoo's own environment."""
     peers = {f"simple_spread_v4, {agents} agents": spread_view(agents) for agents in PEERS}
-    scenario = default(every_tick=True)
+    scenario = default(every_tick=False)
     runs: dict[str, Callable[[], Rate]] = {
         "Batch, 64 networks": runner(scenario, NETWORKS, "typical", 50 * steps),
         "ParallelEnv": lambda: market_view(steps),
@@ -190,7 +192,7 @@ def views(repeats: int, steps: int) -> dict[str, Any]:
         )
         for name, both in ((name, rates.spreads()) for name, rates in found.items())
     ]
-    title = "Interfaces, a decision every tick, thousands of agent-steps a second, and over simple_spread_v4"
+    title = "Interfaces, thousands of agent-steps a second, and over simple_spread_v4"
     show(title, ("interface", *CLOCKS, *(f"over {agents}" for agents in PEERS)), rows)
     return {name: {**rates.spreads(), "over": dict(zip(names, over[name], strict=True))} for name, rates in found.items()}
 
@@ -250,7 +252,7 @@ def main() -> None:
         return
     if not COMPILED:
         raise SystemExit("benchmarks.simulator: needs compiled rules; unset RULES")
-    repeats, agent_steps, steps = (3, 100_000, 500) if arguments.quick else (9, 400_000, 3_000)
+    repeats, agent_steps, steps = (3, 20_000, 300) if arguments.quick else (9, 100_000, 1_000)
     figures = {
         "behaviours": behaviours(repeats, agent_steps),
         "ratios": pairs(repeats, agent_steps),

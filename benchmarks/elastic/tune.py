@@ -15,6 +15,7 @@ from wwwserve.market.observation import AT
 from wwwserve.market.power import RELEASE, START
 
 SEED, EPISODES = 1_000_000, 24
+BEST_TIMETABLE = (2, 3, 3, 3)
 
 
 class Timetable(ConstantPolicy):

@@ -1,0 +1,32 @@
+"""Measures the elastic market and writes benchmarks/results/simulator/elastic-PART.json; `make results` publishes them."""
+
+import argparse
+from pathlib import Path
+
+from benchmarks.elastic import experiments, tune
+from benchmarks.published import KEPT
+from wwwserve.agents.atomic_io import write_results
+from wwwserve.agents.git_info import source
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser("python -m benchmarks.elastic", description=__doc__)
+    parts = parser.add_subparsers(dest="part", required=True)
+    tuning = parts.add_parser("tune", help=tune.__doc__)
+    tuning.add_argument("names", nargs="*", help="autoscalers, constant or clock_only; default: all")
+    tuning.add_argument("--trials", type=int, default=16, help="for each setting of an autoscaler")
+    parts.add_parser("curve", help=experiments.curve.__doc__).add_argument("run", type=Path, help="folder of a training run")
+    for name, measure in experiments.PARTS.items():
+        parts.add_parser(name, help=measure.__doc__)
+    given = parser.parse_args()
+    if given.part == "tune":
+        tune.main(given.names, given.trials)
+        return
+    measured = experiments.curve(given.run) if given.part == "curve" else experiments.PARTS[given.part]()
+    path = KEPT / "simulator" / f"elastic-{given.part}.json"
+    write_results(path, {"commit": source().commit, **measured})
+    print(f"wrote {path}")
+
+
+if __name__ == "__main__":
+    main()

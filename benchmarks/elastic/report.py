@@ -1,0 +1,89 @@
+"""Tables and figures of the elastic market, from the published results."""
+
+import numpy as np
+from matplotlib.figure import Figure
+from matplotlib.ticker import EngFormatter
+
+from benchmarks.elastic.experiments import GPU_COSTS, LEARNED
+from benchmarks.published import Found, benchmark, kept
+from wwwserve.agents.benchmark.reports import markdown
+from wwwserve.agents.evaluation.plots import BLUE, GREEN, ORANGE, PURPLE, RED, SKY
+from wwwserve.agents.evaluation.statistics import cell
+
+COLOURS = {LEARNED: RED, "tuned_autoscaler": GREEN, "merit_order": BLUE, "hpa": ORANGE, "knative": PURPLE, "idle_timeout": SKY}
+HEADLINE = {
+    LEARNED: "shipped policy (`ppo_elastic`)",
+    "ppo": "`python train.py`, mean of 5 seeds",
+    "tuned_autoscaler": "best hand-written rule, central (`tuned_autoscaler`)",
+    "hpa": "Kubernetes' HPA with least requests (`hpa`)",
+    "always_on": "quotes, no GPU released (`always_on`)",
+    "constant:4-1-4": "best constant action",
+    "least_requests": "load balancer, no GPU released (`least_requests`)",
+    "paper": "the paper's rules (`paper`)",
+}
+
+
+def headline() -> str:
+    result, forms = benchmark("elastic")["default"], {"attainment": ".1%", "gpu_cost": ".0%", "welfare": ",.0f"}
+    names = sorted(HEADLINE, key=lambda name: -result.column(name).mean())
+    rows = [[HEADLINE[name], *(format(result.column(name, key).mean(), form) for key, form in forms.items())] for name in names]
+    return markdown(["default scenario", "SLO attainment", "GPU cost", "welfare"], rows)
+
+
+def _points(gain: list[float]) -> str:
+    return cell([100.0 * value for value in gain], "+.1f")
+
+
+def transfer(found: Found) -> str:
+    rows = [
+        [
+            f"`{name}` ({row['episodes']})",
+            *(f"{row[key]:{form}} ({row['rule'][key]:{form}})" for key, form in (("attainment", ".3f"), ("gpu_cost", ".2f"))),
+            f"{row['welfare']:,.0f}",
+            cell(row["over_rule"], "+,.0f"),
+            _points(row["over_always_on"]),
+        ]
+        for name, row in found["scenarios"].items()
+    ]
+    heads = ["scenario (episodes)", "attainment (rule)", "GPU cost (rule)", "welfare", "minus the rule", "points over `always_on`"]
+    clock_only = f"The best clock-only policy has a welfare of {found['clock_only']['welfare']:,.0f} in the default scenario."
+    return f"{markdown(heads, rows)}\n\n{clock_only} `python -m benchmarks.elastic transfer`"
+
+
+def fixed(found: Found) -> str:
+    row = ["points over `least_requests`", *map(_points, found["scenarios"].values())]
+    return f"{markdown(['32 episodes', *found['scenarios']], [row])}\n\n`python -m benchmarks.elastic fixed`"
+
+
+def learning_curve(figure: Figure) -> None:
+    axes, curves = figure.subplots(), dict(kept("simulator/elastic-curve")["curves"])
+    axes.plot(curves.pop("agent_steps"), curves.pop("welfare"), color=RED, marker="o", label="PPO from random weights")
+    for name, values in curves.items():
+        axes.axhline(values[0], color=COLOURS.get(name, "#777777"), linestyle="--", label=name)
+    axes.set(xlabel="agent-steps", ylabel="welfare on 16 fixed episodes", xlim=(0, None))
+    axes.xaxis.set_major_formatter(EngFormatter(sep=""))
+    axes.legend(frameon=False, fontsize=9, loc="center right")
+
+
+def frontier(figure: Figure) -> None:
+    axes, curves = figure.subplots(), kept("simulator/elastic-frontier")["curves"]
+    for name, points in curves.items():
+        line = ([point[key] for point in points] for key in ("gpu_cost", "attainment"))
+        axes.plot(*line, color=COLOURS.get(name, "#777777"), marker="o", markersize=4, label=name)
+    for weight, point in zip(GPU_COSTS, curves[LEARNED], strict=True):
+        axes.annotate(
+            str(weight), (point["gpu_cost"], point["attainment"]), (-16, 6), textcoords="offset points", color=RED, size=8
+        )
+    axes.set(xlabel="GPU cost, share of always on", ylabel="SLO attainment", ylim=(0.7, 1.02))
+    axes.legend(frameon=False, fontsize=9, loc="lower right", ncols=2)
+
+
+def day(figure: Figure) -> None:
+    (above, below), policies = figure.subplots(2, 1, sharex=True), kept("simulator/elastic-day")["policies"]
+    hours = np.arange(144) / 6.0
+    above.plot(hours, policies[LEARNED]["requests_per_s"], color="#555555")
+    for name, series in policies.items():
+        below.plot(hours, series["gpus"], color=COLOURS[name], label=name)
+    above.set(ylabel="requests/s", ylim=(0, None))
+    below.set(xlabel="hour", ylabel="running GPUs of 8", ylim=(0, 8.3), xlim=(0, 24))
+    below.legend(frameon=False, fontsize=9, ncols=2, loc="lower right")
