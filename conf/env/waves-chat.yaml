@@ -1,6 +1,7 @@
 # Part of ppo_elastic's training: short chats on 2 to 8 equal GPUs, some of which cannot be released
 defaults: [_waves, _lab]
 name: waves-chat
+request_slots: 2048
 workloads: {chat: {lengths: chat, slo_s: 30, max_tokens: 1024, service_tier: default}}
 providers:
   - count: 8

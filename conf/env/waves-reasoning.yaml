@@ -1,6 +1,7 @@
 # Part of ppo_elastic's training: long answers in one tier on 2 to 8 unequal GPUs, with sharp bursts; some cannot be released
 defaults: [_waves, _world]
 name: waves-reasoning
+request_slots: 4096
 workloads: {reasoning: {lengths: reasoning, slo_s: 150, max_tokens: 6144, service_tier: default}}
 providers:
   - count: 8

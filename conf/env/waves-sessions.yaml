@@ -1,6 +1,7 @@
 # Part of ppo_elastic's training: conversations with TTFT and TPOT objectives on 2 to 6 unequal GPUs
 defaults: [_waves, _lab]
 name: waves-sessions
+request_slots: 2048
 workloads:
   chat:
     lengths: conversation
