@@ -2,20 +2,20 @@
 name: prices
 report: prices
 seeds: 3
-learners: {ppo: [agents=ppo]}
+learners: {ppo: [agents=ppo, agents.steps=1_000_000]}
 policies: []
 tasks:
   price-0.2:
     question: &question Does competition find the right number of GPUs at this price?
     set: [market=elastic, market.price_priority=0.2, market.price_default=0.2, market.price_flex=0.2]
-    episodes: 128
-  price-0.5: {question: *question, set: [env=wwwserve, market=elastic], episodes: 128}
+    episodes: 64
+  price-0.5: {question: *question, set: [market=elastic], episodes: 64}
   price-1:
     question: *question
     set: [market=elastic, market.price_priority=1, market.price_default=1, market.price_flex=1]
-    episodes: 128
+    episodes: 64
   shared:
     question: What do providers reach who share all rewards?
     set: [market=elastic]
     train: [market=elastic, env.reward.team_share=1]
-    episodes: 128
+    episodes: 64
