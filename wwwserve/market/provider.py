@@ -131,6 +131,19 @@ PROVIDER = dtype_of(Provider)
 
 
 @jit
+def _reset_capacity(node: Capacity) -> None:
+    node.power = SERVING
+    node.releasable = node.withdrawn = node.starts = node.peers_withdrawn = node.peers_cheaper = 0
+    node.switched_s = node.start_s = node.ready_s = node.trend_s = 0.0
+    node.cost_per_s = node.token_cost = node.lot = node.faster_tps = node.peers_usage = 0.0
+    for tier in range(TIERS):
+        node.shape_count[tier] = 0
+        node.shape_prompt[tier] = node.shape_shared[tier] = node.shape_output[tier] = node.shape_budget_s[tier] = 0.0
+        node.goodput_tps[tier] = node.committed_tps[tier] = node.cheaper_tps[tier] = node.cheaper_committed_tps[tier] = 0.0
+        node.slow_demand[tier] = 0.0
+
+
+@jit
 def reset_provider(node, slo_s):
     """Reset a provider in place; its own users expect answers within `slo_s`."""
     node.online = 1
@@ -146,16 +159,12 @@ def reset_provider(node, slo_s):
         node.tier_running[tier] = 0
         node.tier_arrivals[tier] = 0
         node.tier_rate[tier] = 0.0
-        node.slow_demand[tier] = 0.0
-        node.shape_count[tier] = 0
         node.tier_answers[tier] = 0
         node.tier_answer_tokens[tier] = 0.0
         node.tier_output[tier] = INITIAL_OUTPUT_TOKENS
         node.market_demand[tier] = 0.0
         node.free_places[tier] = 0.0
-    node.power = SERVING
-    node.withdrawn = node.starts = 0
-    node.switched_s = node.ready_s = node.trend_s = 0.0
+    _reset_capacity(node)
     node.places = 1.0
     node.market_capacity = 0.0
     node.faster = 0.5
