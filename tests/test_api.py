@@ -28,8 +28,6 @@ KNOWN_OF_0_1_0 = {
     *(f"live_bridge.peers.gossip.Membership.{name}" for name in ("met", "wallet", "address", "name", "models")),
     *(f"live_bridge.scheduler.runner.SchedulerRunner.{name}" for name in ("trade", "duel_coordinator", "membership")),
     # later releases broke these
-    "wwwserve.market.tables.TableType",  # in numba_types
-    "wwwserve.market.tables.WorldType",
     "live_bridge.peers.delegation_server.DelegationServer.draining",  # in NodeStatus
     "live_bridge.api.request.InFlightRequest.__init__",  # has another 13th positional argument
 }

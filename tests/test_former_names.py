@@ -101,6 +101,9 @@ def test_removed_names_and_signatures_work_and_warn(tmp_path: Path) -> None:
             assert getattr(import_module(f"agents.{module}"), name) == value
     with pytest.deprecated_call():
         assert import_module("market.numba_pipeline").compiled(function=import_module("market.rng").exponential)(1.0) == 0.0
+    for name in ("TableType", "WorldType"):
+        with pytest.deprecated_call(match=name):
+            assert getattr(import_module("market.tables"), name) is getattr(import_module("wwwserve.market.numba_types"), name)
     wandb, home = import_module("agents.tracking_wandb"), {"HOME": str(tmp_path)}
     with pytest.deprecated_call():
         assert wandb.choose_mode("auto", home) == "offline"

@@ -138,6 +138,7 @@ FORMER: dict[str, dict[str, Any]] = {
     "wwwserve.agents.training.tracking_wandb": {"has_key": _has_key, "choose_mode": _choose_mode},
     "wwwserve.envs.workload": {"toggle_burst": _toggle_burst},
     "wwwserve.market.numba_pipeline": {"OPTIONS": "wwwserve.market.jit:OPTIONS", "compiled": _compiled},
+    "wwwserve.market.tables": {name: f"wwwserve.market.numba_types:{name}" for name in ("TableType", "WorldType")},
 }
 """By module and name: a removed value or method, or "module:name" where it is today. For a function that still exists: an adapter,
 which takes that function and the former arguments."""
