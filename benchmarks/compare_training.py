@@ -96,7 +96,7 @@ def compare(settings: Settings) -> dict[str, Any]:
     errors   ConfigError, before anything is trained
     """
     study, variants = settings.learning, settings.only or list(settings.learning.variants)
-    configure(episodes.Settings, study.evaluate, "evaluate")
+    configure(episodes.Settings, suite.with_market(study.evaluate), "evaluate")
     trainings = {(variant, seed): _training(settings, variant, seed) for seed in settings.seeds for variant in variants}
     run_jobs("trainings", trainings.values(), workers=1)  # one at a time, so that each is as fast as alone
     entrants = {job.path.name: suite.Entrant(str(job.path)) for job in trainings.values()}
@@ -119,7 +119,8 @@ def compare(settings: Settings) -> dict[str, Any]:
 
 def _training(settings: Settings, variant: str, seed: int) -> Job:
     """Check the settings of one training, and return its job."""
-    overrides = [*settings.learning.train, *settings.learning.variants[variant], f"agents.steps={settings.steps}", f"seed={seed}"]
+    overrides = suite.with_market([*settings.learning.train, *settings.learning.variants[variant]])
+    overrides += [f"agents.steps={settings.steps}", f"seed={seed}"]
     try:
         run = configure(RunConfig, overrides)
     except ConfigError as error:

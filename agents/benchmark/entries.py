@@ -18,7 +18,7 @@ from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.evaluation.episodes import Settings, Simulation, make_batch, play_episodes, seed_chunks
 from wwwserve.agents.evaluation.metrics import FIRST_SEED, PROTOCOL_VERSION
 from wwwserve.agents.evaluation.results import rounded
-from wwwserve.agents.evaluation.suite import input_digests
+from wwwserve.agents.evaluation.suite import input_digests, with_market
 from wwwserve.agents.git_info import source
 from wwwserve.agents.jobs import digest
 from wwwserve.agents.training.run import RunConfig, learner_of
@@ -61,7 +61,7 @@ class Task:
 
     @cached_property
     def simulation(self) -> Settings:
-        return configure(Settings, self.set, "evaluate")
+        return configure(Settings, with_market(self.set), "evaluate")
 
 
 def settings_digest(simulation: Settings, episodes: int, entrant: object) -> str:

@@ -19,7 +19,7 @@ from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.benchmark import scores
 from wwwserve.agents.benchmark.entries import Task, enter_policy, enter_training, settings_digest, simulation_inputs
 from wwwserve.agents.evaluation.results import BEST_RULE, SCALE
-from wwwserve.agents.evaluation.suite import Entrant, file_digests, has_class
+from wwwserve.agents.evaluation.suite import Entrant, file_digests, has_class, with_market
 from wwwserve.agents.jobs import Job, resumable, run_jobs
 from wwwserve.agents.training.run import RunConfig
 from wwwserve.agents.training.settings import Learner
@@ -113,7 +113,7 @@ def policy_jobs(settings: Settings) -> Iterator[Job]:
 
     for task_name, task in settings.chosen_tasks.items():
         simulation = task.simulation
-        ends = ("merit_order" if task.others else BEST_RULE,) if simulation.market.elastic else SCALE
+        ends = ("merit_order" if task.others else BEST_RULE,) if settings.benchmark.report in {"elastic", "prices"} else SCALE
         planned: dict[Path, str] = {}
         for name in dict.fromkeys([*ends, *settings.benchmark.policies, *filter(None, [task.best_constant]), *settings.policies]):
             policy = load(name)
@@ -137,7 +137,7 @@ def training_jobs(settings: Settings, threads: int) -> Iterator[Job]:
     steps = [f"agents.steps={settings.steps}"] if settings.steps else []
     missing: dict[tuple[int, tuple[str, ...]], dict[Path, tuple[Task, Mapping[str, Any]]]] = defaultdict(dict)
     for (task_name, task), learner in product(tasks.items(), learners):
-        overrides = (*benchmark.learners[learner], *(task.set if task.train is None else task.train), *steps)
+        overrides = tuple(with_market([*benchmark.learners[learner], *(task.set if task.train is None else task.train), *steps]))
         run = configure(RunConfig, overrides)
         if not isinstance(run.agents, Learner):
             raise ConfigError(f"benchmark.learners.{learner}: agents={run.agents.name} learns nothing; name it under policies")

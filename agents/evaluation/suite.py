@@ -184,10 +184,16 @@ def expand_levels(policy: str) -> list[str]:
     return ["".join(chain.from_iterable(zip(parts, (*levels, ""), strict=True))) for levels in filled]
 
 
+def with_market(overrides: Sequence[str]) -> list[str]:
+    """A file of a suite, benchmark or study that names no market means `quotes`, the default when such files were released."""
+    is_named = any(override.startswith("market=") for override in overrides)
+    return [*([] if is_named else ["market=quotes"]), *overrides]
+
+
 @lru_cache(maxsize=16)
 def _market(overrides: tuple[str, ...]) -> episodes.Settings:
-    """Compose a market; the cache serves all entrants with the same settings. Suites name any market but `quotes`."""
-    return configure(episodes.Settings, ["market=quotes", *overrides], "evaluate")
+    """Compose a market; the cache serves all entrants with the same settings."""
+    return configure(episodes.Settings, with_market(overrides), "evaluate")
 
 
 def _load(name: str, entrant: Entrant, providers: int) -> "LoadedPolicy":
