@@ -127,7 +127,12 @@ def test_a_path_that_names_a_shipped_file_too_is_refused() -> None:
 
 @pytest.mark.parametrize("name", conf.names("env"))
 def test_hydra_composes_a_scenario_as_it_is_read_without_hydra(name: str) -> None:
-    assert configure(Settings, [f"env={name}"], "evaluate").env == validate(Scenario, *conf.load("env", name))
+    assert configure(Settings, [f"env={name}", "market=quotes"], "evaluate").env == validate(Scenario, *conf.load("env", name))
+
+
+def test_the_default_scenario_of_the_elastic_market_is_waves_under_its_usual_name() -> None:
+    found = configure(Settings, ["env=wwwserve", "env.mix_s=77"], "evaluate").env
+    assert found == validate(Scenario, conf.load("env", "waves")[0] | {"name": "wwwserve", "mix_s": 77}, "test")
 
 
 @pytest.mark.parametrize("name", conf.names("market"))

@@ -11,7 +11,7 @@ import pytest
 import torch
 import yaml
 
-from wwwserve.agents.policies.registry import KINDS
+from wwwserve.agents.policies.registry import ELASTIC_KINDS, KINDS
 from wwwserve.agents.training import run as program
 from wwwserve.agents.training.loop import read_checkpoint
 from wwwserve.agents.training.tracking import NoTracker
@@ -20,6 +20,7 @@ from wwwserve.conf.compose import configure, configure_each
 
 ROOT = Path(__file__).parents[1]
 SMALL = [
+    "env.providers.0.count=16",
     "env.horizon_s=60",
     "env.arrivals_until_s=30",
     "env.workloads.interactive.slo_s=10",
@@ -31,7 +32,7 @@ SMALL = [
 """A minute of the default market: enough for every part to run."""
 TINY = ["agents.networks=2", "agents.rollout=4", "agents.minibatch=32", "agents.steps=256", "agents.checkpoint_every=128"]
 """Two iterations of 128 agent-steps."""
-BASELINES = set(KINDS) - {"cache_aware", "sticky"}
+BASELINES = {"quotes": set(KINDS) - {"cache_aware", "sticky"}, "elastic": {*ELASTIC_KINDS, *program.ELASTIC_BASELINES}}
 """Of a scenario without conversations."""
 
 
@@ -154,7 +155,7 @@ def test_a_run_that_was_not_started_from_the_command_line_is_resumed_with_its_se
 
 @pytest.mark.slow
 def test_a_baseline_is_evaluated_and_never_trained(tmp_path: Path) -> None:
-    done = call("agents=constant", "tracking=none", "seed=5", *SMALL, cwd=tmp_path)
+    done = call("agents=constant", "tracking=none", "seed=5", "market=quotes", *SMALL, cwd=tmp_path)
     assert done.returncode == 0, done.stderr
     (folder,) = (tmp_path / "runs" / "wwwserve" / "constant").iterdir()
     assert folder.name.endswith("_s5")
@@ -162,7 +163,7 @@ def test_a_baseline_is_evaluated_and_never_trained(tmp_path: Path) -> None:
     assert {"config.yaml", "evaluation.json", "report.png", "metrics.csv", ".hydra"} <= names
     assert not any(name.endswith((".log", ".npz")) for name in names)
     assert not (tmp_path / "policies_trained").exists()
-    for policy in ("constant", *BASELINES):
+    for policy in ("constant", *BASELINES["quotes"]):
         assert policy in done.stdout
     saved = yaml.safe_load((folder / "config.yaml").read_text())
     assert saved["seed"] == 5 and saved["env"]["horizon_s"] == 60
@@ -181,12 +182,13 @@ def weights(result: program.Result) -> bytes:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("agents", ["ppo", "maskable_ppo", "recurrent_ppo", "mappo", "league"])
-def test_a_learner_is_trained_exported_judged_and_resumed(tmp_path: Path, agents: str) -> None:
-    words = [f"agents={agents}", "agents.schedule=constant"]
+@pytest.mark.parametrize("market", BASELINES)
+def test_a_learner_is_trained_exported_judged_and_resumed(tmp_path: Path, agents: str, market: str) -> None:
+    words = [f"agents={agents}", "agents.schedule=constant", f"market={market}"]
     whole = run(tmp_path / "whole", *words)
     assert whole.agent_steps == 256 and whole.wall_s > 0 and whole.name == f"{agents}_wwwserve"
     assert whole.policy == tmp_path / "whole" / "policies" / whole.name
-    assert set(whole.evaluation.played) == {whole.name, *BASELINES}
+    assert set(whole.evaluation.played) == {whole.name, *BASELINES[market]}
     card = yaml.safe_load((whole.policy / "card.yaml").read_text())
     assert card["scores"]["wwwserve"]["slo_attainment"][whole.name][0] == pytest.approx(whole.score, abs=1e-6)
     assert card["training"]["agent_steps"] == 256 and card["config"]["agents"]["name"] == agents
@@ -258,11 +260,9 @@ def test_a_run_that_gets_sigterm_can_be_resumed_where_it_was(tmp_path: Path) -> 
             assert callable(signal.getsignal(signal.SIGTERM))
             signal.raise_signal(signal.SIGTERM)
 
-    threads = torch.get_num_threads()
+    threads, words = torch.get_num_threads(), ["agents.checkpoint_every=1_000_000", "curve_seeds=0", "tracking=none"]
     with pytest.raises(KeyboardInterrupt):
-        program.train(
-            configure(program.RunConfig, [*SMALL, *TINY, "agents.checkpoint_every=1_000_000", "tracking=none"]), tmp_path, stop
-        )
+        program.train(configure(program.RunConfig, [*SMALL, *TINY, *words]), tmp_path, stop)
     assert read_checkpoint(tmp_path).steps == 256 and torch.get_num_threads() == threads
     assert signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
 

@@ -159,7 +159,7 @@ def test_a_wrong_command_line_is_refused_in_one_line(override: str, said: str, c
 
 
 def test_the_command_line_plays_a_scenario_and_writes_its_results(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    words = ["env=wwwserve", "policies=[local_only,central,constant:3-2-2]", "seeds=2", f"output={tmp_path / 'x'}"]
+    words = ["env=wwwserve", "market=quotes", "policies=[local_only,central,constant:3-2-2]", "seeds=2", f"output={tmp_path / 'x'}"]
     assert main(words) == 0
     said = capsys.readouterr().out
     assert (

@@ -81,7 +81,7 @@ def test_every_measured_name_is_in_the_dictionary() -> None:
             counters={"offers_received": [2, 0], "offers_declined": [1, 0], "duels_won": [0, 1]},
         )
     )
-    assert names | set(metrics.RELATIVE) == set(metrics.METRICS)
+    assert names | set(metrics.measure_engines({})) | set(metrics.RELATIVE) == set(metrics.METRICS)
     assert all(metric.meaning and metric.unit and metric.direction for metric in metrics.METRICS.values())
 
 

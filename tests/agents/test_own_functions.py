@@ -13,7 +13,7 @@ from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
 from wwwserve.envs.env import parallel_env
 from wwwserve.envs.scenario import Scenario
-from wwwserve.market.observation import OBSERVATION_SIZE
+from wwwserve.market.observation import SIZE_BY_VERSION
 
 QUICK = ["env=tiny", "agents.steps=400", "agents.networks=2", "agents.minibatch=64", "eval_seeds=2", "tracking=none"]
 
@@ -62,7 +62,7 @@ def test_a_policy_carries_its_view_with_it(learner: str, tmp_path: Path) -> None
     assert policy is not None
     card = yaml.safe_load((policy / "card.yaml").read_text())
     assert card["config"]["agents"]["observation"] == f"{__name__}:first_two"
-    rows = np.random.default_rng(0).random((2, OBSERVATION_SIZE), np.float32)
+    rows = np.random.default_rng(0).random((2, SIZE_BY_VERSION[3]), np.float32)
     rows[1, :2] = rows[0, :2]
     one, other = load(policy).policy.logits(rows)  # type: ignore[attr-defined]
     np.testing.assert_allclose(one, other, atol=1e-6)

@@ -12,13 +12,14 @@ from hypothesis import strategies as st
 from stand_ins import linear_onnx
 
 from wwwserve.agents.policies.policy import ConstantPolicy, OnnxPolicy, PartlyFixedPolicy, Policy, RulePolicy, UniformPolicy, load
-from wwwserve.agents.policies.registry import CARD_FILE, KINDS, POLICY_FILE, PolicyError
+from wwwserve.agents.policies.registry import CARD_FILE, ELASTIC_KINDS, KINDS, POLICY_FILE, PolicyError
 from wwwserve.agents.policies.rules import RULES
 from wwwserve.market.action import ACTION_NVEC, ACTION_VERSION, MASK_SIZE, NOOP
 from wwwserve.market.observation import OBSERVATION_NAMES, OBSERVATION_SIZE, OBSERVATION_VERSION
 
 WriteFolder = Callable[..., Path]
 ROOT = Path(__file__).parents[2]
+BUILT_IN = ", ".join(KINDS | ELASTIC_KINDS)
 
 
 def observations(count: int, seed: int = 0) -> np.ndarray:
@@ -171,7 +172,7 @@ def test_a_file_that_is_no_onnx_is_refused_even_when_its_card_vouches_for_it(wri
     [
         (
             lambda card: card["observation"].update(version=OBSERVATION_VERSION + 2),
-            f"observation.version is {OBSERVATION_VERSION + 2}, this build needs {OBSERVATION_VERSION}; retrain it with the card's",
+            f"observation.version is {OBSERVATION_VERSION + 2}, this build needs 2 or 3; retrain it with the card's",
         ),
         (lambda card: card["observation"]["names"].__setitem__(3, "warp"), r"observation.names\[3\] is warp, this build needs "),
         (
@@ -275,7 +276,10 @@ def test_a_trained_policy_is_found_by_folder_and_by_name(write_folder: WriteFold
         ("papr", "there is no papr; did you mean paper[?]"),
         ("centrl", "did you mean central[?]"),
         ("policies_trained/ppo_tny", "there is no policies_trained/ppo_tny; did you mean ppo_tiny[?]"),
-        ("zzz", f"choose from {', '.join(KINDS)}, constant:3-2-2, .*ppo_tiny, .*, or give a folder or package.module:Class"),
+        (
+            "zzz",
+            f"choose from {BUILT_IN}, constant:3-2-2, .*ppo_tiny, .*, or give a folder or package.module:Class",
+        ),
         ("nowhere.rules:Mine", "nowhere.rules:Mine: No module named 'nowhere'; name package.module:name"),
         (
             "wwwserve.agents.policies.rules:Mine",

@@ -15,7 +15,7 @@ from wwwserve.market.quotes import WEIGHT_NAMES
 
 
 def test_the_search_repairs_a_quote_function_that_keeps_too_much():
-    [market] = configure(RunConfig, ["env=tiny"])._batches(networks=16, copies=2, autoreset=False)
+    [market] = configure(RunConfig, ["env=tiny", "market=quotes"])._batches(networks=16, copies=2, autoreset=False)
     levels, start = (
         load("constant:4-2-4").policy,
         QuoteFunction(tuple({"own": -2.0, "latency": 4.0}.get(name, 0.0) for name in WEIGHT_NAMES)),
@@ -31,7 +31,8 @@ def test_the_search_repairs_a_quote_function_that_keeps_too_much():
 
 
 def test_a_clone_follows_the_better_teacher_in_each_scenario_of_a_mixture():
-    mixture = configure(RunConfig, ["env=mix-chat", "mixture=[mix-reasoning]", "agents.networks=1"]).training_batch(0, 1)
+    words = ["env=mix-chat", "market=quotes", "mixture=[mix-reasoning]", "agents.networks=1"]
+    mixture = configure(RunConfig, words).training_batch(0, 1)
     torch.manual_seed(0)
     actor = torch.nn.Linear(OBSERVATION_SIZE, MASK_SIZE)
     assert imitate(Imitation(("local_only", "specialist"), 1, 300, 0.1), actor, mixture.batches, 0) == ["specialist"] * 2

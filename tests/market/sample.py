@@ -185,11 +185,12 @@ class Sample:
 
     def observation(self) -> None:
         """A sight of one provider."""
-        out = np.zeros(observation.OBSERVATION_SIZE, np.float32)
+        out = np.zeros(observation.SIZE_BY_VERSION[3], np.float32)
         g = self.whole(COUNT)
         observation.write_observation(
             out, self.nodes[g], self.engine[0], self.profile[0], self.accounts[g], self.whole(99), 9.0 * self.u(), self.u()
         )
+        observation.write_capacity(out, self.nodes[g], 100.0 * self.u())
         self.note(*out)
 
     def image(self) -> bytes:

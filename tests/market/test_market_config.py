@@ -30,7 +30,7 @@ def test_every_term_has_a_kind_and_a_range_with_a_unit() -> None:
 def test_a_term_takes_both_ends_of_its_range_and_nothing_beyond() -> None:
     for name, (kind, limit) in RANGES.items():
         for value in (limit.low, limit.high):
-            validate(MarketConfig, asdict(TERMS) | {name: kind(value)}, "test")
+            validate(MarketConfig, asdict(TERMS) | {"observation_version": 3, name: kind(value)}, "test")
         for value in (limit.low - 1, limit.high + 1, math.nan):
             with pytest.raises(ConfigError, match=name):
                 validate(MarketConfig, asdict(TERMS) | {name: value}, "test")

@@ -18,23 +18,29 @@ from wwwserve.envs.scenario import Group, Scenario
 from wwwserve.market.action import LEVELS
 from wwwserve.market.market_config import MarketConfig
 
-SMALL = [name for name in config_files.names("env") if config_files.scenario(name).population <= 64]
+SMALL = [
+    name for name in config_files.names("env") if (one := config_files.scenario(name)).population <= 64 and one.horizon_s < 86400
+]
 LARGE = [name for name in config_files.names("env") if name not in SMALL]
 SCENARIOS = [*SMALL, *(pytest.param(name, marks=pytest.mark.slow) for name in LARGE)]
-"""Every shipped scenario; those of hundreds of providers take minutes in PettingZoo's tests, agent by agent."""
+"""Every shipped scenario; those of hundreds of providers or of a whole day take minutes in PettingZoo's tests, agent by agent."""
 ROUGH = "rough"
 """Not a file: the default scenario on its own terms, with crashes every few minutes and many duels."""
 ROGUES = "rogues"
 """Not a file: the same under the released code's terms, with one who only asks, and a coalition that shares an engine."""
+ELASTIC = "elastic"
+"""Not a file: the default scenario of the elastic market, with crashes, and engines that cannot be released."""
 
 
 def scenario_of(name: str) -> Scenario:
-    if name not in (ROUGH, ROGUES):
+    if name not in (ROUGH, ROGUES, ELASTIC):
         return config_files.scenario(name)
-    calm = config_files.scenario("wwwserve")
+    calm = config_files.scenario("waves" if name == ELASTIC else "wwwserve")
     groups = [_roughen(group) for group in calm.providers]
     if name == ROGUES:
         groups = [_as(groups[0], 4, 1.0, None), _as(groups[0], 1, 0.0, None), _as(groups[0], 3, 0.6, "ring")]
+    if name == ELASTIC:
+        groups = [replace(groups[0], count=6, releasable=0.7)]
     return replace(calm, providers=groups, horizon_s=400.0, arrivals_until_s=400.0)
 
 
@@ -56,7 +62,7 @@ def terms_of(name: str) -> MarketConfig:
         return replace(config_files.terms("reference_code"), duel_timeout_s=60.0)
     if name == ROUGH:
         return replace(config_files.terms("wwwserve"), duel_rate=0.5, duel_timeout_s=60.0)
-    return config_files.terms("wwwserve" if name == "wwwserve" else "paper")
+    return config_files.terms(name if name in ("wwwserve", ELASTIC) else "paper")
 
 
 def make(name: str, **arguments: Any) -> BatchedMarket:

@@ -14,6 +14,7 @@ import numpy as np
 import pytest
 
 from tests.envs.wwwserve.play import (
+    ELASTIC,
     ROGUES,
     ROUGH,
     SCENARIOS,
@@ -49,12 +50,13 @@ def test_another_process_plays_the_same_episode_with_plain_rules() -> None:
     assert json.loads(found.stdout) == digests_here(ROGUES)
 
 
-def test_plain_rules_play_the_same_episode() -> None:
-    batch = make(ROUGH, networks=2, seed=SEED, compiled=False)
-    assert episode_digests(batch, batch.steps_per_episode + 3) == digests_here(ROUGH)
+@pytest.mark.parametrize("name", [ROUGH, ELASTIC])
+def test_plain_rules_play_the_same_episode(name: str) -> None:
+    batch = make(name, networks=2, seed=SEED, compiled=False)
+    assert episode_digests(batch, batch.steps_per_episode + 3) == digests_here(name)
 
 
-@pytest.mark.parametrize("name", [*SCENARIOS, ROGUES])
+@pytest.mark.parametrize("name", [*SCENARIOS, ROGUES, ELASTIC])
 def test_a_scenario_plays_the_same_episode_twice(name: str) -> None:
     batch = make(name, networks=2, seed=SEED)
     first = episode_digests(batch, batch.steps_per_episode // 4)

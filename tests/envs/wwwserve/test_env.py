@@ -83,6 +83,15 @@ def test_every_form_passes_api_test_with_warnings_about_its_spaces_only(argument
     assert {str(warning.message) for warning in caught} <= KNOWN_WARNINGS
 
 
+def test_market_v2_passes_pettingzoos_own_tests() -> None:
+    parallel, aec = (partial(pettingzoo.make, kind, "wwwserve/market-v2", max_cycles=6) for kind in ("parallel", "aec"))
+    assert isinstance(parallel().observation_space("provider_0"), Box)
+    parallel_api_test(parallel(), num_cycles=12)
+    api_test(aec(actions="flat"), num_cycles=12)
+    seed_test(aec, num_cycles=8)
+    state_test(aec(), parallel(), num_cycles=5)
+
+
 def test_the_registry_makes_both_interfaces() -> None:
     for kind, cls in (("parallel", pettingzoo.ParallelEnv), ("aec", pettingzoo.AECEnv)):
         made = pettingzoo.make(kind, "wwwserve/market-v0", scenario="paper-2", max_cycles=7)

@@ -6,10 +6,10 @@ from typing import Any
 
 import numpy as np
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
-from tests.envs.wwwserve.play import ROGUES, ROUGH, SCENARIOS, SMALL, Players, make, scenario_of, terms_of
+from tests.envs.wwwserve.play import ELASTIC, ROGUES, ROUGH, SCENARIOS, SMALL, Players, make, scenario_of, terms_of
 from wwwserve.agents.evaluation.metrics import _attained
 from wwwserve.envs import config_files
 from wwwserve.envs.batch import BatchedMarket
@@ -66,8 +66,10 @@ class Watch:
     def sight(self, state: dict[str, np.ndarray]) -> None:
         seen, masks = self.batch.observations, self.batch.masks
         assert np.isfinite(seen).all() and (seen >= 0.0).all() and (seen <= 1.0).all()
-        assert np.isin(masks, (0, 1)).all() and masks[..., [0, 5, 10]].all()
+        assert np.isin(masks, (0, 1)).all() and masks[..., [0, 5]].all()
         offline = state["node"]["online"].reshape(self.shape) == 0
+        releasable = state["node"]["releasable"].reshape(self.shape) == 1
+        assert (masks[..., 10] == (offline | releasable | (not self.batch.terms.elastic))).all()
         assert (seen[..., ONLINE] == ~offline).all()
         assert (masks[offline].sum(axis=1) == 3).all()
         assert np.isfinite(self.batch.rewards).all() and np.isfinite(self.batch.reward_parts).all()
@@ -81,6 +83,7 @@ class Watch:
 
 
 @settings(max_examples=12, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
+@example(name=ELASTIC, seed=0, networks=3)
 @given(name=worlds, seed=st.integers(0, 2**31), networks=st.integers(1, 3))
 def test_money_requests_sight_and_time_are_in_order_at_every_step(name: str, seed: int, networks: int) -> None:
     batch = make(name, networks=networks, seed=seed)
@@ -91,7 +94,7 @@ def test_money_requests_sight_and_time_are_in_order_at_every_step(name: str, see
         watch.look()
 
 
-@pytest.mark.parametrize("name", [*SCENARIOS, ROUGH, ROGUES])
+@pytest.mark.parametrize("name", [*SCENARIOS, ROUGH, ROGUES, ELASTIC])
 def test_the_record_of_an_episode_agrees_with_the_counts_and_rewards(name: str) -> None:
     batch = make(name, networks=2, seed=5, record=True, autoreset=False)
     players, parts = Players(2), np.zeros((2, batch.providers, 4))

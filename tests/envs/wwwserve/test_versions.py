@@ -15,6 +15,8 @@ PINNED = [  # id, changes to the terms `wwwserve`, returns of seeds 0 and 1 unde
     ("wwwserve/provider-v0", {}, [299, 246]),
     ("wwwserve/market-v1", {}, [3132, 1495]),
     ("wwwserve/provider-v1", {}, [343, 199]),
+    ("wwwserve/market-v2", {}, [-251, -1398]),
+    ("wwwserve/provider-v2", {}, [332, -91]),
 ]
 
 
