@@ -289,6 +289,8 @@ def load_terms(name: str) -> MarketConfig:
     """Load market terms by their name in conf/market, or from a YAML file."""
     values, source = load("market", name)
     terms = validate(MarketConfig, values, source)
+    if terms.elastic:
+        raise ConfigError(f"{source}: elastic must be 0 on a node, got 1: nodes cannot release engines yet; use market=quotes")
     unsafe = [(key, safe, getattr(terms, key)) for key, safe in SAFE.items() if getattr(terms, key) != safe]
     if unsafe:
         rule = "{}: {} must be {:g} on a node, got {:g}: only the simulator supports others"

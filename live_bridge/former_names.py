@@ -5,6 +5,7 @@ import re
 import time
 from collections import namedtuple
 from collections.abc import Callable
+from copy import copy
 from functools import wraps
 from pkgutil import resolve_name
 from types import SimpleNamespace
@@ -13,6 +14,8 @@ from weakref import WeakKeyDictionary
 
 from live_bridge.scheduler import events as on
 from wwwserve import former_names
+from wwwserve.market.jit import allocate_records
+from wwwserve.market.quotes import QUOTER, REPUTATION
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -243,6 +246,22 @@ FORMER: dict[str, dict[str, Any]] = {
         "MarketRun.__new__": lambda new, cls, episode, members, load, asks, ids: new(cls, episode, members, load, asks, ids, [])
     },
 }
+
+
+def upgrade_scheduler(scheduler: Any) -> None:
+    """Give the state of an earlier release the fields that it lacks, with the values of a new scheduler."""
+    world = scheduler.world
+    scheduler.config = type(scheduler.config)(*scheduler.config)
+    new = type(scheduler)(scheduler.config)
+    if not hasattr(world, "quoter"):
+        vars(world).update(quoter=allocate_records(QUOTER, 1), reputation=allocate_records(REPUTATION, len(world.row)))
+    pairs = [(scheduler, new), (scheduler.engine.profile, new.engine.profile)]
+    for table in ("setting", "terms", "net", "node", "profile", "engine", "row", "request", "quoter", "reputation"):
+        pairs += [(record, getattr(new.world, table)[0]) for record in getattr(world, table)]
+    for old, model in pairs:
+        for name in getattr(model, "__slots__", None) or vars(model):
+            if not hasattr(old, name):
+                setattr(old, name, copy(getattr(model, name)))
 
 
 def restore_former_names(module: str) -> None:

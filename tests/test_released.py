@@ -1,5 +1,6 @@
 """What users have from releases 0.1.0 to 0.3.0 keeps opening: a test for each row of tests/released/README.md."""
 
+import asyncio
 import json
 import re
 import shutil
@@ -16,6 +17,9 @@ import numpy as np
 import pettingzoo
 import pytest
 
+from live_bridge.config import TERMS_FILE, load_terms, node_settings
+from live_bridge.network.joining import enrol
+from live_bridge.network.roster import Roster
 from tests.serve import serve
 from wwwserve.agents.evaluation import evaluate
 from wwwserve.agents.policies.policy import load
@@ -157,6 +161,12 @@ def test_the_ledger_and_the_event_logs_of_0_3_0_open(third: None) -> None:
     for folder, events, queries in ("founder", 91, 3), ("member", 76, 2):
         replayed = live_bridge("replay", f"{folder}/event_log.jsonl", "--policy", str(Path("ppo_general").resolve()))
         assert f"{events} events, the same commands, {queries} policy queries" in replayed
+
+
+def test_a_network_founded_today_has_only_the_terms_that_0_3_0_knows(third: None) -> None:
+    asyncio.run(enrol(node_settings(None, {"data_dir": "today", "members.address": "127.0.0.1:22111"})))
+    assert Roster.load(Path("today")).terms.keys() == Roster.load(Path("founder")).terms.keys()
+    assert load_terms(f"today/{TERMS_FILE}").observation_version == 2
 
 
 def test_market_v1_plays_the_episodes_of_0_3_0() -> None:

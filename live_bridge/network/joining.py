@@ -17,6 +17,9 @@ from live_bridge.network.mesh import locate
 from live_bridge.network.roster import Grant, Member, Roster, write_private
 from live_bridge.peers.client import AddressError, parse
 
+_NEWER_TERMS = {"elastic": 0, "observation_version": 2}
+"""Terms that nodes of 0.3.0 would refuse as unknown; a roster leaves them out while they have these defaults."""
+
 
 class _NotJoinedError(UserError):
     """The keeper has certainly not admitted this node."""
@@ -86,9 +89,10 @@ def _check(settings: NodeSettings, folder: Path) -> None:
 
 
 def _found(identity: Identity, settings: NodeSettings) -> Roster:
+    terms = asdict(load_terms(settings.market))
     return Roster(
         network=settings.network,
-        terms=asdict(load_terms(settings.market)),
+        terms={key: value for key, value in terms.items() if _NEWER_TERMS.get(key) != value},
         time_scale=settings.time_scale,
         members={identity.id: entry_of(settings)},
         grants=[Grant.sign(identity, "")],

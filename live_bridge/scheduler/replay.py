@@ -6,14 +6,13 @@ import sys
 from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
-from copy import copy
 from pathlib import Path
 from typing import Any, NamedTuple, cast
 
 import numpy as np
 
 from live_bridge.errors import UserError
-from live_bridge.former_names import former_arguments
+from live_bridge.former_names import former_arguments, upgrade_scheduler
 from live_bridge.scheduler.event_log import read
 from live_bridge.scheduler.events import EVENTS, MESSAGES, PolicyDecided, PolicyQueried, to_json
 from live_bridge.scheduler.policy_runner import ask, load_policy
@@ -21,10 +20,8 @@ from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
 from live_bridge.scheduler.tables import EngineLoadEstimate, FairQueue, PeerTable
 from live_bridge.scheduler.user_quote import NamedQuote, register
 from wwwserve.agents.policies.policy import Policy
-from wwwserve.market.jit import allocate_records
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.profile import EngineProfile
-from wwwserve.market.quotes import QUOTER, REPUTATION
 from wwwserve.market.tables import World
 
 FORMAT = 9
@@ -121,22 +118,6 @@ def load(dumped: list[Any], classes: tuple[type, ...]) -> Any:
     return make(0)
 
 
-def _upgrade(scheduler: Scheduler) -> None:
-    """Give the state of an earlier release the fields that it lacks, with the values of a new scheduler."""
-    world = scheduler.world
-    scheduler.config = SchedulerConfig(*scheduler.config)
-    new = Scheduler(scheduler.config)
-    if not hasattr(world, "quoter"):
-        vars(world).update(quoter=allocate_records(QUOTER, 1), reputation=allocate_records(REPUTATION, len(world.row)))
-    pairs = [(scheduler, new), (scheduler.engine.profile, new.engine.profile)]
-    for table in ("setting", "terms", "net", "node", "profile", "engine", "row", "request", "quoter", "reputation"):
-        pairs += [(record, getattr(new.world, table)[0]) for record in getattr(world, table)]
-    for old, model in pairs:
-        for name in getattr(model, "__slots__", None) or vars(model):
-            if not hasattr(old, name):
-                setattr(old, name, copy(getattr(model, name)))
-
-
 class PolicyReplayer:
     """A policy that repeats its recorded queries."""
 
@@ -185,7 +166,7 @@ def replay(lines: Iterator[Any], source: str, policy: str | None = None) -> Repl
         found = head.get("format") if isinstance(head, dict) else None
         raise UserError(f"{source}: must be an event log of format {FORMAT}, got {found}; replay it with the version that wrote it")
     scheduler, asked = load(head["state"], STATE)
-    _upgrade(scheduler)
+    upgrade_scheduler(scheduler)
     witness = PolicyReplayer(policy, head, scheduler, asked) if policy else None
     events = decisions = 0
     for number, line in enumerate(lines, 2):

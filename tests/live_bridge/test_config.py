@@ -202,6 +202,11 @@ def test_a_website_is_named_by_its_origin(origin: str) -> None:
     assert error.startswith("command line: api.cors_origins must list origins such as") and repr(origin) in error
 
 
+def test_a_node_refuses_the_elastic_market() -> None:
+    with pytest.raises(ConfigError, match=r"elastic\.yaml: elastic must be 0 on a node, got 1.*market=quotes"):
+        load_terms("elastic")
+
+
 def test_terms_that_a_node_cannot_keep_are_refused_by_name() -> None:
     with pytest.raises(ConfigError) as refused:
         load_terms("reference_code")
