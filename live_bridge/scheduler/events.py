@@ -192,6 +192,7 @@ class PolicyQueried:
     """The policy receives the observation `seen`; its decision may follow."""
 
     loads: int  # number of policies loaded before this one
+    observation_version: int = 2  # that the policy reads
 
 
 @dataclass(slots=True)

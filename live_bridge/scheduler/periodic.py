@@ -175,7 +175,7 @@ class PeriodicTasks:
 
     def _observe(self) -> Seen:
         """Return the current observation as an event, so that a replay queries its policy at the same point."""
-        self._runner.dispatch(PolicyQueried(self._policy_runner.loads))
+        self._runner.dispatch(PolicyQueried(self._policy_runner.loads, self._policy_runner.baseline.observation_version))
         return self._runner.scheduler.seen
 
     def _follow(self, verdict: PolicyDecision) -> None:

@@ -32,7 +32,7 @@ OUTSIDE = b"location"
 """The key by which an ONNX file refers to another file with its weights."""
 
 Seen = tuple[np.ndarray, np.ndarray]
-"""Observation (1, OBSERVATION_SIZE) float32 and action mask (1, MASK_SIZE)."""
+"""Observation (1, size of the policy's version) float32 and action mask (1, MASK_SIZE)."""
 
 
 class PolicyDecision(NamedTuple):
@@ -202,7 +202,7 @@ def load_policy(name: str, decision_interval_s: float, seed: int) -> LoadedPolic
     except (OSError, MemoryError, RecursionError, *ORT_ERRORS) as error:
         reason = str(error).partition("\n")[0][:300]
         raise PolicyError(f"policy: {name} cannot be used: {type(error).__name__}: {reason}; export it again") from None
-    if found.dispatch != "market":
+    if found.dispatch != "market" or found.name.partition(":")[0] == "tuned_autoscaler":
         raise PolicyError(
             f"policy: {found.name} is a central scheduler or load balancer; a node can use paper, local_only or a trained policy"
         )

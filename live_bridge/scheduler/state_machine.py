@@ -22,7 +22,7 @@ from wwwserve.market.ledger import ACCOUNT
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.market_config import to_record as terms_record
 from wwwserve.market.membership import MEMBER
-from wwwserve.market.observation import OBSERVATION_SIZE
+from wwwserve.market.observation import SIZE_BY_VERSION
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.profile import to_record as profile_record
 from wwwserve.market.provider import PROVIDER
@@ -184,8 +184,8 @@ class Scheduler:
                 protocol.admit_to_engine(self.world, SELF, now)
             case on.Tick(span_s, generated):
                 out += self._tick(span_s, generated, now)
-            case on.PolicyQueried():
-                self.seen = self.observe(now)
+            case on.PolicyQueried(_, observation_version):
+                self.seen = self.observe(now, observation_version)
             case on.PolicyDecided(accept, forward, commit):
                 self.node.paper_rules = 0
                 protocol.apply_action(self.world, SELF, accept, forward, commit, now)
@@ -639,9 +639,9 @@ class Scheduler:
         self.node.paper_rules = 1
         protocol.before_tick(self.world, SELF, now, 0.0)
 
-    def observe(self, now: float) -> tuple[np.ndarray, np.ndarray]:
-        """Return the policy's input: observation (1, OBSERVATION_SIZE) float32 and action mask (1, MASK_SIZE) int8."""
-        seen, mask = [0.0] * OBSERVATION_SIZE, [0] * MASK_SIZE
+    def observe(self, now: float, version: int = 2) -> tuple[np.ndarray, np.ndarray]:
+        """Return the policy's input: observation (1, size of its version) float32 and action mask (1, MASK_SIZE) int8."""
+        seen, mask = [0.0] * SIZE_BY_VERSION[version], [0] * MASK_SIZE
         protocol.observe(self.world, SELF, now, seen, mask)
         return np.array([seen], np.float32), np.array([mask], np.int8)
 

@@ -259,6 +259,23 @@ def test_a_decision_is_compared_with_what_the_policy_says_to_what_it_was_asked()
     assert (result.decisions, result.different) == (2, "line 11: the policy chose [1, 4, 2], now [4, 4, 2]")
 
 
+@pytest.mark.parametrize(("name", "size"), [("merit_order", 95), ("ppo_general", 73), ("constant:4-4-0", 73)])
+def test_a_policy_gets_the_observation_of_its_version_also_in_a_replay(name: str, size: int) -> None:
+    loaded = load_policy(name, 5.0, 7)
+    log = Log([*LEAD, (1.0, on.PolicyQueried(0, loaded.observation_version))], name)
+    action = ask(loaded.policy, *log.scheduler.seen).action
+    assert action is not None and log.scheduler.seen[0].shape == (1, size)
+    log.happen(1.0, on.PolicyDecided(*action))
+    result = replay(log.read(), "here", name)
+    assert (result.decisions, result.different) == (1, None)
+    assert np.array_equal(result.scheduler.seen[0], log.scheduler.seen[0])
+
+
+def test_a_node_refuses_the_central_autoscaler() -> None:
+    with pytest.raises(PolicyError, match="tuned_autoscaler is a central"):
+        load_policy("tuned_autoscaler", 5.0, 7)
+
+
 def test_a_policy_that_draws_begins_anew_when_it_was_loaded_anew() -> None:
     name = "random"
     log, policy_runner = Log(LEAD, name), PolicyRunner(name, 5.0, 7)
