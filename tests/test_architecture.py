@@ -22,6 +22,7 @@ DEPENDENCIES: dict[str, set[str]] = {
 PROGRAMS = {
     "wwwserve.agents.evaluation.episodes": {"envs"},
     "wwwserve.agents.evaluation.evaluate": {"envs"},
+    "wwwserve.agents.evaluation.play": {"envs"},
     "wwwserve.agents.evaluation.record_episode": {"envs"},
     "wwwserve.agents.policies.list_policies": {"envs"},
     "wwwserve.agents.training.imitation": {"envs"},

@@ -10,7 +10,9 @@ from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from wwwserve import market_v0, market_v1, market_v2
     from wwwserve.agents.evaluation.evaluate import evaluate
+    from wwwserve.agents.evaluation.play import Episode, play
     from wwwserve.agents.policies.export import export
     from wwwserve.agents.policies.policy import ConstantPolicy, LoadedPolicy, Policy, load, load_trained, mix_policies
     from wwwserve.agents.policies.registry import PolicyError
@@ -26,6 +28,7 @@ if TYPE_CHECKING:
 
 _MODULES = {
     "agents.evaluation.evaluate": ["evaluate"],
+    "agents.evaluation.play": ["Episode", "play"],
     "agents.policies.export": ["export"],
     "agents.policies.policy": ["ConstantPolicy", "LoadedPolicy", "Policy", "load", "load_trained", "mix_policies"],
     "agents.policies.registry": ["PolicyError"],
@@ -41,10 +44,17 @@ _MODULES = {
 }
 _HOMES = {name: module for module, names in _MODULES.items() for name in names}
 __all__ = list(_HOMES)
-_V0: dict[str, Any] = {"fixed_tables": True}
+MARKETS: dict[str, dict[str, Any]] = {
+    "v0": {"market": "wwwserve", "fixed_tables": True},
+    "v1": {"market": "quotes"},
+    "v2": {"market": "elastic", "mask": "info"},
+}
+"""The arguments that make each version of the environment."""
 
 
 def __getattr__(name: str) -> Any:
+    if name.startswith("market_") and name.removeprefix("market_") in MARKETS:
+        return import_module(f"{__name__}.{name}")
     if name not in _HOMES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     found = getattr(import_module(f"{__name__}.{_HOMES[name]}"), name)
@@ -67,7 +77,7 @@ try:
 except ModuleNotFoundError:  # a node needs none
     pass
 else:
-    for _version, _arguments in (("v0", _V0), ("v1", {"market": "quotes"}), ("v2", {"market": "elastic", "mask": "info"})):
+    for _version, _arguments in MARKETS.items():
         pettingzoo.register("parallel", f"wwwserve/market-{_version}", "wwwserve.envs.env:parallel_env", kwargs=_arguments)
         pettingzoo.register("aec", f"wwwserve/market-{_version}", "wwwserve.envs.env:env", kwargs=_arguments)
         if (_name := f"wwwserve/provider-{_version}") not in gymnasium.registry:

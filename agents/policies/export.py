@@ -24,6 +24,7 @@ import yaml
 from gymnasium.spaces import Box, MultiDiscrete, flatdim
 from sb3_contrib.common.maskable.policies import MaskableActorCriticPolicy
 from sb3_contrib.common.recurrent.policies import RecurrentActorCriticPolicy
+from stable_baselines3.common.base_class import BaseAlgorithm
 from stable_baselines3.common.policies import ActorCriticPolicy
 
 from wwwserve.agents.atomic_io import write_whole
@@ -41,13 +42,14 @@ from wwwserve.agents.policies.policy import (
 )
 from wwwserve.agents.policies.registry import ACTION_LEVELS, CARD_FILE, CARD_VERSION, POLICY_FILE, PolicyError, folder_of
 from wwwserve.agents.training.settings import Learner
-from wwwserve.market.action import ACTION_NVEC, ACTION_VERSION
+from wwwserve.market.action import ACTION_NVEC, ACTION_VERSION, MASK_SIZE
 from wwwserve.market.observation import NAMES_BY_VERSION, OBSERVATION_SIZE, SIZE_BY_VERSION
 from wwwserve.market.quotes import WEIGHT_NAMES
 
 TOLERANCE = 1e-5
 """Largest difference between a logit of torch and of ONNX."""
 CHECKED_ROWS = 10_000
+_SERVABLE = 'train in an environment with mask="info" and actions="levels", and without wrappers that change observations'
 
 Scores = Mapping[str, Mapping[str, Mapping[str, Sequence[float] | None]]]
 """Scenario -> metric -> policy -> [point, low, high], the interquartile mean over seeds and its 95 % interval; null: no value."""
@@ -148,17 +150,31 @@ def version_of(actor: torch.nn.Module) -> int:
     return 2  # exporting it says what fails
 
 
-def export(policy: torch.nn.Module, folder: str | Path, origin: Origin) -> Path:
+def export(
+    policy: torch.nn.Module | BaseAlgorithm,
+    folder: str | Path,
+    origin: Origin | None = None,
+    *,
+    decision_interval_s: float = 20.0,
+) -> Path:
     """Write policy.onnx and card.yaml into a temporary folder, check them, and only then put them under `folder`.
 
-    policy   of PPO, MaskablePPO or RecurrentPPO, or an actor: observation -> logits of all heads; left as it is.
+    policy   a model of PPO, MaskablePPO or RecurrentPPO, its policy, or an actor: a torch module that maps observations,
+             (n, 95) or (n, 73), to logits (n, 15): 5 of accept, 5 of forward, 5 of commit. It is left as it is.
              A recurrent actor has the attribute `memory_size`, and maps (observation, memory) to (logits, next memory)
     folder   policies_trained/NAME; its last part becomes the policy's name; a former policy there is replaced
+    origin   the record of a run of train.py; other trainers leave it out
+    decision_interval_s  of the training, without an origin; a node that asks more often then releases no more GPUs
     returns  folder
     errors   PolicyError for a policy of another layout, weights that are not finite, or an ONNX file that computes anything else
     """
     target = Path(folder)
-    actor = actor_of(policy, target.name)
+    if not 0.0 < decision_interval_s < math.inf:
+        raise PolicyError(f"{target.name}: decision_interval_s must be above 0 and finite, got {decision_interval_s}")
+    steps = policy.num_timesteps if isinstance(policy, BaseAlgorithm) else 0
+    origin = origin or Origin({"decision_interval_s": decision_interval_s}, {}, Source(None, dirty=False), steps, 0.0, None, "", {})
+    actor = actor_of(policy.policy if isinstance(policy, BaseAlgorithm) else policy, target.name)
+    _check_logits(actor, target.name)
     content = to_onnx(actor)
     target.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=f".{target.name}.", dir=target.parent) as outer:
@@ -249,7 +265,19 @@ def _check_layout(policy: SB3Policy, name: str) -> None:
     fits = isinstance(spaces[0], Box) and spaces[0].shape in [(size,) for size in SIZE_BY_VERSION.values()]
     if not fits or not isinstance(spaces[1], MultiDiscrete) or tuple(spaces[1].nvec) != ACTION_NVEC:
         expected = f"Box({SIZE_BY_VERSION[3]},) or Box({OBSERVATION_SIZE},) to MultiDiscrete({list(ACTION_NVEC)})"
-        raise PolicyError(f"{name}: the policy must map {expected}, got {spaces[0]} to {spaces[1]}")
+        raise PolicyError(f"{name}: the policy must map {expected}, got {spaces[0]} to {spaces[1]}; {_SERVABLE}")
+
+
+def _check_logits(actor: torch.nn.Module, name: str) -> None:
+    rule = (
+        f"{name}: the actor must map observations (n, {SIZE_BY_VERSION[3]}) or (n, {OBSERVATION_SIZE}) to logits (n, {MASK_SIZE})"
+    )
+    try:
+        logits = ActorPolicy(actor, 0).step(np.zeros((2, SIZE_BY_VERSION[version_of(actor)]), np.float32))
+    except (RuntimeError, IndexError, TypeError, AttributeError) as error:
+        raise PolicyError(f"{rule}, got {error!r}; {_SERVABLE}") from error
+    if logits.shape != (2, MASK_SIZE):
+        raise PolicyError(f"{rule}, got {logits.shape} for n = 2; {_SERVABLE}")
 
 
 def _card(name: str, origin: Origin, digest: str, actor: torch.nn.Module) -> str:

@@ -111,6 +111,11 @@ class LoadedPolicy:
         policy = ConstantPolicy(self.name, releases=False) if isinstance(self.policy, MarketRules) else self.policy
         return policy if isinstance(policy, OnnxPolicy) or getattr(policy, "observation_version", 2) > 2 else AlwaysOn(policy)
 
+    @property
+    def observation_version(self) -> int:
+        """The version that the policy needs; one that reads no observation needs only the oldest."""
+        return 2 if isinstance(self.policy, ConstantPolicy | UniformPolicy) else getattr(self.policy, "observation_version", 2)
+
     def install(self, market: "BatchedMarket") -> None:
         """Prepare a batch for an episode of this policy: who controls each provider, and how it quotes."""
         parties = self._parties()
@@ -134,9 +139,17 @@ class LoadedPolicy:
                     raise PolicyError(f"{self.name}: an autoscaler needs market.elastic = 1, got 0; use market=elastic")
                 party.attach(market)
 
+    def seek(self, networks: int, decisions: int) -> None:
+        """Let a single network get the random draws that it gets in a batch: behind `networks` others, after `decisions`."""
+        for party in self._parties():
+            if isinstance(party, OnnxPolicy | UniformPolicy):
+                party.seek(networks, decisions)
+
     def adapt(self, terms: MarketConfig) -> None:
         """Tell the policy in which market it plays: `specialist` has another tuning where there are quotes."""
         for policy in self._parties():
+            if isinstance(policy, OnnxPolicy | RulePolicy):
+                policy.lacks_market = False
             if isinstance(policy, RulePolicy) and policy.rule in {specialist, specialist_with_quotes}:
                 policy.rule = specialist_with_quotes if terms.quote_peers else specialist
 
@@ -155,6 +168,17 @@ def without_release(act: Callable[[np.ndarray, np.ndarray], Actions], observatio
     if levels.shape == (len(observation), HEADS):  # the market refuses any other
         levels[(levels[:, 2] == RELEASE) & (observation[:, AT.online] > 0.0), 2] = RELEASE + 1
     return levels
+
+
+def _warn_without_market(policy: "OnnxPolicy | RulePolicy", observation: np.ndarray) -> None:
+    """Warn once that a policy plays a whole market without its quotes."""
+    if policy.lacks_market and len(observation) > 1:
+        policy.lacks_market = False
+        warnings.warn(
+            f"{policy.name}: in a market with quotes, act() alone scores less than in evaluate, since the policy also decides "
+            "how providers quote; use wwwserve.play(policy, env), or install(batch) of the loaded policy",
+            stacklevel=3,
+        )
 
 
 class AlwaysOn:
@@ -227,6 +251,8 @@ class MarketRules(ConstantPolicy):
 class RulePolicy(ConstantPolicy):
     """Applies a hand-written rule; a masked level becomes 0."""
 
+    lacks_market = False  # it depends on the market, and has not been told of one
+
     def __init__(self, name: str, rule: Callable[[np.ndarray, float], Actions]) -> None:
         """Take a rule of wwwserve.agents.policies.rules: observation, and s since the episode began -> levels."""
         super().__init__(name, releases=False)
@@ -236,6 +262,10 @@ class RulePolicy(ConstantPolicy):
 
     def reset(self, decision_interval_s: float) -> None:
         self._control_s, self.state = decision_interval_s, 0.0
+
+    def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
+        _warn_without_market(self, observation)
+        return super().act(observation, mask)
 
     def wanted(self, observation: np.ndarray) -> Actions:
         """See ConstantPolicy.wanted; advances the time."""
@@ -248,6 +278,7 @@ class UniformPolicy:
     """Samples each head uniformly from its allowed levels."""
 
     observation_version = 3
+    _skipped_networks = 0
 
     def __init__(self, seed: int) -> None:
         """Take the seed of the draws; equal seeds and inputs give equal actions."""
@@ -262,7 +293,13 @@ class UniformPolicy:
         """See Policy.act; drawn at random."""
         allowed = _allowed(mask, len(observation))
         self.state += 1
-        return _best(np.random.default_rng((self._seed, self.state)).random(allowed.shape), allowed)
+        skipped = self._skipped_networks * len(allowed)
+        draws = np.random.default_rng((self._seed, self.state)).random((skipped + len(allowed), HEADS, LEVELS))
+        return _best(draws[skipped:], allowed)
+
+    def seek(self, networks: int, decisions: int) -> None:
+        """See LoadedPolicy.seek."""
+        self._skipped_networks, self.state = networks, decisions
 
 
 class Memory:
@@ -301,6 +338,9 @@ class OnnxPolicy:
     Actions are sampled, as in training: the learned policy is a mixed strategy, and always taking the most probable levels performs
     worse. A recurrent policy remembers each row from one `act` to the next, until `reset`.
     """
+
+    lacks_market = False  # it has a quote function, which no market has been given
+    _skipped_networks = 0
 
     def __init__(self, folder: str | Path, *, sample_seed: int | None = 0) -> None:
         """Load and check a policy.
@@ -350,6 +390,10 @@ class OnnxPolicy:
         if self.memory:
             self.memory.reset(decision_interval_s)
 
+    def seek(self, networks: int, decisions: int) -> None:
+        """See LoadedPolicy.seek."""
+        self._skipped_networks, self._draws = networks, decisions
+
     def logits(self, observation: np.ndarray) -> NDArray[np.float32]:
         """Compute the logits of all three heads.
 
@@ -377,6 +421,7 @@ class OnnxPolicy:
 
     def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
         """See Policy.act; errors as in `logits`."""
+        _warn_without_market(self, observation)
         if self.observation_version == 2:
             return without_release(self._act, observation, mask)
         if np.shape(observation)[1:] == (OBSERVATION_SIZE,):  # an older market: the engine runs, and cannot be released
@@ -387,7 +432,7 @@ class OnnxPolicy:
 
     def _act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
         seed = None if self._seed is None else (self._seed, self._draws // self._stride + 1)
-        levels = choose_levels(self.logits(observation), mask, seed)
+        levels = choose_levels(self.logits(observation), mask, seed, self._skipped_networks * len(observation))
         self._draws += self._seed is not None
         if self.memory:
             self.memory.advance()
@@ -399,10 +444,11 @@ def draw_stride(trained_s: float, decision_interval_s: float) -> int:
     return max(1, round(trained_s / decision_interval_s)) if decision_interval_s else 1
 
 
-def choose_levels(logits: np.ndarray, mask: np.ndarray, seed: Sequence[int] | None) -> Actions:
+def choose_levels(logits: np.ndarray, mask: np.ndarray, seed: Sequence[int] | None, skipped_rows: int = 0) -> Actions:
     """Draw possible levels from logits, (n, MASK_SIZE) -> (n, 3); without a seed, take the most probable ones."""
     score = logits.reshape(-1, HEADS, LEVELS)
-    noise = 0.0 if seed is None else np.random.default_rng(seed).gumbel(size=score.shape)
+    shape = (skipped_rows + len(score), HEADS, LEVELS)
+    noise = 0.0 if seed is None else np.random.default_rng(seed).gumbel(size=shape)[skipped_rows:]
     return _best(score + noise, _allowed(mask, len(score)))  # the greatest score after Gumbel noise is a draw of the softmax
 
 
@@ -497,6 +543,7 @@ def load(name_or_path: str | Path, *, seed: int = 0) -> LoadedPolicy:
         policy = AUTOSCALERS[scaler[1]](*([float(scaler[2])] if scaler[2] else []))
     elif text in RULES:
         policy = RulePolicy(text, RULES[text])
+        policy.lacks_market = text == "specialist"
     elif text == "random":
         policy = UniformPolicy(seed)
     elif found.controller == "paper":
@@ -539,6 +586,7 @@ def _make(text: str) -> Policy:
 def load_trained(folder: str | Path, *, sample_seed: int | None = 0) -> LoadedPolicy:
     """Load the trained policy of a folder; errors as in OnnxPolicy."""
     policy = OnnxPolicy(folder, sample_seed=sample_seed)
+    policy.lacks_market = "quote_weights" in policy.card
     return LoadedPolicy(policy.name, "policy", "market", policy, quote=_quote_of(policy))
 
 

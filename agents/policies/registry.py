@@ -107,6 +107,11 @@ def find(text: str) -> Named:
     if CLASS.fullmatch(text):
         return Named("policy", "market", None, None)
     folder, held = folder_of(text), HELD.search(text)
+    if folder is None and Path(text).is_file():
+        raise PolicyError(
+            f"policies: {text} is a file, and a policy is a folder with {POLICY_FILE} and {CARD_FILE}; "
+            "name that folder, or write one from the trained model by wwwserve.export(model, folder)"
+        )
     if folder is None:
         raise PolicyError(f"policies: there is no {text}; {_did_you_mean(text)}")
     levels = tuple(-1 if level == "x" else int(level) for level in held[1].split("-")) if held else None

@@ -171,8 +171,11 @@ class BatchedMarket:
         self.dollars: NDArray[np.float64] = np.zeros(shape)  # spent on engines in the last step
         self.truncated: NDArray[np.bool_] = np.zeros(self.networks, np.bool_)
 
-    def reset(self, seed: int | None = None) -> None:
-        """Start new episodes: the first ones of `seed`, or, without a seed, the next ones of the seed in use."""
+    def reset(self, seed: int | None = None, *, skip_networks: int = 0) -> None:
+        """Start new episodes: the first ones of `seed`, or, without a seed, the next ones of the seed in use.
+
+        skip_networks   with a seed: added to `first_network`
+        """
         if seed is None and self.needs_seed:
             warnings.warn(
                 "reset: all copies of a seeded environment play the same episodes; call reset(seed=...) with a different seed "
@@ -181,8 +184,9 @@ class BatchedMarket:
             )
         self.needs_seed = False
         if seed is not None:
+            first = self._made_of["first_network"] + skip_networks
             for n in range(self.networks):
-                put(self.world.net[n], "base_key", derive_key(seed, (self._made_of["first_network"] + n) // self.copies))
+                put(self.world.net[n], "base_key", derive_key(seed, (first + n) // self.copies))
                 put(self.world.net[n], "episode", 0)
         self._reset_networks(self.world, 0, self.networks, self._observations, self._masks)
         if self.stagger and seed is not None:

@@ -3,21 +3,21 @@
 # WWW.Serve market
 
 Providers of LLM services form a decentralised market (WWW.Serve, arXiv 2603.20661). Each serves its own users with its own
-engine, executes requests of others for credits, delegates requests when it is overloaded, stakes credits for the places that it
-commits to others, and loses stake when its answers are late or lose duels. An agent controls one provider.
+engine, executes requests of others for credits, and delegates requests to the lowest quote. Its GPU costs money until it is
+released, and takes time to start again. Demand rises and falls for the whole market. An agent controls one provider.
 
-| Creation           | `import wwwserve; pettingzoo.make("parallel", "wwwserve/market-v1")`              |
+| Import             | `from wwwserve import market_v2`                                                  |
 |--------------------|-----------------------------------------------------------------------------------|
 | Actions            | Discrete                                                                          |
 | Parallel API       | Yes                                                                               |
 | Manual Control     | No                                                                                |
 | Agents             | `agents = ['provider_0', 'provider_1', ...]`                                      |
-| Agents             | as many as the scenario has, 16 by default                                        |
+| Agents             | as many as the scenario has, 12 by default                                        |
 | Action Shape       | (3,), or () with `actions="flat"`                                                 |
 | Action Values      | MultiDiscrete([5, 5, 5]), or Discrete(125)                                        |
-| Observation Shape  | {observation: (OBSERVATION_SIZE,), action_mask: (15,)}                            |
-| Observation Values | [0, 1], {0, 1}                                                                    |
-| State Shape        | (OBSERVATION_SIZE * agents,)                                                      |
+| Observation Shape  | (OBSERVATION_SIZE,)                                                                             |
+| Observation Values | [0, 1]                                                                            |
+| State Shape        | (OBSERVATION_SIZE * agents,)                                                                    |
 
 The market is a mixed-motive game: a provider is rewarded for its own users and its own wealth, yet all are better off when idle
 hardware takes work from busy hardware. The simulation runs in virtual time; `conf/` holds all parameters of the rules, the
@@ -31,52 +31,65 @@ service tier: priority, default or flex. A queue serves urgent tiers first. Leve
 deadline, and of the places of an engine (a place is one typical request in a full batch), so that they carry over between slow and
 fast hardware. All agents act together; in the AEC interface they act in turn, and the market moves when the last one has acted.
 
-| head    | 0     | 1        | 2       | 3    | 4      | meaning                                                               |
-|---------|-------|----------|---------|------|--------|-----------------------------------------------------------------------|
-| accept  | none  | priority | default | flex | all    | accept peers' requests of this tier                                   |
-| forward | never | 1        | 0.7     | 0.4  | always | offer a request that would need more than this share of its time left |
-| commit  | 10 %  | 20 %     | 40 %    | 70 % | 100 %  | accept requests while less than this share of the places is in use    |
+| head    | 0       | 1        | 2       | 3    | 4      | meaning                                                               |
+|---------|---------|----------|---------|------|--------|-----------------------------------------------------------------------|
+| accept  | none    | priority | default | flex | all    | accept peers' requests of this tier                                   |
+| forward | never   | 1        | 0.7     | 0.4  | always | offer a request that would need more than this share of its time left |
+| commit  | release | 20 %     | 40 %    | 70 % | 100 %  | accept requests while less than this share of the places is in use    |
+
+Commit level 0 releases the GPU: the provider stops quoting, offers its own requests to peers, finishes its work, and then pays
+nothing. The release holds until level 4 starts the engine. A start takes time and is paid for. A request that no peer takes
+starts its own engine, too.
 
 An agent that accepts a single tier offers its own requests of other tiers to peers, unless forward is *never*.
 
-In v0 these levels are thresholds. In v1 a request goes to the lowest quote, and they are markups: a higher forward level raises the
-cost of keeping a request, and a lower commit level makes quotes rise faster with load. *None* and *never* are absolute.
+A request goes to the lowest quote, so the levels act as markups: a higher forward level raises the cost of keeping a request, and
+a lower commit level makes quotes rise faster with load. *None* and *never* are absolute.
 
 With `actions="flat"` an action is the number 25 * accept + 5 * forward + commit.
 
 The mask has one entry per level, accept first, then forward, then commit (or 125 entries): 1 = allowed. It is in
-`observation["action_mask"]` (with `mask="info"` in the agent's info instead, and the observation is a plain vector), and for all
-agents in `env.action_masks()`. `env.action_space(agent).sample(mask)` accepts it directly. A provider that is offline stays a live
-agent whose mask allows only (0, 0, 0), since PettingZoo's agents cannot come back; one without credit for a request cannot forward.
+`infos[agent]["action_mask"]`, and for all agents in `env.action_masks()`. `env.action_space(agent).sample(mask)` accepts it
+directly. A provider that is offline stays a live agent whose mask allows only (0, 0, 0), since PettingZoo's agents cannot come
+back. One without credit for a request cannot forward, and one whose engine cannot be released has no commit level 0.
 
-A masked level does nothing: it counts as level 0 of its head, the only one that such a mask allows there, and the agent's info says
-`invalid_action: True`. Algorithms without masking therefore work. With `invalid_action="raise"` a masked level raises ValueError.
+A masked level counts as the lowest allowed level of its head, and the agent's info says `invalid_action: True`. Algorithms without
+masking therefore work. With `invalid_action="raise"` a masked level raises ValueError.
 
 ### Observations
 
 A vector whose length does not depend on the number of providers. It holds the provider's own load, hardware, demand and balance
 exactly, and aggregates over its peers as known by gossip. The true length of an answer is never visible.
-`wwwserve.market.observation.OBSERVATION_TABLE` names every entry with its unit and normalisation; docs/environment.md shows it.
-`OBSERVATION_VERSION` changes with the table.
+`wwwserve.market.observation.AT` gives the index of an entry by its name; docs/environment.md lists them.
 
 `env.state()` holds the observations of all agents, one after another.
 
 ### Rewards
 
-An agent's reward per step is `slo_met` * attained - `slo_missed` * missed + `credit` * change of own wealth in credits -
-`token_cost` * tokens executed, with the weights of the scenario's `reward`; `team_share` in [0, 1] blends in the mean over all
-providers, those that are absent and earn 0 included. A request past its deadline is missed at its deadline, not when it ends. The
-agent's info holds the unweighted parts: `attained` and `missed` (own requests), `wealth` (credits), `energy` (tokens).
+An agent's reward per step is the sum of these parts, each times its weight in the scenario's `reward`. The agent's info holds the
+unweighted parts.
 
-v1 also subtracts `latency` * the sum of own requests' latencies over their objectives, where a miss counts 1; the info holds that
-sum as `latency`. The weight defaults to the market's `latency_cost` * (`slo_met` + `slo_missed`) = 0.2.
+| info       | part                                                                 | weight        | default |
+|------------|----------------------------------------------------------------------|---------------|---------|
+| `attained` | own requests that met their objectives                               | `slo_met`     | 1       |
+| `missed`   | own requests that did not, counted at their deadline                 | -`slo_missed` | -1      |
+| `wealth`   | change of own wealth, in credits                                     | `credit`      | 1       |
+| `dollars`  | spent on the own GPU                                                 | -`gpu_cost`   | -400    |
+| `energy`   | tokens executed                                                      | -`token_cost` | 0       |
+| `latency`  | own requests' latencies over their objectives; a miss counts 1       | -`latency`    | -0.2    |
+
+The weight `latency` defaults to the market's `latency_cost` * (`slo_met` + `slo_missed`). `team_share` in [0, 1] blends in the mean
+over all providers, those that are absent and earn 0 included. *Welfare* is the sum of all rewards without the latency term.
 
 ### Start
 
 Each episode samples how many providers take part (`min_providers` or more; the others stay offline), each provider's hardware
 profile, region and rates from the scenario's choices, and how the workload mix drifts; it also perturbs the engines'
 coefficients. `reset(seed=s)` starts the first episode of seed s, the same on every machine and in every interface;
-`reset()` starts the next episode of the current seed, or of a random seed if none was given. `options` are ignored.
+`reset()` starts the next episode of the current seed, or of a random seed if none was given.
+
+`reset(seed=s, options={"episode": i})` starts episode i, from 0, of `wwwserve evaluate first_seed=s`. Evaluated episodes are
+independent networks, so `reset()` reaches none of them. Training should avoid the seeds from 1,000,000 up, which evaluations use.
 
 A copy or pickle of a seeded environment has the same future, and warns when it is reset without a seed. With SuperSuit's
 `concat_vec_envs_v1`, which makes such copies, call `reset(seed=s)` on the vector environment (for Stable-Baselines3, on its
@@ -96,13 +109,11 @@ Episodes are truncated for all agents at once, at the scenario's horizon or afte
 ### Arguments
 
 ``` python
-import pettingzoo
+from wwwserve import market_v2
 
-import wwwserve
-
-env = pettingzoo.make(
-    "parallel", "wwwserve/market-v1", scenario="wwwserve", market="quotes", decision_interval_s=None, actions="levels",
-    mask="observation", invalid_action="noop", max_cycles=None, render_mode=None,
+env = market_v2.parallel_env(
+    scenario="wwwserve", market="elastic", decision_interval_s=None, actions="levels", mask="info", invalid_action="noop",
+    max_cycles=None, render_mode=None,
 )
 observations, infos = env.reset(seed=0)
 while env.agents:
@@ -110,17 +121,20 @@ while env.agents:
     observations, rewards, terminations, truncations, infos = env.step(actions)
 ```
 
-`scenario`: a file in conf/env by name, a YAML file by its path, or a `wwwserve.envs.scenario.Scenario`
+After `import wwwserve`, `pettingzoo.make("parallel", "wwwserve/market-v2")` makes the same environment.
+
+`scenario`: a file in conf/env by name, a YAML file by its path, or a `wwwserve.envs.scenario.Scenario`. In an elastic market,
+"wwwserve" is `conf/env/waves.yaml`
 
 `market`: a file in conf/market by name, a YAML file by its path, or a `wwwserve.market.market_config.MarketConfig`
 
-`decision_interval_s`: simulated seconds between two steps; None = the scenario's. 20 makes learning easier (`conf/agents/ppo.yaml`)
+`decision_interval_s`: simulated seconds between two steps; None = the scenario's: 20 by default, as in `train.py`
 
 `actions`: "levels" or "flat"
 
-`mask`: where the mask is returned: "observation" or "info"
+`mask`: where the mask is returned: "info", or "observation", which makes an observation a dict of `observation` and `action_mask`
 
-`invalid_action`: effect of a masked level: "noop" takes level 0 of that head, "raise" raises ValueError
+`invalid_action`: effect of a masked level: "noop" takes the lowest allowed level, "raise" raises ValueError
 
 `max_cycles`: maximum steps per episode; None = the scenario's horizon
 
@@ -129,18 +143,42 @@ while env.agents:
 `fixed_tables`: True keeps the simulator's tables of requests and duels at the scenario's `request_slots` and `duel_slots`; False
 sizes them by the demand. A full table biases results and raises a `RuntimeWarning`
 
+### Running a policy
+
+`wwwserve.play` yields the actions of any policy that `wwwserve evaluate` takes, and sets the policy's quotes and dispatch in the
+market. The episode and its metrics equal those of `wwwserve evaluate policies=[hpa] first_seed=4000000`:
+
+``` python
+import wwwserve
+from wwwserve import market_v2
+
+env = market_v2.parallel_env()
+episode = wwwserve.play("hpa", env, seed=4_000_000, episode=3)
+for actions in episode:
+    observations, rewards, terminations, truncations, infos = env.step(actions)
+print(episode.metrics()["welfare"])
+```
+
+The metric `slo_attainment` counts the requests whose deadline lies within the episode. The infos also count those that were
+answered in it and are due later.
+
 ### Version history
 
 An id keeps its episodes: the same seed and actions give the same rewards in every release.
 
-* v1 (0.3.0): `market="quotes"`: dispatch by quotes, a latency term in the reward, and the engine model validated on GPUs
-* v0 (0.2.0): `market="wwwserve"`, which `wwwserve.parallel_env()` also defaults to, and
+* v2: `market="elastic"` and `mask="info"`: GPUs cost money and can be released, demand comes in waves, forecasts know only recent
+  answers, and the observation has version 3
+* v1 (0.3.0): `market="quotes"`: dispatch by quotes, a latency term in the reward, and the engine model validated on GPUs. As in v0,
+  the default scenario has 16 agents and steps of 5 s, `mask="observation"`, the observation is entries 0 to 72 (version 2), GPUs
+  are free, and commit level 0 means 10 %
+* v0 (0.2.0): `market="wwwserve"`, which `wwwserve.parallel_env()` also defaults to, with a warning. Levels are thresholds, and
   `fixed_tables=True`. For the episodes that this id had in 0.1.0 (commit 2a9b608), pass
   `market=dataclasses.replace(wwwserve.terms("wwwserve"), most_losses=0)`
 """
 
 import math
 import secrets
+import warnings
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
@@ -185,6 +223,7 @@ class MarketView:
         "render_fps": FRAMES_PER_S,
         "is_parallelizable": True,
     }
+    _own_batch: BatchedMarket | None = None  # while another one plays an episode
 
     def __init__(
         self,
@@ -224,29 +263,29 @@ class MarketView:
         self._flat, self._dict, self._strict = actions == "flat", mask == "observation", invalid_action == "raise"
         self._renderer = Renderer(self.batch, render_mode) if render_mode is not None else None
         self._seeded = False
-        self._cycles = 0
+        self.cycles = 0
         self.possible_agents = [f"provider_{p}" for p in range(self.batch.providers)]
         self.agents: list[str] = []
         self._invalid = [False] * len(self.possible_agents)  # whose latest action had a masked level
         self._make_spaces()
 
     def _make_spaces(self) -> None:
-        self._action_spaces: dict[str, Space[Any]] = {}
-        self._observation_spaces: dict[str, Space[Any]] = {}
+        self.action_spaces: dict[str, Space[Any]] = {}
+        self.observation_spaces: dict[str, Space[Any]] = {}
         for agent in self.possible_agents:
             seen: Space[Any] = observation_box(self.batch.observation_size)
             mask = Box(0, 1, (FLAT_SIZE if self._flat else MASK_SIZE,), np.int8)
-            self._observation_spaces[agent] = Dict({"observation": seen, "action_mask": mask}) if self._dict else seen
-            self._action_spaces[agent] = Discrete(FLAT_SIZE) if self._flat else Levels()
+            self.observation_spaces[agent] = Dict({"observation": seen, "action_mask": mask}) if self._dict else seen
+            self.action_spaces[agent] = Discrete(FLAT_SIZE) if self._flat else Levels()
         self.state_space = Box(0.0, 1.0, (self.batch.observations.size,), np.float32)
 
     def observation_space(self, agent: str) -> Space[Any]:
         """Give the observation space of an agent, the same object each time."""
-        return self._observation_spaces[agent]
+        return self.observation_spaces[agent]
 
     def action_space(self, agent: str) -> Space[Any]:
         """Give the action space of an agent, the same object each time."""
-        return self._action_spaces[agent]
+        return self.action_spaces[agent]
 
     def action_masks(self) -> NDArray[np.bool_]:
         """Masks of all providers now, (providers, 15) or, for flat actions, (providers, 125): True = possible."""
@@ -268,24 +307,37 @@ class MarketView:
 
     def save(self) -> dict[str, NDArray[Any]]:
         """Copy the whole state between two steps of the market: arrays by name, fit for np.savez."""
-        return self.batch.save() | {"view_cycles": np.array(self._cycles)}
+        return self.batch.save() | {"view_cycles": np.array(self.cycles)}
 
     def restore(self, state: dict[str, NDArray[Any]]) -> None:
         """Continue from a saved state of the same scenario; ValueError for another."""
         cycles = int(state["view_cycles"])
         self.batch.restore({name: array for name, array in state.items() if name != "view_cycles"})
-        self._cycles, self._seeded = cycles, True
+        self.cycles, self._seeded = cycles, True
         self.agents = [] if self._over() else self.possible_agents[:]
 
-    def _reset(self, seed: int | None) -> None:
-        """Start the first episode of a seed; without a seed, the next episode of the current or of a random one."""
+    def _reset(self, seed: int | None, options: dict[str, Any] | None = None) -> None:
+        """Start the first episode of a seed; without a seed, the next episode of the current or of a random one.
+
+        options   `episode` of the seed's evaluation; `batch`, which `wwwserve.play` has prepared to play it
+        """
+        episode, lent = (options or {}).get("episode", 0), (options or {}).get("batch")
         if seed is not None and seed < 0:
             raise ValueError(f"wwwserve/market: seed must be >= 0, got {seed}")
+        if not isinstance(episode, int | np.integer) or episode < 0:
+            raise ValueError(f"wwwserve/market: options['episode'] must be an integer >= 0, got {episode!r}")
+        if episode and seed is None:
+            raise ValueError(f"wwwserve/market: options['episode'] = {episode} needs a seed; pass the evaluation's first_seed")
         self._seeded = self._seeded or seed is not None
         if not self._seeded:
             seed = secrets.randbits(31)
-        self.batch.reset(seed)
-        self._cycles = 0
+        own, former = self._own_batch or self.batch, self.batch
+        own.reset(seed, skip_networks=int(episode))
+        self.batch, self._own_batch = (lent, own) if lent else (own, None)
+        if self.batch is not former and self._renderer is not None and self.render_mode is not None:
+            self._renderer.close()
+            self._renderer = Renderer(self.batch, self.render_mode)
+        self.cycles = 0
         self._invalid = [False] * len(self.possible_agents)
         self.agents = self.possible_agents[:]
         if self._renderer is not None:
@@ -296,13 +348,13 @@ class MarketView:
         taken = levels if self._strict else noop_where_masked(levels, self.batch.masks[0])
         self._invalid = (taken != levels).any(axis=1).tolist()
         self.batch.step(taken)
-        self._cycles += 1
+        self.cycles += 1
         if self._renderer is not None:
             self._renderer.note()
         return self._over()
 
     def _over(self) -> bool:
-        return bool(self.batch.truncated[0]) or self._cycles >= self.max_cycles
+        return bool(self.batch.truncated[0]) or self.cycles >= self.max_cycles
 
     def _masks(self) -> NDArray[np.int8]:
         return flat_masks(self.batch.masks[0]) if self._flat else self.batch.masks[0].copy()
@@ -365,8 +417,8 @@ class MarketParallelEnv(MarketView, ParallelEnv[str, Any, Any]):  # type: ignore
     """The parallel API: all providers act at once. docs/environment.md lists the arguments."""
 
     def reset(self, seed: int | None = None, options: dict[str, Any] | None = None) -> tuple[ByAgent[Any], ByAgent[dict[str, Any]]]:
-        """Start an episode; returns observations and infos by agent. `options` are ignored."""
-        self._reset(seed)
+        """Start an episode; returns observations and infos by agent. The option `episode` picks an evaluated one."""
+        self._reset(seed, options)
         return self._sights(), self._parts()
 
     def step(
@@ -409,8 +461,8 @@ class MarketAECEnv(MarketView, AECEnv[str, Any, Any]):  # type: ignore[misc]  # 
     agent_selection: str
 
     def reset(self, seed: int | None = None, options: dict[str, Any] | None = None) -> None:
-        """Start an episode. `options` are ignored."""
-        self._reset(seed)
+        """Start an episode. The option `episode` picks an evaluated one."""
+        self._reset(seed, options)
         self._begin()
 
     def _begin(self) -> None:
@@ -501,16 +553,26 @@ class MarketAECEnv(MarketView, AECEnv[str, Any, Any]):  # type: ignore[misc]  # 
         self._begin()
 
 
+def _with_market(arguments: dict[str, Any]) -> dict[str, Any]:
+    if "market" not in arguments:
+        warnings.warn(
+            "wwwserve: no market is named, so this makes market-v0, while train.py and evaluate use market-v2; "
+            "call wwwserve.market_v2.parallel_env(), or pass market='wwwserve' to keep this one",
+            stacklevel=3,
+        )
+    return arguments
+
+
 def parallel_env(scenario: Any = "wwwserve", **arguments: Any) -> MarketParallelEnv:
     """Make the parallel environment; docs/environment.md lists the arguments."""
-    return MarketParallelEnv(scenario, **arguments)
+    return MarketParallelEnv(scenario, **_with_market(arguments))
 
 
 def raw_env(scenario: Any = "wwwserve", **arguments: Any) -> MarketAECEnv:
     """Make the AEC environment without wrappers; docs/environment.md lists the arguments."""
-    return MarketAECEnv(scenario, **arguments)
+    return MarketAECEnv(scenario, **_with_market(arguments))
 
 
 def env(scenario: Any = "wwwserve", **arguments: Any) -> AECEnv[str, Any, Any]:
     """Make the AEC environment with PettingZoo's order check; docs/environment.md lists the arguments."""
-    return OrderEnforcingWrapper(raw_env(scenario, **arguments))
+    return OrderEnforcingWrapper(MarketAECEnv(scenario, **_with_market(arguments)))

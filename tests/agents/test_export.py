@@ -170,6 +170,25 @@ def test_a_file_that_computes_something_else_is_never_published(
 
 @pytest.mark.parametrize(("width", "levels"), [(OBSERVATION_SIZE + 1, 5), (OBSERVATION_SIZE, 4)])
 def test_a_policy_of_another_layout_is_refused(tmp_path: Path, width: int, levels: int) -> None:
-    with pytest.raises(PolicyError, match=rf"must map .*Box\({OBSERVATION_SIZE},\) to MultiDiscrete\(\[5, 5, 5\]\), got Box"):
+    with pytest.raises(PolicyError, match=r"must map Box\(95,\) or Box\(73,\) to MultiDiscrete\(\[5, 5, 5\]\), got Box.*mask="):
         export(learner(width=width, levels=levels).policy, tmp_path / "x", ORIGIN)
     assert list(tmp_path.iterdir()) == []
+
+
+def test_a_foreign_model_is_exported_without_an_origin(tmp_path: Path) -> None:
+    model = learner(width=95)
+    model.num_timesteps = 7
+    card = OnnxPolicy(export(model, tmp_path / "mine", decision_interval_s=50)).card
+    assert (card["observation"]["version"], card["action"]["interval_s"], card["training"]["agent_steps"]) == (3, 50, 7)
+
+
+@pytest.mark.parametrize(("inputs", "outputs"), [(95, 125), (110, 15)])
+def test_an_actor_of_flat_actions_or_other_observations_is_refused(tmp_path: Path, inputs: int, outputs: int) -> None:
+    with pytest.raises(PolicyError, match='mask="info" and actions="levels"'):
+        export(torch.nn.Linear(inputs, outputs), tmp_path / "mine")
+
+
+def test_a_saved_model_is_not_loaded_but_pointed_to_export(tmp_path: Path) -> None:
+    (tmp_path / "model.zip").touch()
+    with pytest.raises(PolicyError, match=r"model\.zip is a file.*wwwserve\.export"):
+        load(tmp_path / "model.zip")

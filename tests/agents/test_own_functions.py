@@ -39,7 +39,7 @@ def tiny(function: str) -> Scenario:
 
 
 def test_a_reward_of_ones_own_is_what_agents_get() -> None:
-    env, total = parallel_env(tiny("attained")), 0.0
+    env, total = parallel_env(tiny("attained"), market="wwwserve"), 0.0
     env.reset(seed=1)
     while env.agents:
         _, rewards, _, _, infos = env.step({agent: np.array([2, 2, 2]) for agent in env.agents})
@@ -49,7 +49,7 @@ def test_a_reward_of_ones_own_is_what_agents_get() -> None:
 
 
 def test_a_reward_of_another_shape_is_refused() -> None:
-    env = parallel_env(tiny("too_few"))
+    env = parallel_env(tiny("too_few"), market="wwwserve")
     env.reset(seed=1)
     with pytest.raises(ConfigError, match=r"env.reward.function: .*:too_few must return a finite reward for each of"):
         env.step({agent: np.array([0, 0, 0]) for agent in env.agents})

@@ -234,7 +234,7 @@ def test_a_copied_view_has_the_same_future() -> None:
         for _ in range(70):
             one, two = view.step(np.full((6, 3), 2)), duplicate.step(np.full((6, 3), 2))
             assert one[0].tobytes() == two[0].tobytes() and one[1].tobytes() == two[1].tobytes()
-    env = parallel_env("tiny")
+    env = parallel_env("tiny", market="wwwserve")
     env.reset(seed=SEED)
     copied_env, random = copy.deepcopy(env), np.random.default_rng(0)
     assert advance(env, random, 60) == advance(copied_env, np.random.default_rng(0), 60) == 60
@@ -242,7 +242,7 @@ def test_a_copied_view_has_the_same_future() -> None:
 
 
 def test_copies_play_different_episodes_or_warn() -> None:
-    env = parallel_env("tiny")
+    env = parallel_env("tiny", market="wwwserve")
     env.reset()
     copies = [pickle.loads(pickle.dumps(env)) for _ in range(2)]
     for one in copies:

@@ -46,7 +46,7 @@ KNOWN_WARNINGS = {
 }
 """What api_test says of every observation that holds a mask, and of MultiDiscrete, but of some environments of its own by name."""
 
-pytestmark = pytest.mark.filterwarnings("error")
+pytestmark = pytest.mark.filterwarnings("error", "ignore:wwwserve. no market is named")
 
 
 @pytest.fixture(autouse=True)
@@ -79,7 +79,7 @@ def test_a_scenario_passes_pettingzoos_own_tests(name: str) -> None:
 def test_every_form_passes_api_test_with_warnings_about_its_spaces_only(arguments: dict[str, str]) -> None:
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
-        api_test(env("tiny", max_cycles=5, **arguments), num_cycles=12)
+        api_test(env("tiny", market="wwwserve", max_cycles=5, **arguments), num_cycles=12)
     assert {str(warning.message) for warning in caught} <= KNOWN_WARNINGS
 
 
@@ -344,3 +344,19 @@ def test_an_unknown_scenario_and_a_negative_seed_are_refused() -> None:
     with pytest.raises(RuntimeError, match="call reset"):
         raw_env("tiny").step([0, 0, 0])
     assert isinstance(env("tiny").unwrapped, MarketAECEnv)
+
+
+@pytest.mark.parametrize("make", [parallel_env, raw_env, env])
+def test_the_default_market_is_v0_with_a_warning(make: Any) -> None:
+    with pytest.warns(UserWarning, match="market_v2") as caught:
+        assert make("tiny").metadata["name"] == "wwwserve_market_v0"
+    assert [warning.filename for warning in caught] == [__file__]
+
+
+@pytest.mark.parametrize("version", ["v0", "v1", "v2"])
+def test_a_versioned_module_makes_the_registered_environment_with_dicts_of_spaces(version: str) -> None:
+    module, registered = getattr(package, f"market_{version}"), pettingzoo.make("parallel", f"wwwserve/market-{version}")
+    for made in (module.parallel_env(), module.raw_env(), module.env().unwrapped):
+        assert made.metadata["name"] == f"wwwserve_market_{version}"
+        assert made.observation_spaces == {agent: registered.observation_space(agent) for agent in registered.possible_agents}
+        assert made.action_spaces == {agent: registered.action_space(agent) for agent in registered.possible_agents}

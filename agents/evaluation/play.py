@@ -1,0 +1,80 @@
+"""Plays a policy in a loop over the PettingZoo environment, with the same episodes, draws and metrics as `wwwserve evaluate`."""
+
+import copy
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from wwwserve.agents.evaluation import metrics
+from wwwserve.agents.evaluation.episodes import seed_chunks
+from wwwserve.agents.policies.policy import LoadedPolicy, load
+from wwwserve.envs.config_files import Simulation
+from wwwserve.envs.env import MarketParallelEnv
+from wwwserve.market.action import ACTION_NVEC
+
+
+class Episode:
+    """Yields the actions of all agents until the episode ends; pass each to `env.step`. `play` makes it."""
+
+    def __init__(self, policy: LoadedPolicy, market: MarketParallelEnv) -> None:
+        self._market, self._batch, self._player = market, market.batch, policy.player
+        self._player.reset(self._batch.scenario.decision_interval_s)
+        self._rewards = np.zeros(self._batch.providers)
+
+    def __iter__(self) -> Iterator[dict[str, Any]]:
+        market, batch = self._market, self._batch
+        while market.agents and market.batch is batch:
+            levels, cycles = np.asarray(self._player.act(batch.observations[0], batch.masks[0])), market.cycles
+            is_flat = market.action_space(market.agents[0]).shape == ()
+            yield dict(zip(market.agents, np.ravel_multi_index(tuple(levels.T), ACTION_NVEC) if is_flat else levels, strict=True))
+            if market.batch is batch and market.cycles != cycles + 1:
+                raise RuntimeError(f"play: call env.step(actions) once for each actions, got {market.cycles - cycles} calls")
+            self._rewards += batch.rewards[0] + batch.latency_penalties[0]
+
+    def metrics(self) -> dict[str, float]:
+        """Measure the episode: the values of `per_seed` in evaluation.json (docs/metrics.md).
+
+        errors   RuntimeError before the scenario's horizon
+        """
+        batch = self._batch
+        if not batch.truncated[0]:
+            raise RuntimeError("play: metrics need a whole episode; finish the loop first, and leave max_cycles at None")
+        counters, engines = (
+            {name: values[0] for name, values in table.items()}
+            for table in (batch.counters(), batch.engines() if batch.terms.elastic else {})
+        )
+        return (
+            metrics.measure(batch.outcomes(), horizon_s=batch.scenario.horizon_s)
+            | metrics.measure_market(wealth=batch.accounts()["wealth"][0], rewards=self._rewards, counters=counters)
+            | metrics.measure_engines(engines)
+        )
+
+
+def play(policy: str | Path | LoadedPolicy, env: Any, *, seed: int = 0, episode: int = 0) -> Episode:
+    """Reset an environment for a policy, and return the episode, which yields the actions for `env.step`.
+
+    The market has the policy's quotes, controller and dispatch until its next reset.
+
+    policy    a name or folder as in `load`, or a loaded policy: a copy of it plays, with the seed that it was loaded with
+    env       a parallel environment of the market, with or without wrappers; the policy sees the unwrapped observations
+    seed      `first_seed` of an evaluation
+    episode   index of one of its `seeds`, from 0
+    errors    TypeError for another kind of environment; ValueError for a negative seed or episode; PolicyError
+    """
+    market = getattr(env, "unwrapped", None)
+    if not isinstance(market, MarketParallelEnv):
+        raise TypeError(f"play: env must be a parallel environment, got {type(market or env).__name__}; use parallel_env()")
+    if episode < 0:
+        raise ValueError(f"play: episode must be >= 0, got {episode}")
+    loaded = copy.deepcopy(policy) if isinstance(policy, LoadedPolicy) else load(policy, seed=seed)
+    simulation = Simulation(env=market.batch.scenario, market=market.batch.terms)
+    batch = simulation.batch(seed=seed, first_network=episode, dispatch=loaded.dispatch, record=True, autoreset=False)
+    loaded.install(batch)
+    chunks = seed_chunks(simulation, episode + 1)
+    loaded.seek(networks=episode - chunks[-1].start, decisions=(len(chunks) - 1) * batch.steps_per_episode)
+    env.reset(seed=seed, options={"episode": episode, "batch": batch})
+    if market.batch is not batch:
+        raise TypeError(f"play: env must pass the options of reset on, and {type(env).__name__} does not; pass env.unwrapped")
+    return Episode(loaded, market)

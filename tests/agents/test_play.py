@@ -1,0 +1,83 @@
+"""A loop over the PettingZoo environment reproduces `evaluate`: every policy, in any episode."""
+
+from typing import Any
+
+import numpy as np
+import pytest
+
+import wwwserve
+from wwwserve import market_v1, market_v2
+from wwwserve.agents.evaluation import episodes
+from wwwserve.agents.policies.registry import ELASTIC_KINDS, KINDS, trained
+
+SEED = 4_000_000
+SHORT = ["env.horizon_s=300", "env.arrivals_until_s=300", "env.providers.0.demand.schedule=[[300,1,2]]"]
+SCENARIO = wwwserve.configure(episodes.Settings, SHORT, "evaluate").env
+
+
+def evaluated(policy: wwwserve.LoadedPolicy, env: Any, episode: int) -> dict[str, float]:
+    simulation = wwwserve.Simulation(env=env.batch.scenario, market=env.batch.terms)
+    played = episodes.run_seeds(simulation, policy, episode + 1, SEED).played[policy.name]
+    return {name: values[episode] for name, values in played.metrics.items()}
+
+
+def played(policy: str | wwwserve.LoadedPolicy, env: Any, episode: int) -> dict[str, float]:
+    loop = wwwserve.play(policy, env, seed=SEED, episode=episode)
+    for actions in loop:
+        env.step(actions)
+    return loop.metrics()
+
+
+@pytest.fixture(scope="module")
+def env() -> Any:
+    """One for all tests: no policy may leave anything behind in it."""
+    return market_v2.parallel_env(SCENARIO)
+
+
+@pytest.mark.parametrize("name", [*KINDS, *ELASTIC_KINDS, *trained(), "specialist+examples.own_quote:quote"])
+def test_a_policy_has_the_metrics_of_its_evaluation(env: Any, name: str) -> None:
+    np.testing.assert_equal(played(name, env, 2), evaluated(wwwserve.load(name, seed=SEED), env, 2))
+
+
+@pytest.mark.parametrize("name", ["ppo_general", "random"])
+def test_an_episode_of_a_later_chunk_has_its_draws_also_with_flat_actions(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(episodes, "_CHUNK_PROVIDERS", 2 * SCENARIO.population)
+    env = market_v1.parallel_env(SCENARIO, actions="flat")
+    np.testing.assert_equal(played(name, env, 3), evaluated(wwwserve.load(name, seed=SEED), env, 3))
+
+
+def test_a_mix_of_policies_plays_as_in_its_evaluation_and_stays_unchanged(env: Any) -> None:
+    mixed = wwwserve.mix_policies(wwwserve.load("random"), {1: wwwserve.load("ppo_general")}, SCENARIO.population)
+    np.testing.assert_equal(played(mixed, env, 1), evaluated(mixed, env, 1))
+
+
+def test_reset_reaches_an_evaluated_episode_and_ends_a_policys_dispatch(env: Any) -> None:
+    played("least_requests", env, 0)
+    env.reset(seed=SEED, options={"episode": 2})
+    welfare = 0.0
+    while env.agents:
+        _, rewards, _, _, infos = env.step(dict.fromkeys(env.agents, (4, 1, 4)))
+        welfare += sum(rewards[agent] + 0.2 * info["latency"] for agent, info in infos.items())
+    assert welfare == pytest.approx(evaluated(wwwserve.load("constant:4-1-4"), env, 2)["welfare"])
+
+
+@pytest.mark.parametrize(("seed", "episode", "rule"), [(None, 1, "needs a seed"), (0, -1, ">= 0"), (0, 1.5, "an integer")])
+def test_an_impossible_episode_is_refused(env: Any, seed: int | None, episode: float, rule: str) -> None:
+    with pytest.raises(ValueError, match=rule):
+        env.reset(seed=seed, options={"episode": episode})
+
+
+def test_mistakes_in_the_loop_are_named(env: Any) -> None:
+    with pytest.raises(RuntimeError, match=r"call env\.step"):
+        list(wwwserve.play("random", env))
+    with pytest.raises(RuntimeError, match="finish the loop"):
+        wwwserve.play("random", env).metrics()
+    with pytest.raises(TypeError, match="parallel_env"):
+        wwwserve.play("random", market_v2.env("tiny"))
+
+
+@pytest.mark.parametrize("name", ["ppo_general", "specialist"])
+def test_a_policy_that_acts_without_its_quotes_warns(env: Any, name: str) -> None:
+    env.reset(seed=0)
+    with pytest.warns(UserWarning, match=r"wwwserve\.play"):
+        wwwserve.load(name).policy.act(env.batch.observations[0], env.batch.masks[0])
