@@ -1,7 +1,8 @@
 """PPO in one file, in the style of CleanRL, on the plain PettingZoo API: all providers share one network.
 
-python examples/cleanrl_ppo.py                    trains for 3 minutes, then writes agent.pt and curve.png to runs/cleanrl_ppo
-wwwserve evaluate "policies=[examples.cleanrl_ppo:Learned,specialist,random]"    evaluates the trained policy
+python examples/cleanrl_ppo.py                    trains, then writes the policy, agent.pt and curve.png to runs/cleanrl_ppo
+wwwserve evaluate "policies=[runs/cleanrl_ppo,tuned_autoscaler,always_on]"
+live_bridge serve --engine fake --policy runs/cleanrl_ppo
 """
 
 import argparse
@@ -9,21 +10,20 @@ import time
 from pathlib import Path
 
 import numpy as np
-import pettingzoo
 import torch
 from matplotlib import pyplot as plt
 from torch import nn
 from torch.distributions import Categorical
 
-import wwwserve  # noqa: F401 - registers the market
-from wwwserve.market.observation import OBSERVATION_SIZE
+import wwwserve
+from wwwserve import market_v2
 
 FOLDER = Path("runs/cleanrl_ppo")
-HEADS, LEVELS = 3, 5
-DECISION_INTERVAL_S = 20  # at the scenario's 5 s, the effect of a decision is lost in noise
+OBSERVATION_SIZE, HEADS, LEVELS = 95, 3, 5
+DECISION_INTERVAL_S = 20
 REWARD_SCALE = 0.02  # keeps returns near 1
 LEARNING_RATE = 2e-3  # at the start; falls to 0
-GAMMA, GAE_LAMBDA = 0.94, 0.95
+GAMMA, GAE_LAMBDA = 0.9, 0.8
 EPOCHS, MINIBATCH = 6, 2048
 CLIP, ENTROPY_WEIGHT, VALUE_WEIGHT, MAX_GRAD_NORM = 0.2, 0.001, 0.5, 0.5
 
@@ -58,7 +58,9 @@ class Agent(nn.Module):
 
 
 class Learned:
-    """The network that this program has written, as a policy for wwwserve.agents.evaluation.evaluate."""
+    """The network that this program has written, played without an export: policies=[examples.cleanrl_ppo:Learned]."""
+
+    observation_version = 3
 
     def __init__(self) -> None:
         self.agent = Agent()
@@ -79,7 +81,7 @@ def main() -> None:
     """Learn, and write the network and its curve."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--scenario", default="wwwserve", help="name in conf/env, or a YAML file")
-    parser.add_argument("--markets", type=int, default=16, help="simulated side by side")
+    parser.add_argument("--markets", type=int, default=8, help="simulated side by side")
     parser.add_argument("--steps", type=int, default=1_500_000, help="agent-steps to learn from")
     parser.add_argument("--seed", type=int, default=0)
     args = parser.parse_args()
@@ -88,10 +90,7 @@ def main() -> None:
     torch.set_num_threads(1)
     agent = Agent()
     optimizer = torch.optim.Adam(agent.parameters(), eps=1e-5)
-    markets = [
-        pettingzoo.make("parallel", "wwwserve/market-v1", scenario=args.scenario, decision_interval_s=DECISION_INTERVAL_S)
-        for _ in range(args.markets)
-    ]
+    markets = [market_v2.parallel_env(args.scenario, decision_interval_s=DECISION_INTERVAL_S) for _ in range(args.markets)]
     for i, market in enumerate(markets):
         market.reset(seed=args.seed * args.markets + i)  # later resets start the next episodes of this seed
 
@@ -103,8 +102,8 @@ def main() -> None:
         attained = due = 0.0
         seen = [view for market in markets for view in market.reset()[0].values()]
         while markets[0].agents:
-            observation = torch.tensor(np.stack([view["observation"] for view in seen]))
-            mask = torch.tensor(np.stack([view["action_mask"] for view in seen]), dtype=torch.bool)
+            observation = torch.tensor(np.stack(seen))
+            mask = torch.tensor(np.concatenate([market.action_masks() for market in markets]))
             with torch.no_grad():
                 action, log_prob, _, value = agent(observation, mask)
             seen, rewards = [], []
@@ -147,14 +146,14 @@ def main() -> None:
         curve.append((agent_steps, attained / max(due, 1), scaled.sum(0).mean() / REWARD_SCALE))
         print(f"{time.monotonic() - start:4.0f} s  {agent_steps:9,} agent-steps  SLO attainment {curve[-1][1]:.3f}", flush=True)
 
-    FOLDER.mkdir(parents=True, exist_ok=True)
+    wwwserve.export(agent.actor, FOLDER, decision_interval_s=DECISION_INTERVAL_S)
     torch.save(agent.state_dict(), FOLDER / "agent.pt")
     figure, axes = plt.subplots(1, 2, figsize=(10, 4), layout="constrained")
     for panel, column, title in zip(axes, (1, 2), ("SLO attainment", "return of a provider"), strict=True):
         panel.plot([row[0] / 1e6 for row in curve], [row[column] for row in curve])
         panel.set(title=title, xlabel="million agent-steps")
     figure.savefig(FOLDER / "curve.png")
-    print(f"wrote {FOLDER / 'agent.pt'} and {FOLDER / 'curve.png'}")
+    print(f"wrote the policy {FOLDER} and {FOLDER / 'curve.png'}")
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 """A custom policy, compared with the baselines on the same episodes.
 
-wwwserve evaluate "policies=[examples.own_policy:Backlog,specialist,paper,random]"
+wwwserve evaluate "policies=[examples.own_policy:Backlog,tuned_autoscaler,always_on]"
 """
 
 import numpy as np
@@ -10,7 +10,9 @@ from wwwserve.market.observation import AT
 
 
 class Backlog:
-    """Delegates while its queue is long, and accepts peers' requests while it is short."""
+    """Delegates while its queue is long, and accepts peers' requests while it is short, and releases its GPU when demand is low."""
+
+    observation_version = 3  # without this, a policy sees entries 0 to 72 and never releases
 
     def reset(self, decision_interval_s: float) -> None:
         """Start an episode; this policy has no state."""
@@ -18,5 +20,6 @@ class Backlog:
     def act(self, observation: np.ndarray, mask: np.ndarray) -> np.ndarray:
         """Return one row of accept, forward and commit levels per provider; docs/environment.md lists the observations."""
         long = observation[:, AT.queue] > 0.5  # more than 8 requests
-        levels = np.where(long[:, None], (0, 4, 0), (4, 2, 3))
+        levels = np.where(long[:, None], (0, 4, 4), (4, 1, 4))
+        levels[observation[:, AT.slow_load_cheaper] < 0.4, 2] = 0  # cheaper peers could serve all demand in half their time
         return noop_where_masked(levels, mask)

@@ -12,11 +12,12 @@ from pathlib import Path
 import pytest
 
 from tests.test_docs import LONG, Example
+from tests.test_examples import check_evaluates_and_serves
 
 ROOT = Path(__file__).parents[1]
 NOTE = re.compile(r"make test-adapters runs it in (\.venv-\w+)")
 EXAMPLES = {str(example): example for example in LONG if NOTE.search(example.note[1])}
-ENDS = {"rllib": r"runners: 2 loss: -?\d", "tensordict": r"agent-steps: 256 loss: -?\d", "benchmarl": r"frames: 64$"}
+ENDS = {"rllib": r"runners: 2 loss: -?\d", "tensordict": r"agent-steps: 768 loss: -?\d", "benchmarl": r"frames: 64$"}
 """A word of each example, and its last line when it has learnt."""
 CLUSTER = """
 import subprocess, sys
@@ -52,7 +53,8 @@ def run(venv: str, folder: Path, *words: str) -> subprocess.CompletedProcess[str
 
 def strict(text: str) -> str:
     """An example whose market refuses masked actions."""
-    return text.replace('"wwwserve/market-v0",', '"wwwserve/market-v0", invalid_action="raise",')
+    assert "market_v2.parallel_env(" in text
+    return text.replace("market_v2.parallel_env(", 'market_v2.parallel_env(invalid_action="raise", ')
 
 
 def library(example: Example) -> str:
@@ -73,6 +75,8 @@ def test_a_library_trains_on_the_market_with_its_masks(example: Example, tmp_pat
     done = run(note[1], tmp_path, "example.py")
     assert done.returncode == 0, done.stderr
     assert re.search(ENDS[library(example)], done.stdout.strip().splitlines()[-1])
+    if library(example) != "benchmarl":
+        check_evaluates_and_serves("my_policy", tmp_path)
 
 
 @pytest.mark.adapters

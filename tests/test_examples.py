@@ -1,17 +1,47 @@
 """The programs and files of examples/ run, each in a few steps."""
 
+import json
+import re
 import sys
+import time
 from pathlib import Path
+from urllib.request import Request, urlopen
 
 import pytest
 from PIL import Image
 
 from examples import cleanrl_ppo
+from tests.serve import serve
+from tests.test_docs import LONG, play
 from wwwserve.agents.evaluation import evaluate
 
 EXAMPLES = Path(__file__).parents[1] / "examples"
 
 
+def check_evaluates_and_serves(policy: str, folder: Path) -> None:
+    """An exported policy is evaluated beside a baseline, and decides for a node that answers a request."""
+    assert evaluate.main([f"policies=[{folder / policy},always_on]", "seeds=2", f"output={folder / 'evaluation'}"]) == 0
+    body = json.dumps({"messages": [{"role": "user", "content": "Hello"}], "max_tokens": 4}).encode()
+    words = ["serve", "--engine=fake", f"--policy={folder / policy}", f"--data-dir={folder / 'node'}"]
+    with serve(sys.executable, "-m", "live_bridge", *words, folder=EXAMPLES.parent) as url:
+        with urlopen(Request(f"{url}/v1/chat/completions", body, {"content-type": "application/json"})) as reply:
+            assert json.load(reply)["choices"][0]["message"]["content"]
+        while not (status := json.load(urlopen(f"{url}/status")))["actions"]:
+            time.sleep(0.05)
+    assert "paper" not in status["actions"]
+    assert '["PolicyQueried",0,3]' in (folder / "node" / "event_log.jsonl").read_text(), "it sees observation version 3"
+
+
+@pytest.mark.e2e
+def test_the_tutorial_leads_from_a_foreign_trainer_to_a_served_answer(tmp_path: Path) -> None:
+    [tutorial] = [example for example in LONG if "import supersuit" in example.text]
+    assert len(tutorial.text.splitlines()) <= 40
+    done = play(tutorial._replace(text=re.sub(r"learn\([\d_]+\)", "learn(1)", tutorial.text)), tmp_path)
+    assert done.returncode == 0, done.stderr
+    check_evaluates_and_serves("my_policy", tmp_path)
+
+
+@pytest.mark.e2e
 def test_the_ppo_in_one_file_learns_and_what_it_learns_is_evaluated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     words = ["env=tiny", "policies=[examples.cleanrl_ppo:Learned,random]", "seeds=2", "output=evaluation"]
@@ -20,10 +50,11 @@ def test_the_ppo_in_one_file_learns_and_what_it_learns_is_evaluated(tmp_path: Pa
     cleanrl_ppo.main()
     assert (cleanrl_ppo.FOLDER / "curve.png").read_bytes().startswith(b"\x89PNG")
     assert evaluate.main(words) == 0
+    check_evaluates_and_serves(str(cleanrl_ppo.FOLDER), tmp_path)
 
 
 def test_a_policy_of_ones_own_plays_a_scenario_of_ones_own_and_is_drawn(tmp_path: Path) -> None:
-    words = [f"env={EXAMPLES / 'own_scenario.yaml'}", "env.decision_interval_s=100", "policies=[examples.own_policy:Backlog,paper]"]
+    words = [f"env={EXAMPLES / 'own_scenario.yaml'}", "env.decision_interval_s=200", "policies=[examples.own_policy:Backlog,paper]"]
     assert evaluate.main([*words, "seeds=2", f"output={tmp_path}", f"gif={tmp_path / 'episode.gif'}"]) == 0
     with Image.open(tmp_path / "episode.gif") as picture:
         assert picture.n_frames == 12  # type: ignore[attr-defined]
