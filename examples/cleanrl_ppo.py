@@ -90,7 +90,7 @@ def main() -> None:
     torch.set_num_threads(1)
     agent = Agent()
     optimizer = torch.optim.Adam(agent.parameters(), eps=1e-5)
-    markets = [market_v2.parallel_env(args.scenario, decision_interval_s=DECISION_INTERVAL_S) for _ in range(args.markets)]
+    markets = [market_v2.parallel_env(scenario=args.scenario, decision_interval_s=DECISION_INTERVAL_S) for _ in range(args.markets)]
     for i, market in enumerate(markets):
         market.reset(seed=args.seed * args.markets + i)  # later resets start the next episodes of this seed
 
@@ -106,7 +106,8 @@ def main() -> None:
             mask = torch.tensor(np.concatenate([market.action_masks() for market in markets]))
             with torch.no_grad():
                 action, log_prob, _, value = agent(observation, mask)
-            seen, rewards = [], []
+            seen = []
+            rewards: list[float] = []
             for market, levels in zip(markets, action.numpy().reshape(args.markets, -1, HEADS), strict=True):
                 views, gains, _, _, infos = market.step(dict(zip(market.agents, levels, strict=True)))
                 seen += views.values()
