@@ -24,7 +24,10 @@ PROGRAMS = {
     "wwwserve.agents.evaluation.evaluate": {"envs"},
     "wwwserve.agents.evaluation.play": {"envs"},
     "wwwserve.agents.evaluation.record_episode": {"envs"},
+    "wwwserve.agents.policies.autoscalers": {"envs"},  # for the type checker only
     "wwwserve.agents.policies.list_policies": {"envs"},
+    "wwwserve.agents.policies.policy": {"envs"},  # for the type checker only
+    "wwwserve.agents.training.curve": {"envs"},
     "wwwserve.agents.training.imitation": {"envs"},
     "wwwserve.agents.training.provider_env": {"envs"},
     "wwwserve.agents.training.quote_search": {"envs"},

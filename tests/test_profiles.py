@@ -29,7 +29,9 @@ def test_a_profile_is_whole_and_plausible(name: str) -> None:
     values = read(name)
     corrections = values.pop("corrections", {})
     assert all(values[field] == old != new for field, (old, new) in corrections.items()), "a correction does not apply"
-    assert list(values) == [*(engine_model.PROFILE.names or ()), "provenance", "error", "source"]
+    rent = [key for key in ("cost_per_hour", "start_s") if key in values]
+    assert list(values) == [*(engine_model.PROFILE.names or ()), *rent, "provenance", "error", "source"]
+    assert name.startswith(("cpu", "random_text")) or values["cost_per_hour"] > 0
     for field in engine_model.PROFILE.names or ():
         kind = int if engine_model.PROFILE[field].kind == "i" else float
         assert type(values[field]) is kind, f"{field} must be written as {kind.__name__}"
