@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -40,6 +41,7 @@ class Network:
     def __init__(self, node: NodeContext) -> None:
         settings, terms = node.settings, node.runner.scheduler.config.terms
         self._node = node
+        self._forget_models: Callable[[str], None] = lambda _peer: None  # none are known before the node gossips
         self._warned_s: dict[str, float] = {}
         self._mesh = mesh = Mesh(settings, node.identity, self._serve_http, self._changed, self._warn)
         roster = mesh.roster
@@ -83,6 +85,7 @@ class Network:
 
     async def join(self, wallet: Wallet, membership: Membership) -> None:
         self._wallet, self._membership, mesh = wallet, membership, self._mesh
+        self._forget_models = membership.forget_models
         if self._custody is None or mesh.roster.keeper == mesh.me or mesh.link_to(mesh.roster.keeper):
             await self._register()
 
@@ -156,6 +159,7 @@ class Network:
     def _changed(self, former: Roster) -> None:
         node, roster = self._node, self._mesh.roster
         for peer in former.members.keys() - roster.members.keys() - {self._mesh.me}:
+            self._forget_models(peer)
             node.directory.forget(peer)
             if peer in node.runner.scheduler.peers.index:
                 node.runner.dispatch(PeerLeaving(peer))

@@ -254,6 +254,10 @@ class Membership:
             body = pack(body, self._ledger)
         response.send(200, self._signer.reply(message, 200, body), body)
 
+    def forget_models(self, peer: str) -> None:
+        if record := self._directory.get(peer):
+            self._models.forget(record.models)
+
     def _merge(self, payload: bytes) -> GossipUpdate:
         runner = self._runner
         update = self._directory.merge(payload, runner.clock.now())

@@ -125,7 +125,7 @@ async def test_eight_conversations_of_coding_agents_are_shared_and_stay_where_th
     async with (
         engine(0) as one,
         engine(1) as two,
-        running_nodes(tmp_path, [one, two], policy="ppo_general", **steady(defaults=["quotes"])) as nodes,
+        running_nodes(tmp_path, [one, two], policy="ppo_general", **steady(defaults=["quotes"], quote_timeout_s=15)) as nodes,
     ):
         await asyncio.gather(*map(converse, range(8)))
     stays = [before == after for turns in hosts for before, after in pairwise(turns)]

@@ -291,7 +291,7 @@ def test_a_policy_of_another_kind_is_not_even_looked_at(tmp_path: Path, name: st
     path = tmp_path / name
     path.write_bytes(policies.pickled(tmp_path / "trace"))
     for text in (str(path), str(tmp_path)):
-        with pytest.raises(PolicyError, match=r"there is no|card\.yaml: does not exist"):
+        with pytest.raises(PolicyError, match=r"is a file, and a policy is a folder|card\.yaml: does not exist"):
             load_policy(text, 5.0, 0)
     assert not (tmp_path / "trace").exists()
 

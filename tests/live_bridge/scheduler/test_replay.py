@@ -69,7 +69,8 @@ async def busy_market(folder: Path) -> tuple[list[str], dict[str, dict[str, floa
 
         async def calm() -> bool:
             states = [await nodes.get("/status", k) for k in range(3)]
-            return all(not (s["works"] or s["duels"] or s["balances"]["escrow"]) for s in states)
+            has_read_all_payments = sum(sum(s["balances"].values()) for s in states) == pytest.approx(3 * 102)
+            return has_read_all_payments and all(not (s["works"] or s["duels"] or s["balances"]["escrow"]) for s in states)
 
         await nodes.until(calm)
         states = [await nodes.get("/status", k) for k in range(3)]

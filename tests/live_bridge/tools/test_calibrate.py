@@ -152,7 +152,9 @@ def test_a_profile_that_was_written_can_be_read_and_served(tmp_path: Path) -> No
     assert document["runs"]["held_out"]["error"]["ttft_p99_s"] == 0.03
     written = path.read_text(encoding="utf-8").splitlines()
     shipped = (Path(__file__).parents[3] / "conf/serving/a100_qwen3_8b.yaml").read_text(encoding="utf-8").splitlines()
-    shipped = [line for line in shipped if not line.startswith(("async_scheduling", "corrections", " "))]  # optional keys
+    shipped = [
+        line for line in shipped if not line.startswith(("async_scheduling", "cost_per_hour", "corrections", " "))
+    ]  # optional
     assert [line.split(":")[0] for line in written[1:]] == [line.split(":")[0] for line in shipped[1:]]
 
 
