@@ -171,20 +171,8 @@ def plain_leaderboard(results: Results) -> str:
             label = f"`{name}`" + (f", {len(gains)} runs" if name in result.learners else "")
             above = sum(estimate(run, mean).low > 0.0 for run in gains)
             means = [f"{result.column(name, key).mean():{form}}" for key, form in _PLAIN.items()]
-            rows.append(
-                [
-                    label,
-                    *means,
-                    *(
-                        ["-", "-"]
-                        if name == rule
-                        else [
-                            cell(crossed(gains, mean) if len(gains) > 1 else estimate(gains, mean), "+,.0f"),
-                            f"{above} of {len(gains)}",
-                        ]
-                    ),
-                ]
-            )
+            gain = crossed(gains, mean) if len(gains) > 1 else estimate(gains[0], mean)
+            rows.append([label, *means, *(["-", "-"] if name == rule else [cell(gain, "+,.0f"), f"{above} of {len(gains)}"])])
         heads = [task, "attainment", "GPU cost", "reward" if result.task.others else "welfare", f"minus `{rule}`", "runs above it"]
         tables.append(f"{result.task.question} ({result.task.episodes} episodes)\n\n{markdown(heads, rows)}")
     return "\n\n".join(tables)

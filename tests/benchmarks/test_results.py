@@ -13,7 +13,7 @@ from benchmarks import behaviour, figures, results
 from benchmarks.published import KEPT, SETTINGS, benchmark, kept
 from benchmarks.results import PAGES, ROOT, fill
 from wwwserve.agents.benchmark import entries, run
-from wwwserve.agents.benchmark.reports import REPORTS, mechanisms
+from wwwserve.agents.benchmark.reports import mechanisms
 from wwwserve.agents.evaluation import suite
 from wwwserve.agents.evaluation.metrics import FIRST_SEED, SEEDS
 from wwwserve.agents.evaluation.results import SCALE
@@ -21,6 +21,8 @@ from wwwserve.agents.policies.policy import load
 from wwwserve.conf.compose import configure
 
 LIVE = ("live/plays", "live/scale", "live/routing-fake", "live/routing-vllm", "simulator/capacity")
+ELASTIC = ("simulator/elastic-transfer", "simulator/elastic-fixed")
+BENCHMARKS = ("elastic", "prices", "trust")
 SUITES = ("learning", "paper", "extended")
 EVERY = sorted(f"{suite}/{path.stem}" for suite in SUITES for path in (KEPT / suite).glob("*.json") if path != behaviour.KEPT)
 ESTIMATE = re.compile(r"[-+]?\d+\.\d+ \[[-+]?\d+\.\d+, [-+]?\d+\.\d+\]")
@@ -65,12 +67,14 @@ def test_results_are_of_the_protocol_and_of_the_entrants_that_the_suite_names(na
 def test_every_table_is_shown_once() -> None:
     text = "".join(page.read_text(encoding="utf-8") for page in PAGES)
     shown = [match["name"] for match in results.MARK.finditer(text) if match["name"]]
-    assert set(shown) == {*EVERY, *LIVE, *REPORTS}
+    assert set(shown) == {*EVERY, *LIVE, *ELASTIC, *BENCHMARKS}
 
 
-@pytest.mark.parametrize("name", REPORTS)
+@pytest.mark.parametrize("name", BENCHMARKS)
 def test_a_published_benchmark_is_whole_and_of_todays_settings(name: str) -> None:
-    settings = configure(run.Settings, [f"benchmark={name}", f"output={KEPT}"], "benchmark")
+    settings = configure(
+        run.Settings, [f"benchmark={name}", f"output={KEPT}", *(["learners=[ppo]"] if name == "elastic" else [])], "benchmark"
+    )
     assert not [job.label for job in (*run.policy_jobs(settings), *run.training_jobs(settings, 1))]
 
 
