@@ -9,14 +9,12 @@ from benchmarks import simulator
 from wwwserve.envs import config_files
 
 
-def test_a_decision_every_tick_is_all_that_differs_from_the_shipped_scenario() -> None:
-    shipped, every_tick = simulator.default(every_tick=False), simulator.default(every_tick=True)
-    assert (
-        dataclasses.replace(every_tick, decision_interval_s=shipped.decision_interval_s)
-        == shipped
-        == config_files.scenario("wwwserve")
-    )
-    assert every_tick.decision_interval_s == shipped.tick_s and every_tick.population == 16
+def test_the_measured_scenario_is_the_default_one_with_eight_providers() -> None:
+    measured, every_tick = simulator.default(every_tick=False), simulator.default(every_tick=True)
+    shipped = config_files.scenario("waves")
+    assert dataclasses.replace(every_tick, decision_interval_s=shipped.decision_interval_s) == measured
+    assert dataclasses.replace(measured, providers=shipped.providers, min_providers=shipped.min_providers) == shipped
+    assert every_tick.decision_interval_s == shipped.tick_s and every_tick.population == 8
 
 
 def test_the_crowd_is_the_same_market_with_more_providers() -> None:
