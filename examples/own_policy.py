@@ -21,5 +21,6 @@ class Backlog:
         """Return one row of accept, forward and commit levels per provider; docs/environment.md lists the observations."""
         long = observation[:, AT.queue] > 0.5  # more than 8 requests
         levels = np.where(long[:, None], (0, 4, 4), (4, 1, 4))
-        levels[observation[:, AT.slow_load_cheaper] < 0.4, 2] = 0  # cheaper peers could serve all demand in half their time
+        if observation.shape[1] > AT.slow_load_cheaper:  # older markets have only entries 0 to 72
+            levels[observation[:, AT.slow_load_cheaper] < 0.4, 2] = 0  # cheaper peers could serve all demand in half their time
         return noop_where_masked(levels, mask)
