@@ -50,9 +50,11 @@ class League:
     def __init__(self, settings: LeagueSettings, market: Market, actor: nn.Module, random: torch.Generator) -> None:
         self.settings, self.market, self.actor, self.random = settings, market, actor, random
         self.named = [load(name) for name in settings.pool]
-        if terms := getattr(market, "terms", None):
-            for opponent in self.named:
+        for opponent in self.named:
+            if terms := getattr(market, "terms", None):
                 opponent.adapt(terms)
+            elif hasattr(opponent.policy, "lacks_market"):
+                opponent.policy.lacks_market = False  # a user's own market has no quotes
         self.snapshots: list[nn.Module] = []
         self.own = torch.ones(market.networks, market.providers, dtype=torch.bool)  # providers that the learner controls
         self.playing: NDArray[np.int64] = np.full(market.networks, NOBODY)  # opponents: index into named, then snapshots
