@@ -119,7 +119,7 @@ def test_tiles_say_what_the_snapshot_says(browser):
             ["SLO attainment", "75%", "30 of 40 in time, 2 failed"],
             ["Latency, median and p95", "3.2 s / 48 s", "mean 9.5 s, last 5 min"],
             ["In flight", "5", "of 40 in all"],
-            ["Queued", "2", "in own queue"],
+            ["Queued", "2", "for an engine"],
             ["Delegated", "25%", "7 for others"],
             ["Credit", "80", "free to spend"],
             ["Stake", "20", "20% of its wealth"],
