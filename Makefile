@@ -94,7 +94,7 @@ clients: $(CLIENTS_VENV)/.clients ## programs that chat with a node in tests, in
 coding-agents: .venv-coding-agents/.installed ## Codex and Claude Code for tests, by npm
 
 compile: $(VENV)/.dev ## compile the market's rules now: otherwise each process that needs them first would, at the same time
-	$(RUN) -c "from wwwserve.market_v2 import parallel_env; e = parallel_env(); e.reset(0); e.step({a: e.action_space(a).sample() for a in e.agents})"
+	$(RUN) -c "from wwwserve.market_v2 import parallel_env; e = parallel_env(market='elastic'); e.reset(0); e.step({a: e.action_space(a).sample() for a in e.agents})"
 
 lint: $(VENV)/.dev ## ruff and mypy, on what git tracks
 	$(TRACKED) '*.py' '*.md' pyproject.toml | xargs $(RUN) -m ruff check --force-exclude

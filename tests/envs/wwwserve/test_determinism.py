@@ -188,7 +188,7 @@ def test_a_state_of_another_size_is_refused_by_name() -> None:
 
 @pytest.mark.parametrize("kind", [parallel_env, raw_env])
 def test_an_environment_restored_in_mid_episode_has_the_same_future(kind: Any) -> None:
-    env, other = kind("tiny", max_cycles=30), kind("tiny", max_cycles=30)
+    env, other = kind("tiny", market="wwwserve", max_cycles=30), kind("tiny", market="wwwserve", max_cycles=30)
     random, again = np.random.default_rng(1), np.random.default_rng(1)
     env.reset(seed=SEED)
     advance(env, random, 12)
