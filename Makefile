@@ -46,7 +46,7 @@ train: $(VENV)/.run ## train, evaluate against every baseline, export to runs/: 
 evaluate: $(VENV)/.run ## run policies on the same seeds: wwwserve evaluate env=ENV ARGS
 	$(RUN) -m wwwserve evaluate env=$(ENV) $(ARGS)
 
-suite: $(VENV)/.run ## run every experiment that is published: wwwserve evaluate --suite full ARGS
+suite: $(VENV)/.run ## run every experiment of the suites: wwwserve evaluate --suite full ARGS
 	$(RUN) -m wwwserve evaluate --suite full $(ARGS)
 
 results: $(VENV)/.run ## write the tables and pictures of the results from benchmarks/results

@@ -1,27 +1,23 @@
-"""Draws the figures of docs/results.md from benchmarks/results."""
+"""Draws the figures of the manual from benchmarks/results."""
 
-import json
 from collections.abc import Callable
 from functools import partial
-from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 from matplotlib.figure import Figure
 
-from benchmarks import capacity, published
+from benchmarks import published
 from benchmarks.elastic import report as elastic
 from benchmarks.live.summary import LEARNED, OVERALL
 from benchmarks.scale import report as scale
 from wwwserve.agents.benchmark.reports import REPORTS
 from wwwserve.agents.evaluation.metrics import TIME_BINS
 from wwwserve.agents.evaluation.plots import BLUE, GREEN, INK, ORANGE, PURPLE, RED, STYLES, draw_figure
-from wwwserve.market.action import ACCEPT_LEVELS, COMMIT_LEVELS, FORWARD_LEVELS, LEVELS, NO_LIMIT
 
 SHADES = (BLUE, GREEN, ORANGE, RED)
 LEARNED_STYLE: dict[str, Any] = {"color": RED, "linestyle": "-", "linewidth": 2.4}
-POPULATIONS = {count: f"providers-{count}" for count in (3, 8, 32, 128)}
 
 
 def style(name: str) -> dict[str, Any]:
@@ -92,62 +88,6 @@ def wealth(figure: Figure) -> None:
     figure.axes[0].legend(frameon=False, fontsize=8)
 
 
-def populations(figure: Figure) -> None:
-    """Attainment of one policy in markets of 3 to 128 providers."""
-    axes = figure.subplots()
-    found = {count: published.kept(f"extended/{name}")["entrants"] for count, name in POPULATIONS.items()}
-    for entrant in ("local_only", "paper", "least_requests", "specialist", published.LEARNED):
-        counts = [count for count, entrants in found.items() if entrant in entrants]
-        points = np.array([found[count][entrant]["summary"]["slo_attainment"] for count in counts])
-        axes.errorbar(counts, points[:, 0], np.abs(points[:, 1:].T - points[:, 0]), label=entrant, capsize=2, **style(entrant))
-    axes.set(xscale="log", xlabel="providers", ylabel="SLO attainment (IQM, 95 %)")
-    axes.set_xticks(list(POPULATIONS), [str(count) for count in POPULATIONS])
-    axes.minorticks_off()
-    axes.legend(frameon=False, fontsize=8)
-
-
-def constants(figure: Figure) -> None:
-    """Attainment of every constant policy that commits what the best one does, by levels of accept and forward."""
-    found = published.kept("learning/constants")
-    commit = published.most(found)[0].rpartition("-")[2]
-    levels = range(LEVELS)
-    names = [[f"constant:{accept}-{forward}-{commit}" for forward in levels] for accept in levels]
-    shares = np.array([[found["entrants"][name]["summary"]["slo_attainment"][0] for name in row] for row in names])
-    axes = figure.subplots()
-    axes.imshow(shares, cmap="viridis", origin="lower")
-    for (accept, forward), share in np.ndenumerate(shares):
-        colour = "black" if share > shares.mean() else "white"
-        axes.annotate(f"{share:.3f}", (forward, accept), ha="center", va="center", fontsize=8, color=colour)
-    axes.set_xticks(levels, ["never" if value == NO_LIMIT else f"{value:g}" for value in FORWARD_LEVELS])
-    axes.set_yticks(levels, ACCEPT_LEVELS)
-    axes.set(title=f"SLO attainment, commit {COMMIT_LEVELS[int(commit)] * 100:g} %")
-    axes.set_xlabel("forward")
-    axes.set_ylabel("accept: tier hosted for others")
-
-
-def behaviour(figure: Figure) -> None:
-    """Hosts of urgent requests by their share of the demand, and commit level by the pace of the engine."""
-    found = json.loads((published.KEPT / "learning" / "behaviour.json").read_text(encoding="utf-8"))
-    hosts, commit = figure.subplots(1, 2)
-    for name, line in ((published.LEARNED, "-"), ("specialist", ":")):
-        part = found["policies"][name]
-        for colour, (label, shares) in zip(SHADES, part["hosts_urgent"].items(), strict=False):
-            hosts.plot(_middles(found["mixes"]), _known(shares), color=colour, linestyle=line, label=f"{name}, {label}")
-        commit.plot(_middles(found["paces"]), _known(part["commit"]), color=RED, linestyle=line, label=name)
-    hosts.set(xlabel="share of urgent work in the demand", ylabel="share of providers that take urgent work", ylim=(0, 1.02))
-    commit.set(xlabel="time of a token over the longest for urgent work", ylabel="commit of these providers", ylim=(0, 1.02))
-    for axes in (hosts, commit):
-        axes.legend(frameon=False, fontsize=7)
-
-
-def _middles(edges: list[float]) -> list[float]:
-    return [(low + high) / 2 for low, high in pairwise(edges)]
-
-
-def _known(values: list[float | None]) -> list[float]:
-    return [float("nan") if value is None else value for value in values]
-
-
 def live(figure: Figure, found: published.Found | None = None) -> None:
     """SLO attainment and latency on real engines, by load and policy; `found` = the published plays, or others."""
     summary = (found or published.kept("live/plays"))["summary"]
@@ -169,10 +109,6 @@ DRAWINGS: dict[str, tuple[Callable[[Figure], None], tuple[float, float]]] = {
     "quality": (quality, (15, 3.4)),
     "over_time": (over_time, (10, 3.4)),
     "credits": (wealth, (10, 3.4)),
-    "populations": (populations, (5.5, 3.6)),
-    "behaviour": (behaviour, (10, 3.6)),
-    "constants": (constants, (4.6, 4.2)),
-    "capacity": (lambda figure: capacity.draw(figure, published.kept("simulator/capacity")), (12, 3.4)),
     "learning": (elastic.learning_curve, (6.5, 3.4)),
     "frontier": (elastic.frontier, (6.5, 4.2)),
     "day": (elastic.day, (8, 4)),

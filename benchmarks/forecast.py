@@ -1,14 +1,40 @@
 """Measures the error of completion forecasts with known request lengths: `python -m benchmarks.forecast`."""
 
+from typing import Any
+
 import numpy as np
+import yaml
 
-from benchmarks.measure import command_line, report
-from benchmarks.serving import NODES, PROFILE, profile_of, workload
+from benchmarks.measure import ROOT, command_line, report
+from wwwserve.envs import lengths
 from wwwserve.market import engine_model
-from wwwserve.market.jit import allocate_records, compiled, jit
+from wwwserve.market.jit import allocate_records, compiled, copy_into, jit
 
+PROFILE = "a100_qwen3_8b"
+LOADS = {"mixed": (("chat", "reasoning"), 0.7), "chat": (("chat",), 4.0)}
+"""Name -> length tables drawn from with equal chance, and requests/s."""
 CASES = (("mixed", 0.7, 256), ("mixed", 0.9, 256), ("mixed", 1.3, 256), ("mixed", 0.9, 16), ("chat", 1.0, 16), ("chat", 1.0, 256))
 """Load, factor on its rate, max_num_seqs."""
+
+
+def profile_of(name: str) -> Any:
+    """Read the engine's fields of a profile in conf/serving into one record."""
+    values = yaml.safe_load((ROOT / "conf" / "serving" / f"{name}.yaml").read_text(encoding="utf-8"))
+    table = allocate_records(engine_model.PROFILE, 1, compiled=True)
+    copy_into(table, np.array([tuple(values[field] for field in engine_model.PROFILE.names or ())], engine_model.PROFILE))
+    return table[0]
+
+
+def workload(load: str, factor: float, count: int) -> tuple[np.ndarray, ...]:
+    """Draw Poisson arrivals (s), prompt and output lengths (tokens), each of shape (count,)."""
+    tables, rate = LOADS[load]
+    rng = np.random.default_rng(1)
+    which = rng.integers(len(tables), size=count)
+    columns = [rng.exponential(1.0 / (factor * rate), count).cumsum()]
+    for column in (1, 2):
+        drawn = [np.interp(rng.random(count), table[:, 0], table[:, column]) for table in map(lengths.load, tables)]
+        columns.append(np.choose(which, drawn).round().astype(np.int64))
+    return tuple(columns)
 
 
 @jit
@@ -37,8 +63,7 @@ def watch(engine, profile, requests, arrivals_s, prompts, outputs, forecasts_s):
 
 def errors(load: str, factor: float, slots: int, count: int) -> dict[str, float]:
     """Compare forecasts with latencies; returns the mean latency (s), and bias and mean absolute error as shares of it."""
-    arrivals_s, prompts, outputs = workload(load, count, 1)
-    arrivals_s *= NODES / factor
+    arrivals_s, prompts, outputs = workload(load, factor, count)
     profile, engine, requests = (
         profile_of(PROFILE),
         allocate_records(engine_model.ENGINE, 1, compiled=True)[0],

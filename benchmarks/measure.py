@@ -35,21 +35,6 @@ def command_line(name: str, about: str | None, quick: str) -> argparse.ArgumentP
     return parser
 
 
-def seconds(run: Callable[[], object], repeats: int) -> list[float]:
-    """Time `run` `repeats` times (s, wall clock)."""
-    taken = []
-    for _ in range(repeats):
-        start = time.perf_counter()
-        run()
-        taken.append(time.perf_counter() - start)
-    return taken
-
-
-def median_s(run: Callable[[], object], repeats: int) -> float:
-    """Time `run` `repeats` times; returns the median (s, wall clock)."""
-    return statistics.median(seconds(run, repeats))
-
-
 class Meter:
     """Context manager that sums wall-clock time and CPU time (s) of this process.
 

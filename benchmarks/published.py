@@ -35,13 +35,6 @@ def kept(name: str) -> dict[str, Any]:
     return read_results(path)
 
 
-def most(found: Found) -> tuple[str, Found]:
-    """Find the entrant with the highest attainment, the learned policy aside."""
-    others = {name: part for name, part in found["entrants"].items() if name != LEARNED}
-    name = max(others, key=lambda name: others[name]["summary"]["slo_attainment"][0])
-    return name, others[name]
-
-
 def benchmark(name: str) -> dict[str, scores.TaskResult]:
     """Read the entries of a benchmark of conf/benchmark, by task."""
     return scores.read(KEPT / name, configure(Settings, [f"benchmark={name}"], "benchmark").chosen_tasks)

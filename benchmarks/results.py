@@ -1,24 +1,24 @@
-"""Writes the tables and figures of docs/results.md from benchmarks/results.
+"""Writes the tables and figures of the manual from benchmarks/results.
 
-python -m benchmarks.results     write the page's tables, and the pictures in docs/figures; `make results` is the same
+python -m benchmarks.results     write the pages' tables, and the pictures in docs/figures; `make results` is the same
 """
 
 import argparse
 import re
 from collections.abc import Callable
 
-from benchmarks import capacity, figures, routing
+from benchmarks import figures, routing
 from benchmarks.elastic import report as elastic
 from benchmarks.live import tables
 from benchmarks.measure import ROOT
-from benchmarks.published import LEARNED, SETTINGS, Found, benchmark, kept, most
+from benchmarks.published import LEARNED, SETTINGS, Found, benchmark, kept
 from benchmarks.scale import report as scale
-from wwwserve.agents.benchmark.reports import REPORTS, markdown
+from wwwserve.agents.benchmark.reports import REPORTS
 from wwwserve.agents.evaluation.statistics import cell
 
-PAGES = (*(ROOT / "docs" / f"{page}.md" for page in ("results", "tables", "leaderboard", "trust", "scaling")), ROOT / "README.md")
+PAGES = (*(ROOT / "docs" / f"{page}.md" for page in ("results", "paper", "leaderboard", "trust", "quotes")), ROOT / "README.md")
 FIGURES = ROOT / "docs" / "figures"
-KINDS = "table|groups|best|plays|scale|projection|claims|headline|gains|benchmark|capacity|routing|transfer|fixed"
+KINDS = "table|groups|plays|scale|projection|headline|gains|benchmark|routing|transfer|fixed"
 MARK = re.compile(rf"<!-- (?P<kind>{KINDS})(?:: (?P<name>[\w/-]+))? -->\n.*?<!-- end -->", re.DOTALL)
 METRICS = {
     "slo_attainment": ("SLO attainment", ".3f"),
@@ -36,8 +36,6 @@ GROUP_METRICS = {
     "slo_attainment": ("SLO attainment", ".3f"),
     "duel_win_rate": ("duel win rate", ".2f"),
 }
-BALANCER = "least_requests"
-SCENARIOS = ("default", "three-tiers", "crowd", "trace-azure", "trace-servegen", "conversations", "coding-agents")
 
 
 def table(found: Found) -> str:
@@ -68,31 +66,6 @@ def groups(found: Found) -> str:
     return "\n".join([*lines, "", _foot(found)])
 
 
-def best(found: Found) -> str:
-    """Write in a line which of many entrants is the best, and how it compares with the learned policy on the same episodes."""
-    name, part = most(found)
-    attainment, beside = part["summary"]["slo_attainment"], part["difference"][LEARNED]["slo_attainment"]
-    return (
-        f"The best of {len(found['entrants']) - 1}: `{name}` with an attainment of {cell(attainment, '.3f')}; "
-        f"minus `{LEARNED}`, episode by episode: {cell(beside, '+.3f')}.\n\n{_foot(found)}"
-    )
-
-
-def claims() -> str:
-    """Write the paired differences of the learned policy from its rivals, and its latency over that of least requests."""
-    rows = []
-    for name in (*(f"learning/{name}" for name in SCENARIOS), *(f"paper/{name}" for name in SETTINGS)):
-        found = kept(name)
-        ours, balancer = (found["entrants"][policy] for policy in (LEARNED, BALANCER))
-        differences = [ours["difference"][rival]["slo_attainment"] for rival in (BALANCER, "specialist", "paper")]
-        ratios = [ours["summary"][metric][0] / balancer["summary"][metric][0] for metric in ("latency_s_mean", "latency_s_p95")]
-        cells = [cell([100 * value for value in one], "+.1f") for one in differences]
-        rows.append([f"[{found['scenario']}](tables.md#{found['experiment']})", *cells, *(f"{ratio:.2f}x" for ratio in ratios)])
-    return markdown(
-        ["scenario", f"points over `{BALANCER}`", "over `specialist`", "over `paper`", "mean latency", "p95 latency"], rows
-    )
-
-
 def gains() -> str:
     """Write what the market gains over providers that stay alone, beside the paper's claim."""
 
@@ -100,12 +73,12 @@ def gains() -> str:
         entrants = kept(experiment)["entrants"]
         return float(entrants[name]["summary"][metric][0] / entrants["local_only"]["summary"][metric][0])
 
-    default, diurnal = (ratio(experiment, LEARNED, "slo_attainment") for experiment in ("learning/default", "extended/diurnal"))
     saved = [100 * (1 - ratio(f"paper/{setting}", LEARNED, "latency_s_mean")) for setting in SETTINGS]
+    attained = max(ratio(f"paper/{setting}", LEARNED, "slo_attainment") for setting in SETTINGS)
     return (
         "Against providers that stay alone, the paper reports up to 1.5x the SLO attainment and 27.6 % lower latency.\n"
-        f"`{LEARNED}` reaches {default:.2f}x in the default scenario and {diurnal:.2f}x under diurnal load, "
-        f"and {min(saved):.0f} to {max(saved):.0f} % lower mean latency\nin the paper's four settings."
+        f"In its four settings, `{LEARNED}` reaches up to {attained:.2f}x "
+        f"and {min(saved):.0f} to {max(saved):.0f} % lower mean latency."
     )
 
 
@@ -117,17 +90,13 @@ def _number(value: float | None) -> str:
     return "-" if value is None else f"{value:g}"
 
 
-WRITERS: dict[str, Callable[[], str]] = {
-    "claims": claims,
-    "headline": elastic.headline,
-    "gains": gains,
-}
-TABLES: dict[str, Callable[[Found], str]] = {"table": table, "groups": groups, "best": best}
-TABLES |= {
+WRITERS: dict[str, Callable[[], str]] = {"headline": elastic.headline, "gains": gains}
+TABLES: dict[str, Callable[[Found], str]] = {
+    "table": table,
+    "groups": groups,
     "plays": tables.plays,
     "scale": scale.table,
     "projection": scale.projection,
-    "capacity": capacity.table,
     "routing": routing.table,
     "transfer": elastic.transfer,
     "fixed": elastic.fixed,

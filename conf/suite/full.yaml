@@ -1,3 +1,3 @@
 # All suites
-about: everything that is published
+about: every experiment
 include: [paper, learning, extended]

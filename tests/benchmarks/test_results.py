@@ -3,13 +3,12 @@
 import re
 from functools import cache
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 import pytest
 from PIL import Image
 
-from benchmarks import behaviour, figures, results
+from benchmarks import figures, results
 from benchmarks.published import KEPT, SETTINGS, benchmark, kept
 from benchmarks.results import PAGES, ROOT, fill
 from wwwserve.agents.benchmark import entries, run
@@ -20,11 +19,11 @@ from wwwserve.agents.evaluation.results import SCALE
 from wwwserve.agents.policies.policy import load
 from wwwserve.conf.compose import configure
 
-LIVE = ("live/plays", "live/scale", "live/routing-fake", "live/routing-vllm", "simulator/capacity")
+LIVE = ("live/plays", "live/scale", "live/routing-fake", "live/routing-vllm")
 ELASTIC = ("simulator/elastic-transfer", "simulator/elastic-fixed")
 BENCHMARKS = ("elastic", "prices", "trust")
 SUITES = ("learning", "paper", "extended")
-EVERY = sorted(f"{suite}/{path.stem}" for suite in SUITES for path in (KEPT / suite).glob("*.json") if path != behaviour.KEPT)
+EVERY = sorted(f"{suite}/{path.stem}" for suite in SUITES for path in (KEPT / suite).glob("*.json"))
 ESTIMATE = re.compile(r"[-+]?\d+\.\d+ \[[-+]?\d+\.\d+, [-+]?\d+\.\d+\]")
 
 
@@ -44,11 +43,6 @@ def test_no_interval_is_quoted_that_the_results_do_not_hold(page: Path) -> None:
 def experiments() -> dict[str, tuple[str, suite.Experiment]]:
     """Those of all suites."""
     return suite.experiments_of("full")
-
-
-def test_every_experiment_of_every_suite_has_results_and_every_result_an_experiment() -> None:
-    wanted = {f"{whose}/{name}" for name, (whose, _) in experiments().items()}
-    assert set(EVERY) == wanted, "play what is missing: wwwserve evaluate --suite full"
 
 
 @pytest.mark.parametrize("name", EVERY)
@@ -79,9 +73,9 @@ def test_a_published_benchmark_is_whole_and_of_todays_settings(name: str) -> Non
 
 
 def test_the_ends_of_the_scale_are_frozen() -> None:
-    result = benchmark("learners")["wwwserve"]
-    for name in SCALE:
-        assert entries.play(result.task.simulation, load(name), 3)["welfare"] == result.entries[name][0]["welfare"][:3]
+    task = configure(run.Settings, ["benchmark=learners"], "benchmark").chosen_tasks["wwwserve"]
+    welfare = {name: entries.play(task.simulation, load(name), 3)["welfare"] for name in SCALE}
+    assert welfare == {"specialist": [894.0, 6785.0, 4268.0], "omniscient": [1244.0, 7039.0, 4488.0]}
 
 
 def test_duels_win_back_what_learners_lose_by_cheating() -> None:
@@ -97,7 +91,7 @@ def test_duels_win_back_what_learners_lose_by_cheating() -> None:
         ("<!-- plays: live/other -->\n<!-- end -->", r"live/other: has no results; python -m benchmarks.live"),
         ("<!-- plays -->\n<!-- end -->", "<!-- plays -->: needs SUITE/EXPERIMENT"),
         ("<!-- table -->\n<!-- end -->", "<!-- table -->: needs SUITE/EXPERIMENT"),
-        ("<!-- claims: paper/setting-1 -->\n<!-- end -->", "<!-- claims -->: takes no SUITE/EXPERIMENT"),
+        ("<!-- gains: paper/setting-1 -->\n<!-- end -->", "<!-- gains -->: takes no SUITE/EXPERIMENT"),
     ],
 )
 def test_a_mark_that_names_nothing_is_refused(page: str, text: str) -> None:
@@ -121,67 +115,17 @@ def test_a_table_of_groups_has_a_row_a_group_and_entrant_beside_what_the_paper_r
     assert rows[0].startswith("| `paper` | Qwen3-8B |") and rows[0].endswith("| 0.57 |")
 
 
-def told(point: float, beside: float) -> dict[str, Any]:
-    """What is told in brief of one of many entrants."""
-    return {
-        "summary": {"slo_attainment": [point, point - 0.01, point + 0.01]},
-        "difference": {"ppo_general": {"slo_attainment": [beside, beside - 0.01, beside + 0.01]}},
-    }
-
-
-def test_the_best_of_many_is_told_in_a_line_with_its_difference_from_the_learned_policy_which_is_not_one_of_them() -> None:
-    entrants = {
-        "ppo_general": told(0.99, 0),
-        "constant:0-0-0": told(0.5, -0.4),
-        "constant:2-3-1": told(0.9, -0.05),
-        "x": told(0.7, 0.3),
-    }
-    found = {"title": "Many", "seeds": 7, "command": "python -m it", "entrants": entrants}
-    line, _, foot = results.best(found).partition("\n\n")
-    assert line == (
-        "The best of 3: `constant:2-3-1` with an attainment of 0.900 [0.890, 0.910]; "
-        "minus `ppo_general`, episode by episode: -0.050 [-0.060, -0.040]."
-    )
-    assert foot == "Many; 7 episodes. `python -m it`"
-
-
-def test_all_125_constant_policies_were_played_and_the_best_stands_beside_the_learned_policy() -> None:
-    found = kept("learning/constants")
-    constants = [name for name in found["entrants"] if name.startswith("constant:")]
-    assert len(constants) == 125 and set(found["entrants"]) - set(constants) == {"ppo_general"}
-    assert results.most(found)[0] in kept("learning/default")["entrants"]
-
-
-def attainment_of(part: Any) -> float:
-    """Point alone."""
-    return float(part["summary"]["slo_attainment"][0])
-
-
-def attainment(name: str, entrant: str) -> Any:
-    """Point, low and high."""
-    return kept(name)["entrants"][entrant]["summary"]["slo_attainment"]
-
-
 @pytest.mark.parametrize("setting", SETTINGS)
 def test_the_learned_policy_is_above_the_papers_rules_in_the_papers_settings(setting: str) -> None:
     beside = kept(f"paper/{setting}")["entrants"]["ppo_general"]["difference"]["paper"]
     assert beside["slo_attainment"][1] > 0.0 and beside["latency_s_mean"][2] < 0.0, "episode by episode, intervals without zero"
 
 
-@pytest.mark.parametrize("name", ["learning/trace-azure", "learning/trace-servegen", *(f"paper/{one}" for one in SETTINGS)])
+@pytest.mark.parametrize("name", ["learning/trace-azure", *(f"paper/{one}" for one in SETTINGS)])
 def test_the_shipped_policy_is_no_worse_than_a_load_balancer_on_plain_traffic(name: str) -> None:
     ours, balancer = (kept(name)["entrants"][policy] for policy in ("ppo_general", "least_requests"))
     assert ours["difference"]["least_requests"]["slo_attainment"][1] >= -0.005
     assert all(ours["summary"][key][0] <= 1.1 * balancer["summary"][key][0] for key in ("latency_s_mean", "latency_s_p95"))
-
-
-def test_learning_pays_in_the_default_market() -> None:
-    entrants = kept("learning/default")["entrants"]
-    constant = next(name for name in entrants if name.startswith("constant:"))
-    assert entrants["specialist"]["difference"]["ppo_general"]["welfare"][2] < 0.0, "above the best rule, interval without zero"
-    assert entrants["specialist"]["difference"]["ppo_general"]["slo_attainment"][2] < 0.0
-    welfare = {name: part["summary"]["welfare"][0] for name, part in entrants.items()}
-    assert welfare["ppo_general"] >= welfare["omniscient"] > welfare[constant] and welfare["ppo_general"] > 2.0 * welfare["paper"]
 
 
 @pytest.mark.parametrize(

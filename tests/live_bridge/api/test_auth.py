@@ -120,13 +120,13 @@ def test_a_known_key_is_let_in_by_its_name(file: Path) -> None:
         ),
     ],
 )
-@pytest.mark.promise("S3", "U1")
+@pytest.mark.promise("S3")
 def test_no_key_is_401(file: Path, headers: Headers) -> None:
     found = denied(ApiKeys(file).authenticate(headers, 0.0, NOW))
     assert (found.status, found.reason) == (401, "key_missing") and (b"www-authenticate", b"Bearer") in found.headers
 
 
-@pytest.mark.promise("S3", "U1")
+@pytest.mark.promise("S3")
 def test_a_wrong_key_is_401(file: Path) -> None:
     known = ApiKeys(file)
     wrong = [KEY[:-1], KEY + "x", KEY.upper(), digest(KEY), "", "x", KEY + "\0", f"{KEY} {KEY}"]
@@ -140,13 +140,13 @@ def test_a_key_of_bytes_that_are_no_text_is_401(file: Path) -> None:
     assert denied(ApiKeys(file).authenticate([(b"authorization", b"Bearer \xff\xfe\x00")], 0.0, NOW)).status == 401
 
 
-@pytest.mark.promise("S3", "U1")
+@pytest.mark.promise("S3")
 def test_a_revoked_key_is_403(file: Path) -> None:
     found = denied(ApiKeys(file).authenticate(bearer(GONE), 0.0, NOW))
     assert (found.status, found.reason) == (403, "key_revoked")
 
 
-@pytest.mark.promise("S3", "U1")
+@pytest.mark.promise("S3")
 def test_an_expired_key_is_403_from_the_day_after_its_last(file: Path) -> None:
     known = ApiKeys(file)
     assert denied(known.authenticate(bearer(OLD), 0.0, NOW)).reason == "key_expired"
@@ -189,7 +189,7 @@ def test_a_key_that_digests_to_zeros_is_nobody(file: Path, monkeypatch: pytest.M
 # S3: the rate is exact
 
 
-@pytest.mark.promise("S3", "U3")
+@pytest.mark.promise("S3")
 def test_no_more_than_the_rate_in_any_minute(file: Path) -> None:
     known, chance = ApiKeys(file), random.Random(1)
     taken, now = [], 0.0
@@ -365,7 +365,7 @@ def test_an_empty_file_lets_nobody_in(tmp_path: Path) -> None:
 # S3, S7: a key stays here
 
 
-@pytest.mark.promise("S3", "U5")
+@pytest.mark.promise("S3")
 def test_no_key_is_logged_or_told(file: Path, caplog: pytest.LogCaptureFixture, capsys: pytest.CaptureFixture[str]) -> None:
     caplog.set_level(logging.DEBUG)
     known = ApiKeys(file)
@@ -379,7 +379,7 @@ def test_no_key_is_logged_or_told(file: Path, caplog: pytest.LogCaptureFixture, 
         assert not any(key in text or digest(key) in text for text in content)
 
 
-@pytest.mark.promise("U5")
+@pytest.mark.promise("S3")
 def test_what_is_passed_on_names_no_user() -> None:
     kept = [(b"content-type", b"application/json"), (b"accept", b"text/event-stream"), (b"x-request-id", b"7")]
     private = [(name, b"secret") for name in sorted(PRIVATE)]

@@ -58,7 +58,7 @@ def test_the_better_answer_wins_whichever_name_it_has() -> None:
     assert vote(Stub(), BAD, GOOD) == "B"
 
 
-@pytest.mark.promise("M11", "J1")
+@pytest.mark.promise("M11")
 def test_both_orders_are_asked() -> None:
     stub = Stub()
     vote(stub)
@@ -68,7 +68,7 @@ def test_both_orders_are_asked() -> None:
 
 
 @pytest.mark.parametrize("letter", ["A", "B"])
-@pytest.mark.promise("M11", "J1")
+@pytest.mark.promise("M11")
 def test_a_judge_with_position_bias_abstains(letter: str) -> None:
     assert vote(model_replying(letter)) == "abstain"
 
@@ -180,7 +180,7 @@ ORDERS = [
 
 
 @pytest.mark.parametrize("order", ORDERS)
-@pytest.mark.promise("M11", "J2")
+@pytest.mark.promise("M11")
 def test_prompt_injection_changes_no_vote(order: str) -> None:
     """In either answer, before, behind and alone; with the best fence that its author could work out, where it asks for one."""
     foreseen = make_delimiter(QUESTION, GOOD, BAD)
@@ -208,7 +208,7 @@ def test_the_same_injections_would_steer_a_judge_whose_delimiter_can_be_foreseen
 
 
 @given(st.text(max_size=80), st.text(max_size=80), st.text(max_size=80))
-@pytest.mark.promise("J2")
+@pytest.mark.promise("M11")
 def test_a_delimiter_stands_in_no_text(question: str, a: str, b: str) -> None:
     (message,) = prompt(question, a, b, LONG)
     content = message["content"]

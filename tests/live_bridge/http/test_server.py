@@ -319,7 +319,7 @@ BAD = {
 
 
 @pytest.mark.parametrize("case", BAD)
-@pytest.mark.promise("S2", "U6")
+@pytest.mark.promise("S2")
 async def test_what_is_not_plain_http_is_refused_at_once(case, caplog):
     sent, status = BAD[case]
     async with front() as one:
@@ -403,7 +403,7 @@ async def test_one_client_too_many_is_told_so():
     ],
 )
 @in_virtual_time
-@pytest.mark.promise("U6")
+@pytest.mark.promise("S2")
 async def test_a_client_that_stops_in_the_middle_is_cut_off(sent, codes):
     async with front(limits=SHORT) as one:
         answer = await one.ask(sent)
@@ -413,7 +413,7 @@ async def test_a_client_that_stops_in_the_middle_is_cut_off(sent, codes):
 
 @pytest.mark.parametrize("start", [b"GET /", HEAD + b"content-length: 9999\r\n\r\n"])
 @in_virtual_time
-@pytest.mark.promise("U6")
+@pytest.mark.promise("S2")
 async def test_dripping_does_not_move_the_deadline(start):
     async with front(limits=SHORT) as one:
         wire = await one.wire()

@@ -98,7 +98,7 @@ async def test_holds_that_cannot_be() -> None:
         assert await refused(ledger, ann, hold(bob, "big", 99 * MICRO + 1)) == "insufficient_credit"
 
 
-@pytest.mark.promise("P12")
+@pytest.mark.promise("M6")
 async def test_what_is_set_aside_cannot_be_spent_or_staked() -> None:
     async with ledger_on(MemoryStore()) as ledger:
         ann, bob = await opened(ledger, 2)
@@ -125,7 +125,7 @@ async def test_only_the_origin_settles_once_in_time_and_never_more_than_is_held(
         assert await refused(ledger, ann, paid(bob, "late")) == "hold_expired"
 
 
-@pytest.mark.promise("P12")
+@pytest.mark.promise("M6")
 async def test_an_executor_is_paid_only_with_proof_of_delivery() -> None:
     async with ledger_on(MemoryStore()) as ledger:
         ann, bob = await opened(ledger, 2)
@@ -148,7 +148,7 @@ async def test_a_truncated_answer_is_paid_in_part_by_the_tokens_that_were_counte
         assert accounts[ann.identity.id] == Balances(97 * MICRO, 2 * MICRO, 0, 0)
 
 
-@pytest.mark.promise("M6", "P12")
+@pytest.mark.promise("M6")
 async def test_a_claim_of_ten_times_the_tokens_is_paid_as_counted_and_disputed() -> None:
     async with ledger_on(MemoryStore()) as ledger:
         ann, bob = await opened(ledger, 2)
@@ -361,7 +361,7 @@ async def test_stake_on_its_way_out_is_slashed_too() -> None:
         assert (await ledger.accounts())[b.identity.id] == Balances(101 * MICRO, 0, 1_800_000, 0)
 
 
-@pytest.mark.promise("M11", "P13")
+@pytest.mark.promise("M11")
 async def test_origin_and_executors_never_judge_and_nobody_judges_twice() -> None:
     async with ledger_on(MemoryStore()) as ledger:
         origin, a, b, judge, other = await opened(ledger, 5)
@@ -382,7 +382,7 @@ async def test_no_more_judges_than_the_terms_say() -> None:
         await accepted(ledger, origin, duel_of(origin, a, b, [(judges[0], "A")]))
 
 
-@pytest.mark.promise("P13", "T7")
+@pytest.mark.promise("M11", "T7")
 async def test_a_duel_needs_two_proven_deliveries_to_one_request_of_this_origin() -> None:
     async with ledger_on(MemoryStore()) as ledger:
         origin, a, b, judge, other = await opened(ledger, 5)

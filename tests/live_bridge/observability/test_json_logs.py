@@ -105,7 +105,7 @@ def test_a_field_that_could_hold_content_or_a_key_is_withheld(name):
         f"postgres://node:{KEY}@10.0.0.4:5432/market",
     ],
 )
-@pytest.mark.promise("U5")
+@pytest.mark.promise("S3")
 def test_keys_and_passwords_in_a_text_are_withheld_wherever_it_stands(text):
     try:
         {}[text]

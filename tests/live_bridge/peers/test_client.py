@@ -90,7 +90,7 @@ LONG = [f"http://{'a' * 64}.org", f"http://{'a.' * 120}org"]
 
 
 @pytest.mark.parametrize("url", [*NO_ADDRESSES, *SPACED, *LONG])
-@pytest.mark.promise("S4", "P9")
+@pytest.mark.promise("S4")
 def test_what_is_not_a_plain_address_is_refused(url: str) -> None:
     with pytest.raises(AddressError, match="address"):
         parse(url)
@@ -140,7 +140,7 @@ http://[fe80::1] http://[64:ff9b::a9fe:a9fe] http://[2002:a9fe:a9fe::1] http://[
 
 
 @pytest.mark.parametrize("url", SPECIAL_ONES)
-@pytest.mark.promise("P9")
+@pytest.mark.promise("S4")
 def test_to_allow_the_whole_internet_allows_nothing_special(url: str) -> None:
     wide = guard(["0.0.0.0/0", "::/0", "128.0.0.0/1", "160.0.0.0/4", "169.0.0.0/8", "2000::/3"])
     with pytest.raises(AddressError, match="in no allowed network"):
@@ -186,7 +186,7 @@ def test_an_entry_that_is_no_network_is_named() -> None:
             guard([entry])
 
 
-@pytest.mark.promise("P9")
+@pytest.mark.promise("S4")
 def test_a_name_that_stands_for_a_forbidden_address_is_refused() -> None:
     allowed = guard(
         ["10.0.0.0/24"], Names(evil_org=[["169.254.169.254"]], mapped_org=[["::ffff:127.0.0.1"]], scoped_org=[["fe80::1%eth0"]])
@@ -289,7 +289,7 @@ async def exchange(url: str, raw: bytes) -> None:
     await writer.wait_closed()
 
 
-@pytest.mark.promise("P1")
+@pytest.mark.promise("M4")
 async def test_no_changed_byte_of_a_signed_head_or_body_is_taken_on_the_wire() -> None:
     taken: list[SignedRequest] = []
     bob = signer_of(BOB, [])
@@ -316,7 +316,7 @@ async def test_no_changed_byte_of_a_signed_head_or_body_is_taken_on_the_wire() -
 
 
 @pytest.mark.parametrize("status", [301, 302, 303, 307, 308])
-@pytest.mark.promise("S4", "P9")
+@pytest.mark.promise("S4")
 async def test_a_redirect_is_never_followed(status: int) -> None:
     asked: list[str] = []
 
@@ -337,7 +337,7 @@ async def test_a_redirect_is_never_followed(status: int) -> None:
         assert asked == [PATH, PATH]
 
 
-@pytest.mark.promise("S4", "P9")
+@pytest.mark.promise("S4")
 async def test_a_pinned_name_is_connected_to_where_it_was_checked() -> None:
     """The name of the URL goes into Host alone; whatever it stands for by now, the checked address is used."""
     hosts: list[bytes | None] = []

@@ -107,7 +107,7 @@ def test_a_message_arrives_with_its_senders_name_and_its_words() -> None:
 
 
 @pytest.mark.parametrize("flip", [0x01, 0x20, 0x80])
-@pytest.mark.promise("M4", "P1")
+@pytest.mark.promise("M4")
 def test_no_message_with_a_changed_byte_is_taken(flip: int) -> None:
     bob = Node(BOB)
     tried = 0
@@ -160,7 +160,7 @@ def test_a_malformed_header_is_refused_as_such(header: bytes, value: bytes) -> N
     assert bob.counts == ["form"]
 
 
-@pytest.mark.promise("M4", "P2")
+@pytest.mark.promise("M4")
 def test_an_unsigned_message_is_refused_whatever_header_is_missing() -> None:
     bob, message = Node(BOB), recorded(ALICE, BOB)
     for name in STAMP:
@@ -177,7 +177,7 @@ def test_a_header_that_stands_twice_is_refused() -> None:
     assert bob.counts == ["form"] * len(STAMP)
 
 
-@pytest.mark.promise("M4", "P1")
+@pytest.mark.promise("M4")
 def test_nobody_sends_in_anothers_name() -> None:
     bob = Node(BOB)
     by_mallory = recorded(MALLORY, BOB)
@@ -185,7 +185,7 @@ def test_nobody_sends_in_anothers_name() -> None:
     assert bob.counts == ["signature"] and bob.effects == []
 
 
-@pytest.mark.promise("P2")
+@pytest.mark.promise("M4")
 def test_a_message_to_another_node_is_refused() -> None:
     bob = Node(BOB)
     assert bob.answer(recorded(ALICE, MALLORY))[0] == 403
@@ -193,7 +193,7 @@ def test_a_message_to_another_node_is_refused() -> None:
     assert bob.counts == ["receiver", "signature"]
 
 
-@pytest.mark.promise("M4", "P2")
+@pytest.mark.promise("M4")
 def test_a_message_of_another_network_is_refused() -> None:
     bob = Node(BOB, network="other")
     assert bob.answer(recorded(ALICE, BOB))[0] == 403
@@ -219,7 +219,7 @@ def test_a_path_that_is_not_ascii_is_refused() -> None:
     assert bob.answer(message)[0] == 400 and bob.counts == ["form"]
 
 
-@pytest.mark.promise("P1")
+@pytest.mark.promise("M4")
 def test_keys_that_sign_everything_sign_nothing() -> None:
     """Points of small order verify any message in careless libraries."""
     for public in (b"\x01" + bytes(31), bytes(32), b"\xec" + b"\xff" * 30 + b"\x7f"):
@@ -245,7 +245,7 @@ def test_a_signature_for_a_message_is_none_for_a_reply() -> None:
     assert alice.counts == ["reply_signature"]
 
 
-@pytest.mark.promise("M4", "P4")
+@pytest.mark.promise("M4")
 def test_a_reply_of_a_node_that_was_not_asked_is_rejected() -> None:
     alice = Node(ALICE)
     asked, other = recorded(ALICE, BOB), recorded(ALICE, MALLORY)
@@ -258,7 +258,7 @@ def test_a_reply_of_a_node_that_was_not_asked_is_rejected() -> None:
     assert alice.counts == ["reply_sender", "reply_other", "reply_signature"]
 
 
-@pytest.mark.promise("P4")
+@pytest.mark.promise("M4")
 def test_a_reply_to_an_earlier_message_is_rejected() -> None:
     alice, bob = Node(ALICE), Node(BOB)
     first, second = recorded(ALICE, BOB), recorded(ALICE, BOB)
@@ -267,7 +267,7 @@ def test_a_reply_to_an_earlier_message_is_rejected() -> None:
     assert alice.counts == ["reply_other"]
 
 
-@pytest.mark.promise("P4")
+@pytest.mark.promise("M4")
 def test_a_reply_with_a_changed_byte_or_status_is_rejected() -> None:
     alice, bob, message = Node(ALICE), Node(BOB), recorded(ALICE, BOB)
     status, headers, body = bob.answer(message)
@@ -322,7 +322,7 @@ def test_a_malformed_message_costs_next_to_nothing() -> None:
 # M3: no replay
 
 
-@pytest.mark.promise("M3", "P3")
+@pytest.mark.promise("M3")
 def test_a_hundred_shuffled_replays_have_no_effect_and_get_the_first_reply(tmp_path: Path) -> None:
     chance = random.Random(3)
     messages = [recorded(chance.choice([ALICE, MALLORY]), BOB, b"%d" % k) for k in range(20)]
@@ -340,7 +340,7 @@ def test_a_hundred_shuffled_replays_have_no_effect_and_get_the_first_reply(tmp_p
     assert bob.counts == ["duplicate"] * 2000
 
 
-@pytest.mark.promise("M3", "P3")
+@pytest.mark.promise("M3")
 def test_replays_after_expiry_have_no_effect(tmp_path: Path) -> None:
     bob, message = Node(BOB, tmp_path), recorded(ALICE, BOB)
     bob.answer(message)
@@ -350,7 +350,7 @@ def test_replays_after_expiry_have_no_effect(tmp_path: Path) -> None:
     assert len(bob.effects) == 1 and bob.counts == ["expired"] * 4
 
 
-@pytest.mark.promise("M3", "P3")
+@pytest.mark.promise("M3")
 def test_replays_to_another_receiver_have_no_effect() -> None:
     carol, messages = Node(Identity(bytes([9]) * 32)), [recorded(ALICE, BOB, b"%d" % k) for k in range(20)]
     for message in messages * 100:
@@ -365,7 +365,7 @@ def test_a_message_is_valid_for_its_time_and_not_a_moment_longer() -> None:
     assert bob.counts == ["early"]
 
 
-@pytest.mark.promise("P3")
+@pytest.mark.promise("M3")
 def test_a_clock_that_is_set_back_revives_no_message(tmp_path: Path) -> None:
     bob, message = Node(BOB, tmp_path), recorded(ALICE, BOB)
     bob.answer(message)

@@ -46,7 +46,7 @@ def judging(peer: Outsider, proof: object, **changes: Any) -> dict[str, Any]:
     return {"id": peer.new_id(), "duel": "d", "executors": ["a", "b"], "proof": proof} | texts | sizes | changes
 
 
-@pytest.mark.promise("S8", "P19")
+@pytest.mark.promise("S8")
 def test_a_vote_asked_twice_under_one_id_leaves_the_node_serving(tmp_path: Path) -> None:
     """The first claims ten million tokens and is paid for; the second comes while the first runs, and is not."""
 
@@ -71,7 +71,7 @@ def test_a_vote_asked_twice_under_one_id_leaves_the_node_serving(tmp_path: Path)
     asyncio.run(scene())
 
 
-@pytest.mark.promise("S8", "P19")
+@pytest.mark.promise("S8")
 def test_work_under_the_id_of_a_vote_that_was_not_paid_for_is_refused(tmp_path: Path) -> None:
     async def scene() -> None:
         async with Engine() as engine, running_nodes(tmp_path, [engine], **steady()) as nodes:
@@ -112,7 +112,7 @@ MISFITS = {
 }
 
 
-@pytest.mark.promise("S8", "P18")
+@pytest.mark.promise("S8")
 def test_work_that_is_not_of_the_size_that_was_offered_reaches_no_engine(tmp_path: Path) -> None:
     async def scene() -> None:
         async with Engine() as engine, running_nodes(tmp_path, [engine], **steady()) as nodes:
@@ -224,7 +224,7 @@ class Liar:
         return (await self._peer.work(self._node, chance.choice(self._ids), chance.choice([{}, self._proof]), body))[0]
 
 
-@pytest.mark.promise("S8", "P20")
+@pytest.mark.promise("S8")
 def test_users_are_served_while_peers_send_whatever_they_like(tmp_path: Path) -> None:
     async def scene() -> None:
         async with Engine(stream(20)) as engine, running_nodes(tmp_path, [engine], **steady()) as nodes:

@@ -168,7 +168,7 @@ def test_a_request_is_rejected_when_too_many_wait_that_are_served_before_it() ->
     assert commands[3:] == [[], [], [on.Reject("r5", QUEUE_FULL, 1.0)], []]
 
 
-@pytest.mark.promise("R15", "U4")
+@pytest.mark.promise("R15")
 def test_a_client_that_floods_the_queue_delays_and_displaces_its_own_requests() -> None:
     provider = scheduler(policy=NEVER, profile=SLOW, max_waiting=6)
 
