@@ -31,7 +31,7 @@ WARM_UP_S = 400.0
 SIZES = (16, 64, 256)
 CROWD = 64
 """Providers of the large market; it has an eighth of the networks, so that the agents are as many."""
-MEMORY_NETWORKS = 1024
+MEMORY_NETWORKS = 128
 PEERS = (3, 8)
 """Agents of PettingZoo's simple_spread: as it comes, and as many as ours."""
 CLOCKS = ("by the clock", "of CPU time")
@@ -209,7 +209,7 @@ def elsewhere(repeats: int) -> dict[str, Any]:
     warm_s = spread([one.wall_s for one in warm])
     rows = [
         ("plain Python rules, agent-steps/s", f"{plain['cpu']:,.0f}  (compiled: {compiled['cpu'] / plain['cpu']:,.0f} x)"),
-        (f"memory of {MEMORY_NETWORKS:,} networks of 8, MB resident", spread(memory).text()),
+        ("memory of a network of 8 after two episodes, MB resident", spread(memory).text(".2f")),
         ("process to first step, nothing compiled yet, s", f"{cold.wall_s:.1f}  (CPU {cold.cpu_s:.1f})"),
         (
             "process to first step, compiled before, s",
@@ -235,9 +235,9 @@ def part_of(name: str) -> dict[str, float]:
     if name == "memory":
         play(batch_of(scenario, 1), BEHAVIOURS["typical"], 1)
         before = resident_bytes("VmRSS")
-        batch = batch_of(scenario, MEMORY_NETWORKS)
-        play(batch, BEHAVIOURS["busy"], 20 * batch.networks * batch.providers)
-        return {"bytes": resident_bytes("VmRSS") - before}
+        batch = batch_of(default(every_tick=False), MEMORY_NETWORKS)
+        play(batch, BEHAVIOURS["busy"], 2 * batch.steps_per_episode * batch.networks * batch.providers)
+        return {"bytes": (resident_bytes("VmRSS") - before) / MEMORY_NETWORKS}
     networks, agent_steps = (NETWORKS, 200_000) if COMPILED else (1, 2_000)
     return runner(scenario, networks, "typical", agent_steps)()._asdict()
 

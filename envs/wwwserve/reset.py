@@ -15,6 +15,8 @@ from wwwserve.market.tables import copy_record
 
 LOT_SPREAD = 0.2
 """Most by which a provider raises its published cost at random: above the noise in the estimates of equal providers."""
+LINKED_SLOTS = 256
+"""Request slots that are free from the start. Without duels, arrivals add the others, so that unused ones take no memory."""
 
 
 @jit
@@ -222,11 +224,15 @@ def _open_slots(w, n):
     setting = w.setting[0]
     net = w.net[n]
     first = n * setting.requests
+    last = first
     for r in range(first, first + setting.requests):
+        if r >= first + LINKED_SLOTS and w.request[r].prompt_tokens == 0 and w.terms[0].duel_rate == 0.0:
+            break  # neither this slot nor a later one was ever used
         w.request[r].state = FREE
         w.request[r].next = r + 1
         w.request[r].duel = NONE
-    w.request[first + setting.requests - 1].next = NONE
+        last = r
+    w.request[last].next = NONE
     net.free_head = first
     net.free = setting.requests
     net.events = 0

@@ -4,6 +4,7 @@ Every table is flat: provider p of network n stands at n * providers + p, its pe
 providers + q, request slot r of network n at n * requests + r. An index into `request` is always absolute.
 """
 
+import mmap
 from collections.abc import MutableSequence, Sequence
 from typing import Annotated, Any, Protocol
 
@@ -318,6 +319,11 @@ def column(count: int, compiled: bool = COMPILED) -> Any:
     return np.zeros(count) if compiled else [0.0] * count
 
 
+def _sparse_records(dtype: np.dtype[Any], count: int) -> np.ndarray:
+    """Make zeroed records that take memory only once they are written; NumPy would ask for huge pages."""
+    return np.frombuffer(mmap.mmap(-1, count * dtype.itemsize, access=mmap.ACCESS_COPY), dtype)
+
+
 def allocate(
     static: dict[str, Any],
     *,
@@ -347,7 +353,11 @@ def allocate(
         "session": networks * sessions,
         "log": max(networks * log, 1),
     }
-    tables = {name: allocate_records(STATE[name], size, compiled) for name, size in sizes.items()}
+    sparse = ("request", "event") if compiled else ()
+    tables = {
+        name: _sparse_records(STATE[name], size) if name in sparse else allocate_records(STATE[name], size, compiled)
+        for name, size in sizes.items()
+    }
     tables["mix"] = allocate_records(MIX, networks * len(static["kind"]), compiled)
     tables["quoter"] = allocate_records(QUOTER, everyone, compiled)
     tables |= {name: column(everyone, compiled) for name in ("wake", "latency", "latency_penalty", "dollars")}

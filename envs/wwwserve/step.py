@@ -12,7 +12,7 @@ from wwwserve.envs.workload import draw_request, next_arrival_s, set_wake
 from wwwserve.market import capacity, ledger, protocol, provider
 from wwwserve.market.action import LEVELS
 from wwwserve.market.jit import jit
-from wwwserve.market.queues import USER, alloc_request, pop_message
+from wwwserve.market.queues import NONE, USER, alloc_request, pop_message
 
 CARELESS_LEVELS = (2, 4)
 """Levels of accept that host the tier of the level before them, and answer with little effort, where a scenario allows it."""
@@ -24,6 +24,10 @@ PARTS = 4
 def _on_arrival(w: SimTables, g: int, session: int, now: float) -> None:
     """Handle the arrival of an own request at provider g: the next turn of a session, or (0) the next of its arrival process."""
     n = w.node[g].network
+    net = w.net[n]
+    if net.free_head == NONE:  # the free slots are those at the table's end that no request has used yet
+        net.free_head = (n + 1) * w.setting[0].requests - net.free
+        w.request[net.free_head].next = NONE
     r = alloc_request(w, n, 0)
     request = w.request[r]
     request.kind = USER
@@ -34,7 +38,7 @@ def _on_arrival(w: SimTables, g: int, session: int, now: float) -> None:
     recall_host(w, request)
     provider.record_arrival(w.node[g], request.prompt_tokens, request.forecast_tokens, request.tier)
     open_request(w, g, r, now)
-    if w.net[n].free == 0:
+    if net.free == 0:
         # The last slot stays free: a request that would take it is refused, which counts as a failure.
         fail_request(w, r)
     elif w.setting[0].dispatch == MARKET_DISPATCH:
