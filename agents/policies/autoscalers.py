@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from numpy.typing import NDArray
 
-from wwwserve.agents.policies.rules import specialist_with_quotes, unsquash
-from wwwserve.market.action import ALL_TIERS, LEVELS
+from wwwserve.agents.policies.rules import specialist_with_quotes, unsquash, within_mask
+from wwwserve.market.action import ALL_TIERS
 from wwwserve.market.jit import to_array
 from wwwserve.market.observation import AT, OBSERVATION_SIZE
 from wwwserve.market.power import RELEASE, START
@@ -45,8 +45,7 @@ class Autoscaler:
         self._now_s += self._interval_s
         levels = self.routing(observation)
         levels[:, 2] = np.where(runs | (observation[:, AT.releasable] == 0.0), START, RELEASE)
-        allowed = np.take_along_axis(mask.reshape(len(levels), -1, LEVELS), levels[..., None], axis=2)[..., 0]
-        return np.where(allowed, levels, 0)
+        return within_mask(levels, mask)
 
     def runs(self, observation: Array) -> Array:
         """Return whether each engine should run."""

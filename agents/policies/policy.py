@@ -35,7 +35,7 @@ from wwwserve.agents.policies.registry import (
     split_quote,
     task_difference,
 )
-from wwwserve.agents.policies.rules import RULES, specialist, specialist_with_quotes
+from wwwserve.agents.policies.rules import RULES, specialist, specialist_with_quotes, within_mask
 from wwwserve.conf import ConfigError, import_named
 from wwwserve.market.action import ACTION_NAMES, ACTION_NVEC, LEVELS, MASK_SIZE, NOOP
 from wwwserve.market.market_config import MarketConfig
@@ -221,9 +221,7 @@ class ConstantPolicy:
 
     def _act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
         allowed = _allowed(mask, len(observation))
-        wanted = np.broadcast_to(self.wanted(observation), (len(allowed), HEADS))
-        possible = np.take_along_axis(allowed, wanted[..., None], axis=2)[..., 0]
-        return np.where(possible, wanted, allowed.argmax(axis=2))
+        return within_mask(self.wanted(observation), allowed)
 
     def wanted(self, observation: np.ndarray) -> Actions:
         """Levels for all rows, before masking."""

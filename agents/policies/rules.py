@@ -5,7 +5,7 @@ from collections.abc import Callable
 import numpy as np
 from numpy.typing import NDArray
 
-from wwwserve.market.action import ALL_TIERS, COMMIT_LEVELS, TIERS
+from wwwserve.market.action import ACTION_NVEC, ALL_TIERS, COMMIT_LEVELS, LEVELS, TIERS
 from wwwserve.market.observation import AT, TIER_ENTRIES
 
 PATIENT = TIERS - 1
@@ -14,6 +14,13 @@ PATIENT = TIERS - 1
 def unsquash(entry: NDArray[np.float32], half: float) -> NDArray[np.float32]:
     """Invert x / (half + x)."""
     return np.asarray(half * entry / np.maximum(1.0 - entry, 1e-6))
+
+
+def within_mask(levels: NDArray[np.int64], mask: NDArray[np.bool_]) -> NDArray[np.int64]:
+    """Replace each level that the mask forbids by the lowest allowed one; levels are (n, 3) or (3,)."""
+    allowed = mask.reshape(len(mask), len(ACTION_NVEC), LEVELS)
+    wanted = np.broadcast_to(levels, allowed.shape[:2])
+    return np.where(np.take_along_axis(allowed, wanted[..., None], axis=2)[..., 0], wanted, allowed.argmax(axis=2))
 
 
 def specialist(

@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 
 from benchmarks.elastic.tune import BEST_TIMETABLE, timetable
+from wwwserve.agents.benchmark.entries import play
 from wwwserve.agents.evaluation.episodes import Settings, make_batch, play_episodes
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.evaluation.results import rounded
@@ -31,12 +32,8 @@ def _market(*overrides: str) -> Settings:
 
 def _play(market: Settings, policy: str | LoadedPolicy, episodes: int) -> dict[str, np.ndarray]:
     """Attainment, GPU cost and welfare of each episode."""
-    loaded = load(policy, seed=FIRST_SEED) if isinstance(policy, str) else policy
-    batch = make_batch(market, loaded, FIRST_SEED, range(episodes), record=False)
-    trajectory, engines = play_episodes(batch, loaded), batch.engines()
-    attained, missed = trajectory.outcomes.sum(axis=1).T
-    cost = engines["dollars"].sum(axis=1) / engines["always_on_dollars"].sum(axis=1)
-    return {"attainment": attained / (attained + missed), "gpu_cost": cost, "welfare": trajectory.rewards.sum(axis=1)}
+    played = play(market, load(policy, seed=FIRST_SEED) if isinstance(policy, str) else policy, episodes)
+    return {key: np.array(played[key]) for key in ("attainment", "gpu_cost", "welfare")}
 
 
 def _means(played: dict[str, np.ndarray]) -> dict[str, float]:

@@ -284,7 +284,8 @@ def _divides(part: float, whole: float) -> bool:
 
 def _check_names(key: str, chosen: list[str], known: Mapping[str, object]) -> None:
     for name in chosen:
-        require(name in known, f"{key} names {name}, which does not exist; {suggest(name, known)}")
+        if name not in known:
+            raise ValueError(f"{key} names {name}, which does not exist; {suggest(name, known)}")
 
 
 def _check_feasible(key: str, kind: WorkloadClass, step_s: float, max_context: int) -> None:
