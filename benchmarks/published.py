@@ -35,6 +35,10 @@ def kept(name: str) -> dict[str, Any]:
     return read_results(path)
 
 
+def settings_of(name: str) -> Settings:
+    return configure(Settings, [f"benchmark={name}"], "benchmark")
+
+
 def benchmark(name: str) -> dict[str, scores.TaskResult]:
     """Read the entries of a benchmark of conf/benchmark, by task."""
-    return scores.read(KEPT / name, configure(Settings, [f"benchmark={name}"], "benchmark").chosen_tasks)
+    return scores.read(KEPT / name, settings_of(name).chosen_tasks)

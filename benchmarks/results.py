@@ -11,7 +11,7 @@ from benchmarks import figures, routing
 from benchmarks.elastic import report as elastic
 from benchmarks.live import tables
 from benchmarks.measure import ROOT
-from benchmarks.published import LEARNED, SETTINGS, Found, benchmark, kept
+from benchmarks.published import LEARNED, SETTINGS, Found, benchmark, kept, settings_of
 from benchmarks.scale import report as scale
 from wwwserve.agents.benchmark.reports import REPORTS
 from wwwserve.agents.evaluation.statistics import cell
@@ -114,7 +114,7 @@ def fill(page: str) -> str:
         if (kind in WRITERS) != (name is None):
             raise ValueError(f"<!-- {kind} -->: {'takes no' if name else 'needs'} SUITE/EXPERIMENT")
         if kind == "benchmark":
-            text = REPORTS[name].table(benchmark(name))
+            text = REPORTS[settings_of(name).benchmark.report].table(benchmark(name))
         else:
             text = TABLES[kind](kept(name)) if name else WRITERS[kind]()
         mark = match[0].partition("\n")[0]

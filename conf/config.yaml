@@ -21,6 +21,7 @@ quote_search:               # in a market with quotes, evolution strategies then
   pairs: 12                 # of episodes in a generation
   sigma: 0.3                # of the perturbations
   learning_rate: 0.3        # at the start; it falls to 0
+  start: null               # policy whose quote function the training begins with; null = that of agents.warm_start
   mixture: null             # scenarios that take turns with env; null = those above
 
 hydra:

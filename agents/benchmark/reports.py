@@ -164,7 +164,7 @@ def plain_leaderboard(results: Results) -> str:
     """For each task, the means of everybody, the highest welfare first; intervals resample trainings and episodes."""
     tables = []
     for task, result in results.items():
-        rule = BEST_RULE if BEST_RULE in result.entries else "merit_order"
+        rule = result.task.others or BEST_RULE
         rows = []
         for name in sorted(result.entries, key=lambda name: -result.column(name).mean()):
             gains = result.column(name) - result.column(rule)

@@ -113,7 +113,7 @@ def policy_jobs(settings: Settings) -> Iterator[Job]:
 
     for task_name, task in settings.chosen_tasks.items():
         simulation = task.simulation
-        ends = ("merit_order" if task.others else BEST_RULE,) if settings.benchmark.report in {"elastic", "prices"} else SCALE
+        ends = (task.others or BEST_RULE,) if settings.benchmark.report in {"elastic", "prices"} else SCALE
         planned: dict[Path, str] = {}
         for name in dict.fromkeys([*ends, *settings.benchmark.policies, *filter(None, [task.best_constant]), *settings.policies]):
             policy = load(name)

@@ -7,6 +7,7 @@ differs  the critic pools its input over providers, so that it does not depend o
 """
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
@@ -16,7 +17,7 @@ from torch import Tensor, nn
 
 from wwwserve import former_names
 from wwwserve.agents.policies.export import put_start
-from wwwserve.agents.training.advantages import above_copies
+from wwwserve.agents.training.advantages import refined
 from wwwserve.agents.training.league import League, Market
 from wwwserve.agents.training.levels import chosen, masked_log_probs, sample_action
 from wwwserve.agents.training.loop import Checkpoint, Part, Probe, Trained, TrainingLoop, minibatch_rows, restore
@@ -259,7 +260,8 @@ class MappoAlgorithm:
         returns = gain + values
         explained = float(1 - gain[own].var() / returns[own].var().clamp(min=1e-12))
         critic.update_popart(returns[own])
-        gain = above_copies(gain, getattr(self.market, "copies", 1))
+        refine = partial(refined, peer_weight=self.settings.peer_weight, balance=self.settings.balance)
+        gain = torch.from_numpy(refine(gain.numpy(), own.numpy(), getattr(self.market, "copies", 1)))
         advantage = (gain - gain[own].mean()) / (gain[own].std() + 1e-8)
         columns = (*rollout[:4], advantage, critic.scaled(returns), own)
         return Batches(*(column.flatten(0, 1) for column in columns)), explained

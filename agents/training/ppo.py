@@ -23,7 +23,7 @@ from stable_baselines3.common.utils import explained_variance
 from stable_baselines3.common.vec_env import VecEnv, VecEnvWrapper
 
 from wwwserve.agents.policies.export import Actor, put_start
-from wwwserve.agents.training.advantages import above_copies
+from wwwserve.agents.training.advantages import refined
 from wwwserve.agents.training.imitation import imitate
 from wwwserve.agents.training.levels import LevelsDistribution
 from wwwserve.agents.training.loop import Checkpoint, Probe, Trained, TrainingLoop, minibatch_rows, restore
@@ -87,7 +87,8 @@ def build(vec_env: VecEnv, settings: SB3Learner, seed: int) -> Model:
     start = settings.learning_rate
     masked = settings.name == "maskable_ppo"
     batch = getattr(vec_env, "batch", None)  # of a MarketVecEnv
-    layout = {name: getattr(batch, name, 1) for name in ("networks", "copies")}
+    refine = partial(refined, peer_weight=settings.peer_weight, balance=settings.balance, bounds=getattr(batch, "bounds", ()))
+    layout: dict[str, Any] = {name: getattr(batch, name, 1) for name in ("networks", "copies")} | {"refine": refine}
     network = {"net_arch": list(settings.hidden), "activation_fn": Tanh, **_features(settings.observation)}
     kind: Any
     if isinstance(settings, RecurrentLearner):
@@ -173,17 +174,19 @@ class ScaledRewards(VecEnvWrapper):
 
 
 class PresentRollouts(RolloutBuffer):
-    """Excludes the rows of absent providers from every minibatch, and compares each row with its copies."""
+    """Excludes the rows of absent providers from every minibatch, and refines the advantages of the others."""
 
-    def __init__(self, *arguments: Any, networks: int = 1, copies: int = 1, **more: Any) -> None:
+    def __init__(
+        self, *arguments: Any, networks: int = 1, copies: int = 1, refine: Callable[..., Any] = refined, **more: Any
+    ) -> None:
         super().__init__(*arguments, **more)
-        self.networks, self.copies = networks, copies
+        self.networks, self.copies, self._refine = networks, copies, refine
 
     def compute_returns_and_advantage(self, last_values: torch.Tensor, dones: np.ndarray) -> None:
-        """Compute both, and take the copies' advantages from each."""
         super().compute_returns_and_advantage(last_values, dones)
         by_network = self.advantages.reshape(self.buffer_size, self.networks, -1)
-        self.advantages = above_copies(by_network, self.copies).reshape(self.advantages.shape)
+        present = self.observations[..., AT.online].reshape(by_network.shape) > 0.0
+        self.advantages = self._refine(by_network, present, self.copies).reshape(self.advantages.shape)
 
     def get(self, batch_size: int | None = None) -> Generator[Any, None, None]:
         """Yield the minibatches of an epoch: as many as there would be with all rows."""

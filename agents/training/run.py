@@ -168,6 +168,7 @@ class RunConfig(Simulation):
         from wwwserve.agents.policies.policy import load
 
         start = self.agents.warm_start if isinstance(self.agents, Learner) else None
+        start = (self.quote_search and self.quote_search.start) or start
         return QuoteFunction(load(start).quote.weights) if start else QuoteFunction()
 
 

@@ -44,6 +44,8 @@ class Learner:
     observation: str | None = field(default=None, kw_only=True)  # package.module:name, a function of tensors
     copies: Annotated[int, Range(1, 1024, "networks")] | None = field(default=None, kw_only=True)
     whiten: bool = field(default=False, kw_only=True)
+    peer_weight: Share = field(default=0.0, kw_only=True)
+    balance: bool = field(default=False, kw_only=True)
     most_losses: Annotated[float, Range(0.0, 1000.0, "deadlines")] | None = field(default=0.0, kw_only=True)  # null = the market's
 
     @property
@@ -150,6 +152,7 @@ class QuoteSearch:
     sigma: Annotated[float, Range(1e-6, 2, "")]
     learning_rate: Annotated[float, Range(0, 2, "")]
     mixture: tuple[str, ...] | None = None
+    start: str | None = None  # policy whose quote function the training begins with; null = that of agents.warm_start
 
 
 @dataclass(frozen=True)

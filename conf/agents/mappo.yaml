@@ -1,23 +1,26 @@
 # MAPPO: PPO with action masks and a critic that sees all providers; the actor sees only its own provider's observation
+# ${elastic:A,B} is A in an elastic market, and B in others
 name: mappo
 warm_start: null             # policy to start from: a folder, or its name in policies_trained; null = untrained
-networks: 32                 # markets simulated side by side
+networks: ${elastic:64,32}  # markets simulated side by side
 copies: null                 # networks that meet the same users: what one gains above the others is its own doing; null = 4, or fewer where 4 does not divide networks
-steps: 3_000_000             # agent-steps in total (networks x providers x decisions)
+steps: ${elastic:7_000_000,3_000_000}  # agent-steps in total (networks x providers x decisions)
 decision_interval_s: 20      # s between decisions while learning, as agents=ppo; null = the scenario's
 most_losses: 0               # market.most_losses while learning: as agents=ppo; null = the market's
 rollout: 16                  # decisions of each provider between updates
-minibatch: 2048              # least rows of a gradient step; a rollout is cut into equal parts of whole networks
-epochs: 3                    # passes over a rollout        as agents=ppo
-learning_rate: 0.003         # of the actor's Adam, at the start
+minibatch: ${elastic:3072,2048}  # least rows of a gradient step; a rollout is cut into equal parts of whole networks
+epochs: ${elastic:2,3}  # passes over a rollout        as agents=ppo
+learning_rate: ${elastic:0.004,0.003}  # of the actor's Adam, at the start
 critic_learning_rate: 0.003  # of the critic's Adam, at the start
 whiten: true                 # take gradient steps as if the inputs of each layer were uncorrelated and of equal spread
+peer_weight: ${elastic:0.6,0}  # weight of each peer's advantage beside a provider's own: 0 = selfish, 1 = the welfare of all
+balance: ${elastic:true,false}  # divide advantages by their spread in each episode, so that overloads don't drown all else
 schedule: linear             # learning rates over the run: constant, or linear to 0
 warmup: 0                    # agent-steps at the start in which only the critic learns, for use with warm_start
 gamma: 0.94                  # discount a decision: of 20 s each, it looks about 6 minutes ahead, past a request's deadline
-gae_lambda: 0.8              # source: Schulman et al. 2016 (arXiv 1506.02438) for what it is
+gae_lambda: ${elastic:0.5,0.8}  # source: Schulman et al. 2016 (arXiv 1506.02438) for what it is
 clip: 0.2                    # of the probability ratio; source: Yu et al. 2022 (arXiv 2103.01955) for what it is
-ent_coef: 0.001              # weight of the entropy bonus  as agents=ppo
+ent_coef: ${elastic:0.002,0.001}  # weight of the entropy bonus  as agents=ppo
 max_grad_norm: 0.5           # norm that the gradients of actor and critic are cut to, each on its own
 hidden: [64, 64]             # units of each hidden layer of the actor
 critic_hidden: [64, 64]      # units of the critic's layer a provider, and of the layers above what they are pooled to

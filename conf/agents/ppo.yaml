@@ -1,4 +1,5 @@
 # Stable-Baselines3 PPO: one policy, shared by all providers
+# ${elastic:A,B} is A in an elastic market, and B in others
 name: ppo
 warm_start: null             # policy to start from: a folder, or its name in policies_trained; null = untrained
 imitation:                   # without warm_start, begin as a clone; null = untrained
@@ -7,23 +8,25 @@ imitation:                   # without warm_start, begin as a clone; null = untr
   episodes: 1                # of each network
   epochs: 20                 # passes over the demonstrations
   noise: 0.15                # share of random levels, in them and in the clone, which still has to explore
-networks: 32                 # markets simulated side by side
+networks: ${elastic:64,32}  # markets simulated side by side
 copies: null                 # networks that meet the same users: what one gains above the others is its own doing; null = 4, or fewer where 4 does not divide networks
-steps: 2_000_000             # agent-steps in total (networks x providers x decisions), those of absent providers included
+steps: ${elastic:7_000_000,2_000_000}  # agent-steps in total (networks x providers x decisions), those of absent providers included
 decision_interval_s: 20      # s between decisions in training: a decision takes effect over minutes, and at 5 s its signal is lost in noise;
                              # the evaluation uses the scenario's interval. null = train with that interval, too
 most_losses: 0               # market.most_losses while learning without quotes: 0 is faster, and learns as well; null = the market's
 rollout: 16                  # decisions of each provider between updates
-minibatch: 2048              # least rows of a gradient step, of which those of absent providers are left out  differs: SB3's 64 drowns in noise
-epochs: 3                    # passes over a rollout     differs: SB3 takes 10
-learning_rate: 0.003         # of Adam, at the start; high, for minibatches are large
+minibatch: ${elastic:3072,2048}  # least rows of a gradient step, of which those of absent providers are left out  differs: SB3's 64 drowns in noise
+epochs: ${elastic:2,3}  # passes over a rollout     differs: SB3 takes 10
+learning_rate: ${elastic:0.004,0.003}  # of Adam, at the start; high, for minibatches are large
 whiten: true                 # take gradient steps as if the inputs of each layer were uncorrelated and of equal spread
+peer_weight: ${elastic:0.6,0}  # weight of each peer's advantage beside a provider's own: 0 = selfish, 1 = the welfare of all
+balance: ${elastic:true,false}  # divide advantages by their spread in each episode, so that overloads don't drown all else
 schedule: linear             # learning rate over the run: constant, or linear to 0
 reward_scale: 0.02           # rewards are learned times this, so that returns are of order 1; logged rewards are unscaled
 gamma: 0.94                  # discount a decision: of 20 s each, it looks about 6 minutes ahead, past a request's deadline
-gae_lambda: 0.8              # source: Schulman et al. 2016 (arXiv 1506.02438) for what it is
+gae_lambda: ${elastic:0.5,0.8}  # source: Schulman et al. 2016 (arXiv 1506.02438) for what it is
 clip: 0.2                    # source: Schulman et al. 2017 (arXiv 1707.06347) for what it is
-ent_coef: 0.001              # weight of the entropy bonus: without one the policy collapses to a constant
+ent_coef: ${elastic:0.002,0.001}  # weight of the entropy bonus: without one the policy collapses to a constant
 vf_coef: 0.5                 # weight of the value loss  source: as clip
 max_grad_norm: 0.5           # norm that gradients are cut to
 hidden: [64, 64]             # units of each hidden layer, for policy and value each

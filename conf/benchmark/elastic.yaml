@@ -4,8 +4,8 @@ report: elastic
 seeds: 5
 learners:
   ppo: [agents=ppo]
-  mappo: [agents=mappo, agents.steps=2_000_000]
-  recurrent_ppo: [agents=recurrent_ppo]
+  mappo: [agents=mappo, agents.steps=1_500_000]
+  recurrent_ppo: [agents=recurrent_ppo, agents.steps=1_500_000]
 policies: [ppo_elastic, always_on, merit_order, hpa, knative, idle_timeout, least_requests, paper, random]
 tasks:
   default:
@@ -17,12 +17,12 @@ tasks:
     question: Does what was learned in 40 minutes hold for a recorded day?
     set: [env=day, market=elastic]
     train: *default
-    episodes: 4
+    episodes: 8
   crowd:
     question: Does it hold for 64 providers on other hardware?
     set: [env=waves-crowd, market=elastic]
     train: *default
-    episodes: 4
+    episodes: 16
   strangers:
     question: What does one learner earn among providers that follow `merit_order`, which it has never met?
     set: *default

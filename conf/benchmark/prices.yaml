@@ -2,7 +2,18 @@
 name: prices
 report: prices
 seeds: 3
-learners: {ppo: [agents=ppo, agents.steps=1_000_000]}
+learners:
+  ppo:
+    - agents=ppo
+    - agents.steps=1_000_000
+    - agents.peer_weight=0
+    - agents.balance=false
+    - agents.networks=32
+    - agents.minibatch=2048
+    - agents.epochs=3
+    - agents.learning_rate=0.003
+    - agents.gae_lambda=0.8
+    - agents.ent_coef=0.001
 policies: []
 tasks:
   price-0.2:

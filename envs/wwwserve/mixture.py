@@ -18,7 +18,7 @@ class Mixture:
 
     def __init__(self, batches: Sequence[BatchedMarket]) -> None:
         self.batches = batches
-        *self._bounds, self.providers = accumulate(batch.providers for batch in batches)
+        *self.bounds, self.providers = accumulate(batch.providers for batch in batches)
 
     def __getattr__(self, name: str) -> Any:
         if name in _JOINED:
@@ -32,7 +32,7 @@ class Mixture:
             batch.reset(seed)
 
     def step(self, actions: NDArray[np.int64]) -> None:
-        for batch, own in zip(self.batches, np.split(actions, self._bounds, axis=1), strict=True):
+        for batch, own in zip(self.batches, np.split(actions, self.bounds, axis=1), strict=True):
             batch.step(own)
 
     def close(self) -> None:

@@ -5,8 +5,10 @@ import pytest
 import torch
 
 from tests.envs.wwwserve.play import ROUGH, Players, make
-from wwwserve.agents.training.advantages import above_copies
+from wwwserve.agents.policies.policy import load
+from wwwserve.agents.training.advantages import above_copies, refined
 from wwwserve.agents.training.run import RunConfig
+from wwwserve.agents.training.settings import Learner
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
 
@@ -33,3 +35,25 @@ def test_copies_divide_the_networks_or_are_refused() -> None:
     assert [configure(RunConfig, [f"agents.networks={n}"]).agents.same_demand for n in (96, 6, 2, 7)] == [4, 3, 2, 1]
     with pytest.raises(ConfigError, match="agents.copies must divide networks, got 4 and 6"):
         configure(RunConfig, ["agents.networks=6", "agents.copies=4"])
+
+
+def test_a_provider_counts_the_advantages_of_present_peers_in_its_own_scenario() -> None:
+    gains, present = np.array([[[1.0, 2.0, 9.0, 4.0, 8.0]]], np.float32), np.array([[[True, True, False, True, True]]])
+    assert refined(gains, present, 1, peer_weight=0.5, bounds=[3])[present].tolist() == [2.0, 2.5, 8.0, 10.0]
+
+
+def test_balance_gives_calm_and_overloaded_episodes_a_similar_weight() -> None:
+    gains = np.array([[[1.0], [-1.0], [100.0], [-100.0]]], np.float32)
+    calm, _, overloaded, _ = refined(gains, gains != 0.0, 2, balance=True).ravel()
+    assert 1.0 < overloaded / calm < 20.0
+
+
+def test_the_defaults_of_the_elastic_market_leave_older_markets_as_released() -> None:
+    new, old = (configure(RunConfig, [f"market={market}"]).agents for market in ("elastic", "quotes"))
+    assert isinstance(new, Learner) and isinstance(old, Learner)
+    assert new.peer_weight > 0.0 and (old.peer_weight, old.balance, old.networks, old.steps) == (0.0, False, 32, 2_000_000)
+
+
+def test_a_training_can_begin_with_the_quote_function_of_another_policy() -> None:
+    run = configure(RunConfig, ["env=tiny", "agents.networks=1", "quote_search.start=ppo_general"])
+    assert run.training_batch(0, 1).world.quoter[0]["weights"].tolist() == list(load("ppo_general").quote.weights)

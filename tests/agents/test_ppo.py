@@ -16,8 +16,9 @@ from stable_baselines3.common.vec_env import VecEnv
 
 from wwwserve.agents.training.loop import minibatch_rows
 from wwwserve.agents.training.ppo import build
+from wwwserve.agents.training.run import RunConfig
 from wwwserve.agents.training.settings import SB3Learner
-from wwwserve.conf import load, validate
+from wwwserve.conf.compose import configure
 from wwwserve.envs.sb3 import MarketVecEnv
 
 
@@ -45,8 +46,8 @@ def test_minibatches_are_equal_and_no_smaller_than_asked(rows: int, least: int) 
 
 
 def test_the_default_rollout_is_cut_into_the_minibatches_that_are_asked_for() -> None:
-    learner = validate(SB3Learner, *load("agents", "ppo"))
-    assert minibatch_rows(learner.networks * learner.rollout * 16, learner.minibatch) == learner.minibatch
+    learner = cast("SB3Learner", configure(RunConfig).agents)
+    assert minibatch_rows(learner.networks * learner.rollout * 12, learner.minibatch) == learner.minibatch
 
 
 def test_the_constant_schedule_stays() -> None:

@@ -67,7 +67,7 @@ def test_every_table_is_shown_once() -> None:
 @pytest.mark.parametrize("name", BENCHMARKS)
 def test_a_published_benchmark_is_whole_and_of_todays_settings(name: str) -> None:
     settings = configure(
-        run.Settings, [f"benchmark={name}", f"output={KEPT}", *(["learners=[ppo]"] if name == "elastic" else [])], "benchmark"
+        run.Settings, [f"benchmark={name}", f"output={KEPT}", *(["learners=[]"] if name == "elastic" else [])], "benchmark"
     )
     assert not [job.label for job in (*run.policy_jobs(settings), *run.training_jobs(settings, 1))]
 

@@ -24,6 +24,9 @@ from wwwserve.conf.run_folder import new_folder
 T = TypeVar("T")
 OmegaConf.register_new_resolver("new_folder", lambda *words: str(new_folder(*words)), use_cache=True, replace=True)
 OmegaConf.register_new_resolver("folder_name", lambda text: re.sub(r"[^\w.=-]+", "_", text.replace("++", ""))[:100], replace=True)
+OmegaConf.register_new_resolver(  # ${elastic:A,B} is A in an elastic market, and B in others
+    "elastic", lambda new, old, *, _root_: new if OmegaConf.select(_root_, "market.elastic") == 1 else old, replace=True
+)
 
 
 def configure(kind: type[T], overrides: Sequence[str] = (), config: str = "config") -> T:
