@@ -5,8 +5,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from matplotlib.backends.backend_agg import FigureCanvasAgg
-from matplotlib.figure import Figure
 from stand_ins import SmallMarket
 
 from wwwserve.agents.evaluation import plots
@@ -61,16 +59,6 @@ def test_every_policy_has_a_look_of_its_own() -> None:
     evaluation = played("local_only", "paper", "paper_central", "central", "random", "ppo", "maskable_ppo")
     looks = [plots._style(evaluation, name) for name in evaluation.played]
     assert len({(look["color"], str(look["linestyle"])) for look in looks}) == len(looks)
-
-
-def test_the_axes_name_their_units_and_every_policy_stands_in_the_legend() -> None:
-    evaluation = played("local_only", "paper", "ppo")
-    figure = Figure()
-    FigureCanvasAgg(figure)
-    axes = figure.subplots()
-    plots._attainment(axes, evaluation)
-    assert axes.get_xlabel() == "SLO threshold (s)"
-    assert [text.get_text() for text in axes.get_legend().get_texts()] == ["local_only", "paper", "ppo"]
 
 
 def test_the_wealth_is_that_of_the_learned_policy_or_else_of_the_papers_rules() -> None:

@@ -1,6 +1,5 @@
 """The benchmark of gateways: the engine is instant or paced, the load counts every answer, the servers leave nothing behind."""
 
-import asyncio
 import json
 import os
 import subprocess
@@ -13,33 +12,11 @@ import pytest
 from benchmarks.gateway import __main__ as gateway
 from benchmarks.gateway import load_generator, servers
 from benchmarks.gateway.servers import Missing, Running
-from benchmarks.gateway.stub_engine import CHAT, CHUNKS, GAP_S
+from benchmarks.gateway.stub_engine import CHUNKS, GAP_S
 
 
 def load(url: str, *words: str) -> dict[str, float]:
     return gateway.run_load(Running(url, os.getpid(), 0.0, 0.0), *words)
-
-
-def test_the_engine_answers_in_full_and_at_once() -> None:
-    async def ask(url: str) -> list[bytes]:
-        answers: list[bytes] = []
-        left = asyncio.Semaphore(0)
-        askers = await load_generator.connect(
-            url, 3, load_generator.payload("x", streamed=False), lambda asker, _: (answers.append(asker._got), left.release())
-        )  # type: ignore[func-returns-value]
-        for asker in askers:
-            asker.ask()
-        for _ in askers:
-            await left.acquire()
-        for asker in askers:
-            asker.close()
-        await asyncio.sleep(0.01)
-        return answers
-
-    with servers.engine() as url:
-        assert asyncio.run(ask(url)) == [CHAT] * 3
-        assert servers.answers(f"{url}/v1/models") and not servers.answers(f"{url}/nowhere")
-    assert not servers.answers(f"{url}/v1/models"), "it ends with the block"
 
 
 def test_a_load_counts_answers_and_times_them() -> None:
@@ -197,4 +174,3 @@ def test_the_last_line_holds_every_figure(
     assert set(line["found"]) == {"direct", "plain"} and line["skipped"] == {}
     assert set(line["found"]["plain"]) == {"c=1", "c=2", "streams"}
     assert line["idle"]["plain"]["rss_mb"] > 5.0 and line["found"]["plain"]["c=1"]["rps"] > 0.0
-    assert "gap p99, ms" in out

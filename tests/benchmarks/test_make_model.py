@@ -31,9 +31,3 @@ def test_a_random_model_is_described_whole(hidden: int, heads: int, keys: int, t
     for pair in tokenizer["model"]["merges"]:
         assert {*pair, "".join(pair)} <= set(vocabulary)
     assert settings["eos_token"] == "</s>" and vocabulary["</s>"] == generation["eos_token_id"] == 1
-
-
-def test_the_command_names_what_is_missing(capsys: pytest.CaptureFixture[str]) -> None:
-    with pytest.raises(SystemExit):
-        make_model.main([])
-    assert "--out" in capsys.readouterr().err

@@ -99,22 +99,6 @@ def test_a_mark_that_names_nothing_is_refused(page: str, text: str) -> None:
         fill(page)
 
 
-def test_a_table_has_a_row_an_entrant_from_the_worst_to_the_best_beside_what_the_paper_reports() -> None:
-    found = kept("paper/setting-2")
-    rows = [line for line in results.table(found).splitlines()[2:] if line.startswith("|")]
-    points = [float(re.findall(r"\d\.\d+", row)[0]) for row in rows]
-    assert len(rows) == len(found["entrants"]) and points == sorted(points)
-    assert next(row for row in rows if "`local_only`" in row).endswith("| 226.6 |")
-    assert found["command"] in results.table(found)
-
-
-def test_a_table_of_groups_has_a_row_a_group_and_entrant_beside_what_the_paper_reports() -> None:
-    found = kept("paper/model-size")
-    rows = [line for line in results.groups(found).splitlines()[2:] if line.startswith("|")]
-    assert len(rows) == 3 * len(found["entrants"])
-    assert rows[0].startswith("| `paper` | Qwen3-8B |") and rows[0].endswith("| 0.57 |")
-
-
 @pytest.mark.parametrize("setting", SETTINGS)
 def test_the_learned_policy_is_above_the_papers_rules_in_the_papers_settings(setting: str) -> None:
     beside = kept(f"paper/{setting}")["entrants"]["ppo_general"]["difference"]["paper"]

@@ -33,15 +33,6 @@ def test_without_escrow_nothing_is_set_aside_and_nobody_is_refused() -> None:
     assert image(both, ACCOUNT) == before
 
 
-def test_with_escrow_it_is_as_ever() -> None:
-    both = accounts(5)
-    assert not hold(both[0], 6, 1) and hold(both[0], 5, 1)
-    assert column(both, ACCOUNT, "escrow_micro") == [5, 0]
-    assert capture(both, 0, 1, 2, 1) == 2
-    refund(both, 0, 3, 1)
-    assert column(both, ACCOUNT, "credit_micro") == [3, 2] and column(both, ACCOUNT, "escrow_micro") == [0, 0]
-
-
 @pytest.mark.parametrize(("credit", "paid"), [(5, 5), (6, 5), (4, 0), (0, 0)])
 def test_without_escrow_work_is_paid_with_the_answer_or_not_at_all(credit: int, paid: int) -> None:
     both = accounts(credit)

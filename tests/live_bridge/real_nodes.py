@@ -298,3 +298,11 @@ async def running_nodes(
         if len(engines) > 1:
             await found.know_each_other()
         yield found
+
+
+@asynccontextmanager
+async def origin_and_executor(folder: Path, **settings: Any) -> AsyncIterator[tuple[Engine, Engine, RunningNodes]]:
+    """Start a node that offers all its requests, and one that takes them; yields their engines and the nodes."""
+    settings["policy"] = [ALWAYS, NEVER]
+    async with Engine() as mine, Engine() as theirs, running_nodes(folder, [mine, theirs], **settings) as nodes:
+        yield mine, theirs, nodes

@@ -309,42 +309,31 @@ def test_a_mistake_in_a_process_of_its_own_is_over_soon(tmp_path: Path, error: s
     assert took_s <= SLIP_S * GENEROUS
 
 
-def test_the_wrong_network_is_named_with_the_right_one(tmp_path: Path) -> None:
-    async def scene() -> None:
-        async with Engine() as engine, running_nodes(tmp_path, [engine], network="berlin") as nodes:
-            words = ["serve", *HERE, "--data-dir", str(tmp_path / "data"), "--join", nodes.urls[0]]
-            status, _, err = await asyncio.to_thread(run, *words, "--network", "paris")
-            assert status == 2
-            assert err == (
-                f"live_bridge serve: join: {nodes.urls[0]} is in network berlin, this node in paris; set network=berlin\n"
-            )
-
-    asyncio.run(scene())
+async def test_the_wrong_network_is_named_with_the_right_one(tmp_path: Path) -> None:
+    async with Engine() as engine, running_nodes(tmp_path, [engine], network="berlin") as nodes:
+        words = ["serve", *HERE, "--data-dir", str(tmp_path / "data"), "--join", nodes.urls[0]]
+        status, _, err = await asyncio.to_thread(run, *words, "--network", "paris")
+        assert status == 2
+        assert err == (f"live_bridge serve: join: {nodes.urls[0]} is in network berlin, this node in paris; set network=berlin\n")
 
 
-def test_what_answers_but_is_no_node_cannot_be_joined(tmp_path: Path) -> None:
-    async def scene() -> None:
-        async with Engine() as engine:
-            words = ["serve", *HERE, "--data-dir", str(tmp_path / "data"), "--join", engine.url]
-            status, _, err = await asyncio.to_thread(run, *words)
-            assert (status, err) == (
-                2,
-                f"live_bridge serve: join: {engine.url} answers, but not as a node of this version; is it another release?\n",
-            )
-
-    asyncio.run(scene())
+async def test_what_answers_but_is_no_node_cannot_be_joined(tmp_path: Path) -> None:
+    async with Engine() as engine:
+        words = ["serve", *HERE, "--data-dir", str(tmp_path / "data"), "--join", engine.url]
+        status, _, err = await asyncio.to_thread(run, *words)
+        assert (status, err) == (
+            2,
+            f"live_bridge serve: join: {engine.url} answers, but not as a node of this version; is it another release?\n",
+        )
 
 
-def test_one_data_dir_is_not_shared_by_two_nodes(tmp_path: Path) -> None:
-    async def scene() -> None:
-        async with Engine() as engine, running_nodes(tmp_path, [engine]) as nodes:
-            words = ["serve", *HERE, "--engine", engine.url, "--data-dir", str(nodes.data_dirs[0])]
-            status, _, err = await asyncio.to_thread(run, *words)
-            assert status == 2 and err.count("\n") == 1
-            assert "another node writes here; give each node a separate data_dir" in err
-            assert (await nodes.ask(0))[0] == 200
-
-    asyncio.run(scene())
+async def test_one_data_dir_is_not_shared_by_two_nodes(tmp_path: Path) -> None:
+    async with Engine() as engine, running_nodes(tmp_path, [engine]) as nodes:
+        words = ["serve", *HERE, "--engine", engine.url, "--data-dir", str(nodes.data_dirs[0])]
+        status, _, err = await asyncio.to_thread(run, *words)
+        assert status == 2 and err.count("\n") == 1
+        assert "another node writes here; give each node a separate data_dir" in err
+        assert (await nodes.ask(0))[0] == 200
 
 
 @pytest.mark.parametrize(
@@ -374,32 +363,29 @@ def rss_mb(pid: int) -> float:
 
 
 @pytest.mark.skipif(not Path("/proc/self/status").exists(), reason="memory is read from /proc")
-def test_a_node_is_ready_soon_and_small(tmp_path: Path) -> None:
-    async def scene() -> None:
-        async with Engine() as engine, running_nodes(tmp_path, [engine]) as nodes:
-            member = nodes.members[0]
-            words = ["--engine", engine.url, "--listen", member.url.removeprefix("http://"), "--data-dir", str(tmp_path / "data")]
-            await nodes.tell(0, signal.SIGTERM)
-            began_s, cpu = time.monotonic(), os.times()
-            process = started("serve", *words)
-            try:
-                await nodes.until(lambda: is_ready(nodes))
-                waited_s = int(Path(f"/proc/{process.pid}/schedstat").read_text().split()[1]) / 1e9  # for a processor
-                ready_s = time.monotonic() - began_s - waited_s
-                await nodes.ask(0)
-                await asyncio.sleep(1.0)  # some rounds of upkeep
-                memory_mb = rss_mb(process.pid)
-            finally:
-                process.send_signal(signal.SIGTERM)
-                _, err = process.communicate(timeout=120)
-            assert process.returncode == 0, err
-            used = os.times()
-            cpu_s = used.children_user + used.children_system - cpu.children_user - cpu.children_system
-            sys.stdout.write(f"\nready after {ready_s:.2f} s, {memory_mb:.0f} MB, {cpu_s:.2f} s of a core in all\n")
-            assert ready_s <= READY_S * GENEROUS
-            assert memory_mb <= RSS_MB * GENEROUS
-
-    asyncio.run(scene())
+async def test_a_node_is_ready_soon_and_small(tmp_path: Path) -> None:
+    async with Engine() as engine, running_nodes(tmp_path, [engine]) as nodes:
+        member = nodes.members[0]
+        words = ["--engine", engine.url, "--listen", member.url.removeprefix("http://"), "--data-dir", str(tmp_path / "data")]
+        await nodes.tell(0, signal.SIGTERM)
+        began_s, cpu = time.monotonic(), os.times()
+        process = started("serve", *words)
+        try:
+            await nodes.until(lambda: is_ready(nodes))
+            waited_s = int(Path(f"/proc/{process.pid}/schedstat").read_text().split()[1]) / 1e9  # for a processor
+            ready_s = time.monotonic() - began_s - waited_s
+            await nodes.ask(0)
+            await asyncio.sleep(1.0)  # some rounds of upkeep
+            memory_mb = rss_mb(process.pid)
+        finally:
+            process.send_signal(signal.SIGTERM)
+            _, err = process.communicate(timeout=120)
+        assert process.returncode == 0, err
+        used = os.times()
+        cpu_s = used.children_user + used.children_system - cpu.children_user - cpu.children_system
+        sys.stdout.write(f"\nready after {ready_s:.2f} s, {memory_mb:.0f} MB, {cpu_s:.2f} s of a core in all\n")
+        assert ready_s <= READY_S * GENEROUS
+        assert memory_mb <= RSS_MB * GENEROUS
 
 
 async def is_ready(nodes: Any) -> bool:

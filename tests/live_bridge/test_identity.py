@@ -71,21 +71,16 @@ def test_no_bit_of_a_signature_can_be_changed(bit: int) -> None:
     assert not verify(ME.public, "test/1", PAYLOAD, bytes(forged))
 
 
-def test_a_key_is_made_once_for_its_owner_alone(tmp_path: Path) -> None:
+def test_a_key_is_made_once_for_its_owner_alone_whatever_the_umask(tmp_path: Path) -> None:
     path = tmp_path / "deep" / "node.key"
-    made = load(path)
+    before = os.umask(0)
+    try:
+        made = load(path)
+    finally:
+        os.umask(before)
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
     assert load(path).id == made.id
     assert path.read_text().strip() not in (made.id, made.public.hex())
-
-
-def test_a_key_is_for_its_owner_alone_whatever_the_umask(tmp_path: Path) -> None:
-    before = os.umask(0)
-    try:
-        load(tmp_path / "node.key")
-    finally:
-        os.umask(before)
-    assert stat.S_IMODE((tmp_path / "node.key").stat().st_mode) == 0o600
 
 
 def test_two_keys_are_never_the_same(tmp_path: Path) -> None:

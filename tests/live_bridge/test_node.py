@@ -19,20 +19,17 @@ from tests.live_bridge.forked_nodes import ForkedCluster
 from tests.live_bridge.real_nodes import ALWAYS, NEVER, PATIENCE_S, Engine, RunningNodes, running_nodes, silent
 
 
-def test_a_request_is_answered_by_the_own_engine_unchanged(tmp_path: Path) -> None:
-    async def scene() -> None:
-        async with Engine() as engine, running_nodes(tmp_path, [engine]) as nodes:
-            code, answer, headers = await nodes.ask(
-                headers=[(b"x-mine", b"1"), (b"authorization", b"Bearer secret")], top_p=0.5, odd={"a": [1]}
-            )
-            assert (code, answer["choices"][0]["text"]) == (200, " a a a")
-            assert dict(headers)[b"x-served-by"]
-            [request] = engine.asked
-            assert json.loads(request.body) == {"prompt": "hello there", "max_tokens": 8, "top_p": 0.5, "odd": {"a": [1]}}
-            assert request.header(b"x-mine") == b"1"
-            assert request.header(b"authorization") is None
-
-    asyncio.run(scene())
+async def test_a_request_is_answered_by_the_own_engine_unchanged(tmp_path: Path) -> None:
+    async with Engine() as engine, running_nodes(tmp_path, [engine]) as nodes:
+        code, answer, headers = await nodes.ask(
+            headers=[(b"x-mine", b"1"), (b"authorization", b"Bearer secret")], top_p=0.5, odd={"a": [1]}
+        )
+        assert (code, answer["choices"][0]["text"]) == (200, " a a a")
+        assert dict(headers)[b"x-served-by"]
+        [request] = engine.asked
+        assert json.loads(request.body) == {"prompt": "hello there", "max_tokens": 8, "top_p": 0.5, "odd": {"a": [1]}}
+        assert request.header(b"x-mine") == b"1"
+        assert request.header(b"authorization") is None
 
 
 async def test_the_own_engine_answers_while_the_node_waits_for_its_ledger(tmp_path: Path) -> None:
@@ -82,40 +79,33 @@ def test_a_node_starts_before_its_engine_and_its_log_says_when_that_comes_and_go
 
 
 @pytest.mark.promise("S3")
-def test_the_event_log_holds_events_and_no_prompt(tmp_path: Path) -> None:
-    async def scene() -> None:
-        async with Engine() as engine, running_nodes(tmp_path, [engine]) as nodes:
-            await nodes.ask(prompt="a secret question")
-
-    asyncio.run(scene())
+async def test_the_event_log_holds_events_and_no_prompt(tmp_path: Path) -> None:
+    async with Engine() as engine, running_nodes(tmp_path, [engine]) as nodes:
+        await nodes.ask(prompt="a secret question")
     path = tmp_path / "n0" / "data" / "event_log.jsonl"
     assert "secret" not in path.read_text()
     events = [line[1][0] for line in read(path) if isinstance(line, list)]
     assert events.index("RequestArrived") < events.index("RequestFinished")
 
 
-def test_a_node_starts_when_one_of_the_nodes_that_it_joins_answers_and_finds_the_others_later(tmp_path: Path) -> None:
+async def test_a_node_starts_when_one_of_the_nodes_that_it_joins_answers_and_finds_the_others_later(tmp_path: Path) -> None:
     settings = {"engine": {"kind": "fake"}, "policy": "paper", "time_scale": 50.0}
+    there, late, new = reserve_ports(3)
+    urls = [f"http://127.0.0.1:{late}", f"http://127.0.0.1:{there}"]
+    async with ForkedCluster(HttpClient(), ready_s=PATIENCE_S, stop_s=10.0) as cluster:
+        await cluster.start([node("there", tmp_path / "there", there, settings)])
+        joining = node("new", tmp_path / "new", new, settings | {"join": urls})
+        await cluster.start([joining])
+        [warning] = [line for line in joining.log.read_text().splitlines() if '"warning"' in line]
+        assert urls[0] in warning
+        alone = settings | {"ledger": {"url": urls[1]}}  # it knows of no peer, and joins nobody
+        await cluster.start([node("late", tmp_path / "late", late, alone)])
+        nodes = RunningNodes([joining], [], cluster, HttpClient())
 
-    async def scene() -> None:
-        there, late, new = reserve_ports(3)
-        urls = [f"http://127.0.0.1:{late}", f"http://127.0.0.1:{there}"]
-        async with ForkedCluster(HttpClient(), ready_s=PATIENCE_S, stop_s=10.0) as cluster:
-            await cluster.start([node("there", tmp_path / "there", there, settings)])
-            joining = node("new", tmp_path / "new", new, settings | {"join": urls})
-            await cluster.start([joining])
-            [warning] = [line for line in joining.log.read_text().splitlines() if '"warning"' in line]
-            assert urls[0] in warning
-            alone = settings | {"ledger": {"url": urls[1]}}  # it knows of no peer, and joins nobody
-            await cluster.start([node("late", tmp_path / "late", late, alone)])
-            nodes = RunningNodes([joining], [], cluster, HttpClient())
+        async def both() -> bool:
+            return len((await nodes.get("/status"))["alive"]) == 2
 
-            async def both() -> bool:
-                return len((await nodes.get("/status"))["alive"]) == 2
-
-            await nodes.until(both)
-
-    asyncio.run(scene())
+        await nodes.until(both)
 
 
 async def open_accounts(url: str, count: int) -> None:

@@ -47,6 +47,14 @@ def put_all(record: Any, **fields: Any) -> Any:
     return record
 
 
+PROFILE_VALUES = {
+    "weight_read_s": 0.02,
+    "token_s": 1e-4,
+    "kv_read_s": 2e-7,
+    "kv_blocks": 1000,
+    "max_num_seqs": 64,
+    "max_num_batched_tokens": 2048,
+}
 TERMS = MarketConfig(
     initial_credit=100.0,
     initial_stake=2.0,

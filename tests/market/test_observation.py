@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.market.rows import one, put_all
+from tests.market.rows import PROFILE_VALUES, one, put_all
 from wwwserve.market import action, engine_model, observation, provider
 from wwwserve.market.engine_model import ENGINE, PROFILE, REQUEST
 from wwwserve.market.ledger import ACCOUNT
@@ -18,14 +18,6 @@ from wwwserve.market.observation import OBSERVATION_NAMES, OBSERVATION_SIZE, OBS
 from wwwserve.market.provider import PROVIDER
 
 ROOM = Path(observation.__file__).parent
-PROFILE_VALUES = {
-    "weight_read_s": 0.02,
-    "token_s": 1e-4,
-    "kv_read_s": 2e-7,
-    "kv_blocks": 1000,
-    "max_num_seqs": 64,
-    "max_num_batched_tokens": 2048,
-}
 COUNTS = st.one_of(st.integers(0, 9), st.integers(0, 10**12))
 SECONDS = st.one_of(st.just(0.0), st.floats(0, 1e3), st.floats(0, 1e12))
 SHARES = st.floats(0, 1)

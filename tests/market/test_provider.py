@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.market.rows import TERMS, one, put_all, read, table
+from tests.market.rows import PROFILE_VALUES, TERMS, one, put_all, read, table
 from wwwserve.market import action, engine_model, membership, provider
 from wwwserve.market.action import ALL_TIERS, COMMIT_LEVELS, FORWARD_LEVELS, LEVELS, TIERS
 from wwwserve.market.engine_model import ENGINE, PROFILE, REQUEST
@@ -17,14 +17,6 @@ from wwwserve.market.market_config import to_record
 from wwwserve.market.membership import MEMBER
 from wwwserve.market.provider import HOLD, LOCAL, OFFER, PROVIDER
 
-PROFILE_VALUES = {
-    "weight_read_s": 0.02,
-    "token_s": 1e-4,
-    "kv_read_s": 2e-7,
-    "kv_blocks": 1000,
-    "max_num_seqs": 64,
-    "max_num_batched_tokens": 2048,
-}
 PLENTY_S = 100.0
 JUST_ABOVE = 1.0 + 1e-9
 PRIORITY, DEFAULT, FLEX = range(TIERS)

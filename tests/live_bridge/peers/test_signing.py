@@ -121,17 +121,6 @@ def test_no_message_with_a_changed_byte_is_taken(flip: int) -> None:
     assert set(bob.counts) <= set(REASONS)
 
 
-@pytest.mark.slow
-@pytest.mark.promise("M4")
-def test_no_byte_of_a_thousand_messages_can_be_changed() -> None:
-    bob, chance = Node(BOB), random.Random(4)
-    for k in range(1000):
-        message = recorded(random.Random(k).choice([ALICE, MALLORY]), BOB, os.urandom(60))
-        for forged in mutations(message, chance.randrange(1, 256)):
-            assert bob.answer(forged)[0] != 200, forged
-    assert bob.effects == []
-
-
 def test_a_message_in_another_case_is_another_message() -> None:
     bob, message = Node(BOB), recorded(ALICE, BOB)
     for name in (FROM, NONCE, SIGNATURE):

@@ -20,6 +20,7 @@ from tests.live_bridge.real_nodes import (
     Engine,
     RunningNodes,
     Script,
+    origin_and_executor,
     running_nodes,
     silent,
     steady,
@@ -92,11 +93,7 @@ TEXT = event(choices=[{"index": 0, "text": " a"}])
 
 @pytest.mark.promise("R16")
 async def test_an_error_in_a_stream_counts_as_one_whatever_its_status(tmp_path: Path) -> None:
-    async with (
-        Engine() as mine,
-        Engine() as theirs,
-        running_nodes(tmp_path, [mine, theirs], policy=[ALWAYS, NEVER], **steady()) as nodes,
-    ):
+    async with origin_and_executor(tmp_path, **steady()) as (mine, theirs, nodes):
         for at, asked in (
             (1, 2),
             (0, 1),

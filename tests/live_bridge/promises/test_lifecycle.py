@@ -240,88 +240,79 @@ async def begun(nodes: RunningNodes, at: int, count: int) -> list[asyncio.Task[A
 
 
 @pytest.mark.promise("R9")
-def test_a_node_that_is_told_to_leave_ends_fifty_streams_and_takes_no_more(tmp_path: Path) -> None:
-    async def scene() -> None:
-        go_on = asyncio.Event()
-        async with (
-            Engine() as mine,
-            Engine(stream(6, hold=go_on, after=2)) as leaving,
-            running_nodes(tmp_path, [mine, leaving], policy=[ALWAYS, NEVER], profile="h100_qwen3_8b", **calm()) as nodes,
-        ):
-            me, other = await ids(nodes)
-            own, delegated_in = await begun(nodes, 1, 25), await begun(nodes, 0, 25)
-            await leaving.until(lambda: leaving.running == 50)
+async def test_a_node_that_is_told_to_leave_ends_fifty_streams_and_takes_no_more(tmp_path: Path) -> None:
+    go_on = asyncio.Event()
+    async with (
+        Engine() as mine,
+        Engine(stream(6, hold=go_on, after=2)) as leaving,
+        running_nodes(tmp_path, [mine, leaving], policy=[ALWAYS, NEVER], profile="h100_qwen3_8b", **calm()) as nodes,
+    ):
+        me, other = await ids(nodes)
+        own, delegated_in = await begun(nodes, 1, 25), await begun(nodes, 0, 25)
+        await leaving.until(lambda: leaving.running == 50)
+        told_s = time.monotonic()
+        os.kill(nodes.cluster.pids()["n1"], signal.SIGTERM)
+
+        async def draining() -> bool:
+            with await nodes.client.request("GET", f"{nodes.urls[1]}/ready") as reply:
+                return bool(reply.status == 503)
+
+        await nodes.until(draining)
+        code, answer, headers = await nodes.ask(1)
+        assert (code, answer["error"]["code"]) == (503, "draining") and int(dict(headers)[b"retry-after"]) > 0
+
+        async def heard() -> bool:
+            return other not in (await nodes.get("/status"))["alive"]
+
+        await nodes.until(heard)
+        assert not any(task.done() for task in (*own, *delegated_in))
+        code, _, headers = await nodes.ask(0)  # a new request of a peer's users is not offered to it any more
+        assert (code, dict(headers)[b"x-served-by"].decode()) == (200, me)
+        go_on.set()
+        answers = await asyncio.gather(*own, *delegated_in)
+        assert {code for code, _, _ in answers} == {200}
+        assert len({raw for _, raw, _ in answers}) == 1 and answers[0][1].endswith(b"data: [DONE]\n\n")
+        assert {dict(headers)[b"x-served-by"].decode() for _, _, headers in answers[25:]} == {other}
+        assert await nodes.cluster.gone("n1") == 0
+        took_s = time.monotonic() - told_s
+        sys.stdout.write(f"\nleft after {took_s:.2f} s\n")
+        assert took_s <= 30.0
+        events = (await nodes.get("/metrics")).splitlines()
+        assert 'wwwserve_requests_total{outcome="interrupted"} 0.0' in events
+        assert await nothing_is_paid_twice(nodes) == 25
+
+
+@pytest.mark.promise("R9")
+async def test_a_stream_without_an_end_keeps_no_node_from_leaving(tmp_path: Path) -> None:
+    async with (
+        Engine(stream(2, hold=asyncio.Event(), after=1)) as engine,
+        running_nodes(tmp_path, [engine], limits={"shutdown_grace_s": 1.0}) as nodes,
+    ):
+        users = await begun(nodes, 0, 3)
+        await engine.until(lambda: engine.running == 3)
+        told_s = time.monotonic()
+        assert await nodes.tell(0, signal.SIGTERM) == 0
+        assert time.monotonic() - told_s <= (1.0 + 3.0) * BUSY
+        for outcome in await asyncio.gather(*users, return_exceptions=True):
+            assert isinstance(outcome, HttpError), "a stream that was cut must not look whole"
+        await engine.until(lambda: engine.left == 3)
+
+
+@pytest.mark.promise("R9")
+async def test_a_node_whose_peers_are_silent_leaves_in_time_all_the_same(tmp_path: Path) -> None:
+    async with Engine() as a, Engine() as b, Engine() as c, running_nodes(tmp_path, [a, b, c], suspect_rounds_terms()) as nodes:
+        frozen = [nodes.cluster.pids()[f"n{k}"] for k in (0, 2)]
+        for pid in frozen:
+            os.kill(pid, signal.SIGSTOP)
+        try:
             told_s = time.monotonic()
-            os.kill(nodes.cluster.pids()["n1"], signal.SIGTERM)
-
-            async def draining() -> bool:
-                with await nodes.client.request("GET", f"{nodes.urls[1]}/ready") as reply:
-                    return bool(reply.status == 503)
-
-            await nodes.until(draining)
-            code, answer, headers = await nodes.ask(1)
-            assert (code, answer["error"]["code"]) == (503, "draining") and int(dict(headers)[b"retry-after"]) > 0
-
-            async def heard() -> bool:
-                return other not in (await nodes.get("/status"))["alive"]
-
-            await nodes.until(heard)
-            assert not any(task.done() for task in (*own, *delegated_in))
-            code, _, headers = await nodes.ask(0)  # a new request of a peer's users is not offered to it any more
-            assert (code, dict(headers)[b"x-served-by"].decode()) == (200, me)
-            go_on.set()
-            answers = await asyncio.gather(*own, *delegated_in)
-            assert {code for code, _, _ in answers} == {200}
-            assert len({raw for _, raw, _ in answers}) == 1 and answers[0][1].endswith(b"data: [DONE]\n\n")
-            assert {dict(headers)[b"x-served-by"].decode() for _, _, headers in answers[25:]} == {other}
-            assert await nodes.cluster.gone("n1") == 0
+            assert await nodes.tell(1, signal.SIGTERM) == 0
             took_s = time.monotonic() - told_s
-            sys.stdout.write(f"\nleft after {took_s:.2f} s\n")
-            assert took_s <= 30.0
-            events = (await nodes.get("/metrics")).splitlines()
-            assert 'wwwserve_requests_total{outcome="interrupted"} 0.0' in events
-            assert await nothing_is_paid_twice(nodes) == 25
-
-    asyncio.run(scene())
-
-
-@pytest.mark.promise("R9")
-def test_a_stream_without_an_end_keeps_no_node_from_leaving(tmp_path: Path) -> None:
-    async def scene() -> None:
-        async with (
-            Engine(stream(2, hold=asyncio.Event(), after=1)) as engine,
-            running_nodes(tmp_path, [engine], limits={"shutdown_grace_s": 1.0}) as nodes,
-        ):
-            users = await begun(nodes, 0, 3)
-            await engine.until(lambda: engine.running == 3)
-            told_s = time.monotonic()
-            assert await nodes.tell(0, signal.SIGTERM) == 0
-            assert time.monotonic() - told_s <= (1.0 + 3.0) * BUSY
-            for outcome in await asyncio.gather(*users, return_exceptions=True):
-                assert isinstance(outcome, HttpError), "a stream that was cut must not look whole"
-            await engine.until(lambda: engine.left == 3)
-
-    asyncio.run(scene())
-
-
-@pytest.mark.promise("R9")
-def test_a_node_whose_peers_are_silent_leaves_in_time_all_the_same(tmp_path: Path) -> None:
-    async def scene() -> None:
-        async with Engine() as a, Engine() as b, Engine() as c, running_nodes(tmp_path, [a, b, c], suspect_rounds_terms()) as nodes:
-            frozen = [nodes.cluster.pids()[f"n{k}"] for k in (0, 2)]
+            sys.stdout.write(f"\nleft silent peers after {took_s:.2f} s\n")
+            assert took_s <= 10.0
+        finally:
             for pid in frozen:
-                os.kill(pid, signal.SIGSTOP)
-            try:
-                told_s = time.monotonic()
-                assert await nodes.tell(1, signal.SIGTERM) == 0
-                took_s = time.monotonic() - told_s
-                sys.stdout.write(f"\nleft silent peers after {took_s:.2f} s\n")
-                assert took_s <= 10.0
-            finally:
-                for pid in frozen:
-                    os.kill(pid, signal.SIGCONT)
-
-    asyncio.run(scene())
+                os.kill(pid, signal.SIGCONT)
 
 
 def suspect_rounds_terms() -> dict[str, Any]:
@@ -329,28 +320,25 @@ def suspect_rounds_terms() -> dict[str, Any]:
     return {"suspect_rounds": 100, "offer_timeout_s": 0.5}
 
 
-def test_a_node_that_is_told_to_stop_before_it_is_ready_stops_at_once(tmp_path: Path) -> None:
+async def test_a_node_that_is_told_to_stop_before_it_is_ready_stops_at_once(tmp_path: Path) -> None:
     async def hang(request: Any, response: Any) -> None:
         await asyncio.Event().wait()
 
-    async def scene() -> None:
-        async with Engine() as engine:
-            engine._handle = hang  # type: ignore[method-assign]
-            await engine_of(engine)
-            words = f"-m live_bridge serve --engine {engine.url} --listen 127.0.0.1:0 --policy paper --data-dir".split()
-            process = await asyncio.create_subprocess_exec(
-                sys.executable, *words, str(tmp_path / "data"), stderr=asyncio.subprocess.PIPE
-            )
-            async with asyncio.timeout(ANSWER_S):
-                while not (tmp_path / "data" / "event_log.jsonl").exists():
-                    await asyncio.sleep(0.02)
-                told_s = time.monotonic()
-                process.terminate()
-                _, output = await process.communicate()
-            assert (process.returncode, b"Traceback" in output) == (0, False), output.decode()
-            assert time.monotonic() - told_s <= 1.0 * BUSY
-
-    asyncio.run(scene())
+    async with Engine() as engine:
+        engine._handle = hang  # type: ignore[method-assign]
+        await engine_of(engine)
+        words = f"-m live_bridge serve --engine {engine.url} --listen 127.0.0.1:0 --policy paper --data-dir".split()
+        process = await asyncio.create_subprocess_exec(
+            sys.executable, *words, str(tmp_path / "data"), stderr=asyncio.subprocess.PIPE
+        )
+        async with asyncio.timeout(ANSWER_S):
+            while not (tmp_path / "data" / "event_log.jsonl").exists():
+                await asyncio.sleep(0.02)
+            told_s = time.monotonic()
+            process.terminate()
+            _, output = await process.communicate()
+        assert (process.returncode, b"Traceback" in output) == (0, False), output.decode()
+        assert time.monotonic() - told_s <= 1.0 * BUSY
 
 
 async def engine_of(engine: Engine) -> None:

@@ -119,41 +119,34 @@ async def all_leave(engine: Engine, tasks: list[asyncio.Task[Any]]) -> None:
 
 
 @pytest.mark.promise("R7")
-def test_a_node_whose_engine_tells_nothing_goes_by_its_own_count(tmp_path: Path) -> None:
+async def test_a_node_whose_engine_tells_nothing_goes_by_its_own_count(tmp_path: Path) -> None:
     metrics: dict[str, Any] = {"metrics_interval_s": 0.1, "metrics_max_age_s": STALE_S}
-
-    async def scene() -> None:
-        async with Engine(silent) as engine:
-            engine.metrics_status = 404
-            async with running_nodes(tmp_path, [engine], profile=one_at_a_time(tmp_path), engine=metrics) as nodes:
-                assert math.isinf(await nodes.metric(AGE))  # there never was a reading
-                tasks = [asking(nodes, 0) for _ in range(4)]
-                await nodes.until(lambda: queued(nodes, 0, 2))
-                await engine.until(lambda: engine.running == 2)
-                await all_leave(engine, tasks)
-                for fault in FAULTS.values():
-                    await blinded(nodes, engine, fault)
-                engine.script = dripping
-                for fault in DEAF.values():
-                    await deafened(nodes, engine, fault)
-                engine.metrics_status, engine.metrics, engine.script = 200, lambda: OLD, stream(2)
-                assert (await nodes.ask(stream=True))[0] == 200
-                await believed(nodes, lambda age_s: age_s < STALE_S)
-
-    asyncio.run(scene())
+    async with Engine(silent) as engine:
+        engine.metrics_status = 404
+        async with running_nodes(tmp_path, [engine], profile=one_at_a_time(tmp_path), engine=metrics) as nodes:
+            assert math.isinf(await nodes.metric(AGE))  # there never was a reading
+            tasks = [asking(nodes, 0) for _ in range(4)]
+            await nodes.until(lambda: queued(nodes, 0, 2))
+            await engine.until(lambda: engine.running == 2)
+            await all_leave(engine, tasks)
+            for fault in FAULTS.values():
+                await blinded(nodes, engine, fault)
+            engine.script = dripping
+            for fault in DEAF.values():
+                await deafened(nodes, engine, fault)
+            engine.metrics_status, engine.metrics, engine.script = 200, lambda: OLD, stream(2)
+            assert (await nodes.ask(stream=True))[0] == 200
+            await believed(nodes, lambda age_s: age_s < STALE_S)
 
 
 @pytest.mark.promise("R7")
-def test_two_engines_behind_one_address_count_together(tmp_path: Path) -> None:
-    async def scene() -> None:
-        async with Engine(silent) as engine:
-            engine.metrics = metrics_of_two((0, 1))
-            async with running_nodes(tmp_path, [engine], engine={"metrics_interval_s": 0.1}) as nodes:
-                task = asking(nodes, 0)
-                await nodes.until(lambda: queued(nodes, 0, 1))
-                assert engine.asked == []
-                engine.metrics = metrics_of_two((0, 0))
-                await engine.until(lambda: engine.running == 1)
-                await all_leave(engine, [task])
-
-    asyncio.run(scene())
+async def test_two_engines_behind_one_address_count_together(tmp_path: Path) -> None:
+    async with Engine(silent) as engine:
+        engine.metrics = metrics_of_two((0, 1))
+        async with running_nodes(tmp_path, [engine], engine={"metrics_interval_s": 0.1}) as nodes:
+            task = asking(nodes, 0)
+            await nodes.until(lambda: queued(nodes, 0, 1))
+            assert engine.asked == []
+            engine.metrics = metrics_of_two((0, 0))
+            await engine.until(lambda: engine.running == 1)
+            await all_leave(engine, [task])

@@ -16,7 +16,17 @@ from live_bridge.peers.gossip import GOSSIP
 from tests.live_bridge.fake_peers import BODY, Outsider
 from tests.live_bridge.promises.test_money import PRICE, at_rest, ids
 from tests.live_bridge.promises.test_streams import holds
-from tests.live_bridge.real_nodes import ALWAYS, NEVER, PATIENCE_S, Engine, RunningNodes, running_nodes, steady, stream
+from tests.live_bridge.real_nodes import (
+    ALWAYS,
+    NEVER,
+    PATIENCE_S,
+    Engine,
+    RunningNodes,
+    origin_and_executor,
+    running_nodes,
+    steady,
+    stream,
+)
 from wwwserve.market.action import TIER_NAMES
 
 HUGE = 10_000_000
@@ -47,57 +57,47 @@ def judging(peer: Outsider, proof: object, **changes: Any) -> dict[str, Any]:
 
 
 @pytest.mark.promise("S8")
-def test_a_vote_asked_twice_under_one_id_leaves_the_node_serving(tmp_path: Path) -> None:
+async def test_a_vote_asked_twice_under_one_id_leaves_the_node_serving(tmp_path: Path) -> None:
     """The first claims ten million tokens and is paid for; the second comes while the first runs, and is not."""
-
-    async def scene() -> None:
-        go = asyncio.Event()
-        async with Engine(stream(hold=go)) as engine, running_nodes(tmp_path, [engine], **steady()) as nodes:
-            (node,), peer = await ids(nodes), await Outsider.of(nodes, tmp_path / "peer")
-            await peer.open()
-            message = judging(peer, await peer.hold(node, purpose="judge"), prompt_tokens=HUGE)
-            first = asyncio.create_task(peer.say(node, JUDGE, message))
-            await engine.until(lambda: len(engine.asked) == 1)
-            engine.script = stream()
-            assert await in_time(nodes) == 200
-            assert (await peer.say(node, JUDGE, message | {"proof": {}}))[0] == 400
-            assert await refusals(nodes, "known_id") == 1
-            go.set()
-            assert (await first)[0] == 200
-            assert await in_time(nodes) == 200
-            assert (await nodes.get("/status"))["works"] == 0
-            await peer.leave()
-
-    asyncio.run(scene())
+    go = asyncio.Event()
+    async with Engine(stream(hold=go)) as engine, running_nodes(tmp_path, [engine], **steady()) as nodes:
+        (node,), peer = await ids(nodes), await Outsider.of(nodes, tmp_path / "peer")
+        await peer.open()
+        message = judging(peer, await peer.hold(node, purpose="judge"), prompt_tokens=HUGE)
+        first = asyncio.create_task(peer.say(node, JUDGE, message))
+        await engine.until(lambda: len(engine.asked) == 1)
+        engine.script = stream()
+        assert await in_time(nodes) == 200
+        assert (await peer.say(node, JUDGE, message | {"proof": {}}))[0] == 400
+        assert await refusals(nodes, "known_id") == 1
+        go.set()
+        assert (await first)[0] == 200
+        assert await in_time(nodes) == 200
+        assert (await nodes.get("/status"))["works"] == 0
+        await peer.leave()
 
 
 @pytest.mark.promise("S8")
-def test_work_under_the_id_of_a_vote_that_was_not_paid_for_is_refused(tmp_path: Path) -> None:
-    async def scene() -> None:
-        async with Engine() as engine, running_nodes(tmp_path, [engine], **steady()) as nodes:
-            (node,), peer = await ids(nodes), await Outsider.of(nodes, tmp_path / "peer")
-            await peer.open()
-            message = judging(peer, {})
-            assert (await peer.say(node, JUDGE, message))[0] == 402
-            assert (await peer.work(node, message["id"], await peer.hold(node)))[0] == 409
-            assert await refusals(nodes, "unpaid") == await refusals(nodes, "not_accepted") == 1
-            await peer.leave()
-
-    asyncio.run(scene())
+async def test_work_under_the_id_of_a_vote_that_was_not_paid_for_is_refused(tmp_path: Path) -> None:
+    async with Engine() as engine, running_nodes(tmp_path, [engine], **steady()) as nodes:
+        (node,), peer = await ids(nodes), await Outsider.of(nodes, tmp_path / "peer")
+        await peer.open()
+        message = judging(peer, {})
+        assert (await peer.say(node, JUDGE, message))[0] == 402
+        assert (await peer.work(node, message["id"], await peer.hold(node)))[0] == 409
+        assert await refusals(nodes, "unpaid") == await refusals(nodes, "not_accepted") == 1
+        await peer.leave()
 
 
-def test_a_request_with_a_picture_keeps_nobody_waiting(tmp_path: Path) -> None:
-    async def scene() -> None:
-        go = asyncio.Event()
-        async with Engine(stream(hold=go)) as engine, running_nodes(tmp_path, [engine], **steady()) as nodes:
-            first = asyncio.create_task(nodes.ask(path="/v1/chat/completions", **image(300_000)))
-            await engine.until(lambda: len(engine.asked) == 1)
-            engine.script = stream()
-            assert await in_time(nodes) == 200
-            go.set()
-            assert (await first)[0] == 200
-
-    asyncio.run(scene())
+async def test_a_request_with_a_picture_keeps_nobody_waiting(tmp_path: Path) -> None:
+    go = asyncio.Event()
+    async with Engine(stream(hold=go)) as engine, running_nodes(tmp_path, [engine], **steady()) as nodes:
+        first = asyncio.create_task(nodes.ask(path="/v1/chat/completions", **image(300_000)))
+        await engine.until(lambda: len(engine.asked) == 1)
+        engine.script = stream()
+        assert await in_time(nodes) == 200
+        go.set()
+        assert (await first)[0] == 200
 
 
 LONG = json.dumps({"prompt": "x" * 100_000, "max_tokens": 8}).encode()
@@ -113,84 +113,66 @@ MISFITS = {
 
 
 @pytest.mark.promise("S8")
-def test_work_that_is_not_of_the_size_that_was_offered_reaches_no_engine(tmp_path: Path) -> None:
-    async def scene() -> None:
-        async with Engine() as engine, running_nodes(tmp_path, [engine], **steady()) as nodes:
-            (node,), peer = await ids(nodes), await Outsider.of(nodes, tmp_path / "peer")
-            await peer.open()
-            found = {}
-            for name, (sizes, body) in MISFITS.items():
-                work_id = await peer.offer(node, **sizes)
-                found[name] = (await peer.work(node, work_id, await peer.hold(node), body))[0]
-            assert found == dict.fromkeys(MISFITS, 400)
-            assert await refusals(nodes, "wrong_size") == len(MISFITS)
-            assert engine.asked == [] and (await nodes.get("/status"))["works"] == 0
+async def test_work_that_is_not_of_the_size_that_was_offered_reaches_no_engine(tmp_path: Path) -> None:
+    async with Engine() as engine, running_nodes(tmp_path, [engine], **steady()) as nodes:
+        (node,), peer = await ids(nodes), await Outsider.of(nodes, tmp_path / "peer")
+        await peer.open()
+        found = {}
+        for name, (sizes, body) in MISFITS.items():
+            work_id = await peer.offer(node, **sizes)
+            found[name] = (await peer.work(node, work_id, await peer.hold(node), body))[0]
+        assert found == dict.fromkeys(MISFITS, 400)
+        assert await refusals(nodes, "wrong_size") == len(MISFITS)
+        assert engine.asked == [] and (await nodes.get("/status"))["works"] == 0
 
-            too_large = {
-                "id": peer.new_id(),
-                "service_tier": "flex",
-                "prompt_tokens": HUGE,
-                "forecast_tokens": 8,
-                "remaining_s": 1e8,
-            }
-            assert await peer.say(node, OFFER, too_large) == (200, {"accept": False, "refusal": "too_large"})
-            assert await refusals(nodes, "too_large") == 1
-            await peer.leave()
-
-    asyncio.run(scene())
+        too_large = {
+            "id": peer.new_id(),
+            "service_tier": "flex",
+            "prompt_tokens": HUGE,
+            "forecast_tokens": 8,
+            "remaining_s": 1e8,
+        }
+        assert await peer.say(node, OFFER, too_large) == (200, {"accept": False, "refusal": "too_large"})
+        assert await refusals(nodes, "too_large") == 1
+        await peer.leave()
 
 
-def test_work_has_the_tier_that_was_offered_whatever_its_body_says(tmp_path: Path) -> None:
+async def test_work_has_the_tier_that_was_offered_whatever_its_body_says(tmp_path: Path) -> None:
     """The user's node may not offer the tier that a user names."""
-
-    async def scene() -> None:
-        async with (
-            Engine() as engine,
-            running_nodes(tmp_path, [engine], **steady() | {"engine": {"priority_scheduling": True}}) as nodes,
-        ):
-            (node,), peer = await ids(nodes), await Outsider.of(nodes, tmp_path / "peer")
-            await peer.open()
-            body = b'{"prompt":"hello","max_tokens":8,"service_tier":"priority"}'
-            assert (await peer.work(node, await peer.offer(node), await peer.hold(node), body))[0] == 200
-            assert json.loads(engine.asked[0].body)["priority"] == TIER_NAMES.index("flex")
-            await peer.leave()
-
-    asyncio.run(scene())
+    async with (
+        Engine() as engine,
+        running_nodes(tmp_path, [engine], **steady() | {"engine": {"priority_scheduling": True}}) as nodes,
+    ):
+        (node,), peer = await ids(nodes), await Outsider.of(nodes, tmp_path / "peer")
+        await peer.open()
+        body = b'{"prompt":"hello","max_tokens":8,"service_tier":"priority"}'
+        assert (await peer.work(node, await peer.offer(node), await peer.hold(node), body))[0] == 200
+        assert json.loads(engine.asked[0].body)["priority"] == TIER_NAMES.index("flex")
+        await peer.leave()
 
 
 @pytest.mark.parametrize(("per_ktoken", "paid_micro"), [(0, PRICE), (1000, PRICE + (8 + 500) * PRICE)])
 @pytest.mark.promise("S8")
-def test_a_user_may_expect_less_than_the_answer_may_have(tmp_path: Path, per_ktoken: int, paid_micro: int) -> None:
+async def test_a_user_may_expect_less_than_the_answer_may_have(tmp_path: Path, per_ktoken: int, paid_micro: int) -> None:
     """A peer does the work all the same; where tokens cost, it is paid for all that the body allows."""
     terms = steady(price_per_ktoken=per_ktoken, initial_credit=10_000)
-
-    async def scene() -> None:
-        async with (
-            Engine() as mine,
-            Engine() as theirs,
-            running_nodes(tmp_path, [mine, theirs], policy=[ALWAYS, NEVER], **terms) as nodes,
-        ):
-            code, _, _ = await nodes.ask(headers=[(b"x-expected-output-tokens", b"3")], prompt="a", max_tokens=500)
-            assert (code, len(mine.asked), len(theirs.asked)) == (200, 0, 1)
-            await nodes.until(lambda: at_rest(nodes))
-
-    asyncio.run(scene())
+    async with origin_and_executor(tmp_path, **terms) as (mine, theirs, nodes):
+        code, _, _ = await nodes.ask(headers=[(b"x-expected-output-tokens", b"3")], prompt="a", max_tokens=500)
+        assert (code, len(mine.asked), len(theirs.asked)) == (200, 0, 1)
+        await nodes.until(lambda: at_rest(nodes))
     assert [paid for _, paid, _, _ in holds(tmp_path / "n0" / "data")] == [paid_micro]
 
 
 @pytest.mark.promise("S8")
-def test_a_body_that_fits_into_no_message_is_answered_locally_without_a_retry(tmp_path: Path) -> None:
-    async def scene() -> None:
-        settings = steady() | {"policy": [ALWAYS, NEVER], "limits": {"max_body_mb": 1}}
-        async with Engine() as mine, Engine() as theirs, running_nodes(tmp_path, [mine, theirs], **settings) as nodes:
-            for size, executor in ((700_000, theirs), (786_000, mine)):
-                before = len(executor.asked)
-                assert (await nodes.ask(path="/v1/chat/completions", **image(size)))[0] == 200
-                assert len(executor.asked) == before + 1
-            assert (2**20 - len(mine.asked[0].body)) in range(1000)
-            assert await nodes.metric('wwwserve_retries_total{after="peer"}') == 0
-
-    asyncio.run(scene())
+async def test_a_body_that_fits_into_no_message_is_answered_locally_without_a_retry(tmp_path: Path) -> None:
+    settings = steady() | {"policy": [ALWAYS, NEVER], "limits": {"max_body_mb": 1}}
+    async with Engine() as mine, Engine() as theirs, running_nodes(tmp_path, [mine, theirs], **settings) as nodes:
+        for size, executor in ((700_000, theirs), (786_000, mine)):
+            before = len(executor.asked)
+            assert (await nodes.ask(path="/v1/chat/completions", **image(size)))[0] == 200
+            assert len(executor.asked) == before + 1
+        assert (2**20 - len(mine.asked[0].body)) in range(1000)
+        assert await nodes.metric('wwwserve_retries_total{after="peer"}') == 0
 
 
 ODD = (None, True, -1, 0, 1.5, HUGE, 2**63, 1e308, "", "x" * 1000, "\0", [], [[]], {}, {"id": 1})
@@ -225,39 +207,36 @@ class Liar:
 
 
 @pytest.mark.promise("S8")
-def test_users_are_served_while_peers_send_whatever_they_like(tmp_path: Path) -> None:
-    async def scene() -> None:
-        async with Engine(stream(20)) as engine, running_nodes(tmp_path, [engine], **steady()) as nodes:
-            (node,) = await ids(nodes)
-            peers = [await Outsider.of(nodes, tmp_path / f"peer{k}") for k in range(4)]
-            await peers[0].open()
-            known = (await nodes.get("/status"))["stakes"].keys() | {peers[0].identity.id}
-            liars = [Liar(peer, node, await peers[0].hold(node), k) for k, peer in enumerate(peers)]
-            codes: set[int] = set()
+async def test_users_are_served_while_peers_send_whatever_they_like(tmp_path: Path) -> None:
+    async with Engine(stream(20)) as engine, running_nodes(tmp_path, [engine], **steady()) as nodes:
+        (node,) = await ids(nodes)
+        peers = [await Outsider.of(nodes, tmp_path / f"peer{k}") for k in range(4)]
+        await peers[0].open()
+        known = (await nodes.get("/status"))["stakes"].keys() | {peers[0].identity.id}
+        liars = [Liar(peer, node, await peers[0].hold(node), k) for k, peer in enumerate(peers)]
+        codes: set[int] = set()
 
-            async def lies(liar: Liar) -> None:
-                for _ in range(20):
-                    for path in (OFFER, EXECUTE, CANCEL, JUDGE, DUEL_RESULT, GOSSIP):
-                        codes.add(await liar.lie(path))
+        async def lies(liar: Liar) -> None:
+            for _ in range(20):
+                for path in (OFFER, EXECUTE, CANCEL, JUDGE, DUEL_RESULT, GOSSIP):
+                    codes.add(await liar.lie(path))
 
-            lying = asyncio.gather(*(lies(liar) for liar in liars))
-            served = 0
-            while not lying.done():
-                assert await in_time(nodes, stream=True) == 200
-                served += 1
-            await lying
-            assert served > 10 and codes <= {200, 400, 402, 409, 503}, codes
-            assert sum([await refusals(nodes, why) for why in ("malformed", "known_id", "unpaid", "not_accepted")]) > 100
+        lying = asyncio.gather(*(lies(liar) for liar in liars))
+        served = 0
+        while not lying.done():
+            assert await in_time(nodes, stream=True) == 200
+            served += 1
+        await lying
+        assert served > 10 and codes <= {200, 400, 402, 409, 503}, codes
+        assert sum([await refusals(nodes, why) for why in ("malformed", "known_id", "unpaid", "not_accepted")]) > 100
 
-            for liar, peer in zip(liars, peers, strict=True):
-                for work_id in liar._ids:
-                    await peer.say(node, CANCEL, {"id": work_id})
-                await peer.leave()
-            state = await nodes.get("/status")
-            assert state["works"] == state["totals"]["queued"] == 0
-            assert state["stakes"].keys() <= known  # nobody gets a place in the market by sending messages
-            began = time.monotonic()
-            assert await in_time(nodes) == 200
-            assert time.monotonic() - began < 10.0
-
-    asyncio.run(scene())
+        for liar, peer in zip(liars, peers, strict=True):
+            for work_id in liar._ids:
+                await peer.say(node, CANCEL, {"id": work_id})
+            await peer.leave()
+        state = await nodes.get("/status")
+        assert state["works"] == state["totals"]["queued"] == 0
+        assert state["stakes"].keys() <= known  # nobody gets a place in the market by sending messages
+        began = time.monotonic()
+        assert await in_time(nodes) == 200
+        assert time.monotonic() - began < 10.0

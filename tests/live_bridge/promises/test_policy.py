@@ -107,40 +107,36 @@ SWAPS = 40
 
 
 @pytest.mark.promise("R10")
-def test_policy_and_settings_are_swapped_under_load_and_no_request_fails(tmp_path: Path) -> None:
+async def test_policy_and_settings_are_swapped_under_load_and_no_request_fails(tmp_path: Path) -> None:
     first = policies.folder_of(tmp_path / "first", policies.well((3, 0, 2)))
     second = policies.folder_of(tmp_path / "second", policies.well((4, 1, 3)))
     broken = policies.folder_of(tmp_path / "broken")
     torn(broken)
-
-    async def scene() -> None:
-        async with Engine() as engine, running_nodes(tmp_path, [engine], policy=str(first), **calm()) as nodes:
-            config = nodes.data_dirs[0].parent / "config.yaml"
-            users = Users(nodes)
-            for k in range(SWAPS):
-                if k % 10 == 9:  # something that is bad: a torn policy, a typo, a value, no file at all
-                    bad = [{"policy": str(broken)}, {"polcy": "paper"}, {"slo_s": "fast"}, {"policy": "nowhere"}][k // 10 % 4]
-                    good = config.read_text()
-                    await reloaded(nodes, "rejected", lambda bad=bad: set_in(config, **bad))
-                    config.write_text(good)
-                elif k % 2:  # another folder, and a setting that needs no new start
-                    await reloaded(
-                        nodes, "success", lambda k=k: set_in(config, policy=str(second), duels={"judging_enabled": k % 4 == 1})
-                    )
-                else:  # other content in the folder in force
-                    levels = (3, 0, k // 4 % 2)
-                    await reloaded(
-                        nodes,
-                        "success",
-                        lambda levels=levels: (policies.folder_of(first, policies.well(levels)), set_in(config, policy=str(first))),
-                    )
-            await users.stop()
-            assert set(users.codes) == {200} and users.codes[200] >= SWAPS
-            assert await nodes.metric('wwwserve_config_reloads_total{result="rejected"}') == SWAPS // 10
-            assert await nodes.metric('wwwserve_config_reloads_total{result="success"}') == SWAPS - SWAPS // 10
-            sys.stdout.write(f"\n{SWAPS} swaps, {users.codes[200]} requests, the slowest {users.slowest_s * 1e3:.0f} ms\n")
-
-    asyncio.run(scene())
+    async with Engine() as engine, running_nodes(tmp_path, [engine], policy=str(first), **calm()) as nodes:
+        config = nodes.data_dirs[0].parent / "config.yaml"
+        users = Users(nodes)
+        for k in range(SWAPS):
+            if k % 10 == 9:  # something that is bad: a torn policy, a typo, a value, no file at all
+                bad = [{"policy": str(broken)}, {"polcy": "paper"}, {"slo_s": "fast"}, {"policy": "nowhere"}][k // 10 % 4]
+                good = config.read_text()
+                await reloaded(nodes, "rejected", lambda bad=bad: set_in(config, **bad))
+                config.write_text(good)
+            elif k % 2:  # another folder, and a setting that needs no new start
+                await reloaded(
+                    nodes, "success", lambda k=k: set_in(config, policy=str(second), duels={"judging_enabled": k % 4 == 1})
+                )
+            else:  # other content in the folder in force
+                levels = (3, 0, k // 4 % 2)
+                await reloaded(
+                    nodes,
+                    "success",
+                    lambda levels=levels: (policies.folder_of(first, policies.well(levels)), set_in(config, policy=str(first))),
+                )
+        await users.stop()
+        assert set(users.codes) == {200} and users.codes[200] >= SWAPS
+        assert await nodes.metric('wwwserve_config_reloads_total{result="rejected"}') == SWAPS // 10
+        assert await nodes.metric('wwwserve_config_reloads_total{result="success"}') == SWAPS - SWAPS // 10
+        sys.stdout.write(f"\n{SWAPS} swaps, {users.codes[200]} requests, the slowest {users.slowest_s * 1e3:.0f} ms\n")
 
 
 async def shown(nodes: RunningNodes, *words: str) -> bool:
@@ -149,37 +145,33 @@ async def shown(nodes: RunningNodes, *words: str) -> bool:
 
 
 @pytest.mark.promise("R10")
-def test_an_invalid_reload_is_reported_and_changes_nothing(tmp_path: Path) -> None:
+async def test_an_invalid_reload_is_reported_and_changes_nothing(tmp_path: Path) -> None:
     good = policies.folder_of(tmp_path / "good", policies.well((3, 0, 2)))
+    async with Engine() as engine, running_nodes(tmp_path, [engine], policy=str(good), **calm()) as nodes:
+        config = nodes.data_dirs[0].parent / "config.yaml"
+        text = config.read_text()
+        bad = {
+            "sick": policies.folder_of(tmp_path / "sick", policies.sick()),
+            "bomb": policies.folder_of(tmp_path / "bomb", policies.bomb()),
+        }
+        for name, folder in bad.items():
+            await reloaded(nodes, "rejected", lambda folder=folder: set_in(config, policy=str(folder)))
+            state = await nodes.get("/status")
+            assert state["policy"] == "good"
+            await nodes.until(lambda name=name: shown(nodes, "not reloaded: ", name))
+            [*_, last] = [line for line in log_of(nodes) if line["what"] == "not reloaded"]
+            assert (last["level"], name in last["reason"], "\n" in last["reason"]) == ("warning", True, False)
+            assert (await nodes.ask(0))[0] == 200
+        config.write_text(text)
+        before = (await nodes.get("/status"))["actions"]["3-0-2"]
 
-    async def scene() -> None:
-        async with Engine() as engine, running_nodes(tmp_path, [engine], policy=str(good), **calm()) as nodes:
-            config = nodes.data_dirs[0].parent / "config.yaml"
-            text = config.read_text()
-            bad = {
-                "sick": policies.folder_of(tmp_path / "sick", policies.sick()),
-                "bomb": policies.folder_of(tmp_path / "bomb", policies.bomb()),
-            }
-            for name, folder in bad.items():
-                await reloaded(nodes, "rejected", lambda folder=folder: set_in(config, policy=str(folder)))
-                state = await nodes.get("/status")
-                assert state["policy"] == "good"
-                await nodes.until(lambda name=name: shown(nodes, "not reloaded: ", name))
-                [*_, last] = [line for line in log_of(nodes) if line["what"] == "not reloaded"]
-                assert (last["level"], name in last["reason"], "\n" in last["reason"]) == ("warning", True, False)
-                assert (await nodes.ask(0))[0] == 200
-            config.write_text(text)
-            before = (await nodes.get("/status"))["actions"]["3-0-2"]
+        async def still_decides() -> bool:
+            return bool((await nodes.get("/status"))["actions"]["3-0-2"] > before + 1)
 
-            async def still_decides() -> bool:
-                return bool((await nodes.get("/status"))["actions"]["3-0-2"] > before + 1)
-
-            await nodes.until(still_decides)
-            await reloaded(nodes, "success", lambda: set_in(config, policy="paper", slo_s={"flex": 100}, listen="127.0.0.1:1"))
-            assert (await nodes.get("/status"))["policy"] == "paper"
-            await nodes.until(lambda: shown(nodes, "reloaded: policy paper", "restart the node to apply listen, slo_s.flex"))
-
-    asyncio.run(scene())
+        await nodes.until(still_decides)
+        await reloaded(nodes, "success", lambda: set_in(config, policy="paper", slo_s={"flex": 100}, listen="127.0.0.1:1"))
+        assert (await nodes.get("/status"))["policy"] == "paper"
+        await nodes.until(lambda: shown(nodes, "reloaded: policy paper", "restart the node to apply listen, slo_s.flex"))
 
 
 MOODS = [
@@ -191,43 +183,38 @@ MOODS = [
 
 
 @pytest.mark.promise("R11")
-def test_a_policy_that_fails_in_service_is_replaced_by_the_papers_rules_until_it_recovers(tmp_path: Path) -> None:
+async def test_a_policy_that_fails_in_service_is_replaced_by_the_papers_rules_until_it_recovers(tmp_path: Path) -> None:
     folder = policies.folder_of(tmp_path / "moody", policies.moody())
 
     def usage(share: float) -> Callable[[], str]:
         return lambda: f"vllm:num_requests_running 0\nvllm:num_requests_waiting 0\nvllm:kv_cache_usage_perc {share}\n"
 
-    async def scene() -> None:
-        async with Engine() as engine, running_nodes(tmp_path, [engine], policy=str(folder), **calm()) as nodes:
-            users = Users(nodes)
-            for share, failure in MOODS:
-                failed = f'wwwserve_policy_failures_total{{reason="{failure}"}}'
-                counted, asked = await nodes.metric(failed), users.codes[200]
-                engine.metrics = usage(share)
+    async with Engine() as engine, running_nodes(tmp_path, [engine], policy=str(folder), **calm()) as nodes:
+        users = Users(nodes)
+        for share, failure in MOODS:
+            failed = f'wwwserve_policy_failures_total{{reason="{failure}"}}'
+            counted, asked = await nodes.metric(failed), users.codes[200]
+            engine.metrics = usage(share)
 
-                async def steered(failed: str = failed, counted: float = counted, asked: int = asked) -> bool:
-                    shown = await snapshot(nodes)
-                    return (
-                        await nodes.metric(failed) >= counted + 1
-                        and shown["me"]["controller"] == "paper"
-                        and users.codes[200] > asked
-                    )
-
-                if failure != "timeout":  # that one's late answers are taken
-                    await nodes.until(steered)
-                else:
-                    await nodes.until(lambda failed=failed, counted=counted: grown(nodes, failed, counted + 1))
-                engine.metrics = usage(policies.WELL)
-                decided = await nodes.metric('wwwserve_policy_decisions_total{controller="policy"}')
-                await nodes.until(
-                    lambda decided=decided: grown(nodes, 'wwwserve_policy_decisions_total{controller="policy"}', decided + 2)
+            async def steered(failed: str = failed, counted: float = counted, asked: int = asked) -> bool:
+                shown = await snapshot(nodes)
+                return (
+                    await nodes.metric(failed) >= counted + 1 and shown["me"]["controller"] == "paper" and users.codes[200] > asked
                 )
-                await nodes.until(lambda: steers(nodes, "policy"))
-            await users.stop()
-            assert set(users.codes) == {200}
-            sys.stdout.write(f"\n{users.codes[200]} requests meanwhile, the slowest {users.slowest_s * 1e3:.0f} ms\n")
 
-    asyncio.run(scene())
+            if failure != "timeout":  # that one's late answers are taken
+                await nodes.until(steered)
+            else:
+                await nodes.until(lambda failed=failed, counted=counted: grown(nodes, failed, counted + 1))
+            engine.metrics = usage(policies.WELL)
+            decided = await nodes.metric('wwwserve_policy_decisions_total{controller="policy"}')
+            await nodes.until(
+                lambda decided=decided: grown(nodes, 'wwwserve_policy_decisions_total{controller="policy"}', decided + 2)
+            )
+            await nodes.until(lambda: steers(nodes, "policy"))
+        await users.stop()
+        assert set(users.codes) == {200}
+        sys.stdout.write(f"\n{users.codes[200]} requests meanwhile, the slowest {users.slowest_s * 1e3:.0f} ms\n")
 
 
 async def steers(nodes: RunningNodes, controller: str) -> bool:
@@ -297,28 +284,24 @@ def test_a_policy_of_another_kind_is_not_even_looked_at(tmp_path: Path, name: st
 
 
 @pytest.mark.promise("S6")
-def test_a_serving_node_loads_neither_learners_nor_compilers_and_unpickles_nothing(tmp_path: Path) -> None:
+async def test_a_serving_node_loads_neither_learners_nor_compilers_and_unpickles_nothing(tmp_path: Path) -> None:
     (tmp_path / "watch").mkdir()
     (tmp_path / "watch" / "sitecustomize.py").write_text(READER)
     trace = tmp_path / "unpickled"
     path = os.pathsep.join([str(tmp_path / "watch"), str(Path(__file__).parents[3])])
     folder = policies.folder_of(tmp_path / "tiny")
-
-    async def scene() -> None:
-        async with Engine() as engine, running_nodes(tmp_path, [engine], policy=str(folder)) as nodes:
-            watched = nodes.members[0]
-            words = (watched.words[0], "-X", "importtime", *watched.words[1:])
-            nodes.members[0] = watched._replace(words=words, environment={"PYTHONPATH": path, "TRACE": str(trace)})
-            await nodes.tell(0, signal.SIGTERM)
-            watched.log.unlink()
-            await nodes.revive(0)
-            for body in ({}, {"stream": True}):
-                assert (await nodes.ask(0, **body))[0] == 200
-            await snapshot(nodes)
-            await reloaded(nodes, "success", lambda: policies.folder_of(folder, policies.well((4, 0, 2))))
-            await nodes.tell(0, signal.SIGTERM)
-
-    asyncio.run(scene())
+    async with Engine() as engine, running_nodes(tmp_path, [engine], policy=str(folder)) as nodes:
+        watched = nodes.members[0]
+        words = (watched.words[0], "-X", "importtime", *watched.words[1:])
+        nodes.members[0] = watched._replace(words=words, environment={"PYTHONPATH": path, "TRACE": str(trace)})
+        await nodes.tell(0, signal.SIGTERM)
+        watched.log.unlink()
+        await nodes.revive(0)
+        for body in ({}, {"stream": True}):
+            assert (await nodes.ask(0, **body))[0] == 200
+        await snapshot(nodes)
+        await reloaded(nodes, "success", lambda: policies.folder_of(folder, policies.well((4, 0, 2))))
+        await nodes.tell(0, signal.SIGTERM)
     log = (tmp_path / "n0" / "output.log").read_text()
     loaded = {line.rpartition("|")[2].strip() for line in log.splitlines() if line.startswith("import time:")}
     assert {"live_bridge.node", "wwwserve.agents.policies.policy", "onnxruntime", "live_bridge.ledger.sqlite"} <= loaded, (

@@ -54,18 +54,15 @@ def holds(data_dir: Path) -> list[tuple[int, int, int, int]]:
 
 
 @pytest.mark.promise("R1")
-def test_streams_arrive_byte_for_byte_through_one_node_and_through_two(tmp_path: Path) -> None:
-    async def scene() -> None:
-        async with (
-            Engine(by_seed) as mine,
-            Engine(by_seed) as theirs,
-            running_nodes(tmp_path, [mine, theirs], profile=ROOMY, policy=[ALWAYS, NEVER], **steady(initial_credit=5000)) as nodes,
-        ):
-            assert await compare(nodes, 1, NEAR) == []
-            assert await compare(nodes, 0, FAR) == []
-            assert (len(mine.asked), len(theirs.asked)) == (0, len(NEAR) + len(FAR))
-
-    asyncio.run(scene())
+async def test_streams_arrive_byte_for_byte_through_one_node_and_through_two(tmp_path: Path) -> None:
+    async with (
+        Engine(by_seed) as mine,
+        Engine(by_seed) as theirs,
+        running_nodes(tmp_path, [mine, theirs], profile=ROOMY, policy=[ALWAYS, NEVER], **steady(initial_credit=5000)) as nodes,
+    ):
+        assert await compare(nodes, 1, NEAR) == []
+        assert await compare(nodes, 0, FAR) == []
+        assert (len(mine.asked), len(theirs.asked)) == (0, len(NEAR) + len(FAR))
     paid = holds(tmp_path / "n0" / "data")
     assert {(held_micro, paid_micro) for held_micro, paid_micro, *_ in paid} == {(1_000_000, 1_000_000)}
     assert Counter(tokens for _, _, tokens, _ in paid) == Counter(max(made(seed).tokens, 1) for seed in FAR)
@@ -99,7 +96,7 @@ def test_tokens_of_a_response_are_its_deltas(end: bytes, size: int) -> None:
 
 
 @pytest.mark.promise("R1")
-def test_an_event_is_passed_on_when_it_is_complete_not_with_the_next(tmp_path: Path) -> None:
+async def test_an_event_is_passed_on_when_it_is_complete_not_with_the_next(tmp_path: Path) -> None:
     """The engine sends an event only when the user has the one before: one that is held back anywhere would hold up everything."""
     pieces = [
         'data: {"text":"日"}\n\n'.encode(),
@@ -129,20 +126,17 @@ def test_an_event_is_passed_on_when_it_is_complete_not_with_the_next(tmp_path: P
             assert content == b"".join(pieces)
             assert [chunk async for chunk in reply] == []
 
-    async def scene() -> None:
-        async with (
-            Engine(in_step) as mine,
-            Engine(in_step) as theirs,
-            running_nodes(tmp_path, [mine, theirs], policy=[ALWAYS, NEVER], **steady()) as nodes,
-        ):
-            for at in (1, 0):
-                for event in had:
-                    event.clear()
-                async with asyncio.timeout(PATIENCE_S):
-                    await listen(nodes, at)
-            assert len(theirs.asked) == 2
-
-    asyncio.run(scene())
+    async with (
+        Engine(in_step) as mine,
+        Engine(in_step) as theirs,
+        running_nodes(tmp_path, [mine, theirs], policy=[ALWAYS, NEVER], **steady()) as nodes,
+    ):
+        for at in (1, 0):
+            for event in had:
+                event.clear()
+            async with asyncio.timeout(PATIENCE_S):
+                await listen(nodes, at)
+        assert len(theirs.asked) == 2
 
 
 def pace(gaps_s: float, count: int) -> Script:

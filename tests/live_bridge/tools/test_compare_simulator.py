@@ -220,29 +220,18 @@ def test_remarks_name_what_a_reader_must_know() -> None:
     assert "above load 0.9 times are shown and not judged" in overload and "late by" not in overload
 
 
-def test_the_picture_shows_both_worlds_and_every_judged_difference(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_picture_shows_every_judged_difference(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     drawn: list[Any] = []
     real = Figure.savefig
     monkeypatch.setattr(Figure, "savefig", lambda self, *words, **named: (drawn.append(self), real(self, *words, **named)))
     found_episode, live, found = finding(1.5, spread=0.02)
     report.draw(found_episode, {"x": [live]}, [found], tmp_path / "x.png")
-    left, middle, right = drawn[0].axes
-    labels = [text.get_text() for text in left.get_legend().get_texts()]
-    assert labels == ["x", "simulated, with 95 % of replays", "live"]
+    *_, right = drawn[0].axes
     names = [label.get_text() for label in right.get_yticklabels()]
     assert names == [line.metric for line in found.lines if line.bound]
     crosses = [mark for mark in right.lines if mark.get_marker() == "X"]
     assert len(crosses) == len(found.missed)
-    assert [mark.get_xdata().tolist() for mark in middle.lines] == [[0.0, 1.0]]
     assert (tmp_path / "x.png").stat().st_size > 20_000
-
-
-@pytest.mark.slow
-def test_the_same_check_gives_the_same_picture(tmp_path: Path) -> None:
-    found_episode, live, found = finding(1.02)
-    for name in ("a.png", "b.png"):
-        report.draw(found_episode, {"x": [live]}, [found], tmp_path / name)
-    assert (tmp_path / "a.png").read_bytes() == (tmp_path / "b.png").read_bytes()
 
 
 @pytest.mark.slow

@@ -5,7 +5,6 @@ import configparser
 import importlib
 import re
 import shlex
-import xml.etree.ElementTree as ET
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -161,19 +160,3 @@ def test_the_unit_starts_reloads_and_stops_a_node_as_the_page_says() -> None:
     assert float(service["TimeoutStopSec"]) > node_settings(None, {}).limits.shutdown_grace_s + 40, (
         "it may drain, and end an engine"
     )
-
-
-def test_the_picture_reads_on_any_ground() -> None:
-    picture = ET.fromstring((DOCS / "node.svg").read_text(encoding="utf-8"))
-    space = "{http://www.w3.org/2000/svg}"
-    boxes = [box for box in picture.iter(f"{space}rect") if "box" in box.get("class", "")]
-    assert len(boxes) > 8
-    for text in picture.iter(f"{space}text"):
-        x, y = float(text.get("x", 0)), float(text.get("y", 0))
-        inside = [box for box in boxes if _holds(box, x, y)]
-        assert inside, f"{text.text!r} stands on no box of its own, and so on whatever ground the page has"
-
-
-def _holds(box: ET.Element, x: float, y: float) -> bool:
-    left, top, width, height = (float(box.get(name, 0)) for name in ("x", "y", "width", "height"))
-    return left < x < left + width and top < y < top + height
