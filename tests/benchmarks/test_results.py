@@ -1,6 +1,8 @@
 """Tables, pictures and quoted figures are what the kept results say, and the results are those of the protocol."""
 
 import re
+import shutil
+import subprocess
 from functools import cache
 from pathlib import Path
 
@@ -17,6 +19,7 @@ from wwwserve.agents.evaluation import suite
 from wwwserve.agents.evaluation.metrics import FIRST_SEED, SEEDS
 from wwwserve.agents.evaluation.results import SCALE
 from wwwserve.agents.policies.policy import load
+from wwwserve.conf import read_yaml
 from wwwserve.conf.compose import configure
 
 LIVE = ("live/plays", "live/scale", "live/routing-fake", "live/routing-vllm")
@@ -24,6 +27,8 @@ ELASTIC = ("simulator/elastic-transfer", "simulator/elastic-fixed")
 BENCHMARKS = ("elastic", "prices", "trust")
 SUITES = ("learning", "paper", "extended")
 EVERY = sorted(f"{suite}/{path.stem}" for suite in SUITES for path in (KEPT / suite).glob("*.json"))
+COMMIT = re.compile(r'\bcommit"?: "?([0-9a-f]{40})')
+RELEASED = "6e62315"
 ESTIMATE = re.compile(r"[-+]?\d+\.\d+ \[[-+]?\d+\.\d+, [-+]?\d+\.\d+\]")
 
 
@@ -37,6 +42,32 @@ def test_a_page_is_what_the_kept_results_say(page: Path) -> None:
 def test_no_interval_is_quoted_that_the_results_do_not_hold(page: Path) -> None:
     text = page.read_text(encoding="utf-8")
     assert not ESTIMATE.findall(results.MARK.sub("", text)), "an interval outside of a table that is written by make results"
+
+
+def cited_commits() -> dict[Path, list[str]]:
+    """The commits from which each published result and each shipped policy comes."""
+    by_folder = read_yaml(KEPT / "commits.yaml")
+    cited = {
+        path: COMMIT.findall(path.read_text("utf-8"))
+        for path in (*KEPT.rglob("*.json"), *ROOT.glob("policies_trained/*/card.yaml"))
+    }
+    return cited | {path: [commit] for folder, commit in by_folder.items() for path in (KEPT / folder).glob("*.json")}
+
+
+def test_every_published_result_names_its_commit() -> None:
+    assert not [path for path, commits in cited_commits().items() if not commits]
+
+
+def test_every_cited_commit_is_in_the_history() -> None:
+    def git(*args: str) -> str:
+        return subprocess.run(["git", *args], cwd=ROOT, capture_output=True, text=True, check=False).stdout
+
+    is_whole = shutil.which("git") and git("rev-parse", "--is-shallow-repository") == "false\n"
+    history = git("rev-list", "HEAD").split() if is_whole else []
+    if not any(commit.startswith(RELEASED) for commit in history):
+        pytest.skip("a shallow clone or a source archive has no history")
+    lost = {str(path): commit for path, commits in cited_commits().items() for commit in commits if commit not in history}
+    assert not lost, "a rebase replaces commits: run these again from a commit of the main branch"
 
 
 @cache
