@@ -18,7 +18,7 @@ from wwwserve.agents.evaluation.statistics import cell
 
 PAGES = (*(ROOT / "docs" / f"{page}.md" for page in ("results", "paper", "leaderboard", "trust", "quotes")), ROOT / "README.md")
 FIGURES = ROOT / "docs" / "figures"
-KINDS = "table|groups|plays|scale|projection|headline|gains|benchmark|routing|transfer|fixed"
+KINDS = "table|groups|plays|scale|headline|gains|benchmark|routing|transfer|fixed"
 MARK = re.compile(rf"<!-- (?P<kind>{KINDS})(?:: (?P<name>[\w/-]+))? -->\n.*?<!-- end -->", re.DOTALL)
 METRICS = {
     "slo_attainment": ("SLO attainment", ".3f"),
@@ -96,7 +96,6 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "groups": groups,
     "plays": tables.plays,
     "scale": scale.table,
-    "projection": scale.projection,
     "routing": routing.table,
     "transfer": elastic.transfer,
     "fixed": elastic.fixed,

@@ -1,8 +1,7 @@
-"""Measures the overhead of a node per request: `python -m benchmarks.gateway [--quick] [--cells direct,plain,...] [--json PATH]`.
+"""Measures the overhead of a node per request: `python -m benchmarks.gateway [--quick] [--cells direct,node,...] [--json PATH]`.
 
-The same load (load_generator.py) goes to a stub engine directly, through our HTTP code as a proxy, through a whole node, and
-through the PyPI package vllm-router. The server has one core; engine and load share the other. Compare CPU time per request:
-rates depend on what else the machine does.
+The same load (load_generator.py) goes to a stub engine directly, through a node, and through the PyPI package vllm-router.
+The server has one core; engine and load share the other. Compare CPU time per request: rates depend on what else the machine does.
 """
 
 import contextlib
@@ -60,11 +59,10 @@ def measured(servers: Mapping[str, Running], cases: Mapping[str, Sequence[str]],
 
 
 def against(found: Mapping[str, Figures]) -> dict[str, float]:
-    """Set the node, or the plain proxy where there is no node, beside a direct call and the router."""
-    ours = next((name for name in ("node", "plain") if name in found), None)
-    if ours is None or "direct" not in found:
+    """Set the node beside a direct call and the router."""
+    if "node" not in found or "direct" not in found:
         return {}
-    mine, bare = found[ours], found["direct"]
+    mine, bare = found["node"], found["direct"]
     figures = {
         "added_p50_ms_c1": mine["c=1"]["p50_ms"] - bare["c=1"]["p50_ms"],
         "added_gap_p99_ms": mine["streams"]["gap_p99_ms"] - bare["streams"]["gap_p99_ms"],
@@ -76,7 +74,7 @@ def against(found: Mapping[str, Figures]) -> dict[str, float]:
             figures[f"rps_over_router_{case}"] = mine[case]["rps"] / router[case]["rps"]
             figures[f"cpu_over_router_{case}"] = mine[case]["cpu_us"] / router[case]["cpu_us"]
         figures["cpu_over_router_streams"] = mine["streams"]["cpu_us"] / router["streams"]["cpu_us"]
-    return {f"{ours}: {name}": value for name, value in figures.items()}
+    return {f"node: {name}": value for name, value in figures.items()}
 
 
 def tables(found: Mapping[str, Figures], servers: Mapping[str, Running]) -> None:

@@ -68,8 +68,6 @@ def words_of(name: str, port: int, engine: str, folder: Path) -> tuple[list[str]
 
     errors   Missing
     """
-    if name == "plain":
-        return [sys.executable, "-m", "benchmarks.gateway.proxy", str(port), engine], "/ready"
     if name in {"node", "quoted"}:
         settings = {
             "data_dir": str(folder),
@@ -97,7 +95,7 @@ def words_of(name: str, port: int, engine: str, folder: Path) -> tuple[list[str]
     raise ValueError(f"{name}: is not a row; one of {', '.join(NAMES)}")
 
 
-NAMES = ("direct", "plain", "node", "quoted", "vllm-router")
+NAMES = ("direct", "node", "quoted", "vllm-router")
 """`quoted` is a node that asks a peer for a quote for every request, and delegates it if the peer is cheaper."""
 
 

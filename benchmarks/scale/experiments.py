@@ -12,6 +12,7 @@ from statistics import mean
 from benchmarks.measure import resident_bytes
 from benchmarks.scale.market import Market
 from live_bridge.clock import Clock
+from live_bridge.errors import UserError
 from live_bridge.ledger.audit import audit_url
 from live_bridge.ledger.client import PREFIX
 from live_bridge.scheduler.periodic import CALM_S
@@ -60,6 +61,8 @@ class Experiments:
         """Play the episode that the simulator has played."""
         episode, users = self._market.episode, self._users()
         costs, results = await asyncio.gather(self._costs(episode.arrivals_until_s), users.play(episode.demand, episode.horizon_s))
+        if len(results) < len(episode.demand):
+            raise UserError(f"this host is too busy: it sent {len(results)} of {len(episode.demand)} requests; use fewer --nodes")
         ends = [[getattr(result, name) for result in results] for name in ("latency_s", "ttft_s", "status")]
         index = {node.id: k for k, node in enumerate(self._nodes)}
         table = rows(episode.demand, [index.get(result.executor, -1) for result in results], *ends)

@@ -1,4 +1,4 @@
-"""The table and the figure of `benchmarks.scale`, and what follows from them for larger networks."""
+"""The table and the figure of `benchmarks.scale`."""
 
 import math
 from collections.abc import Mapping
@@ -6,7 +6,6 @@ from typing import Any
 
 from matplotlib.figure import Figure
 
-from live_bridge.peers.directory import CHECKS
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.plots import BLUE, GREEN, INK, ORANGE, RED
 
@@ -36,7 +35,6 @@ ROWS = (
     ("micro-credits lost (entries audited)", "audit", "{lost_micro} ({entries:,})"),
 )
 """Label, experiment, and the form of its figures."""
-LARGER = (1000, 10_000)
 
 
 def table(found: Found) -> str:
@@ -50,25 +48,6 @@ def table(found: Found) -> str:
     rows += [[label, *(form.format(**market[name]) if name in market else "-" for market in markets)] for label, name, form in ROWS]
     text = markdown(["nodes", *(str(market["nodes"]) for market in markets)], rows)
     return f"{text}\n\n{found['host']}; one run of each, at time scale {found['time_scale']:g}. `{found['command']}`"
-
-
-def projection(found: Found) -> str:
-    """Extend the line through the smallest and the largest market, as if each node kept all others in its table."""
-    first, *_, last = found["markets"]
-
-    def line(state: str, name: str, factor: float) -> list[str]:
-        slope = (last[state][name] - first[state][name]) / (last["nodes"] - first["nodes"])
-        return [_number(factor * (last[state][name] + slope * (nodes - last["nodes"]))) for nodes in LARGER]
-
-    rows = [[f"idle node: {COSTS[name][0]}", *line("idle", name, COSTS[name][1])] for name in ("cpu", "peer_bytes", "log_bytes")]
-    rows.append(["busy: settlements a second", *line("busy", "settlements", 1.0)])
-    rows.append(["live peers that a node suspects", *(f"{suspected(nodes, last['suspect_rounds']):.0%}" for nodes in LARGER)])
-    return markdown(["nodes, calculated", *(f"{nodes:,}" for nodes in LARGER)], rows)
-
-
-def suspected(nodes: int, suspect_rounds: float) -> float:
-    """Return the chance that a live peer seems silent too long: a round has two exchanges, and each verifies CHECKS records."""
-    return math.pow(max(1.0 - 2 * CHECKS / nodes, 0.0), suspect_rounds * math.log2(nodes + 1))
 
 
 def _number(value: float) -> str:

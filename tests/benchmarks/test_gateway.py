@@ -36,8 +36,8 @@ def test_streams_are_paced_and_every_piece_is_counted() -> None:
     assert 0.0 < found["ttft_p50_ms"] < CHUNKS * GAP_S * 1e3
 
 
-def test_a_proxy_passes_on_both_kinds() -> None:
-    with servers.engine() as url, servers.server("plain", url) as running:
+def test_a_node_passes_on_both_kinds() -> None:
+    with servers.engine() as url, servers.server("node", url) as running:
         assert running.ready_s > 0.0 and running.rss_mb > 5.0
         found = gateway.run_load(running, "--connections", "2", "--seconds", "0.2")
         assert found["rps"] > 10 and found["cpu_us"] >= 0.0
@@ -65,7 +65,7 @@ def test_a_server_that_never_answers_is_waited_for_and_then_named() -> None:
 
 
 def test_a_server_that_closes_ends_the_benchmark() -> None:
-    with servers.engine() as url, servers.server("plain", url) as running:
+    with servers.engine() as url, servers.server("node", url) as running:
         load_words = ["--connections", "2", "--seconds", "5"]
         words = [sys.executable, "-m", "benchmarks.gateway.load_generator", running.url, *load_words]
         with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as loading:
@@ -99,14 +99,14 @@ def figures(rps: float, p50_ms: float, cpu_us: float) -> gateway.Figures:
 
 
 def test_the_node_is_set_beside_a_direct_call_and_the_router() -> None:
-    found = {"direct": figures(4.0, 1.0, 0.0), "plain": figures(3.0, 1.0, 20.0), "node": figures(2.0, 1.5, 50.0)}
+    found = {"direct": figures(4.0, 1.0, 0.0), "node": figures(2.0, 1.5, 50.0)}
     found["vllm-router"] = figures(1.0, 9.0, 100.0)
     beside = gateway.against(found)
     assert beside["node: added_p50_ms_c1"] == 0.5 and beside["node: added_gap_p99_ms"] == 1.0
     assert beside["node: rps_over_router_c=256"] == 2.0 and beside["node: cpu_over_router_c=32"] == 0.5
-    del found["node"], found["vllm-router"]
-    assert set(gateway.against(found)) == {f"plain: added_{name}" for name in ("p50_ms_c1", "gap_p99_ms", "ttft_p50_ms")}
-    assert gateway.against({"node": found["plain"]}) == {}
+    del found["vllm-router"]
+    assert set(gateway.against(found)) == {f"node: added_{name}" for name in ("p50_ms_c1", "gap_p99_ms", "ttft_p50_ms")}
+    assert gateway.against({"node": found["node"]}) == {}
 
 
 def test_every_server_has_its_turn_in_every_repeat(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -151,7 +151,7 @@ def test_a_row_that_there_is_not_is_refused(capsys: pytest.CaptureFixture[str], 
     monkeypatch.setattr(sys, "argv", ["gateway", "--cells", "direct,haproxy"])
     with pytest.raises(SystemExit):
         gateway.main()
-    assert "haproxy is not a row; one of direct, plain, node, quoted, vllm-router" in capsys.readouterr().err
+    assert "haproxy is not a row; one of direct, node, quoted, vllm-router" in capsys.readouterr().err
     with pytest.raises(ValueError, match="haproxy: is not a row"):
         servers.words_of("haproxy", 1, "http://a", Path())
 
@@ -166,11 +166,11 @@ def test_the_last_line_holds_every_figure(
         "streams": ["--connections", "2", "--waves", "1"],
     })  # fmt: skip
     monkeypatch.setattr(gateway, "against", lambda found: {"x": 1.0})
-    monkeypatch.setattr(sys, "argv", ["gateway", "--quick", "--cells", "direct,plain", "--json", str(tmp_path / "line.json")])
+    monkeypatch.setattr(sys, "argv", ["gateway", "--quick", "--cells", "direct,node", "--json", str(tmp_path / "line.json")])
     gateway.main()
     out = capsys.readouterr().out
     line = json.loads(out.splitlines()[-1])
     assert line == json.loads((tmp_path / "line.json").read_text())
-    assert set(line["found"]) == {"direct", "plain"} and line["skipped"] == {}
-    assert set(line["found"]["plain"]) == {"c=1", "c=2", "streams"}
-    assert line["idle"]["plain"]["rss_mb"] > 5.0 and line["found"]["plain"]["c=1"]["rps"] > 0.0
+    assert set(line["found"]) == {"direct", "node"} and line["skipped"] == {}
+    assert set(line["found"]["node"]) == {"c=1", "c=2", "streams"}
+    assert line["idle"]["node"]["rss_mb"] > 5.0 and line["found"]["node"]["c=1"]["rps"] > 0.0
