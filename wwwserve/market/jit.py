@@ -102,7 +102,7 @@ def _repairing(dispatcher: Any) -> Any:
 
 
 def is_cached(rule: Callable[..., Any]) -> bool:
-    """Whether a process has left `rule` compiled on disk; compiling the whole simulator takes some 20 s."""
+    """Whether a process has left `rule` compiled on disk; compiling the whole simulator takes about a minute."""
     return any(Path(_cache_folder(Path(rule.__code__.co_filename))).rglob(f"*.{rule.__name__}-*.nbi"))
 
 
