@@ -21,7 +21,8 @@ from wwwserve.market.provider import RELEASED
 
 LEARNED = "ppo_elastic"
 TRANSFER = {"wwwserve": 128, "day": 8, "trace-azure": 32, "trace-servegen": 32, "coding-agents": 16}
-FIXED = ("trace-azure", "trace-servegen", "paper-1", "paper-2", "paper-3", "paper-4")
+FIXED = ("trace-azure", "trace-servegen", "paper-1", "paper-2", "paper-3", "paper-4", "mix-slow", "waves-slow")
+FIXED_BASELINES = ("least_requests", "ppo_general")
 TARGET_FACTORS = (0.5, 0.7, 1.0, 1.4, 2.0)
 GPU_COSTS = (100, 200, 400, 800, 1600)
 
@@ -57,13 +58,14 @@ def transfer() -> dict[str, Any]:
 
 
 def fixed() -> dict[str, Any]:
-    """The shipped policy's attainment minus that of least requests, where no engine can be released."""
+    """The shipped policy's attainment minus those of least requests and of `ppo_general`, where no engine can be released."""
     rows = {}
     for name in FIXED:
         market = _market(f"env={name}")
         groups = [replace(group, releasable=0.0) for group in market.env.providers]
         market = replace(market, env=replace(market.env, providers=groups))
-        rows[name] = _gain(_play(market, LEARNED, 32), _play(market, "least_requests", 32), "attainment")
+        ours = _play(market, LEARNED, 32)
+        rows[name] = {other: _gain(ours, _play(market, other, 32), "attainment") for other in FIXED_BASELINES}
     return {"scenarios": rows}
 
 

@@ -4,7 +4,7 @@ import numpy as np
 from matplotlib.figure import Figure
 from matplotlib.ticker import EngFormatter
 
-from benchmarks.elastic.experiments import GPU_COSTS, LEARNED
+from benchmarks.elastic.experiments import FIXED_BASELINES, GPU_COSTS, LEARNED
 from benchmarks.published import Found, benchmark, kept
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.plots import BLUE, GREEN, ORANGE, PURPLE, RED, SKY
@@ -51,8 +51,9 @@ def transfer(found: Found) -> str:
 
 
 def fixed(found: Found) -> str:
-    row = ["points over `least_requests`", *map(_points, found["scenarios"].values())]
-    return f"{markdown(['32 episodes', *found['scenarios']], [row])}\n\n`python -m benchmarks.elastic fixed`"
+    rows = [[f"`{name}`", *map(_points, gains.values())] for name, gains in found["scenarios"].items()]
+    heads = ["32 episodes", *(f"points over `{name}`" for name in FIXED_BASELINES)]
+    return f"{markdown(heads, rows)}\n\n`python -m benchmarks.elastic fixed`"
 
 
 def learning_curve(figure: Figure) -> None:
