@@ -1,12 +1,12 @@
 format: 1
 name: ppo_elastic
-reproduce: wwwserve train name=ppo_elastic 'mixture=[waves-chat,waves-reasoning,waves-sessions,waves-large]' env.reward.team_share=0.8
-  env.reward.gpu_cost_spread=3 agents.steps=13_000_000 agents.networks=16 'agents.hidden=[96,64]' agents.minibatch=4096 agents.ent_coef=0.0005
-  curve_seeds=0 eval_seeds=16 tracking=none
-commit: b6fc5d833c062f5aa543d00d2df24323447d361c
+reproduce: wwwserve train name=ppo_elastic 'mixture=[waves-chat,waves-prompts,waves-reasoning,waves-sessions,waves-agents,waves-slow,waves-large]'
+  env.reward.gpu_cost_spread=3 quote_search.start=ppo_general agents.steps=22_000_000 agents.networks=24 'agents.hidden=[96,64]'
+  agents.minibatch=4096 curve_seeds=0 eval_seeds=16 tracking=none
+commit: 7241ac208e02522e0c394c0b00c85edce3e0bcad
 dirty: false
-policy_sha256: fd80d510f0e04a41ce29b60843f2990e8c89ff8d0d4cd81bfae159a23882cf56
-training: {agent_steps: 13009920, wall_s: 987.5}
+policy_sha256: 638fc2ffad9bb44cbe89b23e2b3eedb7788e1c1e12c8d7cf555fed0612a739d9
+training: {agent_steps: 22027008, wall_s: 944.0}
 wandb: null
 seeds:
   train: 0
@@ -14,7 +14,7 @@ seeds:
 scores:
   wwwserve:
     slo_attainment:
-      ppo_elastic: [0.948529, 0.878445, 0.976803]
+      ppo_elastic: [0.970241, 0.915452, 0.986732]
       tuned_autoscaler: [0.957938, 0.909093, 0.97608]
       merit_order: [0.959161, 0.912878, 0.973658]
       hpa: [0.857967, 0.773846, 0.905151]
@@ -26,7 +26,7 @@ scores:
       paper: [0.819078, 0.74889, 0.882656]
       random: [0.783141, 0.716246, 0.833393]
     latency_s_mean:
-      ppo_elastic: [72.0683, 57.4652, 108.939]
+      ppo_elastic: [65.1418, 55.2045, 97.7588]
       tuned_autoscaler: [73.983, 60.1844, 91.5009]
       merit_order: [74.7545, 60.4826, 101.031]
       hpa: [51.0281, 44.4792, 62.5728]
@@ -38,7 +38,7 @@ scores:
       paper: [62.2946, 48.6089, 79.6517]
       random: [99.9488, 87.8014, 128.931]
     latency_s_p50:
-      ppo_elastic: [29.845, 27.9216, 46.4894]
+      ppo_elastic: [29.3956, 27.2357, 45.6213]
       tuned_autoscaler: [29.2287, 27.6211, 43.0913]
       merit_order: [29.6095, 27.106, 42.5731]
       hpa: [33.2905, 30.6598, 41.2727]
@@ -50,7 +50,7 @@ scores:
       paper: [35.6223, 31.49, 43.8717]
       random: [37.757, 34.2609, 49.3226]
     latency_s_p95:
-      ppo_elastic: [171.645, 112.738, 336.276]
+      ppo_elastic: [153.811, 112.906, 226.652]
       tuned_autoscaler: [156.703, 135.379, 196.928]
       merit_order: [153.862, 125.016, 231.045]
       hpa: [79.1775, 71.0106, 104.877]
@@ -62,7 +62,7 @@ scores:
       paper: [108.324, 86.0205, 132.085]
       random: [198.006, 136.371, 517.285]
     ttft_s_mean:
-      ppo_elastic: [24.3863, 14.6779, 48.0035]
+      ppo_elastic: [19.6367, 11.3123, 41.5051]
       tuned_autoscaler: [28.4359, 18.74, 40.7284]
       merit_order: [31.0997, 21.2902, 48.7049]
       hpa: [13.0865, 8.47572, 19.1615]
@@ -74,7 +74,7 @@ scores:
       paper: [17.6881, 9.4289, 33.4438]
       random: [57.7076, 42.0021, 82.3962]
     goodput_rps:
-      ppo_elastic: [3.21483, 2.38647, 4.07509]
+      ppo_elastic: [3.32707, 2.50313, 4.17168]
       tuned_autoscaler: [3.30716, 2.5139, 4.10525]
       merit_order: [3.30991, 2.50621, 4.13601]
       hpa: [2.96069, 2.24451, 3.65954]
@@ -86,7 +86,7 @@ scores:
       paper: [2.82092, 2.2119, 3.42296]
       random: [2.70274, 2.1234, 3.30049]
     delegated_share:
-      ppo_elastic: [0.78856, 0.712391, 0.824444]
+      ppo_elastic: [0.85055, 0.758848, 0.89565]
       tuned_autoscaler: [0.722224, 0.635778, 0.759772]
       merit_order: [0.563798, 0.501096, 0.597259]
       hpa: [0.851815, 0.802929, 0.872563]
@@ -98,7 +98,7 @@ scores:
       paper: [0.00780135, 0.00206491, 0.0342242]
       random: [0.351171, 0.308924, 0.384388]
     unfinished_share:
-      ppo_elastic: [0.0, 0.0, 5.27537e-05]
+      ppo_elastic: [0.0, 0.0, 0.0]
       tuned_autoscaler: [0.0, 0.0, 0.000145373]
       merit_order: [0.0, 0.0, 0.0]
       hpa: [3.81118e-05, 0.0, 0.00020953]
@@ -110,7 +110,7 @@ scores:
       paper: [0.000151731, 0.0, 0.000627103]
       random: [0.000320995, 0.000108262, 0.000756746]
     welfare:
-      ppo_elastic: [3546.23, 913.466, 5434.74]
+      ppo_elastic: [3929.05, 1418.4, 5897.86]
       tuned_autoscaler: [3576.84, 993.956, 5683.0]
       merit_order: [3194.56, 362.024, 5379.36]
       hpa: [1140.44, -869.976, 3216.07]
@@ -122,7 +122,7 @@ scores:
       paper: [-537.0, -3403.68, 1917.23]
       random: [-732.952, -3598.93, 1598.74]
     latency_s_p99:
-      ppo_elastic: [1032.32, 386.848, 1656.44]
+      ppo_elastic: [754.22, 236.64, 1377.24]
       tuned_autoscaler: [1432.22, 891.626, 1809.08]
       merit_order: [1473.58, 763.453, 1898.3]
       hpa: [229.99, 103.714, 694.279]
@@ -138,7 +138,7 @@ scores:
     price_of_anarchy: {ppo_elastic: null, tuned_autoscaler: null, merit_order: null, hpa: null, knative: null, idle_timeout: null,
       always_on: null, least_requests: null, 'constant:4-1-4': null, paper: null, random: null}
     gpu_cost:
-      ppo_elastic: [0.718902, 0.59201, 0.835773]
+      ppo_elastic: [0.740271, 0.600911, 0.829806]
       tuned_autoscaler: [0.679529, 0.588661, 0.778474]
       merit_order: [0.800573, 0.708044, 0.886349]
       hpa: [0.813365, 0.708372, 0.900159]
@@ -169,6 +169,11 @@ action:
     forward: [1000000000.0, 1.0, 0.7, 0.4, 0.0]
     commit: [0.1, 0.2, 0.4, 0.7, 1.0]
   interval_s: 20.0
+quote_weights: {miss_chance: 0.3222, other_misses: 0.6312, added_delay: 0.5787, latency: -0.5278, own: 0.1655, credit: 1.0666,
+  fill: 1.8466, waiting: 0.6347, kv_usage: 0.2692, size_by_speed: -0.0398, too_fast: 1.7074, too_slow: 0.3838, patient_by_speed: -0.368,
+  urgent_by_speed: 0.2476, patient_by_fill: -0.3322, urgent_by_fill: 1.2755, beside_urgent: 0.4175, beside_patient: 0.6898,
+  patient: 0.3449, urgent: 0.0337, size_beside_urgent: 0.2084, size_by_rank: -0.1551, market_load: -0.4491, at_risk: -1.4095,
+  tight: -0.5384, cached: -0.2772}
 config:
   env:
     name: wwwserve
@@ -182,7 +187,7 @@ config:
     max_duels: 8
     length_forecast_sigma: 0.5
     engine_jitter: 0.1
-    reward: {slo_met: 1.0, slo_missed: 1.0, credit: 1.0, token_cost: 0.0, team_share: 0.8, function: null, latency: null,
+    reward: {slo_met: 1.0, slo_missed: 1.0, credit: 1.0, token_cost: 0.0, team_share: 0.0, function: null, latency: null,
       gpu_cost: 400.0, gpu_cost_spread: 3.0}
     delay_s:
       europe: {europe: 0.005, america: 0.045, asia: 0.09}
@@ -247,18 +252,18 @@ config:
   agents:
     name: ppo
     warm_start: null
-    networks: 16
-    steps: 13000000
+    networks: 24
+    steps: 22000000
     decision_interval_s: 20.0
     rollout: 16
     minibatch: 4096
-    epochs: 3
-    learning_rate: 0.003
+    epochs: 2
+    learning_rate: 0.004
     schedule: linear
     gamma: 0.94
-    gae_lambda: 0.8
+    gae_lambda: 0.5
     clip: 0.2
-    ent_coef: 0.0005
+    ent_coef: 0.002
     max_grad_norm: 0.5
     hidden: [96, 64]
     torch_threads: 1
@@ -267,6 +272,8 @@ config:
     observation: null
     copies: null
     whiten: true
+    peer_weight: 0.6
+    balance: true
     most_losses: 0.0
     reward_scale: 0.02
     vf_coef: 0.5
@@ -277,6 +284,6 @@ config:
       noise: 0.15
       enabled: null
   tracking: {name: none}
-  mixture: [waves-chat, waves-reasoning, waves-sessions, waves-large]
-  quote_search: {share: 0.0, pairs: 12, sigma: 0.3, learning_rate: 0.3, mixture: null}
+  mixture: [waves-chat, waves-prompts, waves-reasoning, waves-sessions, waves-agents, waves-slow, waves-large]
+  quote_search: {share: 0.0, pairs: 12, sigma: 0.3, learning_rate: 0.3, mixture: null, start: ppo_general}
   curve_seeds: 0
