@@ -8,8 +8,8 @@ learners:
     - agents.warm_start=ppo_elastic
     - agents.hidden=[96,64]
     - agents.peer_weight=0
-    - agents.steps=1_000_000
-    - agents.warmup=100_000
+    - agents.steps=600_000
+    - agents.warmup=60_000
     - agents.learning_rate=0.001
     - agents.league={networks:1,opponent_fraction:0.875,self_play_prob:0,pool:[ppo_elastic]}
 policies: []

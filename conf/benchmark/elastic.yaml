@@ -4,8 +4,8 @@ report: elastic
 seeds: 5
 learners:
   ppo: [agents=ppo]
-  mappo: [agents=mappo, agents.steps=1_500_000]
-  recurrent_ppo: [agents=recurrent_ppo, agents.steps=1_500_000]
+  mappo: [agents=mappo, agents.steps=1_000_000]
+  recurrent_ppo: [agents=recurrent_ppo, agents.steps=1_000_000]
 policies: [ppo_elastic, always_on, merit_order, hpa, knative, idle_timeout, least_requests, paper, random]
 tasks:
   default:
