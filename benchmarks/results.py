@@ -7,7 +7,7 @@ import argparse
 import re
 from collections.abc import Callable
 
-from benchmarks import figures, routing
+from benchmarks import autoscaling, figures, routing
 from benchmarks.elastic import report as elastic
 from benchmarks.live import tables
 from benchmarks.measure import ROOT
@@ -18,7 +18,7 @@ from wwwserve.agents.evaluation.statistics import cell
 
 PAGES = (*(ROOT / "docs" / f"{page}.md" for page in ("results", "paper", "leaderboard", "trust", "quotes")), ROOT / "README.md")
 FIGURES = ROOT / "docs" / "figures"
-KINDS = "table|groups|plays|scale|headline|gains|benchmark|routing|transfer|fixed"
+KINDS = "table|groups|plays|scale|headline|gains|benchmark|routing|autoscaling|transfer|fixed"
 MARK = re.compile(rf"<!-- (?P<kind>{KINDS})(?:: (?P<name>[\w/-]+))? -->\n.*?<!-- end -->", re.DOTALL)
 METRICS = {
     "slo_attainment": ("SLO attainment", ".3f"),
@@ -97,6 +97,7 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "plays": tables.plays,
     "scale": scale.table,
     "routing": routing.table,
+    "autoscaling": autoscaling.table,
     "transfer": elastic.transfer,
     "fixed": elastic.fixed,
 }

@@ -1,9 +1,9 @@
-"""Sends the same requests through nodes and through vllm-router to the same engines.
+"""Sends the same requests through a node and through vllm-router to the same engines.
 
 python -m benchmarks.routing                  four unequal fake engines
 python -m benchmarks.routing --engines vllm   two vLLM servers with SmolLM2-135M-Instruct
 
-All requests go to one address. The nodes have default settings, apart from `market=pool` and the objectives.
+All requests go to one address. The node has default settings, apart from the objectives.
 """
 
 import argparse
@@ -12,7 +12,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
 from itertools import product
 from pathlib import Path
@@ -33,7 +33,8 @@ from wwwserve.conf import ConfigError
 
 MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
 PROFILES = ("l40s_qwen3_8b", "a100_qwen3_8b", "rtx6000ada_qwen3_8b", "h100_qwen3_8b")
-ROUTERS = ("round_robin", "power_of_two", "cache_aware")
+ROUTERS = {"fake": ("round_robin", "power_of_two", "cache_aware"), "vllm": ("round_robin",)}
+BRIDGE = (sys.executable, "-m", "live_bridge")
 WORDS = ("the", "and", "for", "not", "you", "all", "can", "one", "our", "out", "day", "way", "new", "old", "two", "use")
 """Each is one token, and with its space the four bytes that a fake engine counts as one."""
 METRICS = {"attainment": "SLO attainment", "latency_s": "mean latency, s", "p95_s": "p95 latency, s", "ttft_s": "mean TTFT, s"}
@@ -56,12 +57,10 @@ WORKLOADS = {
         "conversations": [Users(2.0, 6000, 80, turns=4)],
         "two tiers": [Users(6.0, 500, 128, "priority"), Users(6.0, 2000, 300, "flex")],
     },
-    "vllm": {
-        "plain": [Users(0.8, 50, 24)],
-        "conversations": [Users(0.2, 400, 8, turns=4)],
-        "two tiers": [Users(0.5, 20, 16, "priority"), Users(0.4, 120, 48, "flex")],
-    },
+    "vllm": {"light": [Users(0.8, 50, 24)], "heavy": [Users(2.4, 50, 24)]},
 }
+MIN_REQUESTS = 67
+"""Of a run with the default --seconds, which is longer where arrivals are rare: three runs then have 200."""
 
 
 async def _ask(http: aiohttp.ClientSession, url: str, body: Mapping[str, Any]) -> tuple[float, float]:
@@ -81,8 +80,18 @@ async def _ask(http: aiohttp.ClientSession, url: str, body: Mapping[str, Any]) -
     return (first_s, time.perf_counter() - sent_s) if line == b"data: [DONE]" else (np.nan, np.nan)
 
 
-async def play(url: str, workload: Sequence[Users], slo_s: Mapping[str, float], seconds: float, seed: int) -> dict[str, float]:
-    """Send a workload. Times and lengths follow from the seed; the words are new, so that no run warms a cache for the next."""
+async def play(
+    url: str,
+    workload: Sequence[Users],
+    slo_s: Mapping[str, float],
+    seconds: float,
+    seed: int,
+    level: Callable[[float], float] = lambda _: 1.0,
+) -> dict[str, float]:
+    """Send a workload. Times and lengths follow from the seed; the words are new, so that no run warms a cache for the next.
+
+    level   share of the arrivals that take place at a time
+    """
     random, fresh = np.random.default_rng(seed), np.random.default_rng()
     answers: list[tuple[float, float, float]] = []
 
@@ -99,10 +108,12 @@ async def play(url: str, workload: Sequence[Users], slo_s: Mapping[str, float], 
             answers.append((*times_s, slo_s[users.tier or "flex"]))
             messages += [say("assistant", tokens), say("user", users.prompt_tokens // 20)]
 
-    async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)) as http, asyncio.TaskGroup() as group:
+    session = aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0), timeout=aiohttp.ClientTimeout(1800.0))
+    async with session as http, asyncio.TaskGroup() as group:
         for users in workload:
             for start_s in random.uniform(0.0, seconds, max(1, round(users.per_s * seconds))):
-                group.create_task(converse(users, start_s, *random.uniform(0.5, 1.5, 2)))
+                if random.random() < level(start_s):
+                    group.create_task(converse(users, start_s, *random.uniform(0.5, 1.5, 2)))
     ttft_s, latency_s, limit_s = np.array(answers).T
     return {
         "requests": len(answers),
@@ -125,77 +136,67 @@ def _start(stack: AsyncExitStack, folder: Path, words: Sequence[str], ready: str
     return url
 
 
+def fake_engine(profile: str, port: str, stream_interval: int = 8) -> list[str]:
+    options = ["--engine-model=2", "--model=m", f"--stream-interval={stream_interval}", "--port", port, "--profile", profile]
+    return [*BRIDGE, "fake-engine", *options]
+
+
+def start_router(stack: AsyncExitStack, folder: Path, urls: Sequence[str], policy: str) -> str:
+    router = [str(servers.router()), "--worker-urls", *urls, "--host", "127.0.0.1", "--port", "{port}", "--log-level", "error"]
+    return _start(stack, folder, [*router, "--policy", policy, "--prometheus-port", str(reserve_ports(1)[0])], "/health")
+
+
 async def _fronts(stack: AsyncExitStack, kind: str, policy: str | None) -> dict[str, str]:
-    """Start the engines, a node for each, and the routers; returns the addresses that take requests."""
-    folder, bridge = Path(stack.enter_context(tempfile.TemporaryDirectory())), [sys.executable, "-m", "live_bridge"]
+    """Start the engines, one node in front of all, and the routers; returns the addresses that take requests."""
+    folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
     if kind == "fake":
-        fake = [
-            *bridge,
-            "fake-engine",
-            "--engine-model=2",
-            "--model",
-            "m",
-            "--stream-interval",
-            "8",
-            "--port",
-            "{port}",
-            "--profile",
-        ]
-        urls = [_start(stack, folder, [*fake, profile], "/health") for profile in PROFILES]
+        urls = [_start(stack, folder, fake_engine(profile, "{port}"), "/health") for profile in PROFILES]
     else:
         client, model = await stack.enter_async_context(HttpClient()), engines.download(MODEL)
         urls = await stack.enter_async_context(engines.serving([model] * 2, engines.INTERPRETER, folder, client, print))
-    settings = [
-        "market=pool",
-        *(f"slo_s.{tier}={limit}" for tier, limit in SLO_S[kind].items()),
-        *([f"policy={policy}"] if policy else []),
-    ]
-    nodes: list[str] = []
-    for url in urls:
-        serve = [*bridge, "serve", "--engine", url, "--listen", "127.0.0.1:{port}", "--data-dir", str(folder / "{port}")]
-        nodes.append(_start(stack, folder, [*serve, *settings, f"join={nodes[:1]}"], "/ready"))
-    fronts = {"nodes": nodes[0]}
-    router = [str(servers.router()), "--worker-urls", *urls, "--host", "127.0.0.1", "--port", "{port}", "--log-level", "error"]
-    for name in ROUTERS:
-        fronts[name] = _start(stack, folder, [*router, "--policy", name, "--prometheus-port", str(reserve_ports(1)[0])], "/health")
-    return fronts
+    serve = [*BRIDGE, "serve", *(f"--engine={url}" for url in urls), "--listen", "127.0.0.1:{port}", f"--data-dir={folder}/node"]
+    settings = [*(f"slo_s.{tier}={limit}" for tier, limit in SLO_S[kind].items()), *([f"policy={policy}"] if policy else [])]
+    node = _start(stack, folder, [*serve, *settings], "/ready")
+    return {"node": node} | {name: start_router(stack, folder, urls, name) for name in ROUTERS[kind]}
 
 
-async def measure(kind: str, seconds: float, repetitions: int, policy: str | None) -> list[dict[str, Any]]:
+async def measure(kind: str, seconds: float | None, repetitions: int, policy: str | None) -> list[dict[str, Any]]:
     runs = []
     async with AsyncExitStack() as stack:
         fronts = await _fronts(stack, kind, policy)
         for name, workload in WORKLOADS[kind].items():
-            await play(fronts["nodes"], workload, SLO_S[kind], seconds, repetitions)  # the nodes learn the engines and the demand
+            span_s = seconds or max(20.0, MIN_REQUESTS / sum(users.per_s * users.turns for users in workload))
+            await play(fronts["node"], workload, SLO_S[kind], min(span_s, 20.0), repetitions)  # it learns engines and demand
             for seed, (front, url) in product(range(repetitions), fronts.items()):  # in turn, so that drift affects all alike
                 runs.append(
-                    {"workload": name, "front": front, "seed": seed, **await play(url, workload, SLO_S[kind], seconds, seed)}
+                    {"workload": name, "front": front, "seed": seed, **await play(url, workload, SLO_S[kind], span_s, seed)}
                 )
                 print(runs[-1], file=sys.stderr)
     return runs
 
 
-def table(results: Mapping[str, Any]) -> str:
+def table(results: Mapping[str, Any], metrics: Mapping[str, str] = METRICS) -> str:
     """Write the median and the range of the repetitions."""
     rows, runs = [], results["runs"]
     for workload, front in dict.fromkeys((run["workload"], run["front"]) for run in runs):
-        values = np.array([[run[key] for key in METRICS] for run in runs if (run["workload"], run["front"]) == (workload, front)])
+        values = np.array([[run[key] for key in metrics] for run in runs if (run["workload"], run["front"]) == (workload, front)])
         cells = [f"{np.median(one):.2f}" + (f" ({one.min():.2f} to {one.max():.2f})" if len(one) > 1 else "") for one in values.T]
-        rows.append([f"{workload}: {'**nodes**' if front == 'nodes' else f'`{front}`'}", *cells])
+        rows.append([f"{workload}: {'**node**' if front.startswith('node') else f'`{front}`'}", *cells])
     requests, failed = (sum(run[key] for run in runs) for key in ("requests", "failed"))
     foot = f"{results['host']}; {servers.ROUTER}; {requests} requests, {failed} failed. `{results['command']}`"
-    return f"{markdown(['workload and router', *METRICS.values()], rows)}\n\n{foot}"
+    return f"{markdown(['workload and router', *metrics.values()], rows)}\n\n{foot}"
 
 
 def main() -> None:
     parser = argparse.ArgumentParser("python -m benchmarks.routing", description=(__doc__ or "").partition("\n")[0])
     parser.add_argument("--engines", choices=WORKLOADS, default="fake")
-    parser.add_argument("--seconds", type=float, default=30.0, help="of arrivals in each run (default: %(default)s)")
+    parser.add_argument("--seconds", type=float, help=f"of arrivals in a run (default: 20, or {MIN_REQUESTS} requests)")
     parser.add_argument("--repetitions", type=int, default=3, help="runs of each workload and router (default: %(default)s)")
-    parser.add_argument("--policy", help="of the nodes (default: theirs)")
+    parser.add_argument("--policy", help="of the node (default: its own)")
     parser.add_argument("--output", type=Path, default=Path("runs"), help="folder of routing-ENGINES.json (default: %(default)s)")
     given = parser.parse_args()
-    command = f"{parser.prog} --engines {given.engines} --seconds {given.seconds:g} --repetitions {given.repetitions}"
+    command = f"{parser.prog} --engines {given.engines} --repetitions {given.repetitions}"
+    command += f" --seconds {given.seconds:g}" if given.seconds else ""
     results: dict[str, Any] = {"command": command, "policy": given.policy, "commit": source().commit, "host": engines.host()}
     try:
         results["runs"] = asyncio.run(measure(given.engines, given.seconds, given.repetitions, given.policy))

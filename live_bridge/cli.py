@@ -22,14 +22,25 @@ class Command(NamedTuple):
 JOBS = {
     "serve": Command(
         "live_bridge.serve",
-        "run one node: a provider with its engine, its policy and its peers",
+        "run one node: your engines behind one address, with its policy and its peers",
         (
             "live_bridge serve --policy ppo_general --engine http://127.0.0.1:8000",
+            "live_bridge serve --engine http://10.0.0.7:8000 --engine http://10.0.0.8:8000",
             "live_bridge serve --engine http://127.0.0.1:8000 --public gpu.example.org:9443",
             "live_bridge serve --engine http://127.0.0.1:8000 --join wws1_...",
             "live_bridge serve --join http://10.0.0.7:9000 --listen 10.0.0.8:9000 peers.allowed_networks=[10.0.0.0/24]",
             "live_bridge serve --engine fake --profile l4_qwen3_8b time_scale=20",
         ),
+    ),
+    "pause": Command(
+        "live_bridge.pause",
+        "drain an engine of a running node and release it, so that its GPU is yours until `resume`",
+        ("live_bridge pause", "live_bridge pause gpu1 --config node.yaml"),
+    ),
+    "resume": Command(
+        "live_bridge.pause",
+        "give a paused engine back to its node",
+        ("live_bridge resume", "live_bridge resume 127.0.0.1:8001"),
     ),
     "invite": Command(
         "live_bridge.invite",

@@ -2,6 +2,8 @@
 
 import os
 import re
+import shutil
+from collections import Counter
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, make_dataclass, replace
 from itertools import product
@@ -9,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 from live_bridge.engine.adapters import ADAPTERS
-from wwwserve.conf import FOLDER, ConfigError, Layers, flatten, load, read_yaml, validate
+from wwwserve.conf import COMMAND_LINE, FOLDER, ConfigError, Layers, flatten, load, read_yaml, validate
 from wwwserve.conf import parse_value as parse_value  # noqa: PLC0414 - programs import it from here
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.market_config import MarketConfig, Positive, Range, Seconds
@@ -25,6 +27,13 @@ _TOKEN = re.compile(r"wws1_.*|[\w-]{40,}", re.DOTALL)
 """An invite, or what is left of one."""
 URL = re.compile(r"https?://(?:\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+)(?::([0-9]{1,5}))?(?:/[!-~]*)?", re.ASCII)
 Some = Annotated[int, Range(1, 1_000_000, "")]
+Arguments = list[str | int | float]
+_ENGINE_NAME = re.compile(r"[A-Za-z0-9._:-]{1,64}")
+_COMMANDS = ("launch_command", "start_command", "stop_command")
+_OF_ALL_ENGINES = ("replicas", "connect_timeout_s", "first_byte_timeout_s", "idle_timeout_s", "priority_scheduling", "stream_usage")
+"""Settings under `engine` that an entry of `engines` cannot change."""
+ELASTIC_POLICY, ELASTIC_INTERVAL_S = "ppo_elastic", 20.0
+"""The default policy of a node that can release an engine, and the decision interval that it was trained with."""
 if TYPE_CHECKING:  # these types follow tables, which a type checker cannot read
     EngineKind = str
     Tier = str
@@ -50,13 +59,85 @@ class EngineSettings:
     idle_timeout_s: Positive
     priority_scheduling: bool
     launch_model: str | None
-    launch_args: list[str | int | float]
+    launch_args: Arguments
     python: str
     fake_seed: Annotated[int, Range(0, 2**53, "")]
     max_num_seqs: Some | None = None
     max_num_batched_tokens: Some | None = None
     stream_usage: Literal["final", "continuous", "none"] = "final"
     learn_profile: bool = True
+    name: str | None = None
+    cost_per_hour: Annotated[float, Range(0.0, 1e9, "any currency")] = 1.0
+    release: Literal["never", "stop", "sleep"] | None = None
+    launch_command: Arguments = field(default_factory=list)
+    start_command: Arguments = field(default_factory=list)
+    stop_command: Arguments = field(default_factory=list)
+    start_timeout_s: Positive = 900.0
+    stop_timeout_s: Positive = 120.0
+
+    def check(self, prefix: str) -> "EngineSettings":
+        """Refuse settings of one engine that contradict each other. Those that several share need not be complete."""
+        try:
+            self._check()
+        except ValueError as error:
+            raise ValueError(f"{prefix}.{error} (engine {self.label})") from None
+        return self
+
+    def _check(self) -> None:
+        if self.name is not None and not _ENGINE_NAME.fullmatch(self.name):
+            raise ValueError(f"name must be 1 to 64 of A-Z a-z 0-9 . _ : -, got {self.name!r}")
+        ways = [key for key in ("launch_model", "launch_command", "start_command") if getattr(self, key)]
+        if len(ways) > 1:
+            raise ValueError(f"{ways[1]} must be left out, since {ways[0]} starts the engine; keep one of them")
+        if self.stop_command and not self.start_command:
+            raise ValueError("stop_command needs a start_command, or the engine would stay stopped; set both, or neither")
+        if self.release == "stop" and not (self.is_launched or self.stop_command):
+            raise ValueError("release is stop, but the node cannot stop the engine; set launch_command, or the two commands")
+        if self.kind == "fake" and self.can_start:
+            raise ValueError("kind is fake, which runs inside the node; to start and stop one, launch `live_bridge fake-engine`")
+        for key in _COMMANDS:
+            if (args := getattr(self, key)) and shutil.which(str(args[0])) is None:
+                advice = "write a list of arguments, such as [docker, start, vllm]: no shell splits them"
+                raise ValueError(f"{key} must begin with a program that exists, got {str(args[0])!r}; {advice}")
+
+    @property
+    def is_launched(self) -> bool:
+        """Whether the engine is a child process of the node."""
+        return self.launch_model is not None or bool(self.launch_command)
+
+    @property
+    def can_restart(self) -> bool:
+        return self.is_launched or bool(self.start_command)
+
+    @property
+    def can_start(self) -> bool:
+        return self.can_restart or self.release == "sleep"
+
+    @property
+    def can_stop(self) -> bool:
+        return self.release in ("stop", "sleep") or (self.release is None and bool(self.stop_command))
+
+    @property
+    def identity(self) -> str:
+        """What tells engines apart: the URL, in one spelling."""
+        url = self.url.rstrip("/").removesuffix("/v1").replace("//localhost", "//127.0.0.1")
+        return self.label if self.kind == "fake" else url
+
+    @property
+    def label(self) -> str:
+        """The name by which commands, metrics and messages know it."""
+        address = self.url.partition("//")[2].rstrip("/").removesuffix("/v1")
+        return self.name or ("fake" if self.kind == "fake" else re.sub(r"[^\w.:-]+", "_", address)[-64:])
+
+
+@dataclass(frozen=True)
+class CapacitySettings:
+    miss_worth_s: Positive = 10.0
+    dry_run: bool = False
+    min_running: Annotated[int, Range(0, 1000, "engines")] = 1
+    min_attainment: Annotated[float, Range(0.0, 1.0, "")] = 0.8
+    all_on_s: Seconds = 300.0
+    max_starts_per_hour: Some = 6
 
 
 @dataclass(frozen=True)
@@ -174,17 +255,21 @@ class NodeSettings:
     tpot_s: Objectives = field(default_factory=Objectives)
     members: _MemberSettings = field(default_factory=_MemberSettings)
     audits: _AuditSettings = field(default_factory=_AuditSettings)
+    engines: list[Any] = field(default_factory=list)
+    capacity: CapacitySettings = field(default_factory=CapacitySettings)
 
     def __post_init__(self) -> None:
-        if self.time_scale != 1.0 and self.engine.kind != "fake":
-            raise ValueError(
-                f"time_scale must be 1 with a real engine (engine.kind is {self.engine.kind}), got {self.time_scale:g}"
-            )
+        engines = self._listed_engines()
+        if real := self.time_scale != 1.0 and next((engine.kind for engine in engines if engine.kind != "fake"), ""):
+            raise ValueError(f"time_scale must be 1 with a real engine (engine.kind is {real}), got {self.time_scale:g}")
+        for what, counts in (("URL", Counter(one.identity for one in engines)), ("name", Counter(one.label for one in engines))):
+            if self.engines and (twice := counts.most_common(1)[0])[1] > 1:
+                raise ValueError(f"engines must name each {what} once, got {twice[0]} {twice[1]} times; remove the repetition")
         if self.engine.priority_scheduling and not ADAPTERS[self.engine.kind].has_priorities:
             kinds = " or ".join(kind for kind, adapter in ADAPTERS.items() if adapter.has_priorities)
             raise ValueError(f"engine.priority_scheduling must be false unless engine.kind is {kinds}, got {self.engine.kind}")
         self._check_objectives()
-        if len({self.engine.url, *self.engine.replicas}) <= len(self.engine.replicas):
+        if not self.engines and len({engine.identity for engine in engines}) < len(engines):
             raise ValueError(f"engine.replicas must list further engines, each once and not engine.url, got {self.engine.replicas}")
         self._check_reach()
         if not NETWORK.fullmatch(self.network):
@@ -203,6 +288,50 @@ class NodeSettings:
                 token = "a whole token from `live_bridge invite`, " if key == "join" else ""
                 raise ValueError(f"{key} must be {token}http://HOST[:PORT] or https://HOST[:PORT], got {url!r}")
 
+    def _listed_engines(self) -> list[EngineSettings]:
+        """Return each engine's settings: those under `engine`, with what its entry says."""
+        shared = asdict(self.engine) | {"replicas": []}
+        if not self.engines:
+            first = replace(self.engine, replicas=[]).check("engine")
+            plain = shared | {"name": None, "release": None, "launch_model": None} | {key: [] for key in _COMMANDS}
+            kind = "auto" if first.kind == "fake" else first.kind
+            return [first, *(_named(EngineSettings(**plain | {"url": url, "kind": kind})) for url in self.engine.replicas)]
+        engines = []
+        for number, given in enumerate(self.engines):
+            entry = {"url": given} if isinstance(given, str) else given
+            if not isinstance(entry, dict) or not ("url" in entry or (shared | entry)["kind"] == "fake"):
+                raise ValueError(f"engines.{number} must be a URL, or a mapping with url, got {given!r}")
+            if keys := [key for key in _OF_ALL_ENGINES if key in entry]:
+                raise ValueError(f"engines.{number}.{keys[0]} holds for all engines; set engine.{keys[0]} instead")
+            try:
+                engine = validate(EngineSettings, shared | entry, f"engines.{number}.{{}}".format)
+            except ConfigError as error:
+                raise ValueError(f"{str(error).splitlines()[0]} (engine {entry.get('name') or entry.get('url')})") from None
+            if not is_url(engine.url):
+                raise ValueError(f"engines.{number}.url must be http://HOST[:PORT] or https://HOST[:PORT], got {engine.url!r}")
+            engine.check(f"engines.{number}")
+            engines.append(replace(engine, name=engine.name or f"fake{number}") if engine.kind == "fake" else _named(engine))
+        return engines
+
+    def per_engine(self) -> list["NodeSettings"]:
+        """Return these settings once for each engine, with that one as `engine`."""
+        return [replace(self, engine=engine, engines=[]) for engine in self._listed_engines()]
+
+    def engine_file(self, name: str) -> Path:
+        """Return the path of a file of `engine` in the data folder; that of a named engine carries its name."""
+        path = Path(self.data_dir, name)
+        return path.with_stem(f"{path.stem}_{self.engine.name.replace(':', '_')}") if self.engine.name else path
+
+    @property
+    def may_release(self) -> bool:
+        """Whether the policy decides which engines run, or would in a dry run."""
+        return self.capacity.dry_run or any(engine.can_stop for engine in self._listed_engines())
+
+    @property
+    def is_closed_to_peers(self) -> bool:
+        """Whether the node listens on all addresses and names none for peers: it then serves clients only."""
+        return self.address()[0] in {"0.0.0.0", "::", "*"} and self.advertise is None and not self.is_invite_only  # noqa: S104
+
     @property
     def join_urls(self) -> list[str]:
         return [one for one in self.join if not _TOKEN.fullmatch(one)]
@@ -215,7 +344,7 @@ class NodeSettings:
     def _check_reach(self) -> None:
         host, _ = self.address()
         if not self.is_invite_only:
-            if host in {"0.0.0.0", "::", "*"} and self.advertise is None:  # noqa: S104 - this address is rejected
+            if self.is_closed_to_peers and self.join:
                 raise ValueError(f"listen is {host}, all addresses: set advertise to a URL at which peers reach this node")
         elif self.join_urls or len(self.join) > 1:
             raise ValueError("join must be one token in an invite-only network; to join by URL, use a new data_dir and no --public")
@@ -244,6 +373,10 @@ class NodeSettings:
         return host.strip("[]"), int(port)
 
 
+def _named(engine: EngineSettings) -> EngineSettings:
+    return replace(engine, name=engine.label) if is_url(engine.url) else engine
+
+
 def is_url(text: str) -> bool:
     """Return whether `text` is http://HOST[:PORT] or https://HOST[:PORT], optionally with a path."""
     match = URL.fullmatch(text)
@@ -267,6 +400,8 @@ def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettin
         layers.override(key, value, merges=True)
     settings = layers.check(NodeSettings)
     chosen = {key for values in (read_yaml(file) if file else {}, dict(overrides)) for key, _ in flatten(values)}
+    if settings.engines and (single := sorted(chosen & {"engine.url", "engine.name", "engine.replicas"})):
+        raise ConfigError(f"{file or COMMAND_LINE}: {single[0]} must be left out, since `engines` lists the engines; add it there")
     folder = Path(settings.data_dir)
     if os.access(folder / NETWORK_FILE, os.F_OK):
         agreed = read_yaml(folder / NETWORK_FILE) | {"market": str(folder / TERMS_FILE)}
@@ -276,6 +411,10 @@ def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettin
         settings = replace(settings, market="wwwserve")
     if "policy" not in chosen and not load("market", settings.market)[0].get("quote_peers"):
         settings = replace(settings, policy="policies_trained/ppo_wwwserve")
+    if "policy" not in chosen and settings.may_release:
+        settings = replace(settings, policy=ELASTIC_POLICY)
+    if "decision_interval_s" not in chosen and settings.policy == ELASTIC_POLICY:
+        settings = replace(settings, decision_interval_s=ELASTIC_INTERVAL_S)
     if settings.limits.reject_late is None and chosen & {"service_tier", f"slo_s.{settings.service_tier}"}:
         return replace(settings, limits=replace(settings.limits, reject_late=True))
     return settings
@@ -289,8 +428,6 @@ def load_terms(name: str) -> MarketConfig:
     """Load market terms by their name in conf/market, or from a YAML file."""
     values, source = load("market", name)
     terms = validate(MarketConfig, values, source)
-    if terms.elastic:
-        raise ConfigError(f"{source}: elastic must be 0 on a node, got 1: nodes cannot release engines yet; use market=quotes")
     unsafe = [(key, safe, getattr(terms, key)) for key, safe in SAFE.items() if getattr(terms, key) != safe]
     if unsafe:
         rule = "{}: {} must be {:g} on a node, got {:g}: only the simulator supports others"
@@ -319,18 +456,20 @@ def engine_profile(settings: EngineSettings) -> EngineProfile:
     return replace(profile, max_num_seqs=seqs, max_num_batched_tokens=tokens)
 
 
-AT_ONCE = ("policy", "duels.judging_enabled", "log.level")
-"""Settings that a reload applies without a restart; the content of api.keys_file is reloaded too."""
+AT_ONCE = ("policy", "duels.judging_enabled", "log.level", "engines", "engine.url", "engine.replicas", "engine.cost_per_hour")
+"""Settings that a reload applies without a restart; so are those under `capacity`, and the content of api.keys_file."""
 
 
 def needs_restart(now: NodeSettings, fresh: NodeSettings) -> str:
     """Return the names of changed settings that need a restart."""
     old, new = (dict(flatten(asdict(settings))) for settings in (now, fresh))
-    return ", ".join(key for key, value in new.items() if value != old[key] and key not in AT_ONCE)
+    changed = (key for key, value in new.items() if value != old[key])
+    return ", ".join(key for key in changed if key not in AT_ONCE and not key.startswith("capacity."))
 
 
 FIRST = (
     "engine.url",
+    "engines",
     "engine.kind",
     "engine.profile",
     "listen",

@@ -19,6 +19,7 @@ from live_bridge.config import QUOTES_MARK, NodeSettings, is_pool, load_profile,
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.pool import EnginePool
 from live_bridge.errors import UserError
+from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
 from live_bridge.http.types import ConnectFailed, Headers, Limits
@@ -39,8 +40,6 @@ KB, MB = 1024, 1 << 20
 LOG = logging.getLogger(__name__)
 TRACING = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_TRACES_EXPORTER")
 """Standard environment variables of OpenTelemetry; traces are exported when one is set."""
-LAUNCH_S = 900.0
-"""Wall-clock seconds until an engine must be healthy: a large model takes minutes to load."""
 LEDGER_PATIENCE_S = 30.0
 INCARNATION_FILE = "incarnation"
 _EPOCH_S = 1_735_689_600
@@ -239,28 +238,30 @@ async def close_server(server: HttpServer | None) -> None:
 
 
 async def launched(settings: NodeSettings, client: HttpClient, data_dir: Path) -> "EngineProcess | None":
-    """Start vLLM if the settings ask for it, and wait until it is healthy.
+    """Start the engine as a child process if the settings ask for it, and wait until it is healthy.
 
     errors   UserError when the engine does not become healthy
     """
     launch = settings.engine
-    if launch.launch_model is None:
+    if not launch.is_launched:
         return None
     from live_bridge.engine.process import EngineProcess, LaunchError, command
 
     try:
         scheduling = ["--scheduling-policy", "priority"] if launch.priority_scheduling else []
-        words = command(launch.python, launch.launch_model, launch.url, [*scheduling, *map(str, launch.launch_args)])
-        engine = EngineProcess(words, launch.url, data_dir / "engine.log", {})
+        words, url = [*map(str, launch.launch_command)], launch.url.rstrip("/").removesuffix("/v1")
+        if launch.launch_model is not None:
+            words = command(launch.python, launch.launch_model, launch.url, [*scheduling, *map(str, launch.launch_args)])
+        engine = EngineProcess(words, url, data_dir / settings.engine_file("engine.log").name, {})
+        await engine.outlive_former()
         if await engine.is_healthy(client):
-            raise UserError(
-                f"engine.url: an engine answers at {launch.url} already; stop it, or use it without engine.launch_model"
-            )
+            key = "launch_command" if launch.launch_command else "launch_model"
+            raise UserError(f"engine.url: an engine answers at {launch.url} already; stop it, or use it without engine.{key}")
         await engine.start()
     except LaunchError as error:
         raise UserError(str(error)) from None
     try:
-        await engine.ready(client, LAUNCH_S, LOG.info)
+        await engine.ready(client, launch.start_timeout_s, LOG.info)
     except LaunchError as error:
         await engine.stop()
         raise UserError(str(error)) from None
@@ -268,3 +269,6 @@ async def launched(settings: NodeSettings, client: HttpClient, data_dir: Path) -
         await engine.stop()
         raise
     return engine
+
+
+restore_former_names(__name__)

@@ -6,6 +6,7 @@ import time
 from collections import namedtuple
 from collections.abc import Callable
 from copy import copy
+from dataclasses import replace
 from functools import wraps
 from pkgutil import resolve_name
 from types import SimpleNamespace
@@ -148,7 +149,7 @@ def _judge(new: Any, self: Any, core: Any, host: Any, relay: Any, identity: Any,
 def _periodic(new: Any, self: Any, core: Any, policy_runner: Any, engines: Any, metrics: Any, decided: Any) -> None:
     status = SimpleNamespace(decided=decided)
     node = _context({"engine.learn_profile": False}, runner=core, policy_runner=policy_runner, metrics=metrics, status=status)
-    new(self, node, engines, SimpleNamespace(contexts=dict))
+    new(self, node, engines)
 
 
 def _runner(new: Any, self: Any, scheduler: Any, clock: Any, log: Any, metrics: Any, spawn: Any, failed: Any) -> None:
@@ -184,6 +185,23 @@ def _paid(self: Any, receipt: Any) -> None:
         self._runner.dispatch(on.BalancesUpdated([[receipt.account, *receipt.balances]]))
 
 
+def _combined(profile: Any, count: int) -> Any:
+    costs = {name: getattr(profile, name) / count for name in ("token_s", "sequence_s", "kv_read_s", "prefill_attention_s")}
+    sizes = {name: getattr(profile, name) * count for name in ("kv_blocks", "max_num_seqs", "max_num_batched_tokens")}
+    return replace(profile, **costs, **sizes)
+
+
+def _pool_load(self: Any) -> Any:
+    known, down = [load for engine in self.monitors if (load := engine.load())], sum(not engine.alive for engine in self.monitors)
+    if not known:
+        return None
+    running, waiting = sum(load.running for load in known) + down * self._max_num_seqs, sum(load.waiting for load in known)
+    usage = (sum(load.usage or 0.0 for load in known) + down) / len(self.monitors)
+    blocks = [load.kv_blocks for load in known if load.kv_blocks]
+    size = sum(blocks) if len(blocks) == len(self.monitors) else None
+    return type(known[0])(running, waiting, usage, size, min(load.read_s for load in known))
+
+
 _TOKEN_MARKS = ((b"\ndata:", 1), (b"\ndata: [DONE]", -1), (b"\ndata:[DONE]", -1))
 _RESPONSES_MARKS = ((b".delta\n", 1),)
 _LONGEST_MARK = 12
@@ -213,7 +231,13 @@ FORMER: dict[str, dict[str, Any]] = {
         "CHOICE": re.compile(rb'"choices":\s*\[\s*\{(?:\s*"index":\s*([0-9]+))?'),
         "FIRST_CHOICE": b'"choices":[{"index":0,',
     },
-    "live_bridge.engine.pool": {name: f"live_bridge.engine.conversations:{name}" for name in ("BLOCK_BYTES", "MOST_BLOCKS")},
+    "live_bridge.engine.pool": {
+        **{name: f"live_bridge.engine.conversations:{name}" for name in ("BLOCK_BYTES", "MOST_BLOCKS", "MOST_PREFIXES")},
+        "IMBALANCE": 1.25,
+        "combined": _combined,
+        "EnginePool.load": _pool_load,
+    },
+    "live_bridge.factory": {"LAUNCH_S": 900.0},
     "live_bridge.api.completions": {"CompletionsHandler.__init__": _completions},
     "live_bridge.api.models": {"ModelCatalog.__init__": _models, "ModelCatalog.send_list": property(lambda self: self.send)},
     "live_bridge.api.request": {
@@ -255,6 +279,10 @@ def upgrade_scheduler(scheduler: Any) -> None:
     new = type(scheduler)(scheduler.config)
     if not hasattr(world, "quoter"):
         vars(world).update(quoter=allocate_records(QUOTER, 1), reputation=allocate_records(REPUTATION, len(world.row)))
+    if not hasattr(scheduler, "engines"):
+        scheduler.providers = type(new.providers)(world, scheduler.engine)
+        scheduler.engines, scheduler.guard = scheduler.providers.all, type(new.guard)(scheduler.providers.all)
+        scheduler.engines[0].answers, scheduler.engines[0].down_since_s = not scheduler.engine.is_down, scheduler._down_since_s
     pairs = [(scheduler, new), (scheduler.engine.profile, new.engine.profile)]
     for table in ("setting", "terms", "net", "node", "profile", "engine", "row", "request", "quoter", "reputation"):
         pairs += [(record, getattr(new.world, table)[0]) for record in getattr(world, table)]

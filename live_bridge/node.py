@@ -1,4 +1,4 @@
-"""One node: one process that runs one provider. Builds its parts, starts, supervises and reloads them, and shuts them down."""
+"""One node: a process with one account and any number of engines. Builds its parts, supervises, reloads and stops them."""
 
 import asyncio
 import logging
@@ -14,18 +14,17 @@ from pathlib import Path
 from ssl import SSLContext
 from typing import TYPE_CHECKING
 
-from live_bridge import factory
+from live_bridge import control, factory
 from live_bridge.api.auth import ApiKeysError
 from live_bridge.api.models import ModelCatalog
 from live_bridge.api.router import Router
 from live_bridge.clock import Clock
-from live_bridge.config import NodeSettings, engine_profile, load_terms, needs_restart
+from live_bridge.config import ELASTIC_POLICY, NodeSettings, engine_profile, load_terms, needs_restart
 from live_bridge.context import NodeContext
 from live_bridge.duels.audits import ModelAudits
 from live_bridge.duels.coordinator import DuelCoordinator
 from live_bridge.duels.judge_server import JudgeServer
-from live_bridge.engine.learner import ProfileLearner, learns
-from live_bridge.engine.pool import EnginePool, combined
+from live_bridge.engine.fleet import Fleet
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
@@ -138,8 +137,7 @@ class Node:
                 self._network = Network(node)
                 self._cleanup.push_async_callback(self._network.close)
             self.client = await self._cleanup.enter_async_context(HttpClient(trust=client_tls))
-            self.engine_url = await self._start_engine()
-            await self._connect_engines(node, self.engine_url)
+            await self._connect_engines(node)
             wallet: asyncio.Future[Wallet] = asyncio.Future()
             self._build_client_api(node, wallet)
             server = HttpServer(self.router.handle, factory.limits_of(settings), self.metrics.http_error, settings.api.cors_origins)
@@ -151,6 +149,7 @@ class Node:
                 wallet.set_result(self.wallet)
                 self._build_peer_api(node, ledger)
                 await self._join(peers)
+                self._cleanup.push_async_callback(factory.close_server, await control.serve(self._data_dir, self._execute))
                 await self._serve(server)
             finally:  # requests and background tasks use all parts, so they end first
                 await factory.close_server(server)
@@ -164,7 +163,7 @@ class Node:
         config = SchedulerConfig(
             me=self.identity.id,
             terms=load_terms(settings.market),
-            profile=combined(engine_profile(settings.engine), 1 + len(settings.engine.replicas)),
+            profile=engine_profile(settings.per_engine()[0].engine),
             slo_s=tuple(getattr(settings.slo_s, tier) or 0.0 for tier in TIER_NAMES),
             ttft_s=tuple(getattr(settings.ttft_s, tier) or 0.0 for tier in TIER_NAMES),
             tpot_s=tuple(getattr(settings.tpot_s, tier) or 0.0 for tier in TIER_NAMES),
@@ -172,7 +171,7 @@ class Node:
             incarnation=factory.next_incarnation(self._data_dir, time.time()),
             max_waiting=settings.limits.max_waiting,
         )
-        self.dashboard.set_labels(has_quotes=config.terms.quote_peers > 0)
+        self.dashboard.set_labels(has_quotes=config.terms.quote_peers > 0, may_release=settings.may_release)
         scheduler, seed = Scheduler(config), config.key & 0x7FFF_FFFF
         policy_runner = self.policy_runner = PolicyRunner(settings.policy, settings.decision_interval_s, seed)
         self._cleanup.callback(policy_runner.close)
@@ -191,6 +190,8 @@ class Node:
     def _use_quote_function(self) -> None:
         policy, terms = self.policy_runner.baseline, self.runner.scheduler.config.terms
         policy.adapt(terms)
+        if self.settings.may_release and getattr(policy.policy, "observation_version", 2) < 3:
+            LOG.warning("policy: %s never releases an engine; use %s", policy.name, ELASTIC_POLICY)
         if terms.quote_peers:
             self.runner.dispatch(QuoteFunctionLoaded(list(policy.quote.weights), register(policy.quote.function)))
         elif policy.quote.function:
@@ -226,41 +227,29 @@ class Node:
             spawn=self.spawn,
         )
 
-    async def _start_engine(self) -> str:
-        """Start the engine if the settings ask for it; return its URL."""
-        url = self.settings.engine.url
-        if self.settings.engine.kind == "fake":
-            url, server = await factory.start_fake_engine(self.settings, self.clock)
-            self._cleanup.push_async_callback(factory.close_server, server)
-        process = self.engine_process = await factory.launched(self.settings, self.client, self._data_dir)
-        if process is not None:
-            url = process.url
-            self._cleanup.push_async_callback(process.stop)
-        return url
-
-    async def _connect_engines(self, node: NodeContext, url: str) -> None:
-        settings, engine = self.settings, self.settings.engine
-        monitors = [
-            factory.monitor_of(settings, self.client, one, self.clock, self.metrics.reading) for one in (url, *engine.replicas)
-        ]
-        self.engines = EnginePool(monitors, engine_profile(engine).max_num_seqs)
+    async def _connect_engines(self, node: NodeContext) -> None:
+        engine = self.settings.engine
+        self.fleet = Fleet(node, self.client, self._failed)
+        self._cleanup.push_async_callback(self.fleet.close)
+        self.engines = self.fleet.pool
+        await self.fleet.open()
+        self.engine_url, self.engine_process = self.engines.first.root, self.fleet.engines[0].switch.process
         timeouts = engine.connect_timeout_s, engine.first_byte_timeout_s, engine.idle_timeout_s
         self.engine_client = self._classes.engine_client(
-            self.client,
-            self.engines,
-            factory.engine_key(settings),
-            *timeouts,
-            has_priorities=engine.priority_scheduling,
-            stream_usage=engine.stream_usage,
+            self.client, self.engines, [], *timeouts, has_priorities=engine.priority_scheduling, stream_usage=engine.stream_usage
         )
         self.models = ModelCatalog(node, self.engine_client)
         self.models.load(self._data_dir)
         self._cleanup.callback(self.models.save, self._data_dir)
-        self.periodic = PeriodicTasks(node, self.engines, self.models)
-        self._learner = ProfileLearner(settings, self.runner, monitors) if learns(settings) else None
-        await self.engines.poll()
-        if self.engines.alive:  # otherwise the node waits for it, and peers answer meanwhile
-            await self.models.refresh()
+        self.periodic = PeriodicTasks(node, self.engines)
+        self.fleet.on_start = lambda: self.spawn(self._read_models())
+        self.node_status.show_engines(self.fleet.report)
+        if self.engines.alive or any(engine.models for engine in self.engines.monitors):  # otherwise peers answer meanwhile
+            await self._read_models()
+
+    async def _read_models(self) -> None:
+        await self.models.refresh()
+        self.fleet.describe()
 
     def _build_client_api(self, node: NodeContext, wallet: asyncio.Future[Wallet]) -> None:
         """Build the parts that answer clients: the own engine serves them while the node waits for its ledger."""
@@ -282,6 +271,8 @@ class Node:
         except OSError as error:
             reason = os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror
             raise UserError(f"listen: {host}:{port}: cannot be used: {reason}; choose another") from None
+        if self.settings.is_closed_to_peers and self.api_keys is None:
+            LOG.warning("listen: anybody who reaches port %d can use the engines; `live_bridge keys add` makes API keys", port)
         host = f"[{host}]" if ":" in host else host
         return self.settings.advertise or f"{'https' if tls else 'http'}://{host}:{port}"
 
@@ -330,22 +321,19 @@ class Node:
         """Serve until a signal arrives, then drain."""
         rounds: list[tuple[float, Round]] = [
             (self.settings.tick_s, self.periodic.tick),
+            (self.settings.tick_s, self.fleet.tick),
             (self.settings.tick_s, self.node_status.sample),
             (self.settings.decision_interval_s, self.periodic.decide),
             (self.gossip_s, self.membership.round),
             (self.gossip_s, self.membership.read_ledger),
             (AGAIN_S, self._reconnect),
             (PAGE_S * self.clock.time_scale, self._publish_status),
-            (MODELS_S * self.clock.time_scale, self.models.refresh),
+            (MODELS_S * self.clock.time_scale, self._read_models),
             (DAY_S * self.clock.time_scale, self._prune_logs),
-            # these two tasks run forever: they are restarted after an error
-            (self.settings.tick_s, self.engines.run),
-            (self.settings.tick_s, self._reload_on_signal),
+            (self.settings.tick_s, self._reload_on_signal),  # it runs forever, and is restarted after an error
         ]
         if self._network:
             rounds += [(self.clock.time_scale, work) for work in self._network.rounds()]
-        if self._learner:
-            rounds.append((self.settings.tick_s, self._learner.learn))
         if silence_s := self.settings.api.max_silence_s:
             rounds.append((silence_s / 2.0 * self.clock.time_scale, self.completions.keep_alive))
         parts = [asyncio.create_task(every(self.runner, span_s, work, self._failed)) for span_s, work in rounds]
@@ -367,27 +355,40 @@ class Node:
             await self._reload()
 
     async def _reload(self) -> None:
-        """Reload policy, settings and API keys. An invalid file is rejected as a whole; the old settings stay."""
+        """Reload policy, engines, settings and API keys. An invalid file is rejected as a whole; the old settings stay."""
         try:
             fresh = await asyncio.to_thread(self._read_settings)
             policy = await self.policy_runner.read_in_time(fresh.policy)
+            for one in fresh.per_engine():  # files that an engine needs
+                engine_profile(one.engine)
+                factory.engine_key(one)
             if self.api_keys is not None:
                 self.api_keys.reload()
-        except (ConfigError, ApiKeysError, OSError) as error:
+        except (ConfigError, ApiKeysError, UserError, OSError) as error:
             self.metrics.reload("rejected")
             self.history.event(f"not reloaded: {error}")
             LOG.warning("not reloaded", extra={"reason": str(error)})
             return
+        of_engines = await self.fleet.reload(fresh, self._read_models)
         self.policy_runner.take(policy)
         self._use_quote_function()
         self.judge_server.configure(fresh.duels)
         logging.getLogger("live_bridge").setLevel(LEVELS[fresh.log.level])
-        waiting = needs_restart(self.settings, fresh)
+        waiting = ", ".join(dict.fromkeys(filter(None, [*needs_restart(self.settings, fresh).split(", "), *of_engines])))
         self.metrics.reload("success")
         self._name_policy()
         name = self.policy_runner.name
         self.history.event(f"reloaded: policy {name}" + (f"; restart the node to apply {waiting}" if waiting else ""))
         LOG.info("reloaded", extra={"policy": name, "needs_new_start": waiting})
+
+    async def _execute(self, command: object) -> str:
+        """Execute a command of the operator."""
+        match command:
+            case [("pause" | "resume") as action, (str() | None) as engine]:
+                return await self.fleet.pause(engine, is_paused=action == "pause")
+        if self._network is None:
+            raise UserError(control.no_node(self._data_dir, is_invite_only=True))
+        return await self._network.admin.execute(command)
 
     async def _drain(self, server: HttpServer) -> None:
         """Accept no more requests, announce the shutdown, and let running requests finish."""

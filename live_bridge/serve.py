@@ -28,7 +28,9 @@ COLLECT = (20_000, 20, 20)
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--config", type=Path, metavar="FILE", help="YAML file of settings that differ from conf/live/node.yaml")
-    parser.add_argument("--engine", metavar="URL", help="the engine's URL, or `fake` for one without a GPU")
+    parser.add_argument(
+        "--engine", metavar="URL", action="append", help="an engine's URL, or `fake` for one without a GPU; may be repeated"
+    )
     parser.add_argument(
         "--join", metavar="TOKEN|URL", action="append", help="an invite, or the URL of a node; URLs may be repeated"
     )
@@ -53,10 +55,12 @@ def overrides(args: argparse.Namespace) -> dict[str, Any]:
     out: dict[str, Any] = {key: getattr(args, key) for key in OPTIONS.values() if getattr(args, key) is not None}
     if args.join:
         out["join"] = args.join
-    if args.engine == "fake":
-        out["engine.kind"] = "fake"
-    elif args.engine is not None:
-        out["engine.url"] = args.engine
+    named = [args.engine] if isinstance(args.engine, str) else args.engine or []
+    engines = [{"kind": "fake"} if engine == "fake" else {"url": engine} for engine in named]
+    if len(engines) > 1:
+        out["engines"] = engines
+    elif engines:
+        out |= {f"engine.{key}": value for key, value in engines[0].items()}
     for word in args.settings:
         key, equals, value = word.partition("=")
         if not equals or not key:

@@ -68,7 +68,7 @@ def words_of(name: str, port: int, engine: str, folder: Path) -> tuple[list[str]
 
     errors   Missing
     """
-    if name in {"node", "quoted"}:
+    if name in {"node", "four-engines", "quoted"}:
         settings = {
             "data_dir": str(folder),
             "listen": f"127.0.0.1:{port}",
@@ -95,24 +95,27 @@ def words_of(name: str, port: int, engine: str, folder: Path) -> tuple[list[str]
     raise ValueError(f"{name}: is not a row; one of {', '.join(NAMES)}")
 
 
-NAMES = ("direct", "node", "quoted", "vllm-router")
-"""`quoted` is a node that asks a peer for a quote for every request, and delegates it if the peer is cheaper."""
+NAMES = ("direct", "node", "four-engines", "quoted", "vllm-router")
+"""`four-engines` is a node that compares the quotes of four engines for every request.
+`quoted` is a node that asks a peer for a quote for every request, and delegates it if the peer is cheaper."""
 
 
 @contextlib.contextmanager
-def server(name: str, engine: str) -> Iterator[Running]:
+def server(name: str, url: str) -> Iterator[Running]:
     """Run a server before the engine, until it is left.
 
     errors   Missing
     """
     if name == "direct":
-        yield Running(engine, 0, 0.0, 0.0)
+        yield Running(url, 0, 0.0, 0.0)
         return
     with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
         [port] = reserve_ports(1)
-        words, path = words_of(name, port, engine, Path(folder))
+        words, path = words_of(name, port, url, Path(folder))
         if name == "quoted":
-            words += ["market=pool", "policy=constant:4-4-4", f"join=[{stack.enter_context(_peer(engine))}]"]
+            words += ["market=pool", "policy=constant:4-4-4", f"join=[{stack.enter_context(_peer(url))}]"]
+        elif name == "four-engines":
+            words.append(f"engine.replicas=[{','.join(stack.enter_context(engine()) for _ in range(3))}]")
         with process(words, cores()[0], Path(folder) / "log") as (started, log):
             ready_s = ready(started, f"http://127.0.0.1:{port}{path}", log)
             yield Running(f"http://127.0.0.1:{port}", started.pid, ready_s, resident_bytes("VmRSS", started.pid) / 1e6)

@@ -5,6 +5,7 @@ Every step is a command that users have, writes what it says to a log, and is no
 1. vLLM servers start                                                  4. the best constant action is found
 2. their speed is measured                  live_bridge calibrate      5. all play in the simulator and on    live_bridge compare
 3. a policy learns in a simulation of them  train.py                      real engines, with the same users
+6. a node stops and starts two servers under a wave of demand: python -m benchmarks.autoscaling
 """
 
 import argparse
@@ -21,7 +22,7 @@ from typing import Any
 
 import yaml
 
-from benchmarks import figures
+from benchmarks import autoscaling, figures
 from benchmarks.live import engines, pace, tables
 from benchmarks.live.summary import LEARNED, play_of, summarise
 from benchmarks.live.world import DECISION_S, scenario
@@ -131,6 +132,10 @@ async def run(args: argparse.Namespace) -> None:
     write_whole(keep / "plays.md", text.encode())
     draw_figure(keep / "plays.png", partial(figures.live, found=found), (10, 3.4))
     print(f"{text}\nwrote plays.json, plays.md and plays.png into {keep}")
+    if not args.fake:
+        wave = "--engines=vllm", "--repetitions=1", f"--seconds={300 if args.quick else 1200}", f"--python={args.python}"
+        await step(keep / "autoscaling-vllm.json", "-m", "benchmarks.autoscaling", *wave, f"--output={keep}")
+        print(autoscaling.table(json.loads((keep / "autoscaling-vllm.json").read_text(encoding="utf-8"))))
 
 
 async def calibrate(urls: Sequence[str], keep: Path) -> list[str]:

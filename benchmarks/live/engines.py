@@ -58,15 +58,15 @@ def host() -> str:
     return f"{os.cpu_count()} x {next(line.partition(': ')[2] for line in lines if line.startswith('model name'))}"
 
 
-def download(model: str) -> str:
+def download(model: str, interpreter: Path = INTERPRETER) -> str:
     """Fetch a model by its name, and return its folder.
 
     errors   ConfigError without vLLM's environment
     """
-    if not INTERPRETER.is_file():
-        raise ConfigError(f"{INTERPRETER}: does not exist; `make vllm` installs vLLM for CPUs")
+    if not interpreter.is_file():
+        raise ConfigError(f"{interpreter}: does not exist; `make vllm` installs vLLM for CPUs")
     fetch = "import sys, huggingface_hub as hub; print(hub.snapshot_download(sys.argv[1], allow_patterns=sys.argv[2:]))"
-    return subprocess.check_output([INTERPRETER, "-c", fetch, model, "*.json", "*.txt", "*.safetensors"], text=True).strip()
+    return subprocess.check_output([interpreter, "-c", fetch, model, "*.json", "*.txt", "*.safetensors"], text=True).strip()
 
 
 def random_models(interpreter: Path, folder: Path) -> list[str]:
@@ -87,35 +87,43 @@ def random_models(interpreter: Path, folder: Path) -> list[str]:
     return [str(place) for place in places]
 
 
-@asynccontextmanager
-async def serving(
-    models: Sequence[str] | None, interpreter: Path, folder: Path, client: HttpClient, tell: Callable[[str], None]
-) -> AsyncIterator[list[str]]:
-    """Serve several models, each at its own URL, until the context ends.
+def commands(models: Sequence[str] | None, interpreter: Path, folder: Path) -> dict[str, list[str]]:
+    """Return the command that serves each model, by the URL at which it will.
 
-    models   names or folders; None = models with random weights
-    folder   takes these, and a log an engine
-    tell     called with lines on their progress
-    errors   ConfigError without an interpreter that has vLLM, LaunchError when an engine does not come up
+    models   names or folders; None = models with random weights, which are made in `folder`
+    errors   ConfigError without an interpreter that has vLLM
     """
     if not interpreter.is_file():
         raise ConfigError(
             f"command line: --python must be a Python that has vLLM, got {interpreter}; `make vllm` installs it for CPUs"
         )
     dummy = () if models else ("--load-format", "dummy")
-    models = models or random_models(interpreter, folder)
-    urls = [f"http://127.0.0.1:{port}" for port in reserve_ports(len(models))]
+    models, by_url = models or random_models(interpreter, folder), {}
+    for number, (model, port) in enumerate(zip(models, reserve_ports(len(models)), strict=True)):
+        url, prefix, options = f"http://127.0.0.1:{port}", [], ["--gpu-memory-utilization", f"{0.9 / len(models):.2f}"]
+        if kind() == "cpu":
+            variables = (f"{name}={value}" for name, value in (ENVIRONMENT | {"VLLM_CPU_OMP_THREADS_BIND": str(number)}).items())
+            prefix, options = ["env", *variables, "taskset", "--cpu-list", str(number)], [*ON_CORE]
+        by_url[url] = [*prefix, *command(str(interpreter), model, url, [*SERVING, *dummy, *options])]
+    return by_url
+
+
+@asynccontextmanager
+async def serving(
+    models: Sequence[str] | None, interpreter: Path, folder: Path, client: HttpClient, tell: Callable[[str], None]
+) -> AsyncIterator[list[str]]:
+    """Serve several models, as `commands` does, until the context ends; yields their URLs.
+
+    folder   takes a log for each engine
+    tell     called with lines on their progress
+    errors   ConfigError, LaunchError when an engine does not come up
+    """
     async with AsyncExitStack() as stack:
         started = []
-        for number, (model, url) in enumerate(zip(models, urls, strict=True)):
-            words, environment = [*SERVING, *dummy, "--gpu-memory-utilization", f"{0.9 / len(models):.2f}"], {}
-            if kind() == "cpu":
-                words, environment = [*SERVING, *dummy, *ON_CORE], ENVIRONMENT | {"VLLM_CPU_OMP_THREADS_BIND": str(number)}
-            served = command(str(interpreter), model, url, words)
-            core = ["taskset", "--cpu-list", str(number)] if kind() == "cpu" else []
-            engine = EngineProcess([*core, *served], url, folder / f"vllm-{number}.log", environment)
+        for number, (url, args) in enumerate(commands(models, interpreter, folder).items()):
+            engine = EngineProcess(args, url, folder / f"vllm-{number}.log", {})
             await engine.start()
             stack.push_async_callback(engine.stop)
             started.append(engine)
         await asyncio.gather(*(engine.ready(client, HEALTHY_S, tell) for engine in started))
-        yield urls
+        yield [engine.url for engine in started]

@@ -3,11 +3,11 @@
 name: null                                    # shown on dashboards and in logs; null = the first 8 characters of the node's id
 data_dir: .live_bridge                        # folder of the node's key, ledger and event log
 listen: 127.0.0.1:9000                        # HOST:PORT; port 0 = any free port
-advertise: null                               # URL at which peers reach this node; null = http://LISTEN
+advertise: null                               # URL at which peers reach this node; null = http://LISTEN, or no peers if that is all addresses
 join: []                                      # an invite token, or URLs of nodes of the network to join, of which one must answer; empty = create a network
 network: wwwserve                             # name of the network; messages of other networks are rejected
 market: quotes                                # rules of the market: a name in conf/market, or a YAML file; a data_dir of release 0.2.0 keeps wwwserve
-policy: ppo_general                           # name or folder of a policy, or module:quote; in a market without quotes, ppo_wwwserve
+policy: ppo_general                           # name or folder of a policy, or module:quote; ppo_elastic if an engine can be released; in a market without quotes, ppo_wwwserve
 slo_s:                                        # latency targets by service tier
   priority: 35                                # s from arrival to the last token; null = this tier is not offered
   default: null                               # s, likewise
@@ -21,13 +21,16 @@ tpot_s:                                       # objectives for the time per outp
   default: null                               # s, likewise
   flex: null                                  # s, likewise
 service_tier: flex                            # priority | default | flex: tier of requests that name none
-decision_interval_s: 5                        # s between decisions of the policy
+decision_interval_s: 5                        # s between decisions of the policy; 20 with ppo_elastic
 tick_s: 1                                     # s between updates of stake, waiting requests and averages
 time_scale: 1                                 # market seconds per wall-clock second; other than 1 only with a fake engine
+engines: []                                   # several engines: URLs, or mappings with url and what differs from the settings under `engine`
 engine:
   kind: auto                                  # vllm | sglang | llamacpp | openai | fake; auto = ask the engine
   url: http://127.0.0.1:8000                  # URL of the engine; a fake one is started inside the node
-  replicas: []                                # URLs of further engines with the same model and profile; a conversation stays where its prompt is cached
+  name: null                                  # in metrics and commands; null = HOST:PORT
+  replicas: []                                # URLs of further engines with the same settings: a short way to write `engines`
+  cost_per_hour: 1                            # while it is not released, in any currency
   profile: l4_qwen3_8b                        # first guess of the engine's speed and size: a name in conf/serving, or a YAML file
   learn_profile: true                         # correct the profile by the requests that the engine serves, and keep it in data_dir
   stream_usage: final                         # token counts that the node asks for in a stream: final | continuous (in each event) | none
@@ -43,7 +46,20 @@ engine:
   launch_model: null                          # model for which the node starts vLLM itself
   launch_args: []                             # further arguments of vLLM, with launch_model
   python: python                              # Python interpreter that has vLLM, for launch_model
+  launch_command: []                          # arguments of any server that the node runs as its child, such as [llama-server, -m, model.gguf]
+  start_command: []                           # arguments of a command that starts the engine and returns, such as [docker, start, vllm]
+  stop_command: []                            # and of one that stops it
+  release: null                               # stop | sleep (vLLM's sleep mode) | never; null = stop with a stop_command, otherwise never
+  start_timeout_s: 900                        # s (wall clock) from the beginning of a start until the engine must answer
+  stop_timeout_s: 120                         # s (wall clock), likewise for a stop
   fake_seed: 0                                # seed for the lengths of a fake engine's answers
+capacity:
+  miss_worth_s: 10                            # s of an average engine's time that one missed objective is worth; more keeps more engines running
+  dry_run: false                              # release nothing, and report what the policy would have released
+  min_running: 1                              # engines of each model that are never released; with 0, a request may wait for a start
+  min_attainment: 0.8                         # share of the last 50 requests in time, below which all engines start
+  all_on_s: 300                               # s for which they then stay on, as after a failure of the policy
+  max_starts_per_hour: 6                      # of each engine; after that many it is not released again
 api:
   keys_file: null                             # file of API keys, made by `live_bridge keys add`; null = no key needed
   default_max_tokens: 1024                    # limit that forecasts, prices and API keys assume for a request that states none

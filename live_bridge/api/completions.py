@@ -142,6 +142,12 @@ class CompletionsHandler:
     def is_of_peers(self, model: str) -> bool:
         return self._models.is_of_peers(model)
 
+    def needs_scheduler(self, path: str, model: str) -> bool:
+        """Return whether a request of another route than completions is for a peer, one of several engines, or a released one."""
+        if self._runner.scheduler.providers.is_plain or self.is_of_peers(model):
+            return self.is_of_peers(model)
+        return path not in TOKENIZING or not self.engine_client.engines.pick(model=model).is_in_service
+
     async def answer(self, request: Request, response: Response, user: ApiKey | None = None) -> None:
         """Handle one request from arrival to end: find who can execute it, let the scheduler choose, and forward the answer."""
         if self._status.draining:
@@ -180,9 +186,13 @@ class CompletionsHandler:
         """
         facts = self._parse(request, user)
         peers = await self._providers(facts) if facts.model else []
-        is_pinned = facts.needs_store or (facts.store and not peers and await self.engine_client.stores_responses())
+        is_pinned = facts.needs_store or (facts.store and not peers and await self.engine_client.stores_responses(facts.model))
         job = InFlightRequest.of(self._runner.next_id(), request, facts, self._runner.clock.now())
         job.only_at, job.own_context, job.is_pinned = peers, self._models.context(facts.model), is_pinned
+        if not self._runner.scheduler.providers.is_plain:
+            holder = await self.engine_client.holder(facts.continues) if facts.continues else None
+            job.engines = (holder.index,) if holder else self.engine_client.engines.able(facts.model, facts.context_tokens)
+            job.is_pinned = is_pinned or (job.path not in PATHS and not peers)
         job.is_patient = not (facts.names_tier or self._settings.limits.reject_late or (user and user.tier is not None))
         return job
 
@@ -238,7 +248,8 @@ class CompletionsHandler:
         facts, runner = job.facts, self._runner
         event = RequestArrived(job.id, facts.tier, facts.prompt, facts.forecast, [*job.only_at], client, job.is_patient)
         event.max_tokens, event.asks_quotes = facts.most, bool(runner.terms.quote_peers)
-        if event.asks_quotes and runner.scheduler.node.peers_alive and job.path in PATHS:
+        event.engines, event.is_stored = job.engines, job.is_pinned and job.path in PATHS
+        if (len(runner.scheduler.engines) > 1 or (event.asks_quotes and runner.scheduler.peers_alive)) and job.path in PATHS:
             job.turn = job.turn or self._conversations.turn_of(job.body, facts.prompt)
         if job.turn:
             event.session, event.shared_tokens, event.warm_host = job.turn.session, job.turn.shared_tokens, job.turn.host
@@ -339,7 +350,7 @@ class CompletionsHandler:
 
     def _lacks_credit(self, job: InFlightRequest) -> bool:
         scheduler = self._runner.scheduler
-        return bool(scheduler.node.peers_alive and scheduler.world.account[0].credit_micro < self._price(job.facts))
+        return bool(scheduler.peers_alive and scheduler.world.account[0].credit_micro < self._price(job.facts))
 
     async def _send_last_error(self, job: InFlightRequest, sink: ResponseWriter, response: Response) -> str:
         """End a request that runs no more, unless its duplicate still answers the client; return the outcome."""
@@ -387,9 +398,9 @@ class CompletionsHandler:
         self._metrics.request(outcome, latency_s, ttft_s, slo_s, TIER_NAMES[facts.tier], used)
 
     def _why_kept(self, job: InFlightRequest) -> str:
-        if job.is_pinned:
+        if job.is_pinned and job.path in PATHS:
             return "stored_response"
-        if not self._runner.scheduler.node.peers_alive:
+        if not self._runner.scheduler.peers_alive:
             return "no_peer"
         if self._lacks_credit(job):
             return "no_credit"

@@ -38,10 +38,10 @@ def route_of(path: str) -> str:
 
 
 async def pass_on(handler: CompletionsHandler, request: Request, response: Response, user: ApiKey | None) -> None:
-    """Send a request to the own engine, and its response back unchanged; one for a peer's model goes the way of completions."""
+    """Send a request to the own engine, and its response back unchanged, unless it must go the way of completions."""
     sent = Request(request.method, request.path, request.query, engine_headers(request), request.body)
     facts = parse_request(sent, handler.default_max_tokens, 0) if request.path in ROUTES else None
-    if facts and handler.is_of_peers(facts.model):
+    if facts and handler.needs_scheduler(request.path, facts.model):
         await handler.answer(request, response, user)
         return
     if handler.draining:
@@ -51,8 +51,11 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
     reserved = used = facts.prompt + facts.most if facts else 0
     if bucket and not handler.reserve(bucket, reserved, response):
         return
+    client, stored = handler.engine_client, STORED_ID.match(request.path)
+    holder = await client.holder(stored[0].rpartition("/")[2]) if stored else None
+    engine = holder or client.engines.pick(model=facts.model if facts else "")
     try:
-        with await handler.engine_client.send(sent) as reply:
+        with engine.in_use(), await client.send(sent, engine) as reply:
             if reply.status == 401:  # users would take their own key for wrong
                 used = 0
                 send_error(response, 502, "the engine refuses the node's key; set engine.api_key_file", "executor_failed")

@@ -81,7 +81,7 @@ class ModelCatalog:
         return name in self._announced and name not in self.own
 
     async def refresh(self) -> None:
-        """Read which models the engine serves; if it does not answer, the former ones stay."""
+        """Read which models the engines serve; if they do not answer, the former ones stay."""
         models = await self._engine.models()
         if models is not None:
             self.own = models
@@ -121,7 +121,7 @@ class ModelCatalog:
             raise BadRequestError(
                 503, f"model: the peers that serve {name!r} are away; send the request again later", "no_executor"
             )
-        if name in self.own or self._engine.adapter.takes_other_names:
+        if name in self.own or self._engine.adapter.takes_other_names or self._engine.engines.able(name):
             return []
         names = dict.fromkeys([*self.own, *(name for row in self._peers() for name in row.models)])
         raise BadRequestError(404, no_model(name, names), "model_not_found")

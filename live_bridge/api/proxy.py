@@ -2,12 +2,12 @@
 
 import asyncio
 import json
-import math
 import re
 import sys
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any, Protocol
 
 from live_bridge.api.answer_events import ERROR_BYTES, USED_TOKENS, AnswerError, AnswerEvents, error_in
@@ -46,6 +46,7 @@ KEEP_ALIVE = b": keep-alive\n\n"
 EVENTS: Headers = [(b"content-type", b"text/event-stream; charset=utf-8"), (b"cache-control", b"no-cache")]
 _NO_SUCH_RESPONSE = b'{"input":"","max_output_tokens":1,"background":true,"previous_response_id":"resp_none"}'
 """An engine that stores responses finds none by this id. Any other refuses the request for another reason."""
+_RESPONSE_ID = re.compile(r"[\w-]{1,200}", re.ASCII)
 _STORES_S = 600.0
 """Wall-clock seconds until the engine is asked that again."""
 _MOST_REFUSALS = 3
@@ -174,6 +175,33 @@ class ClientWriter:
             response.write_now(KEEP_ALIVE)
 
 
+class _FirstBytes:
+    """Shows the beginning of an answer to a function before its receiver gets it."""
+
+    def __init__(self, sink: ResponseWriter, show: Callable[[bytes], None]) -> None:
+        self._sink, self._show = sink, show
+        self._is_first = True
+
+    def whole(self, status: int, headers: Headers, body: bytes) -> Awaitable[None]:
+        self._show(body)
+        return self._sink.whole(status, headers, body)
+
+    def head(self, status: int, headers: Headers) -> Awaitable[None]:
+        return self._sink.head(status, headers)
+
+    def write(self, chunk: bytes) -> Awaitable[None]:
+        if chunk and self._is_first:
+            self._is_first = False
+            self._show(chunk)
+        return self._sink.write(chunk)
+
+    def end(self) -> Awaitable[None]:
+        return self._sink.end()
+
+    def cut(self, code: str, tokens: int) -> Awaitable[None]:
+        return self._sink.cut(code, tokens)
+
+
 class StreamWriter:
     """Writes a streamed answer. Its headers wait for the first output, so that an execution that fails earlier can be retried."""
 
@@ -239,7 +267,7 @@ class EngineClient:
         has_priorities: bool = False,
         stream_usage: str = "final",
     ) -> None:
-        """Take the engines and the headers of every request to them (their API key).
+        """Take the engines and the headers of requests to those that have none of their own (an API key).
 
         has_priorities   the engine schedules by the field `priority` of a request, as vLLM can
         stream_usage     the setting engine.stream_usage
@@ -252,7 +280,6 @@ class EngineClient:
         self._idle_timeout_s = idle_timeout_s
         self._has_priorities = has_priorities
         self._stream_usage = stream_usage
-        self._stores, self._stores_until_s = False, -math.inf
 
     @property
     def adapter(self) -> Adapter:
@@ -262,73 +289,108 @@ class EngineClient:
     def alive(self) -> bool:
         return self._engines.alive
 
-    async def get(self, path: str) -> tuple[int, bytes]:
-        """Fetch a small page of the engine.
+    @property
+    def engines(self) -> EnginePool:
+        return self._engines
+
+    async def get(self, path: str, engine: EngineMonitor | None = None) -> tuple[int, bytes]:
+        """Fetch a small page of an engine.
 
         errors   HttpError
         """
-        url = self._engines.pick(b"").root + path
-        with await self._client.request("GET", url, self._headers, connect_timeout_s=PAGE_S, first_byte_timeout_s=PAGE_S) as reply:
+        engine = engine or self._engines.pick()
+        url, headers = engine.root + path, engine.headers or self._headers
+        with await self._client.request("GET", url, headers, connect_timeout_s=PAGE_S, first_byte_timeout_s=PAGE_S) as reply:
             return reply.status, await reply.body(MOST_BODY)
 
     async def models(self) -> dict[str, dict[str, Any]] | None:
-        """Return the engine's entries for GET /v1/models by name; None if it does not list them now."""
-        adapter = self._engines.adapter
-        try:
-            status, body = await self.get(adapter.models_path)
-            return adapter.models(body) if status == 200 else None
-        except (HttpError, ValueError, KeyError, TypeError):
-            return None
+        """Return the engines' entries for GET /v1/models by name, each with the longest context; None if none is known.
 
-    async def post(self, path: str, body: bytes) -> tuple[int, bytes]:
-        """Send a request of the node itself to the engine.
+        An engine that does not list its models now, such as a released one, keeps its former ones.
+        """
+        engines = self._engines.listed
+        asked = [engine for engine in engines if engine.is_in_service and (engine.alive or len(engines) == 1)]
+        await asyncio.gather(*map(self._read_models, asked))
+        models: dict[str, dict[str, Any]] = {}
+        longest: dict[str, int] = {}
+        for engine in engines:
+            for name, entry in engine.models.items():
+                if engine.context(name) > longest.get(name, -1):
+                    models[name], longest[name] = entry, engine.context(name)
+        return models or None
+
+    async def _read_models(self, engine: EngineMonitor) -> None:
+        with suppress(HttpError, ValueError, KeyError, TypeError):
+            status, body = await self.get(engine.adapter.models_path, engine)
+            if status == 200 and not engine.is_removed:
+                engine.models = engine.adapter.models(body)
+
+    async def post(self, path: str, body: bytes, engine: EngineMonitor | None = None) -> tuple[int, bytes]:
+        """Send a request of the node itself to an engine, by default to one with its model.
 
         errors   HttpError
         """
-        headers = [*JSON, *self._headers]
-        url = self._engines.pick(body).root + path
-        with await self._client.request(
-            "POST", url, headers, body, connect_timeout_s=self._connect_s, first_byte_timeout_s=self._first_byte_s
-        ) as reply:
+        engine = engine or self._engines.pick(model=str(read_object(body).get("model", "")))
+        url, headers = engine.root + path, [*JSON, *(engine.headers or self._headers)]
+        with (
+            engine.in_use(),
+            await self._client.request(
+                "POST", url, headers, body, connect_timeout_s=self._connect_s, first_byte_timeout_s=self._first_byte_s
+            ) as reply,
+        ):
             return reply.status, await reply.body(MOST_BODY)
 
-    async def send(self, request: Request) -> ClientResponse:
-        """Send a client's request as it is. The first engine holds the stored responses.
+    async def send(self, request: Request, engine: EngineMonitor | None = None) -> ClientResponse:
+        """Send a client's request as it is.
 
         errors   HttpError
         """
-        engine = self._engines.first if request.path.startswith(RESPONSES) else self._engines.pick(b"")
+        engine = engine or self._engines.pick()
         return await self._client.request(
             request.method,
             f"{engine.root}{request.path}?{request.query}",
-            request.headers + self._headers,
+            request.headers + (engine.headers or self._headers),
             request.body,
             connect_timeout_s=self._connect_s,
             first_byte_timeout_s=self._first_byte_s,
             is_at_work=engine.is_at_work,
         )
 
-    async def stores_responses(self) -> bool:
-        """Return whether the engine stores responses. Then only it can continue them, so it must execute them."""
-        if time.monotonic() >= self._stores_until_s and self._engines.alive:
-            self._stores, self._stores_until_s = True, time.monotonic() + 2 * PAGE_S  # the safe guess, until it answers
+    async def holder(self, response_id: str) -> EngineMonitor | None:
+        """Return the engine that stores a response, if there are several. After a restart, the node has to ask them."""
+        engines = self._engines
+        if len(engines.monitors) == 1 or not _RESPONSE_ID.fullmatch(response_id):
+            return None
+        if known := engines.holder(response_id):
+            return known
+        for engine in engines.listed:
+            with suppress(HttpError):
+                if engine.alive and (await self.get(f"{RESPONSES}/{response_id}", engine))[0] == 200:
+                    return engine
+        return None
+
+    async def stores_responses(self, model: str = "") -> bool:
+        """Return whether the engines store responses. Then only they can continue them, so they must execute them."""
+        engine = self._engines.pick(model=model)
+        if time.monotonic() >= engine.stores_until_s and engine.alive:
+            engine.stores, engine.stores_until_s = True, time.monotonic() + 2 * PAGE_S  # the safe guess, until it answers
             with suppress(HttpError, TimeoutError):
-                status, body = await asyncio.wait_for(self.post(RESPONSES, _NO_SUCH_RESPONSE), PAGE_S)
-                self._stores, self._stores_until_s = status == 404 and b"resp_none" in body, time.monotonic() + _STORES_S
-        return self._stores
+                status, body = await asyncio.wait_for(self.post(RESPONSES, _NO_SUCH_RESPONSE, engine), PAGE_S)
+                engine.stores, engine.stores_until_s = status == 404 and b"resp_none" in body, time.monotonic() + _STORES_S
+        return engine.stores
 
     async def run(self, job: InFlightRequest, sink: ResponseWriter, now: Now) -> str:
-        """Let the engine execute `job` into `sink`; return SUCCESS, REJECTED, FAILED_BEFORE_OUTPUT or INTERRUPTED.
+        """Let the engine that the scheduler has chosen execute `job` into `sink`; return the outcome, such as SUCCESS.
 
         With several engines, another one takes over at once from one that refuses connections, stops answering or fails.
         """
         job.executions += 1
         job.executor = ""
-        refused: set[EngineMonitor] = set()
-        is_retry = False
+        pool, is_retry, refusals = self._engines, False, 0
         while True:
-            engine = self._engines.first if job.is_pinned else self._engines.pick(job.body)
+            engine = pool.monitors[job.engine]
             engine.in_flight += 1
+            engine.requests += 1
             job.is_answered = False
             execution = engine.executions[job] = Execution()
             outcome, execution.start_s = INTERRUPTED, now()
@@ -339,13 +401,13 @@ class EngineClient:
                     _end_execution(engine, job, outcome, now())
             except ConnectFailed as error:
                 job.failure = f"engine: {error}"
-                if self._engines.drop(engine) and engine not in refused:  # its monitor may reach it all the same
-                    refused.add(engine)
+                refusals += 1  # their monitors may reach them all the same
+                if pool.drop(engine) and refusals < len(pool.monitors) and pool.take_over(job, engine):
                     continue
                 job.refusals += 1
                 if job.refusals <= _MOST_REFUSALS:  # nobody works on it: it can wait for an engine that restarts
                     job.executions -= 1
-                outcome = FAILED_BEFORE_OUTPUT
+                outcome, is_retry = FAILED_BEFORE_OUTPUT, True
             except asyncio.CancelledError:
                 if not execution.was_recalled():
                     raise
@@ -353,7 +415,7 @@ class EngineClient:
                 if job.is_answered:  # its answer has begun in this very moment
                     await sink.cut("executor_failed", job.tokens)
                     return INTERRUPTED
-                if self._engines.alive and not job.is_pinned:
+                if pool.take_over(job, engine):
                     continue
                 job.executions -= 1  # nobody works on it: to ask a peer adds no load
                 return FAILED_BEFORE_OUTPUT
@@ -361,7 +423,7 @@ class EngineClient:
                 engine.in_flight -= 1
             if outcome in (FAILED_BEFORE_OUTPUT, INTERRUPTED):
                 engine.wake()
-            if outcome != FAILED_BEFORE_OUTPUT or is_retry or not self._engines.healthy:
+            if outcome != FAILED_BEFORE_OUTPUT or is_retry or not pool.take_over(job, engine):
                 return outcome
             is_retry = True
             job.executions += 1
@@ -383,7 +445,7 @@ class EngineClient:
             reply = await self._client.request(
                 "POST",
                 engine.root + job.path,
-                job.headers + self._headers,
+                job.headers + (engine.headers or self._headers),
                 body,
                 connect_timeout_s=self._connect_s,
                 first_byte_timeout_s=self._first_byte_s,
@@ -396,6 +458,8 @@ class EngineClient:
             job.failure = f"engine: {error}"
             return FAILED_BEFORE_OUTPUT
         del body  # a copy, which limits.max_queue_mb does not count
+        if (job.facts.store or job.facts.needs_store) and job.is_pinned and len(self._engines.monitors) > 1:
+            sink = _FirstBytes(sink, partial(self._engines.note_response, engine))
         with reply:
             return await forward(reply, job, sink, now, usage)
 

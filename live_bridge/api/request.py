@@ -112,6 +112,7 @@ class RequestInfo(NamedTuple):
     store: bool = False  # the engine is to keep the response, if it keeps any
     needs_store: bool = False  # it continues a stored response, or runs in the background
     states_length: bool = False  # of its answer, by a header or by `ignore_eos`
+    continues: str = ""  # id of a stored response
 
     @property
     def context_tokens(self) -> int:
@@ -145,7 +146,10 @@ def parse_request(request: Request, default_max_tokens: int, default_tier: int) 
     if request.path != RESPONSES:
         return facts
     store = is_true(body.get("store", True))
-    return facts._replace(store=store, needs_store=bool(body.get("previous_response_id") or body.get("background")))
+    former = body.get("previous_response_id")
+    return facts._replace(
+        store=store, needs_store=bool(former or body.get("background")), continues=former if isinstance(former, str) else ""
+    )
 
 
 def _form_type(request: Request) -> bytes:
@@ -363,13 +367,15 @@ class InFlightRequest:
     refusals: int = 0  # of connections to the own engine
     is_patient: bool = False  # nobody has asked for a deadline
     turn: Turn | None = None  # its place in a conversation
-    is_pinned: bool = False  # to the own engine that stores responses
+    is_pinned: bool = False  # to the own engines: they store its response, or its route is not shared
     restricted: frozenset[str] | None = None  # its fields that a peer must allow; None until one is asked
     own_context: int = 0  # tokens that the own engine holds of its model; 0 = unknown
     only_at: Sequence[str] = ()  # peers that can execute it, if the own engine cannot
     replies: dict[str, str] = field(default_factory=dict)  # by peer: why it did not get the request; a refusal, or see KEPT
     refused_fields: frozenset[str] = frozenset()  # by any peer
     keep_alive: Callable[[], None] | None = None  # sends its receiver a comment
+    engines: Sequence[int] = ()  # own ones that can execute it, by index; none = all
+    engine: int = 0  # the one that the scheduler has chosen
 
     @classmethod
     def of(cls, job_id: str, request: Request, facts: RequestInfo, arrived_s: float) -> "InFlightRequest":
@@ -388,6 +394,11 @@ class InFlightRequest:
             waiter.set_result(outcome)
         else:
             self._pending = outcome
+
+    def take_assignment(self) -> bool:
+        """Return whether it has just been assigned again, in place of a wait."""
+        outcome, self._pending = self._pending, None
+        return outcome is not None
 
     async def wait_for_assignment(self) -> tuple[Any, ...]:
         if self._pending is not None:

@@ -49,6 +49,7 @@ class Router:
         self._node = node
         self._engines = engines
         self._api_keys = api_keys
+        self._is_closed = node.settings.is_closed_to_peers
         self._intercept: Callable[[Request, Response], Awaitable[bool]] | None = None  # in an invite-only network
         self._ledger: LedgerHandle | None = None
         self._users: dict[tuple[str, str], Callable[[Request, Response, ApiKey | None], Awaitable[None]]] = {
@@ -122,6 +123,10 @@ class Router:
 
     async def _handle_others(self, request: Request, response: Response, key: tuple[str, str]) -> None:
         node, path = self._node, key[1]
+        if path.startswith((PREFIX, "/peer/v1/")) and self._is_closed:
+            text = "this node serves clients only; for peers, its operator sets `advertise`, or --public for invited ones"
+            send_error(response, 403, text, "no_peers")
+            return
         peer = self._peers.get(request.path)
         if peer is not None and request.method == "POST":
             message = node.signer.verify_request(request, time.time())
@@ -175,14 +180,17 @@ class Router:
         response.send(200, [], b"")
 
     async def _ready(self, address: str, request: Request, response: Response) -> None:
-        """Send 200 once the node accepts requests and its engine answers."""
+        """Send 200 once the node accepts requests, and an engine answers or would start for one."""
         node = self._node
         if node.status.draining:
             send_error(response, 503, "this node is shutting down", "draining")
-        elif not self._engines.alive:
-            send_error(response, 503, f"the engine does not answer: {self._engines.error}", "engine_down")
+        elif not any(engine.alive if engine.is_in_service else self._can_wait(engine.index) for engine in self._engines.monitors):
+            send_error(response, 503, f"the engine does not answer: {self._engines.error or 'it is paused'}", "engine_down")
         else:
             response.send(200, JSON, orjson.dumps({"ready": True, "id": node.identity.id, "address": address}))
+
+    def _can_wait(self, engine: int) -> bool:
+        return not self._node.runner.scheduler.engines[engine].load.is_down
 
     async def _metrics(self, request: Request, response: Response) -> None:
         response.send(200, [(b"content-type", CONTENT_TYPE)], self._node.metrics.render(self._node.status.levels()))

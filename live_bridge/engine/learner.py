@@ -4,13 +4,11 @@ import asyncio
 import logging
 import math
 from dataclasses import asdict, replace
-from pathlib import Path
 
 import yaml
 
 from live_bridge.config import NodeSettings, engine_profile, load_profile
 from live_bridge.engine.monitor import EngineMonitor
-from live_bridge.engine.pool import combined
 from live_bridge.engine.speed import COSTS, Served, fit
 from live_bridge.scheduler.events import EngineMeasured
 from live_bridge.scheduler.runner import SchedulerRunner
@@ -34,7 +32,7 @@ def source_of(settings: NodeSettings) -> str:
 
 def saved(settings: NodeSettings) -> EngineProfile | None:
     """Return what a node has learned, unless the settings now name another engine or profile."""
-    path = Path(settings.data_dir) / FILE
+    path = settings.engine_file(FILE)
     try:
         profile = load_profile(str(path)) if path.exists() else None
     except ConfigError as error:
@@ -45,7 +43,7 @@ def saved(settings: NodeSettings) -> EngineProfile | None:
 
 class ProfileLearner:
     def __init__(self, settings: NodeSettings, runner: SchedulerRunner, engines: list[EngineMonitor]) -> None:
-        self._runner, self._engines, self._path = runner, engines, Path(settings.data_dir) / FILE
+        self._runner, self._engines, self._path = runner, engines, settings.engine_file(FILE)
         self._guess = replace(engine_profile(settings.engine), source=source_of(settings))
         self._fitted_s = -math.inf
         if former := saved(settings):
@@ -53,7 +51,7 @@ class ProfileLearner:
             self._tell(self._guess)
 
     async def learn(self) -> None:
-        """Fit the profile again if requests have ended since the last time. Replicas are alike, so any of them will do."""
+        """Fit the profile again if requests have ended since the last time."""
         engine = max(self._engines, key=lambda one: one.served[-1].end_s if one.served else -math.inf)
         ended, now = engine.served, self._runner.clock.now()
         if not ended or ended[-1].end_s <= self._fitted_s or (len(ended) >= SETTLED and now - self._fitted_s < SETTLED_S):
@@ -74,8 +72,8 @@ class ProfileLearner:
         await asyncio.to_thread(self._save, profile)
 
     def _tell(self, profile: EngineProfile) -> None:
-        together = combined(profile, len(self._engines))
-        self._runner.dispatch(EngineMeasured({name: getattr(together, name) for name in COSTS}))
+        for engine in self._engines:
+            self._runner.dispatch(EngineMeasured({name: getattr(profile, name) for name in COSTS}, engine.index))
 
     def _save(self, profile: EngineProfile) -> None:
         seqs, tokens = min(profile.max_num_seqs, MAX_BATCH), max(profile.max_num_batched_tokens, MAX_BATCH)  # as the simulator can

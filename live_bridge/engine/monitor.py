@@ -4,11 +4,13 @@ import asyncio
 import logging
 import math
 from collections import deque
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from typing import Any
 
 from live_bridge.api.request import InFlightRequest
 from live_bridge.clock import Clock
+from live_bridge.config import NodeSettings
 from live_bridge.engine.adapters import ADAPTERS, Adapter, EngineLoad, detect_adapter
 from live_bridge.engine.prometheus import BadMetricError, MissingMetricError
 from live_bridge.engine.speed import Served
@@ -71,10 +73,21 @@ class EngineMonitor:
                     silent when /health does not answer either
         """
         self.root = url.rstrip("/").removesuffix("/v1")
+        self.index = 0
+        """Its place among the node's engines."""
+        self.settings: NodeSettings | None = None
+        """Those of a node with this one as `engine`."""
+        self.is_in_service = True
+        """False while the node does not expect answers: the engine is released, paused or starting."""
+        self.is_removed = False
+        self.models: dict[str, dict[str, Any]] = {}
+        """Its latest entries of GET /v1/models by name."""
+        self.stores, self.stores_until_s = False, -math.inf
+        """Whether it stores responses, and until when that is believed, on the monotonic clock."""
         self.in_flight = 0
         """Requests of this node that the engine is executing."""
         self.requests = 0
-        """Requests of this node that were sent to it, where there are several."""
+        """Requests of this node that were sent to it."""
         self.executions: dict[InFlightRequest, Execution] = {}
         """Requests that it is executing, and their tasks."""
         self.served: deque[Served] = deque(maxlen=_REMEMBERED)
@@ -82,8 +95,8 @@ class EngineMonitor:
         self._detects = self._is_unknown = kind == "auto"
         self.error: str | None = None
         self._client, self._clock = client, clock
-        self._period_s, self._stale_s = period_s, max_age_s
-        self._headers, self._count = headers, count
+        self._period_s, self.stale_s = period_s, max_age_s
+        self.headers, self._count = headers, count
         self._load: EngineLoad | None = None
         self._moved_s = -math.inf  # when its token count last changed
         self._streamed = 0  # tokens in the answers under way
@@ -101,14 +114,28 @@ class EngineMonitor:
 
     async def _detect(self) -> None:
         """Ask the engine what it is. While it loads its model, it may not say."""
-        (metrics_status, metrics), (status, models) = [await self._ask(self.root + path) for path in ("/metrics", "/v1/models")]
+        (metrics_status, metrics), (status, models) = [await self.ask(self.root + path) for path in ("/metrics", "/v1/models")]
         adapter = detect_adapter(metrics, models)
         self._is_unknown = adapter.load_path is None and (status != 200 or metrics_status >= 500)
         self._use(adapter)
 
+    def context(self, model: str) -> int:
+        """Return the context length of one of its models in tokens; 0 = unknown."""
+        length = self.models[model].get("max_model_len")
+        return length if isinstance(length, int) else 0
+
+    @contextmanager
+    def in_use(self) -> Iterator[None]:
+        """Count a request that the scheduler does not know: the engine is not stopped under it."""
+        self.in_flight += 1
+        try:
+            yield
+        finally:
+            self.in_flight -= 1
+
     def load(self) -> EngineLoad | None:
         """Return the latest load; None when it is missing or stale: then only own requests in flight count."""
-        if self._load is None or self.age_s > self._stale_s or not self.alive:
+        if self._load is None or self.age_s > self.stale_s or not self.alive:
             return None
         return self._load
 
@@ -141,7 +168,7 @@ class EngineMonitor:
     def alive(self) -> bool:
         """Return whether the engine answers, with or without valid metrics, and is not asleep."""
         is_asleep = self._load is not None and self._load.asleep
-        return not self._refused and not is_asleep and self._clock.now() - self._answered_s <= self._stale_s
+        return not self._refused and not is_asleep and self._clock.now() - self._answered_s <= self.stale_s
 
     def has_spoken(self) -> bool:
         """Return whether answers of the engine have grown or ended since the last call: a busy one may neglect its monitor."""
@@ -163,15 +190,15 @@ class EngineMonitor:
     @property
     def failing(self) -> bool:
         """Return whether a request has failed lately, though the engine may answer its monitor."""
-        return self._clock.now() - self._failed_s <= self._stale_s
+        return self._clock.now() - self._failed_s <= self.stale_s
 
     async def run(self) -> None:
         """Monitor until cancelled."""
-        told: bool | None = None
+        told = True
         while True:
             self._wake.clear()
             await self.poll()
-            if self.alive != told:
+            if self.alive != told and self.is_in_service:
                 told = self.alive
                 level, what = (logging.INFO, "the engine answers") if told else (logging.WARNING, "waiting for the engine")
                 LOG.log(level, what, extra={"engine": self.root, "kind": self.adapter.kind, "reason": None if told else self.error})
@@ -191,7 +218,7 @@ class EngineMonitor:
         try:
             if self._is_unknown:
                 await self._detect()
-            status, body = await self._ask(self.url)
+            status, body = await self.ask(self.url)
             self._refused = False
             if status < 500:
                 self._answered_s = asked_s
@@ -215,14 +242,14 @@ class EngineMonitor:
     @property
     def _patience_s(self) -> float:
         """Timeout (market s) of one request: two of them, one after the other, end before older metrics are stale."""
-        return self._stale_s if self._health is None else max((self._stale_s - self._period_s) / 2.0, self._stale_s / 4.0)
+        return self.stale_s if self._health is None else max((self.stale_s - self._period_s) / 2.0, self.stale_s / 4.0)
 
-    async def _ask(self, url: str) -> tuple[int, bytes]:
+    async def ask(self, url: str) -> tuple[int, bytes]:
         patience_s = self._clock.to_wall_seconds(self._patience_s)
         connect_timeout_s = min(patience_s, self._clock.to_wall_seconds(2 * self._period_s))
         async with asyncio.timeout(patience_s):
             with await self._client.request(
-                "GET", url, self._headers, connect_timeout_s=connect_timeout_s, first_byte_timeout_s=patience_s
+                "GET", url, self.headers, connect_timeout_s=connect_timeout_s, first_byte_timeout_s=patience_s
             ) as reply:
                 return reply.status, await reply.body(ANSWER_BYTES)
 
@@ -232,7 +259,7 @@ class EngineMonitor:
             return
         asked_s = self._clock.now()
         try:
-            status, _ = await self._ask(self._health)
+            status, _ = await self.ask(self._health)
         except ConnectFailed:
             self.gone()
         except OSError:
@@ -271,4 +298,5 @@ class EngineMonitor:
 
     def _failed(self, reason: str, text: str) -> None:
         self.error = text
-        self._count(reason)
+        if self.is_in_service:
+            self._count(reason)

@@ -1,11 +1,14 @@
 """Starts an engine, waits until it is healthy, and ends it with all its child processes, even if the node crashes."""
 
 import asyncio
+import fcntl
 import os
 import shutil
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
+from typing import IO
 from urllib.parse import urlsplit
 
 from live_bridge.http.client import HttpClient
@@ -36,6 +39,23 @@ def command(python: str, model: str, url: str, words: Sequence[str]) -> list[str
     return [found, "-m", "vllm.entrypoints.openai.api_server", "--model", model, *address, *words]
 
 
+def last_lines(log: Path, lines: int) -> str:
+    try:
+        text = log.read_text(encoding="utf-8", errors="replace")
+    except FileNotFoundError:
+        return f"({log} is not there)"
+    return "\n".join(text.strip().splitlines()[-lines:])
+
+
+def _try_lock(file: IO[bytes]) -> bool:
+    """Return False if another process holds the lock; a file system without locks counts as free."""
+    try:
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except OSError as error:
+        return not isinstance(error, BlockingIOError)
+    return True
+
+
 class EngineProcess:
     """An engine started by this node: a process group, guarded by a process that ends it when the node is gone."""
 
@@ -52,10 +72,18 @@ class EngineProcess:
         self._extra, self._grace_s = dict(extra), grace_s
         self._process: asyncio.subprocess.Process | None = None
 
+    async def outlive_former(self) -> None:
+        """Wait for the end of an engine that a killed node has launched with this log: its guard is stopping it."""
+        with suppress(FileNotFoundError, TimeoutError), self.log.open("rb") as log:
+            async with asyncio.timeout(2.0 * self._grace_s):
+                while not _try_lock(log):
+                    await asyncio.sleep(LOOK_S)
+
     async def start(self) -> None:
-        """Start the engine; `ready` waits until it is healthy."""
+        """Start the engine; `ready` waits until it is healthy. Its processes hold a lock on the log for as long as they live."""
         self.log.parent.mkdir(parents=True, exist_ok=True)
         with self.log.open("wb") as out:
+            _try_lock(out)
             self._process = await asyncio.create_subprocess_exec(
                 sys.executable,
                 "-m",
@@ -105,11 +133,7 @@ class EngineProcess:
 
     def tail(self, lines: int = TAIL_LINES) -> str:
         """Return the last lines of the log."""
-        try:
-            text = self.log.read_text(encoding="utf-8", errors="replace")
-        except FileNotFoundError:
-            return f"({self.log} is not there)"
-        return "\n".join(text.strip().splitlines()[-lines:])
+        return last_lines(self.log, lines)
 
     async def is_healthy(self, client: HttpClient) -> bool:
         try:

@@ -1,8 +1,6 @@
-"""Who may ask a node of an invite-only network for what: members over links, the operator, and callers of the user port."""
+"""Who may ask a node of an invite-only network for what: members over links, and callers of the user port."""
 
-import hmac
 import math
-import secrets
 import time
 from ipaddress import ip_address
 
@@ -11,7 +9,6 @@ import orjson
 from live_bridge.api.auth import ApiKeys, AuthFailure
 from live_bridge.api.router import Router
 from live_bridge.encoding import parse_json_or_none
-from live_bridge.errors import UserError
 from live_bridge.http.server import Connection, HttpServer, Response, send_error
 from live_bridge.http.types import JSON, LIMITS, HttpError, Request
 from live_bridge.identity import KEY_BYTES, node_id
@@ -56,14 +53,12 @@ class Gate:
         self._api_keys = api_keys
         self._mesh, self._client, self._custody, self._admin, self._router = mesh, client, custody, admin, router
         self._changed_s: dict[str, float] = {}
-        self.operator_key = secrets.token_hex(32)
 
     async def handle(self, request: Request, response: Response) -> None:
-        """Answer a member, who acts under its own key only, or the operator on the control port."""
+        """Answer a member, who acts under its own key only."""
         connection = response.connection
-        if not isinstance(connection, MemberConnection):
-            await self._command(request, response)
-        elif request.path.startswith("/peer/v1/"):
+        assert isinstance(connection, MemberConnection)
+        if request.path.startswith("/peer/v1/"):
             if _is_key_of(connection.member, (request.header(FROM) or b"").decode("latin-1")):
                 await self._router.handle(request, response)
             else:
@@ -76,15 +71,6 @@ class Gate:
             self._change_entry(connection.member, request, response)
         else:
             await self._serve_ledger(connection.member, request, response)
-
-    async def _command(self, request: Request, response: Response) -> None:
-        if not hmac.compare_digest(request.header(b"authorization") or b"", self.operator_key.encode()):
-            send_error(response, 401, "commands need the key in DATA_DIR/control", "key_wrong")
-            return
-        try:
-            response.send(200, [], (await self._admin.execute(parse_json_or_none(request.body))).encode())
-        except (UserError, OSError) as error:
-            response.send(409, [], str(error).encode())
 
     def _change_entry(self, member: str, request: Request, response: Response) -> None:
         members = self._mesh.roster.members

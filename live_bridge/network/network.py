@@ -5,7 +5,6 @@ import logging
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from pathlib import Path
 
 from live_bridge import factory
 from live_bridge.api.auth import ApiKeys
@@ -18,14 +17,13 @@ from live_bridge.ledger.chain import ChainError
 from live_bridge.ledger.client import LedgerClient, read_json
 from live_bridge.ledger.wallet import Wallet
 from live_bridge.network.admin import Admin
-from live_bridge.network.cli import CONTROL
 from live_bridge.network.client import KEEPER, MemberAddresses, MemberClient, url_of
 from live_bridge.network.custody import Custody
 from live_bridge.network.gate import ENTRY, Gate, MemberConnection
 from live_bridge.network.handshake import RefusedError
 from live_bridge.network.joining import entry_of
 from live_bridge.network.mesh import Mesh
-from live_bridge.network.roster import Roster, write_private
+from live_bridge.network.roster import Roster
 from live_bridge.peers.client import PeerClient
 from live_bridge.peers.gossip import WARN_S, Membership
 from live_bridge.scheduler.events import PeerLeaving
@@ -55,7 +53,7 @@ class Network:
         self._entry = entry_of(settings, roster.members[mesh.me])
         self._client = MemberClient(mesh)
         self._custody = None if is_pool(terms) else Custody(node, mesh, self._client, self._warn)
-        self._admin = Admin(mesh, self._client, self._custody)
+        self.admin = Admin(mesh, self._client, self._custody)
         self._account_at = ""  # the keeper that has confirmed this node's account
         self._server: HttpServer | None = None
         self.address = url_of(mesh.me)
@@ -64,14 +62,13 @@ class Network:
         node.status.show_members(self._describe)
 
     def guard(self, router: Router, api_keys: ApiKeys | None) -> None:
-        self._gate = Gate(self._mesh, self._client, self._custody, self._admin, router, api_keys)
+        self._gate = Gate(self._mesh, self._client, self._custody, self.admin, router, api_keys)
         router.add_gate(self._gate.intercept)
 
     async def start(self) -> factory.LedgerHandle | None:
         """Link to the other members, and return the ledger unless this is a pool. A node also starts while the keeper is away."""
         node = self._node
         self._server = HttpServer(self._gate.handle, factory.limits_of(node.settings), node.metrics.http_error)
-        port = await self._server.listen("127.0.0.1", 0)
         await self._mesh.listen(self._entry.address)
         if refusal := await self._call_keepers():  # here a former keeper learns of a takeover, before it opens its ledger
             raise UserError(refusal)
@@ -80,7 +77,6 @@ class Network:
             await self._custody.assume_role()
             ledger = LedgerClient(self._client, KEEPER, self._custody.genesis, factory.LEDGER_PATIENCE_S)
             handle = factory.LedgerHandle(ledger, "", None)
-        write_private(Path(node.settings.data_dir) / CONTROL, f"{port} {self._gate.operator_key}")
         return handle
 
     async def join(self, wallet: Wallet, membership: Membership) -> None:
@@ -116,7 +112,7 @@ class Network:
         roster = self._mesh.roster
 
         async def call(peer: str) -> str:
-            who = f"the {self._admin.role(peer)} {roster.label(peer)}"
+            who = f"the {self.admin.role(peer)} {roster.label(peer)}"
             try:
                 await self._mesh.reach(peer)
             except RefusedError as error:
@@ -134,9 +130,9 @@ class Network:
         return max(await asyncio.gather(*map(call, {roster.keeper, roster.successor} - {self._mesh.me, ""})), default="")
 
     async def _stay_linked(self) -> None:
-        self._admin.refusal = await self._call_keepers()
-        if self._admin.refusal:
-            self._warn(self._admin.refusal)
+        self.admin.refusal = await self._call_keepers()
+        if self.admin.refusal:
+            self._warn(self.admin.refusal)
 
     async def _register(self) -> None:
         """Bring this node's entry and account up to date at the keeper: a successor may lack the latest of either."""
@@ -177,7 +173,7 @@ class Network:
     def _describe(self, peer: str) -> dict[str, str]:
         """Return what the dashboard shows of a member."""
         member = self._mesh.roster.members.get(peer)
-        shown = {"role": self._admin.role(peer), "link": self._admin.route(peer)}
+        shown = {"role": self.admin.role(peer), "link": self.admin.route(peer)}
         return shown | ({"name": member.name or peer[:8], "address": member.address or "a relay"} if member else {})
 
     def _warn(self, text: str) -> None:

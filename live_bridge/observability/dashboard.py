@@ -83,8 +83,9 @@ class DashboardStream:
             (b"referrer-policy", b"no-referrer"),
         ]
 
-    def set_labels(self, *, has_quotes: bool) -> None:
-        self._words = b"retry: 2000\nevent: words\ndata: %b\n\n" % orjson.dumps(label_tables(has_quotes=has_quotes))
+    def set_labels(self, *, has_quotes: bool, may_release: bool = False) -> None:
+        labels = label_tables(has_quotes=has_quotes, may_release=may_release)
+        self._words = b"retry: 2000\nevent: words\ndata: %b\n\n" % orjson.dumps(labels)
 
     def publish(self, snapshot: dict[str, Any]) -> None:
         """Send a snapshot to all browsers, and keep it for new ones. Never waits.

@@ -5,6 +5,7 @@ from typing import Any
 
 from wwwserve.market.action import ACCEPT_LEVELS, COMMIT_LEVELS, FORWARD_LEVELS, NO_LIMIT
 from wwwserve.market.observation import OBSERVATION_NAMES, OBSERVATION_TABLE
+from wwwserve.market.power import RELEASE, START
 
 SHOWN = (
     "kv_usage",
@@ -23,12 +24,16 @@ FULLEST = 0.9999
 """Limit for inverting a normalised feature: a value of 1 would stand for infinity."""
 
 
-def label_tables(*, has_quotes: bool = False) -> dict[str, Any]:
+def label_tables(*, has_quotes: bool = False, may_release: bool = False) -> dict[str, Any]:
     """Build the labels that the dashboard receives once: of each level of an action, and of each observation feature by name."""
+    commit = [_commit_by_quotes(level) if has_quotes else _commit(level) for level in COMMIT_LEVELS]
+    if may_release:
+        commit[RELEASE] = {"short": "release", "long": "Releases the engine once it is drained."}
+        commit[START]["long"] += " Starts a released engine."
     return {
         "accept": [_accept(tiers) for tiers in ACCEPT_LEVELS],
         "forward": [_forward_by_quotes(level) if has_quotes else _forward(level) for level in FORWARD_LEVELS],
-        "commit": [_commit_by_quotes(level) if has_quotes else _commit(level) for level in COMMIT_LEVELS],
+        "commit": commit,
         "entries": {entry.name: {"meaning": entry.meaning, "unit": entry.unit, "half": entry.half} for entry in OBSERVATION_TABLE},
     }
 

@@ -7,10 +7,11 @@ from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from itertools import accumulate, product
-from typing import NamedTuple
+from types import MappingProxyType
+from typing import Any, NamedTuple
 
 from prometheus_client import CollectorRegistry, Gauge, GCCollector, PlatformCollector, ProcessCollector, generate_latest
-from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 from wwwserve.market.action import TIER_NAMES
@@ -44,6 +45,21 @@ KEPT = {
 }
 """Why a request runs on the own engine, and the dashboard's words for it. Of several reasons the first counts."""
 PEERS = ("alive", "suspect", "gone")
+ENGINE_STATES = ("serving", "draining", "stopping", "released", "starting", "paused", "down")
+_OF_ENGINES = (
+    (GaugeMetricFamily, "requests_running", "running", "Requests that an engine runs."),
+    (GaugeMetricFamily, "requests_waiting", "waiting", "Requests that wait in or for an engine."),
+    (GaugeMetricFamily, "kv_cache_usage_ratio", "kv_usage", "Used share of an engine's KV cache."),
+    (CounterMetricFamily, "requests", "requests", "Requests that were sent to an engine."),
+    (
+        CounterMetricFamily,
+        "running_seconds",
+        "running_s",
+        "Time for which an engine was not released, or would not have been in a dry run.",
+    ),
+    (CounterMetricFamily, "starts", "starts", "Successful starts of an engine by the node."),
+    (CounterMetricFamily, "failures", "failures", "Failed starts and stops, and crashes of an engine that the node restarts."),
+)
 
 
 class Usage(NamedTuple):
@@ -64,6 +80,7 @@ class GaugeValues(NamedTuple):
     credit_micro: int
     stake_micro: int
     peers: Mapping[str, int]  # status -> number of peers
+    fleet: Mapping[str, Any] = MappingProxyType({})  # as Fleet.report returns it
 
 
 class _Counter(Collector):
@@ -95,6 +112,32 @@ class _Histogram(Collector):
     def collect(self) -> list[HistogramMetricFamily]:
         buckets = zip([*map(str, self._bounds), "+Inf"], accumulate(self._counts), strict=True)
         return [HistogramMetricFamily(self._name, self._meaning, list(buckets), self._sum)]
+
+
+class _Engines(Collector):
+    """The metrics of each engine, from the latest report."""
+
+    def __init__(self) -> None:
+        self.report: Mapping[str, Any] = {}
+
+    def collect(self) -> list[Metric]:
+        engines, cost = self.report.get("engines", ()), self.report.get("cost", {})
+        states = GaugeMetricFamily("wwwserve_engine_state", "1 for the state that an engine is in.", labels=("engine", "state"))
+        models = GaugeMetricFamily("wwwserve_engine_model_info", "Always 1: a model of an engine.", labels=("engine", "model"))
+        for engine in engines:
+            for state in ENGINE_STATES:
+                states.add_metric((engine["name"], state), state == engine["state"])
+            for model in engine["models"][:MOST_MODELS]:
+                models.add_metric((engine["name"], model), 1)
+        families: list[Metric] = [states, models]
+        for kind, name, key, meaning in _OF_ENGINES:
+            family = kind(f"wwwserve_engine_{name}", meaning, labels=("engine",))
+            for engine in engines:
+                family.add_metric((engine["name"],), engine[key])
+            families.append(family)
+        spent = CounterMetricFamily("wwwserve_engine_cost", "Cost of all engines by cost_per_hour.", cost.get("spent", 0.0))
+        always_on = CounterMetricFamily("wwwserve_engine_always_on_cost", "The same without releases.", cost.get("always_on", 0.0))
+        return [*families, spent, always_on]
 
 
 class NodeMetrics:
@@ -210,7 +253,9 @@ class NodeMetrics:
         self._queue = gauge("wwwserve_requests_waiting", "Requests that wait in the node for the engine or for a peer.")
         self._credit = gauge("wwwserve_credit_balance", "Free credit, as last read from the ledger.")
         self._stake = gauge("wwwserve_staked_credits", "Staked credit, as last read from the ledger.")
-        self._up = gauge("wwwserve_engine_up", "1 while the engine answers.")
+        self._up = gauge(
+            "wwwserve_engine_up", "1 while any engine answers, or would start for a request; wwwserve_engine_state tells of each."
+        )
         self._age = gauge(
             "wwwserve_engine_metrics_age_seconds",
             "Age of the engine's latest metrics; +Inf before the first. Stale metrics are ignored.",
@@ -224,6 +269,8 @@ class NodeMetrics:
             registry=self.registry,
         )
         self._age.set(float("inf"))
+        self._engines = _Engines()
+        self.registry.register(self._engines)
 
     def identify(self, node_id: str, name: str, policy: str, version: str) -> None:
         """Export the node's identity; called again when the policy changes."""
@@ -317,6 +364,7 @@ class NodeMetrics:
 
     def render(self, levels: GaugeValues) -> bytes:
         """Return all metrics in Prometheus' text format."""
+        self._engines.report = levels.fleet
         self._in_flight.set(levels.in_flight)
         self._queue.set(levels.queued)
         self._credit.set(levels.credit_micro * MICRO)

@@ -232,7 +232,11 @@ class NodeStatus:
         self.draining = False
         self._member: Callable[[str], dict[str, str]] = lambda _: {}  # role and link, in an invite-only network
         self._audits: Callable[[], dict[str, dict[str, int]]] = dict  # results by peer
+        self._engines: Callable[[], dict[str, Any]] = dict
         self._warned_s: dict[str, float] = {}
+
+    def show_engines(self, report: Callable[[], dict[str, Any]]) -> None:
+        self._engines = report
 
     def show_members(self, describe: Callable[[str], dict[str, str]]) -> None:
         self._member = describe
@@ -245,7 +249,7 @@ class NodeStatus:
         scheduler, terms = self._runner.scheduler, self._runner.terms
         node, credit = scheduler.node, scheduler.world.account[0].credit_micro
         price = max(provider.price(terms, int(node.mean_prompt), int(node.mean_forecast), k) for k in range(len(TIER_NAMES)))
-        if not price or not node.peers_alive or self.is_ledger_away:
+        if not price or not scheduler.peers_alive or self.is_ledger_away:
             return "ok"
         return "exhausted" if credit < price else "low" if credit < _LOW_CREDIT * terms.initial_credit_micro else "ok"
 
@@ -307,7 +311,9 @@ class NodeStatus:
         scheduler = self._runner.scheduler
         peers = {name: len(scheduler.peers.with_status(status)) for status, name in STATUS.items()}
         mine = scheduler.world.account[0]
-        return GaugeValues(scheduler.own_requests(), scheduler.waiting(), mine.credit_micro, mine.stake_micro, peers)
+        return GaugeValues(
+            scheduler.own_requests(), scheduler.waiting(), mine.credit_micro, mine.stake_micro, peers, self._engines()
+        )
 
     @property
     def _controller(self) -> str:
@@ -345,7 +351,6 @@ class NodeStatus:
     def state(self) -> dict[str, Any]:
         """Return the state for reports: GET /status."""
         scheduler = self._runner.scheduler
-        node = scheduler.node
         names = ("offers_made", "offers_accepted", "offers_received", "offers_declined", "duels_won", "duels_lost")
         return {
             "id": self._runner.me,
@@ -355,7 +360,7 @@ class NodeStatus:
             "now_s": self._runner.clock.now(),
             "totals": self.totals(),
             "tiers": self.tiers(),
-            "counters": {name: getattr(node, name) for name in names},
+            "counters": {name: sum(getattr(engine.node, name) for engine in scheduler.engines) for name in names},
             "actions": dict(self.actions),
             "balances": self._balances(0),
             "credit_status": self._credit(),
@@ -366,6 +371,7 @@ class NodeStatus:
             "funded": [owner for owner in scheduler.peers.index if scheduler.peers.is_member(owner)],
             "audits": self._audits(),
             "kept": dict(self._kept),
+            **self._engines(),
         }
 
     def _balances(self, index: int) -> dict[str, float]:
@@ -403,6 +409,7 @@ class NodeStatus:
             "uptime_s": now,
             "kept": [[KEPT[reason], count] for reason, count in self._kept.most_common()],
             "tiers": self.tiers(),
+            **self._engines(),
         }
         audits = {peer: {"audits": results} for peer, results in self._audits().items()}
         nodes = [
@@ -425,8 +432,8 @@ class NodeStatus:
             "status": "alive" if mine else STATUS[row.status],
             "wait_s": row.wait_s,  # estimated delay before the first prefill
             "usage": row.usage,  # used share of the KV cache
-            "running": scheduler.engine.record.running if mine else None,
-            "waiting": scheduler.engine.record.waiting + scheduler.waiting() if mine else None,
+            "running": sum(one.load.record.running for one in scheduler.engines) if mine else None,
+            "waiting": sum(one.load.record.waiting for one in scheduler.engines) + scheduler.waiting() if mine else None,
             "accepts": float(any(row.hosts)),  # 1: peers' work of at least one tier
             "credit": balances["credit"],
             "stake": balances["stake"],

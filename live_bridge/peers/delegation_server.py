@@ -184,7 +184,7 @@ class DelegationServer:
         """Say why this node would not take the work even with a free place, as part of a reply; empty if it would."""
         scheduler, own, is_only_here = self._runner.scheduler, self._models.own, self.is_only_here(origin, offer)
         context = scheduler.world.net[0].max_prompt
-        if self._status.draining or scheduler.engine.is_down or (offer.model and own and offer.model not in own):
+        if self._status.draining or scheduler.is_down or (offer.model and own and offer.model not in own):
             return {"refusal": reading.NO_ENGINE}
         if fields := self._not_allowed(offer.fields):
             return {"refusal": reading.RESTRICTED, "fields": fields}
@@ -219,6 +219,12 @@ class DelegationServer:
             return True
         return 0 < context < min(offer.prompt_tokens + offer.max_tokens, self._models.context(offer.model))
 
+    def engines_for(self, offer: Offer) -> tuple[int, ...]:
+        """Return the own engines that can execute the work; none = all."""
+        if len(self._runner.scheduler.engines) == 1:
+            return ()
+        return self._engine_client.engines.able(offer.model, offer.prompt_tokens + offer.max_tokens)
+
     def size_of(self, origin: str, offer: Offer) -> tuple[int, int]:
         """Return the tokens of prompt and answer to plan with: the forecast grows by what its origin has understated."""
         lengths, context = self._lengths(origin), self._runner.scheduler.world.net[0].max_prompt
@@ -233,6 +239,7 @@ class DelegationServer:
         if purpose == "work":
             event = OfferReceived(offer.id, origin, offer.tier, *self.size_of(origin, offer), offer.remaining_s, is_vote=False)
             event.is_only_here, event.max_tokens = self.is_only_here(origin, offer), offer.max_tokens
+            event.engines = self.engines_for(offer)
         else:
             event = OfferReceived(offer.id, origin, offer.tier, offer.prompt_tokens, offer.forecast_tokens, offer.remaining_s, True)
         event.details, event.has_deadline = list(offer.details), offer.has_deadline
@@ -318,7 +325,9 @@ class DelegationServer:
         if request.body.endswith(ASK_USAGE + b"}"):
             request.body, _ = reading.ask_usage(request.body, reading.NO_USAGE, "final")
         job = InFlightRequest.of(offer.id, request, facts, self._runner.clock.now())
-        job.cached_tokens = self._runner.scheduler.engine.cached_tokens(offer.details.session, offer.details.shared_tokens)
+        scheduler = self._runner.scheduler
+        engine = scheduler.engine_of(scheduler.slots[offer.id])
+        job.cached_tokens = engine.load.cached_tokens(offer.details.session, offer.details.shared_tokens)
         encoder = Encoder(self._identity, self.ledger, hold_id)
         now_us = max(self._wallet.ledger.now_us(), held_us)  # the former lags by the delay of the network
         until_us = now_us + round(offer.remaining_s * 1e6) if offer.has_deadline else NEVER_US

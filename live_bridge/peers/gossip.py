@@ -137,7 +137,7 @@ class Membership:
         scheduler = self._runner.scheduler
         dead = scheduler.peers.with_status(membership.DEAD)
         lost = [peer for peer in dead if peer not in self._left and self._directory.address_of(peer)]
-        drawn = random.randrange(max(len(lost), scheduler.node.peers_alive + 1))  # noqa: S311 - no secret
+        drawn = random.randrange(max(len(lost), scheduler.peers_alive + 1))  # noqa: S311 - no secret
         if drawn < len(lost):
             self._spawn(self.exchange(lost[drawn]))
 

@@ -110,6 +110,7 @@ class QuoteExchange:
             if not refusal:
                 asked = QuoteRequested(offer.id, offer.tier, *server.size_of(origin, offer), offer.remaining_s, list(offer.details))
                 asked.is_only_here, asked.has_deadline = server.is_only_here(origin, offer), offer.has_deadline
+                asked.engines = server.engines_for(offer)
                 cost = next(command.cost for command in runner.dispatch(asked) if isinstance(command, Quote))
             server.reply(message, response, 200, {"cost": cost and cost * (1.0 - self._discount())} | refusal)
 

@@ -4,7 +4,7 @@ Both are plain values, written to the event log as [name, ...fields]. Ids of req
 seconds; sizes are tokens; money is in micro-credits.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import cache
 from operator import attrgetter
@@ -47,6 +47,8 @@ class RequestArrived:
     warm_host: str = ""  # the peer that executed that turn; empty = this node
     max_tokens: int = 0  # limit of its answer, which the price covers; 0 = the forecast
     asks_quotes: bool = False  # of `peers`, which are otherwise drawn by stake
+    engines: Sequence[int] = ()  # of this node that can execute it, by index; none = all
+    is_stored: bool = False  # its engine keeps the response, and would lose it in a release
 
 
 class Details(NamedTuple):
@@ -71,6 +73,7 @@ class QuoteRequested:
     details: list[Any]  # the fields of Details
     is_only_here: bool = False  # as in OfferReceived
     has_deadline: bool = True
+    engines: Sequence[int] = ()  # as in RequestArrived
 
 
 @dataclass(slots=True)
@@ -104,6 +107,7 @@ class OfferReceived:
     details: list[Any] = field(default_factory=list)  # the fields of Details
     max_tokens: int = 0  # as in RequestArrived
     has_deadline: bool = True  # otherwise it is paid however late, and `remaining_s` only guides
+    engines: Sequence[int] = ()  # as in RequestArrived
 
 
 @dataclass(slots=True)
@@ -131,6 +135,14 @@ class ExecutorFailed:
 
 
 @dataclass(slots=True)
+class EngineFailed:
+    """An engine has failed a request before any output. Another one that serves takes over at once, if there is one."""
+
+    request: str
+    avoid_s: float  # for which the engine gets no request that another can execute
+
+
+@dataclass(slots=True)
 class RequestFinished:
     """A request has ended, here or at a peer: answered, failed, cancelled or never started."""
 
@@ -142,11 +154,12 @@ class RequestFinished:
 
 @dataclass(slots=True)
 class EngineLoad:
-    """Fresh metrics of the engine."""
+    """Fresh metrics of an engine. Engines are named by their index."""
 
     running: int
     waiting: int
     kv_usage: float
+    engine: int = 0
 
 
 @dataclass(slots=True)
@@ -155,6 +168,7 @@ class EngineSize:
 
     kv_blocks: int  # of 16 tokens
     context_tokens: int  # longest prompt with its answer
+    engine: int = 0
 
 
 @dataclass(slots=True)
@@ -162,21 +176,78 @@ class EngineMeasured:
     """What the node has observed of its engine replaces fields of the profile."""
 
     values: dict[str, float]
+    engine: int = 0
 
 
 @dataclass(slots=True)
 class MetricsStale:
     """The engine's metrics are missing or too old."""
 
+    engine: int = 0
+
 
 @dataclass(slots=True)
 class EngineDown:
-    """The engine does not answer."""
+    """The engine does not answer, or has failed to start."""
+
+    engine: int = 0
 
 
 @dataclass(slots=True)
 class EngineUp:
     """The engine answers (again)."""
+
+    engine: int = 0
+
+
+@dataclass(slots=True)
+class EngineAdded:
+    """The node has a further engine. Its index is the next one, or that of an engine that was removed."""
+
+    engine: int
+    profile: dict[str, Any]  # the fields of EngineProfile
+
+
+@dataclass(slots=True)
+class EngineConfigured:
+    engine: int
+    cost_per_s: float  # in missed objectives
+    is_releasable: bool
+    start_s: float  # time that a start takes
+    models: list[str]
+
+
+@dataclass(slots=True)
+class EngineStarting:
+    """The node starts an engine that it has found stopped."""
+
+    engine: int
+
+
+@dataclass(slots=True)
+class EngineStarted:
+    """An engine that was starting or released answers."""
+
+    engine: int
+
+
+@dataclass(slots=True)
+class EnginePaused:
+    """The owner takes an engine out of service, or gives it back."""
+
+    engine: int
+    is_paused: bool
+
+
+@dataclass(slots=True)
+class LimitsConfigured:
+    """The settings under `capacity`."""
+
+    min_running: int
+    min_attainment: float
+    all_on_s: float
+    max_starts_per_hour: int
+    is_dry_run: bool
 
 
 @dataclass(slots=True)
@@ -200,6 +271,7 @@ class PolicyDecided:
     accept: int
     forward: int
     commit: int
+    others: Sequence[Sequence[int]] = ()  # the three levels of each engine after the first
 
 
 @dataclass(slots=True)
@@ -271,6 +343,7 @@ class DuelFinished:
 Event = (
     RequestArrived | OfferReceived | WorkReceived | OfferAnswered | ExecutorFailed | RequestFinished
     | EngineLoad | EngineSize | EngineMeasured | MetricsStale | EngineDown | EngineUp | Tick
+    | EngineFailed | EngineAdded | EngineConfigured | EngineStarting | EngineStarted | EnginePaused | LimitsConfigured
     | PolicyQueried | PolicyDecided | FallbackActive | QuoteRequested | QuotesReceived | QuoteFunctionLoaded
     | GossipRound | PeersUpdated | PeersHeard | PeerUnresponsive | PeerLeaving | PeerEvicted
     | BalancesUpdated | VoteReceived | DuelFinished | Message
@@ -279,7 +352,36 @@ Event = (
 
 @dataclass(slots=True)
 class RunLocally:
+    """Run a request on the first engine."""
+
     request: str
+
+
+@dataclass(slots=True)
+class RunOnEngine:
+    """Run a request on one of the others."""
+
+    request: str
+    engine: int
+
+
+@dataclass(slots=True)
+class StartEngine:
+    engine: int
+
+
+@dataclass(slots=True)
+class ReleaseEngine:
+    """Stop an engine that has no request left, if its settings say how."""
+
+    engine: int
+
+
+@dataclass(slots=True)
+class AllStarted:
+    """Tell the operator why all engines are committed, whatever the policy says."""
+
+    reason: str
 
 
 @dataclass(slots=True)
@@ -413,6 +515,7 @@ class Ignored:
 Command = (
     RunLocally | Fail | Reject | SendOffer | AskQuotes | Quote | SendWork | Accept | Decline | AbandonPeer
     | StartDuel | CancelDuplicate | RequestVote | SettleDuel | CancelDuel
+    | RunOnEngine | StartEngine | ReleaseEngine | AllStarted
     | MoveStake | SendGossip | PeerLost | Ignored | Message
 )  # fmt: skip
 

@@ -6,7 +6,7 @@ A policy that returns non-finite values, raises or stalls fails no request: the 
 import asyncio
 import logging
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from pathlib import Path
 from queue import SimpleQueue
@@ -32,7 +32,7 @@ OUTSIDE = b"location"
 """The key by which an ONNX file refers to another file with its weights."""
 
 Seen = tuple[np.ndarray, np.ndarray]
-"""Observation (1, size of the policy's version) float32 and action mask (1, MASK_SIZE)."""
+"""Observation (engines, size of the policy's version) float32 and action mask (engines, MASK_SIZE)."""
 
 
 class PolicyDecision(NamedTuple):
@@ -40,6 +40,7 @@ class PolicyDecision(NamedTuple):
 
     action: tuple[int, int, int] | None
     failure: str | None
+    others: Sequence[Sequence[int]] = ()  # the levels of each engine after the first
 
 
 class PolicyRunner:
@@ -116,7 +117,7 @@ class PolicyRunner:
         if self._stalled is not None and not self._stalled.done():
             return PolicyDecision(None, "timeout")
         self.asked = self.loads, getattr(self.baseline.policy, "state", None)
-        asked = self._thread.ask(self.baseline.policy, observe())
+        asked = self._thread.ask(self.baseline.player, observe())
         done, _ = await asyncio.wait((asked,), timeout=PATIENCE_S)
         if asked in done:
             return asked.result()
@@ -153,12 +154,11 @@ class InferenceThread:
         self._questions.put(None)
 
     def _run(self) -> None:
-        failed = None
+        has_failed = False
         while (question := self._questions.get()) is not None:
             policy, seen, asked = question
-            verdict = ask(policy, *seen, _log_level=logging.DEBUG if policy is failed else logging.WARNING)
-            if verdict.failure:
-                failed = policy
+            verdict = ask(policy, *seen, _log_level=logging.DEBUG if has_failed else logging.WARNING)
+            has_failed = bool(verdict.failure)
             try:
                 asked.get_loop().call_soon_threadsafe(_answer, asked, verdict)
             except RuntimeError:  # the event loop is closed: the result is no longer needed
@@ -171,19 +171,23 @@ def _answer(asked: "asyncio.Future[PolicyDecision]", verdict: PolicyDecision) ->
 
 
 def ask(policy: Policy, observation: np.ndarray, mask: np.ndarray, *, _log_level: int = logging.DEBUG) -> PolicyDecision:
-    """Query a policy and check its decision: one level per head, each one allowed by the mask."""
+    """Query a policy and check its decision: one level per engine and head, each one allowed by the mask."""
     try:
         levels = np.asarray(policy.act(observation, mask))
     except (Exception, SystemExit) as error:  # a policy is anybody's code, and its thread must outlive it
         LOG.log(_log_level, "the policy has failed; the paper's rules apply until it works again", exc_info=True)
         text = str(error)
         return PolicyDecision(None, "not_finite" if "finite" in text else "wrong_shape" if "shape" in text else "error")
-    if levels.shape != (1, len(ACTION_NVEC)) or levels.dtype.kind != "i" or not ((levels >= 0) & (levels < ACTION_NVEC)).all():
+    if (
+        levels.shape != (len(mask), len(ACTION_NVEC))
+        or levels.dtype.kind != "i"
+        or not ((levels >= 0) & (levels < ACTION_NVEC)).all()
+    ):
         return PolicyDecision(None, "wrong_shape")
-    chosen = [int(level) for level in levels[0]]
-    if not all(mask[0, sum(ACTION_NVEC[:head]) + level] for head, level in enumerate(chosen)):
+    if not np.take_along_axis(mask, levels + np.cumsum((0, *ACTION_NVEC[:-1])), axis=1).all():
         return PolicyDecision(None, "masked_action")
-    return PolicyDecision((chosen[0], chosen[1], chosen[2]), None)
+    (accept, forward, commit), *others = levels.tolist()
+    return PolicyDecision((accept, forward, commit), None, others or ())
 
 
 def load_policy(name: str, decision_interval_s: float, seed: int) -> LoadedPolicy:

@@ -13,19 +13,24 @@ import numpy as np
 
 from live_bridge.errors import UserError
 from live_bridge.former_names import former_arguments, upgrade_scheduler
+from live_bridge.scheduler.engines import OwnEngine, OwnEngines
 from live_bridge.scheduler.event_log import read
-from live_bridge.scheduler.events import EVENTS, MESSAGES, PolicyDecided, PolicyQueried, to_json
+from live_bridge.scheduler.events import EVENTS, MESSAGES, LimitsConfigured, PolicyDecided, PolicyQueried, to_json
 from live_bridge.scheduler.policy_runner import ask, load_policy
+from live_bridge.scheduler.releases import ReleaseGuard
 from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
 from live_bridge.scheduler.tables import EngineLoadEstimate, FairQueue, PeerTable
 from live_bridge.scheduler.user_quote import NamedQuote, register
-from wwwserve.agents.policies.policy import Policy
+from wwwserve.agents.policies.policy import LoadedPolicy
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.tables import World
 
 FORMAT = 9
-STATE = (Scheduler, FairQueue, SchedulerConfig, MarketConfig, EngineProfile, World, PeerTable, EngineLoadEstimate, NamedQuote)
+STATE = (
+    *(Scheduler, FairQueue, SchedulerConfig, MarketConfig, EngineProfile, World, PeerTable, EngineLoadEstimate, NamedQuote),
+    *(OwnEngine, OwnEngines, ReleaseGuard, LimitsConfigured),
+)
 """Classes in the state of a scheduler, besides records."""
 
 
@@ -129,26 +134,26 @@ class PolicyReplayer:
         self._as_then = name, head["decision_interval_s"], head["seed"]
         self._loads, state = asked
         self._policy = self._load(scheduler)
-        self._chosen: list[int] | None = None
+        self._chosen: list[Any] | None = None
         if scheduler.seen[0].size:  # repeat the latest query: its decision may still follow
-            if type(state) is type(getattr(self._policy, "state", None)):  # otherwise the state belongs to another kind of policy
-                cast(Any, self._policy).state = state
+            if type(state) is type(getattr(self._policy.policy, "state", None)):  # otherwise it is of another kind of policy
+                cast(Any, self._policy.policy).state = state
             self.asked(self._loads, scheduler)
 
-    def _load(self, scheduler: Scheduler) -> Policy:
+    def _load(self, scheduler: Scheduler) -> LoadedPolicy:
         loaded = load_policy(*self._as_then)
         loaded.adapt(scheduler.config.terms)
         register(loaded.quote.function)
-        return loaded.policy
+        return loaded
 
     def asked(self, loads: int, scheduler: Scheduler) -> None:
         """Query the policy; where the node had reloaded it, restart its random numbers."""
         if loads != self._loads:
             self._loads, self._policy = loads, self._load(scheduler)
-        action = ask(self._policy, *scheduler.seen).action
-        self._chosen = None if action is None else list(action)
+        action, _, others = ask(self._policy.player, *scheduler.seen)
+        self._chosen = None if action is None else [*action, *others]
 
-    def differs(self, action: list[int]) -> str | None:
+    def differs(self, action: list[Any]) -> str | None:
         """Compare with the recorded decision."""
         return None if self._chosen == action else f"the policy chose {action}, now {self._chosen or 'nothing'}"
 
@@ -185,7 +190,7 @@ def replay(lines: Iterator[Any], source: str, policy: str | None = None) -> Repl
         if isinstance(event, PolicyQueried):
             witness.asked(event.loads, scheduler)
         elif isinstance(event, PolicyDecided):
-            difference = witness.differs(fields)
+            difference = witness.differs([event.accept, event.forward, event.commit, *event.others])
             if difference:
                 return ReplayResult(events, decisions, f"line {number}: {difference}", scheduler)
             decisions += 1

@@ -39,7 +39,8 @@ class SchedulerRunner:
         self._serial = 0
         self._prefix = f"{scheduler.config.me[:12]}.{scheduler.config.incarnation}"
         self._handlers: dict[type, Callable[[Any], object]] = {}
-        self.register(on.RunLocally, lambda run: self._assign(run.request, LOCAL))
+        self.register(on.RunLocally, lambda run: self._run_on(run.request, 0))
+        self.register(on.RunOnEngine, lambda run: self._run_on(run.request, run.engine))
         self.register(on.SendWork, lambda work: self._assign(work.request, PEER, work.peer))
         self.register(on.Fail, lambda fail: self._assign(fail.request, FAIL, fail.reason))
         self.register(on.Reject, lambda reject: self._assign(reject.request, REJECT, reject.reason, reject.retry_s))
@@ -86,6 +87,12 @@ class SchedulerRunner:
             except Exception as error:  # noqa: BLE001 - every error is reported
                 self._failed(error)
         return commands
+
+    def _run_on(self, request: str, engine: int) -> None:
+        job = self.jobs.get(request)
+        if job is not None:
+            job.engine = engine
+            job.assign(LOCAL)
 
     def _assign(self, request: str, *where: Any) -> None:
         job = self.jobs.get(request)

@@ -1,20 +1,24 @@
 """The state machine of a live provider: events in, commands out, by the handlers of the simulator (`market/protocol.py`).
 
 The provider is number 0 of a world in which it knows all others by gossip only. Its messages to them, and to its own engine,
-become commands. This module uses no clock, socket or file, so that the same events lead to the same commands again.
+become commands. A node with several engines is such a provider for each (engines.py), and a request belongs to the one with the
+lowest quote. This module uses no clock, socket or file, so that the same events lead to the same commands again.
 """
 
 import math
+from collections.abc import Sequence
 from itertools import islice
 from typing import NamedTuple
 
 import numpy as np
 
 from live_bridge.scheduler import events as on
+from live_bridge.scheduler.engines import OwnEngine, OwnEngines
+from live_bridge.scheduler.releases import HOUR_S, ReleaseGuard
 from live_bridge.scheduler.tables import SELF, EngineLoadEstimate, FairQueue, PeerTable, dequeue, drop_late, push_fairly
 from live_bridge.scheduler.user_quote import NamedQuote
-from wwwserve.market import forecast, membership, protocol, provider, quotes, selection
-from wwwserve.market.action import MASK_SIZE, TIERS
+from wwwserve.market import capacity, engine_model, forecast, membership, power, protocol, provider, quotes, selection
+from wwwserve.market.action import LEVELS, MASK_SIZE, TIERS
 from wwwserve.market.duel import ABSTAIN, DUEL, FOR_A, FOR_B, PENDING
 from wwwserve.market.engine_model import BLOCK_TOKENS
 from wwwserve.market.jit import allocate_records
@@ -47,6 +51,7 @@ from wwwserve.market.queues import (
     free_request,
     next_uniform,
     pop_message,
+    send,
 )
 from wwwserve.market.tables import World
 
@@ -63,6 +68,8 @@ EXPECTED_LATE = "the node is overloaded, and would answer after the deadline"
 QUEUE_FULL_RETRY_S = 1.0
 DOWN_PATIENCE_S = 5.0
 """Market seconds that requests wait for an engine that does not answer, or for a peer that can be asked."""
+_AVOID_S = 5.0
+"""Market seconds for which an engine that has broken off an answer gets no request that another can execute."""
 SLOTS = 256
 """Number of request and duel slots that are added at a time."""
 RESERVE = 128
@@ -112,23 +119,26 @@ class Scheduler:
         self.world = w = World(setting=limits, terms=terms, net=network, account=allocate_records(ACCOUNT, 1), **own, **empty)
         self.node = w.node[SELF]
         self.engine = EngineLoadEstimate(w)
+        self.providers = OwnEngines(w, self.engine)
+        self.engines = self.providers.all
+        self.guard = ReleaseGuard(self.engines)
         self.peers = PeerTable(w, config.me, config.terms)
         provider.reset_provider(self.node, min(slo_s for slo_s in config.slo_s if slo_s > 0.0))
         self.node.tier_slo_s[:] = config.slo_s
         provider.estimate_capacity(self.node, w.profile[SELF])
         network[0].free_head = NONE
         network[0].max_prompt = BLOCK_TOKENS * config.profile.kv_blocks
-        self._no_engine = profile_record(config.profile)[0]
-        protocol.remove_engine(self._no_engine)
         self.slots: dict[str, int] = {}  # request slots by id
         self._ids: dict[int, str] = {}
+        self._at: dict[int, OwnEngine] = {}  # the engine that a request belongs to, unless that is the first
+        self._able: dict[int, Sequence[int]] = {}  # the engines that can execute a request, unless all can
+        self._stored: dict[int, None] = {}  # requests whose responses an engine will store
         self._duels: dict[int, str] = {}  # the duelled request by duel slot
         self._income: dict[int, int] = {}  # price of delegated work (micro-credits), by slot
         self._only_at: dict[int, list[str]] = {}  # peers that serve a request's model when this node does not, by slot
         self._quoted: dict[int, dict[int, float]] = {}  # for such a request, once they are in: quotes by peer
         self._limits: dict[int, int] = {}  # max_tokens, by slot; 0 = the forecast
         self.seen = np.empty((0, 0)), np.empty((0, 0))  # the latest observation of the policy
-        self._down_since_s = 0.0
         self._answer_tokens = [0.0] * TIERS  # mean length of answers, by service tier; 0 = none yet
         self._shares = [FairQueue() for _ in range(TIERS)]
         self._reserve()
@@ -163,46 +173,34 @@ class Scheduler:
                 out += self._offer_answered(request, peer, answer, now)
             case on.ExecutorFailed(request, refused):
                 out += self._reroute(request, now, refused=refused)
-            case on.EngineLoad(running, waiting, kv_usage):
-                self.engine.read(running, waiting, kv_usage)
-                protocol.admit_to_engine(self.world, SELF, now)
-            case on.EngineSize(kv_blocks, context_tokens):
-                self.engine.profile.kv_blocks, net.max_prompt = kv_blocks, context_tokens
-            case on.EngineMeasured(values):
-                for name, value in values.items():
-                    setattr(self.engine.profile, name, value)
-            case on.MetricsStale():
-                self.engine.read(0, 0, 0.0)
-                protocol.admit_to_engine(self.world, SELF, now)
-            case on.EngineDown():
-                self._down_since_s = now
-                self.world.profile[SELF] = self._no_engine
-                self.engine.set_down(True)
-            case on.EngineUp():
-                self.world.profile[SELF] = self.engine.profile
-                self.engine.set_down(False)
-                protocol.admit_to_engine(self.world, SELF, now)
+            case on.EngineFailed(request, avoid_s):
+                self._take_over(self.slots[request], avoid_s, now)
+            case on.EngineAdded(index, profile):
+                self.providers.add(index, EngineProfile(**profile))
+            case on.LimitsConfigured():
+                self.guard.limits = event
             case on.Tick(span_s, generated):
                 out += self._tick(span_s, generated, now)
             case on.PolicyQueried(_, observation_version):
                 self.seen = self.observe(now, observation_version)
-            case on.PolicyDecided(accept, forward, commit):
-                self.node.paper_rules = 0
-                protocol.apply_action(self.world, SELF, accept, forward, commit, now)
+            case on.PolicyDecided(accept, forward, commit, others):
+                out += self._apply([(accept, forward, commit), *others], now)
             case on.FallbackActive():
                 self._use_paper_rules(now)
+                out += self._settle(now)
             case on.GossipRound():
                 out += self._gossip(now)
             case on.PeersUpdated(rows):
                 self.peers.merge(rows, now)
-                protocol.aggregate_peers(self.world, SELF, now)
+                self.providers.survey(now)
             case on.PeersHeard(ages):
                 self.peers.refresh(ages, now)
-                protocol.aggregate_peers(self.world, SELF, now)
+                self.providers.survey(now)
             case on.PeerUnresponsive(peer):
                 self.peers.suspect(peer, now)
             case on.PeerLeaving(peer) if peer == self.config.me:
-                self.node.online = 0
+                for engine in self.engines:
+                    engine.node.online = 0
             case on.PeerLeaving(peer):
                 self.peers.leave(peer, now)
             case on.PeerEvicted(peer):
@@ -216,8 +214,145 @@ class Scheduler:
                 self.node.duels_won += won
                 self.node.duels_lost += not won
             case _:
-                raise NotImplementedError(f"Scheduler.handle has no case for the event {type(event).__name__}")
+                out += self._handle_engine(event, now)
         return out + self._drain(now) if net.events else out
+
+    # -- engines
+
+    def _handle_engine(self, event: on.Event, now: float) -> list[on.Command]:  # noqa: C901, PLR0912 - as `handle`
+        engine = self.engines[getattr(event, "engine", 0)]
+        node, load = engine.node, engine.load
+        match event:
+            case on.EngineLoad(running, waiting, kv_usage):
+                load.read(running, waiting, kv_usage)
+                protocol.admit_to_engine(engine.world, SELF, now)
+                return []
+            case on.MetricsStale():
+                load.read(0, 0, 0.0)
+                protocol.admit_to_engine(engine.world, SELF, now)
+                return []
+            case on.EngineSize(kv_blocks, context_tokens):
+                load.profile.kv_blocks, engine.context_tokens = kv_blocks, context_tokens
+                self.world.net[0].max_prompt = max(one.context_tokens for one in self.engines)
+            case on.EngineMeasured(values):
+                for name, value in values.items():
+                    setattr(load.profile, name, value)
+            case on.EngineConfigured():
+                self._configure(engine, event)
+            case on.EngineDown():
+                if engine.answers and not node.withdrawn:  # another steps in
+                    self.guard.commit_one(self.providers.siblings(engine), now)
+                engine.set_availability(now, answers=False, is_paused=engine.is_paused)
+            case on.EngineUp():
+                engine.set_availability(now, answers=True, is_paused=engine.is_paused)
+                protocol.admit_to_engine(engine.world, SELF, now)
+            case on.EngineStarting():
+                self.providers.is_plain = False
+                self.guard.expect_start(engine, now)
+            case on.EngineStarted():
+                self.guard.started(engine, now)
+            case on.EnginePaused(_, is_paused):
+                self.providers.is_plain, node.withdrawn = False, 0
+                engine.set_availability(now, answers=engine.answers, is_paused=is_paused)
+            case _:
+                raise NotImplementedError(f"Scheduler.handle has no case for the event {type(event).__name__}")
+        return self._settle(now)
+
+    def _configure(self, engine: OwnEngine, event: on.EngineConfigured) -> None:
+        """Take an engine's settings. With new models, it may execute the requests of engines that have no others."""
+        node = engine.node
+        node.cost_per_s, node.releasable, node.start_s = event.cost_per_s, int(event.is_releasable), event.start_s
+        node.withdrawn, node.lot = node.withdrawn & node.releasable, node.lot or 1.0
+        self.providers.is_plain &= not event.is_releasable
+        if engine.models != event.models:
+            engine.models = event.models
+            replaced = {one.index for one in self.engines if one.models and set(one.models) <= set(event.models)}
+            for r, able in self._able.items():
+                if r not in self._stored and engine.index not in able and not replaced.isdisjoint(able):
+                    self._able[r] = [*able, engine.index]
+
+    @property
+    def peers_alive(self) -> int:
+        return int(self.node.peers_alive - self.providers.siblings_alive)
+
+    @property
+    def is_down(self) -> bool:
+        """Whether no engine can execute a request, now or after a start."""
+        return all(engine.load.is_down for engine in self.engines)
+
+    def engine_of(self, r: int) -> OwnEngine:
+        return self._at.get(r) or self.engines[0]
+
+    def _choose(self, r: int, now: float) -> OwnEngine:
+        """Give a request that no engine holds to the one with the lowest quote."""
+        if len(self.engines) == 1:
+            return self.engines[0]
+        record = self.world.request[r]
+        self._at[r] = self.providers.choose(record, self.providers.able(self._able.get(r, ())), now, for_peer=record.origin != SELF)
+        return self._at[r]
+
+    def _settle(self, now: float) -> list[on.Command]:
+        """Move waiting requests to engines that can run them sooner, and start or release engines."""
+        if self.providers.is_plain:
+            return []
+        self.guard.keep_minimum(now)
+        for engine in self.engines:
+            if engine.node.queued and (engine.load.is_down or engine.node.power >= provider.RELEASED):
+                self._evacuate(engine, now)
+        out = [command for engine in self.engines for command in self.guard.update(engine, now)]
+        for engine in self.engines:
+            protocol.admit_to_engine(engine.world, SELF, now)
+            self._steal(engine, now)
+        return out
+
+    def _evacuate(self, engine: OwnEngine, now: float) -> None:
+        """Move the queue of an engine that cannot work to readier ones."""
+        readier = {one.index for one in self.engines if one.readiness(now) < engine.readiness(now)}
+        for r in engine.queued() if readier else ():
+            if r not in self._able or not readier.isdisjoint(self._able[r]):
+                dequeue(engine.world, r)
+                self._enqueue(self._choose(r, now), r, now)
+
+    def _steal(self, engine: OwnEngine, now: float) -> None:
+        """Let an engine with room and no queue take waiting requests from the longest queues."""
+        if engine.node.queued or engine.readiness(now):
+            return
+        request = self.world.request
+        for other in sorted((one for one in self.engines if one.node.queued), key=lambda one: -one.node.queued):
+            passed = 0
+            for r in other.queued():
+                if engine.load.record.waiting or engine.node.queued or passed == protocol.REVIEWED:
+                    break
+                if engine.index in self._able.get(r, (engine.index,)) and not engine.leaves_to_others(request[r].tier):
+                    dequeue(other.world, r)
+                    self._enqueue(engine, r, now)
+                else:
+                    passed += 1
+
+    def _enqueue(self, engine: OwnEngine, r: int, now: float) -> None:
+        self._at[r] = engine
+        protocol.enqueue(engine.world, SELF, r, now, 1)
+
+    def _take_over(self, r: int, avoid_s: float, now: float) -> None:
+        """Run a request on another engine that serves, past its queue: it has had its turn."""
+        failed, record = self.engine_of(r), self.world.request[r]
+        failed.avoid_until_s = now + avoid_s
+        able = [one for one in self.providers.able(self._able.get(r, ())) if one.readiness(now) == 0 and one is not failed]
+        if able:
+            self._remove(r)
+            engine = self._at[r] = self.providers.choose(record, able, now)
+            engine.node.tier_running[record.tier] += 1
+            engine_model.expect_start(engine.load.record, engine.load.profile, record)
+            send(self.world, 0, now, protocol.START, r, SELF)
+
+    def _apply(self, actions: Sequence[Sequence[int]], now: float) -> list[on.Command]:
+        """Put a decision in force. Where not all engines may be released, the costliest go first."""
+        for engine, (accept, forward, commit) in sorted(
+            zip(self.engines, actions, strict=False), key=lambda pair: -pair[0].row.token_cost
+        ):
+            engine.node.paper_rules = 0
+            protocol.apply_action(engine.world, SELF, accept, forward, self.guard.permitted(engine, commit, now), now)
+        return self._settle(now)
 
     # -- slots
 
@@ -254,6 +389,9 @@ class Scheduler:
     def _close(self, r: int) -> None:
         free_request(self.world, 0, r)
         del self.slots[self._ids.pop(r)]
+        if not self.providers.is_plain:
+            for table in (self._at, self._able, self._stored):
+                table.pop(r, None)
         self._only_at.pop(r, None)
         self._quoted.pop(r, None)
         self._limits.pop(r, None)
@@ -271,7 +409,8 @@ class Scheduler:
 
     def waiting(self) -> int:
         """Return the number of requests that wait for the own engine, or for a peer since it cannot execute them."""
-        return int(self.node.queued + sum(self.world.request[r].state == OFFERED for r in self._only_at))
+        queued = sum(engine.node.queued for engine in self.engines)
+        return int(queued + sum(self.world.request[r].state == OFFERED for r in self._only_at))
 
     def price(self, r: int) -> int:
         """Return the price of delegating a request (micro-credits). It covers the longest answer, whatever the forecast."""
@@ -281,8 +420,8 @@ class Scheduler:
         return cost
 
     def is_too_slow(self, tier: int, prompt_tokens: int, forecast_tokens: int, remaining_s: float) -> bool:
-        """Return whether even the idle engine would miss the deadline of a peer's request."""
-        alone_s: float = provider.forecast_alone(self.engine.profile, prompt_tokens, forecast_tokens)
+        """Return whether even the fastest idle engine would miss the deadline of a peer's request."""
+        alone_s: float = min(provider.forecast_alone(one.load.profile, prompt_tokens, forecast_tokens) for one in self.engines)
         return alone_s > min(remaining_s, self.config.slo_s[tier] or max(self.config.slo_s))
 
     # -- own requests
@@ -310,8 +449,18 @@ class Scheduler:
             # not what the client expects: a low number would get it more than its share
             self._shares[tier].arrive(r, event.client, size[0] + (self._answer_tokens[tier] or size[1]))
         largest = self.world.net[0].max_prompt  # a client can ask for more than the KV cache holds; averages must not follow
-        provider.record_arrival(self.node, min(size[0], largest), min(size[1], largest), tier)
-        protocol.receive_request(self.world, SELF, r, now)
+        if self.providers.is_plain:
+            provider.record_arrival(self.node, min(size[0], largest), min(size[1], largest), tier)
+            protocol.receive_request(self.world, SELF, r, now)
+            return self._queued(r, now)
+        if event.engines:
+            self._able[r] = event.engines
+        if event.is_stored:
+            self._stored[r] = None
+        origin = self.providers.origin(self.providers.able(event.engines)).node
+        provider.record_arrival(origin, min(size[0], largest), min(size[1], largest), tier)
+        capacity.record_shape(origin, record)
+        protocol.route_request(self._choose(r, now).world, SELF, r, now)
         return self._queued(r, now)
 
     def _renew(self, now: float) -> None:
@@ -323,8 +472,9 @@ class Scheduler:
 
     def _is_full(self, tier: int) -> bool:
         """Return whether too many requests wait for an executor, not counting those in the queue behind a tier."""
-        node = self.node
-        elsewhere = sum(node.tier_running) + node.delegated_out + sum(node.tier_queued[tier + 1 :])
+        elsewhere = self.node.delegated_out
+        for engine in self.engines:
+            elsewhere += sum(engine.node.tier_running) + sum(engine.node.tier_queued[tier + 1 :])
         return self.config.max_waiting is not None and len(self.slots) - elsewhere > self.config.max_waiting
 
     def _reject(self, r: int) -> on.Command:
@@ -337,16 +487,17 @@ class Scheduler:
         record = self.world.request[r]
         if record.state != QUEUED:
             return []
-        tags = self._shares[record.tier].tags
-        if r in tags and tags[r] >= self._shares[record.tier].highest and r == self.node.queue_tail[record.tier]:
+        tags, engine = self._shares[record.tier].tags, self.engine_of(r)
+        if r in tags and tags[r] >= self._shares[record.tier].highest and r == engine.node.queue_tail[record.tier]:
             pass  # it is in its place, and a long queue need not be walked
         elif r in tags:
             self._remove(r)
-            push_fairly(self.world, r, tags)
-        if not self._is_full(record.tier):
-            return self._reject_late(now, r) if record.placed else []  # otherwise it may still be offered to peers
-        last = self.node.queue_tail[record.tier]
-        return [self._reject(last if self.world.request[last].origin == SELF else r)]
+            push_fairly(engine.world, r, tags)
+        if self._is_full(record.tier):
+            last = engine.node.queue_tail[record.tier]
+            return [self._reject(last if self.world.request[last].origin == SELF else r)]
+        out = self._reject_late(engine, now, r) if record.placed else []  # otherwise it may still be offered to peers
+        return out + self.guard.update(engine, now) if engine.node.power == provider.RELEASED else out
 
     def _restore_order(self, now: float) -> None:
         """Order requests fairly that a review has put before all of their tier, since there was no peer to offer them to."""
@@ -356,16 +507,16 @@ class Scheduler:
             for r in moved:
                 self._remove(r)
             for r in moved:
-                push_fairly(self.world, r, share.tags)
+                push_fairly(self.engine_of(r).world, r, share.tags)
 
-    def _reject_late(self, now: float, only: int = NONE) -> list[on.Command]:
+    def _reject_late(self, engine: OwnEngine, now: float, only: int = NONE) -> list[on.Command]:
         """Reject own waiting requests, or one of them, that would miss their deadline."""
-        if self.config.max_waiting is None or self.world.terms[0].give_up == 0 or self.engine.is_down:
+        if self.config.max_waiting is None or self.world.terms[0].give_up == 0 or engine.load.is_down:
             return []
         patient = self._patient or {}
         if only in patient or len(patient) == len(self.slots):
             return []
-        late = drop_late(self.world, self._answer_tokens, now, only, patient)
+        late = drop_late(engine.world, self._answer_tokens, now, only, patient)
         return [on.Reject(self._ids[r], EXPECTED_LATE, late_s) for r, late_s in late]
 
     def _ask_providers(self, r: int) -> list[on.Command]:
@@ -435,8 +586,9 @@ class Scheduler:
             self._quoted[r] = {record.bidder[slot]: cost for slot, cost in enumerate(costs) if cost is not None and cost >= 0.0}
             return self._offer_by_model(r, now)
         record.quote[: len(costs)] = [quotes.NO_QUOTE if cost is None else cost for cost in costs]
-        self.engine.list_running()
-        protocol.quotes_received(self.world, SELF, r, now)
+        engine = self._choose(r, now)  # again: the engines have taken other requests meanwhile
+        engine.load.list_running()
+        protocol.quotes_received(engine.world, SELF, r, now)
         return self._queued(r, now)
 
     def _offer_answered(self, request: str, peer: str, answer: on.Answer, now: float) -> list[on.Command]:
@@ -455,11 +607,12 @@ class Scheduler:
                 self._only_at[r] = [other for other in self._only_at[r] if other != peer]
             return self._offer_by_model(r, now) if self._only_at[r] else self._give_up(r)
         if answer != "accepted":
-            protocol.offer_refused(self.world, SELF, r, index, now, int(answer == "timeout"))
+            protocol.offer_refused(self._choose(r, now).world, SELF, r, index, now, int(answer == "timeout"))
             return self._dropped(r) or self._queued(r, now)
         if r in self._only_at:
             self._accepted_s = now
         record.state, record.executor = REMOTE, index
+        self._at.pop(r, None)
         self._shares[record.tier].start(r)
         protocol.offer_accepted(self.world, SELF, r, now)
         return [on.SendWork(request, peer)]
@@ -484,6 +637,9 @@ class Scheduler:
         out = self._cancel_duel(r)
         if self.world.request[r].state == REMOTE:
             protocol.judge_quote(self.world, SELF, self.world.request[r], True, now)
+        else:
+            engine = self.engine_of(r)
+            engine.avoid_until_s = max(engine.avoid_until_s, now + _AVOID_S)
         self._remove(r)
         if r in self._only_at:
             if refused:
@@ -494,9 +650,9 @@ class Scheduler:
         if self.world.request[r].kind == USER:
             if refused:  # this counts as a declined offer: after max_offers of them, the request runs here
                 self.world.request[r].state = OFFERED
-                protocol.offer_refused(self.world, SELF, r, self.world.request[r].executor, now, 0)
+                protocol.offer_refused(self._choose(r, now).world, SELF, r, self.world.request[r].executor, now, 0)
             else:
-                protocol.route_request(self.world, SELF, r, now)
+                protocol.route_request(self._choose(r, now).world, SELF, r, now)
             out += self._queued(r, now)
         else:
             self._close(r)
@@ -504,12 +660,13 @@ class Scheduler:
 
     def _remove(self, r: int) -> None:
         """Remove a request from the queue or engine that holds it."""
-        record, node = self.world.request[r], self.node
+        engine = self.engine_of(r)
+        record, node = self.world.request[r], engine.node
         if record.state == RUNNING:
-            self.engine.ended(r)
+            engine.load.ended(r)
             node.tier_running[record.tier] -= 1
         elif record.state == QUEUED:
-            dequeue(self.world, r)
+            dequeue(engine.world, r)
         elif record.state == RESERVED:
             count_queued(node, record, -1)
         elif record.state == REMOTE:
@@ -519,14 +676,14 @@ class Scheduler:
         r = self.slots.get(request)
         if r is None:
             return [on.Ignored("end_without_work")]
-        record, node = self.world.request[r], self.node
-        was_remote = record.state == REMOTE
+        engine = self.engine_of(r)
+        record, node = self.world.request[r], engine.node
+        was_remote, was_running = record.state == REMOTE, record.state == RUNNING
+        is_own = record.origin == SELF and record.kind == USER
+        missed = latency_s > self.config.slo_s[record.tier] or record.state == RETURNING
         is_paid = answered and latency_s <= record.deadline_s - record.arrival_s  # the price of a late answer is refunded
         if answered and tokens:
-            mean = self._answer_tokens[record.tier]
-            self._answer_tokens[record.tier] += (provider.EMA_WEIGHT if mean else 1.0) * (tokens - mean)
-            if record.origin == SELF and record.kind == USER:  # a peer can report any length
-                forecast.record_answer(node, record.tier, min(tokens, self._limits.get(r) or tokens))
+            self._record_length(r, tokens, is_own=is_own)
         if r in self._shares[record.tier].tags:
             used = tokens or (int(record.generated) if record.state == RUNNING else 0)  # the latter is an estimate
             self._shares[record.tier].end(r, record.prompt_tokens + used if record.state in {RUNNING, REMOTE} else 0)
@@ -545,10 +702,28 @@ class Scheduler:
             out = self._cancel_duel(r)
         if was_remote and not answered and latency_s > self.config.slo_s[record.tier]:
             protocol.judge_quote(self.world, SELF, record, True, now)
+        is_stored = r in self._stored
         self._close(r)
         if not was_remote and node.queue_head != NONE:
-            protocol.admit_to_engine(self.world, SELF, now)
-        return out
+            protocol.admit_to_engine(engine.world, SELF, now)
+        if self.providers.is_plain:
+            return out
+        if was_running:
+            self._freed(engine, now, is_stored=is_stored)
+        return out + self.guard.record(now, missed=missed) if is_own else out
+
+    def _record_length(self, r: int, tokens: int, *, is_own: bool) -> None:
+        tier = self.world.request[r].tier
+        mean = self._answer_tokens[tier]
+        self._answer_tokens[tier] += (provider.EMA_WEIGHT if mean else 1.0) * (tokens - mean)
+        if is_own:  # a peer can report any length
+            forecast.record_answer(self.node, tier, min(tokens, self._limits.get(r) or tokens))
+
+    def _freed(self, engine: OwnEngine, now: float, *, is_stored: bool) -> None:
+        engine.experience += 1.0
+        if is_stored:
+            self.guard.commit(engine, now, HOUR_S)
+        self._steal(engine, now)
 
     # -- work for peers
 
@@ -557,15 +732,21 @@ class Scheduler:
         record.ttft_slo_s, record.tpot_slo_s = details.ttft_slo_s, details.tpot_slo_s
         record.session, record.shared_tokens, record.warm_host = details.session, details.shared_tokens, SELF
 
+    def _host(self, r: int, engines: Sequence[int], now: float) -> OwnEngine:
+        if engines:
+            self._able[r] = engines
+        return self._choose(r, now)
+
     def _quote(self, asked: on.QuoteRequested, now: float) -> on.Command:
         details = on.Details(*asked.details)
         r = self._open(asked.request, NONE, asked.tier, (asked.prompt_tokens, asked.forecast_tokens), now, asked.remaining_s)
         self._add_details(r, details)
         self.world.request[r].arrival_s -= details.age_s
-        self.engine.list_running()
-        cost = quotes.quote(self.world, SELF, self.world.request[r], now)
+        engine = self._host(r, asked.engines, now)
+        engine.load.list_running()
+        cost = quotes.quote(engine.world, SELF, self.world.request[r], now)
         if cost == quotes.NO_QUOTE and asked.is_only_here and self._has_room(r, now, has_deadline=asked.has_deadline):
-            cost = quotes.own_cost(self.world, SELF, self.world.request[r], now)  # as for its own users
+            cost = quotes.own_cost(engine.world, SELF, self.world.request[r], now)  # as for its own users
         self._close(r)
         return on.Quote(asked.request, cost if cost < quotes.NO_QUOTE else None)
 
@@ -576,12 +757,13 @@ class Scheduler:
         slo_s = self.config.slo_s[offer.tier] or max(self.config.slo_s)
         remaining_s = offer.remaining_s if offer.is_vote else min(offer.remaining_s, slo_s)
         r = self._open(offer.request, origin, offer.tier, (offer.prompt_tokens, offer.forecast_tokens), now, remaining_s)
-        w, node = self.world, self.node
         self._limits[r] = offer.max_tokens
         self._add_details(r, on.Details(*offer.details))
+        engine = self._host(r, offer.engines, now)
+        w, node = engine.world, engine.node
         if w.terms[0].most_losses > 0.0 or w.terms[0].quote_peers > 0:
-            self.engine.list_running()
-        may_vote = node.online == 1 and not self.engine.is_down
+            engine.load.list_running()
+        may_vote = node.online == 1 and not engine.load.is_down and node.power == provider.SERVING
         taken = may_vote if offer.is_vote else protocol.consider_offer(w, SELF, r, now)
         if not taken and offer.is_only_here and self._has_room(r, now, has_deadline=offer.has_deadline):
             taken, node.offers_declined = True, node.offers_declined - 1
@@ -597,31 +779,45 @@ class Scheduler:
 
     def _has_room(self, r: int, now: float, *, has_deadline: bool) -> bool:
         """Return whether the engine has a place for a request and would answer in time, whatever levels the policy has chosen."""
-        node, record = self.node, self.world.request[r]
-        fits = provider.has_place(node, self.engine.record, 1.0)
-        alone_s = provider.forecast_alone(self.world.profile[SELF], record.prompt_tokens, record.forecast_tokens)
-        return node.online == 1 and not self.engine.is_down and fits and (alone_s <= record.deadline_s - now or not has_deadline)
+        engine, record = self.engine_of(r), self.world.request[r]
+        node = engine.node
+        fits = provider.has_place(node, engine.load.record, 1.0)
+        alone_s = provider.forecast_alone(engine.world.profile[SELF], record.prompt_tokens, record.forecast_tokens)
+        alone_s += node.start_s if node.power >= provider.RELEASED else 0.0
+        return node.online == 1 and not engine.load.is_down and fits and (alone_s <= record.deadline_s - now or not has_deadline)
 
     def _receive_work(self, request: str, now: float) -> list[on.Command]:
         r = self.slots.get(request)
         if r is None or self.world.request[r].state != RESERVED:
             return [on.Ignored("work_without_offer")]
-        count_queued(self.node, self.world.request[r], -1)
-        protocol.enqueue(self.world, SELF, r, now, 1)
-        return []
+        engine = self.engine_of(r)
+        count_queued(engine.node, self.world.request[r], -1)
+        protocol.enqueue(engine.world, SELF, r, now, 1)
+        return self._settle(now) if engine.readiness(now) else []
 
     # -- time
 
     def _tick(self, span_s: float, generated: dict[str, int], now: float) -> list[on.Command]:
         """Do the maintenance for `span_s` market seconds."""
         w, node = self.world, self.node
-        self.engine.progress(span_s, {self.slots[request]: count for request, count in generated.items() if request in self.slots})
-        provider.tick(node, span_s)
-        change = protocol.before_tick(w, SELF, now, span_s) if node.online == 1 else 0
-        if protocol.review_queue(w, SELF, now):
-            self._restore_order(now)
-        protocol.admit_to_engine(w, SELF, now)
-        out: list[on.Command] = [*([on.MoveStake(change)] if change else []), *self._reject_late(now)]
+        counted = {self.slots[request]: count for request, count in generated.items() if request in self.slots}
+        out: list[on.Command] = []
+        for engine in self.engines:
+            engine.load.progress(span_s, counted)
+            provider.tick(engine.node, span_s)
+        changes = [protocol.before_tick(engine.world, SELF, now, span_s) for engine in self.engines if node.online == 1]
+        if any(changes) and (change := max(changes)):  # one account: the largest stake that an engine wants
+            out.append(on.MoveStake(change))
+        for engine in self.engines:
+            if protocol.review_queue(engine.world, SELF, now):
+                self._restore_order(now)
+            protocol.admit_to_engine(engine.world, SELF, now)
+        if not self.providers.is_plain:
+            self.providers.age(span_s)
+            self._relieve(now - span_s, now)
+            out += self._settle(now)
+        for engine in self.engines:
+            out += self._reject_late(engine, now)
         for r in islice(self._only_at, _MOST_OFFERED + node.delegated_out if self._patient else None):
             record = w.request[r]
             is_asking = record.bidders and r not in self._quoted
@@ -630,27 +826,52 @@ class Scheduler:
                 if r in (self._patient or ()):  # it waits as long as peers take such work at all
                     late = max(record.arrival_s, self._accepted_s) + self.config.slo_s[record.tier] < now
                 out += [on.Fail(self._ids[r], TOO_LATE)] if late else self._offer_by_model(r, now)
-        if self.engine.is_down and now - self._down_since_s >= DOWN_PATIENCE_S:
-            reason = "the engine is down and no peer accepts work"
-            out += [on.Fail(request, reason) for request, r in self.slots.items() if w.request[r].state == QUEUED]
+        for engine in self.engines:
+            if engine.node.queued and engine.load.is_down and now - engine.down_since_s >= DOWN_PATIENCE_S:
+                reason = f"the engine is {'paused' if engine.is_paused else 'down'} and no peer accepts work"
+                waiting = set(engine.queued())
+                out += [on.Fail(request, reason) for request, r in self.slots.items() if r in waiting]
         return out
 
+    def _relieve(self, since_s: float, now: float) -> None:
+        """Start one more engine for a request that no running one has taken since `since_s`, unless one is starting."""
+        for engine in self.engines:
+            r = engine.node.queue_head
+            if r != NONE and self.world.request[r].arrival_s <= since_s:
+                able = self.providers.able(self._able.get(r, ()))
+                if not any(one.node.power == provider.STARTING and one.answers for one in able):
+                    self.guard.commit_one(able, now)
+
     def _use_paper_rules(self, now: float) -> None:
-        self.node.paper_rules = 1
-        protocol.before_tick(self.world, SELF, now, 0.0)
+        """They never release an engine; after a failure of the policy, neither does that for a while."""
+        if not self.node.paper_rules and self.node.decision_s:
+            self.guard.commit_all(now)
+        for engine in self.engines:
+            engine.node.paper_rules = 1
+            protocol.before_tick(engine.world, SELF, now, 0.0)
 
     def observe(self, now: float, version: int = 2) -> tuple[np.ndarray, np.ndarray]:
-        """Return the policy's input: observation (1, size of its version) float32 and action mask (1, MASK_SIZE) int8."""
-        seen, mask = [0.0] * SIZE_BY_VERSION[version], [0] * MASK_SIZE
-        protocol.observe(self.world, SELF, now, seen, mask)
-        return np.array([seen], np.float32), np.array([mask], np.int8)
+        """Return the policy's input: observations (engines, size of their version) float32, masks (engines, MASK_SIZE) int8."""
+        seen, masks = [[0.0] * SIZE_BY_VERSION[version] for _ in self.engines], [[0] * MASK_SIZE for _ in self.engines]
+        worlds = [self.world] if self.providers.is_plain else self.providers.survey(now)
+        for engine, world, row, mask in zip(self.engines, worlds, seen, masks, strict=True):
+            protocol.observe(world, SELF, now, row, mask)
+            if engine.node.online and self.guard.permitted(engine, power.RELEASE, now) != power.RELEASE:
+                mask[2 * LEVELS + power.RELEASE] = 0
+        return np.array(seen, np.float32), np.array(masks, np.int8)
 
     def _gossip(self, now: float) -> list[on.Command]:
         """Run a gossip round; reclaim requests from peers that now count as dead."""
         w = self.world
         before = set(self.peers.with_status(membership.DEAD))
         partner = protocol.begin_gossip(w, SELF, now)
-        protocol.end_gossip(w, SELF, now)
+        if self.providers.is_plain:
+            protocol.end_gossip(w, SELF, now)
+        else:
+            for row in w.row[1:]:
+                membership.detect_failure(row, now, w.terms[0].suspect_s, w.terms[0].gone_s)
+            self.providers.survey(now)
+            self.providers.publish(is_dry_run=self.guard.limits.is_dry_run)
         out: list[on.Command] = []
         for peer in self.peers.with_status(membership.DEAD):
             if peer not in before:
@@ -713,9 +934,12 @@ class Scheduler:
             kind, r, peer = message.kind, message.request, message.peer
             pop_message(w, 0)  # overwrites `message`: read its fields above
             if kind == protocol.START:
-                self.engine.started(r)
+                engine = self.engine_of(r)
+                engine.load.started(r)
                 self._shares[w.request[r].tier].start(r)
-                out.append(on.RunLocally(self._ids[r]))
+                if w.request[r].session and len(self.engines) > 1:
+                    self.providers.remember(w.request[r].session, engine)
+                out.append(on.RunOnEngine(self._ids[r], engine.index) if engine.index else on.RunLocally(self._ids[r]))
             elif kind == protocol.GIVE_UP:
                 out.append(on.Fail(self._ids[r], TOO_LATE))
             elif kind == protocol.ASK_QUOTES:

@@ -3,6 +3,8 @@
 import argparse
 import asyncio
 import sys
+from collections.abc import Awaitable, Callable
+from functools import partial
 from itertools import product
 from pathlib import Path
 from typing import Any
@@ -12,6 +14,7 @@ from live_bridge.cli import user_errors
 from live_bridge.clock import Clock
 from live_bridge.config import NodeSettings, is_pool, load_profile, load_terms, node_settings
 from live_bridge.engine.learner import FILE, learns, saved
+from live_bridge.engine.switch import SLEEP_ADVICE
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import ConnectFailed, HttpError
@@ -42,19 +45,26 @@ async def examine(settings: NodeSettings) -> int:
     errors   ConfigError, UserError, ApiKeysError for settings that cannot be used
     """
     load_terms(settings.market)
-    load_profile(settings.engine.profile)
+    engines = settings.per_engine()
+    for one in engines:
+        load_profile(one.engine.profile)
     factory.api_keys(settings)
     _, trust = factory.certificates(settings)
     failures: tuple[type[Exception], ...] = (*user_errors(), ChainError, HttpError, StoreError)
     status = 0
     async with HttpClient(trust=trust) as client:
         doctor = Doctor(settings, client)
-        for check in (doctor.node, doctor.engine, doctor.peers, doctor.ledger, doctor.credit, doctor.clock, doctor.policy):
+        checks: list[tuple[str, str, Callable[[], Awaitable[str]]]] = [("node", "", doctor.node)]
+        checks += [("engine", f"{one.engine.label}: " if len(engines) > 1 else "", partial(doctor.engine, one)) for one in engines]
+        checks += [
+            (check.__name__, "", check) for check in (doctor.peers, doctor.ledger, doctor.credit, doctor.clock, doctor.policy)
+        ]
+        for name, subject, check in checks:
             try:
                 verdict, text = "ok", await check()
             except failures as error:
                 verdict, text, status = "wrong", str(error), 1
-            sys.stdout.write(f"{check.__name__:<7} {verdict:<6} {text}\n")
+            sys.stdout.write(f"{name:<7} {verdict:<6} {subject}{text}\n")
     return status
 
 
@@ -79,7 +89,8 @@ class Doctor:
         url = node_url(self._settings)
         try:
             status = await read_json(self._client, "GET", f"{url}/status", b"")
-            self._ledger_url = (await read_json(self._client, "GET", url + INFO, b""))["ledger"]
+            if not self._settings.is_closed_to_peers:
+                self._ledger_url = (await read_json(self._client, "GET", url + INFO, b""))["ledger"]
             self._status = status | {key: status[key] for key in ("alive", "policy", "actions", "controller")}
         except ConnectFailed:
             return f"no node answers at {url}: only the settings are checked"
@@ -89,18 +100,23 @@ class Doctor:
             ) from None
         return f"answers at {url}"
 
-    async def engine(self) -> str:
-        """Read the engine's metrics as the node does."""
-        self._check_objectives()
-        if self._settings.engine.kind == "fake":
+    async def engine(self, settings: NodeSettings | None = None) -> str:
+        """Read an engine's metrics as the node does; `settings` has that engine as `engine`."""
+        settings = settings or self._settings
+        report = {one["name"]: one for one in (self._status or {}).get("engines", ())}.get(settings.engine.label, {})
+        self._check_objectives(settings)
+        if settings.engine.kind == "fake":
             return "a fake one runs inside the node"
-        if self._settings.engine.launch_model and self._status is None:
+        if report.get("error") and settings.engine.can_start:
+            raise UserError(report["error"])
+        if report.get("state", "serving") not in ("serving", "down"):
+            return f"is {report['state']}"
+        if settings.engine.can_restart and self._status is None:
             return "the node will start it"
-        return "; ".join([await self._engine_at(url) for url in (self._settings.engine.url, *self._settings.engine.replicas)])
+        return await self._engine_at(settings)
 
-    def _check_objectives(self) -> None:
+    def _check_objectives(self, settings: NodeSettings) -> None:
         """Reject an objective that is shorter than one iteration of the engine, once its speed is more than a guess."""
-        settings = self._settings
         profile = saved(settings) if learns(settings) else load_profile(settings.engine.profile)
         for key, tier in product(("slo_s", "ttft_s", "tpot_s"), TIER_NAMES):
             limit_s = getattr(getattr(settings, key), tier)
@@ -110,19 +126,21 @@ class Doctor:
                     "raise it, or only faster peers can meet it"
                 )
 
-    async def _engine_at(self, url: str) -> str:
-        monitor = factory.monitor_of(self._settings, self._client, url, Clock(), lambda _: None)
+    async def _engine_at(self, settings: NodeSettings) -> str:
+        monitor = factory.monitor_of(settings, self._client, settings.engine.url, Clock(), lambda _: None)
         await monitor.poll()
         if not monitor.alive:
             raise UserError(f"engine.url: {monitor.error}; start the engine, or let the node do so with engine.launch_model")
         if monitor.error:
             raise UserError(f"{monitor.error}; until then the node estimates the load from its own requests")
-        if learns(self._settings):
+        if settings.engine.release == "sleep" and (await monitor.ask(f"{monitor.root}/is_sleeping"))[0] != 200:
+            raise UserError(f"release is sleep, but {monitor.root} has no /is_sleeping; {SLEEP_ADVICE}")
+        if learns(settings):
             speed = "the node learns its speed from the first requests"
-            if profile := saved(self._settings):
-                speed = f"{self._settings.data_dir}/{FILE} fits its latest requests within {profile.error:.0%}"
+            if profile := saved(settings):
+                speed = f"{settings.engine_file(FILE)} fits its latest requests within {profile.error:.0%}"
             return f"{monitor.url} answers as {monitor.adapter.kind}; {speed}"
-        name, load = self._settings.engine.profile, monitor.load()
+        name, load = settings.engine.profile, monitor.load()
         blocks, expected = load and load.kv_blocks, load_profile(name).kv_blocks
         if blocks and not expected / 2 <= blocks <= expected * 2:
             raise UserError(
@@ -148,7 +166,7 @@ class Doctor:
         return f"alive: {alive}"
 
     async def _members(self) -> str:
-        from live_bridge.network.cli import command
+        from live_bridge.control import command
         from live_bridge.network.invites import Token
 
         for token in self._settings.join:

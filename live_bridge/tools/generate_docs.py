@@ -3,11 +3,12 @@
 Run `make docs` after a change; a test fails while the file is stale.
 """
 
+from collections import defaultdict
 from collections.abc import Sequence
 from pathlib import Path
 
 from live_bridge.config import FIRST, setting_docs
-from live_bridge.observability.metrics import KEY_RESULTS, NodeMetrics, Usage
+from live_bridge.observability.metrics import KEY_RESULTS, GaugeValues, NodeMetrics, Usage
 from live_bridge.tools.metric_diff import BOUNDS, EASY, HARD
 from wwwserve.market.action import TIER_NAMES
 
@@ -54,6 +55,8 @@ def metrics_table() -> str:
         for is_delegated in (False, True):
             outcome = {"attained": "success", "missed": "failed", "abandoned": "cancelled"}[result]
             metrics.request(outcome, 0.0, None, 1.0, TIER_NAMES[-1], Usage(ANY, ANY, 0, 0, is_delegated))
+    engine = defaultdict[str, object](int, name=ANY, state="", models=[ANY])
+    metrics.render(GaugeValues(0, 0, 0, 0, {}, {"engines": [engine]}))
     rows = []
     for family in metrics.registry.collect():
         if not family.name.startswith(OURS):

@@ -117,8 +117,8 @@ def test_where_a_node_cannot_listen_is_refused(listen: str) -> None:
 
 
 @pytest.mark.parametrize("host", ["0.0.0.0", "[::]"])
-def test_listening_on_all_addresses_needs_advertise(host: str) -> None:
-    [line] = errors({"listen": f"{host}:9000"})
+def test_listening_on_all_addresses_needs_advertise_to_join_peers(host: str) -> None:
+    [line] = errors({"listen": f"{host}:9000", "join": ["http://10.0.0.2:9000"]})
     assert line.startswith("command line: listen is ") and "set advertise to a URL at which peers reach this node" in line
     assert settings(listen=f"{host}:9000", advertise="http://10.0.0.1:9000").advertise == "http://10.0.0.1:9000"
 
@@ -202,9 +202,9 @@ def test_a_website_is_named_by_its_origin(origin: str) -> None:
     assert error.startswith("command line: api.cors_origins must list origins such as") and repr(origin) in error
 
 
-def test_a_node_refuses_the_elastic_market() -> None:
-    with pytest.raises(ConfigError, match=r"elastic\.yaml: elastic must be 0 on a node, got 1.*market=quotes"):
-        load_terms("elastic")
+def test_a_node_that_can_release_an_engine_defaults_to_a_policy_that_does() -> None:
+    found = settings(engine__release="stop", engines=[{"url": "http://a", "launch_command": ["true"]}])
+    assert (found.policy, found.decision_interval_s) == ("ppo_elastic", 20.0)
 
 
 def test_terms_that_a_node_cannot_keep_are_refused_by_name() -> None:
@@ -266,8 +266,8 @@ def test_what_cannot_change_while_a_node_runs_is_named() -> None:
     for key in AT_ONCE:
         assert key in dict(flatten(defaults())), f"{key} is no setting"
     assert needs_restart(settings(), settings(policy="paper", log__level="debug", duels__judging_enabled=False)) == ""
-    changed = settings(policy="paper", slo_s__priority=3, engine__url="http://b:1", tls__key_file="k")
-    assert needs_restart(settings(), changed) == "slo_s.priority, engine.url, tls.key_file"
+    changed = settings(policy="paper", slo_s__priority=3, engine__url="http://b:1", tick_s=2, tls__key_file="k")
+    assert needs_restart(settings(), changed) == "slo_s.priority, tick_s, tls.key_file"
 
 
 def test_a_mapping_as_an_override_keeps_the_other_settings_of_its_group() -> None:

@@ -643,7 +643,7 @@ def before_tick(w, g, now, span_s):
     node = w.node[g]
     terms = w.terms[0]
     account = w.account[g]
-    if node.releasable == 1:
+    if node.releasable == 1 and w.engine[g].observed == 0:  # a real engine tells when its start has ended
         power.update(node, w.engine[g], now)
     if node.paper_rules == 1:
         engine = w.engine[g]

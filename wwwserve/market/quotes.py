@@ -333,7 +333,7 @@ def weighted_cost(features: QuoteFeatures, weights: Sequence[float]) -> float:
 
 
 @jit
-def _cost(world: Tables, host: int, features: QuoteFeatures, markup: float) -> float:
+def cost_of(world: Tables, host: int, features: QuoteFeatures, markup: float) -> float:
     """The provider's quote function, plus markups on latency: the given one, and one that grows as it fills beyond `commit`."""
     quoter = world.quoter[host]
     cost = call_function(quoter.function, features) if quoter.function else math.nan
@@ -355,7 +355,7 @@ def own_cost(world: Tables, origin: int, request: Request, now: float) -> float:
     if world.profile[origin].max_num_seqs == 0 or world.node[origin].power != provider.SERVING:
         return NO_QUOTE
     markup = _NEUTRAL_FORWARD / max(world.node[origin].forward_above[request.tier], 0.1) - 1.0
-    return _cost(world, origin, features_of(world, origin, request, now), markup)
+    return cost_of(world, origin, features_of(world, origin, request, now), markup)
 
 
 @jit
@@ -373,7 +373,7 @@ def quote(world: Tables, host: int, request: Request, now: float) -> float:
     late_chance = 1.0 - deadlines.chance_in_time(features.completion_s, max(request.deadline_s - now, 0.1))
     if 0.0 < world.terms[0].most_losses < admitted * (late_chance + features.other_misses):
         return NO_QUOTE
-    return admitted * _cost(world, host, features, 0.0)
+    return admitted * cost_of(world, host, features, 0.0)
 
 
 @jit

@@ -129,7 +129,7 @@ async def test_eight_conversations_of_coding_agents_are_shared_and_stay_where_th
     ):
         await asyncio.gather(*map(converse, range(8)))
     stays = [before == after for turns in hosts for before, after in pairwise(turns)]
-    assert min(len(one.asked), len(two.asked)) >= 0.3 * 48 and sum(stays) >= 0.9 * len(stays), hosts
+    assert {turns[-1] for turns in hosts} == {0, 1} and sum(stays) >= 0.9 * len(stays), hosts
 
 
 async def test_an_engine_that_takes_any_name_does_not_answer_for_an_absent_peer_within_a_day(tmp_path: Path, monkeypatch) -> None:

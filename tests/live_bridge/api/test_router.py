@@ -12,7 +12,7 @@ from live_bridge.http.types import Request
 def answer(method: str, path: str, *, has_ledger: bool = True) -> tuple[int, dict[bytes, bytes]]:
     """Status and headers of the response to a request that reaches no part of the node."""
     response = MagicMock()
-    part = MagicMock()
+    part = MagicMock(**{"settings.is_closed_to_peers": False})
     router = Router(part, part, part, part, part, None)
     if has_ledger:
         router.add_peer_routes(part, part, part, part)

@@ -42,7 +42,7 @@ async def test_node_and_calibration_read_an_engine_with_other_pages_and_no_kv_us
     async with HttpClient() as client:
         engines = EnginePool([EngineMonitor(client, url, "other", Clock(), 30.0, 100.0, [], lambda _: None)], 8)
         await engines.poll()
-        assert (engines.error, engines.load()[:4]) == (None, (3, 1, 0.0, None))
+        assert (engines.error, engines.first.load()[:4]) == (None, (3, 1, None, None))
         assert list(await EngineClient(client, engines, [], 1.0, 1.0, 1.0).models()) == ["tiny"]
         probe = HttpProbe(client, url, "", Clock(), [], "other")
         assert ((await probe.load()).running, await probe.served_model()) == (3, ("tiny", 512))
@@ -96,4 +96,4 @@ async def test_requests_take_turns_where_the_slots_of_llama_server_share_one_cac
         jobs = [InFlightRequest(name, "/v1/completions", [], b"{}", facts, 0.0) for name in "abc"]
         await asyncio.gather(*(EngineClient(client, engines, [], 5.0, 5.0, 5.0).run(job, AsyncMock(), float) for job in jobs))
     server.close()
-    assert (peak, engines.load().kv_blocks) == (most_at_once, 128 if slots == 4 else 256)
+    assert (peak, engines.first.load().kv_blocks) == (most_at_once, 128 if slots == 4 else 256)

@@ -75,7 +75,7 @@ async def test_what_is_learned_is_kept_as_a_profile_for_the_same_engine(tmp_path
     true = load_profile("h100_qwen3_8b")
 
     async def believed_s(served: list[Served], url: str = "http://127.0.0.1:1") -> float:
-        runner, engine = runner_of(scheduler()), Mock(served=deque(served), executions={}, load=lambda: None)
+        runner, engine = runner_of(scheduler()), Mock(index=0, served=deque(served), executions={}, load=lambda: None)
         await ProfileLearner(node_settings(None, {"data_dir": str(tmp_path), "engine.url": url}), runner, [engine]).learn()
         return forecast_alone(runner.scheduler.world.profile[0], 1000, 200)
 

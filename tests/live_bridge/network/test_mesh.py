@@ -312,14 +312,13 @@ async def test_a_member_acts_only_under_its_own_key_and_role(tmp_path: Path) -> 
         assert await status(LEDGER_KEY) == 200
 
 
-async def test_pages_are_for_the_own_host_and_commands_for_the_operator() -> None:
+async def test_pages_are_for_the_own_host() -> None:
     gate = Gate(Mock(), Mock(), Mock(), Mock(), Mock(), None)
     for host, path in (("10.0.0.9", "/"), ("10.0.0.9", "/ledger/v1/accounts"), ("127.0.0.1", "/peer/v1/gossip")):
         response = Mock(_path=path)
         response.connection.transport.get_extra_info = {"peername": (host, 1), "sockname": ("10.0.0.8", 2)}.get
-        for handler in (gate.intercept, gate.handle):
-            await handler(Request("GET", path, "", [], b'["list"]'), response)
-        assert [call.args[0] for call in response.send.call_args_list] == [403, 401]
+        await gate.intercept(Request("GET", path, "", [], b""), response)
+        assert [call.args[0] for call in response.send.call_args_list] == [403]
     response = Mock(ended=False)  # `doctor` beside a node that listens on one address of its host
     response.connection.transport.get_extra_info = {"peername": ("10.0.0.8", 1), "sockname": ("10.0.0.8", 2)}.get
     assert not await gate.intercept(Request("GET", "/status", "", [], b""), response) and not response.send.called

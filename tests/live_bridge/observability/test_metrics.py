@@ -226,8 +226,10 @@ def test_every_query_of_the_dashboard_names_metrics_and_labels_that_a_node_shows
     metrics.http_error("slow_reader")
     metrics.reading("ok")
     metrics.request("success", 1.0, 0.1, 2.0, "flex", Usage("alice", "small", 5, 7, is_delegated=False))
+    figures = dict.fromkeys(("running", "waiting", "kv_usage", "requests", "running_s", "starts", "failures"), 0)
+    engines = [{"name": "gpu", "state": "serving", "models": ["small"], **figures}]
     labels = {}
-    for key in samples(metrics):
+    for key in samples(metrics, GaugeValues(0, 0, 0, 0, {}, {"engines": engines})):
         labels.setdefault(key[0], set()).update(name for name, _ in key[1:])
     dashboard = json.loads(DASHBOARD.read_text(encoding="utf-8"))
     found = list(targets(dashboard["panels"]))

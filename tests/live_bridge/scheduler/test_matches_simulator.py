@@ -135,6 +135,7 @@ class LiveMarket:
         mine.node[0].network = mine.node[0].first = 0
         mine.engine[0] = copy.deepcopy(w.engine[p])
         counterpart.engine = SimulatedEngine(mine.engine[0], mine.profile[0])
+        counterpart.engines[0].node, counterpart.engines[0].load = counterpart.node, counterpart.engine
         decisions.watch("live", mine, others)
         return counterpart
 

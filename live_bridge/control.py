@@ -1,0 +1,81 @@
+"""Commands of the operator to a running node. They reach it on a loopback port, with a key that only its user can read."""
+
+import argparse
+import asyncio
+import hmac
+import secrets
+import sys
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from pathlib import Path
+
+import orjson
+
+from live_bridge.config import node_settings
+from live_bridge.encoding import parse_json_or_none
+from live_bridge.errors import UserError
+from live_bridge.http.client import HttpClient
+from live_bridge.http.server import HttpServer, Response, send_error
+from live_bridge.http.types import Request
+
+CONTROL = "control"
+"""File in the data folder with the port and the key."""
+
+
+async def serve(data_dir: Path, execute: Callable[[object], Awaitable[str]]) -> HttpServer:
+    """Answer commands with `execute`, which returns their output or raises UserError."""
+    key = secrets.token_hex(32)
+
+    async def handle(request: Request, response: Response) -> None:
+        if not hmac.compare_digest(request.header(b"authorization") or b"", key.encode()):
+            send_error(response, 401, "commands need the key in DATA_DIR/control", "key_wrong")
+            return
+        try:
+            response.send(200, [], (await execute(parse_json_or_none(request.body))).encode())
+        except (UserError, OSError) as error:
+            response.send(409, [], str(error).encode())
+
+    server = HttpServer(handle)
+    port = await server.listen("127.0.0.1", 0)
+    part = data_dir / f"{CONTROL}.next"
+    part.unlink(missing_ok=True)
+    part.touch(0o600)
+    part.write_text(f"{port} {key}", encoding="ascii")
+    part.replace(data_dir / CONTROL)
+    return server
+
+
+def add_node_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--config", type=Path, metavar="FILE", help="settings of the running node")
+    parser.add_argument("--data-dir", metavar="FOLDER", help="its folder (default: the setting data_dir)")
+
+
+def print_answer(args: argparse.Namespace, *words: object) -> int:
+    data_dir = Path(args.data_dir or node_settings(args.config, {}).data_dir)
+    sys.stdout.write(asyncio.run(command(data_dir, *words)) + "\n")
+    return 0
+
+
+async def command(data_dir: Path, *words: object) -> str:
+    """Return the node's answer to a command, or raise UserError. To drain an engine takes as long as its longest answer."""
+    is_of_engines = words[0] in ("pause", "resume")
+    with suppress(OSError, ValueError):
+        port, key = (data_dir / CONTROL).read_bytes().split()
+        async with HttpClient() as client:
+            url, headers = f"http://127.0.0.1:{int(port)}/", [(b"authorization", key)]
+            patience_s = 86_400.0 if is_of_engines else 60.0
+            with await client.request("POST", url, headers, orjson.dumps(words), first_byte_timeout_s=patience_s) as reply:
+                text = (await reply.body(1 << 20)).decode()
+        if reply.status == 200:
+            return text
+        if reply.status == 409:
+            raise UserError(text)
+    raise UserError(no_node(data_dir, is_invite_only=not is_of_engines))
+
+
+def no_node(data_dir: Path, *, is_invite_only: bool) -> str:
+    kind, option = (" of an invite-only network", " --public HOST:PORT") if is_invite_only else ("", "")
+    return (
+        f"data_dir: {data_dir}: no node{kind} answers there; start one with "
+        f"`live_bridge serve{option}`, or run this as its user with its --data-dir"
+    )

@@ -1,0 +1,88 @@
+"""Reports to the scheduler what an engine's monitor has seen: whether it answers, its load, and sizes that its profile lacks."""
+
+import logging
+import math
+
+from live_bridge.config import NodeSettings, defaults
+from live_bridge.engine import adapters
+from live_bridge.engine.learner import learns
+from live_bridge.engine.monitor import EngineMonitor
+from live_bridge.scheduler.events import EngineDown, EngineLoad, EngineMeasured, EngineSize, EngineUp, MetricsStale
+from live_bridge.scheduler.runner import SchedulerRunner
+from wwwserve.market.engine_model import BLOCK_TOKENS
+
+LOG = logging.getLogger(__name__)
+_FULL = 0.9
+"""Share of the KV cache from which an engine counts as full."""
+_MOST_ROOM, _MOST_SEQS = 64.0, 4096
+"""Limits of what is learned: the factor of the KV cache, and requests at once."""
+
+
+class EngineWatch:
+    def __init__(self, runner: SchedulerRunner, monitor: EngineMonitor, settings: NodeSettings) -> None:
+        """Take the node's settings with this engine as `engine`."""
+        self.monitor, self._runner, self._index = monitor, runner, monitor.index
+        self._provider = runner.scheduler.engines[monitor.index]
+        self._learns, self._has_limit = learns(settings), settings.engine.max_num_seqs is not None
+        self._is_guess = settings.engine.profile == defaults()["engine"]["profile"]
+        self._kv_blocks = self._provider.load.profile.kv_blocks
+        self._room = 1.0  # tokens by the node's estimate that fit into one token of the KV cache
+        self._waited_s = math.inf  # since when requests wait in the node, and its limits are the same
+
+    def look(self, *, is_talking: bool) -> None:
+        """`is_talking`: the engine has just sent tokens, so it is up, even without metrics."""
+        runner, monitor, index = self._runner, self.monitor, self._index
+        if not monitor.is_in_service:
+            return
+        alive = is_talking or monitor.alive
+        if alive != self._provider.answers:
+            runner.dispatch(EngineUp(index) if alive else EngineDown(index))
+        load = monitor.load()
+        if load is None:
+            runner.dispatch(MetricsStale(index))
+        else:
+            most = self._provider.load.profile.max_num_seqs
+            runner.dispatch(EngineLoad(load.running, load.waiting, load.usage or 0.0, index))
+            if load.running > most:
+                LOG.info("the engine runs more requests at once than engine.max_num_seqs says", extra={"running": load.running})
+        if self._learns and alive:
+            self._make_room(load)
+        self._resize(load and load.kv_blocks)
+
+    def _make_room(self, load: adapters.EngineLoad | None) -> None:
+        """Send the engine more while it reports room for requests that the node holds back, and less when they pile up in it.
+
+        Prompts with a common prefix share their blocks, and vLLM does not tell how many requests it can run. An engine that
+        reports no load, and whose size nobody has stated, queues for itself.
+        """
+        now, record, profile = self._runner.clock.now(), self._provider.load.record, self._provider.load.profile
+        if self._is_guess and self.monitor.adapter.load_path is None:
+            self._room, load = _MOST_ROOM, adapters.EngineLoad(record.running, 0, None, None, now)
+        self._waited_s = min(self._waited_s, now) if self._provider.node.queued else math.inf
+        if load is None:
+            return
+        if load.max_num_seqs and load.max_num_seqs != profile.max_num_seqs and not self._has_limit:
+            self._runner.dispatch(EngineMeasured({"max_num_seqs": load.max_num_seqs}, self._index))
+        if load.fails_when_full:
+            return
+        may_grow = not self._has_limit and not load.max_num_seqs and profile.max_num_seqs < _MOST_SEQS
+        usage = load.usage or 0.0
+        if load.waiting > 1 + load.running // 10 and usage >= _FULL:
+            self._room = max(_FULL * self._room, 1.0)
+        elif load.waiting == 0 and load.running > 0 and usage < _FULL and load.read_s >= self._waited_s:
+            self._waited_s = now
+            if record.running < _FULL * profile.max_num_seqs:
+                self._room = min(self._room / max(usage, 0.125), _MOST_ROOM)
+            elif load.running >= _FULL * profile.max_num_seqs and may_grow:
+                self._runner.dispatch(EngineMeasured({"max_num_seqs": 2 * profile.max_num_seqs}, self._index))
+
+    def _resize(self, kv_blocks: int | None) -> None:
+        """Believe the engine and not its profile, where it tells its sizes."""
+        profile, monitor = self._provider.load.profile, self.monitor
+        self._kv_blocks = kv_blocks or self._kv_blocks
+        blocks = round(self._room * self._kv_blocks)
+        context = min(BLOCK_TOKENS * blocks, max(map(monitor.context, monitor.models), default=0) or BLOCK_TOKENS * blocks)
+        if (blocks, context) != (profile.kv_blocks, self._provider.context_tokens):
+            sizes = {"kv_blocks": blocks, "context_tokens": context, "profile_kv_blocks": int(profile.kv_blocks)}
+            LOG.info("the engine's own sizes replace those of engine.profile", extra=sizes)
+            self._runner.dispatch(EngineSize(blocks, context, self._index))

@@ -1,0 +1,211 @@
+"""The engines of a node as providers: each has its own queue, load, profile and levels, and quotes for every request.
+
+An engine is provider 0 of a world of its own, which shares the tables of requests, peers and accounts with the other engines. Its
+policy sees these as peers, while real peers see one member.
+"""
+
+import math
+from collections.abc import Iterator, Sequence
+from copy import copy
+from typing import Any
+
+from live_bridge.scheduler.tables import SELF, EngineLoadEstimate
+from wwwserve.market import capacity, membership, protocol, provider, quotes
+from wwwserve.market.action import TIERS
+from wwwserve.market.engine_model import BLOCK_TOKENS
+from wwwserve.market.jit import allocate_records
+from wwwserve.market.profile import EngineProfile
+from wwwserve.market.profile import to_record as profile_record
+from wwwserve.market.provider import DRAINING, PROVIDER, RELEASED, SERVING, STARTING
+from wwwserve.market.queues import NONE, RNG_STREAMS
+from wwwserve.market.tables import World
+
+_READINESS = {SERVING: 0, DRAINING: 2, STARTING: 4, RELEASED: 5}
+"""The order in which engines get a request, whatever they quote. One that has just failed a request counts one more."""
+_DOWN, _PAUSED = 7, 8
+_OTHER_TIER_MARKUP = 5.0
+"""On the latency of a tier that an engine leaves to the others: that of a provider which always forwards."""
+_EXPERIENCE_S = 600.0
+"""Time constant with which the answers of an engine stop counting as evidence of its speed."""
+_MAX_SESSIONS = 10_000
+_LOT = 1e-6
+"""Relative difference in cost by which equal engines have an order."""
+
+
+class OwnEngine:
+    """One engine of the node. Times are market seconds."""
+
+    def __init__(self, index: int, world: World, load: EngineLoadEstimate) -> None:
+        self.index, self.world, self.load, self.node = index, world, load, world.node[SELF]
+        self.row = allocate_records(membership.MEMBER, 1)[0]  # what the other engines know of it
+        self.context_tokens = BLOCK_TOKENS * load.profile.kv_blocks
+        self.models: list[str] = []  # empty = unknown
+        self.answers = True
+        self.is_paused = False  # by its owner, or removed from the settings
+        self.down_since_s = 0.0
+        self.avoid_until_s = 0.0  # it has failed a request
+        self.keep_until_s = 0.0  # it is not released before
+        self.experience = 0.0  # recent answers
+        self.turn = 0.0  # own requests that counted as its users', over its capacity
+
+    def set_availability(self, now: float, *, answers: bool, is_paused: bool) -> None:
+        """An engine that is down or paused counts as none: it starts no request, and its forecasts never end."""
+        self.answers, self.is_paused = answers, is_paused
+        is_down = is_paused or not answers
+        self.world.profile[SELF] = copy(self.load.profile) if is_down else self.load.profile
+        if is_down:
+            self.down_since_s = now
+            protocol.remove_engine(self.world.profile[SELF])
+        self.load.set_down(is_down)
+
+    def readiness(self, now: float) -> int:
+        """Return 0 for an engine that serves, and more the worse a place it is for a request."""
+        if self.load.is_down:
+            return _PAUSED if self.is_paused else _DOWN
+        return _READINESS[self.node.power] + (now < self.avoid_until_s and self.node.power <= DRAINING)
+
+    def leaves_to_others(self, tier: int) -> bool:
+        """Return whether it specialises in another tier, and there is demand for that."""
+        node = self.node
+        return not node.hosts[tier] and any(
+            hosted and demand > 1.0 for hosted, demand in zip(node.hosts, node.market_demand, strict=True)
+        )
+
+    def quote(self, record: Any, now: float) -> tuple[float, float]:
+        """Return the cost of a request here, and its forecast latency, which breaks ties.
+
+        An idle engine gives a discount on new conversations until it has answered many requests: one that is believed too slow
+        would get no work, and never correct that.
+        """
+        features = quotes.features_of(self.world, SELF, record, now)
+        cost = quotes.cost_of(self.world, SELF, features, _OTHER_TIER_MARKUP if self.leaves_to_others(record.tier) else 0.0)
+        share = 1.0 if self.load.running or record.shared_tokens else 1.0 - 1.0 / math.sqrt(1.0 + self.experience)
+        return share * cost, share * features.completion_s
+
+    def queued(self) -> Iterator[int]:
+        """Yield the waiting requests from the head of the queue; the caller may remove the latest."""
+        r = self.node.queue_head
+        while r != NONE:
+            following = self.world.request[r].next
+            yield r
+            r = following
+
+
+class OwnEngines:
+    """The engines of a node by index. The record of the first also counts the node's business with peers."""
+
+    def __init__(self, world: World, load: EngineLoadEstimate) -> None:
+        self.all = [OwnEngine(0, world, load)]
+        self.is_plain = True  # there is one engine, which is never released: its world is the node's
+        self.siblings_alive = 0  # other engines among the first one's `peers_alive`
+        self._sessions: dict[int, int] = {}  # the engine that has cached a conversation, the most recent last
+
+    def add(self, index: int, profile: EngineProfile) -> None:
+        """Add an engine after the last, or in the place of one that was removed."""
+        first = self.all[0]
+        world = _with_tables(first.world, node=allocate_records(PROVIDER, 1), profile=profile_record(profile), engine=[])
+        engine = OwnEngine(index, world, EngineLoadEstimate(world))
+        node = engine.node
+        provider.reset_provider(node, first.node.slo_s)
+        node.tier_slo_s[:], node.first_stream, node.lot = first.node.tier_slo_s, index * RNG_STREAMS, 1.0 + index * _LOT
+        node.paper_rules, node.online = 1, first.node.online
+        provider.estimate_capacity(node, world.profile[SELF])
+        protocol.before_tick(world, SELF, 0.0, 0.0)
+        self.all[index : index + 1] = [engine]
+        self.is_plain = False
+        for other in self.all:
+            other.turn = 0.0
+
+    def able(self, indices: Sequence[int]) -> Sequence[OwnEngine]:
+        """Return the engines that an event names; none means all."""
+        return [self.all[index] for index in indices] if indices else self.all
+
+    def choose(self, record: Any, able: Sequence[OwnEngine], now: float, *, for_peer: bool = False) -> OwnEngine:
+        """Return the engine with the lowest quote among the readiest ones. A peer's work goes to those that host its tier."""
+        ranks = [(engine.readiness(now), for_peer and not engine.node.hosts[record.tier]) for engine in able]
+        best = min(ranks)
+        ready = [engine for engine, rank in zip(able, ranks, strict=True) if rank == best]
+        chosen = ready[0]
+        if best[0] == _READINESS[RELEASED]:
+            chosen = min(ready, key=lambda engine: engine.node.token_cost)
+        elif len(ready) > 1 and best[0] < _DOWN:
+            least = math.inf, math.inf
+            for engine in ready:
+                engine.load.list_running()
+                self._mark_warm(record, engine)
+                if (quote := engine.quote(record, now)) < least:
+                    chosen, least = engine, quote
+        self._mark_warm(record, chosen)
+        return chosen
+
+    def _mark_warm(self, record: Any, engine: OwnEngine) -> None:
+        if record.shared_tokens and record.warm_host in (SELF, NONE) and len(self.all) > 1:
+            record.warm_host = SELF if self._sessions.get(record.session) == engine.index else NONE
+
+    def remember(self, session: int, engine: OwnEngine) -> None:
+        """Record where a conversation is cached."""
+        self._sessions.pop(session, None)
+        self._sessions[session] = engine.index
+        if len(self._sessions) > _MAX_SESSIONS:
+            del self._sessions[next(iter(self._sessions))]
+
+    @staticmethod
+    def origin(able: Sequence[OwnEngine]) -> OwnEngine:
+        """Return the engine whose demand a request counts as. Each gets its share, as providers have users in training."""
+        engine = min(able, key=lambda one: (one.load.is_down, one.turn))
+        engine.turn += 1.0 / engine.node.capacity_tps
+        return engine
+
+    def age(self, span_s: float) -> None:
+        """Let the record of each engine fade."""
+        least = min((engine.turn for engine in self.all if not engine.load.is_down), default=0.0)
+        for engine in self.all:
+            engine.experience *= math.exp(-span_s / _EXPERIENCE_S)
+            engine.turn = min(max(engine.turn - least, 0.0), 1.0 / max(engine.node.capacity_tps, 1e-9))
+
+    def siblings(self, engine: OwnEngine) -> list[OwnEngine]:
+        """Return the other engines that share a model with one."""
+        models = set(engine.models)
+        return [one for one in self.all if one is not engine and not (models and one.models and models.isdisjoint(one.models))]
+
+    def survey(self, now: float) -> list[World]:
+        """Let each engine sum up its market; return the worlds in which the other engines are peers, to observe in."""
+        if self.is_plain:
+            protocol.aggregate_peers(self.all[0].world, SELF, now)
+            return [self.all[0].world]
+        for engine in self.all:
+            node, profile = engine.node, engine.world.profile[SELF]
+            provider.estimate_capacity(node, profile)
+            capacity.estimate(node, profile)
+            provider.fill_heartbeat(engine.row, node, engine.load.record, profile, now, 0)
+            capacity.publish(engine.row, node)
+            engine.row.status = membership.DEAD if engine.load.is_down else membership.ALIVE
+        views = [self._view(engine) for engine in self.all]
+        for view in views:
+            protocol.aggregate_peers(view, SELF, now)
+        self.siblings_alive = sum(not one.load.is_down and not one.node.withdrawn for one in self.siblings(self.all[0]))
+        return views
+
+    def _view(self, engine: OwnEngine) -> World:
+        world, rows = engine.world, [one.row for one in (engine, *self.siblings(engine))]
+        limits = copy(world.setting[0])
+        limits.providers += len(rows) - 1
+        return _with_tables(
+            world, setting=[limits], row=rows + world.row[1:], account=world.account[:1] * len(rows) + world.account[1:]
+        )
+
+    def publish(self, *, is_dry_run: bool) -> None:
+        """Sum up the latest survey in the row that peers get. Released engines add nothing but their share of the demand."""
+        row = self.all[0].world.row[SELF]
+        rows = [one.row for one in self.all if not one.load.is_down and (is_dry_run or not one.node.withdrawn)]
+        row.capacity_tps, row.free_places = sum(one.capacity_tps for one in rows), sum(one.free_places for one in rows)
+        if rows:
+            row.wait_s, row.pace_s = min(one.wait_s for one in rows), min(one.pace_s for one in rows)
+            row.usage = sum(one.usage * one.capacity_tps for one in rows) / row.capacity_tps
+        for tier in range(TIERS):
+            row.hosts[tier] = max((one.hosts[tier] for one in rows), default=0)
+            row.demand_tps[tier] = sum(one.row.demand_tps[tier] for one in self.all)
+
+
+def _with_tables(world: World, **tables: Any) -> World:
+    return World(**{name: table for name, table in vars(world).items() if isinstance(table, list)} | tables)

@@ -1,0 +1,117 @@
+"""Starts and releases the engines of a node as its policy commits them, within limits that no policy can break."""
+
+import math
+from collections import deque
+from collections.abc import Iterable
+
+from live_bridge.scheduler import events as on
+from live_bridge.scheduler.engines import OwnEngine
+from wwwserve.market import power
+from wwwserve.market.provider import DRAINING, RELEASED, SERVING, STARTING
+from wwwserve.market.queues import NONE
+
+HOUR_S = 3600.0
+_JUDGED = 50
+"""Latest requests by which attainment is compared with its floor."""
+_KEEP_S = 60.0
+"""Market seconds for which an engine is kept after a request has started it, and after the node's start, to learn the demand."""
+
+
+class ReleaseGuard:
+    """Owns `withdrawn` and `power` of each engine. In a dry run only the former changes."""
+
+    def __init__(self, engines: list[OwnEngine]) -> None:
+        self.limits = on.LimitsConfigured(1, 0.0, 0.0, 1_000_000, is_dry_run=False)
+        self._engines = engines
+        self._starts: dict[int, deque[float]] = {}  # within the last hour, by engine
+        self._missed: deque[bool] = deque(maxlen=_JUDGED)
+
+    def may_release(self, engine: OwnEngine, now: float) -> bool:
+        starts = self._starts.get(engine.index, deque())
+        while starts and starts[0] <= now - HOUR_S:
+            starts.popleft()
+        if not engine.node.releasable or not engine.answers or now < max(engine.keep_until_s, min(self.limits.all_on_s, _KEEP_S)):
+            return False
+        others = [one for one in self._engines if one is not engine and _is_committed(one) and one.node.power == SERVING]
+        is_spare = all(len(_serving(model, others)) >= self.limits.min_running for model in engine.models)
+        return is_spare and bool(engine.models) and len(starts) < self.limits.max_starts_per_hour
+
+    def permitted(self, engine: OwnEngine, level: int, now: float) -> int:
+        """Return the level of commit that takes effect: the next higher one where a release is not allowed."""
+        is_refused = level == power.RELEASE and engine.node.releasable and not engine.node.withdrawn
+        return level + 1 if is_refused and not self.may_release(engine, now) else level
+
+    def commit_all(self, now: float) -> None:
+        for engine in self._engines:
+            self.commit(engine, now, self.limits.all_on_s)
+
+    def commit_one(self, candidates: Iterable[OwnEngine], now: float) -> bool:
+        """Commit the released engine that is ready soonest and costs least; return whether there is one."""
+        spare = [engine for engine in candidates if engine.node.withdrawn and not engine.load.is_down]
+        if spare:
+            engine = min(spare, key=lambda one: (one.node.power == RELEASED, one.node.token_cost))
+            self.commit(engine, now, engine.node.start_s + _KEEP_S)
+        return bool(spare)
+
+    def commit(self, engine: OwnEngine, now: float, keep_s: float) -> None:
+        """Commit an engine, and keep the policy from releasing it for `keep_s`."""
+        power.commit(engine.node, power.START, now)
+        engine.keep_until_s = max(engine.keep_until_s, now + keep_s)
+
+    def record(self, now: float, *, missed: bool) -> list[on.Command]:
+        """Record the end of an own request. Attainment below its floor commits all engines for a while."""
+        self._missed.append(missed)
+        if not missed or sum(self._missed) <= (1.0 - self.limits.min_attainment) * _JUDGED + 1e-9:
+            return []
+        self._missed.clear()
+        was_saving = any(engine.node.withdrawn for engine in self._engines)
+        self.commit_all(now)
+        return [on.AllStarted("attainment is below capacity.min_attainment")] if was_saving else []
+
+    def keep_minimum(self, now: float) -> None:
+        """Commit engines until each model has `min_running` that answer or start."""
+        for model in dict.fromkeys(model for engine in self._engines if engine.node.withdrawn for model in engine.models):
+            engines = _serving(model, self._engines)
+            for _ in range(self.limits.min_running - sum(map(_is_committed, engines))):
+                self.commit_one(engines, now)
+
+    def update(self, engine: OwnEngine, now: float) -> list[on.Command]:
+        """Move an engine to its next state; return the command that makes it so."""
+        node, before = engine.node, engine.node.power
+        if engine.is_paused:
+            node.power = DRAINING if engine.load.running else RELEASED
+        elif before == RELEASED:
+            if node.withdrawn and node.queue_head != NONE:  # not for a peer's offer, which is not paid yet
+                self.commit(engine, now, node.start_s + _KEEP_S)
+            if not node.withdrawn or self.limits.is_dry_run:
+                self.expect_start(engine, now)
+        elif self.limits.is_dry_run:
+            node.power = STARTING if now < node.ready_s else SERVING
+        else:
+            power.update(node, engine.load.record, now)
+        if (before == RELEASED) == (node.power == RELEASED):
+            return []
+        if node.power == STARTING:
+            return [on.StartEngine(engine.index)]
+        engine.set_availability(now, answers=True, is_paused=engine.is_paused)  # the next start will show
+        return [on.ReleaseEngine(engine.index)]
+
+    def expect_start(self, engine: OwnEngine, now: float) -> None:
+        """Hold the engine's requests until it reports that it has started."""
+        engine.node.power, engine.node.ready_s = STARTING, math.inf
+        self._starts.setdefault(engine.index, deque(maxlen=1000)).append(now)
+
+    def started(self, engine: OwnEngine, now: float) -> None:
+        """Put an engine into service, also one that somebody else has started."""
+        if engine.node.power == RELEASED and not engine.is_paused:
+            self.commit(engine, now, self.limits.all_on_s)
+        engine.node.power, engine.node.ready_s = SERVING, now
+        engine.set_availability(now, answers=True, is_paused=engine.is_paused)
+
+
+def _is_committed(engine: OwnEngine) -> bool:
+    return not engine.node.withdrawn and not engine.load.is_down
+
+
+def _serving(model: str, engines: Iterable[OwnEngine]) -> list[OwnEngine]:
+    return [engine for engine in engines if model in engine.models]

@@ -1,0 +1,299 @@
+"""A node starts and stops engines: by commands, as its children and by sleep mode; on its owner's word, and on SIGHUP."""
+
+import asyncio
+import json
+import os
+import random
+import signal
+import sys
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+
+import pytest
+import yaml
+
+from live_bridge.config import node_settings
+from live_bridge.control import command
+from live_bridge.errors import UserError
+from live_bridge.http.client import HttpClient
+from live_bridge.scheduler.event_log import read
+from live_bridge.scheduler.replay import replay
+from live_bridge.tools.doctor import examine
+from live_bridge.tools.local_cluster import reserve_ports
+from tests.live_bridge.real_nodes import JSON, Engine, calm, running_nodes, stream
+from wwwserve.conf import ConfigError
+
+RELEASES, KEEPS = "constant:4-2-0", "constant:4-2-4"
+
+
+@asynccontextmanager
+async def switched(folder, name, script=None, *, is_on=True):
+    """An engine that answers while a file exists; yields it, and its entry of `engines`."""
+    flag, engine = folder / f"{name}; on", Engine(script)
+
+    async def follow():
+        is_up = False
+        try:
+            while True:
+                if flag.exists() != is_up:
+                    await engine.begin() if (is_up := not is_up) else engine.end()
+                await asyncio.sleep(0.01)
+        finally:
+            if is_up:
+                engine.end()
+
+    engine.flag = flag
+    if is_on:
+        flag.touch()
+    task = asyncio.create_task(follow())
+    commands = {"start_command": ["touch", str(flag)], "stop_command": ["rm", "-f", str(flag)]}
+    try:
+        yield engine, {"name": name, "url": f"http://127.0.0.1:{engine.port}", **commands}
+    finally:
+        task.cancel()
+
+
+def node_with(folder, entries, policy=KEEPS, **settings):
+    engine = {"kind": "vllm", "metrics_interval_s": 0.2, "metrics_max_age_s": 30.0}
+    return running_nodes(
+        folder, [Engine()], calm()["terms"], policy=policy, last={"engine": engine, "engines": entries}, **settings
+    )
+
+
+async def reports(nodes):
+    return {engine["name"]: engine for engine in (await nodes.get("/status"))["engines"]}
+
+
+async def reach(nodes, **states):
+    async def is_reached():
+        return {name: engine["state"] for name, engine in (await reports(nodes)).items()} == states
+
+    await nodes.until(is_reached)
+
+
+def launched(name, port):
+    serve = [sys.executable, "-m", "live_bridge", "fake-engine", "--profile", "h100_qwen3_8b", "--model", "m", "--port", port]
+    return {"name": name, "url": f"http://127.0.0.1:{port}", "launch_command": serve, "release": "stop"}
+
+
+def pids(port):
+    """Of the processes whose command names a port."""
+    found = []
+    for path in Path("/proc").glob("[0-9]*/cmdline"):
+        with suppress(OSError):
+            if f"--port\0{port}\0".encode() in path.read_bytes():
+                found.append(int(path.parent.name))
+    return found
+
+
+async def test_the_policy_stops_the_costlier_engine_and_its_log_replays(tmp_path):
+    async with (
+        switched(tmp_path, "cheap") as (cheap, one),
+        switched(tmp_path, "costly") as (costly, other),
+        node_with(tmp_path, [one, other | {"cost_per_hour": 3}], RELEASES, capacity={"all_on_s": 0}) as nodes,
+    ):
+        await reach(nodes, cheap="serving", costly="released")
+        assert [(await nodes.ask())[0] for _ in range(3)] == [200] * 3
+        assert (len(cheap.asked), costly.flag.exists()) == (3, False)
+        assert await nodes.metric('wwwserve_engine_state{engine="costly",state="released"}') == 1.0
+
+        async def has_saved():
+            return await nodes.metric("wwwserve_engine_cost_total") < 0.9 * await nodes.metric(
+                "wwwserve_engine_always_on_cost_total"
+            )
+
+        await nodes.until(has_saved)
+        costly.flag.touch()  # behind the node's back
+
+        async def is_stopped_again():
+            return not costly.flag.exists()
+
+        await nodes.until(is_stopped_again)
+    result = replay(read(nodes.data_dirs[0] / "event_log.jsonl"), "log", RELEASES)
+    assert result.different is None and result.decisions > 0
+
+
+async def test_a_released_engine_keeps_its_models_and_a_request_waits_for_it_with_heartbeats(tmp_path):
+    gate = tmp_path / "gate"
+    async with switched(tmp_path, "gpu", stream()) as (engine, entry):
+        entry["start_command"] = ["sh", "-c", 'until [ -e "$0" ]; do sleep 0.05; done; touch "$1"', str(gate), str(engine.flag)]
+        async with node_with(
+            tmp_path, [entry], RELEASES, capacity={"min_running": 0, "all_on_s": 0}, api={"max_silence_s": 0.1}
+        ) as nodes:
+            await reach(nodes, gpu="released")
+            assert [model["id"] for model in (await nodes.get("/v1/models"))["data"]] == ["stub"]
+            assert (await nodes.get("/ready"))["ready"]
+            body = b'{"model":"stub","prompt":"a","stream":true}'
+            with await nodes.client.request("POST", f"{nodes.urls[0]}/v1/completions", [], body) as reply:
+                assert (await anext(reply)).startswith(b":")
+                gate.touch()
+                assert (await reply.body(1 << 20)).endswith(b"[DONE]\n\n")
+            assert (await reports(nodes))["gpu"]["start_s"] > 0.0
+
+
+async def test_pause_drains_and_stops_an_engine_and_outlasts_a_crash_of_the_node(tmp_path):
+    hold = asyncio.Event()
+    async with (
+        switched(tmp_path, "mine", stream(hold=hold)) as (mine, one),
+        switched(tmp_path, "other") as (other, two),
+        node_with(tmp_path, [one, two]) as nodes,
+    ):
+        user = asyncio.create_task(nodes.ask(stream=True))
+        await mine.until(lambda: mine.running == 1)
+        pause = asyncio.create_task(command(nodes.data_dirs[0], "pause", "mine"))
+        await reach(nodes, mine="draining", other="serving")
+        assert [(await nodes.ask())[0] for _ in range(3)] == [200] * 3 and not pause.done()
+        hold.set()
+        assert await pause == "mine: paused" and (await user)[1].endswith(b"[DONE]\n\n") and not mine.flag.exists()
+        await nodes.tell(0, signal.SIGKILL)
+        mine.flag.touch()
+        other.flag.unlink()
+        await nodes.revive(0)
+        await reach(nodes, mine="paused", other="serving")
+        assert (mine.flag.exists(), other.flag.exists()) == (False, True)
+        control = nodes.data_dirs[0] / "control"
+        with await nodes.client.request(
+            "POST", f"http://127.0.0.1:{control.read_text().split()[0]}/", [], b'["resume",null]'
+        ) as reply:
+            assert (reply.status, control.stat().st_mode & 0o777) == (401, 0o600)
+        with pytest.raises(UserError, match="did you mean mine"):
+            await command(nodes.data_dirs[0], "resume", "mien")
+        await command(nodes.data_dirs[0], "resume", None)
+        await reach(nodes, mine="serving", other="serving")
+
+
+@pytest.mark.parametrize(
+    ("start", "cause"),
+    [(["sh", "-c", "echo no GPU; exit 3"], "status 3 (no GPU)"), (["sleep", "1000"], "raise start_timeout_s")],
+    ids=["fails", "hangs"],
+)
+async def test_a_start_that_goes_wrong_is_retried_and_doctor_says_why(tmp_path, capsys, start, cause):
+    async with switched(tmp_path, "good") as (_, one), switched(tmp_path, "bad", is_on=False) as (_, two):
+        entries = [one, two | {"start_command": start, "start_timeout_s": 1.0 if "sleep" in start else 60.0}]
+        async with node_with(tmp_path, entries) as nodes:
+
+            async def has_retried():
+                return (await reports(nodes))["bad"]["failures"] > 1
+
+            await nodes.until(has_retried)
+            await reach(nodes, good="serving", bad="down")
+            assert (await nodes.ask())[0] == 200
+            assert await examine(node_settings(None, {"engines": entries, "listen": nodes.urls[0].removeprefix("http://")})) == 1
+    assert any(line.startswith("engine  wrong  bad: ") and cause in line for line in capsys.readouterr().out.splitlines())
+
+
+async def test_sleep_mode_waits_for_running_requests_and_is_woken(tmp_path):
+    calls = []
+
+    async def script(request, response):
+        if request.method == "POST":
+            calls.append(f"{request.path}?{request.query}")
+        response.send(200, JSON, json.dumps({"is_sleeping": len(calls) == 1}).encode())
+
+    async with Engine(script) as engine, node_with(tmp_path, [{"name": "gpu", "url": engine.url, "release": "sleep"}]) as nodes:
+        assert await command(nodes.data_dirs[0], "pause", None) == "gpu: paused"
+        assert (await nodes.get("/ready"))["error"]["code"] == "engine_down"
+        await command(nodes.data_dirs[0], "resume", None)
+        await reach(nodes, gpu="serving")
+    assert calls == ["/sleep?level=1&mode=wait", "/wake_up?"]
+
+
+async def test_sighup_replaces_an_engine_without_losing_a_request(tmp_path):
+    hold = asyncio.Event()
+    async with Engine(stream(hold=hold)) as old, Engine() as new, node_with(tmp_path, [{"name": "old", "url": old.url}]) as nodes:
+        user = asyncio.create_task(nodes.ask(stream=True, model="stub"))
+        await old.until(lambda: old.running == 1)
+        file = Path(nodes.members[0].words[nodes.members[0].words.index("--config") + 1])
+        file.write_text(yaml.safe_dump(yaml.safe_load(file.read_text()) | {"engines": [{"name": "new", "url": new.url}]}))
+        os.kill(nodes.cluster.pids()["n0"], signal.SIGHUP)
+        await reach(nodes, new="serving")
+        assert [(await nodes.ask(model="stub"))[0] for _ in range(3)] == [200] * 3
+        hold.set()
+        assert (await user)[1].endswith(b"[DONE]\n\n") and (len(old.asked), len(new.asked)) == (1, 3)
+
+
+async def test_a_launched_engine_is_restarted_after_a_crash_and_ends_with_its_node(tmp_path):
+    [port] = reserve_ports(1)
+    async with node_with(tmp_path, [launched("gpu", port)]) as nodes:
+        os.kill(max(pids(port)), signal.SIGKILL)
+
+        async def has_restarted():
+            return (await reports(nodes))["gpu"]["starts"] == 2
+
+        await nodes.until(has_restarted)
+        await nodes.tell(0, signal.SIGKILL)
+        await nodes.revive(0)
+        assert (await nodes.ask(model="m"))[0] == 200
+    assert not pids(port)
+
+
+@pytest.mark.parametrize(
+    ("engines", "error"),
+    [
+        (["http://localhost:1/v1", "http://127.0.0.1:1"], "each URL once, got http://127.0.0.1:1 2 times"),
+        ([{"url": "http://a", "stop_command": ["true"]}], r"engines.0.stop_command needs a start_command.*engine a"),
+        ([{"url": "http://a", "start_command": "docker start a"}], r"got 'docker start a'; write a list.*engine a"),
+        ([{"url": "http://a", "cost_per_hour": -1}], r"engines.0.cost_per_hour must be .*got -1.*http://a"),
+        ([{"url": "http://a", "release": "stop"}], "cannot stop the engine"),
+        ([{"url": "http://a", "cost_per_h": 1}], "did you mean cost_per_hour"),
+        ([{"name": "a"}], "engines.0 must be a URL, or a mapping with url"),
+    ],
+)
+def test_a_wrong_list_of_engines_is_refused_in_one_line(engines, error):
+    with pytest.raises(ConfigError, match=f"^command line: [^\n]*{error}[^\n]*$"):
+        node_settings(None, {"engines": engines})
+
+
+async def test_a_node_for_remote_clients_needs_no_address_for_peers_and_is_closed_to_them(tmp_path):
+    [port] = reserve_ports(1)
+    serve = ["serve", "--engine", "fake", "--engine", "fake", "--listen", f"0.0.0.0:{port}", "--data-dir", str(tmp_path)]
+    node = await asyncio.create_subprocess_exec(sys.executable, "-m", "live_bridge", *serve, stderr=asyncio.subprocess.PIPE)
+    try:
+        while b'"ready"' not in (line := await node.stderr.readline()):
+            assert line
+        async with HttpClient() as client:
+            for path, status in (("/v1/completions", 200), ("/peer/v1/offers", 403)):
+                with await client.request("POST", f"http://127.0.0.1:{port}{path}", [], b'{"prompt":"a","max_tokens":1}') as reply:
+                    assert reply.status == status
+    finally:
+        node.kill()
+        await node.wait()
+
+
+@pytest.mark.slow
+async def test_200_releases_starts_failed_starts_and_kills_under_load_lose_no_request(tmp_path):
+    ports, chance, broken, answers = reserve_ports(3), random.Random(0), tmp_path / "broken", []
+    entries = [launched(f"gpu{k}", port) for k, port in enumerate(ports)]
+    for entry in entries:
+        entry["launch_command"] = ["sh", "-c", '! rm "$0" 2>/dev/null && exec "$@"', str(broken), *entry["launch_command"]]
+    capacity = {"min_running": 0, "all_on_s": 1, "max_starts_per_hour": 1000}
+    async with node_with(tmp_path, entries, "random", capacity=capacity) as nodes, asyncio.TaskGroup() as group:
+        is_over = False
+
+        async def use(is_stream):
+            while not is_over:
+                status, body, _ = await nodes.ask(model="m", max_tokens=20, stream=is_stream)
+                is_cut = is_stream and status == 200 and not body.endswith(b"[DONE]\n\n")
+                answers.append("error event" if is_cut and b"event: error" in body else "cut" if is_cut else status)
+                await asyncio.sleep(0.1)
+
+        for k in range(6):
+            group.create_task(use(k % 2 == 1))
+        for _ in range(200):
+            k, what = chance.randrange(3), chance.choice(["pause", "resume", "resume", "resume", "failed start", "kill"])
+            if what == "failed start":
+                broken.touch()
+            elif what == "kill":
+                with suppress(ValueError, ProcessLookupError):
+                    os.kill(max(pids(ports[k])), signal.SIGKILL)
+            else:
+                await command(nodes.data_dirs[0], what, f"gpu{k}")
+            await asyncio.sleep(chance.uniform(0.0, 1.5))
+        is_over = True
+        assert await nodes.metric("wwwserve_unexpected_errors_total") == 0
+        engines = await reports(nodes)
+        counts = [sum(engine[key] for engine in engines.values()) for key in ("starts", "failures")]
+    print(f"starts and failures: {counts}; answers: { {kind: answers.count(kind) for kind in set(answers)} }")
+    assert set(answers) <= {200, 502, 503, "error event"} and answers.count(200) > len(answers) / 2 and min(counts) > 5
+    assert not [pid for port in ports for pid in pids(port)]
+    assert replay(read(nodes.data_dirs[0] / "event_log.jsonl"), "log").different is None
