@@ -441,11 +441,15 @@ class HttpServer:
     def connections(self) -> int:
         return len(self._connections)
 
-    async def listen(self, host: str, port: int, tls: SSLContext | None = None) -> int:
-        """Accept connections; port 0 chooses a free one. Returns the port."""
+    def open(self) -> None:
+        """Get ready for connections that others have accepted, such as those over members' links."""
         self._loop = asyncio.get_running_loop()
         if self._timer is None:
             self._sweep()
+
+    async def listen(self, host: str, port: int, tls: SSLContext | None = None) -> int:
+        """Accept connections; port 0 chooses a free one. Returns the port."""
+        self.open()
         listener = await self._loop.create_server(
             lambda: Connection(self),
             host,

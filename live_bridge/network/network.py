@@ -69,6 +69,7 @@ class Network:
         """Link to the other members, and return the ledger unless this is a pool. A node also starts while the keeper is away."""
         node = self._node
         self._server = HttpServer(self._gate.handle, factory.limits_of(node.settings), node.metrics.http_error)
+        self._server.open()
         await self._mesh.listen(self._entry.address)
         if refusal := await self._call_keepers():  # here a former keeper learns of a takeover, before it opens its ledger
             raise UserError(refusal)
