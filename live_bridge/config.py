@@ -132,7 +132,7 @@ class EngineSettings:
 
 @dataclass(frozen=True)
 class CapacitySettings:
-    miss_worth_s: Positive = 10.0
+    miss_worth_s: Positive = 5.0
     dry_run: bool = False
     min_running: Annotated[int, Range(0, 1000, "engines")] = 1
     min_attainment: Annotated[float, Range(0.0, 1.0, "")] = 0.8

@@ -54,7 +54,7 @@ engine:
   stop_timeout_s: 120                         # s (wall clock), likewise for a stop
   fake_seed: 0                                # seed for the lengths of a fake engine's answers
 capacity:
-  miss_worth_s: 10                            # s of an average engine's time that one missed objective is worth; more keeps more engines running
+  miss_worth_s: 5                             # s of an average engine's time that one missed objective is worth; more keeps more engines running
   dry_run: false                              # release nothing, and report what the policy would have released
   min_running: 1                              # engines of each model that are never released; with 0, a request may wait for a start
   min_attainment: 0.8                         # share of the last 50 requests in time, below which all engines start

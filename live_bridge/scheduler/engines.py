@@ -27,6 +27,7 @@ _OTHER_TIER_MARKUP = 5.0
 """On the latency of a tier that an engine leaves to the others: that of a provider which always forwards."""
 _EXPERIENCE_S = 600.0
 """Time constant with which the answers of an engine stop counting as evidence of its speed."""
+_NO_DEMAND_TPS = 0.01
 _MAX_SESSIONS = 10_000
 _LOT = 1e-6
 """Relative difference in cost by which equal engines have an order."""
@@ -70,6 +71,13 @@ class OwnEngine:
         return not node.hosts[tier] and any(
             hosted and demand > 1.0 for hosted, demand in zip(node.hosts, node.market_demand, strict=True)
         )
+
+    def show_tiers_in_use(self, slo_s: Sequence[float]) -> None:
+        """Let the policy see the objectives of tiers with recent demand, as in training: an unused strict one keeps engines on."""
+        node = self.node
+        used = [limit_s if demand > _NO_DEMAND_TPS else 0.0 for limit_s, demand in zip(slo_s, node.slow_demand, strict=True)]
+        node.tier_slo_s[:] = used if any(used) else [limit_s if limit_s == max(slo_s) else 0.0 for limit_s in slo_s]
+        node.slo_s = min(filter(None, node.tier_slo_s))
 
     def quote(self, record: Any, now: float) -> tuple[float, float]:
         """Return the cost of a request here, and its forecast latency, which breaks ties.

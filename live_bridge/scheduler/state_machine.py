@@ -855,6 +855,8 @@ class Scheduler:
         seen, masks = [[0.0] * SIZE_BY_VERSION[version] for _ in self.engines], [[0] * MASK_SIZE for _ in self.engines]
         worlds = [self.world] if self.providers.is_plain else self.providers.survey(now)
         for engine, world, row, mask in zip(self.engines, worlds, seen, masks, strict=True):
+            if engine.node.releasable:
+                engine.show_tiers_in_use(self.config.slo_s)
             protocol.observe(world, SELF, now, row, mask)
             if engine.node.online and self.guard.permitted(engine, power.RELEASE, now) != power.RELEASE:
                 mask[2 * LEVELS + power.RELEASE] = 0

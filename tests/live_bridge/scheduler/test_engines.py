@@ -125,6 +125,17 @@ def test_each_model_keeps_its_cheapest_engine_and_the_mask_says_so():
     assert masks[:, 10].tolist() == [1, 0, 1, 0] and (seen[:, AT.peers_withdrawn] > 0).tolist() == [True, True, True, False]
 
 
+def test_the_policy_sees_an_objective_only_once_its_tier_has_demand():
+    node, rooms = Node(PROFILE, PROFILE), []
+    for tier in (PATIENT, URGENT):
+        node.ask(tier=tier)
+        for _ in range(2):
+            node.wait()
+            node.decide(KEEP, KEEP)
+        rooms.append(node.scheduler.seen[0][:, AT.completion_priority].min() > 0.0)
+    assert rooms == [False, True]
+
+
 def test_a_request_that_has_to_wait_starts_one_more_engine():
     node = Node(SMALL, SMALL, SMALL)
     node.decide(KEEP, RELEASE, RELEASE)
