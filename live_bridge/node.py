@@ -242,7 +242,7 @@ class Node:
         self.models.load(self._data_dir)
         self._cleanup.callback(self.models.save, self._data_dir)
         self.periodic = PeriodicTasks(node, self.engines)
-        self.fleet.on_start = lambda: self.spawn(self._read_models())
+        self.fleet.on_change = lambda: self.spawn(self._read_models())
         self.node_status.show_engines(self.fleet.report)
         if self.engines.alive or any(engine.models for engine in self.engines.monitors):  # otherwise peers answer meanwhile
             await self._read_models()

@@ -33,6 +33,7 @@ from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response, error_body, send_error
 from live_bridge.http.types import Headers, Request
 from live_bridge.observability.metrics import KEPT, Usage
+from live_bridge.observability.status import FAILURES
 from live_bridge.peers.delegation_client import DelegationClient
 from live_bridge.scheduler.events import ExecutorFailed, RequestArrived, RequestFinished
 from live_bridge.scheduler.state_machine import EXPECTED_LATE, QUEUE_FULL, TOO_LATE
@@ -378,7 +379,8 @@ class CompletionsHandler:
         job.sink = job.keep_alive = None
         if job.failure:
             LOG.info("the execution has failed", extra={"request": job.id, "outcome": outcome, "reason": job.failure})
-        runner.dispatch(RequestFinished(job.id, outcome == SUCCESS, latency_s, job.tokens))
+        is_slow = self._has_token_objectives and self._is_slow(job, ttft_s, latency_s)
+        runner.dispatch(RequestFinished(job.id, outcome == SUCCESS, latency_s, job.tokens, is_slow or outcome in FAILURES))
         if job.answered_s and job.answerer != job.id:  # the client received the duplicate's answer
             outcome, latency_s = SUCCESS, job.answered_s - job.arrived_s
         elif job.answerer not in ("", job.id) and outcome != "cancelled":  # or a part of it
@@ -390,7 +392,6 @@ class CompletionsHandler:
         if job.executions and not job.executor:
             self._status.kept(self._why_kept(job))
         name = facts.model if facts.model in self._models.own or job.only_at else next(iter(self._models.own), "unknown")
-        is_slow = self._has_token_objectives and self._is_slow(job, ttft_s, latency_s)
         self._status.ended(outcome, latency_s, facts.tier, job.executor, name, job.tokens, is_slow=is_slow)
         prompt_tokens = _counted_prompt(job) if job.executions and job.path not in TOKENIZING else 0
         used = Usage(user.name if user else "", name, prompt_tokens, job.tokens, job.executor not in ("", runner.me))

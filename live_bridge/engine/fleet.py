@@ -37,8 +37,8 @@ class Fleet:
         self._node, self._runner, self._client, self._failed = node, node.runner, client, failed
         self.pool = EnginePool([])
         self.pool.take_over = self._take_over
-        self.on_start: Callable[[], None] = lambda: None
-        """Called when an engine has started."""
+        self.on_change: Callable[[], None] = lambda: None
+        """Called when an engine has started, or is removed."""
         self.engines: list[EngineLifecycle] = []
         self._exits: dict[EngineLifecycle, AsyncExitStack] = {}  # also of those that are being removed
         self._capacity = node.settings.capacity
@@ -56,24 +56,22 @@ class Fleet:
         return next(engine for engine in self._exits if engine.monitor.index == index)
 
     async def open(self) -> None:
-        """Find the engines in their true state. Those that the node launches must start now, or the node does not.
+        """Find the engines in their true state, and wait for those that the node launches.
 
-        errors   UserError
+        errors   UserError if it launches all, and none starts
         """
         for settings in self._node.settings.per_engine():
             await self._add(settings)
+        for url in self._saved.keys() - {engine.settings.identity for engine in self.engines}:
+            self._tell(f"engine {url} is no longer in the settings; if it still runs, stop it yourself", logging.WARNING)
         launched = [engine for engine in self.engines if engine.settings.is_launched and not engine.is_paused]
-        try:
-            async with asyncio.TaskGroup() as group:
-                for engine in launched:
-                    group.create_task(_labelled(engine))
-                for engine in self.engines:
-                    group.create_task(engine.monitor.poll())
-        except* UserError as errors:
-            raise errors.exceptions[0] from None
+        errors = dict(zip(launched, await asyncio.gather(*map(_launch, launched)), strict=True))
+        if all(errors.get(engine) for engine in self.engines):
+            raise UserError("\n".join(errors.values()))
+        await self.pool.poll()
         self._configure(self._node.settings)
         for engine in self.engines:
-            await self._run(engine)
+            await self._run(engine, has_failed=bool(errors.get(engine)))
 
     async def close(self) -> None:
         await asyncio.gather(*(exits.aclose() for exits in self._exits.values()))
@@ -93,7 +91,7 @@ class Fleet:
         if index:
             self._runner.dispatch(on.EngineAdded(index, asdict(engine_profile(settings.engine))))
             self._told.pop(index, None)
-        engine = EngineLifecycle(node, settings, monitor, switch, lambda: self.on_start())  # noqa: PLW0108 - it is assigned later
+        engine = EngineLifecycle(node, settings, monitor, switch, lambda: self.on_change())  # noqa: PLW0108 - it is assigned later
         self.engines.append(engine)
         self._exits[engine] = exits
         saved = self._saved.get(settings.engine.identity, {})
@@ -105,11 +103,11 @@ class Fleet:
             self._tell(f"engine {settings.engine.label} is paused; `live_bridge resume` ends that")
         return engine
 
-    async def _run(self, engine: EngineLifecycle) -> None:
+    async def _run(self, engine: EngineLifecycle, *, has_failed: bool = False) -> None:
         """Start the tasks of an engine, and the engine itself if it is stopped."""
         settings, monitor = engine.monitor.settings, engine.monitor
         assert settings is not None
-        if engine.settings.can_start and not engine.is_paused and not await engine.switch.is_on():
+        if has_failed or (engine.settings.can_start and not engine.is_paused and not await engine.switch.is_on()):
             engine.expect_start()
         works = [monitor.run, engine.run, *([ProfileLearner(settings, self._runner, [monitor]).learn] if learns(settings) else [])]
         for work in works:  # the first two run forever, and are restarted after an error
@@ -124,7 +122,9 @@ class Fleet:
             if settings := wanted.pop(engine.settings.identity, None):
                 engine.settings = replace(engine.settings, cost_per_hour=settings.engine.cost_per_hour)
                 waiting += _differences(engine.settings, settings.engine)
-        for settings in wanted.values():
+        for identity, settings in wanted.items():
+            while any(engine.settings.identity == identity for engine in self._exits):  # it is being removed
+                await asyncio.sleep(0.1)
             engine = await self._add(settings)
             await engine.monitor.poll()
             await self._run(engine)
@@ -140,9 +140,13 @@ class Fleet:
         """Drain an engine, and release it if its settings say how. A new one that may replace it starts first."""
         while any(one.state == "starting" and not one.monitor.models for one in self.engines):
             await asyncio.sleep(0.1)
+        engine.monitor.is_removed, engine.monitor.models = True, {}
+        self.on_change()
+        provider = self._runner.scheduler.engines[engine.monitor.index]
+        while provider.node.queued:  # no other engine may have their model
+            await asyncio.sleep(0.1)
         self._runner.dispatch(on.EnginePaused(engine.monitor.index, is_paused=True))
         await engine.until_released()
-        engine.monitor.is_removed, engine.monitor.models = True, {}
         await self._exits[engine].aclose()
         del self._exits[engine]
         still = f", and may still run: {engine.error}" if engine.error else ""
@@ -179,7 +183,7 @@ class Fleet:
         self._save()
 
     def _save(self) -> None:
-        state = {one.settings.identity: _kept(one) for one in self.engines if one.is_paused or one.settings.can_start}
+        state = {one.settings.identity: _kept(one) for one in self._exits if one.is_paused or one.settings.can_start}
         if state != self._saved:
             part = self._path.with_suffix(".next")
             part.write_bytes(orjson.dumps(state))
@@ -222,8 +226,8 @@ class Fleet:
         cost = {"spent": self._cost, "always_on": self._always_on_cost, "dry_run": self._capacity.dry_run}
         return {"engines": engines, "cost": cost}
 
-    def _tell(self, text: str) -> None:
-        LOG.info(text)
+    def _tell(self, text: str, level: int = logging.INFO) -> None:
+        LOG.log(level, text)
         self._node.history.event(text)
 
 
@@ -231,7 +235,7 @@ def _kept(engine: EngineLifecycle) -> dict[str, Any]:
     """Of a model, only what does not change: vLLM lists each with the time of its answer."""
     keys = "id", "object", "owned_by", "max_model_len"
     models = {name: {key: model.get(key) for key in keys} for name, model in engine.monitor.models.items()}
-    return {"is_paused": engine.is_paused, "start_s": engine.start_s, "models": models}
+    return {"is_paused": engine.is_paused and not engine.monitor.is_removed, "start_s": engine.start_s, "models": models}
 
 
 def _report(engine: EngineLifecycle, provider: Any) -> dict[str, Any]:
@@ -270,11 +274,13 @@ def _differences(old: EngineSettings, new: EngineSettings) -> list[str]:
     return [f"{prefix}.{key}" for key, value in asdict(new).items() if value != getattr(old, key) and key != "name"]
 
 
-async def _labelled(engine: EngineLifecycle) -> None:
+async def _launch(engine: EngineLifecycle) -> str:
+    """Return the error, if there is one."""
     try:
         await engine.start()
     except UserError as error:
-        raise UserError(f"engine {engine.settings.name}: {error}" if engine.settings.name else str(error)) from None
+        return f"engine {engine.settings.name}: {error}" if engine.settings.name else str(error)
+    return ""
 
 
 async def _cancel(task: asyncio.Task[None]) -> None:

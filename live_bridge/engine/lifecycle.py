@@ -113,7 +113,7 @@ class EngineLifecycle:
             self._serve()
         elif self.switch.has_exited:
             raise UserError(f"its process has ended; {self.switch.process and self.switch.process.log} says why")
-        elif is_silent and self.settings.can_restart and not self.monitor.in_flight:
+        elif is_silent and self.settings.can_start and not self.monitor.in_flight:
             raise UserError(f"has not answered for {SILENT_S:g} s; its own log says why")
 
     async def start(self) -> None:

@@ -37,13 +37,17 @@ class EngineSwitch:
 
     async def start(self) -> None:
         settings = self._settings
+        if self.has_exited:
+            await self.close()
         if settings.is_launched and self.process is None:
             self.process = await factory.launched(self._node_settings, self._client, Path(self._node_settings.data_dir))
         try:
             async with asyncio.timeout(settings.start_timeout_s):
                 if self._sleeps and await self._is_sleeping():
                     await self._post("/wake_up")
-                elif settings.start_command and not await self.is_on():
+                elif not settings.is_launched and not await self.is_on():
+                    if not settings.start_command:
+                        raise UserError(f"does not answer ({self._monitor.error}); start it, or set start_command")
                     await self._run("start_command")
                 while not await self.is_on():
                     await asyncio.sleep(LOOK_S)
@@ -59,7 +63,8 @@ class EngineSwitch:
         try:
             async with asyncio.timeout(settings.stop_timeout_s):
                 if self._sleeps and not is_broken:
-                    await self._post("/sleep?level=1&mode=wait")  # the default mode aborts the requests of other clients
+                    if await self.is_on():
+                        await self._post("/sleep?level=1&mode=wait")  # the default mode aborts the requests of other clients
                 elif settings.stop_command:
                     await self._run("stop_command")
                 while not is_broken and await self.is_on():

@@ -150,6 +150,7 @@ class RequestFinished:
     answered: bool
     latency_s: float
     tokens: int = 0  # of the answer; 0 = unknown
+    is_missed: bool = False  # it has failed, or missed an objective for its tokens
 
 
 @dataclass(slots=True)

@@ -24,17 +24,23 @@ class ReleaseGuard:
         self.limits = on.LimitsConfigured(1, 0.0, 0.0, 1_000_000, is_dry_run=False)
         self._engines = engines
         self._starts: dict[int, deque[float]] = {}  # within the last hour, by engine
-        self._missed: deque[bool] = deque(maxlen=_JUDGED)
+        self._missed: deque[bool] = deque()  # an event log would lose `maxlen`
 
-    def may_release(self, engine: OwnEngine, now: float) -> bool:
+    def _recent_starts(self, engine: OwnEngine, now: float) -> int:
         starts = self._starts.get(engine.index, deque())
         while starts and starts[0] <= now - HOUR_S:
             starts.popleft()
-        if not engine.node.releasable or not engine.answers or now < max(engine.keep_until_s, min(self.limits.all_on_s, _KEEP_S)):
+        return len(starts)
+
+    def may_release(self, engine: OwnEngine, now: float) -> bool:
+        """A node that shuts down releases nothing, although its policy can only choose level 0."""
+        if not (engine.node.releasable and engine.node.online and engine.answers):
+            return False
+        if now < max(engine.keep_until_s, min(self.limits.all_on_s, _KEEP_S)):
             return False
         others = [one for one in self._engines if one is not engine and _is_committed(one) and one.node.power == SERVING]
         is_spare = all(len(_serving(model, others)) >= self.limits.min_running for model in engine.models)
-        return is_spare and bool(engine.models) and len(starts) < self.limits.max_starts_per_hour
+        return is_spare and bool(engine.models) and self._recent_starts(engine, now) < self.limits.max_starts_per_hour
 
     def permitted(self, engine: OwnEngine, level: int, now: float) -> int:
         """Return the level of commit that takes effect: the next higher one where a release is not allowed."""
@@ -61,6 +67,8 @@ class ReleaseGuard:
     def record(self, now: float, *, missed: bool) -> list[on.Command]:
         """Record the end of an own request. Attainment below its floor commits all engines for a while."""
         self._missed.append(missed)
+        if len(self._missed) > _JUDGED:
+            self._missed.popleft()
         if not missed or sum(self._missed) <= (1.0 - self.limits.min_attainment) * _JUDGED + 1e-9:
             return []
         self._missed.clear()
@@ -87,6 +95,8 @@ class ReleaseGuard:
                 self.expect_start(engine, now)
         elif self.limits.is_dry_run:
             node.power = STARTING if now < node.ready_s else SERVING
+        elif before == DRAINING and node.withdrawn and node.queue_head == NONE and not any(node.tier_running):
+            node.power = RELEASED  # also with a peer's offer, likewise
         else:
             power.update(node, engine.load.record, now)
         if (before == RELEASED) == (node.power == RELEASED):
@@ -99,7 +109,8 @@ class ReleaseGuard:
     def expect_start(self, engine: OwnEngine, now: float) -> None:
         """Hold the engine's requests until it reports that it has started."""
         engine.node.power, engine.node.ready_s = STARTING, math.inf
-        self._starts.setdefault(engine.index, deque(maxlen=1000)).append(now)
+        self._starts.setdefault(engine.index, deque()).append(now)
+        self._recent_starts(engine, now)
 
     def started(self, engine: OwnEngine, now: float) -> None:
         """Put an engine into service, also one that somebody else has started."""

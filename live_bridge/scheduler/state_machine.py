@@ -157,7 +157,7 @@ class Scheduler:
             case on.RequestArrived():
                 out += self._arrive(event, now)
             case on.RequestFinished():
-                out += self._finish(event.request, event.answered, event.latency_s, event.tokens, now)
+                out += self._finish(event, now)
             case on.QuoteRequested():
                 out.append(self._quote(event, now))
             case on.QuotesReceived(request, costs):
@@ -176,7 +176,7 @@ class Scheduler:
             case on.EngineFailed(request, avoid_s):
                 self._take_over(self.slots[request], avoid_s, now)
             case on.EngineAdded(index, profile):
-                self.providers.add(index, EngineProfile(**profile))
+                self._add_engine(index, EngineProfile(**profile))
             case on.LimitsConfigured():
                 self.guard.limits = event
             case on.Tick(span_s, generated):
@@ -257,6 +257,12 @@ class Scheduler:
             case _:
                 raise NotImplementedError(f"Scheduler.handle has no case for the event {type(event).__name__}")
         return self._settle(now)
+
+    def _add_engine(self, index: int, profile: EngineProfile) -> None:
+        """It may execute none of the open requests until its models are known."""
+        former = range(len(self.engines))
+        self._able = {r: [one for one in self._able.get(r, former) if one != index] or [0] for r in self.slots.values()}
+        self.providers.add(index, profile)
 
     def _configure(self, engine: OwnEngine, event: on.EngineConfigured) -> None:
         """Take an engine's settings. With new models, it may execute the requests of engines that have no others."""
@@ -389,7 +395,7 @@ class Scheduler:
     def _close(self, r: int) -> None:
         free_request(self.world, 0, r)
         del self.slots[self._ids.pop(r)]
-        if not self.providers.is_plain:
+        if self._stored or not self.providers.is_plain:
             for table in (self._at, self._able, self._stored):
                 table.pop(r, None)
         self._only_at.pop(r, None)
@@ -435,6 +441,8 @@ class Scheduler:
         if event.session:
             record.session, record.warm_host = event.session, self.peers.index.get(event.warm_host or self.config.me, NONE)
             record.shared_tokens = 0 if record.warm_host == NONE else event.shared_tokens
+        if event.is_stored:
+            self._stored[r] = None
         if event.is_patient:
             self._patient = self._patient or {}
             self._patient[r] = None
@@ -455,8 +463,6 @@ class Scheduler:
             return self._queued(r, now)
         if event.engines:
             self._able[r] = event.engines
-        if event.is_stored:
-            self._stored[r] = None
         origin = self.providers.origin(self.providers.able(event.engines)).node
         provider.record_arrival(origin, min(size[0], largest), min(size[1], largest), tier)
         capacity.record_shape(origin, record)
@@ -672,15 +678,14 @@ class Scheduler:
         elif record.state == REMOTE:
             node.delegated_out -= 1
 
-    def _finish(self, request: str, answered: bool, latency_s: float, tokens: int, now: float) -> list[on.Command]:
-        r = self.slots.get(request)
+    def _finish(self, event: on.RequestFinished, now: float) -> list[on.Command]:
+        r, answered, latency_s, tokens = self.slots.get(event.request), event.answered, event.latency_s, event.tokens
         if r is None:
             return [on.Ignored("end_without_work")]
         engine = self.engine_of(r)
         record, node = self.world.request[r], engine.node
         was_remote, was_running = record.state == REMOTE, record.state == RUNNING
         is_own = record.origin == SELF and record.kind == USER
-        missed = latency_s > self.config.slo_s[record.tier] or record.state == RETURNING
         is_paid = answered and latency_s <= record.deadline_s - record.arrival_s  # the price of a late answer is refunded
         if answered and tokens:
             self._record_length(r, tokens, is_own=is_own)
@@ -710,6 +715,7 @@ class Scheduler:
             return out
         if was_running:
             self._freed(engine, now, is_stored=is_stored)
+        missed = event.is_missed or latency_s > self.config.slo_s[record.tier]
         return out + self.guard.record(now, missed=missed) if is_own else out
 
     def _record_length(self, r: int, tokens: int, *, is_own: bool) -> None:

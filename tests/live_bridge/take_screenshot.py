@@ -20,8 +20,8 @@ PATIENCE_S = 120.0
 ROOT = Path(__file__).parents[2]
 FILE = ROOT / "docs" / "live.png"
 WIDTH, HEIGHT = 1280, 800
-MARKET = ("up", "--nodes", "5", "--time-scale", "8", "--load", "1", "market.duel_rate=0.5")
-"""Busy enough for requests to travel, and with duels more often than usual."""
+MARKET = ("up", "--nodes", "5", "--time-scale", "8", "--load", "1", "market.duel_rate=0.1")
+"""Busy enough for requests to travel, with duels at the paper's rate. Each runs a request twice: at 0.5 they overload it."""
 LIVELY = "document.querySelectorAll('#duels b').length >= 2 && document.querySelectorAll('#ways .flow').length >= 4"
 """What the picture is to show: it waits for it."""
 

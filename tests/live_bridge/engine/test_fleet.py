@@ -198,18 +198,40 @@ async def test_sleep_mode_waits_for_running_requests_and_is_woken(tmp_path):
     assert calls == ["/sleep?level=1&mode=wait", "/wake_up?"]
 
 
-async def test_sighup_replaces_an_engine_without_losing_a_request(tmp_path):
+async def test_engines_that_cannot_come_up_at_the_nodes_start_are_down_and_the_others_serve(tmp_path):
+    absent, broken = (f"http://127.0.0.1:{port}" for port in reserve_ports(2))
+    entries = [
+        {"name": "absent", "url": absent, "release": "sleep"},
+        {"name": "broken", "url": broken, "launch_command": ["false"]},
+    ]
+    async with Engine() as engine, node_with(tmp_path, [*entries, {"name": "good", "url": engine.url}]) as nodes:
+        await reach(nodes, absent="down", broken="down", good="serving")
+        assert (await nodes.ask())[0] == 200
+
+
+async def test_sighup_replaces_an_engine_without_losing_a_request_that_runs_or_waits(tmp_path):
     hold = asyncio.Event()
-    async with Engine(stream(hold=hold)) as old, Engine() as new, node_with(tmp_path, [{"name": "old", "url": old.url}]) as nodes:
-        user = asyncio.create_task(nodes.ask(stream=True, model="stub"))
-        await old.until(lambda: old.running == 1)
+    async with (
+        Engine(stream(hold=hold), "former") as old,
+        Engine() as new,
+        node_with(tmp_path, [{"name": "old", "url": old.url, "max_num_seqs": 1}]) as nodes,
+    ):
+        old.metrics = lambda: "vllm:num_requests_running 1\nvllm:num_requests_waiting 0\nvllm:kv_cache_usage_perc 0.0\n"
+        users = [asyncio.create_task(nodes.ask(stream=True, model="former")) for _ in range(12)]
+
+        async def all_arrived():
+            return (await nodes.get("/status"))["totals"]["arrived"] == 12
+
+        await nodes.until(all_arrived)
+        assert (await nodes.get("/status"))["totals"]["queued"] > 0
         file = Path(nodes.members[0].words[nodes.members[0].words.index("--config") + 1])
         file.write_text(yaml.safe_dump(yaml.safe_load(file.read_text()) | {"engines": [{"name": "new", "url": new.url}]}))
         os.kill(nodes.cluster.pids()["n0"], signal.SIGHUP)
         await reach(nodes, new="serving")
         assert [(await nodes.ask(model="stub"))[0] for _ in range(3)] == [200] * 3
         hold.set()
-        assert (await user)[1].endswith(b"[DONE]\n\n") and (len(old.asked), len(new.asked)) == (1, 3)
+        assert all(body.endswith(b"[DONE]\n\n") for _, body, _ in await asyncio.gather(*users))
+        assert (len(old.asked), len(new.asked)) == (12, 3)
 
 
 async def test_a_launched_engine_is_restarted_after_a_crash_and_ends_with_its_node(tmp_path):

@@ -96,12 +96,14 @@ def test_a_free_engine_takes_what_waits_at_another_if_it_has_the_model():
     assert node.loads == [4, 0, 0] and node.scheduler.waiting() == 0
 
 
-def test_an_added_engine_takes_waiting_requests():
+@pytest.mark.parametrize(("model", "taken"), [("m", 3), ("other", 0)])
+def test_an_added_engine_takes_waiting_requests_for_its_model(model, taken):
     node = Node(SMALL)
-    node.ask(10, engines=(0,))
+    node.ask(10)
     node.tell(on.EngineAdded(1, asdict(SMALL)))
-    node.tell(on.EngineConfigured(1, 0.1, False, 45.0, ["m"]))
-    assert node.loads == [4, 3]
+    node.wait()
+    node.tell(on.EngineConfigured(1, 0.1, False, 45.0, [model]))
+    assert node.loads == [4, taken]
 
 
 def test_an_engine_is_released_when_it_is_drained_and_holds_requests_while_it_starts():
@@ -230,6 +232,29 @@ def test_an_unpaid_offer_starts_no_engine():
     assert node.tell(on.OfferReceived("a", "ann", PATIENT, 500, 100, 200.0, False, True)) == [on.Accept("a")]
     assert on.StartEngine(0) not in node.wait()
     assert node.tell(on.WorkReceived("a")) == [on.StartEngine(0)]
+
+
+def test_an_unpaid_offer_keeps_no_engine_running():
+    node = Node(PROFILE, peers=("ann",), min_running=0)
+    own = node.ask(engines=(0,))
+    node.tell(on.QuotesReceived(own, [None]))
+    node.decide(RELEASE)
+    assert node.tell(on.OfferReceived("a", "ann", PATIENT, 500, 100, 200.0, False, True)) == [on.Accept("a")]
+    node.finish(own)
+    assert on.ReleaseEngine(0) in node.wait()
+
+
+def test_a_node_that_shuts_down_releases_nothing():
+    node = Node(PROFILE, PROFILE)
+    node.tell(on.PeerLeaving("me"))
+    assert node.decide((0, 0, 0), (0, 0, 0)) == []
+
+
+def test_attainment_is_judged_by_the_latest_requests_in_a_replay_too():
+    node = Node(PROFILE, PROFILE)
+    node.decide(KEEP, RELEASE)
+    node.scheduler = load(json.loads(json.dumps(dump(node.scheduler))), STATE)
+    assert not [command for k in range(200) for command in node.finish(node.ask(), 1.0 if k % 10 else 999.0)]
 
 
 STEPS = ("ask", "finish", "fail", "decide", "wait", "started", "down", "up", "pause", "resume", "gossip")
