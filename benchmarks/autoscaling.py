@@ -42,7 +42,8 @@ START_S = 45
 """That a fake engine takes to start, as vLLM does."""
 DEPTH = 0.85
 """Share by which demand falls from both ends of a run to its middle."""
-WORKLOADS = {"fake": [Users(3.5, 500, 600, "priority"), Users(3.0, 500, 2000, "flex")], "vllm": [Users(1.2, 50, 24, "priority")]}
+WORKLOADS = {"fake": [Users(1.6, 500, 1300, "priority"), Users(3.0, 500, 2700, "flex")], "vllm": [Users(1.2, 50, 24, "priority")]}
+"""At the peak. The fake engines get the tiers and lengths of the scenario `waves`."""
 SLO_S = {"fake": {"priority": 35.0, "flex": 300.0}, "vllm": {"priority": 8.0}}
 FRONTS = {"fake": ("node", "hpa", "hpa:0.5"), "vllm": ("node",)}
 """`hpa` has the target that is best in the simulator; a higher one keeps fewer engines."""
