@@ -282,6 +282,7 @@ def upgrade_scheduler(scheduler: Any) -> None:
     if not hasattr(scheduler, "engines"):
         scheduler.providers = type(new.providers)(world, scheduler.engine)
         scheduler.engines, scheduler.guard = scheduler.providers.all, type(new.guard)(scheduler.providers.all)
+        scheduler.placement = type(new.placement)(scheduler.providers, scheduler.guard)
         scheduler.engines[0].answers, scheduler.engines[0].down_since_s = not scheduler.engine.is_down, scheduler._down_since_s
     pairs = [(scheduler, new), (scheduler.engine.profile, new.engine.profile)]
     for table in ("setting", "terms", "net", "node", "profile", "engine", "row", "request", "quoter", "reputation"):

@@ -326,7 +326,7 @@ class DelegationServer:
             request.body, _ = reading.ask_usage(request.body, reading.NO_USAGE, "final")
         job = InFlightRequest.of(offer.id, request, facts, self._runner.clock.now())
         scheduler = self._runner.scheduler
-        engine = scheduler.engine_of(scheduler.slots[offer.id])
+        engine = scheduler.placement.engine_of(scheduler.slots[offer.id])
         job.cached_tokens = engine.load.cached_tokens(offer.details.session, offer.details.shared_tokens)
         encoder = Encoder(self._identity, self.ledger, hold_id)
         now_us = max(self._wallet.ledger.now_us(), held_us)  # the former lags by the delay of the network

@@ -16,6 +16,7 @@ from live_bridge.former_names import former_arguments, upgrade_scheduler
 from live_bridge.scheduler.engines import OwnEngine, OwnEngines
 from live_bridge.scheduler.event_log import read
 from live_bridge.scheduler.events import EVENTS, MESSAGES, LimitsConfigured, PolicyDecided, PolicyQueried, to_json
+from live_bridge.scheduler.placement import Placement
 from live_bridge.scheduler.policy_runner import ask, load_policy
 from live_bridge.scheduler.releases import ReleaseGuard
 from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
@@ -29,7 +30,7 @@ from wwwserve.market.tables import World
 FORMAT = 9
 STATE = (
     *(Scheduler, FairQueue, SchedulerConfig, MarketConfig, EngineProfile, World, PeerTable, EngineLoadEstimate, NamedQuote),
-    *(OwnEngine, OwnEngines, ReleaseGuard, LimitsConfigured),
+    *(OwnEngine, OwnEngines, Placement, ReleaseGuard, LimitsConfigured),
 )
 """Classes in the state of a scheduler, besides records."""
 

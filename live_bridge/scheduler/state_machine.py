@@ -2,11 +2,10 @@
 
 The provider is number 0 of a world in which it knows all others by gossip only. Its messages to them, and to its own engine,
 become commands. A node with several engines is such a provider for each (engines.py), and a request belongs to the one with the
-lowest quote. This module uses no clock, socket or file, so that the same events lead to the same commands again.
+lowest quote (placement.py). This module uses no clock, socket or file, so that the same events lead to the same commands again.
 """
 
 import math
-from collections.abc import Sequence
 from itertools import islice
 from typing import NamedTuple
 
@@ -14,10 +13,11 @@ import numpy as np
 
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.engines import OwnEngine, OwnEngines
-from live_bridge.scheduler.releases import HOUR_S, ReleaseGuard
+from live_bridge.scheduler.placement import Placement
+from live_bridge.scheduler.releases import ReleaseGuard
 from live_bridge.scheduler.tables import SELF, EngineLoadEstimate, FairQueue, PeerTable, dequeue, drop_late, push_fairly
 from live_bridge.scheduler.user_quote import NamedQuote
-from wwwserve.market import capacity, engine_model, forecast, membership, power, protocol, provider, quotes, selection
+from wwwserve.market import capacity, forecast, membership, power, protocol, provider, quotes, selection
 from wwwserve.market.action import LEVELS, MASK_SIZE, TIERS
 from wwwserve.market.duel import ABSTAIN, DUEL, FOR_A, FOR_B, PENDING
 from wwwserve.market.engine_model import BLOCK_TOKENS
@@ -51,7 +51,6 @@ from wwwserve.market.queues import (
     free_request,
     next_uniform,
     pop_message,
-    send,
 )
 from wwwserve.market.tables import World
 
@@ -122,6 +121,7 @@ class Scheduler:
         self.providers = OwnEngines(w, self.engine)
         self.engines = self.providers.all
         self.guard = ReleaseGuard(self.engines)
+        self.placement = Placement(self.providers, self.guard)
         self.peers = PeerTable(w, config.me, config.terms)
         provider.reset_provider(self.node, min(slo_s for slo_s in config.slo_s if slo_s > 0.0))
         self.node.tier_slo_s[:] = config.slo_s
@@ -130,9 +130,6 @@ class Scheduler:
         network[0].max_prompt = BLOCK_TOKENS * config.profile.kv_blocks
         self.slots: dict[str, int] = {}  # request slots by id
         self._ids: dict[int, str] = {}
-        self._at: dict[int, OwnEngine] = {}  # the engine that a request belongs to, unless that is the first
-        self._able: dict[int, Sequence[int]] = {}  # the engines that can execute a request, unless all can
-        self._stored: dict[int, None] = {}  # requests whose responses an engine will store
         self._duels: dict[int, str] = {}  # the duelled request by duel slot
         self._income: dict[int, int] = {}  # price of delegated work (micro-credits), by slot
         self._only_at: dict[int, list[str]] = {}  # peers that serve a request's model when this node does not, by slot
@@ -176,7 +173,7 @@ class Scheduler:
             case on.EngineFailed(request, avoid_s):
                 self._take_over(self.slots[request], avoid_s, now)
             case on.EngineAdded(index, profile):
-                self._add_engine(index, EngineProfile(**profile))
+                self.placement.add_engine(index, EngineProfile(**profile), self.slots.values())
             case on.LimitsConfigured():
                 self.guard.limits = event
             case on.Tick(span_s, generated):
@@ -184,10 +181,10 @@ class Scheduler:
             case on.PolicyQueried(_, observation_version):
                 self.seen = self.observe(now, observation_version)
             case on.PolicyDecided(accept, forward, commit, others):
-                out += self._apply([(accept, forward, commit), *others], now)
+                out += self.placement.apply([(accept, forward, commit), *others], now)
             case on.FallbackActive():
                 self._use_paper_rules(now)
-                out += self._settle(now)
+                out += self.placement.settle(now)
             case on.GossipRound():
                 out += self._gossip(now)
             case on.PeersUpdated(rows):
@@ -214,68 +211,8 @@ class Scheduler:
                 self.node.duels_won += won
                 self.node.duels_lost += not won
             case _:
-                out += self._handle_engine(event, now)
+                out += self.placement.handle(event, now)
         return out + self._drain(now) if net.events else out
-
-    # -- engines
-
-    def _handle_engine(self, event: on.Event, now: float) -> list[on.Command]:  # noqa: C901, PLR0912 - as `handle`
-        engine = self.engines[getattr(event, "engine", 0)]
-        node, load = engine.node, engine.load
-        match event:
-            case on.EngineLoad(running, waiting, kv_usage):
-                load.read(running, waiting, kv_usage)
-                protocol.admit_to_engine(engine.world, SELF, now)
-                return []
-            case on.MetricsStale():
-                load.read(0, 0, 0.0)
-                protocol.admit_to_engine(engine.world, SELF, now)
-                return []
-            case on.EngineSize(kv_blocks, context_tokens):
-                load.profile.kv_blocks, engine.context_tokens = kv_blocks, context_tokens
-                self.world.net[0].max_prompt = max(one.context_tokens for one in self.engines)
-            case on.EngineMeasured(values):
-                for name, value in values.items():
-                    setattr(load.profile, name, value)
-            case on.EngineConfigured():
-                self._configure(engine, event)
-            case on.EngineDown():
-                if engine.answers and not node.withdrawn:  # another steps in
-                    self.guard.commit_one(self.providers.siblings(engine), now)
-                engine.set_availability(now, answers=False, is_paused=engine.is_paused)
-            case on.EngineUp():
-                engine.set_availability(now, answers=True, is_paused=engine.is_paused)
-                protocol.admit_to_engine(engine.world, SELF, now)
-            case on.EngineStarting():
-                self.providers.is_plain = False
-                self.guard.expect_start(engine, now)
-            case on.EngineStarted():
-                self.guard.started(engine, now)
-            case on.EnginePaused(_, is_paused):
-                self.providers.is_plain, node.withdrawn = False, 0
-                engine.set_availability(now, answers=engine.answers, is_paused=is_paused)
-            case _:
-                raise NotImplementedError(f"Scheduler.handle has no case for the event {type(event).__name__}")
-        return self._settle(now)
-
-    def _add_engine(self, index: int, profile: EngineProfile) -> None:
-        """It may execute none of the open requests until its models are known."""
-        former = range(len(self.engines))
-        self._able = {r: [one for one in self._able.get(r, former) if one != index] or [0] for r in self.slots.values()}
-        self.providers.add(index, profile)
-
-    def _configure(self, engine: OwnEngine, event: on.EngineConfigured) -> None:
-        """Take an engine's settings. With new models, it may execute the requests of engines that have no others."""
-        node = engine.node
-        node.cost_per_s, node.releasable, node.start_s = event.cost_per_s, int(event.is_releasable), event.start_s
-        node.withdrawn, node.lot = node.withdrawn & node.releasable, node.lot or 1.0
-        self.providers.is_plain &= not event.is_releasable
-        if engine.models != event.models:
-            engine.models = event.models
-            replaced = {one.index for one in self.engines if one.models and set(one.models) <= set(event.models)}
-            for r, able in self._able.items():
-                if r not in self._stored and engine.index not in able and not replaced.isdisjoint(able):
-                    self._able[r] = [*able, engine.index]
 
     @property
     def peers_alive(self) -> int:
@@ -286,79 +223,12 @@ class Scheduler:
         """Whether no engine can execute a request, now or after a start."""
         return all(engine.load.is_down for engine in self.engines)
 
-    def engine_of(self, r: int) -> OwnEngine:
-        return self._at.get(r) or self.engines[0]
-
-    def _choose(self, r: int, now: float) -> OwnEngine:
-        """Give a request that no engine holds to the one with the lowest quote."""
-        if len(self.engines) == 1:
-            return self.engines[0]
-        record = self.world.request[r]
-        self._at[r] = self.providers.choose(record, self.providers.able(self._able.get(r, ())), now, for_peer=record.origin != SELF)
-        return self._at[r]
-
-    def _settle(self, now: float) -> list[on.Command]:
-        """Move waiting requests to engines that can run them sooner, and start or release engines."""
-        if self.providers.is_plain:
-            return []
-        self.guard.keep_minimum(now)
-        for engine in self.engines:
-            if engine.node.queued and (engine.load.is_down or engine.node.power >= provider.RELEASED):
-                self._evacuate(engine, now)
-        out = [command for engine in self.engines for command in self.guard.update(engine, now)]
-        for engine in self.engines:
-            protocol.admit_to_engine(engine.world, SELF, now)
-            self._steal(engine, now)
-        return out
-
-    def _evacuate(self, engine: OwnEngine, now: float) -> None:
-        """Move the queue of an engine that cannot work to readier ones."""
-        readier = {one.index for one in self.engines if one.readiness(now) < engine.readiness(now)}
-        for r in engine.queued() if readier else ():
-            if r not in self._able or not readier.isdisjoint(self._able[r]):
-                dequeue(engine.world, r)
-                self._enqueue(self._choose(r, now), r, now)
-
-    def _steal(self, engine: OwnEngine, now: float) -> None:
-        """Let an engine with room and no queue take waiting requests from the longest queues."""
-        if engine.node.queued or engine.readiness(now):
-            return
-        request = self.world.request
-        for other in sorted((one for one in self.engines if one.node.queued), key=lambda one: -one.node.queued):
-            passed = 0
-            for r in other.queued():
-                if engine.load.record.waiting or engine.node.queued or passed == protocol.REVIEWED:
-                    break
-                if engine.index in self._able.get(r, (engine.index,)) and not engine.leaves_to_others(request[r].tier):
-                    dequeue(other.world, r)
-                    self._enqueue(engine, r, now)
-                else:
-                    passed += 1
-
-    def _enqueue(self, engine: OwnEngine, r: int, now: float) -> None:
-        self._at[r] = engine
-        protocol.enqueue(engine.world, SELF, r, now, 1)
-
     def _take_over(self, r: int, avoid_s: float, now: float) -> None:
         """Run a request on another engine that serves, past its queue: it has had its turn."""
-        failed, record = self.engine_of(r), self.world.request[r]
-        failed.avoid_until_s = now + avoid_s
-        able = [one for one in self.providers.able(self._able.get(r, ())) if one.readiness(now) == 0 and one is not failed]
-        if able:
+        self.placement.engine_of(r).avoid_until_s = now + avoid_s
+        if able := self.placement.stand_ins(r, now):
             self._remove(r)
-            engine = self._at[r] = self.providers.choose(record, able, now)
-            engine.node.tier_running[record.tier] += 1
-            engine_model.expect_start(engine.load.record, engine.load.profile, record)
-            send(self.world, 0, now, protocol.START, r, SELF)
-
-    def _apply(self, actions: Sequence[Sequence[int]], now: float) -> list[on.Command]:
-        """Put a decision in force. Where not all engines may be released, the costliest go first."""
-        for engine, (accept, forward, commit) in sorted(
-            zip(self.engines, actions, strict=False), key=lambda pair: -pair[0].row.token_cost
-        ):
-            engine.node.paper_rules = 0
-            protocol.apply_action(engine.world, SELF, accept, forward, self.guard.permitted(engine, commit, now), now)
-        return self._settle(now)
+            self.placement.move(r, able, now)
 
     # -- slots
 
@@ -395,9 +265,7 @@ class Scheduler:
     def _close(self, r: int) -> None:
         free_request(self.world, 0, r)
         del self.slots[self._ids.pop(r)]
-        if self._stored or not self.providers.is_plain:
-            for table in (self._at, self._able, self._stored):
-                table.pop(r, None)
+        self.placement.forget(r)
         self._only_at.pop(r, None)
         self._quoted.pop(r, None)
         self._limits.pop(r, None)
@@ -442,7 +310,7 @@ class Scheduler:
             record.session, record.warm_host = event.session, self.peers.index.get(event.warm_host or self.config.me, NONE)
             record.shared_tokens = 0 if record.warm_host == NONE else event.shared_tokens
         if event.is_stored:
-            self._stored[r] = None
+            self.placement.mark_stored(r)
         if event.is_patient:
             self._patient = self._patient or {}
             self._patient[r] = None
@@ -461,12 +329,10 @@ class Scheduler:
             provider.record_arrival(self.node, min(size[0], largest), min(size[1], largest), tier)
             protocol.receive_request(self.world, SELF, r, now)
             return self._queued(r, now)
-        if event.engines:
-            self._able[r] = event.engines
         origin = self.providers.origin(self.providers.able(event.engines)).node
         provider.record_arrival(origin, min(size[0], largest), min(size[1], largest), tier)
         capacity.record_shape(origin, record)
-        protocol.route_request(self._choose(r, now).world, SELF, r, now)
+        protocol.route_request(self.placement.choose_among(r, event.engines, now).world, SELF, r, now)
         return self._queued(r, now)
 
     def _renew(self, now: float) -> None:
@@ -493,7 +359,7 @@ class Scheduler:
         record = self.world.request[r]
         if record.state != QUEUED:
             return []
-        tags, engine = self._shares[record.tier].tags, self.engine_of(r)
+        tags, engine = self._shares[record.tier].tags, self.placement.engine_of(r)
         if r in tags and tags[r] >= self._shares[record.tier].highest and r == engine.node.queue_tail[record.tier]:
             pass  # it is in its place, and a long queue need not be walked
         elif r in tags:
@@ -513,7 +379,7 @@ class Scheduler:
             for r in moved:
                 self._remove(r)
             for r in moved:
-                push_fairly(self.engine_of(r).world, r, share.tags)
+                push_fairly(self.placement.engine_of(r).world, r, share.tags)
 
     def _reject_late(self, engine: OwnEngine, now: float, only: int = NONE) -> list[on.Command]:
         """Reject own waiting requests, or one of them, that would miss their deadline."""
@@ -592,7 +458,7 @@ class Scheduler:
             self._quoted[r] = {record.bidder[slot]: cost for slot, cost in enumerate(costs) if cost is not None and cost >= 0.0}
             return self._offer_by_model(r, now)
         record.quote[: len(costs)] = [quotes.NO_QUOTE if cost is None else cost for cost in costs]
-        engine = self._choose(r, now)  # again: the engines have taken other requests meanwhile
+        engine = self.placement.choose(r, now)  # again: the engines have taken other requests meanwhile
         engine.load.list_running()
         protocol.quotes_received(engine.world, SELF, r, now)
         return self._queued(r, now)
@@ -613,12 +479,12 @@ class Scheduler:
                 self._only_at[r] = [other for other in self._only_at[r] if other != peer]
             return self._offer_by_model(r, now) if self._only_at[r] else self._give_up(r)
         if answer != "accepted":
-            protocol.offer_refused(self._choose(r, now).world, SELF, r, index, now, int(answer == "timeout"))
+            protocol.offer_refused(self.placement.choose(r, now).world, SELF, r, index, now, int(answer == "timeout"))
             return self._dropped(r) or self._queued(r, now)
         if r in self._only_at:
             self._accepted_s = now
         record.state, record.executor = REMOTE, index
-        self._at.pop(r, None)
+        self.placement.hand_to_peer(r)
         self._shares[record.tier].start(r)
         protocol.offer_accepted(self.world, SELF, r, now)
         return [on.SendWork(request, peer)]
@@ -644,7 +510,7 @@ class Scheduler:
         if self.world.request[r].state == REMOTE:
             protocol.judge_quote(self.world, SELF, self.world.request[r], True, now)
         else:
-            engine = self.engine_of(r)
+            engine = self.placement.engine_of(r)
             engine.avoid_until_s = max(engine.avoid_until_s, now + _AVOID_S)
         self._remove(r)
         if r in self._only_at:
@@ -656,9 +522,9 @@ class Scheduler:
         if self.world.request[r].kind == USER:
             if refused:  # this counts as a declined offer: after max_offers of them, the request runs here
                 self.world.request[r].state = OFFERED
-                protocol.offer_refused(self._choose(r, now).world, SELF, r, self.world.request[r].executor, now, 0)
+                protocol.offer_refused(self.placement.choose(r, now).world, SELF, r, self.world.request[r].executor, now, 0)
             else:
-                protocol.route_request(self._choose(r, now).world, SELF, r, now)
+                protocol.route_request(self.placement.choose(r, now).world, SELF, r, now)
             out += self._queued(r, now)
         else:
             self._close(r)
@@ -666,7 +532,7 @@ class Scheduler:
 
     def _remove(self, r: int) -> None:
         """Remove a request from the queue or engine that holds it."""
-        engine = self.engine_of(r)
+        engine = self.placement.engine_of(r)
         record, node = self.world.request[r], engine.node
         if record.state == RUNNING:
             engine.load.ended(r)
@@ -682,7 +548,7 @@ class Scheduler:
         r, answered, latency_s, tokens = self.slots.get(event.request), event.answered, event.latency_s, event.tokens
         if r is None:
             return [on.Ignored("end_without_work")]
-        engine = self.engine_of(r)
+        engine = self.placement.engine_of(r)
         record, node = self.world.request[r], engine.node
         was_remote, was_running = record.state == REMOTE, record.state == RUNNING
         is_own = record.origin == SELF and record.kind == USER
@@ -707,16 +573,14 @@ class Scheduler:
             out = self._cancel_duel(r)
         if was_remote and not answered and latency_s > self.config.slo_s[record.tier]:
             protocol.judge_quote(self.world, SELF, record, True, now)
-        is_stored = r in self._stored
+        if was_running and not self.providers.is_plain:
+            self.placement.end(r, now)
         self._close(r)
         if not was_remote and node.queue_head != NONE:
             protocol.admit_to_engine(engine.world, SELF, now)
-        if self.providers.is_plain:
-            return out
-        if was_running:
-            self._freed(engine, now, is_stored=is_stored)
-        missed = event.is_missed or latency_s > self.config.slo_s[record.tier]
-        return out + self.guard.record(now, missed=missed) if is_own else out
+        if is_own and not self.providers.is_plain:
+            out += self.guard.record(now, missed=event.is_missed or latency_s > self.config.slo_s[record.tier])
+        return out
 
     def _record_length(self, r: int, tokens: int, *, is_own: bool) -> None:
         tier = self.world.request[r].tier
@@ -725,12 +589,6 @@ class Scheduler:
         if is_own:  # a peer can report any length
             forecast.record_answer(self.node, tier, min(tokens, self._limits.get(r) or tokens))
 
-    def _freed(self, engine: OwnEngine, now: float, *, is_stored: bool) -> None:
-        engine.experience += 1.0
-        if is_stored:
-            self.guard.commit(engine, now, HOUR_S)
-        self._steal(engine, now)
-
     # -- work for peers
 
     def _add_details(self, r: int, details: on.Details) -> None:
@@ -738,17 +596,12 @@ class Scheduler:
         record.ttft_slo_s, record.tpot_slo_s = details.ttft_slo_s, details.tpot_slo_s
         record.session, record.shared_tokens, record.warm_host = details.session, details.shared_tokens, SELF
 
-    def _host(self, r: int, engines: Sequence[int], now: float) -> OwnEngine:
-        if engines:
-            self._able[r] = engines
-        return self._choose(r, now)
-
     def _quote(self, asked: on.QuoteRequested, now: float) -> on.Command:
         details = on.Details(*asked.details)
         r = self._open(asked.request, NONE, asked.tier, (asked.prompt_tokens, asked.forecast_tokens), now, asked.remaining_s)
         self._add_details(r, details)
         self.world.request[r].arrival_s -= details.age_s
-        engine = self._host(r, asked.engines, now)
+        engine = self.placement.choose_among(r, asked.engines, now)
         engine.load.list_running()
         cost = quotes.quote(engine.world, SELF, self.world.request[r], now)
         if cost == quotes.NO_QUOTE and asked.is_only_here and self._has_room(r, now, has_deadline=asked.has_deadline):
@@ -765,7 +618,7 @@ class Scheduler:
         r = self._open(offer.request, origin, offer.tier, (offer.prompt_tokens, offer.forecast_tokens), now, remaining_s)
         self._limits[r] = offer.max_tokens
         self._add_details(r, on.Details(*offer.details))
-        engine = self._host(r, offer.engines, now)
+        engine = self.placement.choose_among(r, offer.engines, now)
         w, node = engine.world, engine.node
         if w.terms[0].most_losses > 0.0 or w.terms[0].quote_peers > 0:
             engine.load.list_running()
@@ -785,7 +638,7 @@ class Scheduler:
 
     def _has_room(self, r: int, now: float, *, has_deadline: bool) -> bool:
         """Return whether the engine has a place for a request and would answer in time, whatever levels the policy has chosen."""
-        engine, record = self.engine_of(r), self.world.request[r]
+        engine, record = self.placement.engine_of(r), self.world.request[r]
         node = engine.node
         fits = provider.has_place(node, engine.load.record, 1.0)
         alone_s = provider.forecast_alone(engine.world.profile[SELF], record.prompt_tokens, record.forecast_tokens)
@@ -796,10 +649,10 @@ class Scheduler:
         r = self.slots.get(request)
         if r is None or self.world.request[r].state != RESERVED:
             return [on.Ignored("work_without_offer")]
-        engine = self.engine_of(r)
+        engine = self.placement.engine_of(r)
         count_queued(engine.node, self.world.request[r], -1)
         protocol.enqueue(engine.world, SELF, r, now, 1)
-        return self._settle(now) if engine.readiness(now) else []
+        return self.placement.settle(now) if engine.readiness(now) else []
 
     # -- time
 
@@ -820,8 +673,8 @@ class Scheduler:
             protocol.admit_to_engine(engine.world, SELF, now)
         if not self.providers.is_plain:
             self.providers.age(span_s)
-            self._relieve(now - span_s, now)
-            out += self._settle(now)
+            self.placement.relieve(now - span_s, now)
+            out += self.placement.settle(now)
         for engine in self.engines:
             out += self._reject_late(engine, now)
         for r in islice(self._only_at, _MOST_OFFERED + node.delegated_out if self._patient else None):
@@ -838,15 +691,6 @@ class Scheduler:
                 waiting = set(engine.queued())
                 out += [on.Fail(request, reason) for request, r in self.slots.items() if r in waiting]
         return out
-
-    def _relieve(self, since_s: float, now: float) -> None:
-        """Start one more engine for a request that no running one has taken since `since_s`, unless one is starting."""
-        for engine in self.engines:
-            r = engine.node.queue_head
-            if r != NONE and self.world.request[r].arrival_s <= since_s:
-                able = self.providers.able(self._able.get(r, ()))
-                if not any(one.node.power == provider.STARTING and one.answers for one in able):
-                    self.guard.commit_one(able, now)
 
     def _use_paper_rules(self, now: float) -> None:
         """They never release an engine; after a failure of the policy, neither does that for a while."""
@@ -942,7 +786,7 @@ class Scheduler:
             kind, r, peer = message.kind, message.request, message.peer
             pop_message(w, 0)  # overwrites `message`: read its fields above
             if kind == protocol.START:
-                engine = self.engine_of(r)
+                engine = self.placement.engine_of(r)
                 engine.load.started(r)
                 self._shares[w.request[r].tier].start(r)
                 if w.request[r].session and len(self.engines) > 1:

@@ -1,0 +1,191 @@
+"""Which of a node's engines holds each request, as engines fill up, start, fail and are released."""
+
+from collections.abc import Iterable, Sequence
+
+from live_bridge.scheduler import events as on
+from live_bridge.scheduler.engines import OwnEngine, OwnEngines
+from live_bridge.scheduler.releases import HOUR_S, ReleaseGuard
+from live_bridge.scheduler.tables import SELF, dequeue
+from wwwserve.market import engine_model, protocol, provider
+from wwwserve.market.profile import EngineProfile
+from wwwserve.market.queues import NONE, send
+
+
+class Placement:
+    """The part of the scheduler that handles the events of engines. Requests are named by their slot."""
+
+    def __init__(self, providers: OwnEngines, guard: ReleaseGuard) -> None:
+        self.providers, self.guard = providers, guard
+        self.engines, self.world = providers.all, providers.all[0].world
+        self._at: dict[int, OwnEngine] = {}  # the engine that a request belongs to, unless that is the first
+        self._able: dict[int, Sequence[int]] = {}  # the engines that can execute a request, unless all can
+        self._stored: dict[int, None] = {}  # requests whose responses an engine will store
+
+    def handle(self, event: on.Event, now: float) -> list[on.Command]:  # noqa: C901, PLR0912 - one place for these events
+        engine = self.engines[getattr(event, "engine", 0)]
+        node, load = engine.node, engine.load
+        match event:
+            case on.EngineLoad(running, waiting, kv_usage):
+                load.read(running, waiting, kv_usage)
+                protocol.admit_to_engine(engine.world, SELF, now)
+                return []
+            case on.MetricsStale():
+                load.read(0, 0, 0.0)
+                protocol.admit_to_engine(engine.world, SELF, now)
+                return []
+            case on.EngineSize(kv_blocks, context_tokens):
+                load.profile.kv_blocks, engine.context_tokens = kv_blocks, context_tokens
+                self.world.net[0].max_prompt = max(one.context_tokens for one in self.engines)
+            case on.EngineMeasured(values):
+                for name, value in values.items():
+                    setattr(load.profile, name, value)
+            case on.EngineConfigured():
+                self._configure(engine, event)
+            case on.EngineDown():
+                if engine.answers and not node.withdrawn:  # another steps in
+                    self.guard.commit_one(self.providers.siblings(engine), now)
+                engine.set_availability(now, answers=False, is_paused=engine.is_paused)
+            case on.EngineUp():
+                engine.set_availability(now, answers=True, is_paused=engine.is_paused)
+                protocol.admit_to_engine(engine.world, SELF, now)
+            case on.EngineStarting():
+                self.providers.is_plain = False
+                self.guard.expect_start(engine, now)
+            case on.EngineStarted():
+                self.guard.started(engine, now)
+            case on.EnginePaused(_, is_paused):
+                self.providers.is_plain, node.withdrawn = False, 0
+                engine.set_availability(now, answers=engine.answers, is_paused=is_paused)
+            case _:
+                raise NotImplementedError(f"Scheduler.handle has no case for the event {type(event).__name__}")
+        return self.settle(now)
+
+    def add_engine(self, index: int, profile: EngineProfile, slots: Iterable[int]) -> None:
+        """It may execute none of the open requests until its models are known."""
+        former = range(len(self.engines))
+        self._able = {r: [one for one in self._able.get(r, former) if one != index] or [0] for r in slots}
+        self.providers.add(index, profile)
+
+    def _configure(self, engine: OwnEngine, event: on.EngineConfigured) -> None:
+        """Take an engine's settings. With new models, it may execute the requests of engines that have no others."""
+        node = engine.node
+        node.cost_per_s, node.releasable, node.start_s = event.cost_per_s, int(event.is_releasable), event.start_s
+        node.withdrawn, node.lot = node.withdrawn & node.releasable, node.lot or 1.0
+        self.providers.is_plain &= not event.is_releasable
+        if engine.models != event.models:
+            engine.models = event.models
+            replaced = {one.index for one in self.engines if one.models and set(one.models) <= set(event.models)}
+            for r, able in self._able.items():
+                if r not in self._stored and engine.index not in able and not replaced.isdisjoint(able):
+                    self._able[r] = [*able, engine.index]
+
+    def apply(self, actions: Sequence[Sequence[int]], now: float) -> list[on.Command]:
+        """Put a decision in force. Where not all engines may be released, the costliest go first."""
+        for engine, (accept, forward, commit) in sorted(
+            zip(self.engines, actions, strict=False), key=lambda pair: -pair[0].row.token_cost
+        ):
+            engine.node.paper_rules = 0
+            protocol.apply_action(engine.world, SELF, accept, forward, self.guard.permitted(engine, commit, now), now)
+        return self.settle(now)
+
+    def engine_of(self, r: int) -> OwnEngine:
+        return self._at.get(r) or self.engines[0]
+
+    def choose(self, r: int, now: float) -> OwnEngine:
+        """Give a request that no engine holds to the one with the lowest quote."""
+        if len(self.engines) == 1:
+            return self.engines[0]
+        record = self.world.request[r]
+        self._at[r] = self.providers.choose(record, self.providers.able(self._able.get(r, ())), now, for_peer=record.origin != SELF)
+        return self._at[r]
+
+    def choose_among(self, r: int, engines: Sequence[int], now: float) -> OwnEngine:
+        """Likewise for a new request, which only `engines` can execute; none = all."""
+        if engines:
+            self._able[r] = engines
+        return self.choose(r, now)
+
+    def settle(self, now: float) -> list[on.Command]:
+        """Move waiting requests to engines that can run them sooner, and start or release engines."""
+        if self.providers.is_plain:
+            return []
+        self.guard.keep_minimum(now)
+        for engine in self.engines:
+            if engine.node.queued and (engine.load.is_down or engine.node.power >= provider.RELEASED):
+                self._evacuate(engine, now)
+        out = [command for engine in self.engines for command in self.guard.update(engine, now)]
+        for engine in self.engines:
+            protocol.admit_to_engine(engine.world, SELF, now)
+            self._steal(engine, now)
+        return out
+
+    def _evacuate(self, engine: OwnEngine, now: float) -> None:
+        """Move the queue of an engine that cannot work to readier ones."""
+        readier = {one.index for one in self.engines if one.readiness(now) < engine.readiness(now)}
+        for r in engine.queued() if readier else ():
+            if r not in self._able or not readier.isdisjoint(self._able[r]):
+                dequeue(engine.world, r)
+                self._enqueue(self.choose(r, now), r, now)
+
+    def _steal(self, engine: OwnEngine, now: float) -> None:
+        """Let an engine with room and no queue take waiting requests from the longest queues."""
+        if engine.node.queued or engine.readiness(now):
+            return
+        request = self.world.request
+        for other in sorted((one for one in self.engines if one.node.queued), key=lambda one: -one.node.queued):
+            passed = 0
+            for r in other.queued():
+                if engine.load.record.waiting or engine.node.queued or passed == protocol.REVIEWED:
+                    break
+                if engine.index in self._able.get(r, (engine.index,)) and not engine.leaves_to_others(request[r].tier):
+                    dequeue(other.world, r)
+                    self._enqueue(engine, r, now)
+                else:
+                    passed += 1
+
+    def _enqueue(self, engine: OwnEngine, r: int, now: float) -> None:
+        self._at[r] = engine
+        protocol.enqueue(engine.world, SELF, r, now, 1)
+
+    def relieve(self, since_s: float, now: float) -> None:
+        """Start one more engine for a request that no running one has taken since `since_s`, unless one is starting."""
+        for engine in self.engines:
+            r = engine.node.queue_head
+            if r != NONE and self.world.request[r].arrival_s <= since_s:
+                able = self.providers.able(self._able.get(r, ()))
+                if not any(one.node.power == provider.STARTING and one.answers for one in able):
+                    self.guard.commit_one(able, now)
+
+    def move(self, r: int, able: Sequence[OwnEngine], now: float) -> None:
+        """Start a request that no engine holds on one of `able`, past its queue."""
+        record = self.world.request[r]
+        engine = self._at[r] = self.providers.choose(record, able, now)
+        engine.node.tier_running[record.tier] += 1
+        engine_model.expect_start(engine.load.record, engine.load.profile, record)
+        send(self.world, 0, now, protocol.START, r, SELF)
+
+    def stand_ins(self, r: int, now: float) -> list[OwnEngine]:
+        """Return the other engines that serve and can execute a request."""
+        return [
+            one for one in self.providers.able(self._able.get(r, ())) if not one.readiness(now) and one is not self.engine_of(r)
+        ]
+
+    def mark_stored(self, r: int) -> None:
+        self._stored[r] = None
+
+    def hand_to_peer(self, r: int) -> None:
+        self._at.pop(r, None)
+
+    def end(self, r: int, now: float) -> None:
+        """Record that an engine has finished a request, which it no longer holds."""
+        engine = self.engine_of(r)
+        engine.experience += 1.0
+        if r in self._stored:
+            self.guard.commit(engine, now, HOUR_S)
+        protocol.admit_to_engine(engine.world, SELF, now)
+        self._steal(engine, now)
+
+    def forget(self, r: int) -> None:
+        if self._stored or not self.providers.is_plain:
+            for table in (self._at, self._able, self._stored):
+                table.pop(r, None)
