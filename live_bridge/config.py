@@ -32,7 +32,7 @@ _ENGINE_NAME = re.compile(r"[A-Za-z0-9._:-]{1,64}")
 _COMMANDS = ("launch_command", "start_command", "stop_command")
 _OF_ALL_ENGINES = ("replicas", "connect_timeout_s", "first_byte_timeout_s", "idle_timeout_s", "priority_scheduling", "stream_usage")
 """Settings under `engine` that an entry of `engines` cannot change."""
-ELASTIC_POLICY, ELASTIC_INTERVAL_S = "ppo_elastic", 20.0
+ELASTIC_POLICY, ELASTIC_INTERVAL_S = "ppo_fleet", 20.0
 """The default policy of a node that can release an engine, and the decision interval that it was trained with."""
 if TYPE_CHECKING:  # these types follow tables, which a type checker cannot read
     EngineKind = str
@@ -413,7 +413,7 @@ def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettin
         settings = replace(settings, policy="policies_trained/ppo_wwwserve")
     if "policy" not in chosen and settings.may_release:
         settings = replace(settings, policy=ELASTIC_POLICY)
-    if "decision_interval_s" not in chosen and settings.policy == ELASTIC_POLICY:
+    if "decision_interval_s" not in chosen and settings.may_release:
         settings = replace(settings, decision_interval_s=ELASTIC_INTERVAL_S)
     if settings.limits.reject_late is None and chosen & {"service_tier", f"slo_s.{settings.service_tier}"}:
         return replace(settings, limits=replace(settings.limits, reject_late=True))

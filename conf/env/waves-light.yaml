@@ -1,4 +1,4 @@
-# Part of ppo_elastic's training: 2 to 6 fast, equal GPUs with far less demand than one can serve, as behind most nodes at night
+# Part of ppo_fleet's training: 2 to 6 fast, equal GPUs with far less demand than one can serve, as behind most nodes at night
 defaults: [_waves, _lab]
 name: waves-light
 workloads: {chat: {lengths: chat, slo_s: 300, max_tokens: 512, service_tier: flex}}

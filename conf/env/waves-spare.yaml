@@ -1,4 +1,4 @@
-# Part of ppo_elastic's training: like waves-light, with urgent requests on unequal GPUs
+# Part of ppo_fleet's training: like waves-light, with urgent requests on unequal GPUs
 defaults: [_waves, _lab]
 name: waves-spare
 workloads: {chat: {lengths: chat, slo_s: 12, max_tokens: 256, service_tier: priority}}

@@ -7,7 +7,7 @@ advertise: null                               # URL at which peers reach this no
 join: []                                      # an invite token, or URLs of nodes of the network to join, of which one must answer; empty = create a network
 network: wwwserve                             # name of the network; messages of other networks are rejected
 market: quotes                                # rules of the market: a name in conf/market, or a YAML file; a data_dir of release 0.2.0 keeps wwwserve
-policy: ppo_general                           # name or folder of a policy, or module:quote; ppo_elastic if an engine can be released; in a market without quotes, ppo_wwwserve
+policy: ppo_general                           # name or folder of a policy, or module:quote; ppo_fleet if an engine can be released; in a market without quotes, ppo_wwwserve
 slo_s:                                        # latency targets by service tier
   priority: 35                                # s from arrival to the last token; null = this tier is not offered
   default: null                               # s, likewise
@@ -21,7 +21,7 @@ tpot_s:                                       # objectives for the time per outp
   default: null                               # s, likewise
   flex: null                                  # s, likewise
 service_tier: flex                            # priority | default | flex: tier of requests that name none
-decision_interval_s: 5                        # s between decisions of the policy; 20 with ppo_elastic
+decision_interval_s: 5                        # s between decisions of the policy; 20 if an engine can be released
 tick_s: 1                                     # s between updates of stake, waiting requests and averages
 time_scale: 1                                 # market seconds per wall-clock second; other than 1 only with a fake engine
 engines: []                                   # several engines: URLs, or mappings with url and what differs from the settings under `engine`

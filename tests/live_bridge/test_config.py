@@ -204,7 +204,7 @@ def test_a_website_is_named_by_its_origin(origin: str) -> None:
 
 def test_a_node_that_can_release_an_engine_defaults_to_a_policy_that_does() -> None:
     found = settings(engine__release="stop", engines=[{"url": "http://a", "launch_command": ["true"]}])
-    assert (found.policy, found.decision_interval_s) == ("ppo_elastic", 20.0)
+    assert (found.policy, found.decision_interval_s) == ("ppo_fleet", 20.0)
 
 
 def test_terms_that_a_node_cannot_keep_are_refused_by_name() -> None:
