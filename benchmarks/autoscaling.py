@@ -42,8 +42,11 @@ START_S = 45
 """That a fake engine takes to start, as vLLM does."""
 DEPTH = 0.85
 """Share by which demand falls from both ends of a run to its middle."""
-WORKLOADS = {"fake": [Users(1.6, 500, 1300, "priority"), Users(3.0, 500, 2700, "flex")], "vllm": [Users(1.2, 50, 24, "priority")]}
-"""At the peak. The fake engines get the tiers and lengths of the scenario `waves`."""
+WORKLOADS = {
+    "fake": [Users(1.6, 500, 1300, "priority", stream=False), Users(3.0, 500, 2700, "flex", stream=False)],
+    "vllm": [Users(1.2, 50, 24, "priority")],
+}
+"""At the peak. The fake engines get the tiers and lengths of the scenario `waves`; streams would fill this host's CPU."""
 SLO_S = {"fake": {"priority": 35.0, "flex": 300.0}, "vllm": {"priority": 8.0}}
 FRONTS = {"fake": ("node", "hpa", "hpa:0.5"), "vllm": ("node",)}
 """`hpa` has the target that is best in the simulator; a higher one keeps fewer engines."""
@@ -60,7 +63,7 @@ def _entries(kind: str, folder: Path, python: Path) -> list[dict[str, Any]]:
     return [
         {
             "url": f"http://127.0.0.1:{port}",
-            "launch_command": [*delay, *routing.fake_engine(profile, str(port), stream_interval=128)],
+            "launch_command": [*delay, *routing.fake_engine(profile, str(port))],
             "cost_per_hour": load_profile(profile).cost_per_hour,
         }
         for profile, port in zip(PROFILES, reserve_ports(len(PROFILES)), strict=True)

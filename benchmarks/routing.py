@@ -48,6 +48,7 @@ class Users(NamedTuple):
     output_tokens: int
     tier: str | None = None
     turns: int = 1
+    stream: bool = True
 
 
 SLO_S = {"fake": {"priority": 3.0, "flex": 60.0}, "vllm": {"priority": 4.0, "flex": 60.0}}
@@ -64,9 +65,12 @@ MIN_REQUESTS = 67
 
 
 async def _ask(http: aiohttp.ClientSession, url: str, body: Mapping[str, Any]) -> tuple[float, float]:
-    """Stream an answer; returns the seconds to its first token and to its end, or NaN for a request that fails."""
+    """Ask for an answer; returns the seconds to its first token and to its end, or NaN for a request that fails."""
     sent_s, first_s, line = time.perf_counter(), np.nan, b""
     async with http.post(f"{url}/v1/chat/completions", json=body) as response:
+        if not body["stream"]:
+            await response.read()
+            return (time.perf_counter() - sent_s,) * 2 if response.ok else (np.nan, np.nan)
         async for read in response.content:
             line = read.strip() or line
             if (
@@ -101,7 +105,7 @@ async def play(
     async def converse(users: Users, start_s: float, prompt: float, output: float) -> None:
         await asyncio.sleep(start_s)
         messages, tokens = [say("user", int(prompt * users.prompt_tokens))], int(output * users.output_tokens)
-        body = {"model": "m", "messages": messages, "max_tokens": tokens, "ignore_eos": True, "stream": True}
+        body = {"model": "m", "messages": messages, "max_tokens": tokens, "ignore_eos": True, "stream": users.stream}
         for turn in range(users.turns):
             await asyncio.sleep(1.0 if turn else 0.0)
             times_s = await _ask(http, url, body | ({"service_tier": users.tier} if users.tier else {}))
@@ -136,8 +140,8 @@ def _start(stack: AsyncExitStack, folder: Path, words: Sequence[str], ready: str
     return url
 
 
-def fake_engine(profile: str, port: str, stream_interval: int = 8) -> list[str]:
-    options = ["--engine-model=2", "--model=m", f"--stream-interval={stream_interval}", "--port", port, "--profile", profile]
+def fake_engine(profile: str, port: str) -> list[str]:
+    options = ["--engine-model=2", "--model=m", "--stream-interval=8", "--port", port, "--profile", profile]
     return [*BRIDGE, "fake-engine", *options]
 
 

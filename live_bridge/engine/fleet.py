@@ -64,12 +64,12 @@ class Fleet:
             await self._add(settings)
         for url in self._saved.keys() - {engine.settings.identity for engine in self.engines}:
             self._tell(f"engine {url} is no longer in the settings; if it still runs, stop it yourself", logging.WARNING)
+        self._configure(self._node.settings)
         launched = [engine for engine in self.engines if engine.settings.is_launched and not engine.is_paused]
         errors = dict(zip(launched, await asyncio.gather(*map(_launch, launched)), strict=True))
         if all(errors.get(engine) for engine in self.engines):
             raise UserError("\n".join(errors.values()))
         await self.pool.poll()
-        self._configure(self._node.settings)
         for engine in self.engines:
             await self._run(engine, has_failed=bool(errors.get(engine)))
 

@@ -14,7 +14,7 @@ HOUR_S = 3600.0
 _JUDGED = 50
 """Latest requests by which attainment is compared with its floor."""
 _KEEP_S = 60.0
-"""Market seconds for which an engine is kept after a request has started it, and after the node's start, to learn the demand."""
+"""Market seconds for which an engine is kept after its start, and after the node's: the policy has to see the demand first."""
 
 
 class ReleaseGuard:
@@ -117,6 +117,7 @@ class ReleaseGuard:
         if engine.node.power == RELEASED and not engine.is_paused:
             self.commit(engine, now, self.limits.all_on_s)
         engine.node.power, engine.node.ready_s = SERVING, now
+        engine.keep_until_s = max(engine.keep_until_s, now + min(self.limits.all_on_s, _KEEP_S))
         engine.set_availability(now, answers=True, is_paused=engine.is_paused)
 
 

@@ -173,6 +173,16 @@ def test_a_failing_policy_or_low_attainment_starts_all_engines_for_a_while(cause
         assert node.states[1] == state
 
 
+def test_an_engine_is_kept_for_a_minute_after_a_start_however_long_that_took():
+    node = Node(PROFILE, PROFILE)
+    node.wait(500.0)
+    node.tell(on.EngineStarted(1))
+    for state in ("serving", "released"):
+        node.wait(40.0)
+        node.decide(KEEP, RELEASE)
+        assert node.states[1] == state
+
+
 def test_starts_per_hour_are_bounded():
     node, starts = Node(PROFILE, PROFILE, max_starts=3), []
     for _ in range(120):
