@@ -17,14 +17,15 @@ from wwwserve.agents.benchmark import entries, run
 from wwwserve.agents.benchmark.reports import mechanisms
 from wwwserve.agents.evaluation import suite
 from wwwserve.agents.evaluation.metrics import FIRST_SEED, SEEDS
-from wwwserve.agents.evaluation.results import SCALE
+from wwwserve.agents.evaluation.results import BEST_RULE, SCALE
+from wwwserve.agents.evaluation.statistics import estimate, mean
 from wwwserve.agents.policies.policy import load
 from wwwserve.conf import read_yaml
 from wwwserve.conf.compose import configure
 
 LIVE = ("live/plays", "live/scale", "live/routing-fake", "live/routing-vllm")
 ELASTIC = ("simulator/elastic-transfer", "simulator/elastic-fixed")
-BENCHMARKS = ("elastic", "prices", "trust")
+BENCHMARKS = ("elastic", "prices", "deviation", "trust")
 SUITES = ("learning", "paper", "extended")
 EVERY = sorted(f"{suite}/{path.stem}" for suite in SUITES for path in (KEPT / suite).glob("*.json"))
 COMMIT = re.compile(r'\bcommit"?: "?([0-9a-f]{40})')
@@ -97,10 +98,15 @@ def test_every_table_is_shown_once() -> None:
 
 @pytest.mark.parametrize("name", BENCHMARKS)
 def test_a_published_benchmark_is_whole_and_of_todays_settings(name: str) -> None:
-    settings = configure(
-        run.Settings, [f"benchmark={name}", f"output={KEPT}", *(["learners=[]"] if name == "elastic" else [])], "benchmark"
-    )
-    assert not [job.label for job in (*run.policy_jobs(settings), *run.training_jobs(settings, 1))]
+    settings = configure(run.Settings, [f"benchmark={name}", f"output={KEPT}"], "benchmark")
+    missing = {job.path.stem for job in (*run.policy_jobs(settings), *run.training_jobs(settings, 1))}
+    assert missing <= {"recurrent_ppo.seed_3", "recurrent_ppo.seed_4"}  # docs/leaderboard.md says so
+
+
+def test_every_run_of_ppo_and_the_shipped_policy_beat_the_best_rule() -> None:
+    result = benchmark("elastic")["default"]
+    for name in ("ppo", "ppo_elastic"):
+        assert all(estimate(gains, mean).low > 0.0 for gains in result.column(name) - result.column(BEST_RULE))
 
 
 def test_the_ends_of_the_scale_are_frozen() -> None:
