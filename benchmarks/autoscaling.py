@@ -47,7 +47,7 @@ WORKLOADS = {
     "vllm": [Users(1.2, 50, 24, "priority")],
 }
 """At the peak. The fake engines get the tiers and lengths of the scenario `waves`; streams would fill this host's CPU."""
-SLO_S = {"fake": {"priority": 35.0, "flex": 300.0}, "vllm": {"priority": 8.0}}
+SLO_S = {"fake": {"priority": 35.0, "flex": 300.0}, "vllm": {"priority": 12.0}}
 FRONTS = {"fake": ("node", "hpa", "hpa:0.5"), "vllm": ("node",)}
 """`hpa` has the target that is best in the simulator; a higher one keeps fewer engines."""
 METRICS = {"attainment": "SLO attainment", "cost": "cost, of always on", "latency_s": "mean latency, s", "starts": "starts"}

@@ -227,5 +227,5 @@ def test_llama_server_is_detected_and_chats_are_alike(model: Path, tmp_path: Pat
                 assert compare(urls, CHAT, CASES[name][1] | {"cache_prompt": False}).is_error == ("wrong" in name)
             assert "Paris" in ask(urls[1], TEXT, {"model": "any name", "prompt": "The capital of France is"}).text
     events = (tmp_path / "n1" / "data" / "event_log.jsonl").read_text()
-    assert '["EngineSize",64,512]' in events and '{"max_num_seqs":2}' in events, "as its slots say"
+    assert '["EngineSize",64,512,0]' in events and '{"max_num_seqs":2}' in events, "as its slots say"
     (tmp_path / "m.gguf").unlink()
