@@ -23,7 +23,7 @@ from wwwserve.agents.policies.policy import load
 from wwwserve.conf import read_yaml
 from wwwserve.conf.compose import configure
 
-LIVE = ("live/plays", "live/scale", "live/routing-fake", "live/routing-vllm")
+LIVE = ("live/plays", "live/scale", "live/routing-vllm", "live/autoscaling-fake", "live/autoscaling-vllm")
 ELASTIC = ("simulator/elastic-transfer", "simulator/elastic-fixed")
 BENCHMARKS = ("elastic", "prices", "deviation", "trust")
 SUITES = ("learning", "paper", "extended")
