@@ -151,7 +151,7 @@ def test_a_row_that_there_is_not_is_refused(capsys: pytest.CaptureFixture[str], 
     monkeypatch.setattr(sys, "argv", ["gateway", "--cells", "direct,haproxy"])
     with pytest.raises(SystemExit):
         gateway.main()
-    assert "haproxy is not a row; one of direct, node" in capsys.readouterr().err
+    assert "haproxy is not a row; one of direct, node, four-engines, quoted, vllm-router" in capsys.readouterr().err
     with pytest.raises(ValueError, match="haproxy: is not a row"):
         servers.words_of("haproxy", 1, "http://a", Path())
 

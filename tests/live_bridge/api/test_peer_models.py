@@ -122,14 +122,16 @@ async def test_eight_conversations_of_coding_agents_are_shared_and_stay_where_th
             assert (await nodes.ask(model="stub", store=False, **(codex if number % 2 else claude)))[0] == 200
             talk += [{"role": "assistant", "content": "answer " * 50}, {"role": "user", "content": "result " * 200}]
 
+    settings = steady(defaults=["quotes"], quote_timeout_s=15)
+    settings["engine"]["learn_profile"] = False  # sampled levels, and which node learns its speed first, would decide by chance
     async with (
         engine(0) as one,
         engine(1) as two,
-        running_nodes(tmp_path, [one, two], policy="ppo_general", **steady(defaults=["quotes"], quote_timeout_s=15)) as nodes,
+        running_nodes(tmp_path, [one, two], policy="constant:4-2-4", profile="h100_qwen3_8b", **settings) as nodes,
     ):
         await asyncio.gather(*map(converse, range(8)))
     stays = [before == after for turns in hosts for before, after in pairwise(turns)]
-    assert {turns[-1] for turns in hosts} == {0, 1} and sum(stays) >= 0.9 * len(stays), hosts
+    assert min(len(one.asked), len(two.asked)) >= 0.3 * 48 and sum(stays) >= 0.9 * len(stays), hosts
 
 
 async def test_an_engine_that_takes_any_name_does_not_answer_for_an_absent_peer_within_a_day(tmp_path: Path, monkeypatch) -> None:

@@ -79,7 +79,7 @@ def test_marks_in_the_wrong_order_are_refused() -> None:
 def test_every_setting_is_in_the_table_with_its_meaning() -> None:
     written = generate_docs.first_settings_table() + generate_docs.settings_table()
     rows = dict(re.findall(r"^\| `([\w.]+)` \| `.*?` \| (.*) \|$", written, re.MULTILINE))
-    assert list(rows)[: len(FIRST)] == list(FIRST)
+    assert list(rows)[: len(FIRST)] == list(FIRST) and len(FIRST) == 11
     for key, _ in flatten(defaults()):
         assert key in rows or key.partition(".")[0] in rows, f"{key} is in no row"
     assert all(rows.values()), "a setting says nothing of itself"
