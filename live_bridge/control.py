@@ -17,6 +17,7 @@ from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer, Response, send_error
 from live_bridge.http.types import Request
+from live_bridge.private_files import write_private
 
 CONTROL = "control"
 """File in the data folder with the port and the key."""
@@ -37,11 +38,7 @@ async def serve(data_dir: Path, execute: Callable[[object], Awaitable[str]]) -> 
 
     server = HttpServer(handle)
     port = await server.listen("127.0.0.1", 0)
-    part = data_dir / f"{CONTROL}.next"
-    part.unlink(missing_ok=True)
-    part.touch(0o600)
-    part.write_text(f"{port} {key}", encoding="ascii")
-    part.replace(data_dir / CONTROL)
+    write_private(data_dir / CONTROL, f"{port} {key}")
     return server
 
 

@@ -22,6 +22,7 @@ from live_bridge.engine.pool import EnginePool
 from live_bridge.engine.switch import EngineSwitch
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
+from live_bridge.private_files import write_private
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.periodic import every
 from wwwserve.conf import suggest
@@ -185,9 +186,7 @@ class Fleet:
     def _save(self) -> None:
         state = {one.settings.identity: _kept(one) for one in self._exits if one.is_paused or one.settings.can_start}
         if state != self._saved:
-            part = self._path.with_suffix(".next")
-            part.write_bytes(orjson.dumps(state))
-            part.replace(self._path)
+            write_private(self._path, orjson.dumps(state).decode())
             self._saved = state
 
     def _take_over(self, job: InFlightRequest, failed: EngineMonitor) -> bool:

@@ -20,7 +20,7 @@ from live_bridge.ledger.store import StoreError
 from live_bridge.network import replica
 from live_bridge.network.client import KEEPER, MemberClient
 from live_bridge.network.mesh import Mesh
-from live_bridge.network.roster import write_private
+from live_bridge.private_files import write_private
 
 LEDGER_KEY = "/members/v1/ledger-key"
 _FOLLOW_S = 0.5

@@ -17,9 +17,10 @@ from live_bridge.network.admin import Admin
 from live_bridge.network.client import KEEPER, MemberClient
 from live_bridge.network.custody import LEDGER_KEY, Custody
 from live_bridge.network.mesh import Mesh
-from live_bridge.network.roster import Member, WriteError
+from live_bridge.network.roster import Member
 from live_bridge.peers.gossip import INFO
 from live_bridge.peers.signing import FROM
+from live_bridge.private_files import WriteError
 
 ENTRY = "/members/v1/entry"
 _ENTRY_S = 10.0

@@ -14,7 +14,8 @@ from typing import Self
 from pydantic import TypeAdapter
 
 from live_bridge.errors import UserError
-from live_bridge.network.roster import Roster, WriteError, write_private
+from live_bridge.network.roster import Roster
+from live_bridge.private_files import WriteError, write_private
 
 PREFIX = "wws1_"
 ASK_AGAIN = "ask for a new one from `live_bridge invite`"

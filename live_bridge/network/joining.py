@@ -14,8 +14,9 @@ from live_bridge.identity import KEY_BYTES, Identity, load
 from live_bridge.network import handshake
 from live_bridge.network.invites import ASK_AGAIN, Token, digest
 from live_bridge.network.mesh import locate
-from live_bridge.network.roster import Grant, Member, Roster, write_private
+from live_bridge.network.roster import Grant, Member, Roster
 from live_bridge.peers.client import AddressError, parse
+from live_bridge.private_files import write_private
 
 _NEWER_TERMS = {"elastic": 0, "observation_version": 2}
 """Terms that nodes of 0.3.0 would refuse as unknown; a roster leaves them out while they have these defaults."""

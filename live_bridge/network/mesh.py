@@ -20,9 +20,10 @@ from live_bridge.network.handshake import FAILURES, Hello, RefusedError, Welcome
 from live_bridge.network.invites import ASK_AGAIN, Invites
 from live_bridge.network.link import HTTP, Link
 from live_bridge.network.relay import TUNNEL, Pipe, Relay
-from live_bridge.network.roster import MAX_MEMBERS, ForkError, Roster, WriteError
+from live_bridge.network.roster import MAX_MEMBERS, ForkError, Roster
 from live_bridge.network.strangers import Caller, Strangers
 from live_bridge.peers.client import AddressPolicy, parse
+from live_bridge.private_files import WriteError
 
 _NETWORKS = ("0.0.0.0/0", "::/0", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7")
 """Where members may be, besides peers.allowed_networks. A host without the member's key gets only a TLS handshake."""

@@ -1,6 +1,5 @@
 """The signed list of a network's members. Its keeper, at first the founder, signs it and runs the ledger."""
 
-import os
 from pathlib import Path
 from typing import Annotated, Any, Self
 
@@ -9,6 +8,7 @@ from pydantic import BaseModel, Field
 from live_bridge.encoding import canonical_bytes
 from live_bridge.errors import UserError
 from live_bridge.identity import Identity, node_id, verify
+from live_bridge.private_files import write_private
 
 FILE = "members"
 MAX_MEMBERS = 256
@@ -19,10 +19,6 @@ NodeId = Annotated[str, Field(pattern="^[0-9a-f]{40}$")]
 
 class ForkError(ValueError):
     """Two rosters of one network disagree on who has succeeded whom."""
-
-
-class WriteError(UserError, OSError):
-    """A file in the data folder cannot be written."""
 
 
 class Member(BaseModel, frozen=True):
@@ -122,16 +118,3 @@ class Roster(BaseModel, frozen=True):
             return roster.check(roster.founder)
         except (OSError, ValueError):
             raise UserError(f"{data_dir / FILE}: is missing or damaged; copy this file from any other member") from None
-
-
-def write_private(path: Path, text: str) -> None:
-    """Replace a file atomically and durably; only its owner can read it. Raises WriteError."""
-    part = path.with_name(f"{path.name}.next")
-    try:
-        with os.fdopen(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w", encoding="utf-8") as file:
-            file.write(text)
-            file.flush()
-            os.fsync(file.fileno())
-        part.replace(path)
-    except OSError as error:
-        raise WriteError(f"{path}: cannot be written: {error.strerror}; make room on its disk, or check its permissions") from None

@@ -51,13 +51,12 @@ class ReleaseGuard:
         for engine in self._engines:
             self.commit(engine, now, self.limits.all_on_s)
 
-    def commit_one(self, candidates: Iterable[OwnEngine], now: float) -> bool:
-        """Commit the released engine that is ready soonest and costs least; return whether there is one."""
+    def commit_one(self, candidates: Iterable[OwnEngine], now: float) -> None:
+        """Commit the released engine that is ready soonest and costs least, if there is one."""
         spare = [engine for engine in candidates if engine.node.withdrawn and not engine.load.is_down]
         if spare:
             engine = min(spare, key=lambda one: (one.node.power == RELEASED, one.node.token_cost))
             self.commit(engine, now, engine.node.start_s + _KEEP_S)
-        return bool(spare)
 
     def commit(self, engine: OwnEngine, now: float, keep_s: float) -> None:
         """Commit an engine, and keep the policy from releasing it for `keep_s`."""
