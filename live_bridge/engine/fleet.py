@@ -278,7 +278,8 @@ async def _launch(engine: EngineLifecycle) -> str:
     try:
         await engine.start()
     except UserError as error:
-        return f"engine {engine.settings.name}: {error}" if engine.settings.name else str(error)
+        reason = str(error.__cause__ or error)
+        return f"engine {engine.settings.name}: {reason}" if engine.settings.name else reason
     return ""
 
 

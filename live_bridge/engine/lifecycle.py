@@ -89,7 +89,7 @@ class EngineLifecycle:
             try:
                 await (self._keep_on() if self._is_wanted else self._keep_off())
             except UserError as error:
-                wait_s = await self._fail(str(error))
+                wait_s = await self._fail(error)
             if not self._changed.is_set():
                 self._settled.set()
             with suppress(TimeoutError):
@@ -149,14 +149,16 @@ class EngineLifecycle:
             self._is_wanted = True
             self._serve()
 
-    async def _fail(self, reason: str) -> float:
+    async def _fail(self, error: UserError) -> float:
         """Report a failure, and leave nothing half started; return the wall-clock seconds until the next try."""
         if self._actual == ON and self._clock.now() - self._up_since_s > MAX_RETRY_S:
             self._retry_s = FIRST_RETRY_S
         wait_s, self._retry_s = self._retry_s, min(2.0 * self._retry_s, MAX_RETRY_S)
-        self._actual, self.error = UNKNOWN, "; ".join(reason.splitlines()[:1] + reason.splitlines()[1:][-1:])
+        self._actual, self.error = UNKNOWN, str(error)
         self.failures += 1
         self._tell(f"fails, next try in {wait_s:g} s: {self.error}", logging.WARNING)
+        if error.__cause__:
+            LOG.warning("engine %s: %s", self.settings.label, error.__cause__)
         if self._is_wanted and self._provider.node.power != RELEASED:
             self.monitor.is_in_service = False
             self._node.runner.dispatch(EngineDown(self.monitor.index))

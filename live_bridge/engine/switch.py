@@ -1,7 +1,6 @@
 """Starts and stops one engine in the way that its operator has configured: as a child process, by commands, or by sleep mode."""
 
 import asyncio
-import shlex
 import signal
 from pathlib import Path
 
@@ -9,16 +8,20 @@ from live_bridge import factory
 from live_bridge.config import NodeSettings
 from live_bridge.encoding import parse_json_or_none
 from live_bridge.engine.monitor import EngineMonitor
-from live_bridge.engine.process import LOOK_S, EngineProcess, last_lines
+from live_bridge.engine.process import LOOK_S, EngineProcess
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.tools.process_guard import signal_group
 
+COMMANDS_LOG = "engine_commands.log"
 SLEEP_ADVICE = "start vLLM with VLLM_SERVER_DEV_MODE=1 and --enable-sleep-mode"
 
 
 class EngineSwitch:
-    """`start` and `stop` return once the engine is in that state, whichever it was in, or raise UserError with cause and fix."""
+    """`start` and `stop` return once the engine is in that state, whichever it was in, or raise UserError with cause and fix.
+
+    Its text is shown without an API key, so it holds neither arguments nor output, which may hold secrets; its `__cause__` may.
+    """
 
     def __init__(self, settings: NodeSettings, client: HttpClient, monitor: EngineMonitor) -> None:
         """Take the node's settings with this engine as `engine`."""
@@ -40,7 +43,11 @@ class EngineSwitch:
         if self.has_exited:
             await self.close()
         if settings.is_launched and self.process is None:
-            self.process = await factory.launched(self._node_settings, self._client, Path(self._node_settings.data_dir))
+            try:
+                self.process = await factory.launched(self._node_settings, self._client, Path(self._node_settings.data_dir))
+            except UserError as error:
+                log = self._node_settings.engine_file("engine.log")
+                raise UserError(f"has not come up; {log} or the node's log says why") from error
         try:
             async with asyncio.timeout(settings.start_timeout_s):
                 if self._sleeps and await self._is_sleeping():
@@ -81,7 +88,7 @@ class EngineSwitch:
 
     async def _run(self, key: str) -> None:
         """Run a command, without a shell. Its output goes to a file: a daemon that it starts would keep a pipe open."""
-        args, log = [*map(str, getattr(self._settings, key))], self._node_settings.engine_file("engine_commands.log")
+        args, log = [*map(str, getattr(self._settings, key))], self._node_settings.engine_file(COMMANDS_LOG)
         try:
             with log.open("wb") as out:
                 process = await asyncio.create_subprocess_exec(
@@ -96,8 +103,7 @@ class EngineSwitch:
             await process.wait()
             raise
         if status:
-            said = last_lines(log, 1)[:200] or "no output"
-            raise UserError(f"{key} ended with status {status} ({said}); try it as the node's user: {shlex.join(args)}")
+            raise UserError(f"{key} ended with status {status}; its output is in {log}; try it as the node's user")
 
     async def _is_sleeping(self) -> bool:
         try:

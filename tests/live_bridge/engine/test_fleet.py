@@ -4,6 +4,7 @@ import asyncio
 import json
 import os
 import random
+import re
 import signal
 import sys
 from contextlib import asynccontextmanager, suppress
@@ -164,7 +165,7 @@ async def test_pause_drains_and_stops_an_engine_and_outlasts_a_crash_of_the_node
 
 @pytest.mark.parametrize(
     ("start", "cause"),
-    [(["sh", "-c", "echo no GPU; exit 3"], "status 3 (no GPU)"), (["sleep", "1000"], "raise start_timeout_s")],
+    [(["sh", "-c", "echo no GPU; exit 3"], "status 3; .* 'no GPU'"), (["sleep", "1000"], "raise start_timeout_s")],
     ids=["fails", "hangs"],
 )
 async def test_a_start_that_goes_wrong_is_retried_and_doctor_says_why(tmp_path, capsys, start, cause):
@@ -178,8 +179,10 @@ async def test_a_start_that_goes_wrong_is_retried_and_doctor_says_why(tmp_path, 
             await nodes.until(has_retried)
             await reach(nodes, good="serving", bad="down")
             assert (await nodes.ask())[0] == 200
-            assert await examine(node_settings(None, {"engines": entries, "listen": nodes.urls[0].removeprefix("http://")})) == 1
-    assert any(line.startswith("engine  wrong  bad: ") and cause in line for line in capsys.readouterr().out.splitlines())
+            assert "no GPU" not in json.dumps(await nodes.get("/status")), "arguments and output may hold secrets"
+            settings = {"engines": entries, "listen": nodes.urls[0].removeprefix("http://"), "data_dir": str(nodes.data_dirs[0])}
+            assert await examine(node_settings(None, settings)) == 1
+    assert any(line.startswith("engine  wrong  bad: ") and re.search(cause, line) for line in capsys.readouterr().out.splitlines())
 
 
 async def test_sleep_mode_waits_for_running_requests_and_is_woken(tmp_path):
@@ -202,11 +205,11 @@ async def test_engines_that_cannot_come_up_at_the_nodes_start_are_down_and_the_o
     absent, broken = (f"http://127.0.0.1:{port}" for port in reserve_ports(2))
     entries = [
         {"name": "absent", "url": absent, "release": "sleep"},
-        {"name": "broken", "url": broken, "launch_command": ["false"]},
+        {"name": "broken", "url": broken, "launch_command": ["false", "secret"]},
     ]
     async with Engine() as engine, node_with(tmp_path, [*entries, {"name": "good", "url": engine.url}]) as nodes:
         await reach(nodes, absent="down", broken="down", good="serving")
-        assert (await nodes.ask())[0] == 200
+        assert (await nodes.ask())[0] == 200 and "secret" not in json.dumps(await nodes.get("/status"))
 
 
 async def test_sighup_replaces_an_engine_without_losing_a_request_that_runs_or_waits(tmp_path):
