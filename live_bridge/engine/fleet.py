@@ -26,6 +26,7 @@ from live_bridge.private_files import write_private
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.periodic import every
 from wwwserve.conf import suggest
+from wwwserve.market.queues import NONE
 
 LOG = logging.getLogger(__name__)
 STATE_FILE = "engines.json"
@@ -144,10 +145,12 @@ class Fleet:
         engine.monitor.is_removed, engine.monitor.models = True, {}
         self.on_change()
         provider = self._runner.scheduler.engines[engine.monitor.index]
-        while provider.node.queued:  # no other engine may have their model
+        while provider.node.queue_head != NONE:  # no other engine may have their model; peers' unpaid offers are not among them
             await asyncio.sleep(0.1)
         self._runner.dispatch(on.EnginePaused(engine.monitor.index, is_paused=True))
         await engine.until_released()
+        while provider.node.queued:  # the offers that it had accepted
+            await asyncio.sleep(0.1)
         await self._exits[engine].aclose()
         del self._exits[engine]
         still = f", and may still run: {engine.error}" if engine.error else ""
