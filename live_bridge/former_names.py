@@ -199,7 +199,9 @@ def _pool_load(self: Any) -> Any:
     usage = (sum(load.usage or 0.0 for load in known) + down) / len(self.monitors)
     blocks = [load.kv_blocks for load in known if load.kv_blocks]
     size = sum(blocks) if len(blocks) == len(self.monitors) else None
-    return type(known[0])(running, waiting, usage, size, min(load.read_s for load in known))
+    seqs = sum(load.max_num_seqs or 0 for load in known) if len(known) == len(self.monitors) else 0
+    more = {"max_num_seqs": seqs or None, "fails_when_full": any(load.fails_when_full for load in known)}
+    return type(known[0])(running, waiting, usage, size, min(load.read_s for load in known), **more)
 
 
 _TOKEN_MARKS = ((b"\ndata:", 1), (b"\ndata: [DONE]", -1), (b"\ndata:[DONE]", -1))

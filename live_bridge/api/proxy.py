@@ -388,7 +388,7 @@ class EngineClient:
         job.executor = ""
         pool, is_retry, refusals = self._engines, False, 0
         while True:
-            engine = pool.monitors[job.engine]
+            engine = pool.engine_of(job)
             engine.in_flight += 1
             engine.requests += 1
             job.is_answered = False

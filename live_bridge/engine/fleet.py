@@ -38,7 +38,7 @@ class Fleet:
         """`failed` gets the errors of background tasks."""
         self._node, self._runner, self._client, self._failed = node, node.runner, client, failed
         self.pool = EnginePool([])
-        self.pool.take_over = self._take_over
+        self.pool.reassign = self._reassign
         self.on_change: Callable[[], None] = lambda: None
         """Called when an engine has started, or is removed."""
         self.engines: list[EngineLifecycle] = []
@@ -192,7 +192,7 @@ class Fleet:
             write_private(self._path, orjson.dumps(state).decode())
             self._saved = state
 
-    def _take_over(self, job: InFlightRequest, failed: EngineMonitor) -> bool:
+    def _reassign(self, job: InFlightRequest, failed: EngineMonitor) -> bool:
         if len(self.pool.monitors) > 1:
             self._runner.dispatch(on.EngineFailed(job.id, failed.stale_s))
         return job.take_assignment()

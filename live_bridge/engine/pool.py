@@ -17,13 +17,14 @@ _RESPONSE_ID = re.compile(rb'"id"\s*:\s*"([\w-]{1,200})"')
 
 class EnginePool:
     def __init__(self, engines: Sequence[EngineMonitor], max_num_seqs: int = 0) -> None:
-        """Take the monitors in the order of their `index`."""
         self.monitors = list(engines)
         self._max_num_seqs = max_num_seqs
         self._holders: OrderedDict[str, EngineMonitor] = OrderedDict()
         self._turned: Callable[[], None] = lambda: None
-        self.take_over: Callable[[InFlightRequest, EngineMonitor], bool] = lambda _job, _failed: False
-        """Gives a request that an engine has failed to another one, in `job.engine`; returns whether there is one."""
+        self.reassign: Callable[[InFlightRequest, EngineMonitor], bool] | None = None
+        """Lets the scheduler choose another engine, in `job.engine`. Without it, each request goes to the idlest one."""
+        for index, engine in enumerate(engines):
+            engine.index = index
 
     def add(self, engine: EngineMonitor) -> None:
         self.monitors[engine.index : engine.index + 1] = [engine]
@@ -63,6 +64,15 @@ class EnginePool:
         """Return the idlest engine with a model, for what needs no scheduler: a page, or a question of the node itself."""
         able = [self.monitors[index] for index in self.able(model)] or self.monitors
         return min(able, key=lambda engine: (not (engine.is_in_service and engine.alive), engine.failing, engine.in_flight))
+
+    def engine_of(self, job: InFlightRequest) -> EngineMonitor:
+        if self.reassign:
+            return self.monitors[job.engine]
+        return self.first if job.is_pinned else self.pick(model=job.facts.model)
+
+    def take_over(self, job: InFlightRequest, failed: EngineMonitor) -> bool:
+        """Return whether another engine takes a request that one has failed."""
+        return self.reassign(job, failed) if self.reassign else self.engine_of(job) is not failed and self.healthy
 
     def note_response(self, engine: EngineMonitor, beginning: bytes) -> None:
         """Remember which engine stores the response that begins so."""

@@ -7,27 +7,25 @@ from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from live_bridge.api.proxy import FAILED_BEFORE_OUTPUT, EngineClient
+from live_bridge.api.proxy import FAILED_BEFORE_OUTPUT, SUCCESS, EngineClient
 from live_bridge.api.request import InFlightRequest, RequestInfo
 from live_bridge.clock import Clock
 from live_bridge.engine import pool
 from live_bridge.engine.conversations import BLOCK_BYTES
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.pool import EnginePool
+from live_bridge.http.client import HttpClient
 from live_bridge.http.server import Response
 from live_bridge.http.types import ConnectFailed, Request
 from tests.live_bridge.real_nodes import JSON, Engine, calm, running_nodes, status
 
 
 def engines(count: int) -> list[Any]:
-    some = [EngineMonitor(Mock(), "http://engine", "vllm", Clock(1.0), 1.0, 5.0, [], Mock()) for _ in range(count)]
-    for index, engine in enumerate(some):
-        engine.index = index
-    return some
+    return [EngineMonitor(Mock(), "http://engine", "vllm", Clock(1.0), 1.0, 5.0, [], Mock()) for _ in range(count)]
 
 
 def turn(user: str, number: int) -> bytes:
@@ -51,7 +49,7 @@ async def test_engines_that_refuse_requests_but_answer_their_monitors_keep_no_cl
         Mock(in_flight=0, requests=0, shared_cache_tokens=0, root="", executions={}, headers=[], is_removed=False) for _ in "ab"
     ]
     made = EnginePool(some)
-    made.take_over = lambda *_: True
+    made.reassign = lambda *_: True
     job = InFlightRequest("1", "", [], b"{}", RequestInfo(1, 1, stream=False, model="", most=1, tier=0), 0.0)
     async with asyncio.timeout(60):
         client = EngineClient(cast(Any, SimpleNamespace(request=refuse)), made, [], 1.0, 1.0, 1.0)
@@ -70,6 +68,33 @@ def test_requests_leave_a_silent_engine_if_others_can_do_them_and_it_sends_no_to
     monitor.executions = {waiting: Mock(), answered: Mock()}
     EnginePool([monitor], 8).rescue(elsewhere=elsewhere)
     assert [cast(Mock, execution).recall.called for execution in monitor.executions.values()] == [left, False]
+
+
+async def test_a_program_of_an_earlier_release_still_spreads_and_fails_over_without_a_scheduler() -> None:
+    async with Engine(status(500)) as broken, Engine() as good, HttpClient() as client:
+        made = EnginePool([EngineMonitor(client, one.url, "vllm", Clock(), 1.0, 60.0, [], Mock()) for one in (broken, good)], 8)
+        await made.poll()
+        with pytest.deprecated_call():
+            assert made.load().running == 0
+        for _ in range(2):
+            job = InFlightRequest("1", "/v1/completions", [], b"{}", RequestInfo(1, 1, stream=False, model="", most=1, tier=0), 0.0)
+            assert await EngineClient(client, made, [], 60.0, 60.0, 60.0).run(job, AsyncMock(), float) == SUCCESS
+    assert (len(broken.asked), len(good.asked)) == (1, 2)
+
+
+async def test_an_error_ends_all_monitors_so_that_a_restart_doubles_none() -> None:
+    some, ended = engines(2), asyncio.Event()
+
+    async def watch() -> None:
+        try:
+            await asyncio.Event().wait()
+        finally:
+            ended.set()
+
+    some[0].run, some[1].run = watch, AsyncMock(side_effect=RuntimeError)
+    with pytest.raises(ExceptionGroup):
+        await EnginePool(some, 8).run()
+    assert ended.is_set()
 
 
 def test_only_so_many_stored_responses_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
