@@ -114,6 +114,25 @@ async def test_the_policy_stops_the_costlier_engine_and_its_log_replays(tmp_path
     assert result.different is None and result.decisions > 0
 
 
+async def test_a_dry_run_reports_a_release_and_its_saving_and_stops_nothing(tmp_path):
+    async with (
+        switched(tmp_path, "cheap") as (_, one),
+        switched(tmp_path, "costly") as (costly, other),
+        node_with(tmp_path, [one, other | {"cost_per_hour": 3}], RELEASES, capacity={"all_on_s": 0, "dry_run": True}) as nodes,
+    ):
+
+        async def would_save():
+            cost = (await nodes.get("/status"))["cost"]
+            return cost["spent"] < 0.9 * cost["always_on"]
+
+        await nodes.until(would_save)
+        assert [(one["state"], one["would_release"]) for one in (await reports(nodes)).values()] == [
+            ("serving", False),
+            ("serving", True),
+        ]
+        assert costly.flag.exists()
+
+
 async def test_a_released_engine_keeps_its_models_and_a_request_waits_for_it_with_heartbeats(tmp_path):
     gate = tmp_path / "gate"
     async with switched(tmp_path, "gpu", stream()) as (engine, entry):
