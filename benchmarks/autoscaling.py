@@ -24,17 +24,13 @@ import numpy as np
 import yaml
 
 from benchmarks import routing
-from benchmarks.gateway import servers
 from benchmarks.live import engines
 from benchmarks.routing import Users
 from live_bridge.config import load_profile
 from live_bridge.engine.process import EngineProcess
 from live_bridge.http.client import HttpClient
 from live_bridge.tools.local_cluster import reserve_ports
-from wwwserve.agents.atomic_io import write_results
-from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.autoscalers import Hpa
-from wwwserve.conf import ConfigError
 from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s
 
 PROFILES = ("a100_qwen3_8b", "l40s_qwen3_4b", "rtx6000ada_qwen3_4b", "rtxpro6000_qwen3_8b", "rtx4090_qwen3_4b", "rtx3090_qwen3_4b")
@@ -199,23 +195,18 @@ def table(results: Mapping[str, Any]) -> str:
     return routing.table(results, METRICS)
 
 
-def main(args: list[str] | None = None) -> None:
+def main() -> None:
     parser = argparse.ArgumentParser("python -m benchmarks.autoscaling", description=(__doc__ or "").partition("\n")[0])
     parser.add_argument("--engines", choices=WORKLOADS, default="fake")
     parser.add_argument("--seconds", type=float, default=1200.0, help="of a wave (default: %(default)s)")
     parser.add_argument("--repetitions", type=int, default=3, help="waves for each front (default: %(default)s)")
     parser.add_argument("--python", type=Path, default=engines.INTERPRETER, help="a Python that has vLLM (default: %(default)s)")
     parser.add_argument("--output", type=Path, default=Path("runs"), help="folder of results and logs (default: %(default)s)")
-    given = parser.parse_args(args)
+    given = parser.parse_args()
     command = f"{parser.prog} --engines {given.engines} --seconds {given.seconds:g} --repetitions {given.repetitions}"
-    results: dict[str, Any] = {"command": command, "commit": source().commit, "host": engines.host()}
     (keep := given.output / "autoscaling").mkdir(parents=True, exist_ok=True)
-    try:
-        results["runs"] = asyncio.run(measure(given.engines, given.seconds, given.repetitions, keep, given.python))
-    except (servers.Missing, ConfigError) as error:
-        parser.exit(2, f"{error}\n")
-    write_results(given.output / f"autoscaling-{given.engines}.json", results)
-    print(table(results))
+    runs = measure(given.engines, given.seconds, given.repetitions, keep, given.python)
+    print(table(routing.publish(parser, given.output / f"autoscaling-{given.engines}.json", runs, command=command)))
 
 
 if __name__ == "__main__":

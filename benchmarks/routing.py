@@ -12,7 +12,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import AsyncExitStack
 from itertools import product
 from pathlib import Path
@@ -191,6 +191,17 @@ def table(results: Mapping[str, Any], metrics: Mapping[str, str] = METRICS) -> s
     return f"{markdown(['workload and router', *metrics.values()], rows)}\n\n{foot}"
 
 
+def publish(parser: argparse.ArgumentParser, file: Path, runs: Coroutine[Any, Any, object], **about: object) -> dict[str, Any]:
+    """Make the runs, and write them with their commit and host; exit in one line if something cannot be started."""
+    results = {**about, "commit": source().commit, "host": engines.host()}
+    try:
+        results["runs"] = asyncio.run(runs)
+    except (servers.Missing, ConfigError) as error:
+        parser.exit(2, f"{error}\n")
+    write_results(file, results)
+    return results
+
+
 def main() -> None:
     parser = argparse.ArgumentParser("python -m benchmarks.routing", description=(__doc__ or "").partition("\n")[0])
     parser.add_argument("--engines", choices=WORKLOADS, default="fake")
@@ -201,13 +212,8 @@ def main() -> None:
     given = parser.parse_args()
     command = f"{parser.prog} --engines {given.engines} --repetitions {given.repetitions}"
     command += f" --seconds {given.seconds:g}" if given.seconds else ""
-    results: dict[str, Any] = {"command": command, "policy": given.policy, "commit": source().commit, "host": engines.host()}
-    try:
-        results["runs"] = asyncio.run(measure(given.engines, given.seconds, given.repetitions, given.policy))
-    except (servers.Missing, ConfigError) as error:
-        parser.exit(2, f"{error}\n")
-    write_results(given.output / f"routing-{given.engines}.json", results)
-    print(table(results))
+    runs = measure(given.engines, given.seconds, given.repetitions, given.policy)
+    print(table(publish(parser, given.output / f"routing-{given.engines}.json", runs, command=command, policy=given.policy)))
 
 
 if __name__ == "__main__":
