@@ -13,7 +13,8 @@ from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.tools.process_guard import signal_group
 
-COMMANDS_LOG = "engine_commands.log"
+COMMAND_LOGS = {key: f"engine_{key}.log" for key in ("start_command", "stop_command")}
+"""Two files, since a stop follows each failed start."""
 SLEEP_ADVICE = "start vLLM with VLLM_SERVER_DEV_MODE=1 and --enable-sleep-mode"
 
 
@@ -88,7 +89,7 @@ class EngineSwitch:
 
     async def _run(self, key: str) -> None:
         """Run a command, without a shell. Its output goes to a file: a daemon that it starts would keep a pipe open."""
-        args, log = [*map(str, getattr(self._settings, key))], self._node_settings.engine_file(COMMANDS_LOG)
+        args, log = [*map(str, getattr(self._settings, key))], self._node_settings.engine_file(COMMAND_LOGS[key])
         try:
             with log.open("wb") as out:
                 process = await asyncio.create_subprocess_exec(

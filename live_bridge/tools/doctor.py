@@ -15,7 +15,7 @@ from live_bridge.clock import Clock
 from live_bridge.config import NodeSettings, is_pool, load_profile, load_terms, node_settings
 from live_bridge.engine.learner import FILE, learns, saved
 from live_bridge.engine.process import last_lines
-from live_bridge.engine.switch import COMMANDS_LOG, SLEEP_ADVICE
+from live_bridge.engine.switch import COMMAND_LOGS, SLEEP_ADVICE
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import ConnectFailed, HttpError
@@ -109,8 +109,8 @@ class Doctor:
         if settings.engine.kind == "fake":
             return "a fake one runs inside the node"
         if report.get("error") and settings.engine.can_start:
-            log = settings.engine_file(COMMANDS_LOG)
-            said = last_lines(log, 1)[:200] if log.name in report["error"] else ""
+            logs = map(settings.engine_file, COMMAND_LOGS.values())
+            said = next((last_lines(log, 1)[:200] for log in logs if log.name in report["error"]), "")
             raise UserError(report["error"] + (f"; it ends with {said!r}" if said else ""))
         if report.get("state", "serving") not in ("serving", "down"):
             return f"is {report['state']}"
