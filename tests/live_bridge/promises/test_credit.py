@@ -60,9 +60,14 @@ async def test_a_request_that_cannot_be_paid_for_names_the_ledger(tmp_path: Path
         Engine(model="far") as far,
         running_nodes(tmp_path, [mine, mine, far], slo_s={"priority": 3}, **steady()) as nodes,
     ):
+
+        async def is_refused_at_once() -> bool:  # one that arrives before the node has missed the ledger waits for its deadline
+            status, answer, _ = await nodes.ask(1, model="far", service_tier="priority")
+            assert status in {503, 504} and "the ledger does not answer" in answer["error"]["message"]
+            return status == 503
+
         await nodes.tell(0, signal.SIGKILL)
-        status, answer, _ = await nodes.ask(1, model="far", service_tier="priority")
-        assert status == 504 and "the ledger does not answer" in answer["error"]["message"]
+        await nodes.until(is_refused_at_once)
 
 
 async def test_a_node_that_is_restored_from_a_backup_gets_work_again(tmp_path: Path) -> None:
