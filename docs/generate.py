@@ -5,11 +5,9 @@ import re
 import subprocess
 import sys
 from collections.abc import Callable, Mapping
-from dataclasses import asdict, fields
+from dataclasses import fields
 from pathlib import Path
-from typing import Any, get_args
-
-import numpy as np
+from typing import get_args
 
 from benchmarks import fidelity
 from live_bridge.tools.generate_docs import TABLES as NODE_TABLES
@@ -18,9 +16,9 @@ from wwwserve import conf
 from wwwserve.agents.evaluation.metrics import METRICS, TRAINING_METRICS
 from wwwserve.envs.config_files import profiles, terms
 from wwwserve.envs.generate_docs import page as environment_page
-from wwwserve.market import engine_model
-from wwwserve.market.jit import allocate_records, copy_into
+from wwwserve.market.engine_model import decode_s
 from wwwserve.market.market_config import MarketConfig
+from wwwserve.market.profile import EngineProfile
 
 DOCS = Path(__file__).parent
 MEASURED = {row["profile"] for row in fidelity.measurements()}
@@ -43,26 +41,18 @@ def terms_table() -> str:
     return table(("term", *(f"`{name}`" for name in markets), "range", "unit, and source of the value in `paper`"), rows)
 
 
-def decode_ms(profile: Mapping[str, Any], batch: int) -> float:
-    """Duration of an iteration that decodes `batch` requests of 1,024 tokens each."""
-    records = allocate_records(engine_model.PROFILE, 1)
-    copy_into(records, np.array([tuple(profile[name] for name in engine_model.PROFILE.names or ())], engine_model.PROFILE))
-    return 1e3 * float(engine_model.decode_s(records[0], batch, 1024 * batch))
-
-
-def prefill_rate(profile: Mapping[str, Any]) -> float:
+def prefill_rate(profile: EngineProfile) -> float:
     """Prompt tokens/s when every iteration is one full chunk."""
-    tokens = profile["max_num_batched_tokens"]
-    compute_s = max(profile["weight_read_s"], profile["compute_fixed_s"] + profile["token_s"] * tokens)
-    return float(tokens / (compute_s + profile["prefill_fixed_s"] + 0.5 * profile["prefill_attention_s"] * tokens**2))
+    tokens = profile.max_num_batched_tokens
+    compute_s = max(profile.weight_read_s, profile.compute_fixed_s + profile.token_s * tokens)
+    return tokens / (compute_s + profile.prefill_fixed_s + 0.5 * profile.prefill_attention_s * tokens**2)
 
 
 def profiles_table() -> str:
     rows = []
     for name, original in profiles(MEASURED).items():
         profile = original.for_engine_model(2)
-        values = asdict(profile)
-        speeds = f"{prefill_rate(values):,.0f}", f"{decode_ms(values, 1):.1f}", f"{decode_ms(values, 32):.1f}"
+        speeds = f"{prefill_rate(profile):,.0f}", *(f"{1e3 * decode_s(profile, batch, 1024 * batch):.1f}" for batch in (1, 32))
         rest = f"{16 * profile.kv_blocks:,}", f"{profile.quality:.2f}", profile.provenance, f"{profile.error:.0%}"
         rows.append((f"`{name}`", *speeds, *rest))
     head = ("profile", "prefill, tokens/s", "decode ms, batch 1", "batch 32", "KV tokens", "quality", "provenance", "error")

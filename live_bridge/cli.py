@@ -38,9 +38,7 @@ JOBS = {
         ("live_bridge pause", "live_bridge pause gpu1 --config node.yaml"),
     ),
     "resume": Command(
-        "live_bridge.pause",
-        "give a paused engine back to its node",
-        ("live_bridge resume", "live_bridge resume 127.0.0.1:8001"),
+        "live_bridge.pause", "give a paused engine back to its node", ("live_bridge resume", "live_bridge resume 127.0.0.1:8001")
     ),
     "invite": Command(
         "live_bridge.invite",
@@ -77,10 +75,7 @@ JOBS = {
     "replay": Command(
         "live_bridge.scheduler.replay",
         "replay a node's event log and compare the commands bit for bit",
-        (
-            "live_bridge replay .live_bridge/event_log.jsonl",
-            "live_bridge replay .live_bridge/event_log.jsonl --policy ppo_general",
-        ),
+        ("live_bridge replay .live_bridge/event_log.jsonl", "live_bridge replay .live_bridge/event_log.jsonl --policy ppo_general"),
     ),
     "ledger": Command(
         "live_bridge.ledger.cli",

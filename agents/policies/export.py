@@ -151,11 +151,7 @@ def version_of(actor: torch.nn.Module) -> int:
 
 
 def export(
-    policy: torch.nn.Module | BaseAlgorithm,
-    folder: str | Path,
-    origin: Origin | None = None,
-    *,
-    decision_interval_s: float = 20.0,
+    policy: torch.nn.Module | BaseAlgorithm, folder: str | Path, origin: Origin | None = None, *, decision_interval_s: float = 20.0
 ) -> Path:
     """Write policy.onnx and card.yaml into a temporary folder, check them, and only then put them under `folder`.
 

@@ -13,7 +13,7 @@ import yaml
 
 from wwwserve.conf import ConfigError
 from wwwserve.market.action import ACCEPT_LEVELS, ACTION_NAMES, ACTION_NVEC, ACTION_VERSION, COMMIT_LEVELS, FORWARD_LEVELS, LEVELS
-from wwwserve.market.market_config import MarketConfig
+from wwwserve.market.market_config import DISPATCHES, Dispatch, MarketConfig
 from wwwserve.market.observation import NAMES_BY_VERSION
 from wwwserve.market.quotes import WEIGHT_NAMES
 
@@ -27,34 +27,11 @@ CLASS = re.compile(r"[A-Za-z_][\w.]*:[A-Za-z_]\w*")
 _WITH_QUOTE = re.compile(rf"(.+)\+({CLASS.pattern})")
 """A policy with a user's quote function: specialist+package.module:function."""
 Controller = Literal["policy", "paper"]
-Dispatch = Literal[
-    "market",
-    "paper_central",
-    "central",
-    "omniscient",
-    "round_robin",
-    "least_requests",
-    "power_of_two",
-    "tier_pools",
-    "cache_aware",
-    "sticky",
-    "packing",
-]
 KINDS: dict[str, tuple[Controller, Dispatch]] = {
     "local_only": ("policy", "market"),
     "paper": ("paper", "market"),
-    "paper_central": ("policy", "paper_central"),
-    "central": ("policy", "central"),
-    "omniscient": ("policy", "omniscient"),
-    "round_robin": ("policy", "round_robin"),
-    "least_requests": ("policy", "least_requests"),
-    "power_of_two": ("policy", "power_of_two"),
-    "tier_pools": ("policy", "tier_pools"),
-    "cache_aware": ("policy", "cache_aware"),
-    "sticky": ("policy", "sticky"),
-    "random": ("policy", "market"),
-    "specialist": ("policy", "market"),
-    "time_only": ("policy", "market"),
+    **{name: ("policy", name) for name in DISPATCHES if name not in {"market", "packing"}},
+    **dict.fromkeys(("random", "specialist", "time_only"), ("policy", "market")),
 }
 """Built-in policies, without a folder."""
 ELASTIC_KINDS: dict[str, tuple[Controller, Dispatch]] = {

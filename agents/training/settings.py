@@ -5,10 +5,11 @@ This module has no slow imports, so that errors appear before a learner is loade
 
 import math
 from dataclasses import dataclass, field
-from typing import Annotated, Literal
+from typing import TYPE_CHECKING, Annotated, Literal
 
 from pydantic import Field
 
+from wwwserve.agents.policies.registry import ELASTIC_KINDS, KINDS
 from wwwserve.market.action import LEVELS
 from wwwserve.market.market_config import MarketConfig, Range
 
@@ -16,6 +17,10 @@ Share = Annotated[float, Range(0, 1, "share")]
 Level = Annotated[int, Range(0, LEVELS - 1, "")]
 COPIES = 4
 Layers = tuple[Annotated[int, Range(1, 4096, "units")], ...]
+if TYPE_CHECKING:  # it follows tables, which a type checker cannot read
+    _BaselineName = str
+else:
+    _BaselineName = Literal[*KINDS, *ELASTIC_KINDS]
 
 
 @dataclass(frozen=True)
@@ -159,26 +164,7 @@ class QuoteSearch:
 class Baseline:
     """A policy or scheduler that is evaluated, never trained."""
 
-    name: Literal[
-        "local_only",
-        "paper",
-        "random",
-        "paper_central",
-        "central",
-        "omniscient",
-        "round_robin",
-        "least_requests",
-        "power_of_two",
-        "tier_pools",
-        "cache_aware",
-        "sticky",
-        "always_on",
-        "hpa",
-        "knative",
-        "idle_timeout",
-        "merit_order",
-        "tuned_autoscaler",
-    ]
+    name: _BaselineName
 
 
 @dataclass(frozen=True)

@@ -43,7 +43,7 @@ class BatchedMarket:
     networks   number of networks; the episodes of network i depend on the seed and on i, not on the batch size
     seed       >= 0
     record     keep one row a user request (`outcomes`)
-    dispatch   "market", or the name of a central scheduler or a load balancer (DISPATCHES in tables.py)
+    dispatch   "market", or the name of a central scheduler or a load balancer (DISPATCHES in market_config.py)
     autoreset  start a new episode in the step that ends one; `final_observations` holds the last observations
     stagger    shorten the first episodes evenly, so that the networks are at different times of their episodes
     copies     as many networks in a row meet the same users, crashes and delays; it divides `networks`

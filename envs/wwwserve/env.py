@@ -194,14 +194,7 @@ from wwwserve.envs import config_files
 from wwwserve.envs.batch import PART_NAMES, BatchedMarket
 from wwwserve.envs.render import FRAMES_PER_S, MODES, Renderer
 from wwwserve.envs.scenario import Scenario
-from wwwserve.envs.spaces import (
-    FLAT_LEVELS,
-    FLAT_SIZE,
-    Levels,
-    flat_masks,
-    noop_where_masked,
-    observation_box,
-)
+from wwwserve.envs.spaces import FLAT_LEVELS, FLAT_SIZE, Levels, flat_masks, noop_where_masked, observation_box
 from wwwserve.market.action import ACTION_NAMES, ACTION_NVEC, LEVELS, MASK_SIZE
 from wwwserve.market.market_config import MarketConfig
 

@@ -12,25 +12,12 @@ from wwwserve.envs.state import PROVIDER_SPEC, QUANTILE, RENT, SIM_CONFIG, STATE
 from wwwserve.market import provider
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.jit import COMPILED, allocate_records, copy_into, to_array
-from wwwserve.market.market_config import MICRO, TERMS, MarketConfig, to_record
+from wwwserve.market.market_config import DISPATCHES, MICRO, TERMS, MarketConfig, to_record
 from wwwserve.market.profile import PROFILE, EngineProfile
 from wwwserve.market.profile import to_record as to_profile
 from wwwserve.market.provider import PROVIDER
 from wwwserve.market.queues import NEVER
 
-DISPATCHES = (
-    "market",
-    "paper_central",
-    "central",
-    "omniscient",
-    "round_robin",
-    "least_requests",
-    "power_of_two",
-    "tier_pools",
-    "cache_aware",
-    "sticky",
-    "packing",
-)
 _BACKLOG = 8192
 """Most slots per provider that demand adds to a table: a longer episode does not need larger ones."""
 

@@ -11,16 +11,7 @@ from typing import Any
 
 import orjson
 
-from live_bridge.api.request import (
-    ALL_USAGE,
-    KEEP_BYTES,
-    LAST_USAGE,
-    MESSAGES,
-    NO_LAST_USAGE,
-    NO_USAGE,
-    RESPONSES,
-    InFlightRequest,
-)
+from live_bridge.api.request import ALL_USAGE, KEEP_BYTES, LAST_USAGE, MESSAGES, NO_LAST_USAGE, NO_USAGE, RESPONSES, InFlightRequest
 from live_bridge.encoding import parse_json_or_none
 from live_bridge.former_names import restore_former_names
 

@@ -22,12 +22,7 @@ class SchedulerRunner:
     """
 
     def __init__(
-        self,
-        scheduler: Scheduler,
-        clock: Clock,
-        log: EventLog,
-        metrics: NodeMetrics,
-        failed: Callable[[Exception], None],
+        self, scheduler: Scheduler, clock: Clock, log: EventLog, metrics: NodeMetrics, failed: Callable[[Exception], None]
     ) -> None:
         """`failed` gets the error of a command; the commands after it still run, since other requests wait for them."""
         self.scheduler = scheduler

@@ -48,12 +48,7 @@ class LiveRun(NamedTuple):
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument(
-        "--policies",
-        default="paper,local_only,ppo_general",
-        metavar="A,B",
-        help="default: paper,local_only,ppo_general",
-    )
+    parser.add_argument("--policies", default="paper,local_only,ppo_general", metavar="A,B", help="default: %(default)s")
     parser.add_argument(
         "--repetitions", type=int, default=1, metavar="N", help="live runs of each policy; more reduce the noise (default: 1)"
     )

@@ -3,7 +3,7 @@
 import math
 from collections.abc import Callable
 from dataclasses import dataclass, fields
-from typing import Annotated, Any, NamedTuple, get_args
+from typing import Annotated, Any, Literal, NamedTuple, get_args
 
 from wwwserve.market.action import TIER_NAMES, TIERS
 from wwwserve.market.jit import allocate_records, record_dtype
@@ -11,6 +11,11 @@ from wwwserve.market.jit import allocate_records, record_dtype
 MAX_QUOTES = 6
 MICRO = 1_000_000
 """Micro-credits in a credit: money is int64, so that totals are kept exactly."""
+_Scheduler = Literal["paper_central", "central", "omniscient"]
+_Balancer = Literal["round_robin", "least_requests", "power_of_two", "tier_pools", "cache_aware", "sticky", "packing"]
+Dispatch = Literal["market", _Scheduler, _Balancer]
+"""Who places requests: the providers themselves, a central scheduler, or a load balancer."""
+DISPATCHES: tuple[Dispatch, ...] = get_args(Dispatch)
 
 
 class Range(NamedTuple):

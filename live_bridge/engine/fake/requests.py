@@ -41,10 +41,10 @@ class CompletionRequest(NamedTuple):
     prompts: list[int]  # tokens of each prompt
     choices: int  # number of answers per prompt
     limit: int | None  # maximum tokens of an answer; None = the rest of the context
-    least: int  # tokens
-    ignore_eos: bool
-    stream: bool
-    usage: bool  # whether a stream ends with the token counts
+    least: int = 0  # tokens
+    ignore_eos: bool = False
+    stream: bool = False
+    usage: bool = False  # whether a stream ends with the token counts
     usage_each: bool = False  # whether each event has them, too
 
 
@@ -92,18 +92,7 @@ def parse_input(body: bytes) -> CompletionRequest:
     given = asked.get("input")
     has_messages = isinstance(given, list) and given and isinstance(given[0], dict)
     prompts = _messages(given, "input") if has_messages else _prompts(given, "input")
-    return CompletionRequest(
-        chat=False,
-        model=asked.get("model"),
-        prompts=prompts,
-        choices=1,
-        limit=_count(asked, "max_output_tokens", 1),
-        least=0,
-        ignore_eos=False,
-        stream=False,
-        usage=False,
-        usage_each=False,
-    )
+    return CompletionRequest(False, asked.get("model"), prompts, choices=1, limit=_count(asked, "max_output_tokens", 1))
 
 
 def parse_messages(body: bytes) -> CompletionRequest:
@@ -115,17 +104,8 @@ def parse_messages(body: bytes) -> CompletionRequest:
     [text_tokens] = _messages(asked.get("messages"), "messages")
     blocks = [block for message in asked["messages"] if isinstance(message.get("content"), list) for block in message["content"]]
     others = [asked.get("system"), asked.get("tools"), *(block.get("input") or block.get("content") for block in blocks)]
-    return CompletionRequest(
-        chat=True,
-        model=asked.get("model"),
-        prompts=[text_tokens + sum(tokens_of(str(other)) for other in others if other)],
-        choices=1,
-        limit=_count(asked, "max_tokens", 1),
-        least=0,
-        ignore_eos=False,
-        stream=_flag(asked, "stream"),
-        usage=True,
-    )
+    prompts, limit = [text_tokens + sum(tokens_of(str(other)) for other in others if other)], _count(asked, "max_tokens", 1)
+    return CompletionRequest(True, asked.get("model"), prompts, choices=1, limit=limit, stream=_flag(asked, "stream"), usage=True)
 
 
 def _object(body: bytes) -> dict[str, Any]:

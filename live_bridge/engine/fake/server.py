@@ -209,15 +209,7 @@ class FakeEngineServer:
         return Size(prompt, min(max(drawn, asked.least, 1), limit), limit)
 
     async def _stream(
-        self,
-        ticket: Submission,
-        form: ResponseFormat,
-        number: int,
-        response: Response,
-        last: bytes,
-        fails_at: float,
-        *,
-        each: bool,
+        self, ticket: Submission, form: ResponseFormat, number: int, response: Response, last: bytes, fails_at: float, *, each: bool
     ) -> bytes:
         """Stream each token as an event, and combine those generated together; return an event with an error, if it fails.
 
@@ -317,9 +309,7 @@ def exposition(engine: FakeEngine, model: str, *, is_awake: bool = True) -> byte
     lines += [f"{name}{label} {float(value)}" for name, value in counters]
     lines += [f'vllm:engine_sleep_state{{engine="0",sleep_state="{name}"}} {float(value)}' for name, value in states]
     lines.append("# TYPE vllm:cache_config_info gauge")
-    lines.append(
-        f'vllm:cache_config_info{{block_size="{BLOCK_TOKENS}",engine="0",num_gpu_blocks="{load.kv_blocks}"}} 1.0',
-    )
+    lines.append(f'vllm:cache_config_info{{block_size="{BLOCK_TOKENS}",engine="0",num_gpu_blocks="{load.kv_blocks}"}} 1.0')
     return ("\n".join(lines) + "\n").encode()
 
 
