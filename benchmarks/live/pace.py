@@ -1,12 +1,14 @@
 """How fast each core of the host is: on a shared host it changes within seconds, and the engine on it with it.
 
 `python -m benchmarks.live.pace CORE FILE` appends a line every half second until the process that has started it ends: the time
-(s since 1970), and the processor time (s) of a product as in the decoding of a small batch, which is bound by memory.
+(s since 1970), the processor time (s) of a product as in the decoding of a small batch, which is bound by memory, and the seconds
+for which the engine has run and has waited for its core, which it shares with the nodes and the load.
 """
 
 import asyncio
 import json
 import os
+import subprocess
 import sys
 import time
 from collections.abc import AsyncIterator, Sequence
@@ -50,13 +52,15 @@ def sample(core: int, file: Path) -> None:
     chance = np.random.default_rng(0)
     batch = chance.random((BATCH, HIDDEN), np.float32)
     weights = [chance.random((HIDDEN, INNER), np.float32) for _ in range(LAYERS)]
-    parent = os.getppid()
+    parent, pids = os.getppid(), subprocess.check_output(["pgrep", "^VLLM::EngineCor"], text=True).split()
+    [schedule] = [Path(f"/proc/{pid}/schedstat") for pid in pids if os.sched_getaffinity(int(pid)) == {core}]
     with file.open("a", encoding="ascii") as samples:
         while os.getppid() == parent:
             begun_s = time.thread_time()
             for layer in weights:
                 batch @ layer
-            samples.write(f"{time.time():.3f} {time.thread_time() - begun_s:.6f}\n")
+            took_s, (ran_ns, waited_ns, _) = time.thread_time() - begun_s, map(int, schedule.read_text().split())
+            samples.write(f"{time.time():.3f} {took_s:.6f} {ran_ns / 1e9:.4f} {waited_ns / 1e9:.4f}\n")
             samples.flush()
             time.sleep(EVERY_S)
 
@@ -78,12 +82,13 @@ def during(
 
 
 def _means(file: Path, spans: Sequence[Sequence[float]]) -> NDArray[np.float64]:
-    """Average the samples within each span of time."""
-    at_s, took_s = np.loadtxt(file, ndmin=2).T
-    inside = [took_s[(at_s >= begin_s) & (at_s <= end_s)] for begin_s, end_s in spans]
+    """Return how long the product takes within each span of time, if it waits for the core as much as the engine does."""
+    rows = np.loadtxt(file, ndmin=2)
+    inside = [rows[(rows[:, 0] >= begin_s) & (rows[:, 0] <= end_s)] for begin_s, end_s in spans]
     if not all(len(samples) for samples in inside):
         raise ValueError(f"{file}: has no sample of a part of the time; measure and play on the same host, without a pause")
-    return np.array([samples.mean() for samples in inside])
+    growths = [(samples[:, 1].mean(), *(samples[-1, 2:] - samples[0, 2:])) for samples in inside]
+    return np.array([took_s * (1.0 + waited_s / max(ran_s, EVERY_S)) for took_s, ran_s, waited_s in growths])
 
 
 def simulate_at(paces: NDArray[np.float64], words: Sequence[str], file: Path) -> dict[str, float]:

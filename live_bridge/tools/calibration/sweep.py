@@ -9,6 +9,8 @@ import numpy as np
 from live_bridge.tools.calibration.probe import Probe, Timing
 
 REPEATS = 3
+_REPEAT_S = 10.0
+"""A batch is not measured again after this time: on a slow engine, the prefill of the largest takes a minute."""
 DECODE_TOKENS = 48
 HINGES = (0, 16, 32, 64, 96, 128, 192, 256, 384, 512)
 """Candidates for the number of tokens up to which an iteration is memory bound, and so has a constant cost."""
@@ -79,8 +81,9 @@ def batches(max_num_seqs: int) -> list[int]:
 
 async def decode_step(probe: Probe, batch: int, prompt: int) -> Decode:
     """Measure an iteration while `batch` requests with `prompt` tokens decode together."""
-    steps, sizes = [], []
-    for _ in range(REPEATS):
+    steps: list[float] = []
+    sizes, until_s = [], probe.clock.now() + _REPEAT_S
+    while len(steps) < REPEATS and probe.clock.now() < until_s:
         timings = await asyncio.gather(*(probe.ask(prompt, DECODE_TOKENS) for _ in range(batch)))
         step_s, context = together(timings)
         steps.append(step_s)
