@@ -24,6 +24,7 @@ import numpy as np
 import yaml
 
 from benchmarks import routing
+from benchmarks.gateway import servers
 from benchmarks.live import engines
 from benchmarks.routing import Users
 from live_bridge.config import load_profile
@@ -40,9 +41,10 @@ DEPTH = 0.85
 """Share by which demand falls from both ends of a run to its middle."""
 WORKLOADS = {
     "fake": [Users(1.6, 500, 1300, "priority", stream=False), Users(3.0, 500, 2700, "flex", stream=False)],
-    "vllm": [Users(1.2, 50, 24, "priority")],
+    "vllm": [Users(1.7, 50, 24, "priority")],
 }
-"""At the peak. The fake engines get the tiers and lengths of the scenario `waves`; streams would fill this host's CPU."""
+"""At the peak, which one vLLM server cannot serve.
+The fake engines get the tiers and lengths of the scenario `waves`; streams would fill this host's CPU."""
 SLO_S = {"fake": {"priority": 35.0, "flex": 300.0}, "vllm": {"priority": 12.0}}
 FRONTS = {"fake": ("node", "hpa", "hpa:0.5"), "vllm": ("node",)}
 """`hpa` has the target that is best in the simulator; a higher one keeps fewer engines."""
@@ -72,14 +74,10 @@ class Node:
     async def open(self, stack: AsyncExitStack, folder: Path, entries: list[dict[str, Any]], kind: str) -> str:
         settings = {"engine": {"release": "stop"}, "engines": entries, "slo_s": SLO_S[kind], "data_dir": str(folder / "node")}
         (folder / "node.yaml").write_text(yaml.safe_dump(settings), encoding="utf-8")
-        [port] = reserve_ports(1)
-        serve = [*routing.BRIDGE, "serve", "--config", str(folder / "node.yaml"), "--listen", f"127.0.0.1:{port}"]
-        node = EngineProcess(serve, f"http://127.0.0.1:{port}", folder / "node.log", {}, grace_s=40.0)
-        await node.start()
-        stack.push_async_callback(node.stop)
-        await node.ready(await stack.enter_async_context(HttpClient()), engines.HEALTHY_S, lambda _: None)
-        self._url = node.url
-        return node.url
+        serve = [*servers.BRIDGE, "serve", "--config", str(folder / "node.yaml"), "--listen", "127.0.0.1:{port}"]
+        node = servers.running([*serve, f"log.file={folder}/node.log"], "/ready")
+        self._url = (await asyncio.to_thread(stack.enter_context, node)).url
+        return self._url
 
     async def totals(self) -> list[float]:
         """Return the cost so far, that of always on, and the starts."""
@@ -108,14 +106,12 @@ class RouterWithHpa:
             stack.push_async_callback(process.stop)
             await process.start()
         self._engines.sort(key=lambda engine: engine[0])
-        self._client, self._http = (
-            await stack.enter_async_context(HttpClient()),
-            await stack.enter_async_context(aiohttp.ClientSession()),
-        )
+        self._client = await stack.enter_async_context(HttpClient())
+        self._http = await stack.enter_async_context(aiohttp.ClientSession())
         for *_, process in self._engines:
             await process.ready(self._client, engines.HEALTHY_S, lambda _: None)
-        urls = [entry["url"] for entry in entries]
-        self._url = await asyncio.to_thread(routing.start_router, stack, folder, urls, "power_of_two")
+        router = servers.running(servers.router([entry["url"] for entry in entries], "power_of_two"))
+        self._url = (await asyncio.to_thread(stack.enter_context, router)).url
         self._wanted, self._in_flight = len(entries), [0.0] * len(entries)
         for work in (self._scale(), *map(self._follow, range(len(entries)))):
             stack.callback(asyncio.create_task(work).cancel)

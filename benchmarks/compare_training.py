@@ -31,11 +31,7 @@ EXAMPLES = {
     "learners only=[ppo,mappo]": "two of the learners at equal agent-steps",
     "social steps=60_000 episodes=4 folder=/tmp/quick": "a quick look",
 }
-SOURCES = (
-    *suite.WORLD,
-    *(f"agents/policies/{name}.py" for name in ("export", "policy", "rules")),
-    "agents/training/*.py",
-)
+SOURCES = (*suite.WORLD, *(f"agents/policies/{name}.py" for name in ("export", "policy", "rules")), "agents/training/*.py")
 """Source files that a training depends on."""
 METRICS = {
     "slo_attainment": ".3f",

@@ -6,11 +6,11 @@ import os
 import re
 import statistics
 import subprocess
-import tempfile
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
-from typing import Any, NamedTuple, Self
+from typing import Any, NamedTuple
 
 from rich.console import Console
 from rich.table import Table
@@ -35,44 +35,19 @@ def command_line(name: str, about: str | None, quick: str) -> argparse.ArgumentP
     return parser
 
 
-class Meter:
-    """Context manager that sums wall-clock time and CPU time (s) of this process.
-
-    On a shared machine, compare CPU times: wall-clock times include the load of other processes.
-    """
-
-    def __init__(self) -> None:
-        self.wall_s = self.cpu_s = 0.0
-
-    def __enter__(self) -> Self:
-        self._wall_s, self._cpu_s = time.perf_counter(), time.process_time()
-        return self
-
-    def __exit__(self, *error: object) -> None:
-        self.cpu_s += time.process_time() - self._cpu_s
-        self.wall_s += time.perf_counter() - self._wall_s
-
-    def rate(self, count: int) -> "Rate":
-        """Give how many of `count` things were done a second."""
-        return Rate(count / self.wall_s, count / self.cpu_s)
-
-
 class Rate(NamedTuple):
-    """A rate per second of wall-clock time and per second of CPU time."""
+    """A rate per second of wall-clock time and per second of CPU time. On a shared machine, compare the latter."""
 
     wall: float
     cpu: float
 
 
-class Rates(NamedTuple):
-    """Rates of repeats."""
-
-    wall: list[float]
-    cpu: list[float]
-
-    def spreads(self) -> "dict[str, Spread]":
-        """Sum them up by both clocks."""
-        return {"wall": spread(self.wall), "cpu": spread(self.cpu)}
+def rate(work: Callable[[], int], seconds: float) -> Rate:
+    """Repeat `work`, which returns how much it did, for about so long."""
+    start_s, start_cpu_s, done = time.perf_counter(), time.process_time(), work()
+    while time.perf_counter() - start_s < seconds:
+        done += work()
+    return Rate(done / (time.perf_counter() - start_s), done / (time.process_time() - start_cpu_s))
 
 
 class Spread(NamedTuple):
@@ -86,10 +61,6 @@ class Spread(NamedTuple):
         """Write it as `median (low .. high)`."""
         return f"{self.median:{form}} ({self.low:{form}} .. {self.high:{form}})"
 
-    def over(self, unit: float) -> "Spread":
-        """Give it in another unit."""
-        return Spread(self.median / unit, self.low / unit, self.high / unit)
-
 
 def spread(values: Sequence[float]) -> Spread:
     """Sum up repeats."""
@@ -101,58 +72,35 @@ def ratios(above: Sequence[float], below: Sequence[float]) -> Spread:
     return spread([a / b for a, b in zip(above, below, strict=True)])
 
 
-def in_turn(runs: Mapping[str, Callable[[], Rate]], repeats: int) -> dict[str, Rates]:
-    """Measure all candidates in turn, repeatedly, so that noise affects all alike; each has a warm-up run."""
-    for run in runs.values():
-        run()
-    found = {name: Rates([], []) for name in runs}
-    for _ in range(repeats):
-        for name, run in runs.items():
-            rate = run()
-            found[name].wall.append(rate.wall)
-            found[name].cpu.append(rate.cpu)
-    return found
-
-
 class Child(NamedTuple):
-    """A successful process: its output, duration and peak memory."""
-
     out: str
-    wall_s: float
     cpu_s: float
-    peak_bytes: int  # resident
 
 
-def child(words: Sequence[str], **environment: str) -> Child:
+def child(args: Sequence[str], **environment: str) -> Child:
     """Run a command in the repository's root with other environment variables; SystemExit with its last words when it fails."""
-    with tempfile.TemporaryFile("w+") as out, tempfile.TemporaryFile("w+") as errors:
-        start = time.perf_counter()
-        process = subprocess.Popen(words, cwd=ROOT, env={**os.environ, **environment}, stdout=out, stderr=errors)
-        peak, status = 0, 0
-        while status == 0:
-            peak = max(peak, resident_bytes("VmHWM", process.pid))
-            time.sleep(0.02)
-            status, code, usage = os.wait4(process.pid, os.WNOHANG)
-        wall_s = time.perf_counter() - start
-        process.returncode = os.waitstatus_to_exitcode(code)
-        out.seek(0)
-        errors.seek(0)
-        if process.returncode != 0:
-            raise SystemExit(f"{' '.join(words)}: ended with {process.returncode}\n{errors.read()[-2000:]}")
-        return Child(out.read(), wall_s, usage.ru_utime + usage.ru_stime, peak)
+    before_s = sum(os.times()[2:4])
+    done = subprocess.run(args, cwd=ROOT, env=os.environ | environment, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise SystemExit(f"{' '.join(args)}: ended with {done.returncode}\n{done.stderr[-2000:]}")
+    return Child(done.stdout, sum(os.times()[2:4]) - before_s)
 
 
 def resident_bytes(field: str, pid: int | str = "self") -> int:
-    """Read what a process holds in memory (VmRSS) or has held at most (VmHWM), in bytes; 0 when it is gone. Linux only.
-
-    rusage will not do: a child's greatest size there begins with that of the process that started it.
-    """
+    """Read what a process holds in memory (VmRSS) or has held at most (VmHWM), in bytes; 0 when it is gone. Linux only."""
     try:
         text = Path(f"/proc/{pid}/status").read_text(encoding="utf-8")
     except (FileNotFoundError, ProcessLookupError):
         return 0
     found = re.search(rf"^{field}:\s+(\d+) kB", text, re.MULTILINE)
     return 1024 * int(found[1]) if found else 0
+
+
+def cpu_s(pid: int) -> float:
+    """Return the CPU time of all threads of a process; 0 when there is none. Linux only."""
+    with suppress(OSError):
+        return sum(int(file.read_text().split()[0]) for file in Path(f"/proc/{pid}/task").glob("*/schedstat")) / 1e9
+    return 0.0
 
 
 def show(title: str, columns: Sequence[str], rows: Sequence[Sequence[str]]) -> None:

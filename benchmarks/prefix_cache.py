@@ -13,10 +13,8 @@ from pathlib import Path
 import aiohttp
 import numpy as np
 
+from benchmarks.gateway import servers
 from benchmarks.live import engines
-from live_bridge.engine.process import EngineProcess, command
-from live_bridge.http.client import HttpClient
-from live_bridge.tools.local_cluster import reserve_ports
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.config_files import profiles, scenario, terms
 from wwwserve.envs.scenario import Demand
@@ -77,29 +75,18 @@ async def real(rounds: Rounds, url: str) -> float:
     return float(hits / queries)
 
 
-async def compare(folder: Path) -> None:
-    url, model = f"http://127.0.0.1:{reserve_ports(1)[0]}", engines.random_models(engines.INTERPRETER, folder)[0]
-    cache = [
-        "--block-size",
-        str(REAL_BLOCK_TOKENS),
-        "--num-gpu-blocks-override",
-        str(1 + KV_TOKENS // REAL_BLOCK_TOKENS),
-    ]  # one is reserved
-    words = command(str(engines.INTERPRETER), model, url, [*engines.SERVING, *engines.ON_CORE, *cache, "--load-format", "dummy"])
-    engine = EngineProcess(words, url, folder / "vllm.log", engines.ENVIRONMENT)
-    await engine.start()
-    try:
-        async with HttpClient() as client:
-            await engine.ready(client, engines.HEALTHY_S, print)
+def compare(folder: Path) -> None:
+    [args, _] = engines.commands(None, engines.INTERPRETER, folder).values()
+    blocks = 1 + KV_TOKENS // REAL_BLOCK_TOKENS  # one is reserved
+    cache = f"--block-size={REAL_BLOCK_TOKENS}", f"--num-gpu-blocks-override={blocks}"
+    with servers.running([*args, *cache, "--port={port}"]) as engine:
         for count in (3, 6, 12):
             rounds = conversations(count)
             ours = simulated(rounds, folder / f"{count}.csv")
-            print(f"{count} sessions: hit rate {await real(rounds, url):.3f} in vLLM, {ours:.3f} simulated")
-    finally:
-        await engine.stop()
+            print(f"{count} sessions: hit rate {asyncio.run(real(rounds, engine.url)):.3f} in vLLM, {ours:.3f} simulated")
 
 
 if __name__ == "__main__":
     argparse.ArgumentParser("python -m benchmarks.prefix_cache", description=__doc__).parse_args()
     with tempfile.TemporaryDirectory() as temporary:
-        asyncio.run(compare(Path(temporary)))
+        compare(Path(temporary))

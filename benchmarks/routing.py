@@ -8,7 +8,6 @@ All requests go to one address. The node has default settings, apart from the ob
 
 import argparse
 import asyncio
-import subprocess
 import sys
 import tempfile
 import time
@@ -25,7 +24,6 @@ import orjson
 from benchmarks.gateway import servers
 from benchmarks.live import engines
 from live_bridge.http.client import HttpClient
-from live_bridge.tools.local_cluster import reserve_ports
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.git_info import source
@@ -34,7 +32,6 @@ from wwwserve.conf import ConfigError
 MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
 PROFILES = ("l40s_qwen3_8b", "a100_qwen3_8b", "rtx6000ada_qwen3_8b", "h100_qwen3_8b")
 ROUTERS = {"fake": ("round_robin", "power_of_two", "cache_aware"), "vllm": ("round_robin",)}
-BRIDGE = (sys.executable, "-m", "live_bridge")
 WORDS = ("the", "and", "for", "not", "you", "all", "can", "one", "our", "out", "day", "way", "new", "old", "two", "use")
 """Each is one token, and with its space the four bytes that a fake engine counts as one."""
 METRICS = {"attainment": "SLO attainment", "latency_s": "mean latency, s", "p95_s": "p95 latency, s", "ttft_s": "mean TTFT, s"}
@@ -129,39 +126,23 @@ async def play(
     }
 
 
-def _start(stack: AsyncExitStack, folder: Path, words: Sequence[str], ready: str) -> str:
-    """Run a server on a free port, which stands for {port} in its command; returns its URL."""
-    [port] = reserve_ports(1)
-    log, url = folder / f"{port}.log", f"http://127.0.0.1:{port}"
-    with log.open("wb") as out:
-        process = subprocess.Popen([word.replace("{port}", str(port)) for word in words], stdout=out, stderr=out)
-    stack.callback(stack.enter_context(process).kill)
-    servers.ready(process, url + ready, log)
-    return url
-
-
-def fake_engine(profile: str, port: str) -> list[str]:
+def fake_engine(profile: str, port: str = "{port}") -> list[str]:
     options = ["--engine-model=2", "--model=m", "--stream-interval=8", "--port", port, "--profile", profile]
-    return [*BRIDGE, "fake-engine", *options]
-
-
-def start_router(stack: AsyncExitStack, folder: Path, urls: Sequence[str], policy: str) -> str:
-    router = [str(servers.router()), "--worker-urls", *urls, "--host", "127.0.0.1", "--port", "{port}", "--log-level", "error"]
-    return _start(stack, folder, [*router, "--policy", policy, "--prometheus-port", str(reserve_ports(1)[0])], "/health")
+    return [*servers.BRIDGE, "fake-engine", *options]
 
 
 async def _fronts(stack: AsyncExitStack, kind: str, policy: str | None) -> dict[str, str]:
     """Start the engines, one node in front of all, and the routers; returns the addresses that take requests."""
     folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
     if kind == "fake":
-        urls = [_start(stack, folder, fake_engine(profile, "{port}"), "/health") for profile in PROFILES]
+        urls = [stack.enter_context(servers.running(fake_engine(profile))).url for profile in PROFILES]
     else:
         client, model = await stack.enter_async_context(HttpClient()), engines.download(MODEL)
         urls = await stack.enter_async_context(engines.serving([model] * 2, engines.INTERPRETER, folder, client, print))
-    serve = [*BRIDGE, "serve", *(f"--engine={url}" for url in urls), "--listen", "127.0.0.1:{port}", f"--data-dir={folder}/node"]
     settings = [*(f"slo_s.{tier}={limit}" for tier, limit in SLO_S[kind].items()), *([f"policy={policy}"] if policy else [])]
-    node = _start(stack, folder, [*serve, *settings], "/ready")
-    return {"node": node} | {name: start_router(stack, folder, urls, name) for name in ROUTERS[kind]}
+    fronts = {"node": servers.running(servers.node(urls, folder / "node", *settings), "/ready")}
+    fronts |= {name: servers.running(servers.router(urls, name)) for name in ROUTERS[kind]}
+    return {name: stack.enter_context(front).url for name, front in fronts.items()}
 
 
 async def measure(kind: str, seconds: float | None, repetitions: int, policy: str | None) -> list[dict[str, Any]]:

@@ -5,53 +5,39 @@ The server has one core; engine and load share the other. Compare CPU time per r
 """
 
 import contextlib
-import json
+import os
 import statistics
-import subprocess
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping
+from functools import partial
 from typing import Any
 
-from benchmarks.gateway.servers import NAMES, PINNED, Missing, Running, cores, engine, server
-from benchmarks.measure import ROOT, command_line, report, show
+import uvloop
+
+from benchmarks.gateway.load_generator import LoadError, requests, streams
+from benchmarks.gateway.servers import CORES, NAMES, Missing, Running, engine, server
+from benchmarks.measure import command_line, report, show
 
 CONNECTIONS = (1, 32, 256)
 STREAMS = 128
 Figures = dict[str, dict[str, float]]
 """Load -> measure -> median of the repeats."""
+Load = Callable[[str, int], Coroutine[Any, Any, dict[str, float]]]
+"""Takes a server's URL and process id."""
 
 
-def run_load(running: Running, *words: str) -> dict[str, float]:
-    """Put one load on a server, from the engine's core."""
-    command = [sys.executable, "-m", "benchmarks.gateway.load_generator", running.url, "--pid", str(running.pid), *words]
-    done = subprocess.run(
-        [sys.executable, "-c", PINNED, str(cores()[1]), *command],
-        cwd=ROOT,
-        capture_output=True,
-        text=True,
-        check=False,
-        timeout=300,
-    )
-    if done.returncode != 0:
-        raise SystemExit(f"{' '.join(command)}: ended with {done.returncode}\n{done.stderr[-2000:]}")
-    found: dict[str, float] = json.loads(done.stdout)
-    return found
+def loads(*, quick: bool) -> dict[str, Load]:
+    rates = {f"c={count}": partial(requests, connections=count, seconds=1 if quick else 3) for count in CONNECTIONS}
+    return {**rates, "streams": partial(streams, connections=STREAMS, waves=2 if quick else 5)}
 
 
-def loads(*, quick: bool) -> dict[str, list[str]]:
-    """List the loads by name, with the arguments of load_generator.py."""
-    seconds, waves = ("1", "2") if quick else ("3", "5")
-    rates = {f"c={count}": ["--connections", str(count), "--seconds", seconds] for count in CONNECTIONS}
-    return {**rates, "streams": ["--connections", str(STREAMS), "--waves", waves]}
-
-
-def measured(servers: Mapping[str, Running], cases: Mapping[str, Sequence[str]], repeats: int) -> dict[str, Figures]:
+def measured(servers: Mapping[str, Running], cases: Mapping[str, Load], repeats: int) -> dict[str, Figures]:
     """Run every load on every server in turn, repeatedly, so that noise affects all alike; returns medians."""
     found: dict[str, dict[str, list[dict[str, float]]]] = {name: {case: [] for case in cases} for name in servers}
     for _ in range(repeats):
-        for case, words in cases.items():
+        for case, load in cases.items():
             for name, running in servers.items():
-                found[name][case].append(run_load(running, *words))
+                found[name][case].append(uvloop.run(load(running.url, running.pid)))
     return {
         name: {case: {key: statistics.median(one[key] for one in runs) for key in runs[0]} for case, runs in by_case.items()}
         for name, by_case in found.items()
@@ -113,7 +99,11 @@ def main() -> None:
             except Missing as reason:
                 skipped[name] = str(reason)
                 print(f"{name} is left out: {reason}", file=sys.stderr)
-        found = measured(servers, loads(quick=words.quick), 1 if words.quick else 3)
+        os.sched_setaffinity(0, CORES[1:])
+        try:
+            found = measured(servers, loads(quick=words.quick), 1 if words.quick else 3)
+        except LoadError as error:
+            parser.exit(1, f"{parser.prog}: {error}\n")
         tables(found, servers)
     beside = against(found)
     if beside:

@@ -7,25 +7,22 @@ a batch job, shows refusals and throughput. Poisson arrivals at another new node
 import asyncio
 import resource
 import statistics
-import sys
 import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from pathlib import Path
 
 import numpy as np
 import orjson
 import uvloop
 
-from benchmarks.gateway.servers import cores, process, ready
+from benchmarks.gateway.servers import BRIDGE, CORES, node, running
 from benchmarks.measure import command_line, report, show
 from live_bridge.config import load_profile
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import JSON
 from live_bridge.scheduler import event_log, replay
 from live_bridge.scheduler.events import EVENTS, RequestArrived, RequestFinished
-from live_bridge.tools.local_cluster import reserve_ports
 from wwwserve.market import provider
 from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s
 
@@ -52,20 +49,11 @@ def demand(count: int, rate: float, seed: int) -> Demand:
     return list(zip(np.cumsum(draw.exponential(1.0 / rate, count)).tolist(), *sizes, strict=True))
 
 
-@contextmanager
-def served(name: str, folder: Path, *, has_node: bool) -> Iterator[str]:
-    """Run a fake engine, alone or behind a node that is told only its URL."""
-    folder.mkdir()
-    engine, node = reserve_ports(2)
-    commands = [
-        (engine, "/health", ["fake-engine", "--engine-model=2", "--profile", name, "--port", str(engine)]),
-        (node, "/ready", ["serve", "--engine", f"http://127.0.0.1:{engine}", f"listen=127.0.0.1:{node}", f"data_dir={folder}"]),
-    ]
-    with ExitStack() as stack:
-        for core, (port, path, words) in zip(cores(), commands[: 1 + has_node], strict=False):
-            started, log = stack.enter_context(process([sys.executable, "-m", "live_bridge", *words], core, folder / words[0]))
-            ready(started, f"http://127.0.0.1:{port}{path}", log)
-        yield f"http://127.0.0.1:{node if has_node else engine}"
+def serve(stack: ExitStack, name: str, data_dir: Path | None) -> str:
+    """Run a fake engine; with `data_dir`, behind a node that is told only its URL."""
+    engine = [*BRIDGE, "fake-engine", "--engine-model=2", "--profile", name, "--port", "{port}"]
+    url = stack.enter_context(running(engine, core=CORES[0])).url
+    return stack.enter_context(running(node([url], data_dir), "/ready", CORES[1])).url if data_dir else url
 
 
 async def send(url: str, requests: Demand) -> tuple[int, float]:
@@ -104,18 +92,16 @@ def forecast_error(log: Path) -> float:
 async def measure(names: tuple[str, ...], folder: Path, seed: int) -> dict[str, dict[str, float]]:
     """Run all engines side by side: they sleep most of the time."""
 
-    async def one(name: str, direct: str, node: str, other: str) -> dict[str, float]:
+    async def one(name: str, direct: str, loaded: str, other: str) -> dict[str, float]:
         burst = demand(min(round(BURST_S * capacity(name)), MOST), 500.0, seed)
         steady = demand(LEARNED + JUDGED + 50, LOAD * capacity(name), seed)
-        bare, ours = await asyncio.gather(send(direct, burst), send(node, burst))
+        bare, ours = await asyncio.gather(send(direct, burst), send(loaded, burst))
         await asyncio.sleep(BURST_S / 2)  # for the other bursts, which keep this machine busy
         calm = await send(other, steady)
         return {"burst": len(burst), "refused": ours[0] + calm[0], "throughput / direct": bare[1] / ours[1]}
 
     with ExitStack() as stack:
-        urls = {
-            name: [stack.enter_context(served(name, folder / f"{name}.{k}", has_node=k > 0)) for k in range(3)] for name in names
-        }
+        urls = {name: [serve(stack, name, folder / f"{name}.{k}" if k else None) for k in range(3)] for name in names}
         rows = await asyncio.gather(*(one(name, *urls[name]) for name in names))
     errors = [forecast_error(folder / f"{name}.2" / "event_log.jsonl") for name in names]
     return {name: row | {"forecast error": error} for name, row, error in zip(names, rows, errors, strict=True)}

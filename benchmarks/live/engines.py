@@ -77,7 +77,7 @@ def random_models(interpreter: Path, folder: Path) -> list[str]:
     places = []
     for hidden, layers in SIZES[kind()]:
         places.append(folder / f"llama-{hidden}x{layers}")
-        if not (places[-1] / "tokenizer_config.json").is_file():  # the last file to be written
+        if not (places[-1] / "generation_config.json").is_file():  # the last file to be written
             words = ["--hidden", str(hidden), "--layers", str(layers), "--out", str(places[-1])]
             made = subprocess.run(
                 [interpreter, "-m", "benchmarks.live.make_model", *words], cwd=ROOT, capture_output=True, text=True, check=False

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from benchmarks.live.summary import OVERALL, SHARES, SIMULATED
+from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.statistics import cell
 
 USERS = {
@@ -22,22 +23,19 @@ def plays(found: Found) -> str:
     """Write what users got on real engines, by how much the learned policy did better, and how far the simulator was off."""
     summary = found["summary"]
     learned, *others = summary["policies"]
-    heads = [head for head, _ in USERS.values()]
-    got = [f"| load | policy | {' | '.join(heads)} |", "|---|---|" + "---:|" * len(heads)]
-    gains = [f"| load | `{learned}` minus | {' | '.join(heads)} |", "|---|---|" + "---:|" * len(heads)]
-    errors = [f"| load | simulated engines | {' | '.join(heads)} |", "|---|---|" + "---:|" * len(heads)]
+    got, gains, errors = [], [], []
     for where, metrics in summary["loads"].items():
-        load = "all" if where == OVERALL else f"{where} x"
-        for name in summary["policies"]:
-            cells = [cell(metrics[metric]["live"][name], form) for metric, (_, form) in USERS.items()]
-            got.append(f"| {load} | `{name}` | {' | '.join(cells)} |")
-        for name in others:
-            cells = [cell(metrics[metric]["gain"][name], f"+{form}") for metric, (_, form) in USERS.items()]
-            gains.append(f"| {load} | `{name}` | {' | '.join(cells)} |")
+        if where == OVERALL and len(summary["loads"]) == 2:  # it would repeat the only load
+            continue
+        load, columns = "all" if where == OVERALL else f"{where} x", [(metrics[key], key, form) for key, (_, form) in USERS.items()]
+        got += [[load, f"`{name}`", *(cell(one["live"][name], form) for one, _, form in columns)] for name in (learned, *others)]
+        gains += [[load, f"`{name}`", *(cell(one["gain"][name], f"+{form}") for one, _, form in columns)] for name in others]
         for world in metrics["slo_attainment"]["simulator_error"]:
-            cells = [cell(metrics[metric]["simulator_error"][world], "+.3f" if metric in SHARES else "+.0%") for metric in USERS]
-            errors.append(f"| {load} | {SIMULATED[world]} | {' | '.join(cells)} |")
-    return "\n".join([*got, "", *gains, "", "Real minus simulated:", "", *errors, "", _footnote(found)])
+            cells = [cell(one["simulator_error"][world], "+.3f" if key in SHARES else "+.0%") for one, key, _ in columns]
+            errors.append([load, SIMULATED[world], *cells])
+    tables = {"policy": got, f"`{learned}` minus": gains, "real minus simulated, engines": errors}
+    heads = [head for head, _ in USERS.values()]
+    return "\n\n".join([*(markdown(["load", title, *heads], rows) for title, rows in tables.items()), _footnote(found)])
 
 
 def _footnote(found: Found) -> str:

@@ -4,12 +4,11 @@ import asyncio
 import math
 import shutil
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from itertools import count, takewhile
-from pathlib import Path
 from statistics import mean
 
-from benchmarks.measure import resident_bytes
+from benchmarks.measure import cpu_s, resident_bytes
 from benchmarks.scale.market import Market
 from live_bridge.clock import Clock
 from live_bridge.errors import UserError
@@ -175,16 +174,9 @@ class Experiments:
         market, nodes = self._market, self._nodes
         from_ledger, from_peers = map(sum, zip(*(host.counted() for host in market.hosts), strict=True))
         return {
-            "cpu": mean(_cpu_s(node.process.pid) for node in nodes),
+            "cpu": mean(cpu_s(node.process.pid) for node in nodes),
             "ledger_bytes": from_ledger / len(nodes),
             "peer_bytes": from_peers / len(nodes),
             "log_bytes": sum(file.stat().st_size for node in nodes for file in node.data_dir.glob("event_log*")) / len(nodes),
-            "ledger_cpu": sum(map(_cpu_s, market.ledger_host.pids())),
+            "ledger_cpu": sum(map(cpu_s, market.ledger_host.pids())),
         }
-
-
-def _cpu_s(pid: int) -> float:
-    """Return the processor time of all threads of a process; 0 when it has just ended."""
-    with suppress(OSError):
-        return sum(int(file.read_text().split()[0]) for file in Path(f"/proc/{pid}/task").glob("*/schedstat")) / 1e9
-    return 0.0

@@ -3,48 +3,34 @@
 import json
 import os
 import sys
+import time
 from pathlib import Path
 
 import pytest
 
 from benchmarks import measure
-from benchmarks.measure import Meter, Rate, Spread, child, in_turn, ratios, spread
+from benchmarks.measure import Spread, child, rate, ratios, spread
 
 
 def test_a_spread_is_median_least_and_greatest() -> None:
     assert spread([3.0, 1.0, 2.0]) == Spread(2.0, 1.0, 3.0)
-    assert spread([3e6, 1e6]).over(1e6).text(".1f") == "2.0 (1.0 .. 3.0)"
+    assert spread([3, 1]).text(".1f") == "2.0 (1.0 .. 3.0)"
 
 
 def test_ratios_are_taken_pair_by_pair() -> None:
     assert ratios([2.0, 9.0, 4.0], [1.0, 3.0, 4.0]) == Spread(2.0, 1.0, 3.0)
 
 
-def test_runs_take_turns_after_one_to_warm_up() -> None:
-    order: list[str] = []
-
-    def run(name: str) -> Rate:
-        order.append(name)
-        return Rate(len(order), 1.0)
-
-    found = in_turn({"a": lambda: run("a"), "b": lambda: run("b")}, 2)
-    assert order == ["a", "b", "a", "b", "a", "b"]
-    assert found["a"].wall == [3, 5]
+def test_a_rate_counts_the_work_of_the_whole_time() -> None:
+    calls: list[None] = []
+    found = rate(lambda: calls.append(None) or 2, 0.05)
+    assert 0.0 < found.wall <= 2 * len(calls) / 0.05 and found.cpu > 0.0
 
 
-def test_a_meter_adds_up_what_it_encloses() -> None:
-    meter = Meter()
-    for _ in range(2):
-        with meter:
-            sum(range(100_000))
-    assert meter.cpu_s > 0.0 and meter.wall_s > 0.0
-
-
-def test_a_child_tells_its_output_time_and_memory() -> None:
-    code = "import time; held = bytearray(60_000_000); time.sleep(0.3); print(len(held))"
-    done = child([sys.executable, "-c", code])
-    assert done.out == "60000000\n" and done.wall_s > 0.3 and done.cpu_s > 0.0
-    assert 60e6 < done.peak_bytes < 120e6
+def test_cpu_time_is_that_of_the_process() -> None:
+    done = child([sys.executable, "-c", "import time\nwhile time.process_time() < 0.1: pass\nprint('done')"])
+    assert done.out == "done\n" and done.cpu_s > 0.07
+    assert measure.cpu_s(os.getpid()) >= 0.9 * time.thread_time() and measure.cpu_s(0) == 0.0
 
 
 def test_a_child_that_fails_ends_the_benchmark_with_its_last_words() -> None:

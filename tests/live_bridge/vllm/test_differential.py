@@ -17,7 +17,6 @@ import pytest
 from benchmarks.gateway import servers
 from live_bridge.api.engine_routes import CLOSED, PASSED
 from live_bridge.api.request import PATHS, ROUTES
-from live_bridge.tools.local_cluster import reserve_ports
 from tests.live_bridge.real_nodes import ALWAYS, NEVER, PATIENCE_S, running_nodes, steady
 from tests.live_bridge.streams import events_of
 from tests.live_bridge.vllm.servers import PYTHON, ROOT, reason_to_skip, serving
@@ -218,14 +217,11 @@ def test_llama_server_is_detected_and_chats_are_alike(model: Path, tmp_path: Pat
     if program is None or not CLIENTS.exists():
         pytest.skip("needs llama-server and the package gguf; `make llama clients` installs them")
     subprocess.run([CLIENTS, FOLDER / "make_gguf.py", model, tmp_path / "m.gguf"], check=True)
-    [port] = reserve_ports(1)
-    words = [program, "-m", str(tmp_path / "m.gguf"), "--alias", "m", "--port", str(port), "-c", "1024", "-np", "2", "-t", "1"]
-    with servers.process(words, servers.cores()[0], tmp_path / "log") as (process, log):
-        servers.ready(process, f"http://127.0.0.1:{port}/health", log)
-        with three_ways(f"http://127.0.0.1:{port}", tmp_path) as urls:
-            for name in CHATS:
-                assert compare(urls, CHAT, CASES[name][1] | {"cache_prompt": False}).is_error == ("wrong" in name)
-            assert "Paris" in ask(urls[1], TEXT, {"model": "any name", "prompt": "The capital of France is"}).text
+    args = [program, "-m", str(tmp_path / "m.gguf"), "--alias", "m", "--port", "{port}", "-c", "1024", "-np", "2", "-t", "1"]
+    with servers.running(args) as server, three_ways(server.url, tmp_path) as urls:
+        for name in CHATS:
+            assert compare(urls, CHAT, CASES[name][1] | {"cache_prompt": False}).is_error == ("wrong" in name)
+        assert "Paris" in ask(urls[1], TEXT, {"model": "any name", "prompt": "The capital of France is"}).text
     events = (tmp_path / "n1" / "data" / "event_log.jsonl").read_text()
     assert '["EngineSize",64,512,0]' in events and '{"max_num_seqs":2}' in events, "as its slots say"
     (tmp_path / "m.gguf").unlink()
