@@ -51,7 +51,8 @@ TRAINING = (
     *("agents.decision_interval_s=4", "agents.gamma=0.9", "agents.reward_scale=0.1"),  # its requests take seconds, not minutes
 )
 STEPS, QUICK_STEPS = 1_000_000, 100_000
-CALIBRATION = ("--mean-prompt", "160", "--mean-output", "200", "--loaded-s", "120", "--held-out-s", "40")
+CALIBRATION = ("--mean-prompt=85", "--mean-output=400", "--load=0.4", "--loaded-s=120", "--held-out-s=40")
+"""Lengths and batches like those of the plays, since the fit is most exact for the traffic that it has seen."""
 PROFILES = tuple(str(ROOT / f"benchmarks/results/live/engine-{number}.yaml") for number in (0, 1))
 """Of the engines of the published plays."""
 
