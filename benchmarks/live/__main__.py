@@ -47,7 +47,7 @@ LOADS = (0.5, 0.75, 1.0)
 FIRST_SEED = 5_000_000
 """Of the plays: no training and no choice of a rule has seen their episodes."""
 TRAINING = (
-    *("agents=ppo", "tracking=none", "agents.networks=128"),  # of two providers each
+    *("market=quotes", "agents=ppo", "tracking=none", "agents.networks=128"),  # the market of the plays; two providers each
     *("agents.decision_interval_s=4", "agents.gamma=0.9", "agents.reward_scale=0.1"),  # its requests take seconds, not minutes
 )
 STEPS, QUICK_STEPS = 1_000_000, 100_000
@@ -183,22 +183,19 @@ async def play(
     calibrated = [json.loads(Path(file).with_suffix(".json").read_text(encoding="utf-8"))["fitted_s"] for file in files if cores]
     for number, (episode, load) in enumerate(episodes):
         first = number % len(policies)
-        order = ",".join([*list(policies)[first:], *list(policies)[:first]])
-        out = keep / f"load-{load:g}_episode-{episode}" / "compare.json"
-        words = ["--scenario", str(world), "--nodes", str(len(files)), "--profiles", ",".join(files), "--load", str(load), *engine]
-        words += ["--seed", str(FIRST_SEED + episode), "--policies", order, "--out", str(out.parent)]
         say(f"episode {number + 1} of {len(episodes)}: load {load:g}")
-        await step(out, "-m", "live_bridge", "compare", *words)
-        found = json.loads(out.read_text(encoding="utf-8"))
-        for policy, part in zip(order.split(","), found["policies"].values(), strict=True):
-            if cores and "at_pace" not in part:
-                say(f"{policies[policy]} in the simulator, at the pace that the host had")
-                paces = pace.during(
-                    cores, calibrated, part["plays"][0]["begun_s"], round(found["horizon_s"] / DECISION_S), DECISION_S
-                )
+        for policy in [*list(policies)[first:], *list(policies)[:first]]:
+            out = keep / f"load-{load:g}_episode-{episode}_{policies[policy]}" / "compare.json"
+            words = ["--scenario", str(world), "--nodes", str(len(files)), "--profiles", ",".join(files), "--load", str(load)]
+            words += [*engine, "--seed", str(FIRST_SEED + episode), "--policies", policy, "--out", str(out.parent)]
+            await step(out, "-m", "live_bridge", "compare", *words)
+            found = json.loads(out.read_text(encoding="utf-8"))
+            [part] = found["policies"].values()
+            if cores:
+                steps = round(found["horizon_s"] / DECISION_S)
+                paces = pace.during(cores, calibrated, part["plays"][0]["begun_s"], steps, DECISION_S)
                 words = [*found["stage"]["scenario"], f"policies=[{policy}]"]
                 part["at_pace"] = await asyncio.to_thread(pace.simulate_at, paces, words, out.with_name("pace.json"))
-                write_results(out, found)
             plays.append(play_of(load, episode, policies[policy], part))
     return plays
 
