@@ -15,6 +15,8 @@ from live_bridge.tools.process_guard import signal_group
 
 COMMAND_LOGS = {key: f"engine_{key}.log" for key in ("start_command", "stop_command")}
 """Two files, since a stop follows each failed start."""
+_LOG_BYTES = 1 << 20
+"""Up to this size a log is continued, so that it still says why a command failed while the next try runs."""
 SLEEP_ADVICE = "start vLLM with VLLM_SERVER_DEV_MODE=1 and --enable-sleep-mode"
 
 
@@ -91,7 +93,7 @@ class EngineSwitch:
         """Run a command, without a shell. Its output goes to a file: a daemon that it starts would keep a pipe open."""
         args, log = [*map(str, getattr(self._settings, key))], self._node_settings.engine_file(COMMAND_LOGS[key])
         try:
-            with log.open("wb") as out:
+            with log.open("ab" if log.exists() and log.stat().st_size < _LOG_BYTES else "wb") as out:
                 process = await asyncio.create_subprocess_exec(
                     *args, stdin=asyncio.subprocess.DEVNULL, stdout=out, stderr=out, start_new_session=True
                 )
