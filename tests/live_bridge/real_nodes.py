@@ -232,7 +232,7 @@ def calm(**terms: Any) -> dict[str, Any]:
 
     terms   changes of the market's terms, besides
     """
-    return {"terms": {"offer_timeout_s": 15} | terms, "engine": {"metrics_max_age_s": 30.0}}
+    return {"terms": {"offer_timeout_s": 15, "quote_timeout_s": 15} | terms, "engine": {"metrics_max_age_s": 30.0}}
 
 
 def steady(**terms: Any) -> dict[str, Any]:

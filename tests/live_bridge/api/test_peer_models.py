@@ -122,7 +122,7 @@ async def test_eight_conversations_of_coding_agents_are_shared_and_stay_where_th
             assert (await nodes.ask(model="stub", store=False, **(codex if number % 2 else claude)))[0] == 200
             talk += [{"role": "assistant", "content": "answer " * 50}, {"role": "user", "content": "result " * 200}]
 
-    settings = steady(defaults=["quotes"], quote_timeout_s=15)
+    settings = steady(defaults=["quotes"])
     settings["engine"]["learn_profile"] = False  # sampled levels, and which node learns its speed first, would decide by chance
     async with (
         engine(0) as one,

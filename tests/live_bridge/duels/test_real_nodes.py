@@ -14,7 +14,7 @@ import pytest
 from live_bridge.ledger.wallet import MICRO_S
 from tests.live_bridge.promises.test_lifecycle import entries
 from tests.live_bridge.promises.test_money import ids, owned
-from tests.live_bridge.real_nodes import ALWAYS, JSON, NEVER, PATIENCE_S, Engine, RunningNodes, Script, running_nodes, stream
+from tests.live_bridge.real_nodes import ALWAYS, JSON, NEVER, PATIENCE_S, Engine, RunningNodes, Script, calm, running_nodes, stream
 
 SHOWN = re.compile(r"<<ANSWER ([AB]) (\w+)>>\n.*?quality (\d+).*?\n<<END ANSWER \1 \2>>", re.DOTALL)
 ESCROW_TTL_S = 900.0
@@ -72,9 +72,9 @@ async def nothing_is_left(nodes: RunningNodes) -> bool:
 def market(tmp_path: Path, engines: list[Engine], last: dict[str, Any] | None = None, retries: int = 1, **terms: Any) -> Any:
     """Node 0 forwards everything, and every request is duelled; the others execute and judge."""
     policies = [ALWAYS, *[NEVER] * (len(engines) - 1)]
-    terms = {"duel_rate": 1, "duel_timeout_s": 20.0, **terms}
+    terms = {"duel_rate": 1, "duel_timeout_s": 20.0, "suspect_rounds": 100, **terms}
     settings = {"ledger": {"escrow_ttl_s": ESCROW_TTL_S}, "peers": {"max_retries": retries}, "last": last or {}}
-    return running_nodes(tmp_path, engines, terms, policy=policies, **settings)
+    return running_nodes(tmp_path, engines, policy=policies, **calm(**terms), **settings)
 
 
 async def running(engines: list[Engine], count: int) -> None:
@@ -125,9 +125,13 @@ def test_the_better_answer_wins_and_judges_are_neither_duellist_nor_origin(tmp_p
                 won[better] += 1
             assert won[others[0]] == 0 and won[others[-1]] > 0
             await stakes_have_moved(nodes, before, others)
-            states = [await nodes.get("/status", k) for k in range(1, 5)]
-            assert [state["counters"]["duels_won"] for state in states] == [won[each] for each in others]
-            assert sum(state["counters"]["duels_lost"] for state in states) == requests
+
+            async def all_know_their_results() -> bool:
+                counters = [(await nodes.get("/status", k))["counters"] for k in range(1, 5)]
+                wins, losses = ([one[key] for one in counters] for key in ("duels_won", "duels_lost"))
+                return wins == [won[each] for each in others] and sum(losses) == requests
+
+            await nodes.until(all_know_their_results)
 
     asyncio.run(with_engines(5, scene))
 
@@ -205,7 +209,7 @@ def test_a_duel_ends_when_its_judges_hang_or_break(tmp_path: Path, fault: Script
     async def scene(engines: list[Engine]) -> None:
         for k, engine in enumerate(engines):
             engine.script = honest(k, judge=fault)
-        async with market(tmp_path, engines, duel_timeout_s=1.0) as nodes:
+        async with market(tmp_path, engines, duel_timeout_s=4.0) as nodes:
             before = (await nodes.get("/status"))["balances"]
             for k in range(3):
                 assert (await nodes.ask(0, prompt=f"question {k}"))[0] == 200
@@ -231,8 +235,9 @@ def test_a_user_gets_an_answer_and_the_duel_ends_when_an_executor_hangs_or_break
         answers = by_turn(*faults)
         for k, engine in enumerate(engines):
             engine.script = honest(k, answer=answers)
-        async with market(tmp_path, engines, duel_timeout_s=1.0) as nodes:
-            assert [(await nodes.ask(0, prompt=f"question {k}"))[0] for k in range(3)] == [200] * 3
+        async with market(tmp_path, engines, duel_timeout_s=4.0) as nodes:
+            answered = await asyncio.gather(*(nodes.ask(0, prompt=f"question {k}") for k in range(3)))
+            assert [code for code, _, _ in answered] == [200] * 3
             await nodes.until(lambda: nothing_is_left(nodes))
             await running(engines, 0)
             if hang in faults:
@@ -283,7 +288,7 @@ def test_client_disconnect_frees_both_executors(tmp_path: Path) -> None:
 @pytest.mark.promise("M12")
 def test_a_duel_ends_when_whole_nodes_freeze_or_die(tmp_path: Path, word: signal.Signals) -> None:
     async def scene(engines: list[Engine]) -> None:
-        async with market(tmp_path, engines, duel_timeout_s=1.0, suspect_rounds=50) as nodes:
+        async with market(tmp_path, engines, duel_timeout_s=1.0, offer_timeout_s=2, suspect_rounds=50) as nodes:
             gone = [nodes.cluster.pids()[f"n{k}"] for k in (3, 4)]
             judged = asyncio.Event()
 

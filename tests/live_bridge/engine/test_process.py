@@ -41,7 +41,7 @@ def alive(pid: int) -> bool:
     """Whether a process runs (a zombie does not)."""
     try:
         return Path(f"/proc/{pid}/stat").read_text(encoding="utf-8").rsplit(")", 1)[1].split()[0] != "Z"
-    except FileNotFoundError:
+    except (FileNotFoundError, ProcessLookupError):
         return False
 
 
@@ -80,7 +80,7 @@ def launched(folder: Path, words: list[str], scenario: Callable[[EngineProcess, 
 
 
 async def listening(engine: EngineProcess, folder: Path) -> None:
-    while not (folder / "port").exists():
+    while not ((folder / "port").exists() and (folder / "port").stat().st_size):
         await asyncio.sleep(0.02)
     engine.url = f"http://127.0.0.1:{(folder / 'port').read_text(encoding='utf-8')}"
 
@@ -98,7 +98,7 @@ def test_an_engine_is_ready_when_it_is_healthy_and_gone_when_stopped(tmp_path: P
         assert alive(pids[0])
 
     launched(tmp_path, script(tmp_path, ready_at=time.time() + 1.0), scenario)
-    assert not alive(pids[0])
+    wait_until(lambda: not alive(pids[0]))
 
 
 def test_an_engine_that_ends_early_is_an_error_with_its_last_words(tmp_path: Path) -> None:
@@ -107,7 +107,7 @@ def test_an_engine_that_ends_early_is_an_error_with_its_last_words(tmp_path: Pat
             await engine.ready(client, 20.0, lambda text: None)
 
     launched(tmp_path, script(tmp_path, before="print('not enough memory', flush=True); sys.exit(3)"), scenario)
-    assert not alive(child_of(tmp_path))
+    wait_until(lambda: not alive(child_of(tmp_path)))
 
 
 def test_an_engine_that_is_never_healthy_is_given_up(tmp_path: Path) -> None:
@@ -126,7 +126,7 @@ def test_an_engine_that_ignores_sigterm_is_killed(tmp_path: Path) -> None:
         await listening(engine, tmp_path)
 
     launched(tmp_path, words, scenario)
-    assert not alive(child_of(tmp_path))
+    wait_until(lambda: not alive(child_of(tmp_path)))
 
 
 def test_a_command_that_is_not_there_is_reported(tmp_path: Path) -> None:

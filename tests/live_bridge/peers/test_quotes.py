@@ -247,7 +247,7 @@ async def test_real_nodes_trade_with_and_without_a_quote_and_the_log_replays(tmp
     (tmp_path / "peer").mkdir()
     last = {"market": str(market_file(tmp_path / "peer", duel_rate=0, **steady(**peers_terms)["terms"]))}
     policies = ["constant:4-4-4+examples.own_quote:quote", "constant:4-0-4"]
-    settings = steady(quote_peers=4, latency_cost=0.1, quote_timeout_s=15)
+    settings = steady(quote_peers=4, latency_cost=0.1)
     async with (
         Engine() as own,
         Engine() as other,

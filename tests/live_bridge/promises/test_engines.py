@@ -200,7 +200,7 @@ async def test_unanswered_requests_leave_a_frozen_engine_for_another_or_for_a_pe
     async with Freezing(silent) as one, Freezing(whole()) as other, Engine(whole()) as theirs:
         settings: dict[str, Any] = {"engine": {"replicas": [other.url]}, "last": {"engine": {"kind": "vllm", "url": theirs.url}}}
         async with running_nodes(
-            tmp_path, [one, theirs], policy=["constant:4-1-4", NEVER], terms={"gossip_s": 0.15}, **settings
+            tmp_path, [one, theirs], policy=["constant:4-1-4", NEVER], terms=steady()["terms"], **settings
         ) as nodes:
             users = [asyncio.create_task(nodes.ask()) for _ in range(4)]
             await one.until(lambda: one.running > 0)

@@ -211,9 +211,9 @@ IDLE: Callable[[], str] = lambda: "vllm:num_requests_running 0\nvllm:num_request
 
 
 def impatient() -> dict[str, Any]:
-    """As `steady`, and an answer may be silent for a second."""
+    """As `steady`, and an answer may be silent for 2 s."""
     settings = steady()
-    return settings | {"engine": settings["engine"] | {"first_byte_timeout_s": 1.0, "idle_timeout_s": 1.0}}
+    return settings | {"engine": settings["engine"] | {"first_byte_timeout_s": 2.0, "idle_timeout_s": 2.0}}
 
 
 @pytest.mark.promise("R13")

@@ -19,7 +19,7 @@ from live_bridge.ledger.chain import from_json
 from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.tools.local_cluster import reserve_ports
 from tests.live_bridge.promises.test_money import ids
-from tests.live_bridge.real_nodes import ALWAYS, NEVER, Engine, RunningNodes, calm, running_nodes, stream
+from tests.live_bridge.real_nodes import ALWAYS, NEVER, Engine, RunningNodes, running_nodes, steady, stream
 
 ANSWER_S = 90.0
 """Every request has an answer within this time, whatever is killed: most of it is a busy machine's."""
@@ -245,7 +245,7 @@ async def test_a_node_that_is_told_to_leave_ends_fifty_streams_and_takes_no_more
     async with (
         Engine() as mine,
         Engine(stream(6, hold=go_on, after=2)) as leaving,
-        running_nodes(tmp_path, [mine, leaving], policy=[ALWAYS, NEVER], profile="h100_qwen3_8b", **calm()) as nodes,
+        running_nodes(tmp_path, [mine, leaving], policy=[ALWAYS, NEVER], profile="h100_qwen3_8b", **steady()) as nodes,
     ):
         me, other = await ids(nodes)
         own, delegated_in = await begun(nodes, 1, 25), await begun(nodes, 0, 25)
@@ -279,6 +279,7 @@ async def test_a_node_that_is_told_to_leave_ends_fifty_streams_and_takes_no_more
         assert took_s <= 30.0
         events = (await nodes.get("/metrics")).splitlines()
         assert 'wwwserve_requests_total{outcome="interrupted"} 0.0' in events
+        await nodes.until(lambda: nothing_is_held(nodes, me))
         assert await nothing_is_paid_twice(nodes) == 25
 
 

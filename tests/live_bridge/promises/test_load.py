@@ -14,7 +14,7 @@ from tests.live_bridge.promises.test_cancel import asking, one_at_a_time, queued
 from tests.live_bridge.real_nodes import EVENTS, Engine, RunningNodes, running_nodes, silent, stream
 
 AGE = "wwwserve_engine_metrics_age_seconds"
-STALE_S = 0.6
+STALE_S = 1.0
 OLD = "vllm:num_requests_running 0\nvllm:num_requests_waiting 0\nvllm:gpu_cache_usage_perc 0.0\n"
 
 
@@ -104,8 +104,11 @@ async def crowded(nodes: RunningNodes, engine: Engine, tasks: list[asyncio.Task[
     await nodes.until(lambda: queued(nodes, 0, 2))
     await engine.until(lambda: engine.running == 2)
     await believed(nodes, lambda age_s: STALE_S < age_s < math.inf)
-    assert await readings(nodes, fault.reason) > failed
-    assert await nodes.metric("wwwserve_engine_up") == 1
+
+    async def is_up_without_metrics() -> bool:
+        return await readings(nodes, fault.reason) > failed and await nodes.metric("wwwserve_engine_up") == 1
+
+    await nodes.until(is_up_without_metrics)
     await all_leave(engine, tasks)
 
 

@@ -232,12 +232,14 @@ async def test_a_late_answer_is_refunded_and_its_host_pays_a_fee(tmp_path: Path)
         over = {"id": one.new_id(), "service_tier": "flex", "prompt_tokens": 8, "forecast_tokens": 8, "remaining_s": 0.0}
         assert await one.say(host, OFFER, over) == (200, {"accept": False})
         await one.leave()
-        assert (await nodes.ask(0))[0] == 200
+        assert (await nodes.ask(0, service_tier="priority"))[0] == 200
         assert await moved() == {origin: -PRICE, host: PRICE}
         released = asyncio.Event()
         theirs.script = stream(3, hold=released, after=1)
+        asking = asyncio.create_task(nodes.ask(0, stream=True))
+        await theirs.until(lambda: len(theirs.asked) == 2)  # its deadline is signed by now
         asyncio.get_running_loop().call_later(2.5, released.set)
-        code, answer, _ = await nodes.ask(0, stream=True)
+        code, answer, _ = await asking
         assert code == 200 and answer.endswith(b"data: [DONE]\n\n"), "the user gets the answer all the same"
         assert await moved() == {origin: -PRICE // 2, host: PRICE // 2}
         assert len(theirs.asked) == 2

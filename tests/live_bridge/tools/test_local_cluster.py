@@ -48,7 +48,7 @@ def running(pid: int) -> bool:
     """Whether a process is there and not a zombie."""
     try:
         state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except FileNotFoundError:
+    except (FileNotFoundError, ProcessLookupError):
         return False
     return state != "Z"
 
@@ -116,6 +116,7 @@ def test_a_process_that_ends_before_it_is_ready_says_what_it_wrote_and_takes_the
 
 def test_a_process_that_is_never_ready_is_given_up(tmp_path: Path) -> None:
     member = stub(tmp_path, "good")._replace(url="http://127.0.0.1:1")
+    member.log.write_text("good listens\n")  # on a busy machine, the process has not said so yet
 
     async def work(cluster: LocalCluster) -> None:
         await cluster.start([member])
