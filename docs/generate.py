@@ -41,6 +41,11 @@ def terms_table() -> str:
     return table(("term", *(f"`{name}`" for name in markets), "range", "unit, and source of the value in `paper`"), rows)
 
 
+def decode_ms(profile: EngineProfile, batch: int) -> float:
+    """Duration of an iteration that decodes `batch` requests of 1,024 tokens each."""
+    return 1e3 * float(decode_s(profile, batch, 1024 * batch))
+
+
 def prefill_rate(profile: EngineProfile) -> float:
     """Prompt tokens/s when every iteration is one full chunk."""
     tokens = profile.max_num_batched_tokens
@@ -52,7 +57,7 @@ def profiles_table() -> str:
     rows = []
     for name, original in profiles(MEASURED).items():
         profile = original.for_engine_model(2)
-        speeds = f"{prefill_rate(profile):,.0f}", *(f"{1e3 * decode_s(profile, batch, 1024 * batch):.1f}" for batch in (1, 32))
+        speeds = f"{prefill_rate(profile):,.0f}", f"{decode_ms(profile, 1):.1f}", f"{decode_ms(profile, 32):.1f}"
         rest = f"{16 * profile.kv_blocks:,}", f"{profile.quality:.2f}", profile.provenance, f"{profile.error:.0%}"
         rows.append((f"`{name}`", *speeds, *rest))
     head = ("profile", "prefill, tokens/s", "decode ms, batch 1", "batch 32", "KV tokens", "quality", "provenance", "error")

@@ -4,18 +4,28 @@ import itertools
 import math
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 import yaml
 
-from docs.generate import MEASURED, decode_ms, prefill_rate
+from docs import generate
+from docs.generate import MEASURED
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.config_files import profiles, scenario, terms
 from wwwserve.market import engine_model
 
 ROOT = Path(__file__).parent.parent
 NAMES = sorted(path.stem for path in (ROOT / "conf" / "serving").glob("*.yaml"))
+
+
+def decode_ms(values, batch):
+    return generate.decode_ms(SimpleNamespace(**values), batch)
+
+
+def prefill_rate(values):
+    return generate.prefill_rate(SimpleNamespace(**values))
 
 
 def read(name: str) -> dict[str, Any]:

@@ -11,7 +11,6 @@ from benchmarks.live import __main__ as command
 from benchmarks.live import engines, summary, world
 from benchmarks.live.__main__ import StepError
 from benchmarks.live.summary import LEARNED
-from tests.live_bridge.vllm.servers import reason_to_skip
 from wwwserve.envs import config_files
 
 OTHERS = ("constant:4-2-0", "paper")
@@ -116,17 +115,14 @@ def test_a_model_that_is_there_is_not_made_again(tmp_path: Path) -> None:
     for hidden, layers in engines.SIZES[engines.kind()]:
         place = tmp_path / f"llama-{hidden}x{layers}"
         place.mkdir()
-        (place / "tokenizer_config.json").write_text("{}")
+        (place / "generation_config.json").write_text("{}")
     assert len(engines.random_models(tmp_path / "no-python", tmp_path)) == 2, "the interpreter could not have been run"
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("engine", ["fake", "vllm"])
-def test_a_policy_learns_and_plays_from_end_to_end(engine: str, tmp_path: Path) -> None:
-    if engine == "vllm" and (reason := reason_to_skip()):
-        pytest.skip(reason)
-    words = ["--quick", "--repetitions", "2", "--keep", str(tmp_path), *(["--fake"] if engine == "fake" else [])]
-    assert command.main(words) == 0
+def test_a_policy_learns_and_plays_from_end_to_end(tmp_path: Path) -> None:
+    """On real engines this is `make gpu-proof`."""
+    assert command.main(["--quick", "--repetitions", "2", "--keep", str(tmp_path), "--fake"]) == 0
     found = json.loads((tmp_path / "plays.json").read_text(encoding="utf-8"))
     totals = found["summary"]["totals"]
     assert totals["plays"] == 2 * (2 + len(command.RULES)) and totals["requests"] > 0 and totals["money_lost"] == 0

@@ -1,5 +1,7 @@
 """The published plays on real engines: whole, summed up as they were played, and in favour of the learned policy."""
 
+import re
+
 from benchmarks.live import tables
 from benchmarks.live.summary import summarise
 from benchmarks.published import kept
@@ -26,4 +28,4 @@ def test_the_learned_policy_serves_more_users_in_time_than_every_other() -> None
 def test_the_table_says_what_ran_where() -> None:
     text = tables.plays(FOUND)
     assert FOUND["host"] in text and f"`{FOUND['command']}`" in text
-    assert all(f"| {load:g} x | `{name}` |" in text for load in LOADS for name in FOUND["summary"]["policies"])
+    assert all(re.search(rf"\| {load:g} x +\| +`{name}` \|", text) for load in LOADS for name in FOUND["summary"]["policies"])

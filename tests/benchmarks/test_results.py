@@ -96,6 +96,7 @@ def test_every_table_is_shown_once() -> None:
     assert set(shown) == {*EVERY, *LIVE, *ELASTIC, *BENCHMARKS}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", BENCHMARKS)
 def test_a_published_benchmark_is_whole_and_of_todays_settings(name: str) -> None:
     settings = configure(run.Settings, [f"benchmark={name}", f"output={KEPT}"], "benchmark")
