@@ -11,7 +11,7 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -68,7 +68,9 @@ def sample(core: int, file: Path) -> None:
 def during(
     files: Sequence[Path], calibrated_s: Sequence[Sequence[float]], begun_s: float, steps: int, step_s: float
 ) -> NDArray[np.float64]:
-    """Return how long an iteration took in each step of an episode, over its duration while the engines were calibrated.
+    """Return how long an iteration took in each step of an episode, over its median while the engines were calibrated.
+
+    The median, since a profile is fitted by absolute errors, which ignore a short slow spell.
 
     files         of `measured`
     calibrated_s  when the run began and ended by which each engine's profile was fitted, s since 1970
@@ -77,14 +79,14 @@ def during(
     errors        ValueError without a sample in a step, or in the calibration
     """
     middles = begun_s + step_s * (np.arange(steps) + 0.5)
-    spans = [(middle - 0.5 * WINDOW_S, middle + 0.5 * WINDOW_S) for middle in middles]
-    return np.stack([_means(file, spans) / _means(file, [span]) for file, span in zip(files, calibrated_s, strict=True)], axis=1)
+    usual_s = [np.median(_means(file, np.arange(*span, step_s))) for file, span in zip(files, calibrated_s, strict=True)]
+    return np.stack([_means(file, middles) / took_s for file, took_s in zip(files, usual_s, strict=True)], axis=1)
 
 
-def _means(file: Path, spans: Sequence[Sequence[float]]) -> NDArray[np.float64]:
-    """Return how long the product takes within each span of time, if it waits for the core as much as the engine does."""
+def _means(file: Path, middles_s: Iterable[float]) -> NDArray[np.float64]:
+    """Return how long the product takes around each time, if it waits for the core as much as the engine does."""
     rows = np.loadtxt(file, ndmin=2)
-    inside = [rows[(rows[:, 0] >= begin_s) & (rows[:, 0] <= end_s)] for begin_s, end_s in spans]
+    inside = [rows[np.abs(rows[:, 0] - middle_s) <= 0.5 * WINDOW_S] for middle_s in middles_s]
     if not all(len(samples) for samples in inside):
         raise ValueError(f"{file}: has no sample of a part of the time; measure and play on the same host, without a pause")
     growths = [(samples[:, 1].mean(), *(samples[-1, 2:] - samples[0, 2:])) for samples in inside]

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from benchmarks.live import __main__ as command
-from benchmarks.live import engines, summary, world
+from benchmarks.live import engines, pace, summary, world
 from benchmarks.live.__main__ import StepError
 from benchmarks.live.summary import LEARNED
 from wwwserve.envs import config_files
@@ -66,8 +66,8 @@ def test_each_episode_is_played_under_every_policy_in_an_order_that_changes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     orders, plays = plays_of(tmp_path, monkeypatch)
-    assert len(orders) == 4 and len(plays) == 12
-    assert {order[0] for order in orders} == {LEARNED, *OTHERS}
+    assert len(orders) == len(plays) == 12
+    assert {policy for [policy] in orders[::3]} == {LEARNED, *OTHERS}
 
 
 def test_a_summary_has_means_paired_differences_and_the_simulators_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -109,6 +109,12 @@ def test_a_mistake_on_the_command_line_is_one_line(
 ) -> None:
     assert command.main([*words, "--keep", str(tmp_path)]) == 2
     assert text in capsys.readouterr().err
+
+
+def test_the_pace_counts_waits_for_the_core_and_ignores_a_slow_spell_of_the_calibration(tmp_path):
+    took_s = [3 if 20 <= at < 30 else 1 if at < 100 else 2 for at in range(200)]
+    (file := tmp_path / "pace").write_text("".join(f"{at} {took_s[at]} {at} {max(at - 100, 0) / 4}\n" for at in range(200)))
+    assert pace.during([file], [(0, 90)], 150, 3, 2.0).tolist() == [[2 * 1.25]] * 3
 
 
 def test_a_model_that_is_there_is_not_made_again(tmp_path: Path) -> None:
