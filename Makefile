@@ -3,7 +3,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help train evaluate suite results up test test-e2e test-slow test-live test-adapters test-newest gpu-proof vllm llama clients coding-agents adapters compile lint format docs site lock clean
+.PHONY: help train evaluate suite results up test test-nodes test-rest test-e2e test-slow test-live test-adapters test-newest gpu-proof vllm llama clients coding-agents adapters compile lint format docs site lock clean
 
 VENV ?= .venv
 VLLM_VENV ?= .venv-vllm
@@ -57,8 +57,13 @@ up: $(VENV)/.live ## a market on this machine: live_bridge up ARGS
 
 test: ## lint, types and the tests that are marked neither slow nor e2e; ARGS go to pytest
 	$(MAKE) -j 2 lint compile
-	$(RUN) $(PYTEST) auto -m "$(USUAL) and not e2e" --ignore tests/live_bridge $(ARGS)
+	$(MAKE) -j 2 --output-sync test-nodes test-rest
+
+# nodes wait most of the time, and the other tests take the processor meanwhile
+test-nodes: $(VENV)/.dev
 	$(RUN) $(PYTEST) 4 -m "$(USUAL) and not e2e" --dist loadgroup tests/live_bridge $(ARGS)
+test-rest: $(VENV)/.dev
+	nice -n 19 $(RUN) $(PYTEST) auto -m "$(USUAL) and not e2e" --ignore tests/live_bridge $(ARGS)
 
 test-e2e: compile clients ## the page in a browser, other people's clients, the examples of the docs, whole commands; ARGS go to pytest
 	$(RUN) $(PYTEST) 3 -m "$(USUAL) and e2e" --dist loadgroup $(ARGS)
