@@ -55,10 +55,7 @@ def main() -> None:
     """Print one line a case and the figures in JSON."""
     words = command_line("forecast", __doc__, "fewer requests").parse_args()
     figures = {}
-    print(
-        "| load | factor on its rate | `max_num_seqs` | mean latency, s | bias | mean absolute error |\n"
-        "|---|---:|---:|---:|---:|---:|"
-    )
+    print("| load | rate factor | `max_num_seqs` | mean latency, s | bias | mean absolute error |\n|---" + "|---:" * 5 + "|")
     for load, factor, slots in CASES:
         found = errors(load, factor, slots, 300 if words.quick else 3_000)
         print(f"| {load} | {factor} | {slots} | {found['latency_s']:.1f} | {found['bias']:+.0%} | {found['absolute']:.0%} |")

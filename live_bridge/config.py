@@ -468,17 +468,9 @@ def needs_restart(now: NodeSettings, fresh: NodeSettings) -> str:
 
 
 FIRST = (
-    "engine.url",
-    "engines",
-    "engine.kind",
-    "engine.profile",
-    "listen",
-    "data_dir",
-    "api.keys_file",
-    "policy",
-    "join",
-    "advertise",
-    "peers.allowed_networks",
+    *("engine.url", "engines", "engine.kind", "engine.profile"),
+    *("listen", "data_dir", "api.keys_file", "policy"),
+    *("join", "advertise", "peers.allowed_networks"),
 )
 """The settings that an operator needs first, in this order."""
 

@@ -56,19 +56,9 @@ CERTAIN = 1e4
 """A logit far above all others."""
 
 Actions = NDArray[np.int64]
-ORT_ERRORS = tuple(
-    getattr(getattr(onnxruntime.capi, "onnxruntime_pybind11_state", None), name, Exception)
-    for name in (
-        "Fail",
-        "InvalidArgument",
-        "InvalidGraph",
-        "InvalidProtobuf",
-        "NoModel",
-        "NoSuchFile",
-        "NotImplemented",
-        "RuntimeException",
-    )
-)
+_ORT_STATE = getattr(onnxruntime.capi, "onnxruntime_pybind11_state", None)
+_ORT_NAMES = "Fail", "InvalidArgument", "InvalidGraph", "InvalidProtobuf", "NoModel", "NoSuchFile", "NotImplemented"
+ORT_ERRORS = tuple(getattr(_ORT_STATE, name, Exception) for name in (*_ORT_NAMES, "RuntimeException"))
 """Exceptions of onnxruntime for a file that it cannot run; they have no common base but Exception, which stands in for one that is
 not where it was in 1.32."""
 

@@ -44,23 +44,10 @@ def measured(servers: Mapping[str, Running], cases: Mapping[str, Load], repeats:
     }
 
 
-def against(found: Mapping[str, Figures]) -> dict[str, float]:
-    """Set the node beside a direct call and the router."""
-    if "node" not in found or "direct" not in found:
-        return {}
-    mine, bare = found["node"], found["direct"]
-    figures = {
-        "added_p50_ms_c1": mine["c=1"]["p50_ms"] - bare["c=1"]["p50_ms"],
-        "added_gap_p99_ms": mine["streams"]["gap_p99_ms"] - bare["streams"]["gap_p99_ms"],
-        "added_ttft_p50_ms": mine["streams"]["ttft_p50_ms"] - bare["streams"]["ttft_p50_ms"],
-    }
-    router = found.get("vllm-router")
-    if router is not None:
-        for case in ("c=32", "c=256"):
-            figures[f"rps_over_router_{case}"] = mine[case]["rps"] / router[case]["rps"]
-            figures[f"cpu_over_router_{case}"] = mine[case]["cpu_us"] / router[case]["cpu_us"]
-        figures["cpu_over_router_streams"] = mine["streams"]["cpu_us"] / router["streams"]["cpu_us"]
-    return {f"node: {name}": value for name, value in figures.items()}
+def cpu_over_router(found: Mapping[str, Figures]) -> dict[str, float]:
+    """Return the node's CPU time over that of the router, by load; nothing unless both were measured."""
+    node, router = found.get("node", {}), found.get("vllm-router", {})
+    return {case: node[case]["cpu_us"] / router[case]["cpu_us"] for case in node if case in router}
 
 
 def tables(found: Mapping[str, Figures], servers: Mapping[str, Running]) -> None:
@@ -86,8 +73,7 @@ def main() -> None:
     parser.add_argument("--cells", default=",".join(NAMES), help=f"rows, of {', '.join(NAMES)}")
     words = parser.parse_args()
     names = words.cells.split(",")
-    unknown = sorted(set(names) - set(NAMES))
-    if unknown:
+    if unknown := sorted(set(names) - set(NAMES)):
         parser.error(f"--cells: {unknown[0]} is not a row; one of {', '.join(NAMES)}")
     skipped: dict[str, str] = {}
     servers: dict[str, Running] = {}
@@ -105,9 +91,12 @@ def main() -> None:
         except LoadError as error:
             parser.exit(1, f"{parser.prog}: {error}\n")
         tables(found, servers)
-    beside = against(found)
-    if beside:
-        show("Beside", ("what", "found"), [(name, f"{value:.2f}") for name, value in beside.items()])
+    if beside := cpu_over_router(found):
+        show(
+            "CPU of the node over that of vllm-router",
+            ("load", "ratio"),
+            [(name, f"{value:.2f}") for name, value in beside.items()],
+        )
     idle: dict[str, Any] = {name: {"ready_s": one.ready_s, "rss_mb": one.rss_mb} for name, one in servers.items() if one.pid}
     report("gateway", {"found": found, "idle": idle, "beside": beside, "skipped": skipped}, words.json)
 

@@ -78,10 +78,8 @@ def random_models(interpreter: Path, folder: Path) -> list[str]:
     for hidden, layers in SIZES[kind()]:
         places.append(folder / f"llama-{hidden}x{layers}")
         if not (places[-1] / "generation_config.json").is_file():  # the last file to be written
-            words = ["--hidden", str(hidden), "--layers", str(layers), "--out", str(places[-1])]
-            made = subprocess.run(
-                [interpreter, "-m", "benchmarks.live.make_model", *words], cwd=ROOT, capture_output=True, text=True, check=False
-            )
+            args = ["-m", "benchmarks.live.make_model", f"--hidden={hidden}", f"--layers={layers}", f"--out={places[-1]}"]
+            made = subprocess.run([interpreter, *args], cwd=ROOT, capture_output=True, text=True, check=False)
             if made.returncode:
                 raise ConfigError(f"command line: --python {interpreter} makes no model:\n{made.stderr.strip()[-2000:]}")
     return [str(place) for place in places]
@@ -94,9 +92,7 @@ def commands(models: Sequence[str] | None, interpreter: Path, folder: Path) -> d
     errors   ConfigError without an interpreter that has vLLM
     """
     if not interpreter.is_file():
-        raise ConfigError(
-            f"command line: --python must be a Python that has vLLM, got {interpreter}; `make vllm` installs it for CPUs"
-        )
+        raise ConfigError(f"command line: --python must be a Python that has vLLM, got {interpreter}; `make vllm` installs one")
     dummy = () if models else ("--load-format", "dummy")
     models, by_url = models or random_models(interpreter, folder), {}
     for number, (model, port) in enumerate(zip(models, reserve_ports(len(models)), strict=True)):

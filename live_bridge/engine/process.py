@@ -82,19 +82,11 @@ class EngineProcess:
     async def start(self) -> None:
         """Start the engine; `ready` waits until it is healthy. Its processes hold a lock on the log for as long as they live."""
         self.log.parent.mkdir(parents=True, exist_ok=True)
+        args = sys.executable, "-m", "live_bridge.tools.process_guard", str(self._grace_s), *self.words
         with self.log.open("wb") as out:
             _try_lock(out)
             self._process = await asyncio.create_subprocess_exec(
-                sys.executable,
-                "-m",
-                "live_bridge.tools.process_guard",
-                str(self._grace_s),
-                *self.words,
-                stdin=asyncio.subprocess.PIPE,
-                stdout=out,
-                stderr=out,
-                env={**os.environ, **self._extra},
-                start_new_session=True,
+                *args, stdin=asyncio.subprocess.PIPE, stdout=out, stderr=out, env=os.environ | self._extra, start_new_session=True
             )
 
     async def ready(self, client: HttpClient, patience_s: float, progress: Callable[[str], None]) -> None:

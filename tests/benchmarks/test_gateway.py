@@ -31,19 +31,9 @@ def test_loads_through_a_node_count_every_answer_and_fail_with_it():
         os.kill(node.pid, 0)
 
 
-def figures(rps, p50_ms, cpu_us):
-    rates = {f"c={count}": {"rps": rps, "p50_ms": p50_ms, "p99_ms": 9.0, "cpu_us": cpu_us} for count in gateway.CONNECTIONS}
-    return {**rates, "streams": {"ttft_p50_ms": p50_ms, "gap_p99_ms": 2 * p50_ms, "cpu_us": cpu_us, "pieces": 1.0}}
-
-
-def test_the_node_is_set_beside_a_direct_call_and_the_router():
-    found = {"direct": figures(4.0, 1.0, 0.0), "node": figures(2.0, 1.5, 50.0), "vllm-router": figures(1.0, 9.0, 100.0)}
-    beside = gateway.against(found)
-    assert beside["node: added_p50_ms_c1"] == 0.5 and beside["node: added_gap_p99_ms"] == 1.0
-    assert beside["node: rps_over_router_c=256"] == 2.0 and beside["node: cpu_over_router_c=32"] == 0.5
-    del found["vllm-router"]
-    assert set(gateway.against(found)) == {f"node: added_{name}" for name in ("p50_ms_c1", "gap_p99_ms", "ttft_p50_ms")}
-    assert gateway.against({"node": found["node"]}) == {}
+def test_the_node_is_compared_with_the_router_where_both_ran():
+    found = {"node": {"c=1": {"cpu_us": 50.0}}, "vllm-router": {"c=1": {"cpu_us": 100.0}}}
+    assert gateway.cpu_over_router(found) == {"c=1": 0.5} and gateway.cpu_over_router({"node": found["node"]}) == {}
 
 
 def test_every_server_has_its_turn_in_every_repeat():
