@@ -79,7 +79,7 @@ def during(
     errors        ValueError without a sample in a step, or in the calibration
     """
     middles = begun_s + step_s * (np.arange(steps) + 0.5)
-    usual_s = [np.median(_means(file, np.arange(*span, step_s))) for file, span in zip(files, calibrated_s, strict=True)]
+    usual_s = [np.median(_means(file, np.arange(a, b, step_s))) for file, (a, b) in zip(files, calibrated_s, strict=True)]
     return np.stack([_means(file, middles) / took_s for file, took_s in zip(files, usual_s, strict=True)], axis=1)
 
 

@@ -1,13 +1,13 @@
 """Audits of real models; `-s` shows the counts. The prompts are model-written."""
 
 import asyncio
-import subprocess
 from itertools import islice, product
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
+from benchmarks.live.engines import download
 from tests.live_bridge.real_nodes import ALWAYS, NEVER, running_nodes, steady
 from tests.live_bridge.vllm.servers import PYTHON, reason_to_skip, serving
 
@@ -20,10 +20,8 @@ FORMS += "|Give the history of|Write a song about|Advertise|Quiz me on|Tweet abo
 WORDS = "--max-model-len", "256", "--max-num-batched-tokens", "256", "--max-num-seqs", "32"
 
 
-def download(size: str) -> Path:
-    name = f"HuggingFaceTB/SmolLM2-{size}-Instruct"
-    code = f"import huggingface_hub as hub; print(hub.snapshot_download({name!r}, allow_patterns=['*.json', '*.safetensors']))"
-    return Path(subprocess.run([PYTHON, "-c", code], check=True, stdout=subprocess.PIPE, text=True).stdout.strip())
+def model(size: str) -> Path:
+    return Path(download(f"HuggingFaceTB/SmolLM2-{size}-Instruct", PYTHON))
 
 
 async def audit(folder: Path, urls: list[str], most: int, at_once: int) -> dict[str, int]:
@@ -54,8 +52,8 @@ def test_a_smaller_model_is_avoided_within_10_audits_and_the_right_one_not_withi
     monkeypatch.setattr("tests.live_bridge.real_nodes.PATIENCE_S", 600.0)  # for a batch on a busy core
     if reason := reason_to_skip():
         pytest.skip(reason)
-    with serving(download("360M"), tmp_path / "large.log", WORDS) as large:
-        with serving(download("135M"), tmp_path / "small.log", WORDS) as small:
+    with serving(model("360M"), tmp_path / "large.log", WORDS) as large:
+        with serving(model("135M"), tmp_path / "small.log", WORDS) as small:
             cheat = asyncio.run(audit(tmp_path / "cheat", [large, small], 10, 1))
         honest = asyncio.run(audit(tmp_path / "honest", [large, large], 200, 25))
     assert cheat["avoided"] and not honest["avoided"] and sum(honest.values()) >= 200 and honest["passed"] >= 180

@@ -15,6 +15,7 @@ import httpx
 import pytest
 
 from benchmarks.gateway import servers
+from benchmarks.live.engines import download
 from live_bridge.api.engine_routes import CLOSED, PASSED
 from live_bridge.api.request import PATHS, ROUTES
 from tests.live_bridge.real_nodes import ALWAYS, NEVER, PATIENCE_S, running_nodes, steady
@@ -89,8 +90,7 @@ VARYING = {"id", "item_id", "call_id", "request_id", "created", "created_at", "c
 def model() -> Path:
     if reason := reason_to_skip():
         pytest.skip(reason)
-    code = f"import huggingface_hub as hub; print(hub.snapshot_download({MODEL!r}, allow_patterns=['*.json', '*.safetensors']))"
-    return Path(subprocess.run([PYTHON, "-c", code], check=True, stdout=subprocess.PIPE, text=True).stdout.strip())
+    return Path(download(MODEL, PYTHON))
 
 
 @contextmanager
