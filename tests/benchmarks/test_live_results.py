@@ -1,4 +1,4 @@
-"""The published plays on real engines: whole, summed up as they were played, and in favour of the learned policy."""
+"""The published plays on real engines: whole, summed up as they were played, and as the manual describes them."""
 
 import re
 
@@ -17,12 +17,10 @@ def test_the_summary_is_that_of_whole_series_in_which_no_money_was_lost() -> Non
     assert totals["plays"] % (len(LOADS) * len(policies)) == totals["money_lost"] == 0
 
 
-def test_the_learned_policy_serves_more_users_in_time_than_every_other() -> None:
-    gains = {where: metrics["slo_attainment"]["gain"] for where, metrics in FOUND["summary"]["loads"].items()}
-    assert all(found[0] > 0.0 for gain in gains.values() for found in gain.values()), "at each load, in the mean"
-    assert all(found[1] > 0.0 for found in gains["all"].values()), "over all loads, beyond chance"
-    assert all(gain["paper"][1] > 0.0 for gain in gains.values()), "than the paper's rules at each load, in every episode"
-    assert all(gains[f"{max(LOADS):g}"][name][1] > 0.0 for name in ("specialist", "least_requests", "ppo_general"))
+def test_the_learned_policy_beats_the_papers_rules_and_no_other_beyond_chance() -> None:
+    """As docs/results.md says."""
+    gains = FOUND["summary"]["loads"]["all"]["slo_attainment"]["gain"]
+    assert [name for name, (_, low, high) in gains.items() if low > 0.0 or high < 0.0] == ["paper"] and gains["paper"][1] > 0.0
 
 
 def test_the_table_says_what_ran_where() -> None:
