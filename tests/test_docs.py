@@ -187,6 +187,7 @@ def test_every_page_is_found_from_the_index_and_in_the_site() -> None:
     assert pages == set(re.findall(r'"([\w/]+\.md)"', (ROOT / "zensical.toml").read_text(encoding="utf-8")))
 
 
+@pytest.mark.e2e
 def test_the_site_builds_without_a_broken_link(tmp_path: Path) -> None:
     shutil.copytree(DOCS, tmp_path / "docs")
     shutil.copyfile(ROOT / "zensical.toml", tmp_path / "zensical.toml")

@@ -70,6 +70,7 @@ def test_a_node_starts_on_its_data_and_keeps_every_credit(released: Path) -> Non
     assert "2 accounts, 2040.000000 credits minted and all there" in live_bridge("ledger", "audit", "node/ledger.sqlite")
 
 
+@pytest.mark.e2e
 def test_a_run_is_resumed_where_it_stopped(released: Path) -> None:
     run = configure(RunConfig, resumed(["resume=run", "agents.steps=9000"]))
     assert (run.agents.copies, run.agents.whiten, run.agents.epochs, run.market.most_losses) == (1, False, 6, 0), "as it was"

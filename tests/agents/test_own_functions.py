@@ -56,6 +56,7 @@ def test_a_reward_of_another_shape_is_refused() -> None:
 
 
 @pytest.mark.parametrize("learner", ["ppo", "mappo"])
+@pytest.mark.e2e
 def test_a_policy_carries_its_view_with_it(learner: str, tmp_path: Path) -> None:
     words = [*QUICK, f"agents={learner}", f"agents.observation={__name__}:first_two"]
     policy = train(configure(RunConfig, words), tmp_path).policy

@@ -61,6 +61,7 @@ def test_a_changed_rule_makes_a_result_stale(tmp_path: Path, monkeypatch: pytest
     assert digest({}, suite.WORLD[:1]) != before
 
 
+@pytest.mark.e2e
 def test_a_suite_that_was_stopped_plays_what_is_missing_and_gives_the_same_bytes(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -38,6 +38,7 @@ def search(monkeypatch: pytest.MonkeyPatch, folder: Path, runs: FakeRuns, *overr
     return tune.main(["env=tiny", "agents=ppo", "tracking=none", *space, f"folder={folder}", *overrides])
 
 
+@pytest.mark.e2e
 def test_a_search_that_was_stopped_goes_on_and_other_settings_are_another_search(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -49,6 +50,7 @@ def test_a_search_that_was_stopped_goes_on_and_other_settings_are_another_search
     assert len(other.asked) == 1 and {run.eval_first_seed for run in other.asked} == {2_000_000}, "judged on validation seeds"
 
 
+@pytest.mark.e2e
 def test_the_best_settings_are_a_command_of_train(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -60,6 +62,7 @@ def test_the_best_settings_are_a_command_of_train(
     assert found.agents == best.agents and found.eval_first_seed == 4_000_000, "judged anew on seeds that the search has not seen"
 
 
+@pytest.mark.e2e
 def test_a_poor_trial_is_pruned(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     search(monkeypatch, tmp_path, FakeRuns(), "trials=7", "prune_from=0.5")
     import optuna

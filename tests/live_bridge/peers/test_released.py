@@ -33,8 +33,9 @@ def command(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
 def test_the_released_version_and_todays_work_for_each_other(tmp_path: Path, command: tuple[str, ...], asked: int) -> None:
     async def scene() -> None:
         engines, policies = (Engine(), Engine()), [NEVER, NEVER]
-        policies[asked] = ALWAYS
-        async with engines[0], engines[1], running_nodes(tmp_path, engines, policy=policies, program=command, **steady()) as nodes:
+        policies[asked], settings = ALWAYS, steady()
+        del settings["terms"]["quote_timeout_s"]  # the first release does not know it
+        async with engines[0], engines[1], running_nodes(tmp_path, engines, policy=policies, program=command, **settings) as nodes:
             before, names = await owned(nodes), await ids(nodes)
             assert (await nodes.ask(asked))[0] == 200
             engines[1 - asked].script = stream(5)
