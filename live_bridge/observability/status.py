@@ -17,10 +17,11 @@ from live_bridge.scheduler.events import Verdict
 from live_bridge.scheduler.policy_runner import PolicyDecision, PolicyRunner
 from live_bridge.scheduler.runner import SchedulerRunner
 from live_bridge.scheduler.state_machine import DUPLICATE_SUFFIX
-from wwwserve.market import membership, provider
-from wwwserve.market.action import TIER_NAMES
+from wwwserve.market import membership, protocol, provider
+from wwwserve.market.action import MASK_SIZE, TIER_NAMES
 from wwwserve.market.ledger import total_balance
 from wwwserve.market.market_config import MICRO
+from wwwserve.market.observation import OBSERVATION_SIZE
 
 STATUS = {membership.ALIVE: "alive", membership.SUSPECT: "suspect", membership.DEAD: "gone"}
 FAILURES = frozenset({"overloaded", "failed", "interrupted"})
@@ -303,8 +304,9 @@ class NodeStatus:
 
     def decided(self, verdict: PolicyDecision) -> None:
         self.actions["paper" if verdict.action is None else "-".join(map(str, verdict.action))] += 1
-        seen = self._runner.scheduler.observe(self._runner.clock.now())[0][0]
-        self._history.decision(verdict.action, verdict.failure, explain_observation(seen.tolist()))
+        seen = [0.0] * OBSERVATION_SIZE  # Scheduler.observe would change its state, which only events may do
+        protocol.observe(self._runner.scheduler.world, 0, self._runner.clock.now(), seen, [0] * MASK_SIZE)
+        self._history.decision(verdict.action, verdict.failure, explain_observation(seen))
 
     def levels(self) -> GaugeValues:
         """Return the values that metrics read at each scrape."""

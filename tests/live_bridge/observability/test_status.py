@@ -1,6 +1,7 @@
 """What a node shows of itself: every request counted in one place, the market as it is believed, and nothing that was said."""
 
 import json
+from dataclasses import asdict
 from typing import Any
 
 import pytest
@@ -114,6 +115,14 @@ def test_decisions_are_counted_by_their_levels_and_shown_with_their_reasons() ->
     assert [one["controller"] for one in shown] == ["policy", "policy", "paper", "paper"]
     assert [one["failure"] for one in shown] == [None, None, "timeout", None]
     assert all(one["why"] for one in shown)
+
+
+def test_showing_a_decision_changes_nothing_that_a_replay_would_miss():
+    scene = Scene()
+    scene.runner.dispatch(on.EngineAdded(1, asdict(scene.runner.scheduler.config.profile)))
+    (node := scene.runner.scheduler.engines[1].node).places = 0.5
+    scene.node_status.decided(PolicyDecision((3, 4, 2), None))
+    assert node.places == 0.5
 
 
 def test_an_offer_is_counted_as_received_by_its_answer() -> None:
