@@ -270,6 +270,16 @@ def test_limits_hold_wherever_a_request_is_cut(request_of, most, status):
 # -- over sockets
 
 
+async def exchange(one, pieces):
+    wire = await one.wire()
+    for piece in pieces:
+        wire.say(piece)
+        await asyncio.sleep(0)
+    found = await wire.ended()
+    wire.leave()
+    return found
+
+
 async def volley(one, seeds):
     """Send requests of all kinds, one connection for each seed; those by the rules are all answered."""
     for seed in seeds:
@@ -277,14 +287,10 @@ async def volley(one, seeds):
         text, meant = some_requests(chance)
         if seed % 3:
             text = text + some_trick(chance) if seed % 3 == 1 else spoilt(chance, text).replace(b"/hidden", b"/viewed")
-        wire = await one.wire()
-        for piece in cut(chance, text + b"GET /last HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n"):
-            wire.say(piece)
-            await asyncio.sleep(0)
-        found = await wire.ended()
+        pieces = list(cut(chance, text + b"GET /last HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n"))
+        found = await exchange(one, pieces) or await exchange(one, pieces)  # after a stall, the server closes an unused connection
         assert found.startswith(b"HTTP/1.1 ") and b"Traceback" not in found
         assert seed % 3 or found.count(b"HTTP/1.1 200 OK") == len(meant) + 1
-        wire.leave()
 
 
 async def shoot(seeds, caplog):
