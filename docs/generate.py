@@ -30,7 +30,7 @@ def metrics_table() -> str:
 
 
 def terms_table() -> str:
-    markets = {name: terms(name) for name in ("quotes", "wwwserve", "paper", "reference_code")}
+    markets = {name: terms(name) for name in ("elastic", "quotes", "wwwserve", "paper", "reference_code")}
     text = "\n".join((conf.FOLDER / "market" / f"{name}.yaml").read_text("utf-8") for name in ("quotes", "paper"))
     notes = {name: re.sub(r"\s{2,}", "; ", note.strip()) for name, note in re.findall(r"^(\w+):.*?# (.*)$", text, re.MULTILINE)}
     rows = []

@@ -31,7 +31,7 @@ tasks:
     best_constant: "constant:4-2-4"
     episodes: 48
   crowd:
-    question: Does what was learned in the default market hold for 64 providers on other hardware?
+    question: Does what was learned in env=wwwserve hold for 64 providers on other hardware?
     set: [env=crowd, market=wwwserve]
     best_constant: "constant:4-4-4"
     train: [env=wwwserve, market=wwwserve]

@@ -1,4 +1,4 @@
-# 64 providers of the default market, on hardware that it does not have: for policies that have learned elsewhere
+# 64 providers as in env=wwwserve, on hardware that it does not have: for policies that have learned elsewhere
 defaults: [_base, _world, _tiers]
 name: crowd
 request_slots: 32768

@@ -1,4 +1,4 @@
-# Part of ppo_general's training: the default market with 2 to 32 providers, on a wider range of hardware
+# Part of ppo_general's training: env=wwwserve with 2 to 32 providers, on a wider range of hardware
 defaults: [_base, _world, _tiers]
 name: mix-large
 min_providers: 2

@@ -1,4 +1,4 @@
-# The default market, in which providers can cheat on others' requests: `accept` says which tier they host and with which effort
+# env=wwwserve, in which providers can cheat on others' requests: `accept` says which tier they host and with which effort
 # inferred  all of it: an answer with little effort stands for a smaller model, or for one that was cut short. The levels of accept
 #           are none, priority, priority with little effort, flex, flex with little effort
 defaults: [wwwserve]

@@ -1,5 +1,5 @@
 # What a provider is rewarded for: itself (0), the mean of all (1), and between
-title: "Rewards from selfish to social, in the default market"
+title: "Rewards from selfish to social, in the market with quotes"
 train: [env=wwwserve, market=quotes]
 evaluate: [env=wwwserve, market=quotes, env.reward.team_share=0]          # welfare in one unit, whatever was learned from
 variants:

@@ -22,7 +22,7 @@ experiments:
     seeds: 8
     policies: [local_only, paper, specialist, round_robin, least_requests, power_of_two, tier_pools, ppo_general]
   new-hardware:
-    title: "The default market on hardware that no training has met"
+    title: "The market with quotes on hardware that no training has met"
     set: [env=wwwserve, "env.providers.0.profiles=[h100_qwen3_8b,h100_qwen3_32b,h200_qwen3_32b,rtxpro6000_qwen3_32b,l4_qwen3_4b,l40s_qwen3_8b]", env.max_requests=16384]
     seeds: 64
     policies: [local_only, paper, specialist, round_robin, least_requests, power_of_two, tier_pools, ppo_general]
@@ -38,7 +38,7 @@ experiments:
     policies: [local_only, paper, specialist, round_robin, least_requests, power_of_two, tier_pools, ppo_general]
     groups: {struck: [0, 1], others: [2, 3, 4, 5, 6, 7]}
   duels:
-    title: "The default market with a duel over one in ten delegated requests"
+    title: "The market with quotes, and a duel over one in ten delegated requests"
     set: [env=wwwserve, market.duel_rate=0.1]
     seeds: 32
     policies: [local_only, paper, specialist, round_robin, least_requests, power_of_two, tier_pools, ppo_general]

@@ -1,8 +1,8 @@
 # Does learning pay? The learned policy beside the strongest simple opponents, on episodes that neither training nor tuning has used
-about: what learning is worth in the default market
+about: what learning is worth in market=quotes
 experiments:
   default:
-    title: "The default market: 3 to 16 selfish providers, two service tiers"
+    title: "The market with quotes: 3 to 16 selfish providers, two service tiers"
     set: [env=wwwserve]
     seeds: 256
     policies: [ppo_general, specialist, "constant:4-2-2", random, paper, local_only, omniscient, round_robin, least_requests, power_of_two, tier_pools, ppo_wwwserve]
