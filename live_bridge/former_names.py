@@ -19,6 +19,8 @@ from wwwserve.market.jit import allocate_records
 from wwwserve.market.quotes import QUOTER, REPUTATION
 
 F = TypeVar("F", bound=Callable[..., Any])
+NEWER_TERMS = {"elastic": 0, "observation_version": 2}
+"""Terms that nodes of 0.3.0 would refuse as unknown; a roster leaves them out while they have these defaults."""
 
 
 def former_arguments(**names: str) -> Callable[[F], F]:
@@ -227,6 +229,7 @@ def _count_tokens(self: Any, chunk: bytes) -> None:
 _Names = namedtuple("_Names", "engine running waiting usage hint")  # noqa: PYI024
 _VLLM = ("vllm:num_requests_running",), ("vllm:num_requests_waiting",), ("vllm:kv_cache_usage_perc", "vllm:gpu_cache_usage_perc")
 _SGLANG = ("sglang:num_running_reqs",), ("sglang:num_queue_reqs",), ("sglang:token_usage",)
+_DRAINING = property(lambda self: self._status.draining, lambda self, value: setattr(self._status, "draining", value))
 FORMER: dict[str, dict[str, Any]] = {
     "live_bridge.api.answer_events": {
         "USAGE": re.compile(rb',\s*"usage":\s*\{[^{}]*(?:\{[^{}]*\}[^{}]*)*\}'),
@@ -240,7 +243,7 @@ FORMER: dict[str, dict[str, Any]] = {
         "EnginePool.load": _pool_load,
     },
     "live_bridge.factory": {"LAUNCH_S": 900.0},
-    "live_bridge.api.completions": {"CompletionsHandler.__init__": _completions},
+    "live_bridge.api.completions": {"CompletionsHandler.__init__": _completions, "CompletionsHandler.draining": _DRAINING},
     "live_bridge.api.models": {"ModelCatalog.__init__": _models, "ModelCatalog.send_list": property(lambda self: self.send)},
     "live_bridge.api.request": {
         "TOKEN_MARKS": _TOKEN_MARKS,
@@ -263,11 +266,19 @@ FORMER: dict[str, dict[str, Any]] = {
             "sglang": _Names("an SGLang", *_SGLANG, "SGLang exports it with --enable-metrics"),
         }
     },
+    "live_bridge.node": {"Node.core": property(lambda self: self.runner)},
+    "live_bridge.observability.metrics": {"TIERS": "wwwserve.market.action:TIER_NAMES"},
     "live_bridge.peers.delegation_client": {"DelegationClient.__init__": _delegation_client},
-    "live_bridge.peers.delegation_server": {"DelegationServer.__init__": _delegation_server, "DelegationServer.opened": _opened},
+    "live_bridge.peers.delegation_server": {
+        "DelegationServer.__init__": _delegation_server,
+        "DelegationServer.opened": _opened,
+        "DelegationServer.draining": _DRAINING,
+    },
     "live_bridge.peers.gossip": {"Membership.__init__": _membership, "Membership.hear": _hear, "Membership.paid": _paid},
     "live_bridge.scheduler.periodic": {"PeriodicTasks.__init__": _periodic},
     "live_bridge.scheduler.runner": {"SchedulerRunner.__init__": _runner},
+    "live_bridge.tools.local_cluster": {"free_ports": "live_bridge.tools.local_cluster:reserve_ports"},
+    "live_bridge.tools.report": {"HOST": "api.wandb.ai", "has_key": "wwwserve.former_names:has_wandb_key"},
     "live_bridge.tools.local_market": {
         "MarketRun.__new__": lambda new, cls, episode, members, load, asks, ids: new(cls, episode, members, load, asks, ids, [])
     },

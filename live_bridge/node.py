@@ -26,6 +26,7 @@ from live_bridge.duels.coordinator import DuelCoordinator
 from live_bridge.duels.judge_server import JudgeServer
 from live_bridge.engine.fleet import Fleet
 from live_bridge.errors import UserError
+from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
 from live_bridge.identity import load
@@ -459,7 +460,5 @@ class Node:
     def genesis(self) -> Genesis:
         return self.wallet.ledger.genesis
 
-    @property
-    def core(self) -> SchedulerRunner:
-        """The former name of `runner`."""
-        return self.runner
+
+restore_former_names(__name__)

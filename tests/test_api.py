@@ -22,14 +22,10 @@ PACKAGES = ("wwwserve", "live_bridge")
 VALUES = {griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE, griffe.BreakageKind.PARAMETER_CHANGED_DEFAULT}
 KNOWN_OF_0_1_0 = {
     # griffe cannot see that these work: they are callable as before, or the former constructor's owner assigns them
-    "wwwserve.agents.evaluation.results.table",
     "live_bridge.config.Objectives",
-    "live_bridge.tools.local_cluster.free_ports",
     *(f"live_bridge.peers.gossip.Membership.{name}" for name in ("met", "wallet", "address", "name", "models")),
     *(f"live_bridge.scheduler.runner.SchedulerRunner.{name}" for name in ("trade", "duel_coordinator", "membership")),
-    # later releases broke these
-    "live_bridge.peers.delegation_server.DelegationServer.draining",  # in NodeStatus
-    "live_bridge.api.request.InFlightRequest.__init__",  # has another 13th positional argument
+    "live_bridge.api.request.InFlightRequest.__init__",  # 0.1.0 and 0.2.0 differ from the 13th positional argument on
 }
 Sources = dict[str, str]
 
@@ -74,6 +70,7 @@ def breaks(old: Sources, new: Sources, folder: Path) -> list[str]:
     changes = [change for pair in zip(*versions, strict=True) for change in griffe.find_breaking_changes(*pair)]
     changes = [change for change in changes if change.kind not in VALUES and not is_still_assigned(change.obj, new, folder)]
     restored = {f"{module}.{name}" for module, names in (FORMER | FORMER_OF_NODES).items() for name in names}
+    restored |= {change.obj.path for change in changes if change.obj.inherited and change.obj.target_path in restored}
     changes = [change for change in changes if change.obj.path not in restored and not is_renamed_or_private(change)]
     return [f"{change.obj.path}: {change.kind.value}: {change.old_value}" for change in changes]
 

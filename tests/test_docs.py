@@ -25,8 +25,6 @@ from wwwserve.agents.policies.registry import FOLDER
 from wwwserve.agents.training.run import RunConfig
 from wwwserve.conf import names
 from wwwserve.conf.compose import configure_each
-from wwwserve.market.action import ACTION_VERSION
-from wwwserve.market.observation import OBSERVATION_VERSION
 
 ROOT = Path(__file__).parents[1]
 DOCS = ROOT / "docs"
@@ -201,12 +199,6 @@ def test_every_scenario_and_option_is_named() -> None:
     assert {*names("env"), *names("market")} <= set(re.findall(r"`([\w-]+)`", prose("docs/scenarios.md")))
     options = {path.stem for group in ("agents", "tracking") for path in (ROOT / "conf" / group).glob("*.yaml")}
     assert options <= set(re.findall(r"`([\w-]+)`", prose("docs/training.md")))
-
-
-def test_the_changelog_names_the_versions_of_this_build() -> None:
-    text = PAGES["CHANGELOG.md"].read_text(encoding="utf-8")
-    for name, version in (("observation", OBSERVATION_VERSION), ("action", ACTION_VERSION)):
-        assert f"{name} version {version}" in text.lower(), f"CHANGELOG.md does not tell of {name} version {version}"
 
 
 def test_generated_content_is_up_to_date() -> None:

@@ -248,7 +248,7 @@ def test_a_failed_run_is_marked_so_in_its_tracker(tmp_path: Path, monkeypatch: p
         raise ConfigError
 
     monkeypatch.setattr(program, "_open_tracker", lambda *_: Tracker())
-    monkeypatch.setattr(program, "_run", broken)
+    monkeypatch.setattr(program, "learn_export_evaluate", broken)
     with pytest.raises(ConfigError):
         run(tmp_path)
     assert ended == [True]

@@ -5,13 +5,15 @@ module. A module of the user's own or of another package wins: only when nobody 
 finder that asks), or when the folder itself was imported, with a checkout as the working directory.
 
 Members: those in `FORMER` still work and raise DeprecationWarning. A module that had some ends with `restore(__name__)`.
+Stored data: the functions at the end give states, runs and benchmark entries what their release lacked.
 """
 
 import inspect
+import json
 import netrc
 import sys
 import warnings
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import wraps
 from importlib import import_module
@@ -102,7 +104,7 @@ def warn(what: str) -> None:
     warnings.warn(f"{what} is deprecated; see CHANGELOG.md", DeprecationWarning, stacklevel=3)
 
 
-def _has_key(environment: Mapping[str, str]) -> bool:
+def has_wandb_key(environment: Mapping[str, str]) -> bool:
     keys = [environment.get("WANDB_API_KEY"), environment.get("WANDB_IDENTITY_TOKEN_FILE")]
     host = urlsplit(environment.get("WANDB_BASE_URL") or "https://api.wandb.ai").netloc
     home = Path(environment.get("HOME") or Path.home())
@@ -116,8 +118,8 @@ def _choose_mode(_new: object, wanted: str, environment: Mapping[str, str]) -> s
     from wwwserve.conf import ConfigError
 
     if wanted == "auto":
-        return "online" if _has_key(environment) else "offline"
-    if wanted in {"offline", "disabled"} or _has_key(environment):
+        return "online" if has_wandb_key(environment) else "offline"
+    if wanted in {"offline", "disabled"} or has_wandb_key(environment):
         return wanted
     raise ConfigError(f"conf/tracking/wandb.yaml: mode is {wanted}, and there is no API key; run `wandb login`")
 
@@ -133,9 +135,11 @@ def _toggle_burst(w: Any, g: int, place: Any = None, driver: Any = None, *, spec
 
 FORMER: dict[str, dict[str, Any]] = {
     "wwwserve.agents.evaluation.evaluate": {"WEALTH_SAMPLES": "wwwserve.agents.evaluation.episodes:WEALTH_SAMPLES"},
+    "wwwserve.agents.evaluation.results": {"table": "wwwserve.agents.evaluation.results:ResultsTable"},
     "wwwserve.agents.jobs": {"ROOT": "wwwserve.agents.policies.registry:ROOT"},
     "wwwserve.agents.training.mappo": {name: f"wwwserve.agents.training.levels:{name}" for name in ("HEADS", "IMPOSSIBLE")},
-    "wwwserve.agents.training.tracking_wandb": {"has_key": _has_key, "choose_mode": _choose_mode},
+    "wwwserve.agents.training.run": {"BEFORE": "wwwserve.former_names:BEFORE"},
+    "wwwserve.agents.training.tracking_wandb": {"has_key": has_wandb_key, "choose_mode": _choose_mode},
     "wwwserve.envs.workload": {"toggle_burst": _toggle_burst},
     "wwwserve.market.numba_pipeline": {"OPTIONS": "wwwserve.market.jit:OPTIONS", "compiled": _compiled},
     "wwwserve.market.tables": {name: f"wwwserve.market.numba_types:{name}" for name in ("TableType", "WorldType")},
@@ -158,7 +162,7 @@ def restore(module_name: str, former: Mapping[str, Mapping[str, Any]] = FORMER) 
         if name not in entries:
             raise AttributeError(f"module {module_name!r} has no attribute {name!r}")
         warn(f"{module_name}.{name}")
-        return resolve_name(entries[name]) if isinstance(entries[name], str) else entries[name]
+        return resolve_name(entries[name]) if isinstance(entries[name], str) and ":" in entries[name] else entries[name]
 
     vars(module)["__getattr__"] = removed
 
@@ -168,7 +172,7 @@ def _removed_member(path: str, member: Any) -> property:
         warn(path)
         return member.__get__(self)
 
-    return property(get)
+    return property(get, getattr(member, "fset", None))
 
 
 def _either_signature(path: str, new: Callable[..., Any], adapter: Callable[..., Any]) -> Callable[..., Any]:
@@ -188,3 +192,58 @@ def _takes(function: Callable[..., Any], args: tuple[Any, ...], keywords: dict[s
     except TypeError:
         return False
     return True
+
+
+BEFORE = {
+    "agents": {"copies": 1, "whiten": False},
+    "market": {"most_losses": 0, "engine_model": 1, "quote_peers": 0, "latency_cost": 0, "elastic": 0, "observation_version": 2},
+}
+"""Settings that earlier versions did not have, and the values that do what those did."""
+_UNUSED: dict[str, tuple[object, ...]] = {
+    **dict.fromkeys(("quote_peers", "latency_cost", "understatement", "sessions"), (0, None)),
+    **dict.fromkeys(("latency", "ttft_s", "tpot_s", "imitation", "trace_format"), (None,)),
+    "quote_timeout_s": (0.25,),
+    "engine_model": (1,),
+    "weight": (1,),
+    **dict.fromkeys(("wave", "length_predictor", "cost_per_hour", "start_s", "enabled", "start"), (None,)),
+    **dict.fromkeys(("peer_weight", "balance"), (0,)),
+    "elastic": (0,),
+    "observation_version": (2,),
+    "gpu_cost": (400,),
+    "gpu_cost_spread": (1,),
+    "releasable": (1,),
+}
+
+
+def former_defaults(stored: dict[str, Any], today: dict[str, Any], lines: Sequence[str], given: Collection[str]) -> Iterator[str]:
+    """Yield overrides for the stored settings of a run that differ from today's, so that it resumes as it was.
+
+    lines   the overrides so far
+    given   keys of the command line; a group among them is taken as it is today
+    """
+    today, named = json.loads(json.dumps(today)), {line.lstrip("+~").partition("=")[0] for line in lines}
+    for group, before in BEFORE.items():
+        for key, value in (before | stored[group] if group in stored else {}).items():
+            differs = today[group].get(key, value) != value and not isinstance(value, dict)
+            if differs and group not in given and f"{group}.{key}" not in named:
+                yield f"{group}.{key}={json.dumps(value, separators=(',', ':'))}"
+
+
+def without_unused(values: Any) -> Any:
+    """Drop the settings that earlier releases lacked where they change nothing, so that their benchmark entries stay valid."""
+    if isinstance(values, dict):
+        return {key: without_unused(value) for key, value in values.items() if value not in _UNUSED.get(key, ())}
+    return [without_unused(value) for value in values] if isinstance(values, list) else values
+
+
+def upgrade_state(saved: dict[str, Any], current: dict[str, Any]) -> dict[str, Any]:
+    """Add the tables and fields, as zeros, that the saved state of a batch lacks."""
+    import numpy as np
+
+    state = {name: np.zeros_like(current[name]) for name in ("reputation", "session")} | saved  # 0.2.0 saved neither
+    for name in state.keys() & current.keys():
+        old, table = state[name], np.zeros(state[name].shape, current[name].dtype)
+        if old.dtype.names and set(old.dtype.names) < set(table.dtype.names or ()):
+            table[list(old.dtype.names)] = old
+            state[name] = table
+    return state

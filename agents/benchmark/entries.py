@@ -24,26 +24,13 @@ from wwwserve.agents.jobs import digest
 from wwwserve.agents.training.run import RunConfig, learner_of
 from wwwserve.agents.training.settings import Learner
 from wwwserve.conf.compose import configure
+from wwwserve.former_names import without_unused
 from wwwserve.market.market_config import Range
 
 if TYPE_CHECKING:
     from wwwserve.agents.policies.policy import LoadedPolicy
     from wwwserve.agents.training.loop import Trained
 
-_UNUSED: dict[str, tuple[object, ...]] = {
-    **dict.fromkeys(("quote_peers", "latency_cost", "understatement", "sessions"), (0, None)),
-    **dict.fromkeys(("latency", "ttft_s", "tpot_s", "imitation", "trace_format"), (None,)),
-    "quote_timeout_s": (0.25,),
-    "engine_model": (1,),
-    "weight": (1,),
-    **dict.fromkeys(("wave", "length_predictor", "cost_per_hour", "start_s", "enabled", "start"), (None,)),
-    **dict.fromkeys(("peer_weight", "balance"), (0,)),
-    "elastic": (0,),
-    "observation_version": (2,),
-    "gpu_cost": (400,),
-    "gpu_cost_spread": (1,),
-    "releasable": (1,),
-}
 CURVE_POINTS = 5
 CURVE_SHARE = 0.25
 """Of a task's episodes, the first so many are played for the points of a curve."""
@@ -67,14 +54,7 @@ class Task:
 
 def settings_digest(simulation: Settings, episodes: int, entrant: object) -> str:
     """Name the settings of an entry, so that entries of other settings are never mixed with it."""
-    return digest(_without_unused([PROTOCOL_VERSION, *simulation_inputs(simulation), episodes, entrant]), ())
-
-
-def _without_unused(values: Any) -> Any:
-    """Drop the settings that earlier releases lacked where they change nothing, so that their entries stay valid."""
-    if isinstance(values, dict):
-        return {key: _without_unused(value) for key, value in values.items() if value not in _UNUSED.get(key, ())}
-    return [_without_unused(value) for value in values] if isinstance(values, list) else values
+    return digest(without_unused([PROTOCOL_VERSION, *simulation_inputs(simulation), episodes, entrant]), ())
 
 
 def simulation_inputs(simulation: Simulation) -> list[Any]:

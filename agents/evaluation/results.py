@@ -15,6 +15,7 @@ from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
 from rich.table import Table
 from rich.text import Text
 
+from wwwserve import former_names
 from wwwserve.agents.evaluation import statistics
 from wwwserve.agents.evaluation.metrics import METRICS, PROTOCOL_VERSION, RELATIVE
 from wwwserve.agents.evaluation.statistics import Estimate
@@ -187,10 +188,6 @@ class ResultsTable:
             yield Text(line)
 
 
-table = ResultsTable
-"""Its former name."""
-
-
 def _elastic_table(evaluation: Evaluation) -> Table:
     """One row a policy, the highest welfare first, with its paired difference from the best rule."""
     welfare = {name: statistics.estimate(one.metrics["welfare"]).point for name, one in evaluation.played.items()}
@@ -339,3 +336,6 @@ def rounded(found: Any) -> list[float] | None:
 
 def _plain(values: Array) -> list[float | None]:
     return [float(value) if math.isfinite(value) else None for value in values]
+
+
+former_names.restore(__name__)

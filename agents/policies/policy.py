@@ -580,9 +580,7 @@ def load_trained(folder: str | Path, *, sample_seed: int | None = 0) -> LoadedPo
 
 def _read_model(path: Path, card: Mapping[str, Any]) -> bytes:
     if not path.is_file():
-        raise PolicyError(
-            f"{path}: does not exist; a policy is a folder with {POLICY_FILE} and {CARD_FILE}, written by wwwserve train"
-        )
+        raise PolicyError(f"{path}: does not exist; a policy is a folder with {POLICY_FILE} and {CARD_FILE}, from wwwserve train")
     content = path.read_bytes()
     expected = entry_of(path.parent / CARD_FILE, card, "policy_sha256")
     found = hashlib.sha256(content).hexdigest()

@@ -136,9 +136,7 @@ def read_card(folder: Path) -> dict[str, Any]:
     """
     path = folder / CARD_FILE
     if not path.is_file():
-        raise PolicyError(
-            f"{path}: does not exist; a policy is a folder with {POLICY_FILE} and {CARD_FILE}, written by wwwserve train"
-        )
+        raise PolicyError(f"{path}: does not exist; a policy is a folder with {POLICY_FILE} and {CARD_FILE}, from wwwserve train")
     try:
         card = yaml.load(path.read_text(encoding="utf-8"), Loader=yaml.CSafeLoader)  # the other takes 0.1 s
     except (yaml.YAMLError, UnicodeDecodeError) as error:

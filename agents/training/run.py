@@ -1,17 +1,16 @@
 """Trains one policy for all providers of a market and compares it with every baseline.
 
-The steps are check, train, export, evaluate, log. `wwwserve train --help` says how to call it; from Python,
+`learn_export_evaluate` shows a whole run. `wwwserve train --help` says how to call it; from Python,
 `train(configure(RunConfig, ["env=paper-2", "agents=ppo"]))`. Slow imports follow after the settings are checked.
 """
 
-import json
 import os
 import re
 import shlex
 import shutil
 import sys
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
 from functools import partial
@@ -32,6 +31,7 @@ from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import checked, configure, configure_each, force, options_of, readable, text_of
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.envs.config_files import Simulation, scenario
+from wwwserve.former_names import former_defaults, restore
 from wwwserve.market.market_config import Range
 from wwwserve.market.quote_function import QuoteFunction
 
@@ -47,11 +47,6 @@ if TYPE_CHECKING:
 
 STOPPED = 130
 """Exit code of a run that was stopped from the keyboard."""
-BEFORE = {
-    "agents": {"copies": 1, "whiten": False},
-    "market": {"most_losses": 0, "engine_model": 1, "quote_peers": 0, "latency_cost": 0, "elastic": 0, "observation_version": 2},
-}
-"""Settings that earlier versions did not have, and the values that do what those did."""
 METRICS = "metrics.csv"
 ELASTIC_BASELINES = ("least_requests", "constant:4-1-4", "paper", "random")
 """What a run in an elastic market is compared with beside the autoscalers; the constant is the best in the default scenario."""
@@ -190,95 +185,6 @@ class Result:
         return found.point
 
 
-def main(arguments: Sequence[str] | None = None, command: str = "wwwserve train") -> None:
-    """Run the command line; a wrong setting is refused before anything heavy is loaded, with exit code 2."""
-    line = parser(command, ABOUT, EXAMPLES)
-    line.add_argument("-m", "--multirun", action="store_true", help="a run for each combination of KEY=VALUE,VALUE,...")
-    line.add_argument("--cfg", choices=["job"], help="print every value, and run nothing")
-    given = line.parse_intermixed_args(arguments)
-    try:
-        overrides = resumed(given.overrides)
-        runs = list(configure_each(RunConfig, overrides)) if given.multirun else [configure(RunConfig, overrides)]
-        for run in () if given.cfg else runs:
-            _check_fits(run)
-    except ConfigError as error:
-        line.exit(2, f"{error}\n")
-    if given.cfg:
-        print(yaml.safe_dump(asdict(runs[0]), sort_keys=False), end="")
-        return
-    sweep = _sweep(overrides) if given.multirun else []
-    sys.argv = [sys.argv[0], *sweep, *map(force, overrides)]
-    try:
-        hydra.main(version_base="1.3", config_path=str(FOLDER), config_name="config")(job)()
-    finally:
-        if sweep:
-            from wwwserve.agents.evaluation.results import show, sweep_table
-
-            show(sweep_table(Path(text_of(sweep[-1]))))
-
-
-def _sweep(overrides: Sequence[str]) -> list[str]:
-    """Tell Hydra to do several runs, in a folder that is known here, each named by what differs between them."""
-    options = options_of(overrides)
-    same = [key for key, values in options.items() if len(values) == 1]
-    folder = text_of(options["hydra.sweep.dir"][0]) if "hydra.sweep.dir" in options else new_folder("runs/sweeps")
-    exclude = f"hydra.job.config.override_dirname.exclude_keys=[{','.join(same)}]"
-    return ["--multirun", exclude, readable(f"hydra.sweep.dir={folder}")]
-
-
-def resumed(overrides: Sequence[str]) -> list[str]:
-    """Prepend the overrides of the run that `resume=PATH` names; `overrides` take precedence.
-
-    errors   ConfigError when PATH does not exist, or was not started from the command line
-    """
-    keys = {override.lstrip("+~").partition("=")[0]: override for override in overrides}
-    path = Path(text_of(keys["resume"]) if "resume" in keys else "null")
-    if str(path) == "null":
-        return list(overrides)
-    if not path.exists():
-        raise ConfigError(f"command line: resume must be a checkpoint or a run's folder, and {path} does not exist")
-    folder = path if path.is_dir() else path.parent
-    earlier = folder / ".hydra" / "overrides.yaml"
-    if not earlier.exists() and (folder / "config.yaml").exists() and not {"env", "agents"} <= keys.keys():
-        text = "has no .hydra/overrides.yaml, so its settings are unknown; name env, agents and the rest of its config.yaml"
-        raise ConfigError(f"command line: resume: {folder} {text}")
-    lines = yaml.safe_load(earlier.read_text(encoding="utf-8")) if earlier.exists() else []
-    lines = [line for line in lines if line.lstrip("+~").partition("=")[0] not in keys] + list(overrides)
-    return [*_former_defaults(folder / "config.yaml", lines, keys), *lines]
-
-
-def _former_defaults(config: Path, overrides: Sequence[str], given: Collection[str]) -> Iterator[str]:
-    """Name the values of a run that differ from today's defaults, so that a run of an earlier version goes on as it was.
-
-    given   keys of the command line; a group among them is taken as it is today
-    """
-    if not config.exists():
-        return
-    stored, today = read_yaml(config), json.loads(json.dumps(asdict(configure(RunConfig, overrides))))
-    named = {override.lstrip("+~").partition("=")[0] for override in overrides}
-    for group, before in BEFORE.items():
-        for key, value in (before | stored[group] if group in stored else {}).items():
-            differs = today[group].get(key, value) != value and not isinstance(value, dict)
-            if differs and group not in given and f"{group}.{key}" not in named:
-                yield f"{group}.{key}={json.dumps(value, separators=(',', ':'))}"
-
-
-def job(config: DictConfig) -> float:
-    """Do one run under Hydra; returns its score. A multirun continues after a failed run."""
-    from wwwserve.agents.training.loop import CHECKPOINT_FILE, CheckpointError, LearningError
-
-    folder = Path(HydraConfig.get().runtime.output_dir)
-    try:
-        words = [override.lstrip("+") for override in HydraConfig.get().overrides.task if not override.startswith("++resume=")]
-        return train(checked(RunConfig, config, HydraConfig.get()), folder, command=shlex.join(["wwwserve", "train", *words])).score
-    except (ConfigError, CheckpointError, LearningError) as error:
-        raise CompactHydraException(str(error)) from None
-    except KeyboardInterrupt as stop:
-        way_on = f"; resume with: wwwserve train {shlex.quote(f'resume={folder}')}" if (folder / CHECKPOINT_FILE).exists() else ""
-        sys.stderr.write(f"stopped{way_on}\n")
-        sys.exit(exit_status(stop))
-
-
 def train(
     run: RunConfig,
     folder: Path | None = None,
@@ -310,59 +216,16 @@ def train(
     failed = True
     try:
         with interrupt_on_sigterm(), _torch_cache(folder / "torch"):
-            result = _run(run, folder, tracker, resumed, command)
+            result = learn_export_evaluate(run, folder, tracker, resumed, command)
         failed = False
         return result
     finally:
         tracker.finish(failed=failed)
 
 
-def _check_fits(run: RunConfig) -> None:
-    """Refuse, before it trains, a run that has no demand or does not fit in memory."""
-    from wwwserve.agents.evaluation.episodes import check_size
-    from wwwserve.agents.policies.registry import KINDS
-    from wwwserve.envs import memory, tables
-    from wwwserve.market.observation import OBSERVATION_SIZE
-
-    check_size(run, "eval_seeds", run.eval_seeds, 1 + len(KINDS))
-    if isinstance(run.agents, Learner):
-        rollout = 3 * 4 * OBSERVATION_SIZE * run.agents.rollout * run.env.population  # float32, copied twice for minibatches
-        network = tables.network_bytes(run.env, run.market, run.profiles, record=False)
-        memory.require(f"with agents.rollout={run.agents.rollout}, agents.networks", run.agents.networks, network + rollout)
-
-
-@contextmanager
-def _torch_cache(folder: Path) -> Iterator[None]:
-    """Put torch's cache into a folder that is removed at the end."""
-    before = os.environ.get("TORCHINDUCTOR_CACHE_DIR")
-    if before is None:
-        os.environ["TORCHINDUCTOR_CACHE_DIR"] = str(folder)
-    try:
-        yield
-    finally:
-        if before is None:
-            os.environ.pop("TORCHINDUCTOR_CACHE_DIR", None)
-            shutil.rmtree(folder, ignore_errors=True)
-
-
-def _open_tracker(run: RunConfig, folder: Path, resumed_id: str | None) -> "Tracker":
-    from wwwserve.agents.git_info import source
-    from wwwserve.agents.training.tracker import Run
-    from wwwserve.agents.training.tracking import MetricsFile, WatchedTracker, open_tracker
-
-    about = Run(
-        name=f"{run.title}_s{run.seed}",
-        group=run.env.name,
-        job_type="train" if isinstance(run.agents, Learner) else "eval",
-        tags=(run.env.name, run.agents.name),
-        config=asdict(run),
-        source=source(),
-        resumed_id=resumed_id,
-    )
-    return WatchedTracker(open_tracker(run.tracking, folder, about), MetricsFile(folder / METRICS).log)
-
-
-def _run(run: RunConfig, folder: Path, tracker: "Tracker", resumed: "Checkpoint | None", command: str | None) -> Result:
+def learn_export_evaluate(
+    run: RunConfig, folder: Path, tracker: "Tracker", resumed: "Checkpoint | None", command: str | None
+) -> Result:
     """The whole run: make the environment, learn, export, evaluate."""
     from wwwserve.agents.evaluation.evaluate import evaluate_in
     from wwwserve.agents.policies.policy import load, load_trained
@@ -421,16 +284,9 @@ def _learn(
 
 
 def _reward_parts(run: RunConfig, batch: "BatchedMarket") -> dict[str, float]:
-    """Return the weighted parts of the mean reward of the last step."""
-    pay = run.env.reward
-    attained, missed, wealth, energy = batch.reward_parts.mean(axis=(0, 1)).tolist()
-    return {
-        "reward_attained": pay.slo_met * attained,
-        "reward_missed": -pay.slo_missed * missed,
-        "reward_wealth": pay.credit * wealth,
-        "reward_energy": -pay.token_cost * energy,
-        "reward_latency": -float(batch.latency_penalties.mean()),
-    } | ({"reward_gpu": -pay.gpu_cost * float(batch.dollars.mean())} if run.market.elastic else {})
+    """Return the terms of the mean reward of the last step."""
+    terms = batch.reward_terms
+    return {f"reward_{name}": float(terms[name].mean()) for name in terms.dtype.names or () if name != "gpu" or run.market.elastic}
 
 
 def _origin(run: RunConfig, trained: "Trained", quote: QuoteFunction, tracker: "Tracker", command: str | None) -> "Origin":
@@ -479,6 +335,127 @@ def _report(
     tracker.picture("eval/report", folder / "report.png", steps)
 
 
+def _check_fits(run: RunConfig) -> None:
+    """Refuse, before it trains, a run that has no demand or does not fit in memory."""
+    from wwwserve.agents.evaluation.episodes import check_size
+    from wwwserve.agents.policies.registry import KINDS
+    from wwwserve.envs import memory, tables
+    from wwwserve.market.observation import OBSERVATION_SIZE
+
+    check_size(run, "eval_seeds", run.eval_seeds, 1 + len(KINDS))
+    if isinstance(run.agents, Learner):
+        rollout = 3 * 4 * OBSERVATION_SIZE * run.agents.rollout * run.env.population  # float32, copied twice for minibatches
+        network = tables.network_bytes(run.env, run.market, run.profiles, record=False)
+        memory.require(f"with agents.rollout={run.agents.rollout}, agents.networks", run.agents.networks, network + rollout)
+
+
+@contextmanager
+def _torch_cache(folder: Path) -> Iterator[None]:
+    """Put torch's cache into a folder that is removed at the end."""
+    before = os.environ.get("TORCHINDUCTOR_CACHE_DIR")
+    if before is None:
+        os.environ["TORCHINDUCTOR_CACHE_DIR"] = str(folder)
+    try:
+        yield
+    finally:
+        if before is None:
+            os.environ.pop("TORCHINDUCTOR_CACHE_DIR", None)
+            shutil.rmtree(folder, ignore_errors=True)
+
+
+def _open_tracker(run: RunConfig, folder: Path, resumed_id: str | None) -> "Tracker":
+    from wwwserve.agents.git_info import source
+    from wwwserve.agents.training.tracker import Run
+    from wwwserve.agents.training.tracking import MetricsFile, WatchedTracker, open_tracker
+
+    about = Run(
+        name=f"{run.title}_s{run.seed}",
+        group=run.env.name,
+        job_type="train" if isinstance(run.agents, Learner) else "eval",
+        tags=(run.env.name, run.agents.name),
+        config=asdict(run),
+        source=source(),
+        resumed_id=resumed_id,
+    )
+    return WatchedTracker(open_tracker(run.tracking, folder, about), MetricsFile(folder / METRICS).log)
+
+
+def main(arguments: Sequence[str] | None = None, command: str = "wwwserve train") -> None:
+    """Run the command line; a wrong setting is refused before anything heavy is loaded, with exit code 2."""
+    line = parser(command, ABOUT, EXAMPLES)
+    line.add_argument("-m", "--multirun", action="store_true", help="a run for each combination of KEY=VALUE,VALUE,...")
+    line.add_argument("--cfg", choices=["job"], help="print every value, and run nothing")
+    given = line.parse_intermixed_args(arguments)
+    try:
+        overrides = resumed(given.overrides)
+        runs = list(configure_each(RunConfig, overrides)) if given.multirun else [configure(RunConfig, overrides)]
+        for run in () if given.cfg else runs:
+            _check_fits(run)
+    except ConfigError as error:
+        line.exit(2, f"{error}\n")
+    if given.cfg:
+        print(yaml.safe_dump(asdict(runs[0]), sort_keys=False), end="")
+        return
+    sweep = _sweep(overrides) if given.multirun else []
+    sys.argv = [sys.argv[0], *sweep, *map(force, overrides)]  # Hydra's launchers and sweepers have no other public entry
+    try:
+        hydra.main(version_base="1.3", config_path=str(FOLDER), config_name="config")(job)()
+    finally:
+        if sweep:
+            from wwwserve.agents.evaluation.results import show, sweep_table
+
+            show(sweep_table(Path(text_of(sweep[-1]))))
+
+
+def _sweep(overrides: Sequence[str]) -> list[str]:
+    """Tell Hydra to do several runs, in a folder that is known here, each named by what differs between them."""
+    options = options_of(overrides)
+    same = [key for key, values in options.items() if len(values) == 1]
+    folder = text_of(options["hydra.sweep.dir"][0]) if "hydra.sweep.dir" in options else new_folder("runs/sweeps")
+    exclude = f"hydra.job.config.override_dirname.exclude_keys=[{','.join(same)}]"
+    return ["--multirun", exclude, readable(f"hydra.sweep.dir={folder}")]
+
+
+def resumed(overrides: Sequence[str]) -> list[str]:
+    """Prepend the overrides of the run that `resume=PATH` names; `overrides` take precedence.
+
+    errors   ConfigError when PATH does not exist, or was not started from the command line
+    """
+    keys = {override.lstrip("+~").partition("=")[0]: override for override in overrides}
+    path = Path(text_of(keys["resume"]) if "resume" in keys else "null")
+    if str(path) == "null":
+        return list(overrides)
+    if not path.exists():
+        raise ConfigError(f"command line: resume must be a checkpoint or a run's folder, and {path} does not exist")
+    folder = path if path.is_dir() else path.parent
+    earlier = folder / ".hydra" / "overrides.yaml"
+    if not earlier.exists() and (folder / "config.yaml").exists() and not {"env", "agents"} <= keys.keys():
+        text = "has no .hydra/overrides.yaml, so its settings are unknown; name env, agents and the rest of its config.yaml"
+        raise ConfigError(f"command line: resume: {folder} {text}")
+    lines = yaml.safe_load(earlier.read_text(encoding="utf-8")) if earlier.exists() else []
+    lines = [line for line in lines if line.lstrip("+~").partition("=")[0] not in keys] + list(overrides)
+    if not (folder / "config.yaml").exists():
+        return lines
+    return [*former_defaults(read_yaml(folder / "config.yaml"), asdict(configure(RunConfig, lines)), lines, keys), *lines]
+
+
+def job(config: DictConfig) -> float:
+    """Do one run under Hydra; returns its score. A multirun continues after a failed run."""
+    from wwwserve.agents.training.loop import CHECKPOINT_FILE, CheckpointError, LearningError
+
+    folder = Path(HydraConfig.get().runtime.output_dir)
+    try:
+        words = [override.lstrip("+") for override in HydraConfig.get().overrides.task if not override.startswith("++resume=")]
+        return train(checked(RunConfig, config, HydraConfig.get()), folder, command=shlex.join(["wwwserve", "train", *words])).score
+    except (ConfigError, CheckpointError, LearningError) as error:
+        raise CompactHydraException(str(error)) from None
+    except KeyboardInterrupt as stop:
+        way_on = f"; resume with: wwwserve train {shlex.quote(f'resume={folder}')}" if (folder / CHECKPOINT_FILE).exists() else ""
+        sys.stderr.write(f"stopped{way_on}\n")
+        sys.exit(exit_status(stop))
+
+
+restore(__name__)
 if __name__ == "__main__":
     from wwwserve.agents.training import run  # what lives in __main__ reaches the processes of a parallel multirun as a broken copy
 

@@ -19,8 +19,9 @@ from numpy.typing import NDArray
 from wwwserve.conf import ConfigError, import_named
 from wwwserve.envs import memory, tables
 from wwwserve.envs.scenario import Scenario, check
-from wwwserve.envs.state import NETWORK_SIM, REQUEST_LOG, STATE, World, allocate
+from wwwserve.envs.state import NETWORK_SIM, REQUEST_LOG, REWARD_TERMS, STATE, World, allocate
 from wwwserve.envs.step import PARTS, first_illegal_action, reset_networks, step_networks
+from wwwserve.former_names import upgrade_state
 from wwwserve.market.action import ACTION_NAMES, ACTION_NVEC, LEVELS, MASK_SIZE
 from wwwserve.market.jit import COMPILED, copy_into, is_cached, to_array
 from wwwserve.market.jit import compiled as compile_rule
@@ -330,6 +331,11 @@ class BatchedMarket:
         spent = {name: self._per_provider("driver", name) for name in ("dollars", "always_on_dollars")}
         return spent | {name: self._per_provider("node", name) for name in ("power", "starts")}
 
+    @property
+    def reward_terms(self) -> NDArray[Any]:
+        """The last step's RewardTerms, (networks, providers)."""
+        return to_array(self.world.reward_terms, REWARD_TERMS).reshape(self.networks, self.providers)
+
     def totals(self) -> dict[str, NDArray[np.int64]]:
         """Requests of users since each network's last reset, (networks,): arrived, answered, failed."""
         net = to_array(self.world.net, NETWORK_SIM)
@@ -353,8 +359,7 @@ class BatchedMarket:
         if sized and slots == [self.scenario.max_requests, self.scenario.max_duels] and len(state["node"]) == self._rewards.size:
             self._allocate(replace(self.scenario, request_slots=None, duel_slots=None))  # saved with fixed tables, as by 0.2.0
         mine = self.save()
-        state = {name: np.zeros_like(mine[name]) for name in ("reputation", "session")} | state  # 0.2.0 saved neither
-        state = {name: _with_new_fields(array, mine[name].dtype) if name in mine else array for name, array in state.items()}
+        state = upgrade_state(state, mine)
         for name, array in mine.items():
             if name not in state or state[name].shape != array.shape or state[name].dtype != array.dtype:
                 raise ValueError(
@@ -383,17 +388,6 @@ def _as_config_error() -> Iterator[None]:
         yield
     except QuoteError as error:
         raise ConfigError(str(error)) from None
-
-
-def _with_new_fields(saved: NDArray[Any], dtype: np.dtype[Any]) -> NDArray[Any]:
-    """Add the fields to a saved table that its version did not have: they are 0."""
-    old, new = (set(kind.names or ()) for kind in (saved.dtype, dtype))
-    if not old < new:
-        return saved
-    table = np.zeros(saved.shape, dtype)
-    for name in old:
-        table[name] = saved[name]
-    return table
 
 
 def announce_compilation() -> None:

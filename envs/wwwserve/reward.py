@@ -38,17 +38,20 @@ def _share_with_team(values: MutableSequence[float], first: int, last: int, team
 
 @jit
 def write_rewards(world: SimTables, network: int, now: float, rewards: MutableSequence[float], parts: Any) -> None:
-    """Write the rewards of a network's providers, and their parts. Latency has a weight since v1, and engines a cost since v2."""
+    """Write the rewards of a network's providers, their weighted terms, and the counts behind those."""
     setting = world.setting[0]
     first, last = network * setting.providers, (network + 1) * setting.providers
     for index in range(first, last):
         _collect_parts(world, index, now, parts)
-        service = setting.slo_met * parts[index, ATTAINED] - setting.slo_missed * parts[index, MISSED]
-        trade = setting.credit * parts[index, WEALTH]
-        energy = setting.token_cost * parts[index, ENERGY]
-        rent = world.net[network].gpu_cost * world.dollars[index]
-        rewards[index] = service + trade - energy - rent
-        world.latency_penalty[index] = setting.latency * world.latency[index]  # kept apart, since welfare leaves it out
+        terms = world.reward_terms[index]
+        terms.attained = setting.slo_met * parts[index, ATTAINED]
+        terms.missed = -setting.slo_missed * parts[index, MISSED]
+        terms.wealth = setting.credit * parts[index, WEALTH]
+        terms.energy = -setting.token_cost * parts[index, ENERGY]
+        terms.latency = -setting.latency * world.latency[index]
+        terms.gpu = -world.net[network].gpu_cost * world.dollars[index]
+        rewards[index] = terms.attained + terms.missed + terms.wealth + terms.energy + terms.gpu
+        world.latency_penalty[index] = -terms.latency  # kept apart, since welfare leaves it out
     if setting.team_share > 0.0:
         _share_with_team(rewards, first, last, setting.team_share)
         _share_with_team(world.latency_penalty, first, last, setting.team_share)

@@ -264,6 +264,20 @@ class Outcome:
 REQUEST_LOG = dtype_of(Outcome)
 
 
+class RewardTerms:
+    """The weighted terms of a provider's last reward, before its team shares them."""
+
+    attained: float
+    missed: float
+    wealth: float
+    energy: float
+    latency: float  # since v1
+    gpu: float  # since v2
+
+
+REWARD_TERMS = dtype_of(RewardTerms)
+
+
 class SimTables(Tables, Protocol):
     """The tables of a simulated world that typed rules read."""
 
@@ -276,25 +290,14 @@ class SimTables(Tables, Protocol):
     spec: Sequence[ProviderSpec]
     rent: Sequence[Rent]
     wave: Sequence[float]
+    reward_terms: Sequence[RewardTerms]
     latency: MutableSequence[float]
     latency_penalty: MutableSequence[float]
     dollars: MutableSequence[float]
 
 
-STATIC = (
-    "setting",  # (1,) SIM_CONFIG
-    "terms",  # (1,) wwwserve.market.market_config.TERMS
-    "spec",  # (providers,) PROVIDER_SPEC
-    "choice",  # (choices,) int64: profiles, regions and workloads that providers draw from
-    "profiles",  # (profiles,) PROFILE
-    "rent",  # (profiles,) RENT
-    "wave",  # (curves * points,) float64
-    "kind",  # (kinds,) WORKLOAD_CLASS
-    "trace",  # (trace rows,) TRACE
-    "length",  # (kinds * rows,) QUANTILE: length tables
-    "delay",  # (regions * regions,) float64 s, one way
-)
-"""Tables that an episode does not change. `wake`, (networks * providers,) float64 s, is the next event time of each provider."""
+STATIC = ("setting", "terms", "spec", "choice", "profiles", "rent", "wave", "kind", "trace", "length", "delay")
+"""Tables that an episode does not change: see tables.static_tables. `wake` is the time of each provider's next event."""
 
 STATE = {
     "net": NETWORK_SIM,
@@ -359,6 +362,7 @@ def allocate(
         for name, size in sizes.items()
     }
     tables["mix"] = allocate_records(MIX, networks * len(static["kind"]), compiled)
+    tables["reward_terms"] = allocate_records(REWARD_TERMS, everyone, compiled)
     tables["quoter"] = allocate_records(QUOTER, everyone, compiled)
     tables |= {name: column(everyone, compiled) for name in ("wake", "latency", "latency_penalty", "dollars")}
     return World(**static, **tables)

@@ -136,8 +136,9 @@ class CompletionsHandler:
         self._has_token_objectives = any(node.runner.scheduler.config.ttft_s + node.runner.scheduler.config.tpot_s)
         self._settings = node.settings
 
-    @property
-    def draining(self) -> bool:
+    def refuse_if_draining(self, response: Response) -> bool:
+        if self._status.draining:
+            send_error(response, 503, "this node is shutting down", "draining", [(b"retry-after", b"1")])
         return self._status.draining
 
     def is_of_peers(self, model: str) -> bool:
@@ -151,8 +152,7 @@ class CompletionsHandler:
 
     async def answer(self, request: Request, response: Response, user: ApiKey | None = None) -> None:
         """Handle one request from arrival to end: find who can execute it, let the scheduler choose, and forward the answer."""
-        if self._status.draining:
-            send_error(response, 503, "this node is shutting down", "draining", [(b"retry-after", b"1")])
+        if self.refuse_if_draining(response):
             return
         try:
             job = await self._admit(request, user)

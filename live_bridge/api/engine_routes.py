@@ -44,8 +44,7 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
     if facts and handler.needs_scheduler(request.path, facts.model):
         await handler.answer(request, response, user)
         return
-    if handler.draining:
-        send_error(response, 503, "this node is shutting down", "draining", [(b"retry-after", b"1")])
+    if handler.refuse_if_draining(response):
         return
     bucket = user.tokens if user and request.path in (*GENERATING, *READING) else None
     reserved = used = facts.prompt + facts.most if facts else 0

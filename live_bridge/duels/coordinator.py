@@ -59,7 +59,7 @@ class DuelCoordinator:
         copy.is_patient = first.is_patient
         first.keep, copy.keep = bytearray(), bytearray()
         runner.jobs[copy_id] = copy
-        case = self._duels[job_id] = DuelRun(first, copy, {}, [])
+        case = self._duels[job_id] = DuelRun._make((first, copy, {}, []))
         run = first.duplicate = asyncio.create_task(self._run(copy, first.sink.for_duplicate(copy)))
         run.add_done_callback(lambda ended: self._ended(copy, ended))
         self._start_task(case, run)

@@ -10,6 +10,7 @@ import yaml
 from live_bridge.config import NETWORK_FILE, TERMS_FILE, NodeSettings, load_terms
 from live_bridge.errors import UserError
 from live_bridge.factory import prepare_data_dir
+from live_bridge.former_names import NEWER_TERMS
 from live_bridge.identity import KEY_BYTES, Identity, load
 from live_bridge.network import handshake
 from live_bridge.network.invites import ASK_AGAIN, Token, digest
@@ -17,9 +18,6 @@ from live_bridge.network.mesh import locate
 from live_bridge.network.roster import Grant, Member, Roster
 from live_bridge.peers.client import AddressError, parse
 from live_bridge.private_files import write_private
-
-_NEWER_TERMS = {"elastic": 0, "observation_version": 2}
-"""Terms that nodes of 0.3.0 would refuse as unknown; a roster leaves them out while they have these defaults."""
 
 
 class _NotJoinedError(UserError):
@@ -93,7 +91,7 @@ def _found(identity: Identity, settings: NodeSettings) -> Roster:
     terms = asdict(load_terms(settings.market))
     return Roster(
         network=settings.network,
-        terms={key: value for key, value in terms.items() if _NEWER_TERMS.get(key) != value},
+        terms={key: value for key, value in terms.items() if NEWER_TERMS.get(key) != value},
         time_scale=settings.time_scale,
         members={identity.id: entry_of(settings)},
         grants=[Grant.sign(identity, "")],

@@ -14,6 +14,7 @@ from prometheus_client import CollectorRegistry, Gauge, GCCollector, PlatformCol
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
+from live_bridge.former_names import restore_former_names
 from wwwserve.market.action import TIER_NAMES
 
 CONTENT_TYPE = b"text/plain; version=0.0.4; charset=utf-8"
@@ -28,7 +29,6 @@ MOST_MODELS = 200
 """Models that are counted by name; peers can announce any number."""
 KEY_RESULTS = ("attained", "missed", "abandoned")
 CONTROLLERS = ("policy", "paper")
-TIERS = TIER_NAMES  # its former name
 FAILURES = ("not_finite", "wrong_shape", "masked_action", "timeout", "error")
 ANSWERS = ("accepted", "declined", "timeout")
 IGNORED = ("answer_without_offer", "work_without_offer", "failure_without_work", "end_without_work", "vote_without_duel")
@@ -372,3 +372,6 @@ class NodeMetrics:
         for status, gauge in self._peers.items():
             gauge.set(levels.peers.get(status, 0))
         return generate_latest(self.registry)
+
+
+restore_former_names(__name__)

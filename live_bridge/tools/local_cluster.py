@@ -20,6 +20,7 @@ import yaml
 from numpy.typing import NDArray
 
 from live_bridge.errors import UserError
+from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import HttpError
 from live_bridge.tools.process_guard import signal_group
@@ -224,9 +225,6 @@ def reserve_ports(count: int) -> list[int]:
     return ports
 
 
-free_ports = reserve_ports  # its former name
-
-
 def node(name: str, folder: Path, port: int, settings: dict[str, Any], environment: dict[str, str] | None = None) -> NodeProcess:
     """Write the config file of a node and return how to start it.
 
@@ -317,3 +315,6 @@ async def wealth_of(client: HttpClient, url: str) -> dict[str, float]:
 async def states_of(client: HttpClient, urls: Sequence[str]) -> list[NodeState]:
     """Read the status of several nodes concurrently; errors as in `state_of`."""
     return list(await asyncio.gather(*(state_of(client, url) for url in urls)))
+
+
+restore_former_names(__name__)

@@ -4,7 +4,6 @@ matplotlib and wandb are imported only where they are used: they take seconds.
 """
 
 import importlib.util
-import netrc
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
@@ -14,6 +13,7 @@ import numpy as np
 from numpy.typing import NDArray
 from rich.table import Table
 
+from live_bridge.former_names import restore_former_names
 from live_bridge.tools.cluster_config import ClusterConfig
 from live_bridge.tools.load_generator import RequestResult, TimerLag
 from live_bridge.tools.metric_diff import BOUNDS, EASY, HARD, Comparison, MetricDiff
@@ -24,7 +24,6 @@ from wwwserve.conf import ConfigError
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
-HOST = "api.wandb.ai"
 VERDICT_COLOURS = {"within": "green", "noise": "yellow", "missed": "bold red", "shown": "dim"}
 SAID = {"within": "within", "noise": "noise?", "missed": "MISSED", "shown": "-"}
 REASONS_MOST, REASON_LONG = 3, 160
@@ -278,12 +277,4 @@ def log_to_wandb(content: Mapping[str, Any], folder: Path) -> str:
     return f"W&B: {where}" if mode == "online" else f"W&B: {mode}; to upload this run later: wandb login && wandb sync {where}"
 
 
-def has_key(environment: Mapping[str, str]) -> bool:
-    """Return whether an environment, or its netrc file, has a key of wandb. `wwwserve.wandb_mode` asks wandb itself."""
-    if environment.get("WANDB_API_KEY"):
-        return True
-    try:
-        found = netrc.netrc(environment.get("NETRC") or Path(environment.get("HOME") or Path.home(), ".netrc")).authenticators(HOST)
-    except (OSError, netrc.NetrcParseError):
-        return False
-    return bool(found and found[2])
+restore_former_names(__name__)

@@ -52,6 +52,15 @@ def test_an_engine_costs_money_unless_it_is_released_and_only_the_top_level_star
     assert batch.engines()["starts"].item() == 1 and batch.engines()["always_on_dollars"].item() == pytest.approx(0.09)
 
 
+def test_the_terms_add_up_to_the_reward_at_each_networks_own_weight_of_a_dollar() -> None:
+    scenario = market(replace(who(), cost_per_hour=36.0))
+    batch = batch_of(replace(scenario, reward=replace(scenario.reward, gpu_cost_spread=3.0)), networks=2)
+    commit(batch, START)
+    terms = batch.reward_terms
+    assert terms["gpu"][0] != terms["gpu"][1]
+    assert sum(terms[name] for name in terms.dtype.names) == pytest.approx(batch.rewards)
+
+
 @pytest.mark.parametrize("work", [{"queued": 1}, {"delegated_in": 1}, {"tier_running": [0] * (TIERS - 1) + [1]}])
 def test_a_release_drains_the_engine_and_then_empties_its_prefix_cache(work: dict[str, Any]) -> None:
     engine = one(ENGINE, cache_entries=2, cache_blocks=9)[0]

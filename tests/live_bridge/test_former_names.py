@@ -20,7 +20,6 @@ from live_bridge.node import Node
 from live_bridge.scheduler import events as on
 from live_bridge.tools.local_cluster import reserve_ports
 from live_bridge.tools.local_market import MarketRun
-from live_bridge.tools.report import HOST, has_key
 
 
 @pytest.mark.parametrize(
@@ -32,6 +31,7 @@ from live_bridge.tools.report import HOST, has_key
         "engine.metrics:CACHE",
         "engine.metrics:SGLANG_TOKENS",
         "observability.metrics:TIERS",
+        "tools.local_cluster:free_ports",
     ],
 )
 def test_a_former_name_resolves(name: str) -> None:
@@ -51,6 +51,8 @@ def test_with_priority_adds_the_tier() -> None:
 
 
 def test_has_key_reads_the_given_environment(tmp_path: Path) -> None:
+    with pytest.deprecated_call():
+        from live_bridge.tools.report import HOST, has_key
     home = {"HOME": str(tmp_path)}
     assert not has_key(home) and has_key(home | {"WANDB_API_KEY": "k"})
     (tmp_path / ".netrc").write_text(f"machine {HOST} login user password k")
@@ -79,7 +81,12 @@ async def test_a_node_shows_its_parts_and_they_take_their_former_arguments(tmp_p
     node._stop.set()
     await node._run()
     assert node.engine_url.startswith("http://127.0.0.1:") and node.engine_process is None
-    assert node.core is node.runner and node.judge_server.willing
+    with pytest.deprecated_call():
+        assert node.core is node.runner and node.judge_server.willing
+        for part in (node.completions, node.delegation_server):
+            part.draining = False
+            assert not part.draining and not node.node_status.draining
+            node.node_status.draining = True
 
     core, relay, trade, metrics, status = node.runner, node.engine_client, node.delegation_client, node.metrics, node.node_status
     wallet, peers = lambda: node.wallet, node._peer_client

@@ -12,30 +12,11 @@ from typing import Any, TypeVar, get_args, get_type_hints
 from pydantic import ConfigDict, TypeAdapter, ValidationError
 
 T = TypeVar("T")
-
-
 RENAMED = {
-    "a2_s": "compute_fixed_s", "a_s": "weight_read_s", "b_s": "token_s", "bond": "min_stake", "c_s": "sequence_s",
-    "candidates": "max_offers", "coefficient_error": "engine_jitter", "control_s": "decision_interval_s", "d_s": "kv_read_s",
-    "dispatch_s": "dispatch_interval_s", "down_s": "mttr_s", "duel_ttl_s": "duel_timeout_s", "duels_max": "max_duels",
-    "e_s": "prefill_fixed_s", "energy": "token_cost", "engine_backlog": "max_engine_queue", "exchange": "credit",
-    "gap_cv": "interarrival_cv", "h_s": "http_overhead_s", "judge_scale": "judge_temperature", "judges_least": "min_judges",
-    "kind": "provenance", "kinds": "workloads", "length_error": "length_forecast_sigma",
-    "minority_per_mille": "minority_slash_per_mille", "online": "availability", "penalty": "slo_missed",
-    "providers_min": "min_providers", "q_s": "prefill_attention_s", "reoffer_s": "redispatch_interval_s",
-    "requests_max": "max_requests", "social": "team_share", "standing": "endowment", "unbond_s": "unbonding_period_s",
-    "start": "warm_start", "up_s": "mtbf_s", "value": "slo_met",
-    # of a live node
-    "allow": "allowed_networks", "backend": "engine", "body_mb": "max_body_mb", "body_s": "body_timeout_s",
-    "certificate": "cert_file", "connect_s": "connect_timeout_s", "connections": "max_connections", "drain_s": "shutdown_grace_s",
-    "engine": "storage", "first_byte_s": "first_byte_timeout_s", "header_kb": "max_header_kb", "header_s": "header_timeout_s",
-    "hold_ttl_s": "escrow_ttl_s", "home": "data_dir", "interpreter": "python", "journal": "event_log", "judge": "judging_enabled",
-    "keep_days": "retention_days", "keepalive_s": "keepalive_timeout_s", "key": "key_file", "key_file": "api_key_file",
-    "launch": "launch_model", "message_ttl_s": "signature_ttl_s", "metrics_s": "metrics_interval_s", "most": "max_peers",
-    "peer_ca": "ca_file", "profile": "engine.profile", "retries": "max_retries", "seed": "fake_seed", "speed": "time_scale",
-    "stale_s": "metrics_max_age_s", "users": "api",
+    "backend": "engine", "bond": "min_stake", "control_s": "decision_interval_s", "engine": "storage", "key_file": "api_key_file",
+    "launch": "launch_model", "profile": "engine.profile", "retries": "max_retries", "seed": "fake_seed", "speed": "time_scale",
 }  # fmt: skip
-"""Former names of settings, for the errors about files that still use them."""
+"""Names that settings had before the first release, and that a user may still guess."""
 
 
 class ConfigError(ValueError):

@@ -56,6 +56,7 @@ class _Context(NamedTuple):
 WEIGHT_NAMES = ("miss_chance", "other_misses", "added_delay", *_Context._fields)
 """The weights of the built-in quote function, as logarithms of factors: all 0 gives the plain sum of its terms."""
 _WEIGHTS = len(WEIGHT_NAMES)
+_MISS, _OTHER_MISSES, _DELAY, _CONTEXT = map(WEIGHT_NAMES.index, ("miss_chance", "other_misses", "added_delay", "latency"))
 _NEGLIGIBLE_S = 0.1
 _NEGLIGIBLE_SHARE = 0.05
 """A request stays at home unasked if the load there adds less than _NEGLIGIBLE_S, or this share, to its latency."""
@@ -326,9 +327,9 @@ def weighted_cost(features: QuoteFeatures, weights: Sequence[float]) -> float:
     )
     exponent = 0.0
     for index in range(len(context)):
-        exponent += weights[3 + index] * context[index]
-    misses = math.exp(weights[0]) * features.miss_chance + math.exp(weights[1]) * features.other_misses
-    latency_s = features.completion_s + math.exp(weights[2]) * features.added_delay_s
+        exponent += weights[_CONTEXT + index] * context[index]
+    misses = math.exp(weights[_MISS]) * features.miss_chance + math.exp(weights[_OTHER_MISSES]) * features.other_misses
+    latency_s = features.completion_s + math.exp(weights[_DELAY]) * features.added_delay_s
     return (misses + math.exp(min(exponent, 20.0)) * features.cost_per_s * latency_s) * (1.0 - _AFFINITY * features.is_warm)
 
 

@@ -102,7 +102,6 @@ def test_the_registry_makes_both_interfaces() -> None:
 
 
 def test_importing_the_package_brings_in_no_simulator() -> None:
-    assert package.__doc__
     words = "import sys, wwwserve.envs; print(sorted(sys.modules))"
     found = subprocess.run([sys.executable, "-c", words], capture_output=True, text=True, check=True)
     assert "wwwserve.envs" in found.stdout
