@@ -1,5 +1,6 @@
 """Programs that were written for commit 2a9b608 keep running: its modules, imports and commands, as tests/released lists them."""
 
+import pickle
 import shlex
 import shutil
 import subprocess
@@ -10,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from live_bridge import cli
+from live_bridge.scheduler.policy_runner import PolicyDecision
 
 RELEASED = Path(__file__).parent / "released"
 COMMANDS = (RELEASED / "commands.txt").read_text(encoding="utf-8").splitlines()
@@ -109,3 +111,22 @@ def test_removed_names_and_signatures_work_and_warn(tmp_path: Path) -> None:
         assert wandb.choose_mode("auto", home) == "offline"
         (tmp_path / ".netrc").write_text("machine api.wandb.ai login user password k")
         assert wandb.has_key(home) and wandb.choose_mode("auto", environment=home) == "online"
+
+
+def test_a_grown_tuple_unpacks_as_in_every_release() -> None:
+    decision = PolicyDecision((1, 2, 3), "timeout", [(4, 4, 4)])
+    with pytest.deprecated_call(match="PolicyDecision into 2 names"):
+        action, failure = decision
+    assert (action, failure) == ((1, 2, 3), "timeout")
+    action, failure, others = decision
+    assert others == decision.others == [(4, 4, 4)]
+    with pytest.raises(ValueError, match="too many values"):
+        (action,) = decision
+
+
+def test_a_grown_tuple_keeps_its_later_fields_when_it_is_copied() -> None:
+    decision = PolicyDecision(None, None, [(4, 4, 4)])
+    assert pickle.loads(pickle.dumps(decision)) == PolicyDecision(*decision) == PolicyDecision(**decision._asdict()) == decision
+    assert decision._replace(failure="timeout") == (None, "timeout", [(4, 4, 4)])
+    with pytest.raises(ValueError, match="failures"):
+        decision._replace(failures="timeout")

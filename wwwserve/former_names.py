@@ -5,9 +5,11 @@ module. A module of the user's own or of another package wins: only when nobody 
 finder that asks), or when the folder itself was imported, with a checkout as the working directory.
 
 Members: those in `FORMER` still work and raise DeprecationWarning. A module that had some ends with `restore(__name__)`.
+Tuples: a NamedTuple that has gained fields since a release is decorated with `grown_from`.
 Stored data: the functions at the end give states, runs and benchmark entries what their release lacked.
 """
 
+import dis
 import inspect
 import json
 import netrc
@@ -23,9 +25,10 @@ from importlib.util import find_spec, spec_from_loader
 from pathlib import Path
 from pkgutil import resolve_name
 from types import CodeType, ModuleType
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
+T = TypeVar("T")
 TOP = {"agents": "wwwserve.agents", "conf": "wwwserve.conf", "market": "wwwserve.market", "train": "wwwserve.agents.training.run"}
 FOLDERS = {
     "evaluation": ("evaluate", "metrics", "plots", "record_episode", "statistics", "suite"),
@@ -102,6 +105,36 @@ FINDER = FormerNames()
 
 def warn(what: str) -> None:
     warnings.warn(f"{what} is deprecated; see CHANGELOG.md", DeprecationWarning, stacklevel=3)
+
+
+def grown_from(length: int) -> Callable[[T], T]:
+    """Let a NamedTuple that was first released with `length` fields unpack into that many names or more. New fields go last.
+
+    Releases differ in the number of names, so `__iter__` reads it from the caller's instruction. Any other use sees all fields.
+    """
+
+    def iterate(self: tuple[Any, ...]) -> Iterator[Any]:
+        caller = sys._getframe().f_back  # noqa: SLF001
+        if caller is not None:
+            operation, names = caller.f_code.co_code[caller.f_lasti : caller.f_lasti + 2]
+            if operation == dis.opmap["UNPACK_SEQUENCE"] and length <= names < len(self):
+                warn(f"unpacking {type(self).__name__} into {names} names")
+                return iter(self[:names])
+        return tuple.__iter__(self)
+
+    def replace(self: Any, /, **changes: Any) -> Any:
+        """Bypass `iterate`, which would slow down every request."""
+        replaced = tuple.__new__(type(self), map(changes.pop, self._fields, tuple.__iter__(self)))
+        if changes:
+            raise ValueError(f"Got unexpected field names: {list(changes)!r}")
+        return replaced
+
+    def decorate(kind: Any) -> Any:
+        kind.__iter__ = iterate
+        kind._replace = replace
+        return kind
+
+    return decorate
 
 
 def has_wandb_key(environment: Mapping[str, str]) -> bool:

@@ -15,6 +15,7 @@ import orjson
 from live_bridge.engine.conversations import Turn
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.types import JSON, Headers, Request, header_of
+from wwwserve.former_names import grown_from
 from wwwserve.market.action import TIER_NAMES
 
 LOCAL, PEER, FAIL, REJECT = "local", "peer", "fail", "reject"
@@ -97,6 +98,7 @@ class BadRequestError(ValueError):
         self.status, self.code = status, code
 
 
+@grown_from(6)
 class RequestInfo(NamedTuple):
     """Properties of a request; sizes are in tokens."""
 

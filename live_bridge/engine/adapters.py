@@ -9,6 +9,7 @@ import orjson
 
 from live_bridge.encoding import parse_json_or_none
 from live_bridge.engine.prometheus import BadMetricError, MetricsPage
+from wwwserve.former_names import grown_from
 from wwwserve.market.engine_model import BLOCK_TOKENS
 
 ADAPTERS: dict[str, "Adapter"] = {}
@@ -17,6 +18,7 @@ CACHE, SGLANG_TOKENS = "vllm:cache_config_info", "sglang:max_total_num_tokens"
 """The metrics that tell the size of the KV cache."""
 
 
+@grown_from(5)
 class EngineLoad(NamedTuple):
     """One reading of an engine. None stands for what the engine does not export."""
 

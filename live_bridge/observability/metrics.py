@@ -15,6 +15,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.registry import Collector
 
 from live_bridge.former_names import restore_former_names
+from wwwserve.former_names import grown_from
 from wwwserve.market.action import TIER_NAMES
 
 CONTENT_TYPE = b"text/plain; version=0.0.4; charset=utf-8"
@@ -72,6 +73,7 @@ class Usage(NamedTuple):
     is_delegated: bool
 
 
+@grown_from(5)
 class GaugeValues(NamedTuple):
     """Values that are read from the node at each scrape."""
 

@@ -26,6 +26,7 @@ from live_bridge.peers.fields import MAX_NAMES, NO_LIMIT, OTHER_ROUTE, WEB_SEARC
 from live_bridge.peers.framing import DEADLINE, Encoder, is_header
 from live_bridge.peers.signing import SignedRequest
 from live_bridge.scheduler.events import Accept, Details, DuelFinished, OfferReceived, RequestFinished, WorkReceived
+from wwwserve.former_names import grown_from
 from wwwserve.market import provider
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.engine_model import BLOCK_TOKENS
@@ -50,6 +51,7 @@ _OVERESTIMATE = 4
 """By this factor the estimate of a prompt may exceed the context, and the engine still judges it if nobody else can."""
 
 
+@grown_from(7)
 class Offer(NamedTuple):
     id: str
     tier: int

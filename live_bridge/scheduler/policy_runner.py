@@ -17,6 +17,7 @@ import numpy as np
 
 from wwwserve.agents.policies.policy import ORT_ERRORS, LoadedPolicy, Policy, load
 from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, PolicyError, folder_of, task_difference
+from wwwserve.former_names import grown_from
 from wwwserve.market.action import ACTION_NVEC
 
 LOG = logging.getLogger(__name__)
@@ -35,6 +36,7 @@ Seen = tuple[np.ndarray, np.ndarray]
 """Observation (engines, size of the policy's version) float32 and action mask (engines, MASK_SIZE)."""
 
 
+@grown_from(2)
 class PolicyDecision(NamedTuple):
     """A decision: levels of accept, forward, commit; None for the paper's rules, with the reason if the policy has failed."""
 

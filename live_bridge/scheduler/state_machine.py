@@ -17,6 +17,7 @@ from live_bridge.scheduler.placement import Placement
 from live_bridge.scheduler.releases import ReleaseGuard
 from live_bridge.scheduler.tables import SELF, EngineLoadEstimate, FairQueue, PeerTable, dequeue, drop_late, push_fairly
 from live_bridge.scheduler.user_quote import NamedQuote
+from wwwserve.former_names import grown_from
 from wwwserve.market import capacity, forecast, membership, power, protocol, provider, quotes, selection
 from wwwserve.market.action import LEVELS, MASK_SIZE, TIERS
 from wwwserve.market.duel import ABSTAIN, DUEL, FOR_A, FOR_B, PENDING
@@ -81,6 +82,7 @@ VERDICTS = {"A": FOR_A, "B": FOR_B, "abstain": ABSTAIN, "absent": PENDING}
 NAMES = {vote: name for name, vote in VERDICTS.items()}
 
 
+@grown_from(7)
 class SchedulerConfig(NamedTuple):
     me: str
     terms: MarketConfig

@@ -29,6 +29,7 @@ from live_bridge.tools.load_generator import LoadGenerator, RequestResult, repea
 from live_bridge.tools.local_cluster import LocalCluster, NodeProcess, NodeState, on_signals, state_of
 from live_bridge.tools.scenario import FAILED, FINISHED, Episode, RequestSpec, simulate
 from wwwserve.conf import ConfigError
+from wwwserve.former_names import grown_from
 from wwwserve.market.action import TIER_NAMES
 
 LOOK_S = 2.0
@@ -37,6 +38,7 @@ MOST_LATE_S = 0.5
 """Market s that nodes may take to show their status, before this host is too slow for them."""
 
 
+@grown_from(5)
 class MarketRun(NamedTuple):
     episode: Episode
     members: list[NodeProcess]
