@@ -409,7 +409,7 @@ def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettin
             return node_settings(file, {**unset, **overrides})
     if "market" not in chosen and os.path.exists(folder / "node.key") and not os.path.exists(folder / QUOTES_MARK):  # noqa: PTH110 - never raises
         settings = replace(settings, market="wwwserve")
-    if "policy" not in chosen and not load("market", settings.market)[0].get("quote_peers"):
+    if "policy" not in chosen and not validate(MarketConfig, *load("market", settings.market)).quote_peers:
         settings = replace(settings, policy="policies_trained/ppo_wwwserve")
     if "policy" not in chosen and settings.may_release:
         settings = replace(settings, policy=ELASTIC_POLICY)

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 from datetime import datetime
+from operator import attrgetter
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
@@ -61,7 +62,8 @@ def errors(**changes: Any) -> list[str]:
     ("changes", "said"),
     [
         ({"share": 2}, "share must be less than or equal to 1, got 2"),
-        ({"share": "0.1"}, 'share must be a valid number, got "0.1"'),
+        ({"share": "0,1"}, 'share must be a valid number, got "0,1"'),
+        ({"share": "2"}, "share must be less than or equal to 1, got 2.0"),
         ({"share": True}, "share must be a valid number, got true"),
         ({"share": float("nan")}, "share must be a finite number, got NaN"),
         ({"share": 0.5}, "share must not be 0.5"),
@@ -203,3 +205,33 @@ def test_two_programs_of_one_second_get_two_folders(tmp_path: Path, monkeypatch:
 def test_a_mapping_is_merged_on_a_command_line_without_hydra_as_with_it() -> None:
     values = read_settings(dict, ["env.providers.0={count: 2}"], "record_episode")
     assert values["env"]["providers"][0]["count"] == 2 and "profiles" in values["env"]["providers"][0]
+
+
+def test_quoted_numbers_and_truth_values_are_read_where_no_text_is_expected() -> None:
+    values = {"share": ".25", "open": "false", "title": "007", "animals": [{"name": "cat", "lives": "7"}], "places": {"pond": "3"}}
+    assert validate(Zoo, values, PLACE) == Zoo(0.25, False, "007", [Cat("cat", 7)], {"pond": 3.0})
+
+
+def test_none_is_null_in_settings_that_may_be_null() -> None:
+    keys = ["output", "agents.imitation", "agents.warm_start", "agents.decision_interval_s", "env.name"]
+    run = configure(RunConfig, ["env=tiny", *(f"{key}=None" for key in keys)])
+    assert attrgetter(*keys)(run) == (None, None, None, None, "None")
+
+
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [
+        ("reward: {a: 1}\nname: x\nreward: {b: 2}\n", "reward must be set once, got it in lines 1 and 3; merge the two"),
+        ("engines:\n  - url: a\n    url: b\n", "engines.0.url must be set once, got it in lines 2 and 3; begin each .* dash"),
+    ],
+)
+def test_a_key_with_two_values_is_refused(text: str, said: str, tmp_path: Path) -> None:
+    (tmp_path / "x.yaml").write_text(text)
+    with pytest.raises(ConfigError, match=f"x.yaml: {said}"):
+        conf.read_yaml(tmp_path / "x.yaml")
+    with pytest.raises(ConfigError, match=f"command line: key: {said}"):
+        conf.parse_value("key", text)
+
+
+def test_a_key_may_override_a_merged_one_or_repeat_its_value() -> None:
+    assert conf.parse_value("key", "[&a {x: 1, y: 1, y: 1}, {<<: *a, x: 2}]") == [{"x": 1, "y": 1}, {"x": 2, "y": 1}]

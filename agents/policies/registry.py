@@ -12,6 +12,7 @@ from typing import Any, Literal, NamedTuple
 import yaml
 
 from wwwserve.conf import ConfigError
+from wwwserve.conf.files import parse_yaml
 from wwwserve.market.action import ACCEPT_LEVELS, ACTION_NAMES, ACTION_NVEC, ACTION_VERSION, COMMIT_LEVELS, FORWARD_LEVELS, LEVELS
 from wwwserve.market.market_config import DISPATCHES, Dispatch, MarketConfig
 from wwwserve.market.observation import NAMES_BY_VERSION
@@ -138,7 +139,9 @@ def read_card(folder: Path) -> dict[str, Any]:
     if not path.is_file():
         raise PolicyError(f"{path}: does not exist; a policy is a folder with {POLICY_FILE} and {CARD_FILE}, from wwwserve train")
     try:
-        card = yaml.load(path.read_text(encoding="utf-8"), Loader=yaml.CSafeLoader)  # the other takes 0.1 s
+        card = parse_yaml(path.read_text(encoding="utf-8"), str(path))
+    except ConfigError as error:
+        raise PolicyError(str(error)) from None
     except (yaml.YAMLError, UnicodeDecodeError) as error:
         raise PolicyError(f"{path}: is not YAML ({str(error).splitlines()[0]}); export the policy again") from error
     way_out = f"retrain it with the card's `reproduce` or check out {entry_of(path, card, 'commit')}"

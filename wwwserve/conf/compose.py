@@ -18,15 +18,19 @@ from omegaconf.errors import OmegaConfBaseException
 
 from wwwserve.conf import COMMAND_LINE, FOLDER, YAML, ConfigError, Layers, load, suggest
 from wwwserve.conf.command_line import parser as parser  # noqa: PLC0414 - programs import it from here
-from wwwserve.conf.files import scenario_for
+from wwwserve.conf.files import parse_yaml, scenario_for
 from wwwserve.conf.run_folder import new_folder
 
 T = TypeVar("T")
 OmegaConf.register_new_resolver("new_folder", lambda *words: str(new_folder(*words)), use_cache=True, replace=True)
 OmegaConf.register_new_resolver("folder_name", lambda text: re.sub(r"[^\w.=-]+", "_", text.replace("++", ""))[:100], replace=True)
 OmegaConf.register_new_resolver(  # ${elastic:A,B} is A in an elastic market, and B in others
-    "elastic", lambda new, old, *, _root_: new if OmegaConf.select(_root_, "market.elastic") == 1 else old, replace=True
+    "elastic", lambda new, old, *, _root_: new if _is_elastic(_root_) else old, replace=True
 )
+
+
+def _is_elastic(values: DictConfig) -> bool:
+    return OmegaConf.select(values, "market.elastic") in {1, "1"}
 
 
 def configure(kind: type[T], overrides: Sequence[str] = (), config: str = "config") -> T:
@@ -44,6 +48,8 @@ def configure(kind: type[T], overrides: Sequence[str] = (), config: str = "confi
     except MissingConfigException as error:
         group, _, name = str(error.missing_cfg_file).rpartition("/")
         raise ConfigError(f"conf/{group}: has no {name}.yaml; {suggest(name, error.options or ())}") from None
+    except yaml.YAMLError as error:  # in a file of conf/, which Hydra reads itself
+        raise ConfigError(f"conf: is not YAML: {' '.join(str(error).split())}") from None
     except (HydraException, ValueError) as error:
         raise ConfigError(f"command line: {' '.join(str(error).split()).replace('++', '')}") from None
     values = OmegaConf.masked_copy(composed, [str(key) for key in composed if key != "hydra"])
@@ -70,7 +76,7 @@ def checked(kind: type[T], values: DictConfig, hydra_config: Any, config: str = 
     """
     try:
         chosen = hydra_config.runtime.choices.get("env")
-        if (meant := scenario_for(chosen, OmegaConf.select(values, "market.elastic") == 1)) != chosen:
+        if (meant := scenario_for(chosen, _is_elastic(values))) != chosen:
             others = [word for word in hydra_config.overrides.task if not word.startswith("env=")]
             return configure(kind, [f"env={meant}", f"env.name={chosen}", *others], config)
         plain = OmegaConf.to_container(values, resolve=True)
@@ -102,7 +108,7 @@ def readable(override: str) -> str:
         OverridesParser.create().parse_override(override)
     except HydraException as error:
         try:
-            return f"{key}={_quoted(yaml.safe_load(text))}"
+            return f"{key}={_quoted(parse_yaml(text, f'{COMMAND_LINE}: {key}'))}"
         except yaml.YAMLError:
             raise error from None
     return override

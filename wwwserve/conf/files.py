@@ -6,6 +6,7 @@ from typing import Any
 
 import yaml
 
+from wwwserve.conf.paths import resolve_paths
 from wwwserve.conf.validation import ConfigError, suggest
 
 FOLDER = Path(__file__).parents[1] / "configs"
@@ -47,26 +48,13 @@ def _with_parents(group: str, path: Path) -> dict[str, Any]:
     values: dict[str, Any] = {}
     for parent in parents if "_self_" in parents else [*parents, "_self_"]:
         if parent == "_self_":
-            values = merge(values, _find_traces(own, path.parent))
+            values = merge(values, resolve_paths(own, path))
             continue
         file = path.parent / parent if parent.lower().endswith(YAML) else FOLDER / group / f"{parent}.yaml"
         if not file.is_file():
             raise ConfigError(f"{path}: defaults names {parent}, which does not exist; {suggest(parent, names(group))}")
         values = merge(values, _with_parents(group, file))
     return values
-
-
-def _find_traces(values: Any, folder: Path) -> Any:
-    """Give each `trace` that lies in `folder`, beside the file that names it, the path that leads there from the current folder."""
-    if isinstance(values, list):
-        return [_find_traces(part, folder) for part in values]
-    if not isinstance(values, dict):
-        return values
-    found = {key: _find_traces(part, folder) for key, part in values.items()}
-    trace = found.get("trace")
-    if isinstance(trace, str) and Path(trace).suffix and not Path(trace).is_file() and (folder / trace).is_file():
-        found["trace"] = str(folder / trace)
-    return found
 
 
 def merge(values: Mapping[str, Any], more: Mapping[str, Any]) -> dict[str, Any]:
@@ -84,11 +72,40 @@ def read_yaml(path: Path) -> dict[str, Any]:
     errors   ConfigError
     """
     try:
-        values = yaml.load(path.read_text(encoding="utf-8"), Loader=yaml.CSafeLoader)
-    except (OSError, UnicodeDecodeError) as error:
+        values = parse_yaml(path.read_bytes(), str(path))
+    except OSError as error:
         raise ConfigError(f"{path}: cannot be read: {error}") from None
     except yaml.YAMLError as error:
         raise ConfigError(f"{path}: is not YAML: {' '.join(str(error).split())}") from None
     if not isinstance(values, dict | None):
         raise ConfigError(f"{path}: must be a mapping of settings")
     return values or {}
+
+
+def parse_yaml(text: str | bytes, place: str) -> Any:
+    """Parse a YAML document. PyYAML alone would keep only the last value of a repeated key.
+
+    errors   ConfigError for a key with two values; yaml.YAMLError
+    """
+    _check_keys(yaml.compose(text, Loader=yaml.CSafeLoader), place, [], set())
+    return yaml.load(text, Loader=yaml.CSafeLoader)
+
+
+def _check_keys(node: yaml.Node | None, place: str, path: list[str], visited: set[yaml.Node]) -> None:
+    if not isinstance(node, yaml.CollectionNode) or node in visited:
+        return
+    visited.add(node)  # aliases may lead here again
+    if isinstance(node, yaml.SequenceNode):
+        for index, entry in enumerate(node.value):
+            _check_keys(entry, place, [*path, str(index)], visited)
+        return
+    seen: dict[str, tuple[yaml.Node, yaml.Node]] = {}
+    for key, value in node.value:
+        name = str(key.value)
+        first_key, first_value = seen.setdefault(name, (key, value))
+        if first_value.value != value.value and name != "<<":
+            is_list_entry = bool(path) and path[-1].isdecimal()
+            advice = "begin each entry of the list with a dash" if is_list_entry else "merge the two, or remove one"
+            lines = f"lines {first_key.start_mark.line + 1} and {key.start_mark.line + 1}"
+            raise ConfigError(f"{place}: {'.'.join([*path, name])} must be set once, got it in {lines}; {advice}")
+        _check_keys(value, place, [*path, name], visited)

@@ -6,7 +6,8 @@ from typing import Any
 
 import yaml
 
-from wwwserve.conf.files import load, merge, read_yaml
+from wwwserve.conf.files import load, merge, parse_yaml, read_yaml
+from wwwserve.conf.paths import resolve_paths
 from wwwserve.conf.validation import ConfigError, T, concerns, validate
 
 COMMAND_LINE = "command line"
@@ -25,7 +26,7 @@ class Layers:
         self.note_source(group, source, f"{group}.")
 
     def add_file(self, path: Path) -> None:
-        values = read_yaml(path)
+        values = resolve_paths(read_yaml(path), path)
         self._values = merge(self._values, values)
         for key, _ in flatten(values):
             self.note_source(key, str(path))
@@ -79,7 +80,7 @@ def parse_value(key: str, text: str) -> Any:
     errors   ConfigError
     """
     try:
-        return yaml.load(text, Loader=yaml.CSafeLoader)
+        return parse_yaml(text, f"{COMMAND_LINE}: {key}")
     except yaml.YAMLError:
         raise ConfigError(f"command line: {key} must be a valid YAML value, got {text!r}; quote it") from None
 

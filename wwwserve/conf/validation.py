@@ -2,11 +2,12 @@
 
 import difflib
 import json
+import logging
 import pkgutil
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import fields, is_dataclass
-from functools import cache
+from functools import cache, lru_cache
 from typing import Any, TypeVar, get_args, get_type_hints
 
 from pydantic import ConfigDict, TypeAdapter, ValidationError
@@ -17,6 +18,9 @@ RENAMED = {
     "launch": "launch_model", "profile": "engine.profile", "retries": "max_retries", "seed": "fake_seed", "speed": "time_scale",
 }  # fmt: skip
 """Names that settings had before the first release, and that a user may still guess."""
+NONE = "None"
+"""Null as Python writes it, for example in the arguments of a sweep agent."""
+_NUMBER = re.compile(r"[+-]?(\d+(_\d+)*(\.\d*)?|\.\d+)([eE][+-]?\d+)?", re.ASCII)
 
 
 class ConfigError(ValueError):
@@ -33,6 +37,8 @@ def validate(kind: type[T], values: Any, place: str | Callable[[str], str]) -> T
     """
     locate = place if callable(place) else f"{place}: {{}}".format
     adapter = _adapter(kind)  # type: ignore[arg-type]  # a class is hashable
+    if f'"{NONE}"' in json.dumps(values, default=str):
+        values = _with_nulls(kind, values)
     try:
         found: list[T] = adapter.validate_json(json.dumps([values], default=str), strict=True)
     except ValidationError as error:
@@ -41,6 +47,19 @@ def validate(kind: type[T], values: Any, place: str | Callable[[str], str]) -> T
             return validate(kind, written, place)
         raise ConfigError("\n".join(locate(_explain(kind, one)) for one in error.errors(include_url=False))) from None
     return found[0]
+
+
+def _with_nulls(kind: Any, values: Any) -> Any:
+    """Read the text None as null in the settings that may be null."""
+    if isinstance(values, list):
+        return [_with_nulls(kind, value) for value in values]
+    if not isinstance(values, dict):
+        return values
+    hints = {name: hint for holder in _dataclasses(kind) for name, hint in get_type_hints(holder).items()}
+    return {
+        key: None if value == NONE and type(None) in get_args(hints.get(key)) else _with_nulls(hints.get(key, kind), value)
+        for key, value in values.items()
+    }
 
 
 def _write_out(kind: Any, values: Any, error: ValidationError) -> Any:
@@ -60,10 +79,12 @@ def _write_out(kind: Any, values: Any, error: ValidationError) -> Any:
 
 
 def _meant(error: str, given: Any) -> Any:
-    """Read 1e5 as a number, which YAML takes for text, 100000.0 as a whole one, and a name in place of a list as its only entry."""
+    """Read a quoted number or truth value, 1e5 (text to YAML), 100000.0 as an integer, and a name as a list of one."""
     if isinstance(given, str) and error == "list_type":
         return [given]
-    if isinstance(given, str) and re.fullmatch(r"[+-]?\d[\d_]*(\.\d*)?[eE][+-]?\d+", given):
+    if isinstance(given, str) and error == "bool_type":
+        return {"true": True, "false": False}.get(given.strip().lower())
+    if isinstance(given, str) and _NUMBER.fullmatch(given.strip()):
         given = float(given)
     if isinstance(given, float) and error == "int_type" and given.is_integer():
         return int(given)
@@ -129,6 +150,12 @@ def suggest(word: str, known: Iterable[str]) -> str:
     names = sorted(known)
     close = difflib.get_close_matches(word, names, n=1, cutoff=0.5)
     return f"did you mean {close[0]}?" if close else f"choose from {', '.join(names)}"
+
+
+@lru_cache(maxsize=256)
+def warn_once(text: str) -> None:
+    """Log a warning about settings, which a program may read many times."""
+    logging.getLogger("wwwserve.conf").warning(text)
 
 
 def import_named(key: str, text: str) -> Any:

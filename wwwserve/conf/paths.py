@@ -1,0 +1,88 @@
+"""Resolves the relative paths in a YAML file, so that the file means the same from every working directory.
+
+A path starts at the file's folder. Releases up to 0.4.0 started at the working directory, so what exists there is still used, with
+a warning.
+"""
+
+import os
+import re
+from enum import IntEnum
+from pathlib import Path
+from typing import Any
+
+from wwwserve.conf.validation import NONE, warn_once
+
+_PATHS = frozenset({"data_dir", "file", "keys_file", "api_key_file", "cert_file", "key_file", "ca_file"})
+"""Keys whose value is always a path, which need not exist yet."""
+_NAMES_OR_FILES = frozenset({"market", "profile", "profiles", "trace"})
+_POLICIES = frozenset({"policy", "warm_start", "teachers", "pool"})
+_COMMANDS = frozenset({"launch_command", "start_command", "stop_command"})
+_CONTENTS = ("node.key", "ledger.key", "ledger.sqlite", "card.yaml")
+"""Files by which a data folder or a policy differs from another folder of the same name."""
+
+
+class _Evidence(IntEnum):
+    """How much suggests that a path is the intended one."""
+
+    NONE = 0
+    CAN_BE_CREATED = 1
+    EXISTS = 2
+    HAS_CONTENTS = 3
+
+
+def resolve_paths(values: Any, file: Path, key: str = "") -> Any:
+    """Return the settings of `file` with paths that are valid in the working directory."""
+    name = key.rpartition(".")[2]
+    if isinstance(values, dict):
+        return {part: resolve_paths(value, file, f"{key}.{part}".lstrip(".")) for part, value in values.items()}
+    if isinstance(values, list):
+        count = 1 if name in _COMMANDS else len(values)  # only the program knows what its arguments mean
+        return [resolve_paths(value, file, key) for value in values[:count]] + values[count:]
+    if not isinstance(values, str) or values in {"", NONE}:
+        return values
+    if name in _PATHS:
+        return _resolve(values, file, key, _Evidence.NONE)
+    is_program = (name in _COMMANDS or name == "python") and "/" in values
+    if is_program or (name in _NAMES_OR_FILES and Path(values).suffix):
+        return _resolve(values, file, key, _Evidence.EXISTS)
+    if name in _POLICIES:
+        folder = re.split(r"[:+]", values)[0]  # held levels or a quote function may follow
+        return _resolve(folder, file, key, _Evidence.HAS_CONTENTS) + values.removeprefix(folder)
+    return values
+
+
+def _resolve(text: str, file: Path, key: str, required: _Evidence) -> str:
+    """Choose between the file's folder and the working directory; with less evidence than `required`, the text is no path."""
+    here = Path(text)
+    beside = file.parent / os.path.expanduser(text)  # noqa: PTH111 - never raises
+    if os.path.realpath(here) == os.path.realpath(beside):
+        return text
+    for_here, for_beside = _evidence(here), _evidence(beside)
+    if max(for_here, for_beside) < required:
+        return text
+    if (
+        for_beside <= for_here
+        and file.absolute().parent in here.absolute().parents
+        and Path.cwd() in file.absolute().parent.parents
+    ):
+        return text  # it spells out the way to the file's folder, as generated files do
+    if for_here > for_beside or for_here == for_beside >= _Evidence.EXISTS:
+        warn_once(
+            f"{file}: {key}: using {here.absolute()} in the working directory, not {beside.absolute()}; "
+            "write an absolute path, so that the file works from any directory"
+        )
+        return text
+    if key == "data_dir" and for_beside < _Evidence.EXISTS:
+        warn_once(
+            f"{file}: data_dir: using the new folder {beside.absolute()}; "
+            "if this node already has a key and a ledger elsewhere, write the absolute path of their folder"
+        )
+    return str(beside.absolute())
+
+
+def _evidence(path: Path) -> _Evidence:
+    if any(os.access(path / name, os.F_OK) for name in _CONTENTS):
+        return _Evidence.HAS_CONTENTS
+    if os.access(path, os.F_OK):
+        return _Evidence.EXISTS
+    return _Evidence.CAN_BE_CREATED if os.access(path.parent, os.W_OK) else _Evidence.NONE
