@@ -14,7 +14,7 @@ from live_bridge.ledger.chain import ChainEntry, ChainError, Genesis, from_json,
 from live_bridge.ledger.client import PREFIX, read_json, read_view
 from live_bridge.ledger.local import with_unbonded_stake
 from live_bridge.ledger.rules import LedgerRules
-from live_bridge.ledger.store import OPEN, MemoryStore, State, Store
+from live_bridge.ledger.store import OPEN, DamagedArchiveError, MemoryStore, State, Store
 from live_bridge.ledger.transactions import TransactionError, check, decode, encode
 
 PAGE = 500
@@ -127,7 +127,10 @@ async def audit_store(store: Store) -> AuditReport:
     await store.head()  # there is a journal
     auditor = Auditor((await store.journal(0, 1))[0])  # before the tables are read: another version of the ledger has others
     state = await store.state()
-    await _replay(auditor, store.journal, state.head)
+    try:
+        await _replay(auditor, store.journal, state.head)
+    except DamagedArchiveError as error:
+        raise AuditFailure(error.place, str(error)) from None
     proved = auditor.state()
     _same("account", {row.account: row for row in proved.rows}, {row.account: row for row in state.rows})
     _same("hold", {hold.hold_id: hold for hold in proved.holds}, {hold.hold_id: hold for hold in state.holds})

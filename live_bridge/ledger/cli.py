@@ -2,11 +2,11 @@
 
 import argparse
 import asyncio
+import filecmp
 import signal
 import sys
 import time
 from pathlib import Path
-from shutil import copy2
 from typing import Any
 
 from live_bridge.config import NETWORK_FILE, QUOTES_MARK, TERMS_FILE, NodeSettings, is_url, node_settings
@@ -22,7 +22,7 @@ from live_bridge.ledger.chain import Balances, ChainError, read_genesis
 from live_bridge.ledger.client import PREFIX, LedgerClient, read_json, read_view
 from live_bridge.ledger.local import FILE, KEY, open_ledger, with_unbonded_stake
 from live_bridge.ledger.rules import REASONS
-from live_bridge.ledger.sqlite import SqliteStore, backup
+from live_bridge.ledger.sqlite import SqliteStore, archive_files, archive_of, backup, copy_file
 from live_bridge.ledger.store import Store, StoreError
 from live_bridge.ledger.transactions import Pay, TransactionSigner
 from live_bridge.peers.gossip import INFO
@@ -184,10 +184,15 @@ async def _backup(args: argparse.Namespace) -> int:
         )
     if to.exists():
         raise UserError(f"{to}: already exists; name a new folder")
+    names = KEY, "node.key", "members", "invited", NETWORK_FILE, TERMS_FILE, QUOTES_MARK
+    keys = {file.parent / name: args.to / name for name in names if (file.parent / name).is_file()}
+    archived = {source: archive_of(to) / source.name for source in archive_files(file)}
+    for source, target in (keys | archived).items():
+        if target.exists() and not filecmp.cmp(source, target, shallow=False):
+            raise UserError(f"{target}: already exists, and differs from {source}; name a new folder")
     args.to.mkdir(parents=True, exist_ok=True, mode=0o700)
-    for key in (KEY, "node.key", "members", "invited", NETWORK_FILE, TERMS_FILE, QUOTES_MARK):
-        if (file.parent / key).is_file():
-            copy2(file.parent / key, args.to)
+    for source, target in keys.items():
+        copy_file(source, target)
     await asyncio.to_thread(backup, file, to)
     store = SqliteStore(to, make=False)
     try:

@@ -1,6 +1,7 @@
 """The ledger interface, and the ledger in this process, which commits transactions in batches."""
 
 import asyncio
+import logging
 import math
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -41,6 +42,7 @@ NEW_KEY = "ledger.key.new"
 """The key until the ledger has its first entry: a start that fails before that can be repeated."""
 TICK_S = 1.0
 """Wall-clock seconds between checks for expired holds."""
+_LOG = logging.getLogger(__name__)
 
 
 class Ledger(Protocol):
@@ -232,13 +234,17 @@ class LocalLedger:
             await self._ready.put(group)
 
     async def _tick_forever(self, tick_s: float) -> None:
+        reported = ""
         while math.isfinite(tick_s):
             await asyncio.sleep(tick_s)
             try:
                 await self.tick()
                 await self.store.archive()
-            except StoreError:
+            except StoreError as error:
                 self._count("tick_failed")
+                if str(error) != reported:
+                    reported = str(error)
+                    _LOG.warning("ledger: %s", error)
 
     async def _write_forever(self) -> None:
         while True:

@@ -1,7 +1,8 @@
 """The SQLite store: one file with a write-ahead log, synced at every commit. Processes of one host can share it.
 
 Signed transactions are two thirds of a ledger, and only audits read old ones. They move to compressed files in a folder beside it,
-PER_ARCHIVE entries each. The entries themselves stay, so that no transaction is ever executed twice.
+PER_ARCHIVE entries each. The entries themselves stay, so that no transaction is ever executed twice. A finished file is never
+replaced, and it is checked against the hash chain before the database gives up its copy.
 """
 
 import asyncio
@@ -14,16 +15,18 @@ import zlib
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
-from itertools import chain
+from itertools import chain, pairwise
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any, TypeVar
 
-from live_bridge.ledger.chain import Balances, ChainEntry, TransactionReceipt
+from live_bridge.ledger.chain import Balances, ChainEntry, TransactionReceipt, hash_chained
 from live_bridge.ledger.store import (
     OPEN,
     AccountRow,
     Apply,
     Batch,
+    DamagedArchiveError,
     Holdings,
     HoldRow,
     State,
@@ -292,8 +295,12 @@ class SqliteStore:
         return await self._run(self._reader, self._journal, first, most)
 
     def _journal(self, first: int, most: int) -> list[ChainEntry]:
+        return [self._whole(entry) for entry in self._entries(first, most)]
+
+    def _entries(self, first: int, most: int) -> list[ChainEntry]:
+        """Return entries as the database has them: archived ones lack their transactions."""
         rows = self._fetch("SELECT * FROM journal WHERE place >= ? ORDER BY place LIMIT ?", first, most)
-        return [self._whole(entry_from(row)) for row in rows]
+        return [entry_from(row) for row in rows]
 
     async def state(self) -> State:
         return await self._run(self._reader, self._state)
@@ -328,29 +335,27 @@ class SqliteStore:
         return str((await self._run(self._reader, self._fetch, "PRAGMA integrity_check"))[0][0])
 
     async def archive(self) -> None:
-        try:
-            count = await self._run(self._reader, self._archive)
-        except OSError as error:
-            raise StoreError(f"{self._folder}: cannot be written: {error}") from error
+        count = await self._run(self._reader, self._archive)
         if count is not None:
             await self._run(self._writer, self._strip, count)
 
     def _archive(self) -> int | None:
-        """Write the next archive file; return the number of those before it, or None while there are too few transactions."""
-        count = _pragma(self._view, "user_version")
-        first = 1 + count * PER_ARCHIVE
-        if self._last().place < first + PER_ARCHIVE + LATEST:
-            return None
-        bodies = self._fetch("SELECT body FROM journal WHERE place >= ? ORDER BY place LIMIT ?", first, PER_ARCHIVE)
-        self._folder.mkdir(exist_ok=True)
+        """Write and verify the next archive file; return the number of those before it, or None while it is too early."""
+        with self._snapshot():  # another store may strip these entries at any time
+            count = _pragma(self._view, "user_version")
+            first = 1 + count * PER_ARCHIVE
+            if self._last().place < first + PER_ARCHIVE + LATEST:
+                return None
+            entries = self._entries(first, PER_ARCHIVE)
         path = self._folder / _archive_name(first)
-        part = path.with_suffix(f".{os.getpid()}.{self._turn}")  # several stores may do this at once
-        with part.open("wb") as file:
-            file.write(gzip.compress(b"".join(bytes(body) + b"\n" for (body,) in bodies), 6, mtime=0))
-            file.flush()
-            os.fsync(file.fileno())
-        part.replace(path)
-        _sync(self._folder)
+        try:
+            if not path.exists():
+                _create_file(path, gzip.compress(b"".join(entry.body + b"\n" for entry in entries), 6, mtime=0))
+            sync(self._folder)
+            sync(self._folder.parent)
+        except OSError as error:
+            raise StoreError(f"{self._folder}: cannot be written: {error}") from error
+        self._read_archive(first, "they are still in the database: move the file away, and run `live_bridge ledger audit`")
         return count
 
     def _strip(self, count: int) -> None:
@@ -373,15 +378,21 @@ class SqliteStore:
             return entry
         first = entry.place - (entry.place - 1) % PER_ARCHIVE
         if self._opened[0] != first:
-            path = self._folder / _archive_name(first)
-            try:
-                self._opened = first, gzip.decompress(path.read_bytes()).splitlines()
-            except (OSError, EOFError, zlib.error) as error:
-                raise StoreError(
-                    f"{path}: cannot be read: {error}; it holds the transactions of entries {first} to {first + PER_ARCHIVE - 1}: "
-                    "put it back"
-                ) from error
+            self._opened = first, self._read_archive(first, "put it back from a backup, or from a member that copies the ledger")
         return entry._replace(body=self._opened[1][entry.place - first])
+
+    def _read_archive(self, first: int, advice: str) -> list[bytes]:
+        """Return the transactions in the archive file that starts at entry `first`, checked against the hash chain."""
+        path = self._folder / _archive_name(first)
+        advice = f"it is for the transactions of entries {first} to {first + PER_ARCHIVE - 1}; {advice}"
+        try:
+            bodies = gzip.decompress(path.read_bytes()).splitlines()
+        except (OSError, EOFError, zlib.error) as error:
+            raise StoreError(f"{path}: cannot be read: {error}; {advice}") from error
+        for line, (before, entry) in enumerate(pairwise(self._entries(first - 1, PER_ARCHIVE + 1))):
+            if line >= len(bodies) or hash_chained(before.digest, entry._replace(body=bodies[line])).digest != entry.digest:
+                raise DamagedArchiveError(entry.place, f"{path}: does not match entry {entry.place} of the hash chain; {advice}")
+        return bodies
 
     async def close(self) -> None:
         self._writer.shutdown()
@@ -406,9 +417,22 @@ def _connect(path: Path) -> sqlite3.Connection:
     return db
 
 
-def _sync(folder: Path) -> None:
-    """Write the names of a folder's files to the disk."""
-    handle = os.open(folder, os.O_RDONLY)
+def _create_file(path: Path, content: bytes) -> None:
+    """Create a file whole or not at all. If another store has created it meanwhile, that one stays."""
+    path.parent.mkdir(exist_ok=True)
+    part = path.with_suffix(f".{os.getpid()}.{os.urandom(4).hex()}")
+    try:
+        part.write_bytes(content)
+        sync(part)
+        with suppress(FileExistsError):
+            os.link(part, path)  # a rename would replace it
+    finally:
+        part.unlink(missing_ok=True)
+
+
+def sync(path: Path) -> None:
+    """Write a file, or the names of a folder's files, to the disk."""
+    handle = os.open(path, os.O_RDONLY)
     try:
         os.fsync(handle)
     finally:
@@ -424,6 +448,11 @@ def archive_of(path: Path) -> Path:
     return path.with_name(f"{path.stem}-archive")
 
 
+def archive_files(path: Path) -> list[Path]:
+    """Return the finished archive files of a ledger."""
+    return sorted(archive_of(path).glob("*.jsonl.gz"))
+
+
 def _archive_name(first: int) -> str:
     """Return the name of the file with the transactions of PER_ARCHIVE entries from `first` on, one a line."""
     return f"{first:012}.jsonl.gz"
@@ -435,16 +464,28 @@ def backup(path: Path, target: Path) -> None:
     target   the new file
     errors   StoreError
     """
-    part = target.with_suffix(".part")
-    part.unlink(missing_ok=True)
     try:
-        with closing(sqlite3.connect(path, timeout=BUSY_S)) as source, closing(sqlite3.connect(part)) as copy:
-            source.backup(copy)
-            copy.execute("PRAGMA journal_mode = DELETE")
-            copy.execute("PRAGMA application_id = 0")
-        if archive_of(path).is_dir():
-            unfinished = shutil.ignore_patterns("*.[0-9]*")
-            shutil.copytree(archive_of(path), archive_of(target), ignore=unfinished, dirs_exist_ok=True)
-        part.replace(target)
+        with TemporaryDirectory(prefix=f"{target.stem}-part-", dir=target.parent) as folder:
+            part = Path(folder) / target.name
+            with closing(sqlite3.connect(path, timeout=BUSY_S)) as source, closing(sqlite3.connect(part)) as copy:
+                source.backup(copy)
+                copy.execute("PRAGMA journal_mode = DELETE")
+                copy.execute("PRAGMA application_id = 0")
+            files = archive_files(path)  # listed after the database is copied, which may lack their transactions
+            if files:
+                archive_of(target).mkdir(exist_ok=True)
+                for file in files:
+                    copy_file(file, archive_of(target) / file.name)
+                sync(archive_of(target))
+            part.replace(target)
+        sync(target.parent)
     except (sqlite3.Error, OSError) as error:
         raise StoreError(f"{target}: cannot copy {path} there: {error}") from error
+
+
+def copy_file(source: Path, target: Path) -> None:
+    """Copy a file whole or not at all."""
+    part = target.with_name(f"{target.name}.{os.getpid()}")
+    shutil.copy2(source, part)
+    sync(part)
+    part.replace(target)

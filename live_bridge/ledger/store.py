@@ -131,6 +131,14 @@ class StoreError(OSError):
     """A store cannot read or write now. The result of the operation is unknown; the same transactions can be sent again."""
 
 
+class DamagedArchiveError(StoreError):
+    """An archive file lacks the transaction of entry `place`, or holds another one."""
+
+    def __init__(self, place: int, text: str) -> None:
+        super().__init__(text)
+        self.place = place
+
+
 class State(NamedTuple):
     """The whole state of a ledger at one moment."""
 
