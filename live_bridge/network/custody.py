@@ -99,9 +99,9 @@ class Custody:
                     if roster.successor == self._mesh.me and roster.grants[-1] != grant:
                         await self._fetch_key()
                         grant = roster.grants[-1]
-                except (HttpError, ChainError):
+                except HttpError:
                     self._warn("the copy of the ledger is not being updated: the keeper does not answer")
-                except (AuditFailure, StoreError, KeyError, TypeError, ValueError) as error:
+                except (AuditFailure, ChainError, StoreError, KeyError, TypeError, ValueError) as error:
                     self._warn(f"the copy of the ledger has stopped: {error}; check the keeper with `live_bridge ledger audit`")
                 await asyncio.sleep(_FOLLOW_S)
         except replica.DivergedError as error:
@@ -118,5 +118,8 @@ class Custody:
         seed = await read_json(self._client, "GET", KEEPER + LEDGER_KEY, b"")
         if Identity(bytes.fromhex(seed)).public.hex() != self.genesis.public:
             raise ValueError("the keeper has sent the key of another ledger")
-        write_private(self._data_dir / KEY, f"{seed}\n")
+        key = self._data_dir / KEY
+        if key.exists() and key.read_text(encoding="ascii", errors="replace").strip() != seed:
+            raise replica.DivergedError(f"{key} belongs to another ledger, and is set aside with this node's copy")
+        write_private(key, f"{seed}\n")
         self._node.history.event("this node is the successor, and ready to take over")

@@ -56,7 +56,8 @@ async def _append(store: SqliteStore, genesis: Genesis, head: ChainEntry, entrie
 def set_aside(data_dir: Path) -> Path:
     """Move a closed ledger into a new folder, which is returned: it shows what was lost or rewritten."""
     folder = Path(mkdtemp(prefix="ledger-diverged-", dir=data_dir))
-    for path in [data_dir / KEY, *data_dir.glob(f"{FILE}*"), archive_of(data_dir / FILE)]:
+    # The database goes last: if this is interrupted, no new copy begins beside the archive of the old one.
+    for path in [data_dir / KEY, archive_of(data_dir / FILE), *data_dir.glob(f"{FILE}*")]:
         if path.exists():
             path.rename(folder / path.name)
     return folder
