@@ -18,6 +18,7 @@ from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response, send_error
 from live_bridge.http.types import JSON, Request
 from live_bridge.peers.directory import PeerRecord
+from live_bridge.private_files import write_private
 from wwwserve.market import provider
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.market_config import MICRO
@@ -73,7 +74,7 @@ class ModelCatalog:
         self._announced = {name: hour for name, hour in self._announced.items() if hour >= since}
         if self._announced != self._saved:
             with suppress(OSError):  # the next call tries again
-                (data_dir / _FILE).write_bytes(orjson.dumps(self._announced))
+                write_private(data_dir / _FILE, orjson.dumps(self._announced).decode())
                 self._saved = dict(self._announced)
 
     def is_of_peers(self, name: str) -> bool:

@@ -90,6 +90,7 @@ class EventLog:
             if self._file is None:
                 self._move_aside()
                 self._file = _create(self._path)
+                self._delete_oldest()
             while self._held:
                 count = os.write(self._file, self._held)
                 self._size += count
@@ -102,27 +103,36 @@ class EventLog:
 
     def _turn(self) -> None:
         """Create the next file, then rename the full one: if the disk is full, nothing changes."""
-        head, full, following = self._head(), self._file, self._path.with_suffix(".next")
-        following.unlink(missing_ok=True)
-        self._file = _create(following)
+        head, following = self._head(), self._path.with_suffix(".next")
+        following.unlink(missing_ok=True)  # empty: a file gets lines only once it has its name
+        file = _create(following)
+        try:
+            self._move_aside()
+            following.rename(self._path)
+        except OSError:
+            os.close(file)
+            raise
+        assert self._file is not None
+        os.close(self._file)
+        self._file = file
         self._begin(head)
-        assert full is not None
-        os.close(full)
-        self._move_aside()
-        following.rename(self._path)
+        self._delete_oldest()
         self.flush()
 
     def _move_aside(self) -> None:
-        """Rename the file at `path` to the next number; log rotation may have removed it. Delete the oldest if too many."""
+        """Rename the file at `path` to the next number; log rotation may have removed it."""
         number = 1 + max(_earlier(self._path).values(), default=0)
         with suppress(FileNotFoundError):
             self._path.rename(self._path.with_suffix(f".{number}{self._path.suffix}"))
+
+    def _delete_oldest(self) -> None:
         earlier = _earlier(self._path) if math.isfinite(self._most_bytes) else {}
         total = 0
         for file in sorted(earlier, key=earlier.__getitem__, reverse=True):
-            total += file.stat().st_size
-            if total > self._most_bytes and _is_bounded(file):
-                file.unlink()
+            with suppress(FileNotFoundError):  # somebody else has deleted it
+                total += file.stat().st_size
+                if total > self._most_bytes and _is_bounded(file):
+                    file.unlink()
 
     def prune(self, before_s: float) -> int:
         """Delete files last written before `before_s` (s since 1970), except the current one.

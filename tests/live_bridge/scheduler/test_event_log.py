@@ -327,6 +327,26 @@ def test_a_file_that_a_log_rotation_moves_away_loses_no_line(tmp_path):
     assert list(read(tmp_path / "taken.jsonl"))[1:] == [event(1), event(2)]
 
 
+@pytest.mark.parametrize("operation", ["rename", "unlink"])
+def test_a_full_file_that_cannot_be_renamed_or_an_old_one_that_cannot_be_deleted_loses_no_line(tmp_path, monkeypatch, operation):
+    path, failures, original = tmp_path / "event_log.jsonl", [], getattr(Path, operation)
+
+    def refuse(file, *args, **keywords):
+        if file.suffix == ".jsonl":
+            raise PermissionError(file)
+        return original(file, *args, **keywords)
+
+    event_log = begin(path, failed=failures.append, most_bytes=1 if operation == "unlink" else 1e9)
+    event_log.flush()
+    monkeypatch.setattr(Path, operation, refuse)
+    for k in range(4):
+        event_log._begun_s -= event_logs.FILE_S
+        event_log.write(event(k))
+    event_log.close()
+    assert failures
+    assert [line for file in [*numbered(tmp_path), path] for line in list(read(file))[1:]] == [event(k) for k in range(4)]
+
+
 def test_two_nodes_cannot_share_a_journal(tmp_path):
     path = tmp_path / "event_log.jsonl"
     event_log = begin(path)
