@@ -11,7 +11,7 @@ from typing import Any
 def write_whole(path: Path, content: bytes) -> None:
     """Write a temporary file beside `path`, sync it, and rename it to `path`; make the folder if there is none."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    temporary = path.with_name(f".{path.name}.{os.getpid()}")
+    temporary = path.with_name(f".{path.name}.{os.urandom(8).hex()}")  # hosts that share a folder may have equal process ids
     try:
         with temporary.open("wb") as file:
             file.write(content)

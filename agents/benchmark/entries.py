@@ -1,6 +1,7 @@
 """Makes the entries of a benchmark: small files with what one policy, or one training, has reached in each episode of a task."""
 
 import io
+import json
 import shlex
 import tempfile
 import time
@@ -23,6 +24,7 @@ from wwwserve.agents.git_info import source
 from wwwserve.agents.jobs import digest
 from wwwserve.agents.training.run import RunConfig, learner_of
 from wwwserve.agents.training.settings import Learner
+from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
 from wwwserve.former_names import without_unused
 from wwwserve.market.market_config import Range
@@ -91,10 +93,27 @@ def play(simulation: Settings, policy: "LoadedPolicy", episodes: int, others: st
     }
 
 
+def read_entry(path: Path) -> dict[str, Any]:
+    try:
+        entry = json.loads(path.read_text(encoding="utf-8"))
+    except ValueError:
+        entry = None
+    if not isinstance(entry, dict) or not {"name", "settings", "welfare"} <= entry.keys():
+        raise ConfigError(f"{path}: is not a benchmark entry; delete it and run wwwserve benchmark again")
+    return entry
+
+
+def check_entry(path: Path, facts: Mapping[str, Any]) -> None:
+    """Raise ConfigError if `path` holds an entry of other settings."""
+    if path.exists() and read_entry(path)["settings"] != facts["settings"]:
+        raise ConfigError(f"{path}: was made with other settings or another policy of this name; delete it, or set output=FOLDER")
+
+
 def enter_policy(name: str, task: Task, facts: Mapping[str, Any], path: Path) -> None:
     from wwwserve.agents.policies.policy import load
 
     played = play(task.simulation, load(name, seed=FIRST_SEED), task.episodes, task.others)
+    check_entry(path, facts)  # another run may have written it meanwhile
     write_results(path, {**facts, "commit": source().commit, **played})
 
 
@@ -118,6 +137,7 @@ def enter_training(
         simulation, few = task.simulation, max(2, round(CURVE_SHARE * task.episodes))
         played = play(simulation, replace(_policy_of(stages[-1], run), quote=quote), task.episodes, task.others)
         curve = [play(simulation, _policy_of(stage, run), few)["welfare"] for stage in stages[:-1]]
+        check_entry(path, facts)  # another run may have written it meanwhile
         write_results(path, {**facts, **training, **played, "curve": [*curve, played["welfare"][:few]]})
 
 

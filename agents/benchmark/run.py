@@ -17,7 +17,7 @@ from typing import Annotated, Any, Literal
 
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.benchmark import scores
-from wwwserve.agents.benchmark.entries import Task, enter_policy, enter_training, settings_digest, simulation_inputs
+from wwwserve.agents.benchmark.entries import Task, check_entry, enter_policy, enter_training, settings_digest, simulation_inputs
 from wwwserve.agents.evaluation.results import BEST_RULE, SCALE
 from wwwserve.agents.evaluation.suite import Entrant, file_digests, has_class, with_market
 from wwwserve.agents.jobs import Job, resumable, run_jobs
@@ -91,8 +91,12 @@ def main(arguments: Sequence[str]) -> int:
     settings = configure(Settings, [*(QUICK if given.quick else ()), *given.overrides], "benchmark")
     cores = os.cpu_count() or 1
     workers = settings.workers or min(cores, 8)
-    policies, trainings = list(policy_jobs(settings)), list(training_jobs(settings, max(1, cores // workers)))
-    run_jobs("policies", policies, workers)
+    threads = max(1, cores // workers)
+    trainings = list(training_jobs(settings, threads))
+    policies = list(policy_jobs(settings))
+    if policies:
+        run_jobs("policies", policies, workers)
+        trainings = list(training_jobs(settings, threads))  # another run may have written entries meanwhile
     run_jobs("trainings", trainings, workers)
 
     from wwwserve.agents.benchmark.reports import REPORTS
@@ -111,6 +115,7 @@ def policy_jobs(settings: Settings) -> Iterator[Job]:
     """Check every policy, and plan its missing entries."""
     from wwwserve.agents.policies.policy import load
 
+    of_classes: list[Path] = []
     for task_name, task in settings.chosen_tasks.items():
         simulation = task.simulation
         ends = (task.others or BEST_RULE,) if settings.benchmark.report in {"elastic", "prices"} else SCALE
@@ -125,9 +130,11 @@ def policy_jobs(settings: Settings) -> Iterator[Job]:
             depends = [simulation.env.pool_shares] if name == "tier_pools" else file_digests(Entrant(name))
             facts = {"name": policy.name, "settings": settings_digest(simulation, task.episodes, depends)}
             if has_class(Entrant(name)):
-                path.unlink(missing_ok=True)
-            if _is_missing(path, facts):
+                of_classes.append(path)
+            if path in of_classes or _is_missing(path, facts):
                 yield Job(f"{task_name}: {name}", path, partial(enter_policy, name, task, facts))
+    for path in of_classes:  # only now: a command that is refused deletes nothing
+        path.unlink(missing_ok=True)
 
 
 def training_jobs(settings: Settings, threads: int) -> Iterator[Job]:
@@ -161,8 +168,7 @@ def _file_name(name: str) -> str:
 
 def _is_missing(path: Path, facts: Mapping[str, Any]) -> bool:
     """Whether an entry has yet to be made; ConfigError where one of other settings has its name."""
-    if path.exists() and scores.read_entry(path)["settings"] != facts["settings"]:
-        raise ConfigError(f"{path}: was made with other settings or another policy of this name; delete it, or set output=FOLDER")
+    check_entry(path, facts)
     return not path.exists()
 
 

@@ -1,6 +1,5 @@
 """Reads the entries of a benchmark, and estimates their scores with intervals over trainings and episodes."""
 
-import json
 from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -9,7 +8,7 @@ from typing import Any
 
 import numpy as np
 
-from wwwserve.agents.benchmark.entries import Task
+from wwwserve.agents.benchmark.entries import Task, read_entry
 from wwwserve.agents.evaluation import statistics
 from wwwserve.agents.evaluation.results import SCALE
 from wwwserve.agents.evaluation.statistics import Array, Estimate
@@ -54,15 +53,7 @@ def read(folder: Path, tasks: Mapping[str, Task]) -> dict[str, TaskResult]:
         entries = defaultdict(list)
         for entry in map(read_entry, sorted((folder / name).glob("*.json"))):
             entries[entry["name"]].append(entry)
+            if entry["settings"] != entries[entry["name"]][0]["settings"]:
+                raise ConfigError(f"{folder / name}: the entries of {entry['name']} were made with different settings; delete them")
         results[name] = TaskResult(task, dict(entries))
     return results
-
-
-def read_entry(path: Path) -> Entry:
-    try:
-        entry = json.loads(path.read_text(encoding="utf-8"))
-    except ValueError:
-        entry = None
-    if not isinstance(entry, dict) or not {"name", "settings", "welfare"} <= entry.keys():
-        raise ConfigError(f"{path}: is not a benchmark entry; delete it and run wwwserve benchmark again")
-    return entry

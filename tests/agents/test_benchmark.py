@@ -3,17 +3,19 @@
 import errno
 import json
 import shlex
+from pathlib import Path
 
 import numpy as np
 import pytest
 import yaml
 
-from wwwserve.agents.benchmark import entries, reports, run
+from wwwserve.agents.benchmark import entries, reports, run, scores
 from wwwserve.agents.benchmark.scores import TaskResult
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.evaluation.statistics import on_scale
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.training.run import RunConfig, train
+from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
 
 TINY = {"question": "?", "set": ["env=tiny"], "episodes": 3}
@@ -86,6 +88,26 @@ def test_a_class_is_scored_again_since_its_weights_may_have_changed(done):
         done.clear()
         assert benchmark("learners=[]", "tasks=[tiny]", "policies=[examples.own_policy:Backlog]") == 0
     assert done == ["tiny: examples.own_policy:Backlog"]
+    assert benchmark("learners=[]", "tasks=[tiny]", "policies=[examples.own_policy:Backlog,nobody]") == 2
+    assert Path("mine/tiny/examples_own_policy_Backlog.json").exists(), "a refused command deletes no entry"
+
+
+def test_an_entry_that_another_run_finishes_first_is_not_replaced(done):
+    settings = configure(run.Settings, ["benchmark=mine.yaml", "output=.", "tasks=[tiny]"], "benchmark")
+    late = next(run.policy_jobs(settings))
+    assert benchmark("learners=[]", "tasks=[tiny]", "episodes=2") == 0
+    finished = late.path.read_bytes()
+    with pytest.raises(ConfigError, match="was made with other settings"):
+        late.work(late.path)
+    assert late.path.read_bytes() == finished
+
+
+def test_seeds_of_different_settings_are_not_averaged(tmp_path):
+    for seed in range(2):
+        entry = {"name": "ppo", "seed": seed, "settings": f"digest {seed}", "welfare": [1.0]}
+        entries.write_results(tmp_path / "tiny" / f"ppo.seed_{seed}.json", entry)
+    with pytest.raises(ConfigError, match="entries of ppo were made with different settings"):
+        scores.read(tmp_path, {"tiny": entries.Task(**TINY)})
 
 
 def test_another_content_of_a_trace_is_another_setting(tmp_path):
