@@ -9,7 +9,7 @@ defaults:
   - override hydra/hydra_logging: none
 
 seed: 0                     # of networks, weights and exploration; the same seed gives the same run
-name: null                  # of the run and the policy; null = AGENTS_ENV, such as ppo_waves
+name: null                  # of the run and the policy; null = AGENTS_ENV, such as ppo_tiny
 resume: null                # checkpoint or run folder to continue from
 output: null                # folder for exported policies; null = the run's own folder; output=policies_trained ships what was learned
 eval_seeds: 64              # episodes of the evaluation, the same for the trained policy and every baseline; published results have more

@@ -18,6 +18,7 @@ from wwwserve.agents.training.run import RunConfig
 from wwwserve.conf import ConfigError, run_folder, validate
 from wwwserve.conf.command_line import read_settings
 from wwwserve.conf.compose import configure
+from wwwserve.conf.validation import warn_once
 from wwwserve.envs.scenario import Scenario
 from wwwserve.market.market_config import MarketConfig, Range
 
@@ -132,8 +133,10 @@ def test_hydra_composes_a_scenario_as_it_is_read_without_hydra(name: str) -> Non
     assert configure(Settings, [f"env={name}", "market=quotes"], "evaluate").env == validate(Scenario, *conf.load("env", name))
 
 
-def test_the_default_scenario_of_the_elastic_market_is_waves_under_its_usual_name() -> None:
+def test_the_default_scenario_of_the_elastic_market_is_waves_under_its_usual_name(caplog) -> None:
+    warn_once.cache_clear()
     found = configure(Settings, ["env=wwwserve", "env.mix_s=77"], "evaluate").env
+    assert "env=wwwserve: using conf/env/waves.yaml" in caplog.text
     assert found == validate(Scenario, conf.load("env", "waves")[0] | {"name": "wwwserve", "mix_s": 77}, "test")
 
 

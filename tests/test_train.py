@@ -276,3 +276,13 @@ def test_of_runs_side_by_side_a_refused_one_stops_no_other(tmp_path: Path) -> No
     (whole,) = tmp_path.glob("runs/sweeps/*/*/evaluation.json")
     assert whole.parent.name == "1_env.workloads.reasoning.slo_s=10"
     assert "1_env.workloads.reasoning.slo_s=10" in done.stdout, "in the table at the end"
+
+
+@pytest.mark.parametrize(
+    ("overrides", "name"),
+    [([], "ppo_wwwserve_elastic"), (["market=wwwserve"], "ppo_wwwserve"), (["name=ppo_wwwserve"], "ppo_wwwserve")],
+)
+def test_a_default_name_replaces_no_shipped_policy_of_another_market(overrides, name, tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(program, "learn_export_evaluate", lambda run, *_: run.title)
+    settings = configure(program.RunConfig, [f"output={ROOT / 'policies_trained'}", "tracking=none", *TINY, *overrides])
+    assert program.train(settings, tmp_path) == name

@@ -4,6 +4,7 @@ A policy is built in, a constant action, a folder on disk with a network and its
 """
 
 import difflib
+import os
 import re
 from collections.abc import Mapping
 from pathlib import Path
@@ -13,6 +14,7 @@ import yaml
 
 from wwwserve.conf import ConfigError
 from wwwserve.conf.files import parse_yaml
+from wwwserve.conf.validation import warn_once
 from wwwserve.market.action import ACCEPT_LEVELS, ACTION_NAMES, ACTION_NVEC, ACTION_VERSION, COMMIT_LEVELS, FORWARD_LEVELS, LEVELS
 from wwwserve.market.market_config import DISPATCHES, Dispatch, MarketConfig
 from wwwserve.market.observation import NAMES_BY_VERSION
@@ -76,6 +78,7 @@ def find(text: str) -> Named:
     errors   PolicyError for a name that is not known
     """
     text = split_quote(text)[0]
+    _warn_if_ambiguous(HELD.sub("", text))
     if text in KINDS:
         return Named(*KINDS[text], None, None)
     if text in ELASTIC_KINDS or TARGET.fullmatch(text):
@@ -94,6 +97,22 @@ def find(text: str) -> Named:
         raise PolicyError(f"policies: there is no {text}; {_did_you_mean(text)}")
     levels = tuple(-1 if level == "x" else int(level) for level in held[1].split("-")) if held else None
     return Named("policy", "market", levels, folder)
+
+
+def _warn_if_ambiguous(name: str) -> None:
+    """Say which policy a name selects if the user has trained one with the name of a built-in or shipped one."""
+    shipped = ROOT / FOLDER / name
+    if "/" in name or not (name in KINDS or name in ELASTIC_KINDS or os.access(shipped / CARD_FILE, os.F_OK)):
+        return
+    places = ("", f"{FOLDER}/", "runs/*/*/", "runs/*/*/*/")
+    own = [card.parent for place in places for card in sorted(Path().glob(f"{place}{name}/{CARD_FILE}"), reverse=True)]
+    own = [folder for folder in own if folder.resolve() != shipped]
+    if not own:
+        return
+    if folder_of(name) == own[0]:
+        warn_once(f"policy {name}: using ./{own[0]}, not the shipped policy of this name, which is {shipped}")
+    else:
+        warn_once(f"policy {name}: using the policy that comes with wwwserve; for your own of this name, write ./{own[0]}")
 
 
 def folder_of(name: str) -> Path | None:

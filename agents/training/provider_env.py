@@ -8,6 +8,7 @@ from numpy.typing import NDArray
 
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.policies.registry import PolicyError
+from wwwserve.conf.validation import warn_once
 from wwwserve.envs.env import MarketParallelEnv
 
 
@@ -16,7 +17,7 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
 
     scenario     as in wwwserve/market-v1, and so are all other arguments of that environment
     others       policy of all other providers: specialist, paper, local_only, random, constant:3-2-2, a trained one, or a class
-    provider     index of the one that learns
+    provider     index of the one that learns; episodes that it takes no part in are skipped (`min_providers`)
     errors       ValueError
 
     Observations and actions are those of one agent of wwwserve/market-v1. A masked level does nothing; infos hold `action_mask` and
@@ -30,6 +31,8 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
         agents = self.market.possible_agents
         if not 0 <= provider < len(agents):
             raise ValueError(f"wwwserve/provider: provider must be in [0, {len(agents) - 1}], got {provider}")
+        if provider >= (self.market.batch.scenario.min_providers or len(agents)):
+            warn_once(f"wwwserve/provider: provider={provider} is absent from small markets; such episodes are skipped")
         self.others, self.provider, self.render_mode = others, provider, self.market.render_mode
         self._name, self._rivals = agents[provider], self._load(0)
         self.observation_space, self.action_space = (
@@ -55,7 +58,9 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
         batch.set_controller(self._rivals.controller)
         batch.set_controller("policy", [self.provider])
         batch.set_quote(self._rivals.quote, [other for other in range(batch.providers) if other != self.provider])
-        seen, infos = self.market.reset(seed)
+        seen, infos = self.market.reset(seed, options)
+        while batch.present()[0] <= self.provider:
+            seen, infos = self.market.reset()
         self._rivals.player.reset(batch.scenario.decision_interval_s)
         return seen[self._name], infos[self._name]
 

@@ -30,6 +30,7 @@ from wwwserve.conf import FOLDER, ConfigError, read_yaml
 from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import checked, configure, configure_each, force, options_of, readable, text_of
 from wwwserve.conf.run_folder import new_folder
+from wwwserve.conf.validation import NONE, warn_once
 from wwwserve.envs.config_files import Simulation, scenario
 from wwwserve.former_names import former_defaults, restore
 from wwwserve.market.market_config import Range
@@ -82,6 +83,9 @@ class RunConfig(Simulation):
         super().__post_init__()
         if self.quote_search and self.quote_search.share is None:
             object.__setattr__(self, "quote_search", replace(self.quote_search, share=0.0 if self.market.elastic else 0.5))
+        function = self.env.reward.function
+        if function and not isinstance(function, str):
+            raise ValueError(f"env.reward.function must be package.module:name, which a run can record, got {function!r}")
         if self.seed == self.eval_first_seed:
             raise ValueError(f"seed must differ from eval_first_seed, got {self.seed} for both")
         if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]*", self.title):
@@ -199,6 +203,7 @@ def train(
     errors   ConfigError, CheckpointError, LearningError; a failed run is marked so in its tracker
     """
     _check_fits(run)
+    run = _keep_shipped_policy(run)
     resumed = None
     if run.resume:
         from wwwserve.agents.training.loop import read_checkpoint
@@ -229,6 +234,7 @@ def learn_export_evaluate(
     """The whole run: make the environment, learn, export, evaluate."""
     from wwwserve.agents.evaluation.evaluate import evaluate_in
     from wwwserve.agents.policies.policy import load, load_trained
+    from wwwserve.agents.policies.registry import folder_of
 
     write_whole(folder / "config.yaml", yaml.safe_dump(asdict(run), sort_keys=False).encode())
     policy, steps, wall_s = None, 0, 0.0
@@ -254,6 +260,8 @@ def learn_export_evaluate(
         metadata = {"env": run.env.name, "agent_steps": steps, "scores": evaluation.card_scores()}
         tracker.artifact(policy, f"policy-{run.title}", metadata, steps)
         print(f"policy: {policy}")
+        if (other := folder_of(run.title)) and other.resolve() != policy.resolve():
+            print(f"select it by this path: the name {run.title} alone means {other}")
     return Result(run.title, folder, policy, steps, wall_s, subject.name, evaluation)
 
 
@@ -333,6 +341,28 @@ def _report(
     tracker.log({f"eval/{name}": estimate.point for name, estimate in found.items() if estimate}, steps)
     tracker.table("eval/scores", *evaluation.rows(), steps)
     tracker.picture("eval/report", folder / "report.png", steps)
+
+
+def _keep_shipped_policy(run: RunConfig) -> RunConfig:
+    """Rename a run whose default name would replace the shipped policy of another market."""
+    from wwwserve.agents.policies import registry
+
+    shipped = registry.ROOT / registry.FOLDER / run.title
+    if run.name or not run.output or Path(run.output, run.title).resolve() != shipped or not shipped.is_dir():
+        return run
+    trained_in = read_yaml(shipped / registry.CARD_FILE).get("config", {}).get("market", {})
+    market = _kind_of_market(asdict(run.market))
+    if market == _kind_of_market(trained_in):
+        return run
+    name = f"{run.title}_{market}"
+    warn_once(f"name: using {name}, since {shipped} is the policy of another market; to replace that one, set name={run.title}")
+    return replace(run, name=name)
+
+
+def _kind_of_market(terms: Mapping[str, Any]) -> str:
+    if terms.get("elastic"):
+        return "elastic"
+    return "quotes" if terms.get("quote_peers") else "wwwserve"
 
 
 def _check_fits(run: RunConfig) -> None:
@@ -423,7 +453,7 @@ def resumed(overrides: Sequence[str]) -> list[str]:
     """
     keys = {override.lstrip("+~").partition("=")[0]: override for override in overrides}
     path = Path(text_of(keys["resume"]) if "resume" in keys else "null")
-    if str(path) == "null":
+    if str(path) in {"null", NONE}:
         return list(overrides)
     if not path.exists():
         raise ConfigError(f"command line: resume must be a checkpoint or a run's folder, and {path} does not exist")

@@ -3,6 +3,7 @@
 #           are none, priority, priority with little effort, flex, flex with little effort
 defaults: [wwwserve]
 name: trust
+superseded_by: null
 duel_slots: 4096
 low_effort:
   tokens: 0.2   # share of an answer's tokens that it takes

@@ -1,6 +1,8 @@
 # 3 to 16 providers whose users ask in two service tiers; hardware, models, regions, loads and the mix of tiers are drawn anew each episode
+# Only the older markets play this file as env=wwwserve. To change the default scenario of the elastic market, edit waves.yaml
 defaults: [_base, _world, _tiers]
 name: wwwserve
+superseded_by: waves                                # an elastic market warns if it plays this file, or one that extends it
 min_providers: 3                                    # up to 16 in an episode, drawn anew each time
 duel_slots: 64
 pool_shares: {priority: 0.35, flex: 0.65}  # the best split for `tier_pools`

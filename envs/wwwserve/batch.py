@@ -17,8 +17,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from wwwserve.conf import ConfigError, import_named
+from wwwserve.conf.validation import warn_once
 from wwwserve.envs import memory, tables
-from wwwserve.envs.scenario import Scenario, check
+from wwwserve.envs.scenario import Scenario, check, warn_if_superseded
 from wwwserve.envs.state import NETWORK_SIM, REQUEST_LOG, REWARD_TERMS, STATE, World, allocate
 from wwwserve.envs.step import PARTS, first_illegal_action, reset_networks, step_networks
 from wwwserve.former_names import upgrade_state
@@ -46,7 +47,7 @@ class BatchedMarket:
     record     keep one row a user request (`outcomes`)
     dispatch   "market", or the name of a central scheduler or a load balancer (DISPATCHES in market_config.py)
     autoreset  start a new episode in the step that ends one; `final_observations` holds the last observations
-    stagger    shorten the first episodes evenly, so that the networks are at different times of their episodes
+    stagger    for training only: shorten the first episodes of a seed evenly, so that the networks are at different times
     copies     as many networks in a row meet the same users, crashes and delays; it divides `networks`
     threads    threads that share the networks of a step; 1 is fastest unless measured otherwise (benchmarks.simulator)
     compiled   False runs the rules as plain Python, which a debugger can follow: the same results, some hundred times slower
@@ -80,6 +81,9 @@ class BatchedMarket:
             raise ValueError(f"Batch: copies must divide networks, got {copies} and {networks}")
         profiles = {name: profile.for_engine_model(terms.engine_model) for name, profile in profiles.items()}
         check(scenario, profiles)
+        warn_if_superseded(scenario, terms)
+        if stagger and not autoreset and networks > copies:
+            warn_once("Batch: stagger=True shortens the first episodes of a seed; to evaluate a policy, leave it out")
         self._made_of: dict[str, Any] = {"scenario": scenario, "terms": terms, "profiles": profiles, "networks": networks}
         self._made_of |= {
             "record": record,
@@ -102,7 +106,11 @@ class BatchedMarket:
         rules: list[Any] = [reset_networks, step_networks, first_illegal_action]
         self._reset_networks, self._step_networks, self._first_illegal_action = map(compile_rule, rules) if compiled else rules
         function = scenario.reward.function
-        self._reward_function = import_named("env.reward.function", function) if function else None
+        self._reward_function = (
+            import_named("env.reward.function", function) if function and isinstance(function, str) else function
+        )
+        if self._reward_function and not callable(self._reward_function):
+            raise ConfigError(f"env.reward.function: must be a function, or its name as package.module:name, got {function!r}")
         self.latency_weight = tables.latency_weight(scenario, terms)
         self.observation_size = SIZE_BY_VERSION[terms.observation_version]
         self._make_arrays()
@@ -265,7 +273,7 @@ class BatchedMarket:
             self.latencies.ravel()[:] = self.world.latency
         if self.terms.elastic:
             self.dollars.ravel()[:] = self.world.dollars
-        if self._reward_function is not None:
+        if callable(self._reward_function):
             self._reward_by(self._reward_function)
         elif self.latency_weight:
             self.latency_penalties.ravel()[:] = self.world.latency_penalty
@@ -282,7 +290,7 @@ class BatchedMarket:
         if found.shape != shape or not np.isfinite(found).all():
             text = f"must return a finite reward for each of (networks, providers) = {shape}"
             raise ConfigError(f"env.reward.function: {self.scenario.reward.function} {text}, got {found}")
-        self.rewards[:] = found
+        self.rewards[:] = found + self.scenario.reward.team_share * (found.mean(axis=1, keepdims=True) - found)
 
     def _step_share(self, first: int, last: int, flat: NDArray[np.int64]) -> None:
         self._step_networks(
@@ -335,6 +343,10 @@ class BatchedMarket:
     def reward_terms(self) -> NDArray[Any]:
         """The last step's RewardTerms, (networks, providers)."""
         return to_array(self.world.reward_terms, REWARD_TERMS).reshape(self.networks, self.providers)
+
+    def present(self) -> NDArray[np.int64]:
+        """Number of providers that take part in each network's episode, (networks,); those with higher indices stay offline."""
+        return np.array(to_array(self.world.net, NETWORK_SIM)["present"], np.int64)
 
     def totals(self) -> dict[str, NDArray[np.int64]]:
         """Requests of users since each network's last reset, (networks,): arrived, answered, failed."""

@@ -1,10 +1,11 @@
 """Reads scenarios, terms and profiles from conf/, and makes environments of them."""
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from wwwserve.conf import YAML, load, names, validate
+from wwwserve.conf import COMMAND_LINE, YAML, ConfigError, load, names, validate, with_value
 from wwwserve.envs.scenario import Scenario, check
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.profile import EngineProfile
@@ -37,6 +38,31 @@ class Simulation:
         from wwwserve.envs.batch import BatchedMarket  # compiles the rules, which is slow
 
         return BatchedMarket(self.env, self.market, self.profiles, **arguments)
+
+
+def with_overrides(env: Scenario, market: MarketConfig, overrides: Mapping[str, Any]) -> tuple[Scenario, MarketConfig]:
+    """Change settings by their keys on the command line, such as env.providers.0.count.
+
+    errors   ConfigError
+    """
+    values = {"env": asdict(replace(env, reward=replace(env.reward, function=None))), "market": asdict(market)}
+    values["env"]["reward"]["function"] = env.reward.function  # asdict would copy a callable object
+    for size, slots in (("max_requests", "request_slots"), ("max_duels", "duel_slots")):
+        if values["env"][size] == values["env"][slots]:
+            values["env"][size] = None  # so that it follows an override of the slots
+    for key, value in overrides.items():
+        if not key.startswith(("env.", "market.")):
+            raise ConfigError(f"overrides: {key} must begin with env. or market., as in env.horizon_s")
+        try:
+            values = with_value(values, key, value, merges=True)
+        except ConfigError as error:
+            raise ConfigError(str(error).replace(COMMAND_LINE, "overrides", 1)) from None
+    reward = values["env"]["reward"]
+    function = reward.pop("function") if isinstance(reward, dict) and callable(reward.get("function")) else None
+    checked = validate(Simulation, values, "overrides")
+    if function is None:
+        return checked.env, checked.market
+    return replace(checked.env, reward=replace(checked.env.reward, function=function)), checked.market
 
 
 def scenario(name: str) -> Scenario:

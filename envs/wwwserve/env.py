@@ -113,7 +113,7 @@ from wwwserve import market_v2
 
 env = market_v2.parallel_env(
     scenario="wwwserve", market="elastic", decision_interval_s=None, actions="levels", mask="info", invalid_action="noop",
-    max_cycles=None, render_mode=None,
+    max_cycles=None, render_mode=None, providers=None, reward=None, overrides=None,
 )
 observations, infos = env.reset(seed=0)
 while env.agents:
@@ -124,7 +124,8 @@ while env.agents:
 After `import wwwserve`, `pettingzoo.make("parallel", "wwwserve/market-v2")` makes the same environment.
 
 `scenario`: a file in conf/env by name, a YAML file by its path, or a `wwwserve.envs.scenario.Scenario`. In an elastic market,
-"wwwserve" is `conf/env/waves.yaml`
+"wwwserve" is `conf/env/waves.yaml`. `wwwserve.scenario("wwwserve")` and `defaults: [wwwserve]` always mean the scenario of v0 and
+v1, and an elastic market warns about them
 
 `market`: a file in conf/market by name, a YAML file by its path, or a `wwwserve.market.market_config.MarketConfig`
 
@@ -139,6 +140,13 @@ After `import wwwserve`, `pettingzoo.make("parallel", "wwwserve/market-v2")` mak
 `max_cycles`: maximum steps per episode; None = the scenario's horizon
 
 `render_mode`: None, "ansi" (a table as text), "human" (the table, live in the terminal), "rgb_array" (a 960 x 640 image)
+
+`providers`: number of agents, all of which take part in every episode; None = as in the scenario
+
+`reward`: weights, such as `{"gpu_cost": 50}`, or a function that replaces them, such as
+`lambda parts: parts["attained"] - 3 * parts["missed"]`. Each part is an array of shape (1, agents). `team_share` applies to both
+
+`overrides`: any other settings, by their keys in `train.py`, such as `{"env.engine_jitter": 0, "market.duel_rate": 0.2}`
 
 `fixed_tables`: True keeps the simulator's tables of requests and duels at the scenario's `request_slots` and `duel_slots`; False
 sizes them by the demand. A full table biases results and raises a `RuntimeWarning`
@@ -179,12 +187,13 @@ An id keeps its episodes: the same seed and actions give the same rewards in eve
 import math
 import secrets
 import warnings
+from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 
 import numpy as np
-from gymnasium.spaces import Box, Dict, Discrete, Space
+from gymnasium.spaces import Box, Dict, Space
 from numpy.typing import NDArray
 from pettingzoo.utils.env import AECEnv, ParallelEnv
 from pettingzoo.utils.wrappers import OrderEnforcingWrapper
@@ -193,8 +202,8 @@ from wwwserve.conf.files import scenario_for
 from wwwserve.envs import config_files
 from wwwserve.envs.batch import PART_NAMES, BatchedMarket
 from wwwserve.envs.render import FRAMES_PER_S, MODES, Renderer
-from wwwserve.envs.scenario import Scenario
-from wwwserve.envs.spaces import FLAT_LEVELS, FLAT_SIZE, Levels, flat_masks, noop_where_masked, observation_box
+from wwwserve.envs.scenario import RewardFunction, Scenario
+from wwwserve.envs.spaces import FLAT_LEVELS, FLAT_SIZE, FlatLevels, Levels, flat_masks, noop_where_masked, observation_box
 from wwwserve.market.action import ACTION_NAMES, ACTION_NVEC, LEVELS, MASK_SIZE
 from wwwserve.market.market_config import MarketConfig
 
@@ -202,6 +211,21 @@ Thing = TypeVar("Thing")
 ByAgent = dict[str, Thing]
 __all__ = ["MarketAECEnv", "MarketParallelEnv", "env", "parallel_env", "raw_env"]
 CHOICES = {"actions": ("levels", "flat"), "mask": ("observation", "info"), "invalid_action": ("noop", "raise")}
+
+
+def _as_overrides(scenario: Scenario, providers: int | None, reward: Any) -> dict[str, Any]:
+    """Translate the arguments that are short for overrides."""
+    overrides: dict[str, Any] = {}
+    if providers is not None:
+        if len(scenario.providers) > 1:
+            raise ValueError(
+                f"wwwserve/market: providers needs a scenario with one group of providers, and {scenario.name} has "
+                f"{len(scenario.providers)}; set the size of each with overrides={{'env.providers.0.count': {providers}}}"
+            )
+        overrides |= {"env.providers.0.count": providers, "env.min_providers": None}
+    if reward is not None:
+        overrides["env.reward"] = dict(reward) if isinstance(reward, Mapping) else {"function": reward}
+    return overrides
 
 
 class MarketView:
@@ -230,6 +254,9 @@ class MarketView:
         max_cycles: int | None = None,
         render_mode: str | None = None,
         fixed_tables: bool = False,
+        providers: int | None = None,
+        reward: RewardFunction | str | Mapping[str, Any] | None = None,
+        overrides: Mapping[str, Any] | None = None,
     ) -> None:
         for name, value in (("actions", actions), ("mask", mask), ("invalid_action", invalid_action)):
             if value not in CHOICES[name]:
@@ -240,6 +267,8 @@ class MarketView:
         chosen = (
             scenario if isinstance(scenario, Scenario) else config_files.scenario(scenario_for(str(scenario), terms.elastic == 1))
         )
+        if settings := _as_overrides(chosen, providers, reward) | dict(overrides or {}):
+            chosen, terms = config_files.with_overrides(chosen, terms, settings)
         if decision_interval_s is not None:
             try:
                 chosen = replace(chosen, decision_interval_s=decision_interval_s)
@@ -269,7 +298,7 @@ class MarketView:
             seen: Space[Any] = observation_box(self.batch.observation_size)
             mask = Box(0, 1, (FLAT_SIZE if self._flat else MASK_SIZE,), np.int8)
             self.observation_spaces[agent] = Dict({"observation": seen, "action_mask": mask}) if self._dict else seen
-            self.action_spaces[agent] = Discrete(FLAT_SIZE) if self._flat else Levels()
+            self.action_spaces[agent] = FlatLevels(FLAT_SIZE) if self._flat else Levels()
         self.state_space = Box(0.0, 1.0, (self.batch.observations.size,), np.float32)
 
     def observation_space(self, agent: str) -> Space[Any]:

@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 from gymnasium.spaces import MultiDiscrete
 from numpy.typing import NDArray
+from stable_baselines3.common.monitor import Monitor
 from stable_baselines3.common.vec_env import VecEnv
 
 from wwwserve.envs.batch import BatchedMarket
@@ -28,7 +29,8 @@ class MarketVecEnv(VecEnv):
 
     PPO knows no masks: a masked level counts as that head's level 0, as in the PettingZoo interface.
     MaskablePPO reads `action_masks` and never draws one. The infos of a slot are empty but where its episode ends, which is
-    always a truncation: `terminal_observation`, `TimeLimit.truncated` and SB3's `episode` (return, length).
+    always a truncation: `terminal_observation`, `TimeLimit.truncated` and SB3's `episode` (return, length). An episode that
+    `stagger` has shortened has no `episode`, so that SB3's logs and `evaluate_policy` leave it out.
     """
 
     def __init__(self, batch: BatchedMarket, *, render_mode: str | None = None) -> None:
@@ -40,6 +42,7 @@ class MarketVecEnv(VecEnv):
         super().__init__(slots, observation_box(batch.observations.shape[-1]), MultiDiscrete(list(ACTION_NVEC)))
         self._seed: int | None = None
         self._fresh = True
+        self._is_staggered: bool = getattr(batch, "stagger", False)
         self._returns = np.zeros(slots)
         self._lengths = np.zeros(slots, np.int64)
         self._actions = np.zeros((slots, len(ACTION_NVEC)), np.int64)
@@ -90,11 +93,9 @@ class MarketVecEnv(VecEnv):
         """Fill the infos of the slots whose episode is over."""
         last = self.batch.final_observations.reshape(self.num_envs, -1)
         for slot in np.flatnonzero(dones).tolist():
-            infos[slot] = {
-                "terminal_observation": last[slot].copy(),
-                "TimeLimit.truncated": True,
-                "episode": {"r": float(self._returns[slot]), "l": int(self._lengths[slot])},
-            }
+            infos[slot] = {"terminal_observation": last[slot].copy(), "TimeLimit.truncated": True}
+            if not self._is_staggered or self._lengths[slot] == self.batch.steps_per_episode:
+                infos[slot]["episode"] = {"r": float(self._returns[slot]), "l": int(self._lengths[slot])}
         self._returns[dones] = 0.0
         self._lengths[dones] = 0
 
@@ -127,8 +128,8 @@ class MarketVecEnv(VecEnv):
         raise AttributeError(f"MarketVecEnv: has no method {method_name} for slots; there are {', '.join(METHODS)}")
 
     def env_is_wrapped(self, wrapper_class: Any, indices: Any = None) -> list[bool]:
-        """Return False for each slot: there are no single environments to wrap."""
-        return [False] * len(list(self._get_indices(indices)))
+        """Claim only a Monitor, and only with `stagger`: `evaluate_policy` then counts just the ends that have `episode`."""
+        return [wrapper_class is Monitor and self._is_staggered] * len(list(self._get_indices(indices)))
 
     def _picture(self) -> Any:
         return self._renderer.render() if self._renderer is not None else None

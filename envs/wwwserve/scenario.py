@@ -1,18 +1,17 @@
 """Scenarios: the settings of conf/env files, with units, ranges and defaults."""
 
-import logging
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from functools import lru_cache
-from typing import Annotated, Literal
+from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import numpy as np
 
 from wwwserve.conf import suggest
+from wwwserve.conf.validation import warn_once
 from wwwserve.envs import lengths, traces
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s, estimate_completion_after_s
-from wwwserve.market.market_config import Range
+from wwwserve.market.market_config import MarketConfig, Range
 from wwwserve.market.profile import EngineProfile, HourlyCost, StartTime
 
 Time = Annotated[float, Range(0.0, 1e7, "s")]
@@ -28,6 +27,12 @@ LEAST_BLOCKS = 8
 """Least KV blocks of an engine (market/profile.py)."""
 _TOLERATED_CUT = 0.05
 """Share of a trace's prompt or output tokens that may be truncated without a warning."""
+RewardFunction = Callable[[dict[str, np.ndarray]], Any]
+"""Maps the parts of rewards by name, each (networks, providers), to rewards of that shape."""
+if TYPE_CHECKING:  # a program may give the function itself, and a file only its name
+    _Function = str | RewardFunction
+else:
+    _Function = str
 
 
 def require(holds: bool, rule: str) -> None:
@@ -45,7 +50,7 @@ class Reward:
     credit: Weight  # of a credit of own wealth
     token_cost: Weight  # of a token executed
     team_share: Share  # 0 = selfish, 1 = one team
-    function: str | None = None  # package.module:name, called with the parts instead of the weights
+    function: _Function | None = None  # package.module:name, or a callable; replaces the weights, but not team_share
     latency: Weight | None = None  # of an own request's latency over its objective; null = the market's latency_cost of a miss
     gpu_cost: Weight = 400.0  # of a dollar spent on the own engine, in an elastic market
     gpu_cost_spread: Annotated[float, Range(1.0, 100.0, "ratio")] = 1.0  # each episode draws that weight up to this factor off
@@ -231,6 +236,7 @@ class Scenario:
     pool_shares: dict[Literal[TIER_NAMES], Share] | None = None  # type: ignore[valid-type]  # of the engines, for `tier_pools`
     wave: Wave | None = None
     length_predictor: bool | None = None  # forecasts are true lengths with an error, which no node has; null = unless elastic
+    superseded_by: str | None = None  # the scenario that an elastic market plays in its place by default; null = no warning
 
     @property
     def steps(self) -> int:
@@ -298,9 +304,13 @@ def _check_feasible(key: str, kind: WorkloadClass, step_s: float, max_context: i
         require(kind.max_tokens < got <= max_context, f"{key}.sessions.max_context {rule}; change it or the profiles")
 
 
-@lru_cache(maxsize=256)
-def _warn_once(text: str) -> None:
-    logging.getLogger(__name__).warning(text)
+def warn_if_superseded(scenario: Scenario, terms: MarketConfig) -> None:
+    """Warn if an elastic market plays the default scenario of the older markets, which has the same name as its own."""
+    if terms.elastic and (successor := scenario.superseded_by):
+        warn_once(
+            f"env={scenario.name}: this is conf/env/wwwserve.yaml or extends it, while the default of an elastic market is "
+            f'conf/env/{successor}.yaml; use `defaults: [{successor}]` or scenario("{successor}"), or set superseded_by to null'
+        )
 
 
 def _truncate(key: str, kind: WorkloadClass, rows: np.ndarray, max_context: int) -> np.ndarray:
@@ -311,9 +321,7 @@ def _truncate(key: str, kind: WorkloadClass, rows: np.ndarray, max_context: int)
     remedies = {"prompt": "choose profiles with more KV cache", "output": f"raise {key}.max_tokens"}
     for (name, remedy), limit, lost in zip(remedies.items(), limits, 1.0 - played.sum(axis=0) / asked.sum(axis=0), strict=True):
         if lost > _TOLERATED_CUT:
-            _warn_once(
-                f"env.{key}: {name}s are truncated to {limit} tokens, which drops {lost:.0%} of those in the trace; {remedy}"
-            )
+            warn_once(f"env.{key}: {name}s are truncated to {limit} tokens, which drops {lost:.0%} of those in the trace; {remedy}")
     return played
 
 
@@ -322,7 +330,7 @@ def _warn_of_objectives(key: str, kind: WorkloadClass, prompt: float, output: fl
     for name, objective_s, tokens in (("ttft_s", kind.ttft_s, 1.0), ("slo_s", kind.slo_s, min(output, kind.max_tokens))):
         least_s = min(estimate_completion_after_s(engine, 0.0, 0, 0, 0, 0, 0, prompt, tokens) for engine in engines)
         if objective_s is not None and objective_s < least_s:
-            _warn_once(
+            warn_once(
                 f"env.{key}.{name} is {objective_s:g}, but an uncached request of median length needs {least_s:.3g} s on the "
                 "fastest engine when idle; raise it, or choose faster profiles"
             )

@@ -4,7 +4,7 @@ import functools
 from typing import Any
 
 import numpy as np
-from gymnasium.spaces import Box, MultiDiscrete
+from gymnasium.spaces import Box, Discrete, MultiDiscrete
 from numpy.typing import NDArray
 
 from wwwserve.market.action import ACTION_NVEC, LEVELS, MASK_SIZE
@@ -30,7 +30,21 @@ class Levels(MultiDiscrete[np.int64]):
 
     def sample(self, mask: Any = None, probability: Any = None) -> NDArray[np.int64]:
         """Draw levels; a mask or probabilities may be a row of 15 or a tuple of three rows of 5."""
-        return super().sample(_per_head(mask), _per_head(probability))
+        return super().sample(_as_int8(_per_head(mask)), _per_head(probability))
+
+
+class FlatLevels(Discrete[np.int64]):
+    """Discrete(125) whose `sample` also takes a boolean mask."""
+
+    def sample(self, mask: Any = None, probability: Any = None) -> np.int64:
+        return super().sample(_as_int8(mask), probability)
+
+
+def _as_int8(mask: Any) -> Any:
+    """Convert the boolean masks of `action_masks()` to the only type that Gymnasium takes."""
+    if isinstance(mask, tuple):
+        return tuple(map(_as_int8, mask))
+    return mask.astype(np.int8) if isinstance(mask, np.ndarray) and mask.dtype == np.bool_ else mask
 
 
 def _per_head(row: Any) -> Any:

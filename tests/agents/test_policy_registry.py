@@ -113,3 +113,21 @@ def test_levels_cannot_be_held_that_do_not_exist_nor_those_of_a_rule(
     monkeypatch.chdir(write_folder().parents[1])
     with pytest.raises(PolicyError, match=f"there is no {name}"):
         find(name)
+
+
+@pytest.mark.parametrize(
+    ("own", "said"),
+    [
+        ("runs/wwwserve/ppo/today/ppo_wwwserve", "comes with wwwserve; .* write ./runs/wwwserve/ppo/today/ppo_wwwserve"),
+        ("policies_trained/ppo_general", "using ./policies_trained/ppo_general, not the shipped"),
+        ("hpa", "comes with wwwserve; .* write ./hpa"),
+    ],
+)
+def test_a_name_of_two_policies_says_which_one_it_selects(own, said, tmp_path, monkeypatch, caplog) -> None:
+    monkeypatch.chdir(tmp_path)
+    find(Path(own).name)
+    Path(own).mkdir(parents=True)
+    Path(own, "card.yaml").touch()
+    assert find(f"./{own}").folder == Path(own) and not caplog.text
+    find(Path(own).name)
+    assert re.search(said, caplog.text)

@@ -42,3 +42,17 @@ def test_wrong_arguments_are_refused_by_name() -> None:
         wwwserve.ProviderEnv("tiny", provider=3)
     with pytest.raises(ValueError, match="others=central controls all providers"):
         wwwserve.ProviderEnv("tiny", others="central")
+
+
+def test_episodes_without_the_learner_are_skipped_and_the_others_kept() -> None:
+    arguments = {"market": "elastic", "mask": "info"}
+    env, market = wwwserve.ProviderEnv(provider=9, others="paper", **arguments), wwwserve.parallel_env(**arguments)
+    kept = 0
+    for seed in range(12):
+        observation, info = env.reset(seed=seed)
+        assert info["action_mask"].sum() > 3
+        observations, infos = market.reset(seed=seed)
+        if infos["provider_9"]["action_mask"].sum() > 3:
+            np.testing.assert_array_equal(observation, observations["provider_9"])
+            kept += 1
+    assert 0 < kept < 12

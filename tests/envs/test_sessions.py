@@ -11,8 +11,9 @@ from wwwserve.agents.evaluation.episodes import Settings, play_episodes
 from wwwserve.agents.policies.policy import load
 from wwwserve.conf import ConfigError, names
 from wwwserve.conf.compose import configure
+from wwwserve.conf.validation import warn_once
 from wwwserve.envs.config_files import Simulation, scenario, terms
-from wwwserve.envs.scenario import Demand, _warn_once
+from wwwserve.envs.scenario import Demand
 
 AGENTS = replace(scenario("coding-agents"), decision_interval_s=60.0)
 HEADER = "arrival_s,prompt_tokens,output_tokens,session"
@@ -20,7 +21,7 @@ HEADER = "arrival_s,prompt_tokens,output_tokens,session"
 
 @pytest.fixture(autouse=True)
 def _forget_warnings():
-    _warn_once.cache_clear()
+    warn_once.cache_clear()
 
 
 def played(world, name):

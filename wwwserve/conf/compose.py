@@ -20,6 +20,7 @@ from wwwserve.conf import COMMAND_LINE, FOLDER, YAML, ConfigError, Layers, load,
 from wwwserve.conf.command_line import parser as parser  # noqa: PLC0414 - programs import it from here
 from wwwserve.conf.files import parse_yaml, scenario_for
 from wwwserve.conf.run_folder import new_folder
+from wwwserve.conf.validation import warn_once
 
 T = TypeVar("T")
 OmegaConf.register_new_resolver("new_folder", lambda *words: str(new_folder(*words)), use_cache=True, replace=True)
@@ -78,7 +79,9 @@ def checked(kind: type[T], values: DictConfig, hydra_config: Any, config: str = 
         chosen = hydra_config.runtime.choices.get("env")
         if (meant := scenario_for(chosen, _is_elastic(values))) != chosen:
             others = [word for word in hydra_config.overrides.task if not word.startswith("env=")]
-            return configure(kind, [f"env={meant}", f"env.name={chosen}", *others], config)
+            settings = configure(kind, [f"env={meant}", f"env.name={chosen}", *others], config)
+            warn_once(f"env={chosen}: using conf/env/{meant}.yaml, the default scenario of an elastic market")
+            return settings
         plain = OmegaConf.to_container(values, resolve=True)
     except OmegaConfBaseException as error:
         raise ConfigError(f"command line: {' '.join(str(error).split())}") from None

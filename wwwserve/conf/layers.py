@@ -61,7 +61,7 @@ def with_value(values: Any, key: str, value: Any, *, merges: bool = False) -> An
         if not path:
             return merge(old, value) if merges and isinstance(old, dict) and isinstance(value, dict) else value
         part, *rest = path
-        if isinstance(old, list):
+        if isinstance(old, list | tuple):
             entries = list(old)
             entries[int(part)] = put(old[int(part)], rest)
             return entries

@@ -9,6 +9,7 @@ from sb3_contrib import MaskablePPO
 from sb3_contrib.common.maskable.utils import get_action_masks, is_masking_supported
 from stable_baselines3 import PPO
 from stable_baselines3.common.env_checker import _check_obs, _check_spaces, _check_unsupported_spaces
+from stable_baselines3.common.evaluation import evaluate_policy
 from stable_baselines3.common.monitor import Monitor
 from stable_baselines3.common.vec_env import VecCheckNan, VecMonitor, VecNormalize
 
@@ -165,7 +166,8 @@ def test_seed_chooses_the_next_reset_and_reset_goes_on_without() -> None:
 
 
 def test_it_works_below_the_wrappers_of_sb3() -> None:
-    wrapped = VecNormalize(VecMonitor(view(networks=2, stagger=True)))
+    with pytest.warns(UserWarning, match="statistics will be"):  # VecMonitor counts shortened episodes, too
+        wrapped = VecNormalize(VecMonitor(view(networks=2, stagger=True)))
     wrapped.reset()
     found = [wrapped.step(idle(wrapped))[3] for _ in range(60)]
     assert any("episode" in info for infos in found for info in infos)
@@ -195,3 +197,9 @@ def test_pictures_are_of_the_first_network() -> None:
     picture = market.render()
     assert picture is not None and picture.shape == (640, 960, 3) and picture.dtype == np.uint8
     market.close()
+
+
+def test_evaluate_policy_leaves_out_episodes_that_stagger_has_shortened() -> None:
+    market = view(networks=4, stagger=True)
+    _, lengths = evaluate_policy(PPO("MlpPolicy", market), market, market.num_envs, return_episode_rewards=True)
+    assert lengths == [60] * 12

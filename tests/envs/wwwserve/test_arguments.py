@@ -1,0 +1,69 @@
+"""The arguments of the PettingZoo environment that change its scenario, and the calls that its documentation shows."""
+
+import copy
+from dataclasses import replace
+
+import pytest
+
+import wwwserve
+from wwwserve import market_v1, market_v2
+from wwwserve.conf.validation import warn_once
+
+
+@pytest.mark.parametrize("actions", ["levels", "flat"])
+def test_action_spaces_sample_with_the_masks_of_all_agents(actions):
+    env = market_v2.parallel_env(actions=actions, invalid_action="raise")
+    env.reset(seed=0)
+    assert not env.action_masks().all()
+    for _ in range(5):
+        env.step({agent: env.action_space(agent).sample(mask) for agent, mask in zip(env.agents, env.action_masks(), strict=True)})
+
+
+@pytest.mark.parametrize("team_share", [0.0, 0.25])
+def test_a_callable_reward_is_blended_by_team_share(team_share):
+    arguments = {"reward": lambda parts: 2 * parts["attained"], "overrides": {"env.reward.team_share": team_share}}
+    env, unequal = copy.deepcopy(market_v1.parallel_env("tiny", **arguments)), False
+    env.reset(seed=1)
+    while env.agents:
+        _, rewards, _, _, infos = env.step(dict.fromkeys(env.agents, (2, 2, 2)))
+        own = [2 * info["attained"] for info in infos.values()]
+        assert list(rewards.values()) == pytest.approx([(1 - team_share) * one + team_share * sum(own) / 3 for one in own])
+        unequal |= len(set(own)) > 1
+    assert unequal
+
+
+def test_arguments_change_only_the_settings_that_they_name():
+    env = market_v2.parallel_env(providers=3, reward={"gpu_cost": 50}, overrides={"market.duel_rate": 0.2, "env.request_slots": 99})
+    waves = wwwserve.scenario("waves")
+    changes = {"providers": [replace(waves.providers[0], count=3)], "reward": replace(waves.reward, gpu_cost=50)}
+    assert env.batch.scenario == replace(waves, **changes, min_providers=None, request_slots=99, max_requests=None)
+    assert env.batch.terms == replace(wwwserve.terms("elastic"), duel_rate=0.2)
+    assert len(env.possible_agents) == 3
+
+
+@pytest.mark.parametrize(
+    ("arguments", "said"),
+    [
+        ({"providers": 0}, "env.providers.0.count must be greater than or equal to 1, got 0"),
+        ({"scenario": "free-riders", "providers": 5}, "providers needs a scenario with one group"),
+        ({"reward": {"gpu_costs": 1}}, "env.reward.gpu_costs is not a setting; did you mean gpu_cost"),
+        ({"reward": "math:pi"}, "env.reward.function: must be a function"),
+        ({"overrides": {"horizon_s": 60}}, "overrides: horizon_s must begin with env. or market."),
+        ({"overrides": {"env.providers.3.count": 1}}, "overrides: env.providers.3.count must name a setting"),
+    ],
+)
+def test_invalid_arguments_are_refused_by_name(arguments, said):
+    with pytest.raises(ValueError, match=said):
+        market_v2.parallel_env(**arguments)
+
+
+def test_an_elastic_market_warns_about_the_default_scenario_of_the_older_ones(tmp_path, caplog):
+    warn_once.cache_clear()
+    (tmp_path / "mine.yaml").write_text("defaults: [wwwserve]\nname: mine\n")
+    market_v1.parallel_env(tmp_path / "mine.yaml")
+    market_v2.parallel_env("wwwserve")
+    assert not caplog.text
+    for scenario in (tmp_path / "mine.yaml", wwwserve.scenario("wwwserve")):
+        caplog.clear()
+        assert len(market_v2.parallel_env(scenario).possible_agents) == 16
+        assert "conf/env/waves.yaml" in caplog.text
