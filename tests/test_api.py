@@ -1,4 +1,4 @@
-"""The public names and signatures of releases 0.1.0 to 0.3.0 still exist, as griffe compares them.
+"""The public names and signatures of all releases still exist, as griffe compares them, and their tuples still unpack.
 
 `python -m tests.test_api CHECKOUT COMMIT` writes the snapshot from the checkout of a release: its sources without function bodies.
 """
@@ -8,6 +8,7 @@ import json
 import lzma
 import re
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 import griffe
@@ -26,6 +27,7 @@ KNOWN_OF_0_1_0 = {
     *(f"live_bridge.peers.gossip.Membership.{name}" for name in ("met", "wallet", "address", "name", "models")),
     *(f"live_bridge.scheduler.runner.SchedulerRunner.{name}" for name in ("trade", "duel_coordinator", "membership")),
     "live_bridge.api.request.InFlightRequest.__init__",  # 0.1.0 and 0.2.0 differ from the 13th positional argument on
+    "live_bridge.cli.Command",  # has a fourth field since 0.2.0; grown_from would make `live_bridge --help` import numpy
 }
 Sources = dict[str, str]
 
@@ -72,7 +74,44 @@ def breaks(old: Sources, new: Sources, folder: Path) -> list[str]:
     restored = {f"{module}.{name}" for module, names in (FORMER | FORMER_OF_NODES).items() for name in names}
     restored |= {change.obj.path for change in changes if change.obj.inherited and change.obj.target_path in restored}
     changes = [change for change in changes if change.obj.path not in restored and not is_renamed_or_private(change)]
-    return [f"{change.obj.path}: {change.kind.value}: {change.old_value}" for change in changes]
+    tuples = [change for pair in zip(*versions, strict=True) for change in changed_tuples(*pair)]
+    return [f"{change.obj.path}: {change.kind.value}: {change.old_value}" for change in changes] + tuples
+
+
+def changed_tuples(old: griffe.Object, new: griffe.Object) -> Iterator[str]:
+    """Find what griffe does not: tuples that a released program can no longer unpack or index."""
+    for name, member in old.members.items():
+        if member.is_alias or name.startswith("_") or name not in new.members:
+            continue
+        today = new.members[name]
+        if member.is_function and today.is_function:
+            lengths = {len(elements) for elements in map(returned_elements, (member, today)) if elements}
+            if len(lengths) > 1:
+                yield f"{member.path}: returns {today.returns}, and returned {member.returns}"
+        elif member.is_class and "NamedTuple" in map(str, member.bases):
+            before, now = fields(member), fields(today)
+            grown = re.search(r"grown_from\((\d+)\)", " ".join(str(one.value) for one in today.decorators))
+            if any(field in now and now.index(field) != index for index, field in enumerate(before)):
+                yield f"{member.path}: fields have moved from {before} to {now}; add new ones at the end"
+            elif not (int(grown[1]) if grown else len(now)) <= len(before) <= len(now):
+                yield f"{member.path}: had {len(before)} fields, and has {len(now)}; decorate it with @grown_from({len(before)})"
+        elif member.is_module or member.is_class:
+            yield from changed_tuples(member, today)
+
+
+def fields(kind: griffe.Class) -> list[str]:
+    """Return the fields of a NamedTuple; any other class has none."""
+    if "NamedTuple" not in map(str, kind.bases):
+        return []
+    return [name for name, member in kind.members.items() if member.is_attribute and "property" not in member.labels]
+
+
+def returned_elements(function: griffe.Function) -> list[ast.expr]:
+    """Return the types in a returned tuple of fixed length."""
+    match ast.parse(str(function.returns), mode="eval").body:
+        case ast.Subscript(ast.Name("tuple"), ast.Tuple(elements)) if ast.unparse(elements[-1]) != "...":
+            return elements
+    return []
 
 
 def is_renamed_or_private(change: griffe.Breakage) -> bool:
@@ -93,13 +132,37 @@ def is_still_assigned(member: griffe.Object, new: Sources, folder: Path) -> bool
     return f"self.{member.name}" in {ast.unparse(node) for node in nodes if isinstance(getattr(node, "ctx", None), ast.Store)}
 
 
-@pytest.mark.parametrize("commit", ["2a9b608", "48e6f95", "6e62315"])
+@pytest.mark.parametrize("commit", ["2a9b608", "48e6f95", "6e62315", "067561d"])
 def test_nothing_of_the_release_is_removed_or_called_differently(tmp_path: Path, commit: str) -> None:
     released = json.loads(lzma.decompress((RELEASED / commit / "api.json.xz").read_bytes()))
     released["wwwserve/envs/batch.py"] += "\ndef canary(): pass"  # shows that the comparison finds a break
     changes = breaks(released, sources(ROOT), tmp_path)
     expected = {"wwwserve.envs.batch.canary", *(KNOWN_OF_0_1_0 if commit == "2a9b608" else ())}
     assert {change.partition(":")[0] for change in changes} == expected, "\n".join(changes)
+
+
+def test_the_comparison_finds_tuples_that_no_longer_unpack(tmp_path: Path) -> None:
+    old = """
+class Grown(NamedTuple): a: int
+class Decorated(NamedTuple): a: int
+class DecoratedTooLate(NamedTuple): a: int
+class Swapped(NamedTuple): a: int; b: int
+class NoTuple(NamedTuple): a: int
+def longer() -> tuple[int, int]: pass
+"""
+    new = """
+class Grown(NamedTuple): a: int; b: int = 0
+@grown_from(1)
+class Decorated(NamedTuple): a: int; b: int = 0
+@grown_from(2)
+class DecoratedTooLate(NamedTuple): a: int; b: int = 0; c: int = 0
+class Swapped(NamedTuple): b: int; a: int
+class NoTuple(Other): a: int
+def longer() -> tuple[int, int, int]: pass
+"""
+    changes = breaks(*({"wwwserve/__init__.py": text, "live_bridge/__init__.py": ""} for text in (old, new)), tmp_path)
+    names = {change.partition(":")[0].removeprefix("wwwserve.") for change in changes}
+    assert names == {"Grown", "DecoratedTooLate", "Swapped", "NoTuple", "longer"}
 
 
 if __name__ == "__main__":

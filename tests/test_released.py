@@ -1,7 +1,8 @@
-"""What users have from releases 0.1.0 to 0.3.0 keeps opening: a test for each row of tests/released/README.md."""
+"""What users have from releases 0.1.0 to 0.4.0 keeps opening: a test for each row of tests/released/README.md."""
 
 import asyncio
 import json
+import os
 import re
 import shutil
 import socket
@@ -20,11 +21,14 @@ import pytest
 from live_bridge.config import TERMS_FILE, load_terms, node_settings
 from live_bridge.network.joining import enrol
 from live_bridge.network.roster import Roster
+from live_bridge.tools.local_cluster import reserve_ports
 from tests.serve import serve
 from wwwserve.agents.evaluation import evaluate
+from wwwserve.agents.evaluation.episodes import Settings
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.training.loop import read_checkpoint
 from wwwserve.agents.training.run import RunConfig, resumed, train
+from wwwserve.conf import read_yaml
 from wwwserve.conf.compose import configure
 
 ROOT = Path(__file__).parents[1]
@@ -228,3 +232,101 @@ def test_the_founder_and_the_member_of_0_3_0_restart_and_trade(third: None) -> N
     assert re.search(r"founder .*keeper", members) and re.search(r"member .*member", members), members
     audit = live_bridge("ledger", "audit", "founder/ledger.sqlite")
     assert int(audit.split()[1]) > 31 and "2 accounts, 2040.000000 credits" in audit
+
+
+@pytest.fixture
+def fourth(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Unpack the data of 0.4.0 into the working directory."""
+    monkeypatch.chdir(tmp_path)
+    with tarfile.open(ROOT / "tests" / "released" / "067561d" / "data.tar.gz") as archive:
+        archive.extractall(filter="data")
+
+
+@pytest.mark.parametrize(
+    ("folder", "absolute", "weighted", "quote_weights"),
+    [("run/kept", 4.220, -1.834, 0), ("ppo_elastic", 159.145, 119.460, 6.7262), ("ppo_fleet", 176.937, 178.011, 6.7262)],
+)
+def test_a_policy_of_0_4_0_has_the_same_logits_and_quotes(fourth: None, folder: str, absolute, weighted, quote_weights) -> None:
+    loaded = load(str(Path(folder).resolve()), seed=None)
+    logits = loaded.policy.logits(np.random.default_rng(0).random((4, 95), np.float32))
+    found = np.abs(logits).sum(), (logits * np.arange(1, 16)).sum(), sum(loaded.quote.weights)
+    assert found == pytest.approx((absolute, weighted, quote_weights), abs=2e-3)
+
+
+def test_the_ledger_and_the_event_log_of_0_4_0_open(fourth: None) -> None:
+    audit = live_bridge("ledger", "audit", "node/ledger.sqlite")
+    assert all(fact in audit for fact in ("17 entries, 1 accounts, 1020.000000 credits", "0 open holds", "06d71a83"))
+    account, free, staked, unbonding, _ = live_bridge("ledger", "accounts", "node/ledger.sqlite").splitlines()[1].split()
+    assert (account[:8], float(free) + float(unbonding), float(staked)) == ("ee28da4c", 764, 256)
+    replayed = live_bridge("replay", "node/event_log.jsonl", "--policy", str(Path("ppo_fleet").resolve()))
+    assert "275 events, the same commands, 3 policy queries" in replayed
+
+
+def test_market_v2_plays_the_episodes_of_0_4_0() -> None:
+    env = pettingzoo.make("parallel", "wwwserve/market-v2")
+    # return, attained, missed, dollars, and a weighted sum of all observations; None continues with the second episode of seed 1
+    for seed, options, fixed, expected in (
+        (0, None, None, [-250.9, 5559, 1947, 7.582, 22614.2]),
+        (1, None, None, [-1398.0, 5570, 2281, 8.851, 21685.7]),
+        (None, None, None, [-1732.1, 4285, 440, 13.013, 21729.3]),
+        (1_000_000, {"episode": 3}, (4, 1, 4), [-617.3, 4393, 83, 11.162, 23655.2]),
+    ):
+        random, steps = np.random.default_rng(0), []
+        env.reset(seed=seed, options=options)
+        while env.agents:
+            actions = {agent: np.array(fixed) if fixed else random.integers(0, 5, 3) for agent in env.agents}
+            observations, rewards, _, _, infos = env.step(actions)
+            parts = [sum(info[key] for info in infos.values()) for key in ("attained", "missed", "dollars")]
+            steps.append([sum(rewards.values()), *parts, np.sum(list(observations.values()) * np.linspace(0, 1, 95))])
+        assert len(steps) == 120
+        assert list(map(round, np.sum(steps, axis=0).tolist(), (1, 0, 0, 3, 1))) == expected
+
+
+def test_a_scenario_takes_the_learned_profiles_of_0_4_0(fourth: None) -> None:
+    profiles = ["node/engine_profile_a.yaml", "node/engine_profile_b.yaml"]
+    simulation = configure(Settings, ["env=waves", f"env.providers.0.profiles=[{','.join(profiles)}]"], "evaluate")
+    assert [simulation.profiles[name].kv_blocks for name in sorted(simulation.env.profile_names)] == [5750, 5750]
+
+
+@pytest.mark.e2e
+def test_a_run_of_0_4_0_continues_in_the_elastic_market(fourth: None) -> None:
+    run = configure(RunConfig, resumed(["resume=run", "agents.steps=9000"]))
+    assert run.market.elastic and run.env.name == read_yaml(Path("run/config.yaml"))["env"]["name"]
+    steps: list[int] = []
+    train(run, watch=lambda _, step: steps.append(step))
+    assert steps[0] > 6144 and steps[-1] == 9216
+
+
+@pytest.mark.e2e
+def test_the_shipped_policies_of_0_4_0_keep_their_scores(fourth: None) -> None:
+    market = ["market=elastic", "env=waves", "seeds=2", "first_seed=1000000"]
+    assert evaluate.main([*market, "policies=[./ppo_elastic,./ppo_fleet]", "output=found"]) == 0
+    elastic, fleet = json.loads(Path("found/evaluation.json").read_text())["policies"].values()
+    for summary in elastic["summary"], fleet["summary"]:
+        assert summary["slo_attainment"][0] > 0.97 and summary["gpu_cost"][0] < 0.6
+
+
+@pytest.mark.e2e
+@pytest.mark.parametrize("policy", [[], ["--policy=run/kept"]], ids=["default", "exported"])
+def test_the_fleet_of_0_4_0_restarts_with_its_paused_engine(fourth: None, monkeypatch: pytest.MonkeyPatch, policy) -> None:
+    monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}")  # for launch_command
+    ports = reserve_ports(2)
+    for file in Path("node.yaml"), Path("node/engines.json"):  # their ports may be somebody else's
+        file.write_text(file.read_text().replace("22122", str(ports[0])).replace("22123", str(ports[1])))
+
+    def listening() -> list[bool]:
+        with socket.socket() as a, socket.socket() as b:
+            return [one.connect_ex(("127.0.0.1", port)) == 0 for one, port in zip((a, b), ports, strict=True)]
+
+    body = json.dumps({"messages": [{"role": "user", "content": "Hello"}], "max_tokens": 4}).encode()
+    with node(*policy) as url:
+        with urlopen(Request(f"{url}/v1/chat/completions", body, {"content-type": "application/json"})) as reply:
+            assert reply.headers["x-served-by"].startswith("ee28da4c")
+        assert listening() == [False, True]
+        live_bridge("resume", "a", "--config", "node.yaml")
+        deadline = time.monotonic() + 45.0
+        while not listening()[0]:
+            assert time.monotonic() < deadline, "the resumed engine does not start"
+            time.sleep(0.05)
+    assert listening() == [False, False]
+    assert "1020.000000 credits" in live_bridge("ledger", "audit", "node/ledger.sqlite")

@@ -15,7 +15,7 @@ from tests.live_bridge.real_nodes import ALWAYS, NEVER, Engine, running_nodes, s
 ROOT = Path(__file__).parents[3]
 
 
-@pytest.fixture(scope="module", params=["2a9b608", "6e62315"])
+@pytest.fixture(scope="module", params=["2a9b608", "6e62315", "067561d"])
 def command(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> tuple[str, ...]:
     """Start a node of the released version."""
     rules = "market" if request.param == "2a9b608" else "wwwserve"
