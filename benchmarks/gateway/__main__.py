@@ -15,7 +15,7 @@ from typing import Any
 import uvloop
 
 from benchmarks.gateway.load_generator import LoadError, requests, streams
-from benchmarks.gateway.servers import CORES, NAMES, Missing, Running, engine, server
+from benchmarks.gateway.servers import CORES, NAMES, ON_REQUEST, Missing, Running, engine, server
 from benchmarks.measure import command_line, report, show
 
 CONNECTIONS = (1, 32, 256)
@@ -70,11 +70,11 @@ def tables(found: Mapping[str, Figures], servers: Mapping[str, Running]) -> None
 def main() -> None:
     """Print the tables and one line of JSON."""
     parser = command_line("gateway", __doc__, "one repeat of a second each")
-    parser.add_argument("--cells", default=",".join(NAMES), help=f"rows, of {', '.join(NAMES)}")
+    parser.add_argument("--cells", default=",".join(NAMES), help=f"rows, of {', '.join(NAMES + ON_REQUEST)}")
     words = parser.parse_args()
     names = words.cells.split(",")
-    if unknown := sorted(set(names) - set(NAMES)):
-        parser.error(f"--cells: {unknown[0]} is not a row; one of {', '.join(NAMES)}")
+    if unknown := sorted(set(names) - {*NAMES, *ON_REQUEST}):
+        parser.error(f"--cells: {unknown[0]} is not a row; one of {', '.join(NAMES + ON_REQUEST)}")
     skipped: dict[str, str] = {}
     servers: dict[str, Running] = {}
     with contextlib.ExitStack() as stack:

@@ -1,11 +1,13 @@
 """Closed-loop loads: each client sends its next request when the last is answered. Both raise LoadError on any failure."""
 
+import argparse
 import asyncio
 import time
 from itertools import pairwise
 
 import numpy as np
 import orjson
+import uvloop
 
 from benchmarks.measure import cpu_s
 from live_bridge.http.client import HttpClient
@@ -67,3 +69,25 @@ async def streams(url: str, pid: int, *, connections: int, waves: int) -> dict[s
         "cpu_us": 1e6 * used_s / events,
         "pieces": events,
     }
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser("python -m benchmarks.gateway.load_generator", description="Run one load, and print JSON.")
+    parser.add_argument("url")
+    parser.add_argument("--connections", type=int, required=True)
+    parser.add_argument("--seconds", type=float, default=3.0, help="of requests")
+    parser.add_argument("--waves", type=int, default=0, help="of streams, instead of requests")
+    parser.add_argument("--pid", type=int, default=0, help="whose CPU time is counted")
+    args = parser.parse_args()
+    if args.waves:
+        load = streams(args.url, args.pid, connections=args.connections, waves=args.waves)
+    else:
+        load = requests(args.url, args.pid, connections=args.connections, seconds=args.seconds)
+    try:
+        print(orjson.dumps(uvloop.run(load)).decode())
+    except LoadError as error:
+        parser.exit(1, f"{parser.prog}: {error}\n")
+
+
+if __name__ == "__main__":
+    main()

@@ -25,6 +25,8 @@ CORES = min(os.sched_getaffinity(0)), max(os.sched_getaffinity(0))
 NAMES = ("direct", "node", "four-engines", "quoted", "vllm-router")
 """`four-engines` is a node that compares the quotes of four engines for every request.
 `quoted` is a node that asks a peer for a quote for every request, and delegates it if the peer is cheaper."""
+ON_REQUEST = ("plain",)
+"""`plain` is our HTTP server and client as a bare proxy."""
 
 
 class Missing(Exception):  # noqa: N818 - a reason to leave a row out
@@ -105,7 +107,7 @@ def engine() -> Iterator[str]:
 
 @contextmanager
 def server(name: str, url: str) -> Iterator[Running]:
-    """Run one of NAMES in front of the engine at `url`.
+    """Run one of NAMES or ON_REQUEST in front of the engine at `url`.
 
     errors   Missing
     """
@@ -120,6 +122,10 @@ def server(name: str, url: str) -> Iterator[Running]:
             settings += ["market=pool", "policy=constant:4-4-4", f"join=[{peer.url}]"]
         if name == "direct":
             yield Running(url, 0, 0.0, 0.0)
+        elif name == "plain":
+            yield stack.enter_context(
+                running([sys.executable, "-m", "benchmarks.gateway.proxy", "{port}", url], "/ready", CORES[0])
+            )
         elif name == "vllm-router":
             yield stack.enter_context(running(router(urls, "round_robin"), core=CORES[0]))
         else:
