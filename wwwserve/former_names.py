@@ -237,6 +237,8 @@ _UNUSED: dict[str, tuple[object, ...]] = {
     **dict.fromkeys(("latency", "ttft_s", "tpot_s", "imitation", "trace_format"), (None,)),
     "quote_timeout_s": (0.25,),
     "superseded_by": (None, "waves"),
+    "date_order": (None,),
+    "round_robin": (False,),
     "engine_model": (1,),
     "weight": (1,),
     **dict.fromkeys(("wave", "length_predictor", "cost_per_hour", "start_s", "enabled", "start"), (None,)),

@@ -26,6 +26,7 @@ from sb3_contrib.common.maskable.policies import MaskableActorCriticPolicy
 from sb3_contrib.common.recurrent.policies import RecurrentActorCriticPolicy
 from stable_baselines3.common.base_class import BaseAlgorithm
 from stable_baselines3.common.policies import ActorCriticPolicy
+from stable_baselines3.common.vec_env import VecNormalize
 
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.git_info import Source
@@ -47,7 +48,7 @@ from wwwserve.market.observation import NAMES_BY_VERSION, OBSERVATION_SIZE, SIZE
 from wwwserve.market.quotes import WEIGHT_NAMES
 
 TOLERANCE = 1e-5
-"""Largest difference between a logit of torch and of ONNX."""
+"""Largest difference between a logit of torch and of ONNX, relative to the largest logit if that exceeds 1."""
 CHECKED_ROWS = 10_000
 _SERVABLE = 'train in an environment with mask="info" and actions="levels", and without wrappers that change observations'
 
@@ -111,6 +112,25 @@ class _RecurrentActor(torch.nn.Module):
         return self.heads(self.hidden(latent)), torch.cat(after, 1)
 
 
+class _NormalizedActor(torch.nn.Module):
+    """An actor behind the frozen statistics of a VecNormalize, which computes in float64: a variance can be as low as 1e-8."""
+
+    def __init__(self, actor: torch.nn.Module, statistics: VecNormalize, name: str) -> None:
+        super().__init__()
+        self.actor, self.clip = actor, float(statistics.clip_obs)
+        self.observation_size, self.memory_size = SIZE_BY_VERSION[version_of(actor)], getattr(actor, "memory_size", 0)
+        moments = statistics.obs_rms
+        if isinstance(moments, dict) or moments.mean.shape != (self.observation_size,):
+            rule = f"must be for observations of shape ({self.observation_size},), got {statistics.observation_space}"
+            raise PolicyError(f"{name}: vec_normalize {rule}; pass the one that this policy was trained with")
+        self.mean = torch.nn.Buffer(torch.tensor(moments.mean, dtype=torch.float64))
+        self.std = torch.nn.Buffer(torch.tensor(np.sqrt(moments.var + statistics.epsilon), dtype=torch.float64))
+
+    def forward(self, observation: torch.Tensor, memory: torch.Tensor | None = None) -> Any:
+        normalized = ((observation.double() - self.mean) / self.std).float().clamp(-self.clip, self.clip)
+        return self.actor(normalized) if memory is None else self.actor(normalized, memory)
+
+
 class ActorPolicy:
     """Plays an actor as its exported policy would, without the seconds that an export takes."""
 
@@ -151,7 +171,12 @@ def version_of(actor: torch.nn.Module) -> int:
 
 
 def export(
-    policy: torch.nn.Module | BaseAlgorithm, folder: str | Path, origin: Origin | None = None, *, decision_interval_s: float = 20.0
+    policy: torch.nn.Module | BaseAlgorithm,
+    folder: str | Path,
+    origin: Origin | None = None,
+    *,
+    decision_interval_s: float = 20.0,
+    vec_normalize: VecNormalize | None = None,
 ) -> Path:
     """Write policy.onnx and card.yaml into a temporary folder, check them, and only then put them under `folder`.
 
@@ -161,6 +186,7 @@ def export(
     folder   policies_trained/NAME; its last part becomes the policy's name; a former policy there is replaced
     origin   the record of a run of train.py; other trainers leave it out
     decision_interval_s  of the training, without an origin; a node that asks more often then releases no more GPUs
+    vec_normalize  of the training, whose statistics of observations become part of the network; None = the model's, if it has one
     returns  folder
     errors   PolicyError for a policy of another layout, weights that are not finite, or an ONNX file that computes anything else
     """
@@ -171,6 +197,9 @@ def export(
     origin = origin or Origin({"decision_interval_s": decision_interval_s}, {}, Source(None, dirty=False), steps, 0.0, None, "", {})
     actor = actor_of(policy.policy if isinstance(policy, BaseAlgorithm) else policy, target.name)
     _check_logits(actor, target.name)
+    vec_normalize = vec_normalize or _vec_normalize_of(policy, target.name)
+    if vec_normalize is not None and vec_normalize.norm_obs:
+        actor = _NormalizedActor(actor, vec_normalize, target.name).eval()
     content = to_onnx(actor)
     target.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=f".{target.name}.", dir=target.parent) as outer:
@@ -187,6 +216,22 @@ def export(
         else:
             os.rename(staging, target)
     return target
+
+
+def _vec_normalize_of(policy: torch.nn.Module | BaseAlgorithm, name: str) -> VecNormalize | None:
+    """Find what normalises a model's observations. Refuse a model that has seen normalised ones and lacks the statistics."""
+    if not isinstance(policy, BaseAlgorithm):
+        return None
+    wrapper = policy.get_vec_normalize_env()
+    if wrapper is not None and wrapper.norm_obs:
+        return wrapper
+    seen = policy._last_obs  # noqa: SLF001 - a saved model keeps it
+    if isinstance(seen, np.ndarray) and not 0.0 <= seen.min() <= seen.max() <= 1.0:
+        raise PolicyError(
+            f"{name}: the model was trained on normalised observations, in [{seen.min():.3g}, {seen.max():.3g}] instead of [0, 1]; "
+            "pass vec_normalize=VecNormalize.load(path, env), or export a torch module that includes the normalisation"
+        )
+    return None
 
 
 def add_scores(folder: str | Path, scores: Scores) -> None:
@@ -280,6 +325,7 @@ def _card(name: str, origin: Origin, digest: str, actor: torch.nn.Module) -> str
     """Write the card of a policy as YAML."""
     memory_size, version = getattr(actor, "memory_size", 0), version_of(actor)
     interval = {"interval_s": _interval_s(origin.config)} if version > 2 else {}
+    normalized = {"normalized": True} if isinstance(actor, _NormalizedActor) else {}
     return _dump(
         {
             "format": CARD_VERSION,
@@ -292,7 +338,7 @@ def _card(name: str, origin: Origin, digest: str, actor: torch.nn.Module) -> str
             "wandb": origin.wandb,
             "seeds": plain(origin.seeds),
             "scores": plain(origin.scores),
-            "observation": {"version": version, "names": list(NAMES_BY_VERSION[version])},
+            "observation": {"version": version, "names": list(NAMES_BY_VERSION[version]), **normalized},
             "action": {"version": ACTION_VERSION, "levels": plain(ACTION_LEVELS), **interval},
             **({"memory": {"size": memory_size, "interval_s": _interval_s(origin.config)}} if memory_size else {}),
             **({"quote_weights": dict(zip(WEIGHT_NAMES, origin.quote_weights, strict=True))} if any(origin.quote_weights) else {}),
@@ -312,12 +358,13 @@ def _dump(card: Mapping[str, Any]) -> str:
 
 
 def gap(policy: OnnxPolicy, actor: torch.nn.Module) -> float:
-    """Find the largest difference of a logit from torch's, on random observations."""
+    """Find the largest difference of a logit from torch's, on random observations, as TOLERANCE measures it."""
     rows = np.random.default_rng(0).random((CHECKED_ROWS, SIZE_BY_VERSION[policy.observation_version])).astype(np.float32)
     expected, largest = ActorPolicy(actor, 0), []
     policy.reset(math.inf)
     for step in np.split(rows, 4):  # in sequence, so that a memory counts
-        largest.append(np.abs(policy.logits(step) - expected.step(step)).max())
+        logits = expected.step(step)
+        largest.append(np.abs(policy.logits(step) - logits).max() / max(1.0, np.abs(logits).max()))
         if policy.memory:
             policy.memory.advance()
     return float(np.max(largest))
@@ -333,6 +380,8 @@ def put_start(settings: Learner, hidden: torch.nn.Module, heads: torch.nn.Module
     policy, actor = OnnxPolicy(folder), torch.nn.Sequential(OrderedDict(hidden=hidden, heads=heads))
     if "memory" in policy.card:
         raise PolicyError(f"agents.warm_start: {policy.name} is recurrent, and this learner is not; continue its run with resume=")
+    if policy.card["observation"].get("normalized"):
+        raise PolicyError(f"agents.warm_start: {policy.name} normalises observations, and this learner does not; choose another")
     stored = onnx.load(folder / POLICY_FILE).graph.initializer  # named by wwwserve.agents.policies.export as in `actor`
     weights = {weight.name: torch.from_numpy(onnx.numpy_helper.to_array(weight).copy()) for weight in stored}
     first, own = next(iter(actor.state_dict().items()))

@@ -5,16 +5,15 @@ import csv
 import gzip
 import io
 import itertools
-import json
 import logging
 import math
 import re
+import reprlib
 import sys
 import zlib
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from functools import lru_cache
 from importlib import import_module, resources
 from pathlib import Path
@@ -22,14 +21,24 @@ from typing import Annotated, Any, Literal, NamedTuple, TextIO
 
 import numpy as np
 
-from wwwserve.envs import load_generators, trace_sessions
+from wwwserve.envs import load_generators, trace_dates, trace_json, trace_sessions
 from wwwserve.market.market_config import Range
 
 COLUMNS = ("arrival_s", "prompt_tokens", "output_tokens")
 PROVIDER = "provider"
-"""Column with the index of the provider within its group; without it, requests are distributed in turn."""
+"""Column with the name of the provider, or its index within its group; without it, requests are distributed in turn."""
 NAMES = {
-    "arrival_s": ("arrival_s", "arrival_ms", "arrival_days", "timestamp", "arrived_at", "arrival_time_us", "arrival_time_ns"),
+    "arrival_s": (
+        "arrival_s",
+        "arrival_ms",
+        "arrival_days",
+        "timestamp",
+        "arrived_at",
+        "arrival_time_us",
+        "arrival_time_ns",
+        "created",
+        "created_at",
+    ),
     "prompt_tokens": (
         "prompt_tokens",
         "input_tokens",
@@ -65,6 +74,11 @@ _UNITS = {"arrival_ms": "ms", "arrival_time_us": "us", "arrival_time_ns": "ns", 
 """Columns whose names state their unit."""
 _DAYS = 36_526, 73_051
 """The years 2000 to 2099 as day numbers of a spreadsheet."""
+_MAX_UNIX_S = 4.1e9
+"""The year 2100. A larger number is a rescaled time, or that of a monotonic clock."""
+_TOLERATED_DISORDER_S = 600.0
+"""A log that is written as requests end is out of order by up to their duration."""
+_BY_FRACTIONS, _BY_HASHES = "inferred from the fractions", "inferred from integers beside hash_ids, as in Mooncake"
 _LOG = logging.getLogger(__name__)
 # columns and numbers are the same in all 8-bit encodings of spreadsheets
 codecs.register_error("wwwserve.latin-1", lambda error: (error.object[error.start : error.end].decode("latin-1"), error.end))  # type: ignore[attr-defined]
@@ -81,6 +95,12 @@ class TraceFormat:
     session_column: str | None = None
     time_unit: Literal["s", "ms", "us", "ns", "days"] | None = None  # of numbers in the arrival column
     block_tokens: Annotated[int, Range(1, 1_000_000, "tokens")] | None = None  # that one of hash_ids stands for
+    date_order: trace_dates.DateOrder | None = None  # of dates such as 05/10/2024
+    round_robin: bool = False  # deal the requests in turn, even if the file has a provider column
+
+    def __post_init__(self) -> None:
+        if self.round_robin and self.provider_column:
+            raise ValueError(f"provider_column must be null if round_robin is true, got {self.provider_column}; remove one of them")
 
     @property
     def columns(self) -> dict[str, str]:
@@ -90,9 +110,12 @@ class TraceFormat:
 
 
 class _Trace(NamedTuple):
-    values: np.ndarray  # COLUMNS, then PROVIDER if the file has it
+    values: np.ndarray  # COLUMNS, then PROVIDER if the file has it; sorted by arrival
     labels: list[str]  # what the file calls them
     time_unit: str  # and how it is known
+    order: np.ndarray  # index of each request in the file
+    disorder_s: float = 0.0  # the most by which a request precedes one above it in the file
+    providers: tuple[str, ...] = ()  # by index, if the file has names for them
 
 
 class _AmbiguousError(ValueError):
@@ -112,7 +135,7 @@ def deal(path: str | Path, count: int) -> list[np.ndarray]:
     returns   as `load`, for each provider
     errors    as `load`; ValueError when the column names others than these providers
     """
-    return _deal(path, count, _read(path, TraceFormat()).values)
+    return _deal(path, count, _read(path, TraceFormat()))
 
 
 def played_rows(
@@ -137,11 +160,13 @@ def _read_played(
 ) -> tuple[list[np.ndarray], tuple[float, int]]:
     """Return the rows of each provider, and the tokens and the row of the longest turn of a session."""
 
-    def covers(values: np.ndarray) -> bool:
+    def covers(trace: _Trace) -> bool:
+        values = trace.values
         everyone = values.shape[1] == len(COLUMNS) or len(np.unique(values[:, -1])) >= count
-        return everyone and bool(values[-1, 0] - values[0, 0] >= until_s)
+        return everyone and bool(values[-1, 0] - values[0, 0] >= until_s + 2.0 * trace.disorder_s)
 
-    values, labels, time_unit = _read(path, form, covers)
+    trace = _read(path, form, covers)
+    values = trace.values
     if (first_s := values[0, 0]) >= until_s:
         _LOG.warning(
             "%s: starts at %.12g s, after arrivals_until_s = %g; playing it from its first request", path, first_s, until_s
@@ -150,47 +175,80 @@ def _read_played(
     played = values[:, 0] < until_s
     links, sessions, longest = np.zeros((len(values), 0)), "not read (sessions: false)", (0.0, 0)
     if has_sessions:
-        turns = _turns(path, form, values[:, 1])
+        turns = _turns(path, form, trace)
         links, sessions = trace_sessions.link(path, turns, form.session_column and _plain(form.session_column), form.block_tokens)
         longest = max(zip(values[played, 1:3].sum(axis=1), (row for row, _, _ in turns), strict=False), default=longest)
     if path not in names():
-        sys.stderr.write(
-            f"{path}: read {len(values)} requests, {values[0, 0]:.6g} to {values[-1, 0]:.6g} s; {played.sum()} are played\n"
-            f"  columns: {', '.join(f'{name} from {label}' for name, label in zip(NAMES, labels, strict=False))}\n"
-            f"  time unit: {time_unit}\n  sessions: {sessions}\n"
-        )
-    if has_sessions and len(labels) == len(COLUMNS):
-        return [np.hstack([values, links])[(links[:, 0] % count == k) & played] for k in range(count)], longest
-    dealt = _deal(path, count, values, links)
+        _report(path, trace, until_s, sessions)
+    if has_sessions and not _has_owners(trace, count):
+        return [np.hstack([values[:, :3], links])[(links[:, 0] % count == k) & played] for k in range(count)], longest
+    dealt = _deal(path, count, trace, links)
     # each provider keeps a row, even a late one: without rows it would skip random draws, and its episodes would change
     return [mine[: max(1, int(np.searchsorted(mine[:, 0], until_s)))].copy() for mine in dealt], longest
 
 
-def _turns(path: str, form: TraceFormat, prompts: np.ndarray) -> list[trace_sessions.Turn]:
+def _report(path: str, trace: _Trace, until_s: float, sessions: str) -> None:
+    """Summarise how a file was read, and warn of signs that it was meant otherwise."""
+    times = trace.values[:, 0]
+    played = int((times < until_s).sum())
+    lines = [
+        f"{path}: read {len(times)} requests, {times[0]:.6g} to {times[-1]:.6g} s; {played} are played",
+        f"columns: {', '.join(f'{name} from {label}' for name, label in zip(NAMES, trace.labels, strict=False))}",
+        f"time unit: {trace.time_unit}",
+        f"sessions: {sessions}",
+    ]
+    if trace.disorder_s:
+        lines.append(f"sorted: rows were out of order by up to {trace.disorder_s:.6g} s")
+    if trace.providers:
+        lines.append(f"providers, in order: {', '.join(trace.providers)}")
+    sys.stderr.write("\n  ".join(lines) + "\n")
+    advice = "set trace_format.time_unit to s or ms"
+    if _BY_FRACTIONS in trace.time_unit and played < len(times) / 2:
+        _LOG.warning("%s: read in seconds, only %d of %d requests are played; %s", path, played, len(times), advice)
+    if _BY_HASHES in trace.time_unit and 0.0 < np.ptp(times) < until_s / 100:
+        _LOG.warning("%s: read in milliseconds, all requests arrive within %.3g s; %s", path, np.ptp(times), advice)
+    if trace.disorder_s > _TOLERATED_DISORDER_S:
+        _LOG.warning(
+            "%s: rows were out of order by up to %.6g s and are sorted; check that they share one clock", path, trace.disorder_s
+        )
+    if trace.time_unit.startswith(("ISO", "dates")) and not (times % 60.0).any() and not np.diff(times).all():
+        _LOG.warning("%s: dates have no seconds, so the requests of a minute arrive at once; save them with seconds", path)
+
+
+def _turns(path: str, form: TraceFormat, trace: _Trace) -> list[trace_sessions.Turn]:
     with ExitStack() as files:
         text = _open(path, files)
         try:
             header, table, _ = _table(text, _is_json(text), form)
         except ValueError:  # `_read` has accepted the file
             raise ValueError(f"{path}: sessions are not read from a load generator's results; set sessions: false") from None
-        return [
-            (number, dict(zip(map(_plain, header), map(str.strip, cells), strict=False)), int(prompt))
-            for prompt, (number, cells) in zip(prompts, table, strict=False)
-        ]
+        rows = list(itertools.islice(table, len(trace.order)))
+    columns = [_plain(name) for name in header]
+    return [
+        (rows[i][0], dict(zip(columns, map(str.strip, rows[i][1]), strict=False)), int(prompt))
+        for i, prompt in zip(trace.order, trace.values[:, 1], strict=True)
+    ]
 
 
 def _is_json(text: TextIO) -> bool:
     return re.match(r"(.*\n)?\s*\{|\s*\[", text.read(1 << 16)) is not None
 
 
-def _deal(path: str | Path, count: int, values: np.ndarray, *more: np.ndarray) -> list[np.ndarray]:
-    """Distribute the COLUMNS of `values`, followed by `more` columns."""
-    rows = np.hstack([values[:, :3], *more])
-    if values.shape[1] == len(COLUMNS):
+def _has_owners(trace: _Trace, count: int) -> bool:
+    """Whether the file assigns requests to providers; one name in all rows, such as that of a vendor, does not."""
+    return trace.values.shape[1] > len(COLUMNS) and (len(trace.providers) != 1 or count == 1)
+
+
+def _deal(path: str | Path, count: int, trace: _Trace, *more: np.ndarray) -> list[np.ndarray]:
+    """Distribute the COLUMNS of a trace, followed by `more` columns."""
+    rows = np.hstack([trace.values[:, :3], *more])
+    if not _has_owners(trace, count):
         return [rows[k::count] for k in range(count)]
-    whose = values[:, 3].astype(int)
-    if set(whose.tolist()) != set(range(count)):
-        raise ValueError(f"{path}: column {PROVIDER} must name each of 0 to {count - 1}, got {sorted(set(whose.tolist()))}")
+    owners, whose = np.unique(trace.values[:, 3].astype(int), return_inverse=True)
+    if len(owners) != count:
+        got = reprlib.repr(list(trace.providers) or owners.tolist())
+        advice = f"set the group's count to {len(owners)}, or trace_format.round_robin to true"
+        raise ValueError(f"{path}: column {PROVIDER} must have {count} different values, one per provider, got {got}; {advice}")
     return [rows[whose == k] for k in range(count)]
 
 
@@ -204,7 +262,7 @@ def load(path: str | Path) -> np.ndarray:
     return _read(path, TraceFormat()).values[:, :3]
 
 
-def _read(path: str | Path, form: TraceFormat, enough: Callable[[np.ndarray], bool] | None = None) -> _Trace:
+def _read(path: str | Path, form: TraceFormat, enough: Callable[[_Trace], bool] | None = None) -> _Trace:
     """Read a trace as `load` does, or until the rows are `enough`."""
     source = f"envs/wwwserve/traces/{path}.csv" if str(path) in names() else str(path)
     try:
@@ -220,12 +278,13 @@ def _read(path: str | Path, form: TraceFormat, enough: Callable[[np.ndarray], bo
                     raise ValueError(f"{error}. For a load generator's results, remove trace_format") from None
             else:
                 return _parse(*table, form, enough)
-            documents = list(_documents(text))
+            documents = list(trace_json.documents(text))
             values, failed = load_generators.read(documents)
             if failed:
                 _LOG.warning("%s: %d of %d requests have no answer and are left out", source, failed, failed + len(values))
             labels = load_generators.keys(documents)
-            return _Trace(values, labels, f"{load_generators.time_unit(labels[0])} (inferred from the load generator's keys)")
+            time_unit = f"{load_generators.time_unit(labels[0])} (inferred from the load generator's keys)"
+            return _Trace(values, labels, time_unit, np.arange(len(values)))
     except (OSError, EOFError, zlib.error) as error:
         raise ValueError(f"{source}: cannot be read: {error}") from None
     except (ValueError, csv.Error) as error:
@@ -233,7 +292,7 @@ def _read(path: str | Path, form: TraceFormat, enough: Callable[[np.ndarray], bo
 
 
 def _parse(
-    header: list[str], rows: Iterator[Row], separator: str, form: TraceFormat, enough: Callable[[np.ndarray], bool] | None
+    header: list[str], rows: Iterator[Row], separator: str, form: TraceFormat, enough: Callable[[_Trace], bool] | None
 ) -> _Trace:
     found = _find_columns(header, form)
     labels = [header[i].strip() for i in found.values()]
@@ -247,14 +306,31 @@ def _parse(
         if late := [header[i] for i in _find_columns(header, form).values() if i not in found.values()]:
             raise ValueError(f"row {table[0][0]}: lacks {late[0]}, which later rows have; give it in every row or in none")
         try:
-            values = _values(table, labels, separator)
-            values[:, 0], time_unit = _seconds(table, values[:, 0], labels[0], header, form.time_unit)
+            numbered, providers = _number_providers(table)
+            values = _values(numbered, labels, separator)
+            values[:, 0], time_unit = _seconds(table, values[:, 0], labels[0], header, form)
         except _AmbiguousError:
             if len(table) != wanted:
                 raise
         else:
-            if enough is None or len(table) != wanted or enough(values):
-                return _Trace(values, labels, time_unit)
+            order = np.argsort(values[:, 0], kind="stable")
+            disorder_s = float((np.maximum.accumulate(values[:, 0]) - values[:, 0]).max())
+            trace = _Trace(values[order], labels, time_unit, order, disorder_s, providers)
+            if enough is None or len(table) != wanted or enough(trace):
+                return trace
+
+
+def _number_providers(table: list[Row]) -> tuple[list[Row], tuple[str, ...]]:
+    """Replace the names in the provider column by indices, in natural order: gpu2 precedes gpu10. Also returns the names."""
+    found = {name for _, row in table for name in row[len(COLUMNS) :] if name and not SPREADSHEET_ERROR.match(f"{name},")}
+    if all(re.fullmatch(r"[+-]?\d+([.,]\d*)?([eE][+-]?\d+)?", name) for name in found):
+        return table, ()
+    providers = tuple(sorted(found, key=lambda name: (re.sub(r"\d+", lambda digits: digits[0].zfill(20), name), name)))
+    indices = {name: str(index) for index, name in enumerate(providers)}
+    for number, row in table:
+        if row[-1] not in indices:
+            raise ValueError(f"row {number}: {PROVIDER} must be a name, got {row[-1]!r}; correct the row or leave it out")
+    return [(number, [*row[:-1], indices[row[-1]]]) for number, row in table], providers
 
 
 def _open(path: str | Path, files: ExitStack) -> TextIO:
@@ -287,20 +363,12 @@ def _lines(text: TextIO) -> Iterator[str]:
     yield from iter(text.readline, "")
 
 
-def _documents(text: TextIO) -> Iterator[Any]:
-    """The JSON values of a file: one on each line, or one on many lines."""
-    content, decoder, end, token = "".join(_lines(text)), json.JSONDecoder(), 0, re.compile(r"\S")
-    while start := token.search(content, end):
-        try:
-            document, end = decoder.raw_decode(content, start.start())
-        except json.JSONDecodeError as error:
-            raise ValueError(f"must be JSON: {error}; is the file truncated?") from None
-        yield document
-
-
 def _table(text: TextIO, is_json: bool, form: TraceFormat) -> tuple[list[str], Iterator[Row], str]:
     """Find the row that names the columns, below a title if there is one; returns it, the rows below, and the separator."""
-    tables = [(",", _objects(_lines(text)))] if is_json else [(separator, _rows(_lines(text), separator)) for separator in ",;\t"]
+    if is_json:
+        tables = [(",", trace_json.rows(text, lambda keys: _find_columns(keys, form).keys() >= set(COLUMNS)))]
+    else:
+        tables = [(separator, _rows(_lines(text), separator)) for separator in ",;\t"]
     needed = dict(zip(COLUMNS, COLUMNS, strict=True)) | form.columns
     best: dict[str, int] = {}
     for separator, rows in tables:
@@ -321,33 +389,20 @@ def _rows(lines: Iterable[str], separator: str) -> Iterator[Row]:
     return ((reader.line_num, row) for row in reader if any(cell.strip() for cell in row))
 
 
-def _objects(lines: Iterable[str]) -> Iterator[Row]:
-    """Rows of a JSON Lines file, below a header that grows as later objects bring new keys. A null is an empty cell."""
-    keys: list[str] = []
-    for number, line in enumerate(lines, 1):
-        if not line.strip():
-            continue
-        try:
-            values = json.loads(line)
-        except json.JSONDecodeError as error:
-            raise ValueError(f"row {number}: must be one JSON object: {error}; write one request on each line") from None
-        if not isinstance(values, dict):
-            raise ValueError(f"row {number}: must be one JSON object, got {line.strip()[:40]}")  # noqa: TRY004  # the file is wrong
-        is_first = not keys
-        keys += [key for key in values if key not in keys]
-        if is_first:
-            yield 0, keys
-        yield number, ["" if values.get(key) is None else str(values[key]) for key in keys]
-
-
 def _find_columns(header: list[str], form: TraceFormat) -> dict[str, int]:
     """Find COLUMNS and PROVIDER in a row; where all have their exact names, capitals and public traces don't matter."""
     given = form.columns
     if not {*COLUMNS, *given.values()} <= set(header):
         header, given = [_plain(name) for name in header], {column: _plain(name) for column, name in given.items()}
     index = {name: i for i, name in enumerate(header)}
+    nested = {name.rpartition("usage_")[2]: i for name, i in index.items() if "usage_" in name}  # usage.prompt_tokens
     aliases = NAMES | {column: (name,) for column, name in given.items()}
-    return {column: index[name] for column, known in aliases.items() for name in reversed(known) if name in index}
+    found = {}
+    for column, known in aliases.items():
+        matches = [columns[name] for columns in (index, nested) for name in known if name in columns]
+        if matches and not (column == PROVIDER and form.round_robin):
+            found[column] = matches[0]
+    return found
 
 
 @lru_cache(maxsize=1024)
@@ -369,7 +424,7 @@ def _pick(number: int, row: list[str], width: int, found: dict[str, int]) -> lis
 def _values(table: list[Row], labels: list[str], separator: str) -> np.ndarray:
     """Read all numbers; what decimal commas, points and separated thousands mean is what fits the whole file."""
     cells = [row for _, row in table]
-    if DATE.match(cells[0][0]):
+    if _is_date(cells[0][0]):
         cells = [["0", *row[1:]] for row in cells]  # _seconds reads them
     try:
         readings = [np.array([[float(cell) for cell in row] for row in cells])]
@@ -402,22 +457,17 @@ def _number(cell: str, mark: str) -> float:
     return math.nan
 
 
-def _seconds(table: list[Row], times: np.ndarray, label: str, header: list[str], unit: str | None) -> tuple[np.ndarray, str]:
+def _seconds(table: list[Row], times: np.ndarray, label: str, header: list[str], form: TraceFormat) -> tuple[np.ndarray, str]:
     """Return arrivals in seconds, and how they were read. Dates, days and Unix times count from the first request."""
-    if DATE.match(table[0][1][0]):
-        dates = [_date(number, label, row[0]) for number, row in table]
-        times, unit, reason = np.array([(date - dates[0]).total_seconds() for date in dates]), "ISO dates", "UTC by default"
-    else:
-        unit, reason = (unit, "set by trace_format") if unit else _infer_unit(table, times, label, header)
-        if unit == "days":
-            times = np.round((times - times[0]) * 86_400.0, 4)
-        elif times[0] >= 1e9 * _PER_SECOND[unit]:
-            times, unit = np.round((times - times[0]) / _PER_SECOND[unit], 6), f"Unix time in {unit}"
-        else:
-            times = times / _PER_SECOND[unit]
-    for i in np.flatnonzero(np.diff(times) < 0.0)[:1]:
-        raise ValueError(f"row {table[i + 1][0]}: {label} must not decrease, got {table[i + 1][1][0]!r}; sort the trace by time")
-    return times, f"{unit} ({reason})"
+    if _is_date(table[0][1][0]):
+        return _seconds_of_dates(table, label, form.date_order)
+    unit, reason = (form.time_unit, "set by trace_format") if form.time_unit else _infer_unit(table, times, label, header)
+    first = times.min()
+    if unit == "days":
+        return np.round((times - first) * 86_400.0, 4), f"{unit} ({reason})"
+    if first >= 1e9 * _PER_SECOND[unit]:
+        return np.round((times - first) / _PER_SECOND[unit], 6), f"Unix time in {unit} ({reason})"
+    return times / _PER_SECOND[unit], f"{unit} ({reason})"
 
 
 def _infer_unit(table: list[Row], times: np.ndarray, label: str, header: list[str]) -> tuple[str, str]:
@@ -427,9 +477,13 @@ def _infer_unit(table: list[Row], times: np.ndarray, label: str, header: list[st
     if name in _UNITS:
         return _UNITS[name], "inferred from the column's name"
     if first >= 1e9:
-        return list(_PER_SECOND)[int(math.log10(first)) // 3 - 3], "inferred from the size of the numbers"
+        unit = list(_PER_SECOND)[int(math.log10(first)) // 3 - 3]
+        if first < _MAX_UNIX_S * _PER_SECOND[unit]:
+            return unit, "inferred from the size of the numbers"
+        if is_neutral:
+            raise ValueError(f"row {table[0][0]}: {label} is no Unix time, got {table[0][1][0]!r}; set trace_format.time_unit")
     if name == "timestamp" and "hash_ids" in others and is_whole:
-        return "ms", "inferred from integers beside hash_ids, as in Mooncake"
+        return "ms", _BY_HASHES
     if _DAYS[0] <= first < _DAYS[1] and not is_whole and (is_neutral or np.ptp(times) < 0.01 * (len(times) - 1)):
         raise ValueError(
             f"row {table[0][0]}: {label} can be seconds or a spreadsheet's day number, got {table[0][1][0]!r}; "
@@ -445,13 +499,36 @@ def _infer_unit(table: list[Row], times: np.ndarray, label: str, header: list[st
             f"row {number}: {label} can be in seconds or milliseconds, got {row[0]!r}; "
             "call the column arrival_s or arrival_ms, or set trace_format.time_unit"
         )
-    return "s", "inferred from the fractions"
+    return "s", _BY_FRACTIONS
 
 
-def _date(number: int, label: str, cell: str) -> datetime:
-    """Read an ISO date, in UTC where it names no time zone."""
-    try:
-        date = datetime.fromisoformat(cell)
-    except ValueError:
-        raise ValueError(f"row {number}: {label} must be a date such as 2024-05-10 09:30:00, got {cell!r}") from None
-    return date if date.tzinfo else date.replace(tzinfo=UTC)
+def _is_date(cell: str) -> bool:
+    return bool(DATE.match(cell)) or trace_dates.is_date(cell)
+
+
+def _seconds_of_dates(table: list[Row], label: str, order: trace_dates.DateOrder | None) -> tuple[np.ndarray, str]:
+    """Read dates in the order of day and month that fits all rows; both orders may fit if they give the same arrivals."""
+    first = table[0][1][0]
+    readings, misfits = {}, []
+    for one in [order] if order else trace_dates.possible_orders(first):
+        parsed = [trace_dates.parse(row[0], one) for _, row in table]
+        if None in parsed:
+            misfits.append(table[parsed.index(None)])
+            continue
+        dates = [date for date in parsed if date]
+        start = min(dates)
+        readings[one] = np.array([(date - start).total_seconds() for date in dates])
+    if not readings:
+        number, row = max(misfits)
+        example = "2024-05-10 09:30:00" if order is None else f"2024-05-10 09:30:00, or one with the {order.replace('_', ' ')}"
+        raise ValueError(f"row {number}: {label} must be a date such as {example}, got {row[0]!r}; correct the row or leave it out")
+    (chosen, times), *others = readings.items()
+    if any((other != times).any() for _, other in others):
+        raise _AmbiguousError(
+            f"row {table[0][0]}: {label} can begin with the day or the month, got {first!r}; "
+            "set trace_format.date_order to day_first or month_first"
+        )
+    if DATE.match(first):
+        return times, "ISO dates (UTC by default)"
+    is_ordered = not others and not first[:4].isdecimal()
+    return times, f"dates ({chosen}, UTC by default)" if is_ordered else "dates (UTC by default)"

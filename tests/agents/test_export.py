@@ -12,8 +12,9 @@ import pytest
 import torch
 import yaml
 from gymnasium.spaces import Box, MultiDiscrete
-from sb3_contrib import MaskablePPO
+from sb3_contrib import MaskablePPO, RecurrentPPO
 from stable_baselines3 import PPO
+from stable_baselines3.common.vec_env import DummyVecEnv, VecNormalize
 
 from wwwserve.agents.git_info import Source
 from wwwserve.agents.policies import export as exporting
@@ -192,3 +193,27 @@ def test_a_saved_model_is_not_loaded_but_pointed_to_export(tmp_path: Path) -> No
     (tmp_path / "model.zip").touch()
     with pytest.raises(PolicyError, match=r"model\.zip is a file.*wwwserve\.export"):
         load(tmp_path / "model.zip")
+
+
+def normalized_env() -> VecNormalize:
+    env = VecNormalize(DummyVecEnv([Still]), clip_obs=2.0, training=False)
+    env.obs_rms.mean, env.obs_rms.var = np.random.default_rng(2).random((2, OBSERVATION_SIZE)) ** 4
+    return env
+
+
+@pytest.mark.parametrize(("kind", "network"), [(PPO, "MlpPolicy"), (RecurrentPPO, "MlpLstmPolicy")])
+def test_the_statistics_of_vec_normalize_are_exported(kind, network, tmp_path) -> None:
+    env, rows = normalized_env(), observations(500)
+    model = kind(network, env, seed=0, device="cpu")
+    policy = OnnxPolicy(export(model, tmp_path / "normalized"), sample_seed=None)
+    policy.reset(20.0)
+    expected, _ = model.predict(env.normalize_obs(rows), deterministic=True)
+    assert (policy.logits(rows).reshape(-1, 3, 5).argmax(-1) == expected).mean() > 0.999
+
+
+def test_a_loaded_model_without_its_statistics_is_refused(tmp_path) -> None:
+    PPO("MlpPolicy", normalized_env(), device="cpu").learn(0).save(tmp_path / "model")
+    with pytest.raises(PolicyError, match=r"trained on normalised observations.*pass vec_normalize="):
+        export(PPO.load(tmp_path / "model"), tmp_path / "loaded")
+    with pytest.raises(PolicyError, match=r"vec_normalize must be for observations of shape \(73,\)"):
+        export(PPO.load(tmp_path / "model"), tmp_path / "loaded", vec_normalize=VecNormalize(DummyVecEnv([lambda: Still(9)])))

@@ -53,7 +53,20 @@ AIPERF = [
     | {"metrics": {"input_sequence_length": {"value": prompt}, "output_sequence_length": {"value": output or None}}}
     for start, prompt, output in SENT
 ]
+RESPONSES = [{"created": 1.7e9 + s, "usage": {"prompt_tokens": p, "completion_tokens": o}} for s, p, o in READ]
 FORMS: dict[str, str | bytes] = {
+    "out of order": times("1700000000.58", "1700000000.5", "1700001235").replace(
+        "374,44\n1700000000.5,4077,59", "4077,59\n1700000000.5,374,44"
+    ),
+    "US dates within a day": times("5/10/2024 11:59:00 AM", "5/10/2024 11:59:00.08 AM", "5/10/2024 12:19:34.5 PM"),
+    "US dates over midnight": times("5/12/24 23:59:00", "5/12/24 23:59:00.08", "5/13/24 0:19:34.5"),
+    "British dates over midnight": times("12/05/2024 23:59:00", "12/05/2024 23:59:00.08", "13/05/2024 00:19:34.5"),
+    "German dates": times("01.02.2024 23:59", '"01.02.2024 23:59:00,08"', "02.02.2024 00:19:34.5"),
+    "dates of logs": times("2024/05/10 9:00:00 UTC", "10/May/2024:07:30:00.08 -0130", '"Fri, May 10, 2024 9:20:34.5 am"'),
+    "JSON array": json.dumps([dict(zip(traces.COLUMNS, row, strict=True)) for row in READ], indent=2),
+    "JSON array in an object": json.dumps({"object": "list", "data": RESPONSES}),
+    "counts under usage": "\n".join(map(json.dumps, RESPONSES)),
+    "counts under usage as columns": SAMPLE.replace("prompt_tokens,", "gen_ai.usage.input_tokens,gen_ai.usage."),
     "as documented": SAMPLE,
     "Windows line ends": SAMPLE.replace("\n", "\r\n"),
     "old Mac line ends": SAMPLE.replace("\n", "\r"),
@@ -147,6 +160,7 @@ def test_a_given_block_size_counts_and_misfits_warn(tmp_path: Path, caplog: pyte
     ("text", "form", "arrivals"),
     [
         (times("0", "5", "9"), TraceFormat(time_unit="s"), [0, 5, 9]),
+        (times("1/2/24 23:59", "1/3/24 0:01", "1/3/24 0:02"), TraceFormat(date_order="month_first"), [0, 120, 180]),
         (SAMPLE, TraceFormat(time_unit="ms"), [0, 0.00008, 1.2345]),
         (times("45300.5", "45300.75", "45301"), TraceFormat(time_unit="days"), [0, 21_600, 43_200]),
         (times("2000000000", "2000000500", "2000001000").replace("timestamp", "arrival_ms"), None, [0, 0.5, 1]),
@@ -241,7 +255,7 @@ def test_a_parquet_file_is_read_or_says_what_it_needs(tmp_path: Path) -> None:
         ("arrival_s,prompt_tokens\n1,2\n", "needs the columns arrival_s, prompt_tokens, output_tokens; output_tokens missing"),
         ("", "needs the columns .* missing"),
         (HEAD, "holds no request"),
-        (HEAD + "2,1,1\n1,1,1\n", "row 3: arrival_s must not decrease, got '1'; sort the trace by time"),
+        (times("566666666666.7", "566666666700", "566666666800"), "row 2: timestamp is no Unix time.*time_unit"),
         (HEAD + "1,1,1\nsoon,1,1\n", "row 3: arrival_s must be a number .*, got 'soon'"),
         (HEAD + "1,1\n", "row 2: output_tokens must be a number >= 1, got ''"),
         (HEAD + "-1,1,1\n", "row 2: arrival_s must be a number >= 0 .*, got '-1'"),
@@ -258,17 +272,18 @@ def test_a_parquet_file_is_read_or_says_what_it_needs(tmp_path: Path) -> None:
             "row 4: timestamp can be in seconds or milliseconds, got '9'; call the column arrival_s or arrival_ms",
         ),
         (
-            times("05/10/2024 09:30", "", ""),
-            "row 2: timestamp must be .* a date such as 2024-05-10 09:30:00, got '05/10/2024 09:30'",
+            times("05/10/2024 23:30", "05/10/2024 23:40", "05/11/2024 00:10"),
+            "row 2: timestamp can begin with the day or the month, got '05/10/2024 23:30'; set trace_format.date_order",
         ),
-        (times("2024-05-10", "10.05.2024", ""), "row 3: timestamp must be a date such as .*, got '10.05.2024'"),
+        (times("13/05/2024", "14/05/2024", "05/15/2024"), "row 4: timestamp must be a date such as .*, got '05/15/2024'"),
+        (times("2024-05-10", "31.04.2024", ""), "row 3: timestamp must be a date such as .*, got '31.04.2024'"),
         (times("45300.5", "45300.6", "45301"), "row 2: timestamp can be seconds or a spreadsheet's day number"),
         (HEAD + "45300.5,1,1\n45300.5001,1,1\n", "row 2: arrival_s .* call the column arrival_days"),
         ('{"total_input_tokens": 9}', "needs start_times.*--save-detailed"),
         (json.dumps(VLLM)[:-9], "must be JSON"),
         (json.dumps(VLLM).replace("374", "-1"), "request 2: input_lens must be a number >= 1, got -1"),
         (MOONCAKE + "[]", r"row 4: must be one JSON object, got \[\]"),
-        (f"[{MOONCAKE}]", "row 1: must be one JSON object"),
+        (f"[{MOONCAKE}]", "must be JSON: Expecting ',' delimiter: line 2"),
         (MOONCAKE.replace("4077", "null"), "row 2: input_length must be a number >= 1, got ''"),
         ("PK\3\4", "is a workbook or a zip archive; save its table as CSV"),
         ("\x1f\x8b", "cannot be read"),
@@ -305,9 +320,50 @@ def test_a_trace_is_dealt_out_by_its_column_or_in_turn(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("count", [1, 3])
 def test_a_trace_of_other_providers_is_refused(tmp_path: Path, count: int) -> None:
-    words = rf"trace.csv: column provider must name each of 0 to {count - 1}, got \[0, 1\]"
+    words = rf"trace.csv: column provider must have {count} different values, .* got \[0, 1\]; set the group's count to 2"
     with pytest.raises(ValueError, match=words):
         traces.deal(write(tmp_path, OWNED), count)
+
+
+@pytest.mark.parametrize(
+    ("names", "form", "arrivals"),
+    [
+        (("gpu10", "gpu2", "gpu10"), None, [[1], [0, 2]]),
+        (("7", "7", "12"), None, [[0, 1], [2]]),
+        (("openai", "openai", "openai"), None, [[0, 2], [1]]),
+        (("a", "b", "c"), TraceFormat(round_robin=True), [[0, 2], [1]]),
+    ],
+)
+def test_providers_may_have_names(tmp_path: Path, names, form, arrivals) -> None:
+    file = write(tmp_path, "provider," + HEAD + "".join(f"{name},{i},1,1\n" for i, name in enumerate(names)))
+    assert [rows[:, 0].tolist() for rows in traces.played_rows(str(file), 2, 20.0, form=form)] == arrivals
+
+
+def test_rows_that_are_out_of_order_keep_their_sessions(tmp_path: Path) -> None:
+    rows = [{"arrival_s": 2, "session": "b"}, {"arrival_s": 0, "session": "a"}, {"arrival_s": 1, "session": "a"}]
+    assert sessions(tmp_path, rows) == [[1, 0], [1, 1280], [2, 0]]
+
+
+@pytest.mark.parametrize("arrivals", [[0, 3, 1, 4, 2, 5, 6, 7], [9, 8, 7, 6, 5, 4, 3, 2, 1, 0]])
+def test_reading_goes_on_while_rows_of_the_episode_may_follow(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, arrivals) -> None:
+    monkeypatch.setattr(traces, "_BLOCK", 4)
+    file = write(tmp_path, HEAD + "".join(f"{arrival},1,1\n" for arrival in arrivals))
+    assert traces.played_rows(str(file), 1, 3.0)[0][:, 0].tolist() == [0, 1, 2]
+
+
+@pytest.mark.parametrize(
+    ("text", "words"),
+    [
+        (MOONCAKE.replace(" 80,", " 2666.7,"), "read in seconds, only 1 of 3 requests are played; set trace_format.time_unit"),
+        (MOONCAKE.replace("1234500", "600"), "read in milliseconds, all requests arrive within 0.6 s"),
+        (HEAD + "800,1,1\n0,1,1\n", "out of order by up to 800 s"),
+        (times("5/10/2024 9:30", "5/10/2024 9:30", "5/10/2024 9:31"), "dates have no seconds"),
+    ],
+)
+def test_a_doubtful_reading_warns(tmp_path: Path, caplog: pytest.LogCaptureFixture, text: str, words: str) -> None:
+    traces.played_rows(str(write(tmp_path, text)), 1, 900.0)
+    [message] = caplog.messages
+    assert words in message
 
 
 def test_a_bad_owner_is_refused(tmp_path: Path) -> None:

@@ -1,0 +1,83 @@
+"""Reads the requests of a JSON or JSON Lines file as rows of a table."""
+
+import itertools
+import json
+import re
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from typing import Any, TextIO
+
+_HEAD = 100
+"""Objects whose keys make the header."""
+
+
+def documents(text: TextIO) -> Iterator[Any]:
+    """The JSON values of a file: one on each line, or one on many lines."""
+    text.seek(0)
+    content, decoder, end, token = text.read(), json.JSONDecoder(), 0, re.compile(r"\S")
+    while start := token.search(content, end):
+        try:
+            document, end = decoder.raw_decode(content, start.start())
+        except json.JSONDecodeError as error:
+            raise ValueError(f"must be JSON: {error}; is the file truncated?") from None
+        yield document
+
+
+def rows(text: TextIO, has_columns: Callable[[list[str]], bool]) -> Iterator[tuple[int, list[str]]]:
+    """Yield a header, which grows as later objects bring new keys, and then the numbered cells of each request.
+
+    has_columns   whether an object with these keys is a request
+    """
+    records = _records(text, has_columns)
+    first = list(itertools.islice(records, _HEAD))
+    keys = list(dict.fromkeys(key for _, record in first if isinstance(record, dict) for key in _cells(record)))
+    yield 0, keys
+    known = set(keys)
+    for number, record in itertools.chain(first, records):
+        if not isinstance(record, dict):
+            raise ValueError(f"row {number}: must be one JSON object, got {json.dumps(record)[:40]}")  # noqa: TRY004 - of the file
+        cells = _cells(record)
+        keys += [key for key in cells if key not in known]
+        known.update(cells)
+        yield number, [cells.get(key, "") for key in keys]
+
+
+def _records(text: TextIO, has_columns: Callable[[list[str]], bool]) -> Iterator[tuple[int, Any]]:
+    """Number the lines of JSON Lines, which are read as needed, or the elements of an array."""
+    first = None
+    with suppress(json.JSONDecodeError):
+        first = json.loads(next((line for _, line in _lines(text)), ""))
+    if not isinstance(first, dict) or _requests_in(first, has_columns) != [first]:
+        yield from enumerate((record for document in documents(text) for record in _requests_in(document, has_columns)), 1)
+        return
+    for number, line in _lines(text):
+        try:
+            yield number, json.loads(line)
+        except json.JSONDecodeError as error:
+            raise ValueError(f"row {number}: must be one JSON object: {error}; write one request on each line") from None
+
+
+def _lines(text: TextIO) -> Iterator[tuple[int, str]]:
+    text.seek(0)
+    return ((number, line) for number, line in enumerate(iter(text.readline, ""), 1) if line.strip())
+
+
+def _requests_in(document: Any, has_columns: Callable[[list[str]], bool]) -> list[Any]:
+    """Return an array, the array of requests under a key of an object, or else the document alone."""
+    if isinstance(document, list):
+        return document
+    for part in document.values() if isinstance(document, dict) else ():
+        if isinstance(part, list) and part and isinstance(part[0], dict) and has_columns(list(_cells(part[0]))):
+            return part
+    return [document]
+
+
+def _cells(record: dict[str, Any], prefix: str = "") -> dict[str, str]:
+    """Flatten an object: nested keys are joined by points, and a null is an empty cell."""
+    cells = {}
+    for key, value in record.items():
+        if isinstance(value, dict):
+            cells |= _cells(value, f"{prefix}{key}.")
+        else:
+            cells[f"{prefix}{key}"] = "" if value is None else str(value)
+    return cells
