@@ -159,10 +159,17 @@ def test_a_file_that_does_not_exist_is_refused_with_the_nearest_one(group: str, 
 
 
 @pytest.mark.parametrize(
-    ("text", "said"), [("a: [1", "is not YAML"), ("- 1\n", "must be a mapping"), ("a: !!python/name:os", "is not YAML")]
+    ("text", "said"),
+    [
+        ("a: [1", "is not YAML"),
+        ("a:\xa01\nb: 2\n", "is not YAML: .* at line 2, .*replace the no-break space"),
+        ("a:\n\tb: 1", "is not YAML: .*replace the tab"),
+        ("- 1\n", "must be a mapping"),
+        ("a: !!python/name:os", "is not YAML"),
+    ],
 )
 def test_a_file_without_settings_is_refused(text: str, said: str, tmp_path: Path) -> None:
-    (tmp_path / "x.yaml").write_text(text)
+    (tmp_path / "x.yaml").write_text(text, encoding="utf-8")
     with pytest.raises(ConfigError, match=f"x.yaml: {said}"):
         conf.read_yaml(tmp_path / "x.yaml")
 

@@ -80,3 +80,9 @@ def test_each_file_of_a_chain_of_defaults_has_its_own_folder(tmp_path):
     write(tmp_path / "etc/base/fleet.yaml", "providers: [{profiles: [gpu.yaml, l4_qwen3_8b]}]")
     values, _ = load("env", str(write(tmp_path / "etc/mine.yaml", "defaults: [base/fleet.yaml]")))
     assert values["providers"] == [{"profiles": [str(profile), "l4_qwen3_8b"]}]
+
+
+def test_overrides_in_a_suite_start_at_its_file(tmp_path):
+    scenario = write(tmp_path / "etc/mine.yaml")
+    suite = write(tmp_path / "etc/suite.yaml", "experiments: {a: {set: [env=mine.yaml, market=paper, env.horizon_s=1.5]}}")
+    assert load("suite", str(suite))[0]["experiments"]["a"]["set"] == [f"env={scenario}", "market=paper", "env.horizon_s=1.5"]

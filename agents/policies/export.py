@@ -119,8 +119,8 @@ class _NormalizedActor(torch.nn.Module):
         super().__init__()
         self.actor, self.clip = actor, float(statistics.clip_obs)
         self.observation_size, self.memory_size = SIZE_BY_VERSION[version_of(actor)], getattr(actor, "memory_size", 0)
-        moments = statistics.obs_rms
-        if isinstance(moments, dict) or moments.mean.shape != (self.observation_size,):
+        moments: Any = statistics.obs_rms
+        if statistics.observation_space.shape != (self.observation_size,):
             rule = f"must be for observations of shape ({self.observation_size},), got {statistics.observation_space}"
             raise PolicyError(f"{name}: vec_normalize {rule}; pass the one that this policy was trained with")
         self.mean = torch.nn.Buffer(torch.tensor(moments.mean, dtype=torch.float64))

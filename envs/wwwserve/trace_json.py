@@ -9,17 +9,22 @@ from typing import Any, TextIO
 
 _HEAD = 100
 """Objects whose keys make the header."""
+_COMMENT = re.compile(r"^[ \t]*(#|//|```).*", re.MULTILINE)
+
+
+def is_json(text: TextIO) -> bool:
+    return re.match(r"(.*\n)?\s*\{|\s*\[", _COMMENT.sub("", text.read(1 << 16))) is not None
 
 
 def documents(text: TextIO) -> Iterator[Any]:
     """The JSON values of a file: one on each line, or one on many lines."""
     text.seek(0)
-    content, decoder, end, token = text.read(), json.JSONDecoder(), 0, re.compile(r"\S")
+    content, decoder, end, token = _COMMENT.sub("", text.read()), json.JSONDecoder(), 0, re.compile(r"\S")
     while start := token.search(content, end):
         try:
             document, end = decoder.raw_decode(content, start.start())
         except json.JSONDecodeError as error:
-            raise ValueError(f"must be JSON: {error}; is the file truncated?") from None
+            raise ValueError(f"must be JSON: {error}; correct it, or check whether the file is truncated") from None
         yield document
 
 
@@ -59,7 +64,7 @@ def _records(text: TextIO, has_columns: Callable[[list[str]], bool]) -> Iterator
 
 def _lines(text: TextIO) -> Iterator[tuple[int, str]]:
     text.seek(0)
-    return ((number, line) for number, line in enumerate(iter(text.readline, ""), 1) if line.strip())
+    return ((number, line) for number, line in enumerate(iter(text.readline, ""), 1) if line.strip() and not _COMMENT.match(line))
 
 
 def _requests_in(document: Any, has_columns: Callable[[list[str]], bool]) -> list[Any]:
@@ -74,7 +79,7 @@ def _requests_in(document: Any, has_columns: Callable[[list[str]], bool]) -> lis
 
 def _cells(record: dict[str, Any], prefix: str = "") -> dict[str, str]:
     """Flatten an object: nested keys are joined by points, and a null is an empty cell."""
-    cells = {}
+    cells: dict[str, str] = {}
     for key, value in record.items():
         if isinstance(value, dict):
             cells |= _cells(value, f"{prefix}{key}.")

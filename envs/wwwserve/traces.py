@@ -219,7 +219,7 @@ def _turns(path: str, form: TraceFormat, trace: _Trace) -> list[trace_sessions.T
     with ExitStack() as files:
         text = _open(path, files)
         try:
-            header, table, _ = _table(text, _is_json(text), form)
+            header, table, _ = _table(text, trace_json.is_json(text), form)
         except ValueError:  # `_read` has accepted the file
             raise ValueError(f"{path}: sessions are not read from a load generator's results; set sessions: false") from None
         rows = list(itertools.islice(table, len(trace.order)))
@@ -228,10 +228,6 @@ def _turns(path: str, form: TraceFormat, trace: _Trace) -> list[trace_sessions.T
         (rows[i][0], dict(zip(columns, map(str.strip, rows[i][1]), strict=False)), int(prompt))
         for i, prompt in zip(trace.order, trace.values[:, 1], strict=True)
     ]
-
-
-def _is_json(text: TextIO) -> bool:
-    return re.match(r"(.*\n)?\s*\{|\s*\[", text.read(1 << 16)) is not None
 
 
 def _has_owners(trace: _Trace, count: int) -> bool:
@@ -268,7 +264,7 @@ def _read(path: str | Path, form: TraceFormat, enough: Callable[[_Trace], bool] 
     try:
         with ExitStack() as files:
             text = _open(path, files)
-            is_json = _is_json(text)
+            is_json = trace_json.is_json(text)
             try:
                 table = _table(text, is_json, form)
             except ValueError as error:
@@ -322,6 +318,8 @@ def _parse(
 
 def _number_providers(table: list[Row]) -> tuple[list[Row], tuple[str, ...]]:
     """Replace the names in the provider column by indices, in natural order: gpu2 precedes gpu10. Also returns the names."""
+    if len(table[0][1]) > len(COLUMNS) and not any(row[-1] for _, row in table):
+        return [(number, [*row[:-1], "0"]) for number, row in table], ("(empty)",)
     found = {name for _, row in table for name in row[len(COLUMNS) :] if name and not SPREADSHEET_ERROR.match(f"{name},")}
     if all(re.fullmatch(r"[+-]?\d+([.,]\d*)?([eE][+-]?\d+)?", name) for name in found):
         return table, ()

@@ -72,14 +72,28 @@ def read_yaml(path: Path) -> dict[str, Any]:
     errors   ConfigError
     """
     try:
-        values = parse_yaml(path.read_bytes(), str(path))
+        content = path.read_bytes()
+        values = parse_yaml(content, str(path))
     except OSError as error:
         raise ConfigError(f"{path}: cannot be read: {error}") from None
     except yaml.YAMLError as error:
-        raise ConfigError(f"{path}: is not YAML: {' '.join(str(error).split())}") from None
+        raise ConfigError(f"{path}: is not YAML: {_explain(error, content)}") from None
     if not isinstance(values, dict | None):
         raise ConfigError(f"{path}: must be a mapping of settings")
     return values or {}
+
+
+def _explain(error: yaml.YAMLError, content: bytes) -> str:
+    """Put PyYAML's error on one line, and name a character near it that looks like a space."""
+    text = " ".join(str(error).split()).replace(' in "<byte string>",', " at")
+    if isinstance(error, yaml.reader.ReaderError):
+        return f"{text}; save the file as UTF-8"
+    mark = getattr(error, "problem_mark", None)
+    lines = content.splitlines()[max(mark.line - 1, 0) : mark.line + 1] if mark else []
+    for character, name in (("\t", "tab"), ("\xa0", "no-break space")):
+        if any(character.encode() in line for line in lines):
+            return f"{text}; replace the {name} in or before that line with spaces"
+    return text
 
 
 def parse_yaml(text: str | bytes, place: str) -> Any:

@@ -14,9 +14,11 @@ from wwwserve.conf.validation import NONE, warn_once
 
 _PATHS = frozenset({"data_dir", "file", "keys_file", "api_key_file", "cert_file", "key_file", "ca_file"})
 """Keys whose value is always a path, which need not exist yet."""
-_NAMES_OR_FILES = frozenset({"market", "profile", "profiles", "trace"})
-_POLICIES = frozenset({"policy", "warm_start", "teachers", "pool"})
+_NAMES_OR_FILES = frozenset({"env", "agents", "market", "profile", "profiles", "trace"})
+_POLICIES = frozenset({"policy", "policies", "others", "warm_start", "teachers", "pool"})
 _COMMANDS = frozenset({"launch_command", "start_command", "stop_command"})
+_OVERRIDES = frozenset({"experiments", "tasks", "learners", "variants", "train", "evaluate"})
+"""Top-level keys of suites, benchmarks and studies, under which a text KEY=VALUE is a setting."""
 _CONTENTS = ("node.key", "ledger.key", "ledger.sqlite", "card.yaml")
 """Files by which a data folder or a policy differs from another folder of the same name."""
 
@@ -40,6 +42,8 @@ def resolve_paths(values: Any, file: Path, key: str = "") -> Any:
         return [resolve_paths(value, file, key) for value in values[:count]] + values[count:]
     if not isinstance(values, str) or values in {"", NONE}:
         return values
+    if key.partition(".")[0] in _OVERRIDES and (override := re.fullmatch(r"([\w.]+)=(.+)", values)):
+        return f"{override[1]}={resolve_paths(override[2], file, override[1])}"
     if name in _PATHS:
         return _resolve(values, file, key, _Evidence.NONE)
     is_program = (name in _COMMANDS or name == "python") and "/" in values
@@ -60,11 +64,8 @@ def _resolve(text: str, file: Path, key: str, required: _Evidence) -> str:
     for_here, for_beside = _evidence(here), _evidence(beside)
     if max(for_here, for_beside) < required:
         return text
-    if (
-        for_beside <= for_here
-        and file.absolute().parent in here.absolute().parents
-        and Path.cwd() in file.absolute().parent.parents
-    ):
+    folder = file.absolute().parent
+    if for_beside <= for_here and folder in here.absolute().parents and Path.cwd() in folder.parents:
         return text  # it spells out the way to the file's folder, as generated files do
     if for_here > for_beside or for_here == for_beside >= _Evidence.EXISTS:
         warn_once(

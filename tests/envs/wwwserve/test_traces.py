@@ -65,6 +65,8 @@ FORMS: dict[str, str | bytes] = {
     "dates of logs": times("2024/05/10 9:00:00 UTC", "10/May/2024:07:30:00.08 -0130", '"Fri, May 10, 2024 9:20:34.5 am"'),
     "JSON array": json.dumps([dict(zip(traces.COLUMNS, row, strict=True)) for row in READ], indent=2),
     "JSON array in an object": json.dumps({"object": "list", "data": RESPONSES}),
+    "JSON Lines with comments": f"# of May\n// sampled\n{MOONCAKE}",
+    "JSON array with a comment": f"// of May\n{json.dumps(RESPONSES)}",
     "counts under usage": "\n".join(map(json.dumps, RESPONSES)),
     "counts under usage as columns": SAMPLE.replace("prompt_tokens,", "gen_ai.usage.input_tokens,gen_ai.usage."),
     "as documented": SAMPLE,
@@ -331,6 +333,7 @@ def test_a_trace_of_other_providers_is_refused(tmp_path: Path, count: int) -> No
         (("gpu10", "gpu2", "gpu10"), None, [[1], [0, 2]]),
         (("7", "7", "12"), None, [[0, 1], [2]]),
         (("openai", "openai", "openai"), None, [[0, 2], [1]]),
+        (("", "", ""), None, [[0, 2], [1]]),
         (("a", "b", "c"), TraceFormat(round_robin=True), [[0, 2], [1]]),
     ],
 )
