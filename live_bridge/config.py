@@ -4,7 +4,7 @@ import os
 import re
 import shutil
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import asdict, dataclass, field, make_dataclass, replace
 from itertools import product
 from pathlib import Path
@@ -30,6 +30,7 @@ Some = Annotated[int, Range(1, 1_000_000, "")]
 Arguments = list[str | int | float]
 _ENGINE_NAME = re.compile(r"[A-Za-z0-9._:-]{1,64}")
 _COMMANDS = ("launch_command", "start_command", "stop_command")
+_CANNOT_STOP = "the node cannot stop the engine; set start_command and stop_command, or launch_command and `release: stop`"
 _OF_ALL_ENGINES = ("replicas", "connect_timeout_s", "first_byte_timeout_s", "idle_timeout_s", "priority_scheduling", "stream_usage")
 """Settings under `engine` that an entry of `engines` cannot change."""
 ELASTIC_POLICY, ELASTIC_INTERVAL_S = "ppo_fleet", 20.0
@@ -74,6 +75,11 @@ class EngineSettings:
     stop_command: Arguments = field(default_factory=list)
     start_timeout_s: Positive = 900.0
     stop_timeout_s: Positive = 120.0
+    silence_timeout_s: Positive = 60.0
+    release_after_idle_s: Positive | None = None
+    gpu: str | int | None = None
+    max_turn_s: Positive = 30.0
+    aliases: list[str] = field(default_factory=list)
 
     def check(self, prefix: str) -> "EngineSettings":
         """Refuse settings of one engine that contradict each other. Those that several share need not be complete."""
@@ -95,6 +101,12 @@ class EngineSettings:
             raise ValueError("release is stop, but the node cannot stop the engine; set launch_command, or the two commands")
         if self.kind == "fake" and self.can_start:
             raise ValueError("kind is fake, which runs inside the node; to start and stop one, launch `live_bridge fake-engine`")
+        if self.release_after_idle_s and not self.can_stop:
+            raise ValueError(f"release_after_idle_s is {self.release_after_idle_s:g}, but {_CANNOT_STOP}")
+        if self.gpu == "":
+            raise ValueError("gpu must be a name or a number, got ''; leave it out for an engine with a GPU of its own")
+        if not all(self.aliases):
+            raise ValueError(f"aliases must be names of models, got {self.aliases}; remove the empty one")
         for key in _COMMANDS:
             if (args := getattr(self, key)) and shutil.which(str(args[0])) is None:
                 advice = "write a list of arguments, such as [docker, start, vllm]: no shell splits them"
@@ -117,6 +129,16 @@ class EngineSettings:
     def can_stop(self) -> bool:
         return self.release in ("stop", "sleep") or (self.release is None and bool(self.stop_command))
 
+    def is_on_demand(self, shared_gpus: Container[object]) -> bool:
+        """Return whether requests start the engine, and not the policy or the start of the node."""
+        return self.release_after_idle_s is not None or self.gpu in shared_gpus
+
+    @property
+    def invocation(self) -> list[str]:
+        """What starts the engine. When this changes, the engine restarts."""
+        model = [self.python, self.launch_model, self.url, *self.launch_args] if self.launch_model else []
+        return [*map(str, (*model, *self.launch_command, *self.start_command))]
+
     @property
     def identity(self) -> str:
         """What tells engines apart: the URL, in one spelling."""
@@ -134,7 +156,7 @@ class EngineSettings:
 class CapacitySettings:
     miss_worth_s: Positive = 5.0
     dry_run: bool = False
-    min_running: Annotated[int, Range(0, 1000, "engines")] = 1
+    min_running: Annotated[int, Range(0, 1000, "engines")] | None = None
     min_attainment: Annotated[float, Range(0.0, 1.0, "")] = 0.8
     all_on_s: Seconds = 300.0
     max_starts_per_hour: Some = 6
@@ -202,6 +224,7 @@ class LimitSettings:
     shutdown_grace_s: Seconds
     max_queue_mb: Some = 1024
     reject_late: bool | None = None
+    wait_for_start: bool | None = None
 
 
 @dataclass(frozen=True)
@@ -269,6 +292,7 @@ class NodeSettings:
             kinds = " or ".join(kind for kind, adapter in ADAPTERS.items() if adapter.has_priorities)
             raise ValueError(f"engine.priority_scheduling must be false unless engine.kind is {kinds}, got {self.engine.kind}")
         self._check_objectives()
+        self._check_shared_gpus(engines)
         if not self.engines and len({engine.identity for engine in engines}) < len(engines):
             raise ValueError(f"engine.replicas must list further engines, each once and not engine.url, got {self.engine.replicas}")
         self._check_reach()
@@ -293,7 +317,8 @@ class NodeSettings:
         shared = asdict(self.engine) | {"replicas": []}
         if not self.engines:
             first = replace(self.engine, replicas=[]).check("engine")
-            plain = shared | {"name": None, "release": None, "launch_model": None} | {key: [] for key in _COMMANDS}
+            own = "name", "release", "launch_model", "release_after_idle_s", "gpu"
+            plain = shared | dict.fromkeys(own) | {key: [] for key in _COMMANDS}
             kind = "auto" if first.kind == "fake" else first.kind
             return [first, *(_named(EngineSettings(**plain | {"url": url, "kind": kind})) for url in self.engine.replicas)]
         engines = []
@@ -311,7 +336,25 @@ class NodeSettings:
                 raise ValueError(f"engines.{number}.url must be http://HOST[:PORT] or https://HOST[:PORT], got {engine.url!r}")
             engine.check(f"engines.{number}")
             engines.append(replace(engine, name=engine.name or f"fake{number}") if engine.kind == "fake" else _named(engine))
-        return engines
+        return [engine if engine.gpu is None else replace(engine, gpu=str(engine.gpu)) for engine in engines]
+
+    @property
+    def shared_gpus(self) -> set[str | int]:
+        users = Counter(engine.gpu for engine in self._listed_engines() if engine.gpu is not None)
+        return {gpu for gpu, count in users.items() if count > 1}
+
+    def _check_shared_gpus(self, engines: list[EngineSettings]) -> None:
+        shared = self.shared_gpus if len(engines) > 1 else set()
+        sharing = {number: engine for number, engine in enumerate(engines) if engine.gpu in shared}
+        for number, engine in sharing.items():
+            place = f"engines.{number}.gpu is {engine.gpu}, which engine {engine.label} shares"
+            if not engine.can_stop:
+                raise ValueError(f"{place}, but {_CANNOT_STOP}")
+            if self.capacity.dry_run:
+                raise ValueError(f"{place}, but with capacity.dry_run no engine stops to free it; turn the dry run off")
+            if self.capacity.min_running and len(sharing) == len(engines):
+                rule = f"capacity.min_running is {self.capacity.min_running}, so its engines would all have to run"
+                raise ValueError(f"{place}, but {rule}; set that to 0, or leave it out")
 
     def per_engine(self) -> list["NodeSettings"]:
         """Return these settings once for each engine, with that one as `engine`."""
@@ -325,7 +368,8 @@ class NodeSettings:
     @property
     def may_release(self) -> bool:
         """Whether the policy decides which engines run, or would in a dry run."""
-        return self.capacity.dry_run or any(engine.can_stop for engine in self._listed_engines())
+        shared = self.shared_gpus
+        return self.capacity.dry_run or any(one.can_stop and not one.is_on_demand(shared) for one in self._listed_engines())
 
     @property
     def is_closed_to_peers(self) -> bool:
@@ -416,7 +460,8 @@ def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettin
     if "decision_interval_s" not in chosen and settings.may_release:
         settings = replace(settings, decision_interval_s=ELASTIC_INTERVAL_S)
     if settings.limits.reject_late is None and chosen & {"service_tier", f"slo_s.{settings.service_tier}"}:
-        return replace(settings, limits=replace(settings.limits, reject_late=True))
+        waits = settings.limits.wait_for_start is not False
+        return replace(settings, limits=replace(settings.limits, reject_late=True, wait_for_start=waits))
     return settings
 
 
@@ -456,7 +501,18 @@ def engine_profile(settings: EngineSettings) -> EngineProfile:
     return replace(profile, max_num_seqs=seqs, max_num_batched_tokens=tokens)
 
 
-AT_ONCE = ("policy", "duels.judging_enabled", "log.level", "engines", "engine.url", "engine.replicas", "engine.cost_per_hour")
+RELOADED_OF_ENGINE = (
+    *("url", "name", "cost_per_hour", "aliases", "launch_model", "launch_args", "python", *_COMMANDS, "release"),
+    *("start_timeout_s", "stop_timeout_s", "silence_timeout_s", "release_after_idle_s", "gpu", "max_turn_s"),
+)
+AT_ONCE = (
+    "policy",
+    "duels.judging_enabled",
+    "log.level",
+    "engines",
+    "engine.replicas",
+    *map("engine.{}".format, RELOADED_OF_ENGINE),
+)
 """Settings that a reload applies without a restart; so are those under `capacity`, and the content of api.keys_file."""
 
 

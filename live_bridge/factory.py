@@ -9,20 +9,22 @@ from collections.abc import Callable
 from dataclasses import replace
 from hashlib import sha256
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from live_bridge.api.auth import ApiKeys
 from live_bridge.api.completions import CompletionsHandler
 from live_bridge.api.proxy import EngineClient
-from live_bridge.clock import Clock
-from live_bridge.config import QUOTES_MARK, NodeSettings, is_pool, load_profile, load_terms
+from live_bridge.config import QUOTES_MARK, NodeSettings, is_pool, load_terms
+from live_bridge.engine.fleet import start_fake_engine as start_fake_engine  # noqa: PLC0414 - programs import these from here
 from live_bridge.engine.monitor import EngineMonitor
+from live_bridge.engine.monitor import engine_key as engine_key  # noqa: PLC0414
+from live_bridge.engine.monitor import monitor_of as monitor_of  # noqa: PLC0414
 from live_bridge.engine.pool import EnginePool
 from live_bridge.errors import UserError
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
-from live_bridge.http.types import ConnectFailed, Headers, Limits
+from live_bridge.http.types import ConnectFailed, Limits
 from live_bridge.identity import Identity
 from live_bridge.ledger.api import LedgerApi
 from live_bridge.ledger.chain import ChainError
@@ -32,9 +34,6 @@ from live_bridge.ledger.store import StoreError
 from live_bridge.observability import json_logs
 from live_bridge.peers.delegation_client import DelegationClient
 from wwwserve.packages import install_command
-
-if TYPE_CHECKING:
-    from live_bridge.engine.process import EngineProcess
 
 KB, MB = 1024, 1 << 20
 LOG = logging.getLogger(__name__)
@@ -131,23 +130,6 @@ def certificates(settings: NodeSettings) -> tuple[ssl.SSLContext | None, ssl.SSL
     return server, trust
 
 
-def engine_key(settings: NodeSettings) -> Headers:
-    """Return headers with the engine's API key.
-
-    errors   UserError when the key file cannot be read or holds no key
-    """
-    path = settings.engine.api_key_file
-    if path is None:
-        return []
-    try:
-        key = Path(path).read_text(encoding="ascii").strip()
-    except (OSError, UnicodeDecodeError) as error:
-        raise UserError(f"engine.api_key_file: {path}: cannot be read: {error}") from None
-    if not key or not key.isprintable():
-        raise UserError(f"engine.api_key_file: {path}: must hold one key in one line, found {len(key.splitlines())} lines")
-    return [(b"authorization", b"Bearer " + key.encode())]
-
-
 def api_keys(settings: NodeSettings) -> ApiKeys | None:
     """Read the file of API keys, if the settings name one.
 
@@ -155,27 +137,6 @@ def api_keys(settings: NodeSettings) -> ApiKeys | None:
     """
     path = settings.api.keys_file
     return ApiKeys(Path(path), settings.offered_tiers) if path else None
-
-
-async def start_fake_engine(settings: NodeSettings, clock: Clock) -> tuple[str, HttpServer]:
-    """Start a fake engine in this process; return its URL and the server to close. The model is named after its profile."""
-    from live_bridge.engine.fake.server import FakeEngineServer
-
-    model = Path(settings.engine.profile).name.removesuffix(".yaml")
-    engine = FakeEngineServer(load_profile(settings.engine.profile), clock, model, settings.engine.fake_seed)
-    server = HttpServer(engine.handle)
-    port = await server.listen("127.0.0.1", 0)
-    return f"http://127.0.0.1:{port}", server
-
-
-def monitor_of(settings: NodeSettings, client: HttpClient, url: str, clock: Clock, count: Callable[[str], None]) -> EngineMonitor:
-    engine = settings.engine
-    # the interval is in wall-clock seconds, so a faster clock does not scrape more often
-    metrics_interval_s, metrics_max_age_s = (
-        engine.metrics_interval_s * clock.time_scale,
-        engine.metrics_max_age_s * clock.time_scale,
-    )
-    return EngineMonitor(client, url, engine.kind, clock, metrics_interval_s, metrics_max_age_s, engine_key(settings), count)
 
 
 async def check_engine(monitor: EngineMonitor | EnginePool) -> None:
@@ -235,40 +196,6 @@ async def close_server(server: HttpServer | None) -> None:
     if server is not None:
         server.close()
         await asyncio.sleep(0)
-
-
-async def launched(settings: NodeSettings, client: HttpClient, data_dir: Path) -> "EngineProcess | None":
-    """Start the engine as a child process if the settings ask for it, and wait until it is healthy.
-
-    errors   UserError when the engine does not become healthy
-    """
-    launch = settings.engine
-    if not launch.is_launched:
-        return None
-    from live_bridge.engine.process import EngineProcess, LaunchError, command
-
-    try:
-        scheduling = ["--scheduling-policy", "priority"] if launch.priority_scheduling else []
-        words, url = [*map(str, launch.launch_command)], launch.url.rstrip("/").removesuffix("/v1")
-        if launch.launch_model is not None:
-            words = command(launch.python, launch.launch_model, launch.url, [*scheduling, *map(str, launch.launch_args)])
-        engine = EngineProcess(words, url, data_dir / settings.engine_file("engine.log").name, {})
-        await engine.outlive_former()
-        if await engine.is_healthy(client):
-            key = "launch_command" if launch.launch_command else "launch_model"
-            raise UserError(f"engine.url: an engine answers at {launch.url} already; stop it, or use it without engine.{key}")
-        await engine.start()
-    except LaunchError as error:
-        raise UserError(str(error)) from None
-    try:
-        await engine.ready(client, launch.start_timeout_s, LOG.info)
-    except LaunchError as error:
-        await engine.stop()
-        raise UserError(str(error)) from None
-    except asyncio.CancelledError:  # the node was stopped meanwhile
-        await engine.stop()
-        raise
-    return engine
 
 
 restore_former_names(__name__)

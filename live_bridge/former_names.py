@@ -1,10 +1,12 @@
 """Names and signatures of earlier releases, which still work and raise DeprecationWarning."""
 
 import asyncio
+import logging
 import re
 import time
 from collections import namedtuple
 from collections.abc import Callable
+from contextlib import AsyncExitStack
 from copy import copy
 from dataclasses import replace
 from functools import wraps
@@ -13,6 +15,7 @@ from types import SimpleNamespace
 from typing import Any, TypeVar, cast
 from weakref import WeakKeyDictionary
 
+from live_bridge.errors import UserError
 from live_bridge.scheduler import events as on
 from wwwserve import former_names
 from wwwserve.market.jit import allocate_records
@@ -206,6 +209,24 @@ def _pool_load(self: Any) -> Any:
     return type(known[0])(running, waiting, usage, size, min(load.read_s for load in known), **more)
 
 
+async def _launched(settings: Any, client: Any, data_dir: Any) -> Any:
+    launch, processes = settings.engine, resolve_name("live_bridge.engine.process")
+    if not launch.is_launched:
+        return None
+    try:
+        engine = processes.EngineProcess(processes.launch_args(launch), launch.url.removesuffix("/v1"), data_dir / "engine.log", {})
+        if await engine.is_healthy(client):
+            raise UserError(f"engine.url: an engine answers at {launch.url} already; stop it, or do not launch one")
+        async with AsyncExitStack() as on_error:
+            on_error.push_async_callback(engine.stop)
+            await engine.start()
+            await engine.ready(client, launch.start_timeout_s, logging.getLogger("live_bridge.factory").info)
+            on_error.pop_all()
+    except processes.LaunchError as error:
+        raise UserError(str(error)) from None
+    return engine
+
+
 _TOKEN_MARKS = ((b"\ndata:", 1), (b"\ndata: [DONE]", -1), (b"\ndata:[DONE]", -1))
 _RESPONSES_MARKS = ((b".delta\n", 1),)
 _LONGEST_MARK = 12
@@ -242,7 +263,7 @@ FORMER: dict[str, dict[str, Any]] = {
         "combined": _combined,
         "EnginePool.load": _pool_load,
     },
-    "live_bridge.factory": {"LAUNCH_S": 900.0},
+    "live_bridge.factory": {"LAUNCH_S": 900.0, "launched": _launched},
     "live_bridge.api.completions": {"CompletionsHandler.__init__": _completions, "CompletionsHandler.draining": _DRAINING},
     "live_bridge.api.models": {"ModelCatalog.__init__": _models, "ModelCatalog.send_list": property(lambda self: self.send)},
     "live_bridge.api.request": {

@@ -144,6 +144,8 @@ class Node:
             server = HttpServer(self.router.handle, factory.limits_of(settings), self.metrics.http_error, settings.api.cors_origins)
             try:
                 self.address = await self._listen(server, server_tls)
+                await self.fleet.until_one_is_launched()
+                self.engine_process = self.fleet.engines[0].driver.process
                 peers, absent = await fetch_all_peer_info(self.client, self.address_policy, settings.join_urls, settings.network)
                 self._absent = [] if self._network else load_known_peers(self._data_dir) + absent
                 ledger = await self._connect_ledger(node, peers[0]["ledger"] if peers else None)
@@ -234,7 +236,7 @@ class Node:
         self._cleanup.push_async_callback(self.fleet.close)
         self.engines = self.fleet.pool
         await self.fleet.open()
-        self.engine_url, self.engine_process = self.engines.first.root, self.fleet.engines[0].switch.process
+        self.engine_url = self.engines.first.root
         timeouts = engine.connect_timeout_s, engine.first_byte_timeout_s, engine.idle_timeout_s
         self.engine_client = self._classes.engine_client(
             self.client, self.engines, [], *timeouts, has_priorities=engine.priority_scheduling, stream_usage=engine.stream_usage
@@ -242,7 +244,7 @@ class Node:
         self.models = ModelCatalog(node, self.engine_client)
         self.models.load(self._data_dir)
         self._cleanup.callback(self.models.save, self._data_dir)
-        self.periodic = PeriodicTasks(node, self.engines)
+        self.periodic = PeriodicTasks(node, self.engines, report_states=self.fleet.look)
         self.fleet.on_change = lambda: self.spawn(self._read_models())
         self.node_status.show_engines(self.fleet.report)
         if self.engines.alive or any(engine.models for engine in self.engines.monitors):  # otherwise peers answer meanwhile

@@ -3,12 +3,13 @@
 import argparse
 import gc
 import resource
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from live_bridge.config import FIRST, node_settings, setting_docs
-from wwwserve.conf import ConfigError, parse_value
+from live_bridge.config import FIRST, NodeSettings, node_settings, setting_docs
+from wwwserve.conf import ConfigError, flatten, parse_value, read_yaml
 
 OPTIONS = {
     "--policy": "policy",
@@ -69,6 +70,28 @@ def overrides(args: argparse.Namespace) -> dict[str, Any]:
     return out
 
 
+def settings_reader(args: argparse.Namespace) -> Callable[[], NodeSettings]:
+    """Return a function that reads the settings again. It refuses a file that has lost its content, as after a failed write."""
+
+    def content() -> tuple[bool, bool]:
+        keys = {key for key, value in flatten(read_yaml(args.config) if args.config else {}) if value}
+        return bool(keys), bool(keys & {"engines", "engine.url", "engine.kind", "engine.launch_model"})
+
+    had_settings, had_engines = content()
+
+    def read() -> NodeSettings:
+        nonlocal had_settings, had_engines
+        has_settings, has_engines = content()
+        if (had_settings and not has_settings) or (had_engines and not has_engines):
+            what = "names no engine any more" if has_settings else "is empty"
+            raise ConfigError(f"{args.config}: {what}; restore it and reload, or restart the node to use the defaults")
+        settings = node_settings(args.config, overrides(args))
+        had_settings, had_engines = has_settings, has_engines
+        return settings
+
+    return read
+
+
 def run(args: argparse.Namespace) -> int:
     """Run a node; return when it has stopped."""
     settings = node_settings(args.config, overrides(args))
@@ -81,7 +104,7 @@ def run(args: argparse.Namespace) -> int:
 
         uvloop.run(enrol(settings))
         settings = node_settings(args.config, overrides(args))  # with the network's terms
-    node = Node(settings, lambda: node_settings(args.config, overrides(args)))
+    node = Node(settings, settings_reader(args))
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     needed = 2 * settings.limits.max_connections  # most shells allow 1,024 files, and a request takes two
     with suppress(ValueError, OSError):

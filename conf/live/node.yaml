@@ -30,6 +30,7 @@ engine:
   url: http://127.0.0.1:8000                  # URL of the engine; a fake one is started inside the node
   name: null                                  # in metrics and commands; null = HOST:PORT
   replicas: []                                # URLs of further engines with the same settings: a short way to write `engines`
+  aliases: []                                 # further names under which the node offers the engine's model
   cost_per_hour: 1                            # while it is not released, in any currency
   profile: l4_qwen3_8b                        # first guess of the engine's speed and size: a name in conf/serving, or a YAML file
   learn_profile: true                         # correct the profile by the requests that the engine serves, and keep it in data_dir
@@ -47,16 +48,20 @@ engine:
   launch_args: []                             # further arguments of vLLM, with launch_model
   python: python                              # Python interpreter that has vLLM, for launch_model
   launch_command: []                          # arguments of any server that the node runs as its child, such as [llama-server, -m, model.gguf]
-  start_command: []                           # arguments of a command that starts the engine and returns, such as [docker, start, vllm]
+  start_command: []                           # arguments of a command that starts the engine, such as [docker, start, vllm]; it may stay in the foreground
   stop_command: []                            # and of one that stops it
   release: null                               # stop | sleep (vLLM's sleep mode) | never; null = stop with a stop_command, otherwise never
   start_timeout_s: 900                        # s (wall clock) from the beginning of a start until the engine must answer
   stop_timeout_s: 120                         # s (wall clock), likewise for a stop
+  silence_timeout_s: 60                       # s (wall clock) without an answer or a token after which the node restarts the engine
+  release_after_idle_s: null                  # s without a request after which the engine is released; the next request starts it; null = the policy decides
+  gpu: null                                   # any name; engines with the same one never run at once, and take turns as requests arrive
+  max_turn_s: 30                              # s for which the engine admits requests while others wait for its gpu
   fake_seed: 0                                # seed for the lengths of a fake engine's answers
 capacity:
   miss_worth_s: 5                             # s of an average engine's time that one missed objective is worth; more keeps more engines running
   dry_run: false                              # release nothing, and report what the policy would have released
-  min_running: 1                              # engines of each model that are never released; with 0, a request may wait for a start
+  min_running: null                           # engines of each model that are never released; with 0, a request may wait for a start; null = 1, or 0 with release_after_idle_s
   min_attainment: 0.8                         # share of the last 50 requests in time, below which all engines start
   all_on_s: 300                               # s for which they then stay on, as after a failure of the policy
   max_starts_per_hour: 6                      # of each engine; after that many it is not released again
@@ -100,6 +105,7 @@ limits:
   max_connections: 32768                      # connections at once
   max_waiting: 30000                          # requests of a tier and more urgent ones that wait for an engine; null = reject none, not even late ones
   reject_late: null                           # slo_s is a deadline also for requests that name no tier; null = if you set service_tier or its slo_s
+  wait_for_start: null                        # such a request has no deadline while an engine for it is released or starting; null = unless you set reject_late
   shutdown_grace_s: 27                        # s (wall clock) for unfinished answers after SIGTERM; the node ends 3 s later at the latest
 tls:
   cert_file: null                             # PEM file of the certificate; null = plain HTTP

@@ -35,6 +35,7 @@ from live_bridge.http.types import Headers, Request
 from live_bridge.observability.metrics import KEPT, Usage
 from live_bridge.observability.status import FAILURES
 from live_bridge.peers.delegation_client import DelegationClient
+from live_bridge.peers.fields import WEB_SEARCH
 from live_bridge.scheduler.events import ExecutorFailed, RequestArrived, RequestFinished
 from live_bridge.scheduler.state_machine import EXPECTED_LATE, QUEUE_FULL, TOO_LATE
 from wwwserve.market import provider
@@ -87,6 +88,7 @@ def _permanent_refusal(job: InFlightRequest) -> tuple[str, str]:
     """Return text and code for a request that all peers with its model refuse. Clients shorten a prompt on these words."""
     if RESTRICTED in job.replies.values():
         names = ", ".join(sorted(job.refused_fields)) or job.failure
+        names += ' (for Codex, set web_search = "disabled")' if WEB_SEARCH in job.refused_fields else ""
         advice = "change the request, or ask their operators about peers.allowed_fields and peers.require_max_tokens"
         return f"{names}: not allowed by the peers that serve this model; {advice}", RESTRICTED
     size = f"about {job.facts.prompt} tokens in {len(job.body)} bytes"
@@ -148,7 +150,9 @@ class CompletionsHandler:
         """Return whether a request of another route than completions is for a peer, one of several engines, or a released one."""
         if self._runner.scheduler.providers.is_plain or self.is_of_peers(model):
             return self.is_of_peers(model)
-        return path not in TOKENIZING or not self.engine_client.engines.pick(model=model).is_in_service
+        engines = self.engine_client.engines
+        is_unlisted = bool(model) and len(engines.listed) > 1 and not engines.lists(model)
+        return path not in TOKENIZING or is_unlisted or not engines.pick(model=model).is_in_service
 
     async def answer(self, request: Request, response: Response, user: ApiKey | None = None) -> None:
         """Handle one request from arrival to end: find who can execute it, let the scheduler choose, and forward the answer."""
@@ -194,8 +198,15 @@ class CompletionsHandler:
             holder = await self.engine_client.holder(facts.continues) if facts.continues else None
             job.engines = (holder.index,) if holder else self.engine_client.engines.able(facts.model, facts.context_tokens)
             job.is_pinned = is_pinned or (job.path not in PATHS and not peers)
-        job.is_patient = not (facts.names_tier or self._settings.limits.reject_late or (user and user.tier is not None))
+        sheds = self._settings.limits.reject_late and not self._may_wait_for_start(job)
+        job.is_patient = not (facts.names_tier or sheds or (user and user.tier is not None))
         return job
+
+    def _may_wait_for_start(self, job: InFlightRequest) -> bool:
+        providers = self._runner.scheduler.providers
+        if providers.is_plain or job.only_at or not self._settings.limits.wait_for_start:
+            return False
+        return any(one.gpu or (one.node.power >= provider.RELEASED and not one.is_paused) for one in providers.able(job.engines))
 
     def _parse(self, request: Request, user: ApiKey | None) -> RequestInfo:
         scheduler = self._runner.scheduler

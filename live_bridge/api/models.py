@@ -108,6 +108,8 @@ class ModelCatalog:
         name = facts.model
         if not self.own and name in self._announced and self._engine.alive:
             await self.refresh()
+        if name and name not in self.own and not (self.own and name in self._announced):
+            await self._wait_for_lists(name)
         if not name or not self.own:
             return []
         own = self.context(name) if name in self.own else -1
@@ -116,16 +118,28 @@ class ModelCatalog:
         contexts = {row.id: min(row.models[name] or math.inf, facts.context_tokens) for row in self._peers() if name in row.models}
         if (longest := max(contexts.values(), default=-1)) > own:
             return [peer for peer, context in contexts.items() if context == longest]
-        if name not in self.own:
+        engines = self._engine.engines
+        if name not in self.own and not engines.lists(name):
             await self.refresh()  # engines load LoRA adapters while they run
         if self.is_of_peers(name):
             raise BadRequestError(
                 503, f"model: the peers that serve {name!r} are away; send the request again later", "no_executor"
             )
-        if name in self.own or self._engine.adapter.takes_other_names or self._engine.engines.able(name):
+        if name in self.own or engines.lists(name) or engines.takes_other_names or engines.able(name):
             return []
         names = dict.fromkeys([*self.own, *(name for row in self._peers() for name in row.models)])
         raise BadRequestError(404, no_model(name, names), "model_not_found")
+
+    async def _wait_for_lists(self, name: str) -> None:
+        """Wait for engines whose models are unknown: one of them may have the model, or answer in its place."""
+        engines = self._engine.engines
+        if len(engines.listed) == 1 or engines.discover is None or all(engine.models for engine in engines.listed):
+            return
+        absent = await engines.discover(name)
+        await self.refresh()
+        if absent and name not in self._announced and not engines.lists(name):
+            text = f"no engine lists {name[:100]!r}, and the models of {', '.join(absent[:LISTED])} are unknown until it answers"
+            raise BadRequestError(503, f"model: {text}; send the request again later", "no_executor")
 
     async def send(self, request: Request, response: Response) -> None:
         """Handle GET /v1/models and /v1/models/NAME: each model, or one, with its context length, number of providers and price."""

@@ -310,20 +310,15 @@ class EngineClient:
         """
         engines = self._engines.listed
         asked = [engine for engine in engines if engine.is_in_service and (engine.alive or len(engines) == 1)]
-        await asyncio.gather(*map(self._read_models, asked))
+        await asyncio.gather(*(engine.read_models(self._headers) for engine in asked))
+        self._engines.resolve_aliases()
         models: dict[str, dict[str, Any]] = {}
         longest: dict[str, int] = {}
         for engine in engines:
-            for name, entry in engine.models.items():
+            for name, entry in engine.offered_models().items():
                 if engine.context(name) > longest.get(name, -1):
                     models[name], longest[name] = entry, engine.context(name)
         return models or None
-
-    async def _read_models(self, engine: EngineMonitor) -> None:
-        with suppress(HttpError, ValueError, KeyError, TypeError):
-            status, body = await self.get(engine.adapter.models_path, engine)
-            if status == 200 and not engine.is_removed:
-                engine.models = engine.adapter.models(body)
 
     async def post(self, path: str, body: bytes, engine: EngineMonitor | None = None) -> tuple[int, bytes]:
         """Send a request of the node itself to an engine, by default to one with its model.
@@ -331,6 +326,7 @@ class EngineClient:
         errors   HttpError
         """
         engine = engine or self._engines.pick(model=str(read_object(body).get("model", "")))
+        body = _without_alias(body, engine)
         url, headers = engine.root + path, [*JSON, *(engine.headers or self._headers)]
         with (
             engine.in_use(),
@@ -350,7 +346,7 @@ class EngineClient:
             request.method,
             f"{engine.root}{request.path}?{request.query}",
             request.headers + (engine.headers or self._headers),
-            request.body,
+            _without_alias(request.body, engine),
             connect_timeout_s=self._connect_s,
             first_byte_timeout_s=self._first_byte_s,
             is_at_work=engine.is_at_work,
@@ -439,6 +435,8 @@ class EngineClient:
         body, usage = job.body, ALL_USAGE
         if job.facts.usage != ALL_USAGE and engine.adapter.counts_tokens:
             body, usage = ask_usage(body, job.facts.usage, self._stream_usage)
+        if engine.aliases and job.facts.model in engine.aliases:
+            body = _without_alias(body, engine)
         if self._has_priorities:
             body = with_priority(body, job.facts.tier)
         try:
@@ -462,6 +460,13 @@ class EngineClient:
             sink = _FirstBytes(sink, partial(self._engines.note_response, engine))
         with reply:
             return await forward(reply, job, sink, now, usage)
+
+
+def _without_alias(body: bytes, engine: EngineMonitor) -> bytes:
+    """Name the model of a request as the engine lists it."""
+    name = read_object(body).get("model") if engine.aliases else None
+    listed = engine.aliases.get(name) if isinstance(name, str) else None
+    return body if listed is None else with_fields(body, b'"model":' + json.dumps(listed).encode())
 
 
 def _end_execution(engine: EngineMonitor, job: InFlightRequest, outcome: str, now_s: float) -> None:

@@ -378,6 +378,7 @@ class InFlightRequest:
     keep_alive: Callable[[], None] | None = None  # sends its receiver a comment
     engines: Sequence[int] = ()  # own ones that can execute it, by index; none = all
     engine: int = 0  # the one that the scheduler has chosen
+    starts_engine: bool = False  # the peer that has accepted it has to start one
 
     @classmethod
     def of(cls, job_id: str, request: Request, facts: RequestInfo, arrived_s: float) -> "InFlightRequest":

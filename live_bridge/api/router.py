@@ -1,5 +1,6 @@
 """Routes HTTP requests to the handlers for clients, peers, the ledger and monitoring."""
 
+import re
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -32,6 +33,8 @@ FORMER_PREFIX = "/market/v1/"
 """Of the protocol before /peer/v1, which nodes of an earlier version ask by."""
 Answer = Callable[[Request, Response], Awaitable[None]]
 MODELS = "/v1/models"
+_FIXED_ORIGIN = re.compile(r"https://.+|http://(localhost|[0-9.]+|\[[0-9a-f:]+\])(:[0-9]+)?")
+"""Origins that DNS rebinding cannot lead to a node."""
 
 
 class Router:
@@ -105,12 +108,27 @@ class Router:
             user = None if keys is None else keys.authenticate(request.headers, time.monotonic(), time.time())
             if isinstance(user, AuthFailure):
                 self._deny(path, response, user)
+            elif keys is None and (origin := request.header(b"origin")) and self._is_foreign_page(origin, request):
+                self._node.metrics.http_error("foreign_origin")
+                advice = "its operator can list that website in api.cors_origins"
+                text = f"origin: a node without API keys does not serve pages of {origin[:100].decode('latin-1')}; {advice}"
+                send_error(response, 403, text, "foreign_origin")
             else:
                 await answer(request, response, user)
         elif len(request.body) > LIMITS.max_body_bytes and path not in (EXECUTE, JUDGE):  # anybody can send these
             send_error(response, 413, f"only a request for an engine may exceed {LIMITS.max_body_bytes} bytes", "body_too_large")
         elif self._intercept is None or not await self._intercept(request, response):
             await self._handle_others(request, response, key)
+
+    def _is_foreign_page(self, origin: bytes, request: Request) -> bool:
+        """Return whether any website could have sent a request: browsers post plain text without asking first.
+
+        A page behind the same reverse proxy is no stranger, unless its name may have been rebound to this host.
+        """
+        text, allowed = origin.decode("latin-1"), self._node.settings.api.cors_origins
+        is_website = text == "null" or text.startswith(("http:", "https:"))  # desktop apps and extensions have other schemes
+        is_same = request.header(b"sec-fetch-site") == b"same-origin" or origin.partition(b"//")[2] == request.header(b"host")
+        return is_website and text not in allowed and "*" not in allowed and not (is_same and _FIXED_ORIGIN.fullmatch(text))
 
     def _deny(self, path: str, response: Response, failure: AuthFailure) -> None:
         self._node.metrics.http_error(failure.reason)

@@ -45,6 +45,7 @@ class Adapter:
     has_priorities = False  # it can schedule by the field `priority` of a request
     takes_other_names = False  # of models than those that it lists
     may_search_web = True  # for a request with the tool `web_search`
+    load_wakes = False  # a request for `load_path` keeps an idle engine from sleeping
 
     def __init_subclass__(cls) -> None:
         if "kind" not in vars(cls) or cls.kind in ADAPTERS:
@@ -145,7 +146,7 @@ class LlamaCpp(Adapter):
     kind = "llamacpp"
     load_path = "/slots"
     version_path = "/props"
-    counts_tokens = takes_other_names = True
+    counts_tokens = takes_other_names = load_wakes = True
     may_search_web = False
 
     def load(self, text: str, url: str, now_s: float) -> EngineLoad:
@@ -181,6 +182,7 @@ class _Auto(Vllm):
     """Stands for an engine until it has told its kind."""
 
     kind = "auto"
+    may_search_web = True
 
 
 def detect_adapter(metrics: bytes, models: bytes) -> Adapter:

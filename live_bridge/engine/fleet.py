@@ -9,28 +9,33 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
-import orjson
-
-from live_bridge import factory
-from live_bridge.api.request import InFlightRequest
-from live_bridge.config import EngineSettings, NodeSettings, engine_profile
+from live_bridge.clock import Clock
+from live_bridge.config import RELOADED_OF_ENGINE, EngineSettings, NodeSettings, engine_profile, load_profile
 from live_bridge.context import NodeContext
+from live_bridge.engine.controller import Bill, EngineController
+from live_bridge.engine.driver import EngineDriver
 from live_bridge.engine.learner import ProfileLearner, learns
-from live_bridge.engine.lifecycle import EngineLifecycle
-from live_bridge.engine.monitor import EngineMonitor
+from live_bridge.engine.monitor import EngineMonitor, Job, monitor_of
 from live_bridge.engine.pool import EnginePool
-from live_bridge.engine.switch import EngineSwitch
+from live_bridge.engine.state_file import StateFile
+from live_bridge.engine.states import SERVING, Wanted
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
-from live_bridge.private_files import write_private
+from live_bridge.http.server import HttpServer
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.periodic import every
 from wwwserve.conf import suggest
 from wwwserve.market.queues import NONE
 
 LOG = logging.getLogger(__name__)
-STATE_FILE = "engines.json"
-"""In the data folder: by URL, whether an engine is paused, its models, and how long it takes to start."""
+_POLL_S = 0.05
+_MATCHES: tuple[Callable[[EngineSettings], object], ...] = (
+    lambda engine: (engine.identity, engine.invocation),
+    lambda engine: engine.label,
+    lambda engine: engine.stop_command,
+    lambda engine: engine.identity,
+)
+"""What shows that an entry of reloaded settings is an engine that the node has, the best evidence first."""
 
 
 class Fleet:
@@ -38,65 +43,72 @@ class Fleet:
         """`failed` gets the errors of background tasks."""
         self._node, self._runner, self._client, self._failed = node, node.runner, client, failed
         self.pool = EnginePool([])
-        self.pool.reassign = self._reassign
+        self.pool.reassign, self.pool.discover = self._reassign, self._discover
         self.on_change: Callable[[], None] = lambda: None
         """Called when an engine has started, or is removed."""
-        self.engines: list[EngineLifecycle] = []
-        self._exits: dict[EngineLifecycle, AsyncExitStack] = {}  # also of those that are being removed
-        self._capacity = node.settings.capacity
-        self._path = Path(node.settings.data_dir) / STATE_FILE
-        self._saved = _read_state(self._path)
+        self.engines: list[EngineController] = []
+        self._exits: dict[EngineController, AsyncExitStack] = {}  # also of those that are being removed
+        self._capacity, self._shared_gpus = node.settings.capacity, node.settings.shared_gpus
+        self._state_file = StateFile(Path(node.settings.data_dir))
         self._told: dict[int, on.EngineConfigured] = {}
-        self._counted_s = node.runner.clock.now()
-        self._cost = self._always_on_cost = 0.0
-        runner = node.runner
-        runner.register(on.StartEngine, lambda start: self._by_index(start.engine).want(is_on=True))
-        runner.register(on.ReleaseEngine, lambda release: self._by_index(release.engine).want(is_on=False))
-        runner.register(on.AllStarted, lambda started: self._tell(f"all engines start: {started.reason}"))
+        self._alias_errors: list[str] = []
+        self._bill = Bill()
+        for command in (on.StartEngine, on.ReleaseEngine):
+            node.runner.register(command, self._wake)
+        node.runner.register(on.AllStarted, lambda started: self._tell(f"all engines start: {started.reason}"))
 
-    def _by_index(self, index: int) -> EngineLifecycle:
-        return next(engine for engine in self._exits if engine.monitor.index == index)
+    def _wake(self, command: Any) -> None:
+        self.pool.monitors[command.engine].interrupt()
 
     async def open(self) -> None:
-        """Find the engines in their true state, and wait for those that the node launches.
+        """Find the engines in their true state, and begin to start those that should run.
 
-        errors   UserError if it launches all, and none starts
+        errors   UserError
         """
         for settings in self._node.settings.per_engine():
             await self._add(settings)
-        for url in self._saved.keys() - {engine.settings.identity for engine in self.engines}:
+        for url in self._state_file.missing(engine.settings for engine in self.engines):
             self._tell(f"engine {url} is no longer in the settings; if it still runs, stop it yourself", logging.WARNING)
-        self._configure(self._node.settings)
-        launched = [engine for engine in self.engines if engine.settings.is_launched and not engine.is_paused]
-        errors = dict(zip(launched, await asyncio.gather(*map(_launch, launched)), strict=True))
-        if all(errors.get(engine) for engine in self.engines):
-            raise UserError("\n".join(errors.values()))
-        await self.pool.poll()
-        for engine in self.engines:
-            await self._run(engine, has_failed=bool(errors.get(engine)))
+        await asyncio.gather(*(engine.probe() for engine in self.engines))
+        if errors := self.pool.resolve_aliases():
+            raise UserError("\n".join(errors))
+        self._run(self.engines, self._node.settings)
+
+    async def until_one_is_launched(self) -> None:
+        """Wait for the first engine, if the node launches all that should run.
+
+        errors   UserError if every engine fails
+        """
+        wanted = [engine for engine in self.engines if not (engine.provider.node.withdrawn or engine.provider.is_paused)]
+        if not all(engine.settings.is_launched for engine in wanted):
+            return
+        while not all(engine.failures for engine in wanted) and not any(engine.observed is SERVING for engine in wanted):
+            await asyncio.sleep(_POLL_S)
+        if all(engine.error for engine in self.engines):
+            raise UserError("\n".join(map(_describe_error, self.engines)))
 
     async def close(self) -> None:
         await asyncio.gather(*(exits.aclose() for exits in self._exits.values()))
 
-    async def _add(self, settings: NodeSettings) -> EngineLifecycle:
+    async def _add(self, settings: NodeSettings) -> EngineController:
         node, exits, url = self._node, AsyncExitStack(), settings.engine.url
         taken = {0, *(engine.monitor.index for engine in self._exits)} if self.pool.monitors else set()
         index = min(set(range(len(self.pool.monitors) + 1)) - taken)
         if settings.engine.kind == "fake":
-            url, server = await factory.start_fake_engine(settings, node.runner.clock)
-            exits.push_async_callback(factory.close_server, server)
-        monitor = factory.monitor_of(settings, self._client, url, node.runner.clock, node.metrics.reading)
+            url, server = await start_fake_engine(settings, node.runner.clock)
+            exits.callback(server.close)
+        monitor = monitor_of(settings, self._client, url, node.runner.clock, node.metrics.reading)
         monitor.index, monitor.settings = index, settings
-        switch = EngineSwitch(settings, self._client, monitor)
-        exits.push_async_callback(switch.close)
         self.pool.add(monitor)
         if index:
             self._runner.dispatch(on.EngineAdded(index, asdict(engine_profile(settings.engine))))
             self._told.pop(index, None)
-        engine = EngineLifecycle(node, settings, monitor, switch, lambda: self.on_change())  # noqa: PLW0108 - it is assigned later
+        engine = EngineController(self._runner, monitor, EngineDriver(settings, self._client, monitor), self._bill, self._tell)
+        engine.on_serving = self._serving
+        exits.push_async_callback(engine.close)
         self.engines.append(engine)
         self._exits[engine] = exits
-        saved = self._saved.get(settings.engine.identity, {})
+        saved = self._state_file.entry(settings.engine)
         engine.start_s = saved.get("start_s", 0.0)
         if settings.engine.can_start or saved.get("is_paused"):  # others may come up with another model
             monitor.models = saved.get("models", {})
@@ -105,94 +117,130 @@ class Fleet:
             self._tell(f"engine {settings.engine.label} is paused; `live_bridge resume` ends that")
         return engine
 
-    async def _run(self, engine: EngineLifecycle, *, has_failed: bool = False) -> None:
-        """Start the tasks of an engine, and the engine itself if it is stopped."""
-        settings, monitor = engine.monitor.settings, engine.monitor
-        assert settings is not None
-        if has_failed or (engine.settings.can_start and not engine.is_paused and not await engine.switch.is_on()):
-            engine.expect_start()
-        works = [monitor.run, engine.run, *([ProfileLearner(settings, self._runner, [monitor]).learn] if learns(settings) else [])]
-        for work in works:  # the first two run forever, and are restarted after an error
-            task = asyncio.create_task(every(self._runner, settings.tick_s, work, self._failed))
-            self._exits[engine].push_async_callback(_cancel, task)
+    def _run(self, added: list[EngineController], settings: NodeSettings) -> None:
+        """Apply the settings, and start the tasks of new engines, which have been probed."""
+        capacity = self._capacity = settings.capacity
+        self._shared_gpus = settings.shared_gpus
+        for engine in added:
+            if engine.settings.is_on_demand(self._shared_gpus) and not (
+                engine.is_up or engine.provider.is_paused or capacity.dry_run
+            ):
+                self._runner.dispatch(on.EngineStopped(engine.monitor.index))
+        min_running = 1 if capacity.min_running is None else capacity.min_running
+        limits = min_running, capacity.min_attainment, capacity.all_on_s, capacity.max_starts_per_hour
+        self._runner.dispatch(on.LimitsConfigured(*limits, capacity.dry_run))
+        self.describe()
+        for engine in self.engines:
+            engine.start_for_models()
+        for engine in added:
+            engine.step()
+            works = [engine.run]  # it runs forever, and is restarted after an error
+            if learns(engine.driver.settings):
+                works.append(ProfileLearner(engine.driver.settings, self._runner, [engine.monitor], engine.cost_and_start_s).learn)
+            for work in works:
+                task = asyncio.create_task(every(self._runner, settings.tick_s, work, self._failed))
+                self._exits[engine].push_async_callback(_cancel, task)
+
+    def _serving(self) -> None:
+        self.describe()
+        self.on_change()
 
     async def reload(self, fresh: NodeSettings, read_models: Callable[[], Awaitable[None]]) -> list[str]:
         """Apply new settings; return the changed ones that need a restart. A removed engine finishes its requests first."""
-        wanted, waiting = {one.engine.identity: one for one in fresh.per_engine()}, []
-        leaving = [engine for engine in self.engines if engine.settings.identity not in wanted]
-        for engine in self.engines:
-            if settings := wanted.pop(engine.settings.identity, None):
-                engine.settings = replace(engine.settings, cost_per_hour=settings.engine.cost_per_hour)
-                waiting += _differences(engine.settings, settings.engine)
-        for identity, settings in wanted.items():
-            while any(engine.settings.identity == identity for engine in self._exits):  # it is being removed
-                await asyncio.sleep(0.1)
-            engine = await self._add(settings)
-            await engine.monitor.poll()
-            await self._run(engine)
+        new, leaving, waiting = fresh.per_engine(), [*self.engines], []
+        for key in _MATCHES:
+            for engine in [*leaving]:
+                if settings := next((one for one in new if key(one.engine) == key(engine.settings) != []), None):
+                    new.remove(settings)
+                    leaving.remove(engine)
+                    applied = replace(engine.settings, **{name: getattr(settings.engine, name) for name in RELOADED_OF_ENGINE})
+                    waiting += _differences(applied, settings.engine)
+                    engine.configure(replace(engine.driver.settings, engine=applied))
+        identities = {settings.engine.identity for settings in new}
+        while any(engine.settings.identity in identities and engine not in self.engines for engine in self._exits):
+            await asyncio.sleep(_POLL_S)  # it is being removed
+        added = [await self._add(settings) for settings in new]
+        await asyncio.gather(*(engine.probe() for engine in added))
+        for engine in added:
             self._tell(f"engine {engine.settings.label} is added")
-        await read_models()
         for engine in leaving:
             self.engines.remove(engine)
             self._node.spawn(self._remove(engine))
-        self._configure(fresh)
+        self._run(added, fresh)
+        await read_models()
         return waiting
 
-    async def _remove(self, engine: EngineLifecycle) -> None:
+    async def _remove(self, engine: EngineController) -> None:
         """Drain an engine, and release it if its settings say how. A new one that may replace it starts first."""
-        while any(one.state == "starting" and not one.monitor.models for one in self.engines):
-            await asyncio.sleep(0.1)
-        engine.monitor.is_removed, engine.monitor.models = True, {}
+        while any(one.state == "starting" and not one.monitor.models and one not in engine.rivals for one in self.engines):
+            await asyncio.sleep(_POLL_S)
+        self.pool.listed.remove(engine.monitor)
         self.on_change()
-        provider = self._runner.scheduler.engines[engine.monitor.index]
-        while provider.node.queue_head != NONE:  # no other engine may have their model; peers' unpaid offers are not among them
-            await asyncio.sleep(0.1)
+        node = engine.provider.node
+        while node.queue_head != NONE:  # no other engine may have their model; peers' unpaid offers are not among them
+            await asyncio.sleep(_POLL_S)
         self._runner.dispatch(on.EnginePaused(engine.monitor.index, is_paused=True))
-        await engine.until_released()
-        while provider.node.queued:  # the offers that it had accepted
-            await asyncio.sleep(0.1)
+        is_released = await engine.until_released()
+        while node.queued:  # the offers that it had accepted
+            await asyncio.sleep(_POLL_S)
         await self._exits[engine].aclose()
         del self._exits[engine]
-        still = f", and may still run: {engine.error}" if engine.error else ""
-        self._tell(f"engine {engine.settings.label} is removed{still}")
-
-    def _configure(self, settings: NodeSettings) -> None:
-        capacity = self._capacity = settings.capacity
-        limits = capacity.min_running, capacity.min_attainment, capacity.all_on_s, capacity.max_starts_per_hour
-        self._runner.dispatch(on.LimitsConfigured(*limits, capacity.dry_run))
-        self.describe()
+        self._tell(f"engine {engine.settings.label} is removed" + ("" if is_released else f", and may still run: {engine.error}"))
 
     def describe(self) -> None:
-        """Tell the scheduler what has changed of the engines' costs, start times and models."""
+        """Tell the scheduler what has changed of the engines' settings, start times and models."""
+        errors = self.pool.resolve_aliases()
+        for error in errors:
+            if error not in self._alias_errors:
+                self._tell(error, logging.ERROR)
+        self._alias_errors = errors
         mean = statistics.fmean(engine.settings.cost_per_hour for engine in self.engines) or 1.0
+        for engine in self._exits:
+            others = [one for one in self._exits if one is not engine and one.settings.gpu is not None]
+            engine.rivals = [one for one in others if one.settings.gpu == engine.settings.gpu]
         for engine in self.engines:
-            index, settings = engine.monitor.index, engine.settings
-            cost_per_s = settings.cost_per_hour / mean / self._capacity.miss_worth_s
-            is_releasable = settings.can_stop or self._capacity.dry_run
-            start_s = engine.start_s or self._runner.scheduler.config.profile.start_s
-            event = on.EngineConfigured(index, cost_per_s, is_releasable, start_s, [*engine.monitor.models])
-            if self._told.get(index) != event:
-                self._told[index] = event
+            monitor, settings = engine.monitor, engine.settings
+            gpu = str(settings.gpu) if settings.gpu in self._shared_gpus else ""
+            event = on.EngineConfigured(
+                monitor.index,
+                cost_per_s=settings.cost_per_hour / mean / self._capacity.miss_worth_s,
+                is_releasable=settings.can_stop or self._capacity.dry_run,
+                start_s=engine.start_s or engine.assumed_start_s,
+                models=[*monitor.models],
+                idle_s=settings.release_after_idle_s or 0.0,
+                gpu=gpu,
+                max_turn_s=settings.max_turn_s,
+                keeps_minimum=not gpu and (not settings.release_after_idle_s or self._capacity.min_running is not None),
+            )
+            if self._told.get(monitor.index) != event:
+                self._told[monitor.index] = event
                 self._runner.dispatch(event)
 
+    def look(self) -> None:
+        """Tell the scheduler of engines that have fallen silent, or answer again."""
+        for engine in [*self._exits]:
+            engine.look()
+
     async def tick(self) -> None:
-        now = self._runner.clock.now()
-        span_s, self._counted_s = now - self._counted_s, now
-        for engine in self.engines:
-            before_s = engine.running_s
-            engine.count(span_s)
-            self._cost += engine.settings.cost_per_hour * (engine.running_s - before_s) / 3600.0
-            self._always_on_cost += engine.settings.cost_per_hour * span_s / 3600.0
+        for engine in [*self._exits]:
+            engine.count()
         self.describe()
-        self._save()
+        self._state_file.save(self.engines)
+        for engine in [engine for engine in self.engines if engine.settings.can_restart]:
+            await engine.driver.tidy()
 
-    def _save(self) -> None:
-        state = {one.settings.identity: _kept(one) for one in self._exits if one.is_paused or one.settings.can_start}
-        if state != self._saved:
-            write_private(self._path, orjson.dumps(state).decode())
-            self._saved = state
+    async def _discover(self, model: str) -> list[str]:
+        """See EnginePool.discover."""
+        for engine in self.engines:
+            engine.start_for_models()
+        while not self.pool.lists(model):
+            unknown = [engine for engine in self.engines if not engine.monitor.models and engine.observed is not SERVING]
+            if all(engine.provider.load.is_down or engine.provider.node.withdrawn for engine in unknown):
+                return [engine.settings.label for engine in unknown]
+            await asyncio.sleep(_POLL_S)
+        return []
 
-    def _reassign(self, job: InFlightRequest, failed: EngineMonitor) -> bool:
+    def _reassign(self, job: Job, failed: EngineMonitor) -> bool:
         if len(self.pool.monitors) > 1:
             self._runner.dispatch(on.EngineFailed(job.id, failed.stale_s))
         return job.take_assignment()
@@ -208,46 +256,46 @@ class Fleet:
         if not engines:
             raise UserError(f"ENGINE: the node has no {name!r}; {suggest(str(name), (one.settings.label for one in self.engines))}")
         for engine in engines:
-            if engine.is_paused != is_paused:
+            if engine.provider.is_paused != is_paused:
                 self._runner.dispatch(on.EnginePaused(engine.monitor.index, is_paused))
                 self._tell(f"engine {engine.settings.label} is {'paused' if is_paused else 'resumed'}")
-        self._save()
-        for engine in engines:
-            await engine.until_released()
-        if is_paused and (failed := [f"engine {one.settings.label} may still run: {one.error}" for one in engines if one.error]):
-            raise UserError("\n".join(failed))
-        runs = ", but still runs: its settings do not say how to stop it"
-        return "\n".join(
-            f"{one.settings.label}: {one.state}{runs if one.is_paused and not one.settings.can_stop else ''}" for one in engines
-        )
+        self._state_file.save(self.engines)
+        results = await asyncio.gather(*(engine.until_released() for engine in engines))
+        if failed := [engine for engine, is_released in zip(engines, results, strict=True) if not is_released]:
+            raise UserError("\n".join(f"engine {engine.settings.label} may still run: {engine.error}" for engine in failed))
+        why = "this is a dry run" if self._capacity.dry_run else "its settings do not say how to stop it"
+        runs = [f", but still runs: {why}" if one.wanted is Wanted.PAUSED and not one.can_stop else "" for one in engines]
+        return "\n".join(f"{engine.settings.label}: {engine.state}{text}" for engine, text in zip(engines, runs, strict=True))
 
     def report(self) -> dict[str, Any]:
         """Return the engines' part of GET /status; costs are in the currency of `cost_per_hour`."""
-        providers = self._runner.scheduler.engines
-        engines = [_report(engine, providers[engine.monitor.index]) for engine in self.engines]
-        cost = {"spent": self._cost, "always_on": self._always_on_cost, "dry_run": self._capacity.dry_run}
-        return {"engines": engines, "cost": cost}
+        return {"engines": [*map(_report, self.engines)], "cost": asdict(self._bill) | {"dry_run": self._capacity.dry_run}}
 
     def _tell(self, text: str, level: int = logging.INFO) -> None:
         LOG.log(level, text)
         self._node.history.event(text)
 
 
-def _kept(engine: EngineLifecycle) -> dict[str, Any]:
-    """Of a model, only what does not change: vLLM lists each with the time of its answer."""
-    keys = "id", "object", "owned_by", "max_model_len"
-    models = {name: {key: model.get(key) for key in keys} for name, model in engine.monitor.models.items()}
-    return {"is_paused": engine.is_paused and not engine.monitor.is_removed, "start_s": engine.start_s, "models": models}
+async def start_fake_engine(settings: NodeSettings, clock: Clock) -> tuple[str, HttpServer]:
+    """Start a fake engine in this process; return its URL and the server to close. The model is named after its profile."""
+    from live_bridge.engine.fake.server import FakeEngineServer
+
+    model = Path(settings.engine.profile).name.removesuffix(".yaml")
+    engine = FakeEngineServer(load_profile(settings.engine.profile), clock, model, settings.engine.fake_seed)
+    server = HttpServer(engine.handle)
+    port = await server.listen("127.0.0.1", 0)
+    return f"http://127.0.0.1:{port}", server
 
 
-def _report(engine: EngineLifecycle, provider: Any) -> dict[str, Any]:
-    state, load = engine.state, provider.load.record
+def _report(engine: EngineController) -> dict[str, Any]:
+    state, provider, load = engine.state, engine.provider, engine.provider.load.record
     return {
         "name": engine.settings.label,
         "state": state,
         "would_release": bool(provider.node.withdrawn) and state == "serving",
-        "error": engine.error or (engine.monitor.error if state == "down" else None),
+        "error": str(engine.error) if engine.error else engine.monitor.error if state == "down" else None,
         "models": [*engine.monitor.models],
+        "gpu": engine.settings.gpu,
         "running": load.running,
         "waiting": load.waiting + provider.node.queued,
         "kv_usage": 0.0 if provider.load.is_down else min(load.blocks_used / provider.load.profile.kv_blocks, 1.0),
@@ -255,35 +303,22 @@ def _report(engine: EngineLifecycle, provider: Any) -> dict[str, Any]:
         "starts": engine.starts,
         "failures": engine.failures,
         "start_s": engine.start_s or None,
+        "last_start": engine.last_start and asdict(engine.last_start),
+        "last_stop": engine.last_stop and asdict(engine.last_stop),
         "running_s": engine.running_s,
         "listed_s": engine.listed_s,
     }
 
 
-def _read_state(path: Path) -> dict[str, Any]:
-    """A damaged file is an error: the node would start an engine that its owner has paused."""
-    try:
-        state = orjson.loads(path.read_bytes()) if path.exists() else {}
-    except (OSError, orjson.JSONDecodeError):
-        state = None
-    if not isinstance(state, dict) or not all(isinstance(entry, dict) for entry in state.values()):
-        raise UserError(f"{path}: must be the JSON that a node has written; delete it, which resumes all paused engines")
-    return state
+def _describe_error(engine: EngineController) -> str:
+    assert engine.error is not None
+    reason = str(engine.error.__cause__ or engine.error)
+    return f"engine {engine.settings.name}: {reason}" if engine.settings.name else reason
 
 
 def _differences(old: EngineSettings, new: EngineSettings) -> list[str]:
     prefix = f"engines[{old.label}]" if new.name else "engine"
-    return [f"{prefix}.{key}" for key, value in asdict(new).items() if value != getattr(old, key) and key != "name"]
-
-
-async def _launch(engine: EngineLifecycle) -> str:
-    """Return the error, if there is one."""
-    try:
-        await engine.start()
-    except UserError as error:
-        reason = str(error.__cause__ or error)
-        return f"engine {engine.settings.name}: {reason}" if engine.settings.name else reason
-    return ""
+    return [f"{prefix}.{key}" for key, value in asdict(new).items() if value != getattr(old, key)]
 
 
 async def _cancel(task: asyncio.Task[None]) -> None:

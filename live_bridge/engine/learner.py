@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import math
+from collections.abc import Callable
 from dataclasses import asdict, replace
 
 import yaml
@@ -18,6 +19,7 @@ from wwwserve.market.profile import MAX_BATCH, EngineProfile
 LOG = logging.getLogger(__name__)
 FILE = "engine_profile.yaml"
 """In the data folder. It is a serving profile like those of conf/serving, so a scenario can train on it."""
+_NO_START = "; start_s is assumed, since the node has not started this engine"
 SETTLED, SETTLED_S = 200, 10.0
 """From this many requests on, fits are this many market seconds apart."""
 
@@ -38,11 +40,19 @@ def saved(settings: NodeSettings) -> EngineProfile | None:
     except ConfigError as error:
         LOG.warning("the engine's speed is learned again", extra={"reason": str(error)})
         return None
-    return profile if profile and profile.source == source_of(settings) else None
+    return profile if profile and profile.source.removesuffix(_NO_START) == source_of(settings) else None
 
 
 class ProfileLearner:
-    def __init__(self, settings: NodeSettings, runner: SchedulerRunner, engines: list[EngineMonitor]) -> None:
+    def __init__(
+        self,
+        settings: NodeSettings,
+        runner: SchedulerRunner,
+        engines: list[EngineMonitor],
+        terms: Callable[[], tuple[float, float]],
+    ) -> None:
+        """`terms` returns the engine's present cost per hour, and its measured start time or 0."""
+        self._terms = terms
         self._runner, self._engines, self._path = runner, engines, settings.engine_file(FILE)
         self._guess = replace(engine_profile(settings.engine), source=source_of(settings))
         self._fitted_s = -math.inf
@@ -69,7 +79,9 @@ class ProfileLearner:
         if (load := engine.load()) and load.kv_blocks:
             profile = replace(profile, kv_blocks=min(max(load.kv_blocks, 8), 10_000_000))
             profile = replace(profile, max_num_seqs=load.max_num_seqs or profile.max_num_seqs)
-        await asyncio.to_thread(self._save, profile)
+        cost_per_hour, start_s = self._terms()
+        profile = replace(profile, cost_per_hour=min(cost_per_hour, 1e6), start_s=start_s or profile.start_s)
+        await asyncio.to_thread(self._save, profile if start_s else replace(profile, source=profile.source + _NO_START))
 
     def _tell(self, profile: EngineProfile) -> None:
         for engine in self._engines:

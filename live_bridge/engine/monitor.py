@@ -1,19 +1,21 @@
-"""Monitors an engine: scrapes its load periodically, tracks the age of the metrics, and detects failure and recovery."""
+"""Monitors an engine: probes whether it serves its models, scrapes its load, and tracks the age of the metrics."""
 
 import asyncio
 import logging
 import math
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager
-from typing import Any
+from contextlib import asynccontextmanager, contextmanager, suppress
+from pathlib import Path
+from typing import Any, Protocol
 
-from live_bridge.api.request import InFlightRequest
 from live_bridge.clock import Clock
 from live_bridge.config import NodeSettings
+from live_bridge.encoding import parse_json_or_none
 from live_bridge.engine.adapters import ADAPTERS, Adapter, EngineLoad, detect_adapter
 from live_bridge.engine.prometheus import BadMetricError, MissingMetricError
 from live_bridge.engine.speed import Served
+from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import ConnectFailed, EventCounter, Headers
 from wwwserve.market.engine_model import BLOCK_TOKENS
@@ -25,6 +27,23 @@ STEP_S = 60.0
 """Market seconds that one step of an engine can take, on a CPU and with a long prompt."""
 _REMEMBERED = 2048
 """Latest requests from which an engine's speed is learned."""
+MODELS_S = 3.0
+"""Time limit (wall clock) for the list of models: users wait for it."""
+
+
+class Job(Protocol):
+    """What this package needs to know of a request in flight (api/request.py)."""
+
+    id: str
+    facts: Any
+    sink: Any
+    tokens: int
+    cached_tokens: int
+    engine: int
+    is_answered: bool
+    is_pinned: bool
+
+    def take_assignment(self) -> bool: ...
 
 
 class Execution:
@@ -77,18 +96,22 @@ class EngineMonitor:
         """Its place among the node's engines."""
         self.settings: NodeSettings | None = None
         """Those of a node with this one as `engine`."""
-        self.is_in_service = True
-        """False while the node does not expect answers: the engine is released, paused or starting."""
-        self.is_removed = False
+        self.in_service: Callable[[], bool] = lambda: True
         self.models: dict[str, dict[str, Any]] = {}
         """Its latest entries of GET /v1/models by name."""
+        self.aliases: dict[str, str] = {}
+        """Further names of its models, each with the name that the engine gets instead."""
+        self.serves, self.probed_s = False, -math.inf
+        """The result of the latest probe, and when that began."""
+        self.answered_s = -math.inf
+        """When it last passed a probe or sent a token."""
         self.stores, self.stores_until_s = False, -math.inf
         """Whether it stores responses, and until when that is believed, on the monotonic clock."""
         self.in_flight = 0
         """Requests of this node that the engine is executing."""
         self.requests = 0
         """Requests of this node that were sent to it."""
-        self.executions: dict[InFlightRequest, Execution] = {}
+        self.executions: dict[Job, Execution] = {}
         """Requests that it is executing, and their tasks."""
         self.served: deque[Served] = deque(maxlen=_REMEMBERED)
         self._use(ADAPTERS[kind])
@@ -100,12 +123,25 @@ class EngineMonitor:
         self._load: EngineLoad | None = None
         self._moved_s = -math.inf  # when its token count last changed
         self._streamed = 0  # tokens in the answers under way
-        self._answered_s = self._failed_s = -math.inf
-        self._refused = False
+        self._failed_s = -math.inf
+        self._is_gone = False  # for certain, and not only silent
+        self._was_alive = True  # as last logged
         self._wake = asyncio.Event()
         self._reserved_tokens, self._turn, self._freed = 0, asyncio.Lock(), asyncio.Event()
         self.turned: Callable[[], None] = lambda: None
         """Called when the engine stops answering."""
+
+    def configure(self, settings: NodeSettings) -> None:
+        """Take the node's settings with this engine as `engine`, which may have a new address."""
+        self.settings, root = settings, settings.engine.url.rstrip("/").removesuffix("/v1")
+        if root != self.root and settings.engine.kind != "fake":
+            self.root, self._is_unknown = root, self._detects
+            self._use(self.adapter)
+
+    @property
+    def is_in_service(self) -> bool:
+        """False while the node does not expect answers: the engine is released, paused or starting."""
+        return self.in_service()
 
     def _use(self, adapter: Adapter) -> None:
         self.adapter = adapter
@@ -114,14 +150,29 @@ class EngineMonitor:
 
     async def _detect(self) -> None:
         """Ask the engine what it is. While it loads its model, it may not say."""
-        (metrics_status, metrics), (status, models) = [await self.ask(self.root + path) for path in ("/metrics", "/v1/models")]
+        (status, models), (metrics_status, metrics) = [await self.ask(self.root + path) for path in ("/v1/models", "/metrics")]
         adapter = detect_adapter(metrics, models)
         self._is_unknown = adapter.load_path is None and (status != 200 or metrics_status >= 500)
         self._use(adapter)
+        if metrics_status >= 500:  # it may list its models before it has loaded them
+            self._health = f"{self.root}/health"
+
+    async def read_models(self, headers: Headers | None = None) -> None:
+        """Read the engine's models; if it does not list them now, the former ones stay."""
+        with suppress(OSError, ValueError, KeyError, TypeError):
+            status, body = await self.ask(self.root + self.adapter.models_path, MODELS_S, headers)
+            if status == 200:
+                self.models = self.adapter.models(body)
+
+    def offered_models(self) -> dict[str, dict[str, Any]]:
+        """Return `models`, and an entry for each alias of its settings."""
+        named = self.settings.engine.aliases if self.settings else ()
+        entries = {alias: self.models.get(self.aliases[alias], {"object": "model"}) for alias in named if alias in self.aliases}
+        return self.models | {alias: entry | {"id": alias} for alias, entry in entries.items()}
 
     def context(self, model: str) -> int:
         """Return the context length of one of its models in tokens; 0 = unknown."""
-        length = self.models[model].get("max_model_len")
+        length = self.models.get(self.aliases.get(model, model), {}).get("max_model_len")
         return length if isinstance(length, int) else 0
 
     @contextmanager
@@ -166,9 +217,12 @@ class EngineMonitor:
 
     @property
     def alive(self) -> bool:
-        """Return whether the engine answers, with or without valid metrics, and is not asleep."""
-        is_asleep = self._load is not None and self._load.asleep
-        return not self._refused and not is_asleep and self._clock.now() - self._answered_s <= self.stale_s
+        """Return whether the engine has served of late, with or without valid metrics: one slow probe does not count."""
+        return not self._is_gone and self._clock.now() - self.answered_s <= self.stale_s
+
+    def heard(self) -> None:
+        """Record that the engine has just sent tokens, so it is up, even without metrics."""
+        self.answered_s = self._clock.now()
 
     def has_spoken(self) -> bool:
         """Return whether answers of the engine have grown or ended since the last call: a busy one may neglect its monitor."""
@@ -185,6 +239,10 @@ class EngineMonitor:
     def wake(self) -> None:
         """Scrape now instead of at the end of the interval: a request has just failed."""
         self._failed_s = self._clock.now()
+        self.interrupt()
+
+    def interrupt(self) -> None:
+        """End the current or the next `rest`."""
         self._wake.set()
 
     @property
@@ -194,109 +252,173 @@ class EngineMonitor:
 
     async def run(self) -> None:
         """Monitor until cancelled."""
-        told = True
         while True:
-            self._wake.clear()
             await self.poll()
-            if self.alive != told and self.is_in_service:
-                told = self.alive
-                level, what = (logging.INFO, "the engine answers") if told else (logging.WARNING, "waiting for the engine")
-                LOG.log(level, what, extra={"engine": self.root, "kind": self.adapter.kind, "reason": None if told else self.error})
-            try:
-                async with asyncio.timeout(self._clock.to_wall_seconds(self._period_s)):
-                    await self._wake.wait()
-            except TimeoutError:
-                continue
+            await self.rest()
+
+    async def rest(self, most_s: float = math.inf) -> None:
+        """Wait until the next probe is due, for at most `most_s` market seconds."""
+        self._log_change()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self._clock.to_wall_seconds(min(most_s, self._period_s))):
+                await self._wake.wait()
+        self._wake.clear()
 
     async def poll(self) -> None:
-        """Scrape once. Errors are counted and kept in `error`; older metrics stay until they are stale.
+        """Probe once. Errors are counted and kept in `error`; older metrics stay until they are stale."""
+        asked_s, serves = self._clock.now(), None
+        try:
+            serves = await self._probe(asked_s)
+        except ConnectFailed as error:
+            self._failed("unreachable", str(error))
+            serves = False
+        except OSError as error:
+            self._failed("silent", self.error or self._no_answer(error))
+        if asked_s < self.probed_s:  # a later probe has ended first
+            return
+        self.serves, self.probed_s = bool(serves), asked_s
+        if serves:
+            self._is_gone = False
+            self.heard()
+        elif serves is False:
+            self.gone()
 
-        If the metrics fail, /health decides whether the engine is up.
-        An engine without metrics is not down.
+    def _log_change(self) -> None:
+        if self.alive != self._was_alive and self.is_in_service:
+            self._was_alive = alive = self.alive
+            level, what = (logging.INFO, "the engine answers") if alive else (logging.WARNING, "waiting for the engine")
+            LOG.log(level, what, extra={"engine": self.root, "kind": self.adapter.kind, "reason": None if alive else self.error})
+
+    async def _probe(self, asked_s: float) -> bool | None:
+        """Return whether the engine serves; None if it may be busy, or loading. A proxy's own answer is not the engine's.
+
+        Valid metrics prove that it serves. Without them /health does, or else its list of models.
         """
-        asked_s = self._clock.now()
+        if self.settings and self.settings.engine.release == "sleep" and await self.is_sleeping():
+            return self._note_asleep()
+        if self._is_idle and self._load and self._health and (await self.ask(self._health))[0] == 200:
+            self._load = self._load._replace(read_s=asked_s)
+            return self._note_ok()
+        trusts_health = True
         try:
             if self._is_unknown:
                 await self._detect()
-            status, body = await self.ask(self.url)
-            self._refused = False
-            if status < 500:
-                self._answered_s = asked_s
-            else:
-                await self._ask_health()
-            self._note(status, body, asked_s)
-        except ConnectFailed as error:
-            self._failed("unreachable", str(error))
-            self.gone()
-        except TimeoutError:
-            self._failed("timeout", f"{self.url}: no answer within {self._patience_s:g} s")
-            await self._ask_health()
-        except MissingMetricError as error:
-            self._failed("missing", str(error))
-        except BadMetricError as error:
-            self._failed("bad", str(error))
+            if self.adapter.load_path is not None:
+                status, body = await self.ask(self.url)
+                if status == 200:
+                    return self._note_load(body, asked_s)
+                self._failed("status", f"{self.url}: answers {status}, must answer 200; does the engine export metrics?")
+        except ConnectFailed:
+            raise
+        except (MissingMetricError, BadMetricError) as error:
+            self._failed("missing" if isinstance(error, MissingMetricError) else "bad", str(error))
+            trusts_health = False  # a placeholder page may answer for every path
         except OSError as error:
-            self._failed("unreachable", str(error))
-            await self._ask_health()
+            self._failed("timeout" if isinstance(error, TimeoutError) else "unreachable", self._no_answer(error))
+        health = (await self.ask(self._health))[0] if self._health else 404
+        if health >= 500:
+            self.error = self.error or f"{self._health}: answers {health}"
+            return None
+        return (health == 200 and trusts_health and self.adapter.load_path is not None) or await self._lists_models()
+
+    async def _lists_models(self) -> bool | None:
+        url, serves = self.root + self.adapter.models_path, False
+        status, body = await self.ask(url)
+        if status == 200:
+            with suppress(ValueError, KeyError, TypeError):
+                serves = bool(self.adapter.models(body))
+        elif status == 404:  # some servers have no such page
+            serves = (await self.ask(f"{self.root}/health"))[0] == 200
+        if not serves and status not in (401, 403):  # the first request will say that the key is wrong
+            text = f"{url}: answers {status} and lists no model; is the engine running at this address?"
+            self._failed("status", f"{self.error} {text}" if self.adapter.load_path else text)
+            return None if status >= 500 or status == 429 else False
+        return self.adapter.load_path is not None or self._note_ok()
+
+    async def is_sleeping(self) -> bool:
+        """Return whether vLLM says that it is in sleep mode."""
+        try:
+            _, body = await self.ask(f"{self.root}/is_sleeping")
+        except OSError:
+            return False
+        return bool(parse_json_or_none(body) == {"is_sleeping": True})
+
+    @property
+    def _is_idle(self) -> bool:
+        """Whether reading the load would only keep the engine from sleeping."""
+        was_idle = self._load is not None and not self._load.running
+        return self.adapter.load_wakes and was_idle and not self.in_flight and not self._is_gone
 
     @property
     def _patience_s(self) -> float:
         """Timeout (market s) of one request: two of them, one after the other, end before older metrics are stale."""
         return self.stale_s if self._health is None else max((self.stale_s - self._period_s) / 2.0, self.stale_s / 4.0)
 
-    async def ask(self, url: str) -> tuple[int, bytes]:
-        patience_s = self._clock.to_wall_seconds(self._patience_s)
-        connect_timeout_s = min(patience_s, self._clock.to_wall_seconds(2 * self._period_s))
+    async def ask(self, url: str, timeout_s: float | None = None, headers: Headers | None = None) -> tuple[int, bytes]:
+        """Fetch a page. `timeout_s` is on the wall clock; `headers` are for an engine without any of its own."""
+        patience_s = timeout_s or self._clock.to_wall_seconds(self._patience_s)
+        connect_timeout_s = timeout_s or min(patience_s, self._clock.to_wall_seconds(2 * self._period_s))
         async with asyncio.timeout(patience_s):
             with await self._client.request(
-                "GET", url, self.headers, connect_timeout_s=connect_timeout_s, first_byte_timeout_s=patience_s
+                "GET", url, self.headers or headers, connect_timeout_s=connect_timeout_s, first_byte_timeout_s=patience_s
             ) as reply:
                 return reply.status, await reply.body(ANSWER_BYTES)
 
-    async def _ask_health(self) -> None:
-        """Record a sign of life from another source than the metrics; silence means nothing."""
-        if self._health is None:
-            return
-        asked_s = self._clock.now()
-        try:
-            status, _ = await self.ask(self._health)
-        except ConnectFailed:
-            self.gone()
-        except OSError:
-            self._count("silent")
-        else:
-            self._refused = False
-            if status == 200:
-                self._answered_s = asked_s
-
     def gone(self) -> None:
-        """Record that nobody accepts connections, until a scrape is answered."""
+        """Record that no engine is at the address, until a probe finds one."""
         self._is_unknown = self._detects  # another engine may come up there
-        if not self._refused:
-            self._refused = True
+        if not self._is_gone:
+            self._is_gone = True
             self.turned()
 
-    def _note(self, status: int, body: bytes, asked_s: float) -> None:
-        """Process a response; the metrics are as old as the request."""
-        if self.adapter.load_path is None:
-            if status >= 500:
-                self._failed("status", f"{self.url}: answers {status}")
-                return
-        elif status != 200:
-            self._failed("status", f"{self.url}: answers {status}, must answer 200; does the engine export metrics?")
-            return
-        else:
-            load = self.adapter.load(body.decode(errors="replace"), self.url, asked_s)
-            if self._load is None or (load.tokens, load.usage) != (self._load.tokens, self._load.usage):
-                self._moved_s = asked_s
-            self._load = load
-            if load.asleep:
-                self._failed("asleep", f"{self.url}: the engine is asleep; wake it with POST {self.root}/wake_up")
-                return
+    def _note_load(self, body: bytes, asked_s: float) -> bool:
+        """Process a page of metrics, which are as old as their request; return whether the engine is awake."""
+        load = self.adapter.load(body.decode(errors="replace"), self.url, asked_s)
+        if self._load is None or (load.tokens, load.usage) != (self._load.tokens, self._load.usage):
+            self._moved_s = asked_s
+        self._load = load
+        return self._note_asleep() if load.asleep else self._note_ok()
+
+    def _note_ok(self) -> bool:
         self.error = None
         self._count("ok")
+        return True
+
+    def _note_asleep(self) -> bool:
+        self._failed("asleep", f"{self.url}: the engine is asleep; wake it with POST {self.root}/wake_up")
+        return False
+
+    def _no_answer(self, error: OSError) -> str:
+        return f"{self.url}: no answer within {self._patience_s:g} s" if isinstance(error, TimeoutError) else str(error)
 
     def _failed(self, reason: str, text: str) -> None:
         self.error = text
         if self.is_in_service:
             self._count(reason)
+
+
+def engine_key(settings: NodeSettings) -> Headers:
+    """Return headers with the engine's API key.
+
+    errors   UserError when the key file cannot be read or holds no key
+    """
+    path = settings.engine.api_key_file
+    if path is None:
+        return []
+    try:
+        key = Path(path).read_text(encoding="ascii").strip()
+    except (OSError, UnicodeDecodeError) as error:
+        raise UserError(f"engine.api_key_file: {path}: cannot be read: {error}") from None
+    if not key or not key.isprintable():
+        raise UserError(f"engine.api_key_file: {path}: must hold one key in one line, found {len(key.splitlines())} lines")
+    return [(b"authorization", b"Bearer " + key.encode())]
+
+
+def monitor_of(settings: NodeSettings, client: HttpClient, url: str, clock: Clock, count: Callable[[str], None]) -> EngineMonitor:
+    engine = settings.engine
+    # the interval is in wall-clock seconds, so a faster clock does not scrape more often
+    metrics_interval_s, metrics_max_age_s = (
+        engine.metrics_interval_s * clock.time_scale,
+        engine.metrics_max_age_s * clock.time_scale,
+    )
+    return EngineMonitor(client, url, engine.kind, clock, metrics_interval_s, metrics_max_age_s, engine_key(settings), count)

@@ -3,11 +3,10 @@
 import asyncio
 import re
 from collections import OrderedDict
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 
-from live_bridge.api.request import InFlightRequest
 from live_bridge.engine.adapters import Adapter
-from live_bridge.engine.monitor import EngineMonitor
+from live_bridge.engine.monitor import EngineMonitor, Job
 from live_bridge.former_names import restore_former_names
 
 MAX_RESPONSES = 100_000
@@ -18,16 +17,21 @@ _RESPONSE_ID = re.compile(rb'"id"\s*:\s*"([\w-]{1,200})"')
 class EnginePool:
     def __init__(self, engines: Sequence[EngineMonitor], max_num_seqs: int = 0) -> None:
         self.monitors = list(engines)
+        self.listed = list(engines)
+        """The engines that have not been removed."""
         self._max_num_seqs = max_num_seqs
         self._holders: OrderedDict[str, EngineMonitor] = OrderedDict()
         self._turned: Callable[[], None] = lambda: None
-        self.reassign: Callable[[InFlightRequest, EngineMonitor], bool] | None = None
+        self.reassign: Callable[[Job, EngineMonitor], bool] | None = None
         """Lets the scheduler choose another engine, in `job.engine`. Without it, each request goes to the idlest one."""
+        self.discover: Callable[[str], Awaitable[list[str]]] | None = None
+        """Waits until an engine lists a model, or none that starts can; returns the engines that are down and might have it."""
         for index, engine in enumerate(engines):
             engine.index = index
 
     def add(self, engine: EngineMonitor) -> None:
         self.monitors[engine.index : engine.index + 1] = [engine]
+        self.listed.append(engine)
         engine.turned = self._turned
 
     @property
@@ -38,10 +42,29 @@ class EnginePool:
     def adapter(self) -> Adapter:
         return self.first.adapter
 
+    def lists(self, model: str) -> bool:
+        return any(model in engine.models or model in engine.aliases for engine in self.listed)
+
     @property
-    def listed(self) -> list[EngineMonitor]:
-        """The engines that have not been removed."""
-        return [engine for engine in self.monitors if not engine.is_removed]
+    def takes_other_names(self) -> bool:
+        """Whether a name that no engine lists is for the engines to judge. It is not if they have different models."""
+        engines = self.listed
+        return all(one.adapter.takes_other_names and one.models.keys() == engines[0].models.keys() for one in engines)
+
+    def resolve_aliases(self) -> list[str]:
+        """Give each engine the aliases of its settings, and `NAME` for Ollama's `NAME:latest`. Return errors for those left out."""
+        owners, errors = {model: engine for engine in self.listed for model in engine.models}, []
+        for engine in self.listed:
+            untagged = {model.removesuffix(":latest"): model for model in engine.models}
+            engine.aliases = {name: model for name, model in untagged.items() if name not in owners}
+            is_ambiguous = len(engine.models) > 1 and engine.adapter.takes_other_names
+            for alias in engine.settings.engine.aliases if engine.settings and engine.models else ():
+                if alias not in owners:
+                    engine.aliases.setdefault(alias, alias if is_ambiguous else next(iter(engine.models)))
+                elif alias not in engine.models:
+                    rule = f"aliases must not name a model of another engine, got {alias!r}, which {_label(owners[alias])} lists"
+                    errors.append(f"engine {_label(engine)}: {rule}; remove the alias")
+        return errors
 
     def able(self, model: str, context_tokens: int = 0) -> tuple[int, ...]:
         """Return the indices of the engines that list a model, and whose context is long enough or the longest; none = all.
@@ -52,8 +75,8 @@ class EnginePool:
             return ()
         fits = {
             engine.index: min(engine.context(model) or context_tokens, context_tokens)
-            for engine in self.monitors
-            if model in engine.models
+            for engine in self.listed
+            if model in engine.models or model in engine.aliases
         }
         if not fits:
             return tuple(engine.index for engine in self.listed if model and not engine.models)
@@ -65,12 +88,12 @@ class EnginePool:
         able = [self.monitors[index] for index in self.able(model)] or self.monitors
         return min(able, key=lambda engine: (not (engine.is_in_service and engine.alive), engine.failing, engine.in_flight))
 
-    def engine_of(self, job: InFlightRequest) -> EngineMonitor:
+    def engine_of(self, job: Job) -> EngineMonitor:
         if self.reassign:
             return self.monitors[job.engine]
         return self.first if job.is_pinned else self.pick(model=job.facts.model)
 
-    def take_over(self, job: InFlightRequest, failed: EngineMonitor) -> bool:
+    def take_over(self, job: Job, failed: EngineMonitor) -> bool:
         """Return whether another engine takes a request that one has failed."""
         return self.reassign(job, failed) if self.reassign else self.engine_of(job) is not failed and self.healthy
 
@@ -83,7 +106,7 @@ class EnginePool:
 
     def holder(self, response_id: str) -> EngineMonitor | None:
         engine = self._holders.get(response_id)
-        return None if engine is None or engine.is_removed else engine
+        return None if engine not in self.listed else engine
 
     def drop(self, engine: EngineMonitor) -> bool:
         """Use an engine that refuses connections no more until its monitor reaches it; return whether another one is there."""
@@ -115,7 +138,7 @@ class EnginePool:
     @property
     def alive(self) -> bool:
         """Return whether any engine answers."""
-        return any(engine.alive and not engine.is_removed for engine in self.monitors)
+        return any(engine.alive for engine in self.listed)
 
     @property
     def error(self) -> str | None:
@@ -136,6 +159,10 @@ class EnginePool:
         async with asyncio.TaskGroup() as group:
             for engine in self.monitors:
                 group.create_task(engine.run())
+
+
+def _label(engine: EngineMonitor) -> str:
+    return engine.settings.engine.label if engine.settings else engine.root
 
 
 restore_former_names(__name__)

@@ -11,6 +11,8 @@ from pathlib import Path
 from typing import IO
 from urllib.parse import urlsplit
 
+from live_bridge.config import EngineSettings
+from live_bridge.engine.log_files import last_lines, open_log
 from live_bridge.http.client import HttpClient
 
 LOOK_S = 0.5
@@ -39,12 +41,12 @@ def command(python: str, model: str, url: str, words: Sequence[str]) -> list[str
     return [found, "-m", "vllm.entrypoints.openai.api_server", "--model", model, *address, *words]
 
 
-def last_lines(log: Path, lines: int) -> str:
-    try:
-        text = log.read_text(encoding="utf-8", errors="replace")
-    except FileNotFoundError:
-        return f"({log} is not there)"
-    return "\n".join(text.strip().splitlines()[-lines:])
+def launch_args(engine: EngineSettings) -> list[str]:
+    """Return the command of an engine that is the node's child process; errors as in `command`."""
+    if engine.launch_model is None:
+        return [*map(str, engine.launch_command)]
+    scheduling = ["--scheduling-policy", "priority"] if engine.priority_scheduling else []
+    return command(engine.python, engine.launch_model, engine.url, [*scheduling, *map(str, engine.launch_args)])
 
 
 def _try_lock(file: IO[bytes]) -> bool:
@@ -81,9 +83,8 @@ class EngineProcess:
 
     async def start(self) -> None:
         """Start the engine; `ready` waits until it is healthy. Its processes hold a lock on the log for as long as they live."""
-        self.log.parent.mkdir(parents=True, exist_ok=True)
         args = sys.executable, "-m", "live_bridge.tools.process_guard", str(self._grace_s), *self.words
-        with self.log.open("wb") as out:
+        with open_log(self.log) as out:
             _try_lock(out)
             self._process = await asyncio.create_subprocess_exec(
                 *args, stdin=asyncio.subprocess.PIPE, stdout=out, stderr=out, env=os.environ | self._extra, start_new_session=True
@@ -101,7 +102,7 @@ class EngineProcess:
         while not await self.is_healthy(client):
             now_s = loop.time()
             if self.exit_status is not None:
-                raise LaunchError(f"{self._named()} ended with status {self.exit_status} before it was ready\n{self.tail()}")
+                raise self.exit_error()
             if now_s - begun_s > patience_s:
                 raise LaunchError(f"{self._named()} is not healthy after {patience_s:g} s\n{self.tail()}")
             if now_s - reported_s >= REPORT_S:
@@ -122,6 +123,9 @@ class EngineProcess:
     def exit_status(self) -> int | None:
         """Return the exit status; None while the engine runs."""
         return None if self._process is None else self._process.returncode
+
+    def exit_error(self) -> LaunchError:
+        return LaunchError(f"{self._named()} ended with status {self.exit_status} before it was ready\n{self.tail()}")
 
     def tail(self, lines: int = TAIL_LINES) -> str:
         """Return the last lines of the log."""

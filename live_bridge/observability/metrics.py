@@ -58,7 +58,7 @@ _OF_ENGINES = (
         "running_s",
         "Time for which an engine was not released, or would not have been in a dry run.",
     ),
-    (CounterMetricFamily, "starts", "starts", "Successful starts of an engine by the node."),
+    (CounterMetricFamily, "starts", "starts", "Starts of an engine by the node, also failed and aborted ones."),
     (CounterMetricFamily, "failures", "failures", "Failed starts and stops, and crashes of an engine that the node restarts."),
 )
 

@@ -148,6 +148,7 @@ class DelegationClient:
             answer = {}
         if self.note_reply(job, peer, answer, "declined"):
             return "refused"
+        job.starts_engine = answer.get("starts") is True
         return "accepted" if answer.get("accept") is True else "busy" if answer.get("busy") is True else "declined"
 
     def note_reply(self, job: InFlightRequest, peer: str, reply: object, otherwise: str) -> bool:
@@ -258,7 +259,7 @@ class DelegationClient:
         return outcome
 
     def _settle(self, job: InFlightRequest, held: Escrow, response: "PeerResponse", outcome: str) -> None:
-        """Pay the full price for a complete answer, a share for a partial one, nothing for none."""
+        """Pay the full price for a complete answer, a share for a partial one, half for a start in vain, and otherwise nothing."""
         if outcome in {FAILED_BEFORE_OUTPUT, REJECTED}:
             self._pay(held, 0, 0, None)
             return
@@ -267,6 +268,9 @@ class DelegationClient:
         if disputed:
             self._metrics.refused("token_dispute")
         delivery = response.delivery
+        if outcome == INTERRUPTED and job.starts_engine and not tokens and not job.failure:  # the user has not waited for the start
+            self._pay(held, held.amount_micro // 2, 1, None, response.deadline)  # the ledger pays nothing for no token
+            return
         if outcome == SUCCESS and delivery is not None:
             if job.keep is not None and self._remaining_s(job) >= 0.0:  # it is in a duel; a late answer is not paid, and is in none
                 self.delivered[job.id] = Side(held.payee, held.hold_id, delivery.digest)

@@ -3,6 +3,7 @@
 import asyncio
 import heapq
 import math
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import lru_cache, partial
@@ -26,6 +27,7 @@ from live_bridge.peers.fields import MAX_NAMES, NO_LIMIT, OTHER_ROUTE, WEB_SEARC
 from live_bridge.peers.framing import DEADLINE, Encoder, is_header
 from live_bridge.peers.signing import SignedRequest
 from live_bridge.scheduler.events import Accept, Details, DuelFinished, OfferReceived, RequestFinished, WorkReceived
+from live_bridge.scheduler.releases import HOUR_S
 from wwwserve.former_names import grown_from
 from wwwserve.market import provider
 from wwwserve.market.action import TIER_NAMES
@@ -47,6 +49,8 @@ HOLD_LEFT_S = 10.0
 """Minimum remaining lifetime (market seconds) of an escrow when the work arrives, so that it does not expire unpaid."""
 NEVER_US = 10**18 - 1
 """The deadline that an executor signs for work that has none."""
+MAX_ABANDONED_STARTS = 2
+"""Starts per hour for peers that then hang up. Beyond that no peer starts an engine: a new account would evade its own limit."""
 _OVERESTIMATE = 4
 """By this factor the estimate of a prompt may exceed the context, and the engine still judges it if nobody else can."""
 
@@ -138,6 +142,7 @@ class DelegationServer:
         self._reservations: dict[str, Reservation] = {}
         self._spent = UsedEscrows()
         self._duels: dict[str, None] = {}
+        self._abandoned_s: deque[float] = deque(maxlen=MAX_ABANDONED_STARTS)
 
     @property
     def ledger(self) -> str:
@@ -180,7 +185,8 @@ class DelegationServer:
         accepted = self.reserve(message.sender, offer, "work")
         self._status.offered(accepted)
         is_busy = not accepted and self.is_only_here(message.sender, offer)
-        self.reply(message, response, 200, {"accept": accepted} | ({"busy": True} if is_busy else {}))
+        flags = {"busy": is_busy, "starts": accepted and self._is_cold(offer)}
+        self.reply(message, response, 200, {"accept": accepted} | {name: True for name, is_set in flags.items() if is_set})
 
     def refusal(self, origin: str, offer: Offer) -> dict[str, object]:
         """Say why this node would not take the work even with a free place, as part of a reply; empty if it would."""
@@ -188,7 +194,9 @@ class DelegationServer:
         context = scheduler.world.net[0].max_prompt
         if self._status.draining or scheduler.is_down or (offer.model and own and offer.model not in own):
             return {"refusal": reading.NO_ENGINE}
-        if fields := self._not_allowed(offer.fields):
+        if self._is_cold(offer) and self._abandoned_starts() >= MAX_ABANDONED_STARTS:
+            return {"refusal": reading.NO_ENGINE}
+        if fields := self._not_allowed(offer, offer.fields):
             return {"refusal": reading.RESTRICTED, "fields": fields}
         fits = (
             offer.prompt_tokens <= _OVERESTIMATE * context
@@ -205,10 +213,23 @@ class DelegationServer:
             return {"refusal": reading.TOO_SLOW}
         return {}
 
-    def _not_allowed(self, fields: frozenset[str]) -> list[str]:
+    def _is_cold(self, offer: Offer) -> bool:
+        """Return whether the work would start an engine."""
+        providers = self._runner.scheduler.providers
+        if providers.is_plain:
+            return False
+        return all(one.node.power == provider.RELEASED or one.load.is_down for one in providers.able(self.engines_for(offer)))
+
+    def _abandoned_starts(self) -> int:
+        return sum(self._runner.clock.now() - at_s < HOUR_S for at_s in self._abandoned_s)
+
+    def _not_allowed(self, offer: Offer, fields: frozenset[str]) -> list[str]:
         refused = (fields & {NO_LIMIT} if "*" in self._allowed else fields) - self._allowed
-        if WEB_SEARCH in refused and not self._engine_client.adapter.may_search_web:
-            refused -= {WEB_SEARCH}
+        if WEB_SEARCH in refused:
+            pool = self._engine_client.engines
+            able = [pool.monitors[index] for index in self.engines_for(offer)] or pool.listed
+            if not any(engine.adapter.may_search_web for engine in able):
+                refused -= {WEB_SEARCH}
         return sorted(refused)[:MAX_NAMES]
 
     def is_only_here(self, origin: str, offer: Offer) -> bool:
@@ -318,7 +339,7 @@ class DelegationServer:
             return
         offer, hold_id, held_us = paid
         facts, reason = _facts(request, offer), "wrong_size"
-        if not isinstance(facts, str) and (refused := self._not_allowed(restricted_fields(request.path, request.body))):
+        if not isinstance(facts, str) and (refused := self._not_allowed(offer, restricted_fields(request.path, request.body))):
             facts, reason = f"{', '.join(refused)}: not in peers.allowed_fields", reading.RESTRICTED
         if isinstance(facts, str):
             self._runner.dispatch(RequestFinished(offer.id, answered=False, latency_s=0.0))
@@ -338,9 +359,13 @@ class DelegationServer:
         sink = FrameWriter(
             response, encoder, job, self._runner.clock.now, offer.remaining_s if offer.has_deadline else math.inf, deliver
         )
-        job.keep_alive = sink.keep_alive
+        job.keep_alive, is_cold = sink.keep_alive, self._is_cold(offer)
         try:
             await self.run(job, sink, message.sender)
+        except asyncio.CancelledError:
+            if is_cold:
+                self._abandoned_s.append(self._runner.clock.now())
+            raise
         finally:
             job.keep_alive = None
             if job.tokens:

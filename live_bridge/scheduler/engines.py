@@ -10,7 +10,7 @@ from copy import copy
 from typing import Any
 
 from live_bridge.scheduler.tables import SELF, EngineLoadEstimate
-from wwwserve.market import capacity, membership, protocol, provider, quotes
+from wwwserve.market import capacity, membership, power, protocol, provider, quotes
 from wwwserve.market.action import TIERS
 from wwwserve.market.engine_model import BLOCK_TOKENS
 from wwwserve.market.jit import allocate_records
@@ -22,7 +22,7 @@ from wwwserve.market.tables import World
 
 _READINESS = {SERVING: 0, DRAINING: 2, STARTING: 4, RELEASED: 5}
 """The order in which engines get a request, whatever they quote. One that has just failed a request counts one more."""
-_DOWN, _PAUSED = 7, 8
+_OVERDUE, _DOWN, _PAUSED = 6, 7, 8
 _OTHER_TIER_MARKUP = 5.0
 """On the latency of a tier that an engine leaves to the others: that of a provider which always forwards."""
 _EXPERIENCE_S = 600.0
@@ -36,6 +36,15 @@ _LOT = 1e-6
 class OwnEngine:
     """One engine of the node. Times are market seconds."""
 
+    # defaults, also for the state in event logs of release 0.4.0; the first four are as in EngineConfigured
+    idle_s = 0.0
+    gpu = ""
+    max_turn_s = 0.0
+    keeps_minimum = True
+    used_s = 0.0  # when it last had a request
+    is_overdue = False  # its start
+    reason = ""  # why it was last committed or withdrawn, for the operator
+
     def __init__(self, index: int, world: World, load: EngineLoadEstimate) -> None:
         self.index, self.world, self.load, self.node = index, world, load, world.node[SELF]
         self.row = allocate_records(membership.MEMBER, 1)[0]  # what the other engines know of it
@@ -48,6 +57,26 @@ class OwnEngine:
         self.keep_until_s = 0.0  # it is not released before
         self.experience = 0.0  # recent answers
         self.turn = 0.0  # own requests that counted as its users', over its capacity
+
+    @property
+    def is_on_demand(self) -> bool:
+        """Whether it follows requests and not the policy (on_demand.py)."""
+        return bool(self.idle_s or self.gpu)
+
+    @property
+    def has_work(self) -> bool:
+        """Whether requests run here or wait in its queue. An offer that a peer has not paid for is no work."""
+        return bool(self.load.running) or self.node.queue_head != NONE
+
+    def commit(self, now: float, reason: str) -> None:
+        if self.node.withdrawn:
+            self.reason = reason
+        power.commit(self.node, power.START, now)
+
+    def withdraw(self, now: float, reason: str) -> None:
+        if not self.node.withdrawn:
+            self.reason = reason
+        power.commit(self.node, power.RELEASE, now)
 
     def set_availability(self, now: float, *, answers: bool, is_paused: bool) -> None:
         """An engine that is down or paused counts as none: it starts no request, and its forecasts never end."""
@@ -63,6 +92,8 @@ class OwnEngine:
         """Return 0 for an engine that serves, and more the worse a place it is for a request."""
         if self.load.is_down:
             return _PAUSED if self.is_paused else _DOWN
+        if self.is_overdue:
+            return _OVERDUE
         return _READINESS[self.node.power] + (now < self.avoid_until_s and self.node.power <= DRAINING)
 
     def leaves_to_others(self, tier: int) -> bool:

@@ -216,11 +216,29 @@ class EngineConfigured:
     is_releasable: bool
     start_s: float  # time that a start takes
     models: list[str]
+    idle_s: float = 0.0  # after which it is released; 0 = never
+    gpu: str = ""  # that it shares with other engines
+    max_turn_s: float = 0.0  # for which it keeps that GPU while requests wait for another engine
+    keeps_minimum: bool = True  # `min_running` applies to it
 
 
 @dataclass(slots=True)
 class EngineStarting:
-    """The node starts an engine that it has found stopped."""
+    """The node starts an engine that it has found stopped, or restarts one."""
+
+    engine: int
+
+
+@dataclass(slots=True)
+class EngineStopped:
+    """The node has found an engine stopped, and leaves it so until a request needs it."""
+
+    engine: int
+
+
+@dataclass(slots=True)
+class EngineOverdue:
+    """A start takes longer than usual, or has failed and is tried again."""
 
     engine: int
 
@@ -345,6 +363,7 @@ Event = (
     RequestArrived | OfferReceived | WorkReceived | OfferAnswered | ExecutorFailed | RequestFinished
     | EngineLoad | EngineSize | EngineMeasured | MetricsStale | EngineDown | EngineUp | Tick
     | EngineFailed | EngineAdded | EngineConfigured | EngineStarting | EngineStarted | EnginePaused | LimitsConfigured
+    | EngineStopped | EngineOverdue
     | PolicyQueried | PolicyDecided | FallbackActive | QuoteRequested | QuotesReceived | QuoteFunctionLoaded
     | GossipRound | PeersUpdated | PeersHeard | PeerUnresponsive | PeerLeaving | PeerEvicted
     | BalancesUpdated | VoteReceived | DuelFinished | Message
@@ -373,7 +392,7 @@ class StartEngine:
 
 @dataclass(slots=True)
 class ReleaseEngine:
-    """Stop an engine that has no request left, if its settings say how."""
+    """Stop an engine once it has no request left, if its settings say how."""
 
     engine: int
 

@@ -6,10 +6,10 @@ from collections.abc import Awaitable, Callable, Container
 
 from live_bridge.api.models import ModelCatalog
 from live_bridge.context import NodeContext
+from live_bridge.engine.load_reporter import LoadReporter
 from live_bridge.engine.pool import EnginePool
-from live_bridge.engine.watch import EngineWatch
 from live_bridge.former_names import former_arguments, restore_former_names
-from live_bridge.scheduler.events import FallbackActive, PolicyDecided, PolicyQueried, Tick
+from live_bridge.scheduler.events import EngineDown, EngineUp, FallbackActive, PolicyDecided, PolicyQueried, Tick
 from live_bridge.scheduler.policy_runner import PolicyDecision, Seen
 from live_bridge.scheduler.runner import SchedulerRunner
 from wwwserve.market.action import NO_LIMIT
@@ -44,14 +44,22 @@ async def every(runner: SchedulerRunner, span_s: float, work: Round, failed: Cal
 
 
 class PeriodicTasks:
-    def __init__(self, node: NodeContext, engines: EnginePool, models: ModelCatalog | None = None) -> None:
+    def __init__(
+        self,
+        node: NodeContext,
+        engines: EnginePool,
+        models: ModelCatalog | None = None,
+        report_states: Callable[[], None] | None = None,
+    ) -> None:
+        """`report_states` tells the scheduler which engines are up; without it, their monitors alone decide."""
+        self._report_states = report_states or self._report_monitors
         self._runner = node.runner
         self._policy_runner = node.policy_runner
         self._metrics = node.metrics
         self._status = node.status
         self._settings = node.settings
         self._engines = engines
-        self._watches: dict[int, EngineWatch] = {}
+        self._reporters: dict[int, LoadReporter] = {}
         self._ticked_s = node.runner.clock.now()
         self._counted: dict[str, int] = {}
         self._situation: object = None
@@ -77,14 +85,23 @@ class PeriodicTasks:
         """
         scheduler = self._runner.scheduler
         for monitor in self._engines.monitors:
-            watch = self._watches.get(monitor.index)
-            if watch is None or watch.monitor is not monitor:
-                watch = self._watches[monitor.index] = EngineWatch(self._runner, monitor, monitor.settings or self._settings)
-            watch.look(is_talking=talking if isinstance(talking, bool) else monitor.index in talking)
+            if talking if isinstance(talking, bool) else monitor.index in talking:
+                monitor.heard()
+        self._report_states()
+        for monitor in self._engines.monitors:
+            reporter = self._reporters.get(monitor.index)
+            if reporter is None or reporter.monitor is not monitor:
+                reporter = self._reporters[monitor.index] = LoadReporter(self._runner, monitor, monitor.settings or self._settings)
+            reporter.report()
         delegates = min(scheduler.node.forward_above) < NO_LIMIT and bool(scheduler.peers.with_status(ALIVE))
         is_down = scheduler.is_down
         self._engines.rescue(elsewhere=delegates if is_down else any(one.node.power == STARTING for one in scheduler.engines))
         self._metrics.engine(not is_down, self._engines.age_s)
+
+    def _report_monitors(self) -> None:
+        for monitor, engine in zip(self._engines.monitors, self._runner.scheduler.engines, strict=False):
+            if monitor.alive != engine.answers:
+                self._runner.dispatch(EngineUp(engine.index) if monitor.alive else EngineDown(engine.index))
 
     async def decide(self) -> None:
         """Query the policy and apply its decision; if it fails, apply the paper's rules.

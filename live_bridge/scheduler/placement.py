@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Sequence
 
 from live_bridge.scheduler import events as on
+from live_bridge.scheduler import on_demand
 from live_bridge.scheduler.engines import OwnEngine, OwnEngines
 from live_bridge.scheduler.releases import HOUR_S, ReleaseGuard
 from live_bridge.scheduler.tables import SELF, dequeue
@@ -42,23 +43,36 @@ class Placement:
             case on.EngineConfigured():
                 self._configure(engine, event)
             case on.EngineDown():
-                if engine.answers and not node.withdrawn:  # another steps in
-                    self.guard.commit_one(self.providers.siblings(engine), now)
+                self._replace(engine, now, "another engine is down")
                 engine.set_availability(now, answers=False, is_paused=engine.is_paused)
+            case on.EngineOverdue():
+                self._replace(engine, now, "the start of another engine is overdue")
+                engine.is_overdue = node.power == provider.STARTING
             case on.EngineUp():
                 engine.set_availability(now, answers=True, is_paused=engine.is_paused)
                 protocol.admit_to_engine(engine.world, SELF, now)
+            case on.EngineStarting() if node.power == provider.RELEASED:
+                self.guard.commit(engine, now, node.start_s, "its models are unknown")
             case on.EngineStarting():
                 self.providers.is_plain = False
                 self.guard.expect_start(engine, now)
+            case on.EngineStopped():
+                node.power, node.withdrawn, engine.reason = provider.RELEASED, 1, "no request has needed it yet"
+                return []  # the next event configures it
             case on.EngineStarted():
                 self.guard.started(engine, now)
             case on.EnginePaused(_, is_paused):
                 self.providers.is_plain, node.withdrawn = False, 0
+                engine.reason = "paused" if is_paused else "resumed"
                 engine.set_availability(now, answers=engine.answers, is_paused=is_paused)
             case _:
                 raise NotImplementedError(f"Scheduler.handle has no case for the event {type(event).__name__}")
         return self.settle(now)
+
+    def _replace(self, engine: OwnEngine, now: float, reason: str) -> None:
+        """Commit a stand-in for an engine that is wanted and does not serve, once."""
+        if engine.answers and not engine.is_overdue and not engine.node.withdrawn:
+            self.guard.commit_one(self.providers.siblings(engine), now, reason)
 
     def add_engine(self, index: int, profile: EngineProfile, slots: Iterable[int]) -> None:
         """It may execute none of the open requests until its models are known."""
@@ -71,6 +85,8 @@ class Placement:
         node = engine.node
         node.cost_per_s, node.releasable, node.start_s = event.cost_per_s, int(event.is_releasable), event.start_s
         node.withdrawn, node.lot = node.withdrawn & node.releasable, node.lot or 1.0
+        engine.idle_s, engine.keeps_minimum = event.idle_s, event.keeps_minimum
+        engine.gpu, engine.max_turn_s = event.gpu, event.max_turn_s
         self.providers.is_plain &= not event.is_releasable
         if engine.models != event.models:
             engine.models = event.models
@@ -84,8 +100,10 @@ class Placement:
         for engine, (accept, forward, commit) in sorted(
             zip(self.engines, actions, strict=False), key=lambda pair: -pair[0].row.token_cost
         ):
-            engine.node.paper_rules = 0
+            engine.node.paper_rules, was_withdrawn = 0, engine.node.withdrawn
             protocol.apply_action(engine.world, SELF, accept, forward, self.guard.permitted(engine, commit, now), now)
+            if engine.node.withdrawn != was_withdrawn:
+                engine.reason = "the policy wants more capacity" if was_withdrawn else "the policy does not need it"
         return self.settle(now)
 
     def engine_of(self, r: int) -> OwnEngine:
@@ -114,6 +132,7 @@ class Placement:
             if engine.node.queued and (engine.load.is_down or engine.node.power >= provider.RELEASED):
                 self._evacuate(engine, now)
         out = [command for engine in self.engines for command in self.guard.update(engine, now)]
+        out += on_demand.take_turns(self.engines, self.guard, now)
         for engine in self.engines:
             protocol.admit_to_engine(engine.world, SELF, now)
             self._steal(engine, now)
@@ -153,8 +172,8 @@ class Placement:
             r = engine.node.queue_head
             if r != NONE and self.world.request[r].arrival_s <= since_s:
                 able = self.providers.able(self._able.get(r, ()))
-                if not any(one.node.power == provider.STARTING and one.answers for one in able):
-                    self.guard.commit_one(able, now)
+                if not any(one.node.power == provider.STARTING and one.answers and not one.is_overdue for one in able):
+                    self.guard.commit_one(able, now, "requests are queueing")
 
     def move(self, r: int, able: Sequence[OwnEngine], now: float) -> None:
         """Start a request that no engine holds on one of `able`, past its queue."""
@@ -180,8 +199,10 @@ class Placement:
         """Record that an engine has finished a request, which it no longer holds."""
         engine = self.engine_of(r)
         engine.experience += 1.0
-        if r in self._stored:
-            self.guard.commit(engine, now, HOUR_S)
+        engine.used_s = now
+        if r in self._stored and not (engine.gpu and engine.node.power == provider.RELEASED):
+            engine.commit(now, "it stores responses")
+            engine.keep_until_s = max(engine.keep_until_s, now + HOUR_S)
         protocol.admit_to_engine(engine.world, SELF, now)
         self._steal(engine, now)
 

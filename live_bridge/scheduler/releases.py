@@ -34,34 +34,46 @@ class ReleaseGuard:
 
     def may_release(self, engine: OwnEngine, now: float) -> bool:
         """A node that shuts down releases nothing, although its policy can only choose level 0."""
-        if not (engine.node.releasable and engine.node.online and engine.answers):
+        if not (engine.node.releasable and engine.node.online and engine.answers) or engine.is_on_demand:
             return False
         if now < max(engine.keep_until_s, min(self.limits.all_on_s, _KEEP_S)):
             return False
+        return self.is_spare(engine) and bool(engine.models) and self._recent_starts(engine, now) < self.limits.max_starts_per_hour
+
+    def is_spare(self, engine: OwnEngine) -> bool:
+        """Return whether each of its models has `min_running` engines without it."""
         others = [one for one in self._engines if one is not engine and _is_committed(one) and one.node.power == SERVING]
-        is_spare = all(len(_serving(model, others)) >= self.limits.min_running for model in engine.models)
-        return is_spare and bool(engine.models) and self._recent_starts(engine, now) < self.limits.max_starts_per_hour
+        return not engine.keeps_minimum or all(len(_serving(model, others)) >= self.limits.min_running for model in engine.models)
 
     def permitted(self, engine: OwnEngine, level: int, now: float) -> int:
-        """Return the level of commit that takes effect: the next higher one where a release is not allowed."""
+        """Return the level of commit that takes effect: the adjacent one where a release or a start is not allowed."""
+        if level == power.START and engine.is_on_demand and engine.node.withdrawn:
+            return level - 1
         is_refused = level == power.RELEASE and engine.node.releasable and not engine.node.withdrawn
         return level + 1 if is_refused and not self.may_release(engine, now) else level
 
-    def commit_all(self, now: float) -> None:
+    def commit_all(self, now: float, reason: str) -> None:
+        """Commit all engines that the policy controls."""
         for engine in self._engines:
-            self.commit(engine, now, self.limits.all_on_s)
+            if not engine.is_on_demand:
+                self.commit(engine, now, self.limits.all_on_s, reason)
 
-    def commit_one(self, candidates: Iterable[OwnEngine], now: float) -> None:
+    def commit_one(self, candidates: Iterable[OwnEngine], now: float, reason: str) -> None:
         """Commit the released engine that is ready soonest and costs least, if there is one."""
-        spare = [engine for engine in candidates if engine.node.withdrawn and not engine.load.is_down]
+        spare = [one for one in candidates if one.node.withdrawn and not one.load.is_down and not self._is_gpu_taken(one)]
         if spare:
             engine = min(spare, key=lambda one: (one.node.power == RELEASED, one.node.token_cost))
-            self.commit(engine, now, engine.node.start_s + _KEEP_S)
+            self.commit(engine, now, engine.node.start_s + _KEEP_S, reason)
 
-    def commit(self, engine: OwnEngine, now: float, keep_s: float) -> None:
+    def _is_gpu_taken(self, engine: OwnEngine) -> bool:
+        rivals = (one for one in self._engines if one is not engine and one.gpu == engine.gpu)
+        return bool(engine.gpu) and any(one.node.power != RELEASED for one in rivals)
+
+    def commit(self, engine: OwnEngine, now: float, keep_s: float, reason: str) -> None:
         """Commit an engine, and keep the policy from releasing it for `keep_s`."""
-        power.commit(engine.node, power.START, now)
-        engine.keep_until_s = max(engine.keep_until_s, now + keep_s)
+        engine.commit(now, reason)
+        if not engine.is_on_demand:
+            engine.keep_until_s = max(engine.keep_until_s, now + keep_s)
 
     def record(self, now: float, *, missed: bool) -> list[on.Command]:
         """Record the end of an own request. Attainment below its floor commits all engines for a while."""
@@ -71,25 +83,28 @@ class ReleaseGuard:
         if not missed or sum(self._missed) <= (1.0 - self.limits.min_attainment) * _JUDGED + 1e-9:
             return []
         self._missed.clear()
-        was_saving = any(engine.node.withdrawn for engine in self._engines)
-        self.commit_all(now)
-        return [on.AllStarted("attainment is below capacity.min_attainment")] if was_saving else []
+        was_saving = any(engine.node.withdrawn and not engine.is_on_demand for engine in self._engines)
+        reason = "attainment is below capacity.min_attainment"
+        self.commit_all(now, reason)
+        return [on.AllStarted(reason)] if was_saving else []
 
     def keep_minimum(self, now: float) -> None:
         """Commit engines until each model has `min_running` that answer or start."""
         for model in dict.fromkeys(model for engine in self._engines if engine.node.withdrawn for model in engine.models):
             engines = _serving(model, self._engines)
             for _ in range(self.limits.min_running - sum(map(_is_committed, engines))):
-                self.commit_one(engines, now)
+                self.commit_one((one for one in engines if one.keeps_minimum), now, "capacity.min_running")
 
     def update(self, engine: OwnEngine, now: float) -> list[on.Command]:
         """Move an engine to its next state; return the command that makes it so."""
         node, before = engine.node, engine.node.power
         if engine.is_paused:
             node.power = DRAINING if engine.load.running else RELEASED
+        elif before == RELEASED and engine.gpu:
+            return []  # it waits for its turn
         elif before == RELEASED:
             if node.withdrawn and node.queue_head != NONE:  # not for a peer's offer, which is not paid yet
-                self.commit(engine, now, node.start_s + _KEEP_S)
+                self.commit(engine, now, node.start_s + _KEEP_S, "a request is waiting")
             if not node.withdrawn or self.limits.is_dry_run:
                 self.expect_start(engine, now)
         elif self.limits.is_dry_run:
@@ -100,10 +115,13 @@ class ReleaseGuard:
             power.update(node, engine.load.record, now)
         if (before == RELEASED) == (node.power == RELEASED):
             return []
-        if node.power == STARTING:
-            return [on.StartEngine(engine.index)]
-        engine.set_availability(now, answers=True, is_paused=engine.is_paused)  # the next start will show
-        return [on.ReleaseEngine(engine.index)]
+        return [self.released(engine, now) if node.power == RELEASED else on.StartEngine(engine.index)]
+
+    def released(self, engine: OwnEngine, now: float) -> on.Command:
+        """Forget that an engine has failed, which its next start will show; return the command that stops it."""
+        engine.is_overdue = False
+        engine.set_availability(now, answers=True, is_paused=engine.is_paused)
+        return on.ReleaseEngine(engine.index)
 
     def expect_start(self, engine: OwnEngine, now: float) -> None:
         """Hold the engine's requests until it reports that it has started."""
@@ -112,16 +130,20 @@ class ReleaseGuard:
         self._recent_starts(engine, now)
 
     def started(self, engine: OwnEngine, now: float) -> None:
-        """Put an engine into service, also one that somebody else has started."""
+        """Put an engine into service, also one that somebody else has started, unless another holds its GPU."""
+        if engine.node.power == RELEASED and self._is_gpu_taken(engine):
+            return
         if engine.node.power == RELEASED and not engine.is_paused:
-            self.commit(engine, now, self.limits.all_on_s)
+            self.commit(engine, now, self.limits.all_on_s, "somebody else started it")
         engine.node.power, engine.node.ready_s = SERVING, now
-        engine.keep_until_s = max(engine.keep_until_s, now + min(self.limits.all_on_s, _KEEP_S))
+        engine.is_overdue, engine.used_s = False, now
+        if not engine.is_on_demand:
+            engine.keep_until_s = max(engine.keep_until_s, now + min(self.limits.all_on_s, _KEEP_S))
         engine.set_availability(now, answers=True, is_paused=engine.is_paused)
 
 
 def _is_committed(engine: OwnEngine) -> bool:
-    return not engine.node.withdrawn and not engine.load.is_down
+    return not (engine.node.withdrawn or engine.load.is_down or engine.is_overdue)
 
 
 def _serving(model: str, engines: Iterable[OwnEngine]) -> list[OwnEngine]:

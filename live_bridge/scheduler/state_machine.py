@@ -12,6 +12,7 @@ from typing import NamedTuple
 import numpy as np
 
 from live_bridge.scheduler import events as on
+from live_bridge.scheduler import on_demand
 from live_bridge.scheduler.engines import OwnEngine, OwnEngines
 from live_bridge.scheduler.placement import Placement
 from live_bridge.scheduler.releases import ReleaseGuard
@@ -371,7 +372,9 @@ class Scheduler:
             last = engine.node.queue_tail[record.tier]
             return [self._reject(last if self.world.request[last].origin == SELF else r)]
         out = self._reject_late(engine, now, r) if record.placed else []  # otherwise it may still be offered to peers
-        return out + self.guard.update(engine, now) if engine.node.power == provider.RELEASED else out
+        if engine.node.power == provider.RELEASED:
+            out += self.placement.settle(now) if engine.gpu else self.guard.update(engine, now)
+        return out
 
     def _restore_order(self, now: float) -> None:
         """Order requests fairly that a review has put before all of their tier, since there was no peer to offer them to."""
@@ -582,7 +585,7 @@ class Scheduler:
             protocol.admit_to_engine(engine.world, SELF, now)
         if is_own and not self.providers.is_plain:
             out += self.guard.record(now, missed=event.is_missed or latency_s > self.config.slo_s[record.tier])
-        return out
+        return out + self.placement.settle(now) if engine.gpu and not engine.has_work else out
 
     def _record_length(self, r: int, tokens: int, *, is_own: bool) -> None:
         tier = self.world.request[r].tier
@@ -675,6 +678,7 @@ class Scheduler:
             protocol.admit_to_engine(engine.world, SELF, now)
         if not self.providers.is_plain:
             self.providers.age(span_s)
+            on_demand.release_idle(self.engines, self.guard, now)
             self.placement.relieve(now - span_s, now)
             out += self.placement.settle(now)
         for engine in self.engines:
@@ -697,7 +701,7 @@ class Scheduler:
     def _use_paper_rules(self, now: float) -> None:
         """They never release an engine; after a failure of the policy, neither does that for a while."""
         if not self.node.paper_rules and self.node.decision_s:
-            self.guard.commit_all(now)
+            self.guard.commit_all(now, "the policy has failed")
         for engine in self.engines:
             engine.node.paper_rules = 1
             protocol.before_tick(engine.world, SELF, now, 0.0)

@@ -13,9 +13,11 @@ from live_bridge import factory, serve
 from live_bridge.cli import user_errors
 from live_bridge.clock import Clock
 from live_bridge.config import NodeSettings, is_pool, load_profile, load_terms, node_settings
+from live_bridge.engine.driver import COMMAND_LOGS, SLEEP_ADVICE
 from live_bridge.engine.learner import FILE, learns, saved
-from live_bridge.engine.process import last_lines
-from live_bridge.engine.switch import COMMAND_LOGS, SLEEP_ADVICE
+from live_bridge.engine.log_files import last_lines
+from live_bridge.engine.pool import EnginePool
+from live_bridge.engine.state_file import StateFile
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import ConnectFailed, HttpError
@@ -57,6 +59,7 @@ async def examine(settings: NodeSettings) -> int:
         doctor = Doctor(settings, client)
         checks: list[tuple[str, str, Callable[[], Awaitable[str]]]] = [("node", "", doctor.node)]
         checks += [("engine", f"{one.engine.label}: " if len(engines) > 1 else "", partial(doctor.engine, one)) for one in engines]
+        checks += [("aliases", "", doctor.aliases)] if any(one.engine.aliases for one in engines) else []
         checks += [
             (check.__name__, "", check) for check in (doctor.peers, doctor.ledger, doctor.credit, doctor.clock, doctor.policy)
         ]
@@ -117,6 +120,19 @@ class Doctor:
         if settings.engine.can_restart and self._status is None:
             return "the node will start it"
         return await self._engine_at(settings)
+
+    async def aliases(self) -> str:
+        """Compare the aliases with the models that the engines list, or listed when they last ran."""
+        monitors, state_file = [], StateFile(Path(self._settings.data_dir))
+        for settings in self._settings.per_engine():
+            monitor = factory.monitor_of(settings, self._client, settings.engine.url, Clock(), lambda _: None)
+            monitor.settings, monitor.models = settings, state_file.entry(settings.engine).get("models", {})
+            if settings.engine.kind != "fake":
+                await monitor.read_models()
+            monitors.append(monitor)
+        if errors := EnginePool(monitors).resolve_aliases():
+            raise UserError("; ".join(errors))
+        return "no engine is known to list the alias of another"
 
     def _check_objectives(self, settings: NodeSettings) -> None:
         """Reject an objective that is shorter than one iteration of the engine, once its speed is more than a guess."""

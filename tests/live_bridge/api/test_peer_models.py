@@ -136,7 +136,8 @@ async def test_eight_conversations_of_coding_agents_are_shared_and_stay_where_th
 
 async def test_an_engine_that_takes_any_name_does_not_answer_for_an_absent_peer_within_a_day(tmp_path: Path, monkeypatch) -> None:
     node = context(runner=runner_of(scheduler()), directory=Mock(records=list))
-    catalog = ModelCatalog(node, AsyncMock(models=AsyncMock(return_value={"small": {}})))
+    engines = Mock(listed=[Mock()], lists=lambda _: False, takes_other_names=True)
+    catalog = ModelCatalog(node, Mock(models=AsyncMock(return_value={"small": {}}), engines=engines))
     catalog.note(["far"])
     facts = RequestInfo(1, 1, False, "far", 1, 0)
     with pytest.raises(BadRequestError) as refusal:

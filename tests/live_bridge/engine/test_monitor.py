@@ -21,6 +21,7 @@ from tests.live_bridge.engine.virtual_clock import run
 
 PERIOD_S = 0.05
 STALE_S = 0.4
+MODELS = 200, b'{"data":[{"id":"m","owned_by":"llamacpp"}]}'
 
 
 class Backend:
@@ -30,6 +31,7 @@ class Backend:
         self.status, self.text, self.hang, self.asked = 200, VLLM, False, asyncio.Condition()
         self.well: int | None = None  # what /health says for itself
         self.count, self.keys, self.paths = 0, set[bytes | None](), set[str]()
+        self.pages: dict[str, tuple[int, bytes]] = {}
         self.server: HttpServer | None = None
         [self.port] = reserve_ports(1)
 
@@ -39,6 +41,10 @@ class Backend:
             return
         self.keys.add(request.header(b"authorization"))
         self.paths.add(request.path)
+        if request.path in self.pages:
+            status, body = self.pages[request.path]
+            response.send(status, [], body)
+            return
         async with self.asked:
             self.count += 1
             self.asked.notify_all()
@@ -136,6 +142,7 @@ def test_an_engine_that_answers_without_readable_metrics_is_alive_and_never_idle
     spoil: Callable[[Backend], None], reason: str, text: str
 ) -> None:
     async def scenario(backend: Backend, monitor: EngineMonitor, counts: Counter[str]) -> None:
+        backend.pages["/v1/models"] = MODELS
         spoil(backend)
         await until(lambda: monitor.load() is None)
         assert monitor.age_s > STALE_S
@@ -147,6 +154,44 @@ def test_an_engine_that_answers_without_readable_metrics_is_alive_and_never_idle
         assert monitor.load() is not None and monitor.error is None
 
     watched(scenario)
+
+
+@pytest.mark.parametrize("kind", ["auto", "vllm", "llamacpp", "openai"])
+@pytest.mark.parametrize(("status", "text"), [(404, "404 page not found"), (200, "<h1>Starting</h1>"), (302, ""), (502, "")])
+def test_the_answer_of_a_proxy_is_not_taken_for_the_engine(kind: str, status: int, text: str) -> None:
+    async def scenario(backend: Backend, monitor: EngineMonitor, counts: Counter[str]) -> None:
+        backend.pages, backend.well = {"/v1/models": MODELS}, 200
+        await until(lambda: monitor.serves)
+        backend.pages, backend.well, backend.status, backend.text = {}, None, status, text
+        await until(lambda: not monitor.alive)
+        assert not monitor.serves and monitor.error
+
+    watched(scenario, kind)
+
+
+def test_an_engine_that_lists_its_models_while_it_loads_does_not_serve_yet() -> None:
+    async def scenario(backend: Backend, monitor: EngineMonitor, counts: Counter[str]) -> None:
+        backend.pages, backend.status = {"/v1/models": (200, b'{"data":[{"id":"m"}]}')}, 503
+        monitor.gone()
+        await backend.polls(6)
+        assert not monitor.alive
+        backend.status = 200
+        await until(lambda: monitor.alive and monitor.adapter.kind == "vllm")
+
+    watched(scenario, "auto")
+
+
+def test_the_slots_of_llama_server_are_read_only_while_it_works_so_that_it_can_sleep() -> None:
+    async def scenario(backend: Backend, monitor: EngineMonitor, counts: Counter[str]) -> None:
+        backend.text = '[{"is_processing": false, "n_ctx": 4096}]'
+        await until(lambda: monitor.load() is not None)
+        backend.paths.clear()
+        await asyncio.sleep(3 * STALE_S)
+        assert backend.paths == {"/health"} and monitor.load() is not None
+        with monitor.in_use():
+            await until(lambda: "/slots" in backend.paths)
+
+    watched(scenario, "llamacpp")
 
 
 def test_a_sleeping_engine_is_not_alive_until_somebody_wakes_it() -> None:

@@ -14,9 +14,10 @@ import pytest
 from live_bridge.api.proxy import FAILED_BEFORE_OUTPUT, SUCCESS, EngineClient
 from live_bridge.api.request import InFlightRequest, RequestInfo
 from live_bridge.clock import Clock
+from live_bridge.config import node_settings
 from live_bridge.engine import pool
 from live_bridge.engine.conversations import BLOCK_BYTES
-from live_bridge.engine.monitor import EngineMonitor
+from live_bridge.engine.monitor import EngineMonitor, monitor_of
 from live_bridge.engine.pool import EnginePool
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import Response
@@ -40,14 +41,37 @@ def test_a_request_goes_to_the_engines_with_its_model_and_a_context_that_holds_i
     assert [EnginePool(some).able(*request) for request in asked] == [(0, 1), (1,), (1,), (1,), (2,), (3,), ()]
 
 
+def listing(*entries: dict[str, Any]) -> EnginePool:
+    """A pool of engines, each from `models`, `kind` and its other settings."""
+    monitors = []
+    for number, entry in enumerate(entries):
+        models = entry.pop("models")
+        [settings] = node_settings(None, {"engines": [{"name": f"e{number}", "url": "http://engine"} | entry]}).per_engine()
+        monitors.append(monitor_of(settings, Mock(), "http://engine", Clock(), Mock()))
+        monitors[-1].settings, monitors[-1].models = settings, {model: {"id": model} for model in models}
+    return EnginePool(monitors)
+
+
+def test_aliases_and_untagged_names_lead_to_their_engine_unless_another_lists_them() -> None:
+    llama = {"kind": "llamacpp", "models": ["coder.gguf"], "aliases": ["coder", "poet:latest"]}
+    made = listing(llama, {"kind": "openai", "models": ["poet:latest", "coder.gguf:latest"], "aliases": ["Poet"]})
+    [error] = made.resolve_aliases()
+    assert error.startswith("engine e0: aliases") and "'poet:latest', which e1 lists" in error
+    assert [made.able(name) for name in ("coder", "coder.gguf", "poet", "poet:latest")] == [(0,), (0,), (1,), (1,)]
+    assert [one.aliases for one in made.monitors] == [{"coder": "coder.gguf"}, {"poet": "poet:latest", "Poet": "Poet"}]
+
+
+@pytest.mark.parametrize(("other", "is_passed"), [("a", True), ("b", False)])
+def test_an_unlisted_name_is_passed_on_only_if_no_engine_could_answer_for_another(other: str, is_passed: bool) -> None:
+    assert listing({"kind": "llamacpp", "models": ["a"]}, {"kind": "llamacpp", "models": [other]}).takes_other_names == is_passed
+
+
 async def test_engines_that_refuse_requests_but_answer_their_monitors_keep_no_client_waiting() -> None:
     async def refuse(*_: object, **__: object) -> None:
         await asyncio.sleep(0)
         raise ConnectFailed("no place")
 
-    some = [
-        Mock(in_flight=0, requests=0, shared_cache_tokens=0, root="", executions={}, headers=[], is_removed=False) for _ in "ab"
-    ]
+    some = [Mock(in_flight=0, requests=0, shared_cache_tokens=0, root="", executions={}, headers=[], aliases={}) for _ in "ab"]
     made = EnginePool(some)
     made.reassign = lambda *_: True
     job = InFlightRequest("1", "", [], b"{}", RequestInfo(1, 1, stream=False, model="", most=1, tier=0), 0.0)

@@ -179,7 +179,7 @@ async def test_no_engine_is_launched_where_one_answers(tmp_path: Path) -> None:
 
     async with serving(healthy) as (client, url):
         settings = node_settings(None, {"engine.url": url, "engine.launch_model": "m"})
-        with pytest.raises(UserError, match=rf"an engine answers at {url} already"):
+        with pytest.raises(UserError, match=rf"an engine answers at {url} already"), pytest.deprecated_call():
             await factory.launched(settings, client, tmp_path)
 
 

@@ -71,17 +71,21 @@ def test_slow_readers_and_incomplete_answers_do_not_make_an_engine_slow() -> Non
     assert fit(GUESS, [Served(0.0, 9.0, 5, 1, False), Served(0.0, 9.0, 5, 0, True)]) is None
 
 
-async def test_what_is_learned_is_kept_as_a_profile_for_the_same_engine(tmp_path: Path) -> None:
+@pytest.mark.parametrize("start_s", [0.0, 210.0])
+async def test_what_is_learned_is_kept_as_a_profile_for_the_same_engine(tmp_path: Path, start_s: float) -> None:
     true = load_profile("h100_qwen3_8b")
 
     async def believed_s(served: list[Served], url: str = "http://127.0.0.1:1") -> float:
         runner, engine = runner_of(scheduler()), Mock(index=0, served=deque(served), executions={}, load=lambda: None)
-        await ProfileLearner(node_settings(None, {"data_dir": str(tmp_path), "engine.url": url}), runner, [engine]).learn()
+        settings = node_settings(None, {"data_dir": str(tmp_path), "engine.url": url})
+        await ProfileLearner(settings, runner, [engine], lambda: (4.2, start_s)).learn()
         return forecast_alone(runner.scheduler.world.profile[0], 1000, 200)
 
     learned_s = await believed_s(served_by(true, 2.0))
     assert learned_s == pytest.approx(alone_s(true), rel=0.1)
     assert await believed_s([]) == alone_s(load_profile(str(tmp_path / FILE))) == learned_s
+    kept = load_profile(str(tmp_path / FILE))
+    assert (kept.cost_per_hour, kept.start_s, "is assumed" in kept.source) == (4.2, start_s or GUESS.start_s, not start_s)
     assert await believed_s([], "http://127.0.0.1:2") == alone_s(GUESS)
     (tmp_path / FILE).write_text("token_s: [")
     assert await believed_s([]) == alone_s(GUESS)

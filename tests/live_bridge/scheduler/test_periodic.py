@@ -6,8 +6,8 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from live_bridge.clock import Clock
+from live_bridge.engine.load_reporter import LoadReporter
 from live_bridge.engine.metrics import EngineLoad
-from live_bridge.engine.watch import EngineWatch
 from live_bridge.scheduler.events import PeersUpdated, RequestArrived
 from live_bridge.scheduler.periodic import PeriodicTasks
 from live_bridge.scheduler.policy_runner import PolicyDecision
@@ -17,13 +17,13 @@ from tests.live_bridge.schedulers import PROFILE, context, news, runner_of, sche
 def test_what_an_engine_tells_of_itself_replaces_its_profile_and_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     runner, contexts = runner_of(scheduler()), {}
     engines = Mock(index=0, alive=True, models=contexts, context=contexts.get)
-    watch = EngineWatch(runner, engines, context().settings)
+    reporter = LoadReporter(runner, engines, context().settings)
     profile, net = runner.scheduler.engine.profile, runner.scheduler.world.net[0]
 
     def told(running: int, kv_blocks: int | None) -> tuple[int, int, int, int]:
         """Return places, blocks, longest prompt and lines of the log after a reading."""
         engines.load.return_value = EngineLoad(running, 0, 0.1, kv_blocks, 0.0)
-        watch.look(is_talking=False)
+        reporter.report()
         return profile.max_num_seqs, profile.kv_blocks, net.max_prompt, len(caplog.records)
 
     size, places = PROFILE.kv_blocks, PROFILE.max_num_seqs
@@ -62,7 +62,7 @@ async def test_an_idle_market_keeps_its_decision_until_there_is_demand_or_anothe
 def test_requests_are_not_held_back_from_an_engine_that_has_room(prompt: int, waiting: int, usage: float, is_held: bool) -> None:
     runner, engines = runner_of(scheduler(peers=())), Mock(index=0, alive=True, models={})
     engines.adapter.load_path = None if waiting is None else "/metrics"
-    watch = EngineWatch(runner, engines, context().settings)
+    reporter = LoadReporter(runner, engines, context().settings)
     for k in range(400):
         runner.dispatch(RequestArrived(str(k), 2, prompt, 10))
     for _ in range(8):
@@ -70,5 +70,5 @@ def test_requests_are_not_held_back_from_an_engine_that_has_room(prompt: int, wa
         engines.load.return_value = (
             None if waiting is None else EngineLoad(running - waiting, waiting, usage, None, runner.clock.now())
         )
-        watch.look(is_talking=False)
+        reporter.report()
     assert (runner.scheduler.node.queued > 0) == is_held

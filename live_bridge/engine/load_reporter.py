@@ -1,4 +1,4 @@
-"""Reports to the scheduler what an engine's monitor has seen: whether it answers, its load, and sizes that its profile lacks."""
+"""Reports to the scheduler the load that an engine's monitor has scraped, and sizes that its profile lacks."""
 
 import logging
 import math
@@ -7,7 +7,7 @@ from live_bridge.config import NodeSettings, defaults
 from live_bridge.engine import adapters
 from live_bridge.engine.learner import learns
 from live_bridge.engine.monitor import EngineMonitor
-from live_bridge.scheduler.events import EngineDown, EngineLoad, EngineMeasured, EngineSize, EngineUp, MetricsStale
+from live_bridge.scheduler.events import EngineLoad, EngineMeasured, EngineSize, MetricsStale
 from live_bridge.scheduler.runner import SchedulerRunner
 from wwwserve.market.engine_model import BLOCK_TOKENS
 
@@ -18,7 +18,7 @@ _MOST_ROOM, _MOST_SEQS = 64.0, 4096
 """Limits of what is learned: the factor of the KV cache, and requests at once."""
 
 
-class EngineWatch:
+class LoadReporter:
     def __init__(self, runner: SchedulerRunner, monitor: EngineMonitor, settings: NodeSettings) -> None:
         """Take the node's settings with this engine as `engine`."""
         self.monitor, self._runner, self._index = monitor, runner, monitor.index
@@ -29,14 +29,10 @@ class EngineWatch:
         self._room = 1.0  # tokens by the node's estimate that fit into one token of the KV cache
         self._waited_s = math.inf  # since when requests wait in the node, and its limits are the same
 
-    def look(self, *, is_talking: bool) -> None:
-        """`is_talking`: the engine has just sent tokens, so it is up, even without metrics."""
+    def report(self) -> None:
         runner, monitor, index = self._runner, self.monitor, self._index
         if not monitor.is_in_service:
             return
-        alive = is_talking or monitor.alive
-        if alive != self._provider.answers:
-            runner.dispatch(EngineUp(index) if alive else EngineDown(index))
         load = monitor.load()
         if load is None:
             runner.dispatch(MetricsStale(index))
@@ -45,7 +41,7 @@ class EngineWatch:
             runner.dispatch(EngineLoad(load.running, load.waiting, load.usage or 0.0, index))
             if load.running > most:
                 LOG.info("the engine runs more requests at once than engine.max_num_seqs says", extra={"running": load.running})
-        if self._learns and alive:
+        if self._learns and monitor.alive:
             self._make_room(load)
         self._resize(load and load.kv_blocks)
 

@@ -1,0 +1,427 @@
+"""The loop that moves the observed state of one engine towards the wanted one (states.py), and reports it to the scheduler."""
+
+import asyncio
+import logging
+import math
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from live_bridge.config import EngineSettings, NodeSettings, engine_profile
+from live_bridge.engine.driver import EngineDriver
+from live_bridge.engine.monitor import EngineMonitor
+from live_bridge.engine.states import SERVING, SILENT, STARTING, STOPPED, STOPPING, UNKNOWN, Finding, Observed, Wanted, next_state
+from live_bridge.errors import UserError
+from live_bridge.scheduler import events as on
+from live_bridge.scheduler.runner import SchedulerRunner
+from wwwserve.market import provider as power
+
+LOG = logging.getLogger(__name__)
+FIRST_RETRY_S, MAX_RETRY_S = 1.0, 300.0
+"""Seconds after a failure, doubled with each further one. An engine that has served for the latter begins again."""
+FAILED_STOP_S = 5.0
+"""Seconds for which an engine may go on answering after its stop command has failed."""
+MIN_PROBE_S, PROBES_PER_CHANGE = 0.05, 50
+"""During a start or a stop, probes are this many seconds apart, or the time that it has taken over this number."""
+Tell = Callable[[str, int], None]
+"""Takes a message for the operator, and its log level."""
+
+
+@dataclass
+class Bill:
+    """Totals of all engines, in the currency of `cost_per_hour`."""
+
+    spent: float = 0.0
+    always_on: float = 0.0
+    running_s: float = 0.0
+
+
+@dataclass(frozen=True)
+class Change:
+    """The latest start or stop of an engine, or in a dry run the one that would have been made."""
+
+    at_s: float
+    reason: str
+    dry_run: bool = False
+
+
+class EngineController:
+    """The only writer of an engine's observed state. Times are market seconds."""
+
+    def __init__(self, runner: SchedulerRunner, monitor: EngineMonitor, driver: EngineDriver, bill: Bill, tell: Tell) -> None:
+        self.monitor, self.driver, self.provider = monitor, driver, runner.scheduler.engines[monitor.index]
+        self._runner, self._clock, self._bill, self._tell = runner, runner.clock, bill, tell
+        self.observed = UNKNOWN
+        self.rivals: Sequence[EngineController] = ()  # the other engines of its GPU
+        self.on_serving: Callable[[], None] = lambda: None  # called before the scheduler hears of a start
+        self.assumed_start_s = engine_profile(self.settings).start_s
+        self.start_s = 0.0  # measured; 0 = not yet
+        self.error: UserError | None = None  # the latest failure since it last served
+        self.last_start: Change | None = None
+        self.last_stop: Change | None = None
+        self.starts = self.failures = 0
+        self.listed_s = self.running_s = 0.0  # in the node, and of that time not stopped
+        self._next_settings: NodeSettings | None = None  # that a restart will apply
+        self._pursued = Wanted.RUNNING  # at the latest step
+        self._action: asyncio.Task[UserError | None] | None = None  # the start or stop under way
+        self._action_error: UserError | None = None
+        self._cause = ""  # of the next stop and start, unless the scheduler has asked for them
+        self._is_failing = False  # requests should not wait for it
+        self._failed_starts = self.failed_stops = 0  # in a row
+        self._rehearsed = SERVING  # where a dry run would have taken it
+        self._entered_s = self._counted_s = self._changed_s = self._clock.now()
+        self._acted_s = self._stepped_s = self._retry_s = -math.inf
+        self._backoff_s = FIRST_RETRY_S
+        monitor.in_service = lambda: self.wanted is Wanted.RUNNING and self.observed in (UNKNOWN, SERVING, SILENT)
+
+    # -- states
+
+    @property
+    def settings(self) -> EngineSettings:
+        return self.driver.settings.engine
+
+    @property
+    def wanted(self) -> Wanted:
+        if self.provider.node.power == power.RELEASED:
+            return Wanted.PAUSED if self.provider.is_paused else Wanted.RELEASED
+        return Wanted.RUNNING if self._next_settings is None else Wanted.RESTARTED
+
+    @property
+    def can_stop(self) -> bool:
+        return self.settings.can_stop and not self._is_dry_run
+
+    @property
+    def state(self) -> str:
+        """Both states in one word for the operator: one of metrics.ENGINE_STATES."""
+        wanted, node = self.wanted, self.provider.node
+        if wanted in (Wanted.RELEASED, Wanted.PAUSED):
+            if self._is_at_rest:
+                return wanted.name.lower()
+            return "draining" if self._is_busy else "stopping"
+        if node.power == power.DRAINING:
+            return "draining"
+        return "down" if self.provider.load.is_down else "starting" if node.power == power.STARTING else "serving"
+
+    @property
+    def _is_dry_run(self) -> bool:
+        return self._runner.scheduler.guard.limits.is_dry_run
+
+    @property
+    def _can_start(self) -> bool:
+        """A dry run has to launch its child processes, and runs nothing else."""
+        return self.settings.is_launched or (self.settings.can_start and not self._is_dry_run)
+
+    @property
+    def _is_busy(self) -> bool:
+        """Also with what does not pass the scheduler, such as an audit."""
+        return bool(self.monitor.in_flight or self.provider.load.running)
+
+    @property
+    def _is_at_rest(self) -> bool:
+        return self.observed is STOPPED or not (self.can_stop or self.observed is STOPPING)
+
+    @property
+    def _elapsed_s(self) -> float:
+        return self._clock.now() - self._entered_s
+
+    @property
+    def _overdue_s(self) -> float:
+        """The time after which a start gets a stand-in."""
+        return 1.5 * self.start_s + 5.0 if self.start_s else self.assumed_start_s
+
+    # -- the loop
+
+    async def run(self) -> None:
+        """Probe the engine and take a step, until cancelled."""
+        while True:
+            await self.probe()
+            self.step()
+            is_serving = self.observed is SERVING and self.wanted is Wanted.RUNNING
+            is_changing = self.observed in (STARTING, STOPPING) or (self.observed is SERVING and self.can_stop and not is_serving)
+            taken_s = self._clock.now() - self._changed_s
+            await self.monitor.rest(max(taken_s / PROBES_PER_CHANGE, MIN_PROBE_S) if is_changing else math.inf)
+
+    async def probe(self) -> None:
+        """Ask the engine whether it serves, and one that has just come up for its models."""
+        await self.monitor.poll()
+        if self.monitor.serves and self.driver.may_run and self.observed in (UNKNOWN, STOPPED, STARTING):
+            await self.monitor.read_models()
+
+    def look(self) -> None:
+        """Take a step between two probes: a request has shown that a running engine is up, or gone."""
+        if self.observed in (SERVING, SILENT):
+            self.step()
+
+    async def close(self) -> None:
+        if self._action is not None:
+            self._action.cancel()
+            await asyncio.wait([self._action])
+        await self.driver.close(has_served=self.observed is not STARTING)
+
+    def step(self) -> None:
+        """Make the transition that the latest probe calls for, if there is one."""
+        self.count()
+        if self.wanted is not self._pursued:
+            self._pursue(self.wanted)
+        self._collect_action()
+        failure = self._failure()
+        finding = Finding.FAILED if failure else self._probe_result()
+        following = self.observed if finding is None else next_state(self.observed, self.wanted, finding)
+        if self._is_dry_run:
+            self._rehearse(following, str(failure or ""))
+        if following is not self.observed and self._may_enter(following, finding):
+            if failure:
+                self._fail(failure)
+            self._enter(following, has_failed=failure is not None)
+        elif self.observed is STARTING and self._action_error and self._clock.now() >= self._retry_s:
+            self._act(self.driver.start)
+        self._stepped_s = self.monitor.probed_s
+        if self.wanted is not Wanted.RELEASED and not self.provider.is_paused:
+            self._report()
+
+    def _pursue(self, wanted: Wanted) -> None:
+        """A new wish is tried at once, whatever has failed before."""
+        self._pursued, self._changed_s = wanted, self._clock.now()
+        self._retry_s, self._is_failing = -math.inf, False
+        if wanted is not Wanted.RUNNING:
+            self._cause = "its settings have changed" if wanted is Wanted.RESTARTED else ""
+
+    # -- findings
+
+    def _probe_result(self) -> Finding | None:
+        """Return None while the latest probe is older than the latest action, or a stop is under way."""
+        if self.monitor.probed_s < self._acted_s or (self.observed is STOPPING and self._action is not None):
+            return None
+        is_up = self.monitor.alive if self.observed in (SERVING, SILENT) else self.monitor.serves
+        return Finding.UP if is_up and self.driver.may_run else Finding.DOWN
+
+    def _collect_action(self) -> None:
+        """A failed command is only a hint: the machine may be in the wanted state already, or on its way there."""
+        if self._action is None or not self._action.done():
+            return
+        action, self._action = self._action, None
+        self._action_error = action.result()
+        if self._action_error and self.observed is STARTING and not self.settings.is_launched:
+            self._record_failure(self._action_error)
+            self._is_failing |= not self.monitor.models  # it has never served, so its settings are probably wrong
+
+    def _failure(self) -> UserError | None:
+        settings, elapsed_s = self.settings, self._clock.to_wall_seconds(self._elapsed_s)
+        if self.observed is STOPPING:
+            if self._action_error and self.monitor.serves and elapsed_s > FAILED_STOP_S:
+                return self._action_error
+            if elapsed_s > settings.stop_timeout_s:
+                advice = f"check {'stop_command' if settings.stop_command else 'the engine'}, or raise stop_timeout_s"
+                return UserError(f"has not stopped within {settings.stop_timeout_s:g} s; {advice}")
+            return None
+        if error := self.driver.exit_error():
+            return None if self.observed is STOPPED else error
+        silent_s = self._clock.to_wall_seconds(self._clock.now() - self.monitor.answered_s)
+        if self.observed is SILENT and settings.can_start and silent_s > settings.silence_timeout_s:
+            return UserError(f"has not answered for {settings.silence_timeout_s:g} s; its own log says why")
+        return self._start_failure(elapsed_s) if self.observed is STARTING and not self.is_up else None
+
+    @property
+    def is_up(self) -> bool:
+        return self._probe_result() is Finding.UP
+
+    def _start_failure(self, elapsed_s: float) -> UserError | None:
+        """Where the node gives up before `start_timeout_s`, it is twice as patient the next time."""
+        settings = self.settings
+        is_hopeless = self._elapsed_s > self._overdue_s * 2.0 ** min(1 + self._failed_starts, 10)
+        if self._action_error and (settings.is_launched or is_hopeless):
+            return self._action_error
+        if is_hopeless and self.start_s and any(not rival.provider.node.withdrawn for rival in self.rivals):
+            return UserError(f"does not answer after {elapsed_s:.0f} s, and another engine needs its GPU; its own log says why")
+        if elapsed_s > settings.start_timeout_s:
+            advice = f"check {'start_command and ' if settings.start_command else ''}url, or raise start_timeout_s"
+            timeout = UserError(f"does not answer {settings.start_timeout_s:g} s after its start began; {advice}")
+            return self._action_error or timeout
+        return None
+
+    # -- transitions
+
+    def _may_enter(self, state: Observed, finding: Finding | None) -> bool:
+        is_due = self._clock.now() >= self._retry_s
+        if state is STARTING:
+            return self._can_start and is_due and all(rival.observed is STOPPED for rival in self.rivals)
+        if state is STOPPING and finding is Finding.FAILED:
+            return self._can_start
+        if state is STOPPING:
+            may_stop = self.can_stop or self.wanted is Wanted.RESTARTED or not self.driver.may_run
+            return may_stop and is_due and not self._is_busy
+        return True
+
+    def _enter(self, state: Observed, *, has_failed: bool) -> None:
+        former, took_s = self.observed, self._elapsed_s
+        self.observed = state
+        self._entered_s = self._changed_s = self._clock.now()
+        if state is STARTING:
+            self.starts += 1
+            self._is_failing &= self._failed_starts > 0  # requests wait for the first restart after a crash
+            self.last_start = self._announce("starts", self._cause or self.provider.reason or "it was not running")
+            self._act(self.driver.start)
+        elif state is STOPPING:
+            self._failed_starts += former is STARTING and (has_failed or took_s > self._overdue_s)
+            if former is SERVING and not has_failed:
+                self._backoff_s = FIRST_RETRY_S
+            reason = self._cause or self.provider.reason
+            self.last_stop = Change(self._entered_s, reason) if former is UNKNOWN else self._announce("stops", reason)
+            may_sleep = not has_failed and self._next_settings is None
+            self._act(partial(self.driver.stop, has_served=former in (SERVING, SILENT, UNKNOWN), may_sleep=may_sleep))
+        elif state is SERVING and former is not SILENT:
+            self._serve(former, took_s)
+        elif former is STOPPING:
+            self._end_stop()
+
+    def _serve(self, former: Observed, took_s: float) -> None:
+        if former is STARTING:
+            if not self._action_error:  # otherwise it may have begun earlier
+                self.start_s = 0.5 * (self.start_s + took_s) if self.start_s else took_s
+            self._tell(f"engine {self.settings.label} has started in {took_s:.0f} s", logging.INFO)
+        elif former is STOPPED:
+            self.last_start = self._announce("runs", "somebody else started it")
+        self.last_start = self.last_start or Change(self._entered_s, "it was already running")
+        self._cancel_action()
+        self.error, self._cause, self._is_failing = None, "", False
+        self._failed_starts = self.failed_stops = 0
+        self._retry_s = -math.inf
+        self.on_serving()
+        if former is not UNKNOWN and self.wanted is not Wanted.PAUSED:
+            self._runner.dispatch(on.EngineStarted(self.monitor.index))
+
+    def _end_stop(self) -> None:
+        if self.observed is STOPPED and self._action_error:
+            self._tell(f"engine {self.settings.label} no longer answers, but {self._action_error}", logging.WARNING)
+        if self.observed is STOPPED and (self.failed_stops or not self._is_failing):
+            self.error, self.failed_stops = None, 0
+        self._cancel_action()
+        if self._next_settings is not None:
+            self._apply(self._next_settings)
+        for engine in (self, *self.rivals):
+            engine.monitor.interrupt()
+
+    def _fail(self, error: UserError) -> None:
+        self._is_failing = True
+        if self.observed is STOPPING:
+            self.failed_stops += 1
+        else:
+            self._cause = f"it failed: {error}"
+        if self.observed in (SERVING, SILENT):
+            error.__cause__ = None  # the last lines of an engine that has served may hold prompts
+            if self._elapsed_s > MAX_RETRY_S or self.observed is SILENT:
+                self._backoff_s = FIRST_RETRY_S
+        if error is not self.error:
+            self._record_failure(error)
+
+    def _record_failure(self, error: UserError) -> None:
+        wait_s, self._backoff_s = self._backoff_s, min(2.0 * self._backoff_s, MAX_RETRY_S)
+        self.error, self._retry_s = error, self._clock.now() + wait_s
+        self.failures += 1
+        self._tell(f"engine {self.settings.label} fails, next try in {wait_s:g} s: {error}", logging.WARNING)
+        if error.__cause__:
+            LOG.warning("engine %s: %s", self.settings.label, error.__cause__)
+
+    def _act(self, work: Callable[[], Awaitable[None]]) -> None:
+        async def act() -> UserError | None:
+            try:
+                await work()
+            except UserError as error:
+                return error
+            finally:
+                self._acted_s = self._clock.now()
+                self.monitor.interrupt()
+            return None
+
+        self._cancel_action()
+        self._action, self._acted_s = asyncio.create_task(act()), self._clock.now()
+
+    def _cancel_action(self) -> None:
+        if self._action is not None:
+            self._action.cancel()
+        self._action = self._action_error = None
+
+    # -- reports
+
+    def _report(self) -> None:
+        """Tell the scheduler what it does not know yet of an engine that it wants to run."""
+        provider, index, dispatch = self.provider, self.monitor.index, self._runner.dispatch
+        is_serving = self.observed is SERVING and self.wanted is Wanted.RUNNING
+        is_blocked = any(rival.failed_stops for rival in self.rivals)
+        is_expected = self._can_start and self.observed is not SILENT and not self._is_failing and not is_blocked
+        if is_serving and provider.node.power == power.STARTING:
+            dispatch(on.EngineStarted(index))
+        elif not is_serving and is_expected and provider.node.power != power.STARTING:
+            dispatch(on.EngineStarting(index))
+        if provider.answers != (is_serving or is_expected):
+            dispatch(on.EngineDown(index) if provider.answers else on.EngineUp(index))
+        is_late = self.observed is STARTING and (self._elapsed_s > self._overdue_s or self._failed_starts or self._action_error)
+        if is_late and provider.node.power == power.STARTING and not provider.is_overdue:
+            dispatch(on.EngineOverdue(index))
+
+    def _announce(self, verb: str, reason: str, *, dry_run: bool = False) -> Change:
+        self._tell(f"engine {self.settings.label} {verb}: {reason}", logging.INFO)
+        return Change(self._clock.now(), reason, dry_run)
+
+    def _rehearse(self, following: Observed, failure: str) -> None:
+        """Report the starts and stops that a dry run leaves out."""
+        if following not in (STARTING, STOPPING) or (self.settings.is_launched and (failure or following is STARTING)):
+            following = STOPPING if self.provider.node.withdrawn else SERVING
+        former, self._rehearsed = self._rehearsed, following
+        reason = failure or self.provider.reason or "it was not running"
+        if following is STOPPING and former is not STOPPING:
+            self.last_stop = self._announce("would restart" if failure else "would stop", reason, dry_run=True)
+        elif following is not former and (following is STARTING or former is STOPPING):
+            self.last_start = self._announce("would start", reason, dry_run=True)
+
+    def count(self) -> None:
+        """Add the time since the last call to the bill. In a dry run it is what the policy would have spent."""
+        now = self._clock.now()
+        span_s, self._counted_s = now - self._counted_s, now
+        is_off = self.observed is STOPPED or (self._is_dry_run and self.provider.node.withdrawn)
+        running_s, cost_per_s = 0.0 if is_off else span_s, self.settings.cost_per_hour / 3600.0
+        self.listed_s += span_s
+        self.running_s += running_s
+        self._bill.running_s += running_s
+        self._bill.spent += cost_per_s * running_s
+        self._bill.always_on += cost_per_s * span_s
+
+    # -- for the operator
+
+    def cost_and_start_s(self) -> tuple[float, float]:
+        return self.settings.cost_per_hour, self.start_s
+
+    def start_for_models(self) -> None:
+        """Ask for the start of a released engine whose models are unknown, unless it has just failed."""
+        has_just_failed = self._failed_starts and self._elapsed_s < self._backoff_s
+        if self.wanted is Wanted.RELEASED and self.provider.node.withdrawn and not self.monitor.models and not has_just_failed:
+            self._runner.dispatch(on.EngineStarting(self.monitor.index))
+
+    def configure(self, settings: NodeSettings) -> None:
+        """Take new settings. If they start the engine differently, it is first drained and stopped by the old ones."""
+        old = self.settings
+        can_restart = old.is_launched or (bool(old.stop_command) and not self._is_dry_run)
+        is_outdated = old.invocation != settings.engine.invocation and (settings.engine.can_restart or old.is_launched)
+        if is_outdated and can_restart and self.observed is not STOPPED:
+            self._next_settings = settings
+        else:
+            self._apply(settings)
+        self.monitor.interrupt()
+
+    def _apply(self, settings: NodeSettings) -> None:
+        self.count()
+        if settings.engine.invocation != self.settings.invocation and self.observed is STOPPED:
+            self.monitor.models, self.start_s = {}, 0.0
+        self.driver.settings, self._next_settings = settings, None
+        self.monitor.configure(settings)
+
+    async def until_released(self) -> bool:
+        """Wait until a paused engine is drained and stopped, or resumed; return False if a stop fails."""
+        asked_s, failed_stops = self._clock.now(), self.failed_stops
+        self._retry_s = -math.inf
+        self.monitor.interrupt()
+        while self.provider.is_paused and not (self.wanted is Wanted.PAUSED and self._is_at_rest and self._stepped_s >= asked_s):
+            if self.failed_stops > failed_stops:
+                return False
+            await asyncio.sleep(MIN_PROBE_S)
+        return True

@@ -1,0 +1,65 @@
+"""What a node remembers of its engines across restarts: whether each is paused, its models, and how long it takes to start."""
+
+import hashlib
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any
+
+import orjson
+
+from live_bridge.config import EngineSettings
+from live_bridge.engine.controller import EngineController
+from live_bridge.errors import UserError
+from live_bridge.private_files import write_private
+
+STATE_FILE = "engines.json"
+_MODEL_KEYS = "id", "object", "owned_by", "max_model_len"
+"""What does not change: vLLM lists each model with the time of its answer."""
+
+
+class StateFile:
+    """Entries are keyed by URL. The node is the only writer, since it holds the lock of its data folder."""
+
+    def __init__(self, data_dir: Path) -> None:
+        """A damaged file is a UserError: the node would start an engine that its owner has paused."""
+        self._path = data_dir / STATE_FILE
+        try:
+            entries = orjson.loads(self._path.read_bytes()) if self._path.exists() else {}
+        except (OSError, orjson.JSONDecodeError):
+            entries = None
+        if not isinstance(entries, dict) or not all(isinstance(entry, dict) for entry in entries.values()):
+            raise UserError(f"{self._path}: must be the JSON that a node has written; delete it, which resumes all paused engines")
+        self._entries: dict[str, dict[str, Any]] = entries
+
+    def entry(self, engine: EngineSettings) -> dict[str, Any]:
+        """Find an engine by its name, or else by its URL. With another command it may have other models."""
+        entry = self._entries.get(self._key(engine), {})
+        is_same = entry.get("invocation", _digest(engine)) == _digest(engine)
+        return entry if is_same else {"is_paused": entry.get("is_paused")}
+
+    def missing(self, engines: Iterable[EngineSettings]) -> list[str]:
+        """Return the URLs of the entries that belong to none of these engines."""
+        return sorted(self._entries.keys() - set(map(self._key, engines)))
+
+    def _key(self, engine: EngineSettings) -> str:
+        return next((url for url, entry in self._entries.items() if entry.get("name") == engine.label), engine.identity)
+
+    def save(self, engines: Iterable[EngineController]) -> None:
+        entries = {one.settings.identity: _entry(one) for one in engines if one.provider.is_paused or one.settings.can_start}
+        if entries != self._entries:
+            write_private(self._path, orjson.dumps(entries).decode())
+            self._entries = entries
+
+
+def _entry(engine: EngineController) -> dict[str, Any]:
+    return {
+        "name": engine.settings.label,
+        "invocation": _digest(engine.settings),
+        "is_paused": engine.provider.is_paused,
+        "start_s": engine.start_s,
+        "models": {name: {key: model.get(key) for key in _MODEL_KEYS} for name, model in engine.monitor.models.items()},
+    }
+
+
+def _digest(engine: EngineSettings) -> str:
+    return hashlib.sha256(orjson.dumps(engine.invocation)).hexdigest()

@@ -1,0 +1,249 @@
+"""The loop that starts and stops engines, with the scheduler, in virtual time."""
+
+import asyncio
+import random
+
+import pytest
+
+from live_bridge.engine.states import SERVING, STARTING, STOPPED, STOPPING, Finding, Observed, Wanted, next_state
+from live_bridge.errors import UserError
+from tests.live_bridge.engine.machines import Machine, now, virtual_node
+from tests.live_bridge.engine.virtual_clock import in_virtual_time
+
+RELEASE, START = 0, 4
+EAGER = {"min_running": 0, "all_on_s": 0, "max_starts_per_hour": 1000}
+
+
+@pytest.mark.parametrize("wanted", Wanted)
+@pytest.mark.parametrize("state", Observed)
+def test_from_each_state_an_obedient_engine_reaches_the_wanted_one_in_three_transitions(state, wanted):
+    is_up = state is SERVING
+    for _ in range(3):
+        is_up = state is STARTING or (is_up and state is not STOPPING)
+        state = next_state(state, wanted, Finding.FAILED if state is Observed.SILENT else Finding.UP if is_up else Finding.DOWN)
+    assert state in ((STARTING, SERVING) if wanted is Wanted.RUNNING else (STOPPED,))
+
+
+async def release_all(node):
+    node.decide(*[RELEASE] * len(node.machines))
+    await asyncio.sleep(5.0)
+    assert set(node.report("state").values()) == {"released"}
+
+
+async def timed(work):
+    begun_s = now()
+    return await work, now() - begun_s
+
+
+@in_virtual_time
+async def test_a_start_that_is_overdue_by_its_history_gets_a_stand_in(tmp_path):
+    cheap, twin = Machine("cheap"), Machine("twin", cost_per_hour=2)
+    async with virtual_node(tmp_path, cheap, twin, **EAGER) as node:
+        await release_all(node)
+        assert await node.ask() == "cheap"
+        await asyncio.sleep(120.0)
+        await release_all(node)
+        cheap.faults = ["dies"]
+        assert await timed(node.ask()) == ("twin", pytest.approx(20.0 + 10.0 + 1.0, abs=2.0))
+        assert "overdue" in node.report("last_start")["twin"]["reason"]
+
+
+@pytest.mark.parametrize("faults", [["under way"] * 9, ["refused"] * 3], ids=["already starting", "still stopping"])
+@in_virtual_time
+async def test_a_request_waits_for_an_engine_whose_start_command_fails_for_a_while(tmp_path, faults):
+    machine = Machine("a")
+    async with virtual_node(tmp_path, machine, **EAGER) as node:
+        await release_all(node)
+        machine.faults = faults
+        assert await node.ask() == "a" and machine.commands.count("stop") == 1
+        assert (node.report("starts"), node.report("error")) == ({"a": 1}, {"a": None})
+
+
+@in_virtual_time
+async def test_a_frozen_engine_is_restarted_although_it_holds_a_request(tmp_path):
+    machine = Machine("a")
+    async with virtual_node(tmp_path, machine) as node:
+        machine.hangs = True
+        assert await timed(node.ask()) == (None, pytest.approx(61.0, abs=2.0))
+        await asyncio.sleep(5.0)
+        assert await node.ask() == "a" and "has not answered for 60 s" in node.report("last_start")["a"]["reason"]
+
+
+@in_virtual_time
+async def test_a_paused_engine_that_comes_back_is_stopped_again_and_pause_reports_a_failed_stop(tmp_path):
+    machine = Machine("a")
+    async with virtual_node(tmp_path, machine) as node:
+        await node.fleet.pause(None, is_paused=True)
+        machine.switch_on(0.0)
+        assert await node.fleet.pause(None, is_paused=True) == "a: paused" and not machine.is_on
+        machine.stop_fails = True
+        machine.switch_on(0.0)
+        with pytest.raises(UserError, match="a may still run: stop_command ended"):
+            await node.fleet.pause(None, is_paused=True)
+        machine.stop_fails = False
+        await asyncio.sleep(10.0)
+        assert (machine.is_on, node.report("error")) == (False, {"a": None})
+
+
+@in_virtual_time
+async def test_an_aborted_start_counts_as_a_start(tmp_path):
+    async with virtual_node(tmp_path, Machine("a"), **EAGER) as node:
+        await release_all(node)
+        node.decide(START)
+        await asyncio.sleep(1.0)
+        await release_all(node)
+        assert (node.report("starts"), node.report("start_s")) == ({"a": 1}, {"a": None})
+
+
+@in_virtual_time
+async def test_a_reload_follows_a_new_address_and_restarts_only_for_a_new_command(tmp_path):
+    moved, changed = Machine("moved"), Machine("changed", "other")
+    async with virtual_node(tmp_path, moved, changed) as node:
+        running = asyncio.create_task(node.ask("other", takes_s=30.0))
+        await asyncio.sleep(1.0)
+        moved.settings["url"], changed.settings["start_command"] = "http://moved.moved", ["true", "--new"]
+        assert await node.reload() == []
+        await asyncio.sleep(1.0)
+        assert await asyncio.gather(running, node.ask("other"), node.ask()) == ["changed", "changed", "moved"]
+        assert (moved.commands, changed.commands) == ([], ["stop", "start"])
+        assert node.fleet.pool.first.root == "http://moved.moved"
+
+
+@in_virtual_time
+async def test_a_pause_outlasts_a_restart_of_the_node_with_a_new_address(tmp_path):
+    async with virtual_node(tmp_path, Machine("a")) as node:
+        await node.fleet.pause(None, is_paused=True)
+    async with virtual_node(tmp_path, Machine("a", is_on=False, url="http://a.moved")) as node:
+        await asyncio.sleep(5.0)
+        assert node.report("state") == {"a": "paused"}
+
+
+@in_virtual_time
+async def test_a_dry_run_runs_no_command_and_lists_what_it_would_have_done(tmp_path):
+    machines = Machine("off", is_on=False), Machine("frozen"), Machine("spare", "other"), Machine("paused")
+    async with virtual_node(tmp_path, *machines, dry_run=True, **EAGER) as node:
+        machines[1].hangs = True
+        assert "still runs: this is a dry run" in await node.fleet.pause("paused", is_paused=True)
+        node.decide(START, START, RELEASE, START)
+        await asyncio.sleep(100.0)
+        assert not any(machine.commands for machine in machines)
+        listed = {event.partition(":")[0].removeprefix("engine ") for event in node.events if " would " in event}
+        assert listed == {"off would start", "frozen would restart", "spare would stop", "paused would stop"}
+
+
+@in_virtual_time
+async def test_an_idle_engine_is_released_on_time_and_starts_only_for_a_request_also_after_a_restart(tmp_path):
+    machine = Machine("a", is_on=False, release_after_idle_s=20)
+    async with virtual_node(tmp_path, machine) as node:
+        assert await node.ask() == "a"
+        for level, span_s, state in ((RELEASE, 19.0, "serving"), (START, 5.0, "released"), (START, 100.0, "released")):
+            node.decide(level)
+            await asyncio.sleep(span_s)
+            assert node.report("state") == {"a": state}
+        assert node.report("last_stop")["a"]["reason"] == "idle for 20 s"
+    async with virtual_node(tmp_path, machine) as node:
+        await asyncio.sleep(100.0)
+        assert (machine.is_on, node.report("models")) == (False, {"a": ["m"]})
+        assert await node.ask() == "a"
+
+
+@in_virtual_time
+async def test_min_running_holds_for_idle_engines_if_it_is_set(tmp_path):
+    async with virtual_node(tmp_path, *(Machine(name, release_after_idle_s=20) for name in "ab"), min_running=1) as node:
+        await asyncio.sleep(100.0)
+        assert sorted(node.report("state").values()) == ["released", "serving"]
+
+
+def sharing():
+    return [Machine(name, name, is_on=False, gpu=0) for name in ("poet", "coder")]
+
+
+@in_virtual_time
+async def test_waiting_requests_are_grouped_by_model(tmp_path):
+    async with virtual_node(tmp_path, *sharing()) as node:
+        await asyncio.sleep(60.0)  # each has started once, to list its models
+        names = ["poet", "coder"] * 10
+        assert await asyncio.gather(*map(node.ask, names)) == names
+        assert node.report("starts") == {"poet": 2, "coder": 2}
+
+
+@in_virtual_time
+async def test_a_busy_model_keeps_another_waiting_for_one_turn_and_loses_no_request(tmp_path):
+    async with virtual_node(tmp_path, *sharing()) as node, asyncio.TaskGroup() as group:
+        assert [await node.ask("coder"), await node.ask("poet")] == ["coder", "poet"]
+        poems = []
+        for k in range(100):
+            poems.append(group.create_task(node.ask("poet", takes_s=5.0)))
+            if k == 10:
+                code = group.create_task(timed(node.ask("coder")))
+            await asyncio.sleep(1.0)
+        assert await code == ("coder", pytest.approx(30.0 + 5.0 + 2.0 + 10.0 + 1.0, abs=2.0))
+        assert set(await asyncio.gather(*poems)) == {"poet"}
+
+
+@pytest.mark.parametrize("fault", ["start", "stop"])
+@in_virtual_time
+async def test_a_broken_engine_does_not_hold_a_shared_gpu_or_its_users(tmp_path, fault):
+    poet, coder = sharing()
+    async with virtual_node(tmp_path, poet, coder) as node:
+        assert [await node.ask("coder"), await node.ask("poet")] == ["coder", "poet"]
+        coder.faults, poet.stop_fails = ["dies"] * 9 * (fault == "start"), fault == "stop"
+        code = asyncio.create_task(node.ask("coder"))
+        await asyncio.sleep(1.0)
+        answerer, waited_s = await timed(node.ask("poet"))
+        assert (await code, answerer) == (None, "poet") and waited_s < 90.0
+
+
+async def disturb(node, chance):
+    """Do sixty random things to a node and its machines; return each request's model with the machine that has answered."""
+    users, pauses = [], []
+    for step in range(60):
+        machine = chance.choice([*node.machines.values()])
+        is_gpu_free = not any(one.is_on for one in node.machines.values() if "gpu" in one.settings and "gpu" in machine.settings)
+        match chance.choice(["ask"] * 4 + ["fault"] * 3 + ["decide", "outside start", "pause", "resume", "reload"]):
+            case "ask":
+                users.append((machine.model, asyncio.create_task(node.ask(machine.model, chance.uniform(0.1, 20.0)))))
+            case "decide":
+                node.decide(*chance.choices([RELEASE, START], k=4))
+            case "fault":
+                machine.suffer(chance.choice(["dies", "under way", "death", "hang"]))
+            case "outside start" if is_gpu_free:
+                machine.switch_on(0.0)
+                await asyncio.sleep(1.1)
+            case "pause" | "resume" as word:
+                pauses.append(asyncio.create_task(node.fleet.pause(machine.name, is_paused=word == "pause")))
+            case "reload":
+                machine.settings["start_command"] = ["true", str(step)]
+                await node.reload()
+        await asyncio.sleep(chance.expovariate(0.2))
+    await asyncio.gather(*pauses)
+    return [(model, await user) for model, user in users]
+
+
+@pytest.mark.parametrize("seed", [*range(3), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(3, 200))])
+@in_virtual_time
+async def test_whatever_happens_requests_end_states_converge_a_gpu_is_exclusive_and_the_bill_is_true(tmp_path, seed):
+    limits, overlaps = {"start_timeout_s": 60, "silence_timeout_s": 20}, []
+    poet, coder = (Machine(name, name, is_on=False, gpu=0, **limits) for name in ("poet", "coder"))
+    machines = [poet, coder, Machine("a", **limits), Machine("b", release_after_idle_s=15, **limits)]
+
+    def check_gpu(rival):
+        is_unseen = rival.ready_s == rival.on_since_s and now() < rival.ready_s + 1.0  # started from outside since its last probe
+        if rival.is_on and not is_unseen:
+            overlaps.append(now())
+
+    poet.on_start, coder.on_start = lambda: check_gpu(coder), lambda: check_gpu(poet)
+    async with virtual_node(tmp_path, *machines, **EAGER) as node:
+        answers = await disturb(node, random.Random(seed))
+        assert all(answerer is None or node.machines[answerer].model == model for model, answerer in answers)
+        for machine in machines:
+            machine.faults = []
+        await asyncio.sleep(200.0)
+        assert not overlaps and not node.runner.scheduler.slots
+        for engine, machine in zip(node.fleet.engines, machines, strict=True):
+            is_wanted = engine.wanted is Wanted.RUNNING
+            assert (engine.observed, machine.is_on, machine.serves) == (SERVING if is_wanted else STOPPED, is_wanted, is_wanted)
+            engine.count()
+            assert engine.running_s == pytest.approx(machine.on_s, abs=2.0 + 0.2 * len(machine.commands))
+        await node.fleet.pause(None, is_paused=False)
+        assert all([await node.ask(machine.model) for machine in machines])
