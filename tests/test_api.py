@@ -29,6 +29,12 @@ KNOWN_OF_0_1_0 = {
     "live_bridge.api.request.InFlightRequest.__init__",  # 0.1.0 and 0.2.0 differ from the 13th positional argument on
     "live_bridge.cli.Command",  # has a fourth field since 0.2.0; grown_from would make `live_bridge --help` import numpy
 }
+INTERNAL_OF_0_4_0 = {
+    # new in that release and not in its docs/api.md, so never promised
+    *(f"live_bridge.engine.{name}" for name in ("lifecycle", "switch", "watch", "fleet.STATE_FILE")),
+    *(f"live_bridge.engine.{name}" for name in ("monitor.EngineMonitor.is_removed", "learner.ProfileLearner.__init__")),
+    *(f"live_bridge.scheduler.releases.ReleaseGuard.{name}" for name in ("commit", "commit_one", "commit_all")),
+}
 Sources = dict[str, str]
 
 
@@ -137,7 +143,7 @@ def test_nothing_of_the_release_is_removed_or_called_differently(tmp_path: Path,
     released = json.loads(lzma.decompress((RELEASED / commit / "api.json.xz").read_bytes()))
     released["wwwserve/envs/batch.py"] += "\ndef canary(): pass"  # shows that the comparison finds a break
     changes = breaks(released, sources(ROOT), tmp_path)
-    expected = {"wwwserve.envs.batch.canary", *(KNOWN_OF_0_1_0 if commit == "2a9b608" else ())}
+    expected = {"wwwserve.envs.batch.canary", *{"2a9b608": KNOWN_OF_0_1_0, "067561d": INTERNAL_OF_0_4_0}.get(commit, ())}
     assert {change.partition(":")[0] for change in changes} == expected, "\n".join(changes)
 
 
