@@ -3,7 +3,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help train evaluate suite results up test test-nodes test-rest test-e2e test-slow test-live test-adapters test-newest gpu-proof vllm llama clients coding-agents adapters compile lint format docs site lock clean
+.PHONY: help train evaluate suite results up test test-nodes test-rest test-e2e test-slow test-live test-adapters test-newest gpu-proof vllm llama ollama clients coding-agents adapters compile lint format docs site lock clean
 
 VENV ?= .venv
 VLLM_VENV ?= .venv-vllm
@@ -71,7 +71,7 @@ test-e2e: compile clients ## the page in a browser, other people's clients, the 
 test-slow: $(VENV)/.dev ## the tests that take more than 20 s; ARGS go to pytest
 	$(RUN) -m pytest -m slow $(ARGS)
 
-test-live: $(VENV)/.dev clients $(if $(shell command -v npm),coding-agents) ## real engines and coding agents; without `make vllm llama` they skip and say why; ARGS go to pytest
+test-live: $(VENV)/.dev clients $(if $(shell command -v npm),coding-agents) ## real engines and coding agents; without `make vllm llama ollama` they skip and say why; ARGS go to pytest
 	$(RUN) -m pytest tests/live_bridge/vllm -m live $(ARGS)
 
 test-adapters: $(VENV)/.dev ## Ray, RLlib, TorchRL and BenchMARL, each in its environment; without `make adapters` they skip and say why
@@ -93,6 +93,9 @@ vllm: $(VLLM_VENV)/.vllm ## vLLM for a machine without a GPU, in an environment 
 
 llama: ## llama.cpp's server for tests, by micromamba, unless it is installed
 	command -v llama-server .venv-llama/bin/llama-server || micromamba create -qy -p "$(CURDIR)/.venv-llama" -c conda-forge 'llama.cpp=*=cpu*'
+
+ollama: ## Ollama for tests, likewise
+	command -v ollama .venv-ollama/bin/ollama || micromamba create -qy -p "$(CURDIR)/.venv-ollama" -c conda-forge 'ollama=*=cpu*'
 
 clients: $(CLIENTS_VENV)/.clients ## programs that chat with a node in tests, in an environment of their own, as users install them
 

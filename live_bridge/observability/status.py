@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from live_bridge.former_names import former_arguments
+from live_bridge.observability.day import DayHistory, Totals
 from live_bridge.observability.labels import explain_observation
 from live_bridge.observability.metrics import KEPT, GaugeValues, NodeMetrics
 from live_bridge.peers.directory import PeerDirectory
@@ -235,6 +236,7 @@ class NodeStatus:
         self._audits: Callable[[], dict[str, dict[str, int]]] = dict  # results by peer
         self._engines: Callable[[], dict[str, Any]] = dict
         self._warned_s: dict[str, float] = {}
+        self._day = DayHistory()
 
     def show_engines(self, report: Callable[[], dict[str, Any]]) -> None:
         self._engines = report
@@ -391,6 +393,7 @@ class NodeStatus:
         row, wealth = scheduler.world.row[0], total_balance(scheduler.world.account[0]) / MICRO
         self._history.sample(row.wait_s, row.usage, wealth, _attainment(totals))
         credit, now = self._credit(), self._runner.clock.now()
+        self._day.add(Totals(now, self._arrived, self._engines().get("cost", {}).get("running_s", 0.0)))
         if credit != "ok" and now - self._warned_s.get(credit, -math.inf) >= _WARN_S:
             self._warned_s[credit], text = now, f"credit is {credit}: {self.lack_of_credit()}"
             _LOG.warning(text)
@@ -411,6 +414,7 @@ class NodeStatus:
             "uptime_s": now,
             "kept": [[KEPT[reason], count] for reason, count in self._kept.most_common()],
             "tiers": self.tiers(),
+            "day": self._day.series(),
             **self._engines(),
         }
         audits = {peer: {"audits": results} for peer, results in self._audits().items()}

@@ -1,5 +1,6 @@
 """A node starts and stops engines: by commands, as its children and by sleep mode; on its owner's word, and on SIGHUP."""
 
+import argparse
 import asyncio
 import json
 import os
@@ -13,8 +14,10 @@ from pathlib import Path
 import pytest
 import yaml
 
+from live_bridge import serve
 from live_bridge.config import node_settings
 from live_bridge.control import command
+from live_bridge.engine.fleet import Fleet
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.scheduler.event_log import read
@@ -22,9 +25,11 @@ from live_bridge.scheduler.replay import replay
 from live_bridge.tools.doctor import examine
 from live_bridge.tools.local_cluster import reserve_ports
 from tests.live_bridge.real_nodes import JSON, Engine, calm, running_nodes, stream
+from tests.live_bridge.schedulers import context, fail, runner_of, scheduler
 from wwwserve.conf import ConfigError
 
 RELEASES, KEEPS = "constant:4-2-0", "constant:4-2-4"
+SHARING = {"gpu": 0, "start_command": ["true"], "stop_command": ["true"]}
 
 
 @asynccontextmanager
@@ -73,8 +78,8 @@ async def reach(nodes, **states):
 
 
 def launched(name, port):
-    serve = [sys.executable, "-m", "live_bridge", "fake-engine", "--profile", "h100_qwen3_8b", "--model", "m", "--port", port]
-    return {"name": name, "url": f"http://127.0.0.1:{port}", "launch_command": serve, "release": "stop"}
+    args = [sys.executable, "-m", "live_bridge", "fake-engine", "--profile", "h100_qwen3_8b", "--model", "m", "--port", port]
+    return {"name": name, "url": f"http://127.0.0.1:{port}", "launch_command": args, "release": "stop"}
 
 
 def pids(port):
@@ -281,6 +286,9 @@ async def test_a_launched_engine_is_restarted_after_a_crash_and_ends_with_its_no
         ([{"url": "http://a", "release": "stop"}], "cannot stop the engine"),
         ([{"url": "http://a", "cost_per_h": 1}], "did you mean cost_per_hour"),
         ([{"name": "a"}], "engines.0 must be a URL, or a mapping with url"),
+        ([{"url": "http://a", "silence_timeout_s": -1}], r"engines.0.silence_timeout_s must be .*got -1.*http://a"),
+        ([{"url": "http://a", "release_after_idle_s": 5}], "release_after_idle_s is 5, but the node cannot stop.*engine a"),
+        ([SHARING | {"url": "http://a"}, {"url": "http://b", "gpu": "0"}], "engine b shares, but the node cannot stop"),
     ],
 )
 def test_a_wrong_list_of_engines_is_refused_in_one_line(engines, error):
@@ -288,10 +296,51 @@ def test_a_wrong_list_of_engines_is_refused_in_one_line(engines, error):
         node_settings(None, {"engines": engines})
 
 
+@pytest.mark.parametrize("setting", [{"capacity.min_running": 1}, {"capacity.dry_run": True}])
+def test_engines_of_one_gpu_cannot_all_be_kept_running(setting):
+    with pytest.raises(ConfigError, match=f"^[^\n]*gpu is 0, which engine a shares, but [^\n]*{next(iter(setting))}[^\n]*$"):
+        node_settings(None, {"engines": [SHARING | {"url": f"http://{name}"} for name in "ab"]} | setting)
+
+
+async def test_serve_and_doctor_refuse_an_alias_that_another_engine_lists(tmp_path, capsys):
+    async with Engine(model="a") as one, Engine(model="b") as other:
+        engines = [{"name": "one", "url": one.url, "aliases": ["b"]}, {"name": "other", "url": other.url}]
+        settings = node_settings(
+            None, {"engines": engines, "data_dir": str(tmp_path), "listen": f"127.0.0.1:{reserve_ports(1)[0]}"}
+        )
+        error = "engine one: aliases must not name a model of another engine, got 'b', which other lists; remove the alias"
+        assert await examine(settings) == 1 and error in capsys.readouterr().out
+        async with HttpClient() as client:
+            with pytest.raises(UserError, match=error):
+                await Fleet(context(runner=runner_of(scheduler()), settings=settings), client, fail).open()
+
+
+@pytest.mark.parametrize("text", ["", "listen: 127.0.0.1:1\n", "engines: []\nname: a\n"])
+def test_a_reload_refuses_a_file_that_has_lost_its_engines(tmp_path, text):
+    file, parser = tmp_path / "node.yaml", argparse.ArgumentParser()
+    serve.add_arguments(parser)
+    file.write_text("engines: [http://a]\n")
+    read_settings = serve.settings_reader(parser.parse_args(["--config", str(file)]))
+    file.write_text(text)
+    with pytest.raises(ConfigError, match=r"node\.yaml: (is empty|names no engine any more); restore it"):
+        read_settings()
+
+
+async def test_a_start_command_may_stay_in_the_foreground_and_a_slow_launch_holds_nobody(tmp_path):
+    [port] = reserve_ports(1)
+    async with switched(tmp_path, "attached", is_on=False) as (engine, entry):
+        entry["start_command"] = ["sh", "-c", 'touch "$0"; while [ -e "$0" ]; do sleep 0.05; done', str(engine.flag)]
+        slow = {"name": "slow", "url": f"http://127.0.0.1:{port}", "launch_command": ["sleep", "1000"]}
+        async with node_with(tmp_path, [slow, entry]) as nodes:
+            assert (await nodes.ask(model="stub"))[0] == 200
+            await reach(nodes, slow="starting", attached="serving")
+            assert await command(nodes.data_dirs[0], "pause", "attached") == "attached: paused"
+
+
 async def test_a_node_for_remote_clients_needs_no_address_for_peers_and_is_closed_to_them(tmp_path):
     [port] = reserve_ports(1)
-    serve = ["serve", "--engine", "fake", "--engine", "fake", "--listen", f"0.0.0.0:{port}", "--data-dir", str(tmp_path)]
-    node = await asyncio.create_subprocess_exec(sys.executable, "-m", "live_bridge", *serve, stderr=asyncio.subprocess.PIPE)
+    args = ["serve", "--engine", "fake", "--engine", "fake", "--listen", f"0.0.0.0:{port}", "--data-dir", str(tmp_path)]
+    node = await asyncio.create_subprocess_exec(sys.executable, "-m", "live_bridge", *args, stderr=asyncio.subprocess.PIPE)
     try:
         while b'"ready"' not in (line := await node.stderr.readline()):
             assert line

@@ -21,7 +21,7 @@ pytestmark = [
     pytest.mark.e2e,
     pytest.mark.xdist_group("browser"),  # one browser, and one processor, for all of them
 ]
-READY = "document.querySelector('.node.me .name') && words !== null"
+READY = "document.querySelector('.node.me .name, .alone .tile') && words !== null"
 SLOW_CLOCK = "{ const real = performance.now.bind(performance); performance.now = () => real() / 100; }"
 """The page turns grey after 4 s without news. On a busy machine a test takes longer than that."""
 
@@ -361,7 +361,7 @@ def test_curves_are_drawn_and_can_be_read_at_any_point(browser):
     async def scene(page, feed, address):
         assert await page.locator(".chart b").all_text_contents() == ["2.5 s", "25%", "100", "\u2013"]
         assert await page.get_attribute("[data-curve=wait] svg", "aria-label") == (
-            "Queueing delay: now 2.5 s; in the last five minutes from 0 s to 2.5 s"
+            "Queueing delay: now 2.5 s; in the last 5 min from 0 s to 2.5 s"
         )
         assert (await page.get_attribute("[data-curve=wait] .line", "d")).count("L") == 2
         box = await page.locator("[data-curve=wait] svg").bounding_box()
@@ -382,19 +382,30 @@ def test_an_empty_market_says_so_and_how_to_begin(browser):
         assert "live_bridge serve --join http://10.0.0.2:9000" in veil
         assert f"curl {address}v1/completions" in veil
         body = await page.evaluate("document.body.innerText")
-        for content in (
-            "no request was due yet",
-            "no answer in the last 5 min",
-            "Nobody has decided yet",
-            "No duel has ended yet",
-            "Nothing has happened yet",
-        ):
+        for content in ("no request was due yet", "no answer in the last 5 min", "Nothing has happened yet"):
             assert content in body
         assert "NaN" not in body and "undefined" not in body and "null" not in body
         feed.publish({**lived(4).snapshot(), "now_s": 400.0})
         await until(page, "document.querySelector('#veil').hidden && document.querySelectorAll('.node').length === 4")
 
     look(browser, scene, empty)
+
+
+def test_a_lone_node_shows_its_day_its_savings_and_reasons_in_place_of_the_market(browser):
+    engine = {"name": "a", "state": "released", "models": ["m"], "kv_usage": 0.0, "starts": 2, "failures": 0, "running_s": 60.0}
+    engine |= {"listed_s": 100.0, "last_start": None, "last_stop": {"at_s": 70.0, "reason": "<b>idle</b> for 5 s"}}
+    lone = small(nodes=small()["nodes"][:1], flows=[])
+    lone["me"] |= {"engines": [engine], "cost": {"spent": 3.0, "always_on": 12.0, "dry_run": False}}
+    lone["me"] |= {"tiers": {"flex": {"slo_s": 30.0, "attained": 30, "due": 40}}, "target": {"attainment": 0.99, "note": None}}
+    lone["me"] |= {"day": {"t": [50.0, 100.0], "demand": [40.0, 8.0], "engines": [1.0, 0.2]}}
+
+    async def scene(page, feed, address):
+        body = await page.evaluate("document.body.innerText")
+        for content in ("75% / target 99%", "flex within 30 s", "75% of always on", "8 to 40", "30 s ago: <b>idle</b> for 5 s"):
+            assert content in body
+        assert not any(word in body for word in ("market", "Credit", "Stake", "duel", "Wealth"))
+
+    look(browser, scene, lone)
 
 
 def test_before_the_first_snapshot_the_page_says_that_it_waits(browser):
@@ -607,7 +618,7 @@ INSIDE = "[...places.values()].every(({x, y, r}) => x - r >= 0 && y - r >= 0 && 
 
 def test_no_node_covers_another(browser):
     async def scene(page, feed, address):
-        for nodes in (1, 3, 25, 300):
+        for nodes in (2, 3, 25, 300):
             feed.publish(lived(nodes, 20).snapshot())
             await until(page, f"places.size === {nodes} && document.querySelectorAll('.node').length === {nodes}")
             for width, height in ((1280, 800), (390, 844)):
