@@ -40,6 +40,7 @@ CODEX_CONFIG = """
 model = "{model}"
 model_provider = "wwwserve"
 model_context_window = 131072
+web_search = "disabled"
 check_for_update_on_startup = false
 analytics.enabled = false
 feedback.enabled = false
