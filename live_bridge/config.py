@@ -14,6 +14,7 @@ from live_bridge.engine.adapters import ADAPTERS
 from wwwserve.conf import COMMAND_LINE, FOLDER, ConfigError, Layers, flatten, load, read_yaml, validate
 from wwwserve.conf import parse_value as parse_value  # noqa: PLC0414 - programs import it from here
 from wwwserve.market.action import TIER_NAMES
+from wwwserve.market.fleet import TARGET_ATTAINMENT
 from wwwserve.market.market_config import MarketConfig, Positive, Range, Seconds
 from wwwserve.market.profile import EngineProfile
 
@@ -33,8 +34,8 @@ _COMMANDS = ("launch_command", "start_command", "stop_command")
 _CANNOT_STOP = "the node cannot stop the engine; set start_command and stop_command, or launch_command and `release: stop`"
 _OF_ALL_ENGINES = ("replicas", "connect_timeout_s", "first_byte_timeout_s", "idle_timeout_s", "priority_scheduling", "stream_usage")
 """Settings under `engine` that an entry of `engines` cannot change."""
-ELASTIC_POLICY, ELASTIC_INTERVAL_S = "ppo_fleet", 20.0
-"""The default policy of a node that can release an engine, and the decision interval that it was trained with."""
+TARGET_POLICY, ELASTIC_POLICY, ELASTIC_INTERVAL_S = "target_rule", "ppo_fleet", 20.0
+"""The default policy of a node that can release an engine; that with `capacity.miss_worth_s`; the decision interval of both."""
 if TYPE_CHECKING:  # these types follow tables, which a type checker cannot read
     EngineKind = str
     Tier = str
@@ -154,12 +155,29 @@ class EngineSettings:
 
 @dataclass(frozen=True)
 class CapacitySettings:
-    miss_worth_s: Positive = 5.0
+    miss_worth_s: Positive | None = None
     dry_run: bool = False
     min_running: Annotated[int, Range(0, 1000, "engines")] | None = None
     min_attainment: Annotated[float, Range(0.0, 1.0, "")] = 0.8
     all_on_s: Seconds = 300.0
     max_starts_per_hour: Some = 6
+    target_attainment: float | None = None
+
+    def __post_init__(self) -> None:
+        target = self.target_attainment
+        if target is not None and not 0.0 < target <= 1.0:
+            example = target / 100.0 if 1.0 < target <= 100.0 else TARGET_ATTAINMENT
+            raise ValueError(f"target_attainment must be above 0 and at most 1, got {target:g}; write a share, such as {example:g}")
+        if target is not None and self.miss_worth_s is not None:
+            raise ValueError(
+                f"target_attainment must be left out where miss_worth_s is set, got {target:g} and {self.miss_worth_s:g}; "
+                "remove miss_worth_s to keep the target"
+            )
+
+    @property
+    def target(self) -> float:
+        """The target in force; 0 = none."""
+        return 0.0 if self.miss_worth_s else self.target_attainment or TARGET_ATTAINMENT
 
 
 @dataclass(frozen=True)
@@ -456,7 +474,7 @@ def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettin
     if "policy" not in chosen and not validate(MarketConfig, *load("market", settings.market)).quote_peers:
         settings = replace(settings, policy="policies_trained/ppo_wwwserve")
     if "policy" not in chosen and settings.may_release:
-        settings = replace(settings, policy=ELASTIC_POLICY)
+        settings = replace(settings, policy=TARGET_POLICY if settings.capacity.target else ELASTIC_POLICY)
     if "decision_interval_s" not in chosen and settings.may_release:
         settings = replace(settings, decision_interval_s=ELASTIC_INTERVAL_S)
     if settings.limits.reject_late is None and chosen & {"service_tier", f"slo_s.{settings.service_tier}"}:

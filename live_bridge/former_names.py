@@ -8,7 +8,7 @@ from collections import namedtuple
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from copy import copy
-from dataclasses import replace
+from dataclasses import fields, replace
 from functools import wraps
 from pkgutil import resolve_name
 from types import SimpleNamespace
@@ -321,10 +321,34 @@ def upgrade_scheduler(scheduler: Any) -> None:
     pairs = [(scheduler, new), (scheduler.engine.profile, new.engine.profile)]
     for table in ("setting", "terms", "net", "node", "profile", "engine", "row", "request", "quoter", "reputation"):
         pairs += [(record, getattr(new.world, table)[0]) for record in getattr(world, table)]
+    pairs += [(engine.node, new.node) for engine in scheduler.engines]
+    is_before_targets = not hasattr(scheduler.node, "down")
     for old, model in pairs:
         for name in getattr(model, "__slots__", None) or vars(model):
             if not hasattr(old, name):
                 setattr(old, name, copy(getattr(model, name)))
+    if is_before_targets:
+        _move_into_records(scheduler)
+
+
+def _move_into_records(scheduler: Any) -> None:
+    """Up to 0.4.0, the guard and the engines kept what the rules of the market now keep in each provider's record."""
+    guard = scheduler.guard
+    guard.limits = on.LimitsConfigured(*(getattr(guard.limits, field.name, 0.0) for field in fields(on.LimitsConfigured)))
+    guard.fleets, guard.recent_misses = (
+        [],
+        sum(missed << age for age, missed in enumerate(reversed(vars(guard).pop("_missed", ())))),
+    )
+    starts = vars(guard).pop("_starts", {})
+    for engine in scheduler.engines:
+        node, own = engine.node, vars(engine)
+        node.down, node.keep_until_s, node.experience = (
+            int(engine.load.is_down),
+            own.pop("keep_until_s", 0.0),
+            own.pop("experience", 0.0),
+        )
+        recent_s = [*starts.get(engine.index, ())][-len(node.started_s) :]
+        node.starts, node.started_s[: len(recent_s)] = len(recent_s), recent_s
 
 
 def restore_former_names(module: str) -> None:

@@ -19,7 +19,7 @@ from live_bridge.api.auth import ApiKeysError
 from live_bridge.api.models import ModelCatalog
 from live_bridge.api.router import Router
 from live_bridge.clock import Clock
-from live_bridge.config import ELASTIC_POLICY, NodeSettings, engine_profile, load_terms, needs_restart
+from live_bridge.config import ELASTIC_POLICY, TARGET_POLICY, NodeSettings, engine_profile, load_terms, needs_restart
 from live_bridge.context import NodeContext
 from live_bridge.duels.audits import ModelAudits
 from live_bridge.duels.coordinator import DuelCoordinator
@@ -54,6 +54,7 @@ from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
 from live_bridge.scheduler.user_quote import register
 from wwwserve.conf import ConfigError
 from wwwserve.market.action import TIER_NAMES
+from wwwserve.market.observation import FLEET_VERSION
 from wwwserve.market.rng import derive_key
 
 if TYPE_CHECKING:
@@ -194,7 +195,10 @@ class Node:
         policy, terms = self.policy_runner.baseline, self.runner.scheduler.config.terms
         policy.adapt(terms)
         if self.settings.may_release and getattr(policy.policy, "observation_version", 2) < 3:
-            LOG.warning("policy: %s never releases an engine; use %s", policy.name, ELASTIC_POLICY)
+            advice = TARGET_POLICY if self.settings.capacity.target else ELASTIC_POLICY
+            LOG.warning("policy: %s never releases an engine; use %s", policy.name, advice)
+        if policy.observation_version == FLEET_VERSION and not self.settings.capacity.target:
+            LOG.warning("policy: %s releases no engine without a target; remove capacity.miss_worth_s", policy.name)
         if terms.quote_peers:
             self.runner.dispatch(QuoteFunctionLoaded(list(policy.quote.weights), register(policy.quote.function)))
         elif policy.quote.function:

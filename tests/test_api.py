@@ -34,6 +34,7 @@ INTERNAL_OF_0_4_0 = {
     *(f"live_bridge.engine.{name}" for name in ("lifecycle", "switch", "watch", "fleet.STATE_FILE")),
     *(f"live_bridge.engine.{name}" for name in ("monitor.EngineMonitor.is_removed", "learner.ProfileLearner.__init__")),
     *(f"live_bridge.scheduler.releases.ReleaseGuard.{name}" for name in ("commit", "commit_one", "commit_all")),
+    *(f"live_bridge.scheduler.engines.OwnEngine.{name}" for name in ("experience", "keep_until_s", "leaves_to_others")),
 }
 Sources = dict[str, str]
 

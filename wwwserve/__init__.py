@@ -1,6 +1,6 @@
 """An open market of LLM providers: environment, policies, training and evaluation.
 
-`import wwwserve` registers `wwwserve/market-v2` with PettingZoo, and `wwwserve/provider-v2` with Gymnasium, and their v0 and v1.
+`import wwwserve` registers `wwwserve/market-v2` with PettingZoo, and `wwwserve/provider-v2` with Gymnasium, and their other ids.
 What is listed here is imported when it is first used.
 """
 
@@ -10,7 +10,7 @@ from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from wwwserve import market_v0, market_v1, market_v2
+    from wwwserve import market_v0, market_v1, market_v2, market_v3
     from wwwserve.agents.evaluation.evaluate import evaluate
     from wwwserve.agents.evaluation.play import Episode, play
     from wwwserve.agents.policies.export import export
@@ -48,6 +48,7 @@ MARKETS: dict[str, dict[str, Any]] = {
     "v0": {"market": "wwwserve", "fixed_tables": True},
     "v1": {"market": "quotes"},
     "v2": {"market": "elastic", "mask": "info"},
+    "v3": {"market": "elastic", "mask": "info", "front_door": True},
 }
 """The arguments that make each version of the environment."""
 

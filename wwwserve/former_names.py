@@ -241,7 +241,7 @@ _UNUSED: dict[str, tuple[object, ...]] = {
     "round_robin": (False,),
     "engine_model": (1,),
     "weight": (1,),
-    **dict.fromkeys(("wave", "length_predictor", "cost_per_hour", "start_s", "enabled", "start"), (None,)),
+    **dict.fromkeys(("wave", "front_door", "draw", "length_predictor", "cost_per_hour", "start_s", "enabled", "start"), (None,)),
     **dict.fromkeys(("peer_weight", "balance"), (0,)),
     "elastic": (0,),
     "observation_version": (2,),
@@ -276,7 +276,7 @@ def upgrade_state(saved: dict[str, Any], current: dict[str, Any]) -> dict[str, A
     """Add the tables and fields, as zeros, that the saved state of a batch lacks."""
     import numpy as np
 
-    state = {name: np.zeros_like(current[name]) for name in ("reputation", "session")} | saved  # 0.2.0 saved neither
+    state = {name: np.zeros_like(current[name]) for name in ("reputation", "session", "fleet")} | saved
     for name in state.keys() & current.keys():
         old, table = state[name], np.zeros(state[name].shape, current[name].dtype)
         if old.dtype.names and set(old.dtype.names) < set(table.dtype.names or ()):

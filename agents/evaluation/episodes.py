@@ -158,7 +158,7 @@ def play_episodes(market: "BatchedMarket", policy: "LoadedPolicy", on_step: Call
     trajectory = Trajectory(np.zeros(shape[:2]), [0.0], [np.array(market.accounts()["wealth"])], np.zeros((*shape[:2], 2)))
     every = max(1, market.steps_per_episode // WEALTH_SAMPLES)
     rows = market.networks * market.providers
-    player = policy.player
+    player = policy.player_in(market)
     player.reset(market.scenario.decision_interval_s)
     for step in range(1, market.steps_per_episode + 1):
         actions = player.act(market.observations.reshape(rows, -1), market.masks.reshape(rows, -1))

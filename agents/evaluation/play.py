@@ -19,7 +19,7 @@ class Episode:
     """Yields the actions of all agents until the episode ends; pass each to `env.step`. `play` makes it."""
 
     def __init__(self, policy: LoadedPolicy, market: MarketParallelEnv) -> None:
-        self._market, self._batch, self._player = market, market.batch, policy.player
+        self._market, self._batch, self._player = market, market.batch, policy.player_in(market.batch)
         self._player.reset(self._batch.scenario.decision_interval_s)
         self._rewards = np.zeros(self._batch.providers)
 

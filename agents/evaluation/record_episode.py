@@ -125,7 +125,7 @@ def play(setup: EpisodeSetup, policy: "LoadedPolicy", *, replays: int) -> dict[s
     places, apart = _places(batch, setup), setup.scenario.delay_s
     rows, shape = replays * batch.providers, (replays, batch.providers, len(ACTION_NVEC))
     chosen = np.zeros((replays, len(ACTION_NVEC), LEVELS), np.int64)
-    player = policy.player
+    player = policy.player_in(batch)
     player.reset(setup.scenario.decision_interval_s)
     costs = [{name: _value(profile, name) for name in COSTS} for profile in batch.world.profile]
     for step in range(batch.steps_per_episode):

@@ -39,12 +39,13 @@ from wwwserve.agents.policies.policy import (
     Memory,
     OnnxPolicy,
     choose_levels,
+    decide_switches,
     draw_stride,
 )
 from wwwserve.agents.policies.registry import ACTION_LEVELS, CARD_FILE, CARD_VERSION, POLICY_FILE, PolicyError, folder_of
 from wwwserve.agents.training.settings import Learner
 from wwwserve.market.action import ACTION_NVEC, ACTION_VERSION, MASK_SIZE
-from wwwserve.market.observation import NAMES_BY_VERSION, OBSERVATION_SIZE, SIZE_BY_VERSION
+from wwwserve.market.observation import FLEET_VERSION, NAMES_BY_VERSION, OBSERVATION_SIZE, SIZE_BY_VERSION
 from wwwserve.market.quotes import WEIGHT_NAMES
 
 TOLERANCE = 1e-5
@@ -146,6 +147,8 @@ class ActorPolicy:
         self.memory.reset(decision_interval_s)
 
     def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
+        if self.observation_version == FLEET_VERSION:
+            return decide_switches(self.step(observation), observation, mask)
         self._draws += 1
         return choose_levels(self.step(observation), mask, (self._seed, (self._draws - 1) // self._stride + 1))
 
@@ -385,7 +388,7 @@ def put_start(settings: Learner, hidden: torch.nn.Module, heads: torch.nn.Module
     stored = onnx.load(folder / POLICY_FILE).graph.initializer  # named by wwwserve.agents.policies.export as in `actor`
     weights = {weight.name: torch.from_numpy(onnx.numpy_helper.to_array(weight).copy()) for weight in stored}
     first, own = next(iter(actor.state_dict().items()))
-    added = SIZE_BY_VERSION[3] - SIZE_BY_VERSION[policy.observation_version] if own.shape[1] == SIZE_BY_VERSION[3] else 0
+    added = max(own.shape[1] - SIZE_BY_VERSION[policy.observation_version], 0) if own.shape[1] in SIZE_BY_VERSION.values() else 0
     if first in weights:
         weights[first] = torch.nn.functional.pad(weights[first], (0, added))  # an older policy ignores the newer entries
     if {name: weight.shape for name, weight in weights.items()} != {name: own.shape for name, own in actor.state_dict().items()}:

@@ -55,6 +55,7 @@ def verify(entry: Entry) -> str:
     errors    PolicyError when the file is damaged or of another layout, or when the score is not that of the card
     """
     from wwwserve.agents.evaluation.evaluate import run_episodes
+    from wwwserve.conf.files import scenario_for
     from wwwserve.envs import config_files
 
     if entry.score is None:
@@ -62,8 +63,8 @@ def verify(entry: Entry) -> str:
     first_seed, seeds = entry.card["seeds"]["evaluation"]
     who = load_trained(entry.folder, sample_seed=first_seed)
     has_quotes = entry.card["config"].get("market", {}).get("quote_peers")
-    terms = config_files.terms("quotes" if has_quotes else "wwwserve")
-    market = config_files.Simulation(env=config_files.scenario(entry.home), market=terms)
+    terms = config_files.terms("elastic" if who.observation_version > 2 else "quotes" if has_quotes else "wwwserve")
+    market = config_files.Simulation(env=config_files.scenario(scenario_for(entry.home, terms.elastic == 1)), market=terms)
     batch = market.batch(networks=seeds, seed=first_seed, record=True, autoreset=False)
     found = estimate(run_episodes(batch, who, first_seed).played[who.name].metrics[METRIC])
     summary = f"{METRIC} {_shown(found)} over {seeds} episodes, the card says {_shown(entry.score)}"

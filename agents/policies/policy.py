@@ -20,6 +20,7 @@ os.environ.setdefault("ORT_DISABLE_TELEMETRY", "1")  # onnxruntime sends usage d
 import onnxruntime
 
 from wwwserve.agents.policies.autoscalers import AUTOSCALERS, TunedAutoscaler
+from wwwserve.agents.policies.fleet_rules import FloorOnly, TargetRule, has_load, switch
 from wwwserve.agents.policies.registry import (
     CARD_FILE,
     CLASS,
@@ -39,8 +40,8 @@ from wwwserve.agents.policies.rules import RULES, specialist, specialist_with_qu
 from wwwserve.conf import ConfigError, import_named
 from wwwserve.market.action import ACTION_NAMES, ACTION_NVEC, LEVELS, MASK_SIZE, NOOP
 from wwwserve.market.market_config import MarketConfig
-from wwwserve.market.observation import AT, NAMES_BY_VERSION, OBSERVATION_SIZE, SIZE_BY_VERSION
-from wwwserve.market.power import RELEASE
+from wwwserve.market.observation import AT, FLEET_VERSION, NAMES_BY_VERSION, OBSERVATION_SIZE, SIZE_BY_VERSION
+from wwwserve.market.power import RELEASE, START
 from wwwserve.market.quote_function import QuoteFunction
 from wwwserve.market.quotes import WEIGHT_NAMES
 
@@ -52,6 +53,8 @@ MEMORY_INPUT, MEMORY_OUTPUT = "memory", "next_memory"
 HEADS = len(ACTION_NVEC)
 _NEUTRAL = (4, 2, 4)
 """Levels that leave routing to the quotes: host everything, and slightly prefer the own engine."""
+SWITCH_CHANCE = 0.35
+"""Below a half, since in training even an unlikely switch happens within a few decisions."""
 CERTAIN = 1e4
 """A logit far above all others."""
 
@@ -67,6 +70,7 @@ class Policy(Protocol):
     """Chooses the actions of providers.
 
     One that releases GPUs has the attribute `observation_version = 3`. Others get version 2, and their commit level 0 becomes 1.
+    With `observation_version = 4`, it plays behind a front door with a target for attainment.
     """
 
     def reset(self, decision_interval_s: float) -> None:
@@ -101,6 +105,11 @@ class LoadedPolicy:
         policy = ConstantPolicy(self.name, releases=False) if isinstance(self.policy, MarketRules) else self.policy
         return policy if isinstance(policy, OnnxPolicy) or getattr(policy, "observation_version", 2) > 2 else AlwaysOn(policy)
 
+    def player_in(self, market: "BatchedMarket") -> Policy:
+        """The player for the observations of a batch."""
+        is_older = market.observations.shape[-1] == SIZE_BY_VERSION[FLEET_VERSION] and self.observation_version < FLEET_VERSION
+        return OnOrOff(self.player) if is_older else self.player
+
     @property
     def observation_version(self) -> int:
         """The version that the policy needs; one that reads no observation needs only the oldest."""
@@ -108,6 +117,11 @@ class LoadedPolicy:
 
     def install(self, market: "BatchedMarket") -> None:
         """Prepare a batch for an episode of this policy: who controls each provider, and how it quotes."""
+        if self.observation_version == FLEET_VERSION and market.observations.shape[-1] != SIZE_BY_VERSION[FLEET_VERSION]:
+            raise PolicyError(
+                f"{self.name}: needs a front door with a target; make the batch with dispatch='front_door', "
+                "and leave env.front_door.miss_worth_s at null"
+            )
         parties = self._parties()
         for name, card in {getattr(one, "name", self.name): getattr(one, "card", None) for one in parties}.items():
             if card and (other := task_difference(card, market.scenario.name, low_effort=market.scenario.low_effort is not None)):
@@ -182,6 +196,22 @@ class AlwaysOn:
 
     def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
         return without_release(self._policy.act, observation, mask)
+
+
+class OnOrOff:
+    """Plays a policy of an older observation version under a target, where it decides only which engines run."""
+
+    def __init__(self, policy: Policy) -> None:
+        self._policy = policy
+
+    def reset(self, decision_interval_s: float) -> None:
+        self._policy.reset(decision_interval_s)
+
+    def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
+        older_mask = np.array(mask) | (observation[:, [AT.online]] > 0.0)
+        older_mask[:, 2 * LEVELS + RELEASE] = mask[:, 2 * LEVELS + RELEASE]
+        commit = np.asarray(self._policy.act(np.ascontiguousarray(observation[:, : SIZE_BY_VERSION[3]]), older_mask))[:, 2]
+        return switch((commit == START) | ((commit != RELEASE) & (observation[:, AT.committed] > 0.0)), mask)
 
 
 class ConstantPolicy:
@@ -324,7 +354,8 @@ class OnnxPolicy:
     """A trained policy on disk: FOLDER/NAME/{policy.onnx, card.yaml}.
 
     Actions are sampled, as in training: the learned policy is a mixed strategy, and always taking the most probable levels performs
-    worse. A recurrent policy remembers each row from one `act` to the next, until `reset`.
+    worse. One of observation version 4 decides without dice (`decide_switches`).
+    A recurrent policy remembers each row from one `act` to the next, until `reset`.
     """
 
     lacks_market = False  # it has a quote function, which no market has been given
@@ -394,9 +425,8 @@ class OnnxPolicy:
             raise PolicyError(f"{self.name}: observation must have shape (n, {self._size}), got {np.shape(observation)}")
         if not np.isfinite(rows).all():
             row, entry = np.argwhere(~np.isfinite(rows))[0]
-            raise PolicyError(
-                f"{self.name}: observation must be finite, got {rows[row, entry]} in row {row}, {NAMES_BY_VERSION[3][entry]}"
-            )
+            name = NAMES_BY_VERSION[self.observation_version][entry]
+            raise PolicyError(f"{self.name}: observation must be finite, got {rows[row, entry]} in row {row}, {name}")
         out: NDArray[np.float32]
         if self.memory:
             out, self.memory.proposed = self._session.run(None, {INPUT: rows, MEMORY_INPUT: self.memory.read(len(rows))})
@@ -412,7 +442,9 @@ class OnnxPolicy:
         _warn_without_market(self, observation)
         if self.observation_version == 2:
             return without_release(self._act, observation, mask)
-        if np.shape(observation)[1:] == (OBSERVATION_SIZE,):  # an older market: the engine runs, and cannot be released
+        if self.observation_version == 3 and np.shape(observation)[1:] == (
+            OBSERVATION_SIZE,
+        ):  # an older market: the engine runs, and cannot be released
             observation, mask = np.pad(observation, ((0, 0), (0, self._size - OBSERVATION_SIZE))), np.array(mask)
             observation[:, [AT.committed, AT.powered]] = 1.0
             mask[:, 2 * LEVELS + RELEASE] = observation[:, AT.online] == 0.0
@@ -420,7 +452,10 @@ class OnnxPolicy:
 
     def _act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
         seed = None if self._seed is None else (self._seed, self._draws // self._stride + 1)
-        levels = choose_levels(self.logits(observation), mask, seed, self._skipped_networks * len(observation))
+        if self.observation_version == FLEET_VERSION:
+            levels = decide_switches(self.logits(observation), observation, mask)
+        else:
+            levels = choose_levels(self.logits(observation), mask, seed, self._skipped_networks * len(observation))
         self._draws += self._seed is not None
         if self.memory:
             self.memory.advance()
@@ -430,6 +465,17 @@ class OnnxPolicy:
 def draw_stride(trained_s: float, decision_interval_s: float) -> int:
     """Decisions that share their random numbers, so that asking a policy more often than in training releases no more GPUs."""
     return max(1, round(trained_s / decision_interval_s)) if decision_interval_s else 1
+
+
+def decide_switches(logits: np.ndarray, observation: np.ndarray, mask: np.ndarray) -> Actions:
+    """Choose without sampling: start or release an engine once a draw would do so with more than SWITCH_CHANCE.
+
+    The first engine runs while there is demand, and none without: in training, `min_running` takes that choice from a policy.
+    """
+    preference = logits[:, 2 * LEVELS + START] - logits[:, 2 * LEVELS + RELEASE]
+    threshold = np.log(1.0 / SWITCH_CHANCE - 1.0)
+    is_wanted = preference > np.where(observation[:, AT.committed] > 0.0, threshold, -threshold)
+    return switch((is_wanted | (observation[:, AT.fleet_ahead] == 0.0)) & has_load(observation), mask)
 
 
 def choose_levels(logits: np.ndarray, mask: np.ndarray, seed: Sequence[int] | None, skipped_rows: int = 0) -> Actions:
@@ -528,7 +574,9 @@ def load(name_or_path: str | Path, *, seed: int = 0) -> LoadedPolicy:
     elif CLASS.fullmatch(text):
         policy = _make(text)
     elif scaler := TARGET.fullmatch(text):
-        policy = AUTOSCALERS[scaler[1]](*([float(scaler[2])] if scaler[2] else []))
+        policy = (AUTOSCALERS | {"target_rule": TargetRule})[scaler[1]](*([float(scaler[2])] if scaler[2] else []))
+    elif text == "floor_only":
+        policy = FloorOnly()
     elif text in RULES:
         policy = RulePolicy(text, RULES[text])
         policy.lacks_market = text == "specialist"
@@ -540,7 +588,11 @@ def load(name_or_path: str | Path, *, seed: int = 0) -> LoadedPolicy:
         policy = MarketRules(text, f"make a BatchedMarket with dispatch='{found.dispatch}'")
     else:
         policy = ConstantPolicy(text, found.levels or NOOP, releases=found.levels is not None)
-    return LoadedPolicy(text, found.controller, found.dispatch, policy, quote=_quote_of(policy))
+    return LoadedPolicy(text, found.controller, _dispatch_of(policy, found.dispatch), policy, quote=_quote_of(policy))
+
+
+def _dispatch_of(policy: Policy, usual: Dispatch) -> Dispatch:
+    return "front_door" if getattr(policy, "observation_version", 2) == FLEET_VERSION else usual
 
 
 def _quote_of(policy: Policy) -> QuoteFunction:
@@ -575,7 +627,7 @@ def load_trained(folder: str | Path, *, sample_seed: int | None = 0) -> LoadedPo
     """Load the trained policy of a folder; errors as in OnnxPolicy."""
     policy = OnnxPolicy(folder, sample_seed=sample_seed)
     policy.lacks_market = "quote_weights" in policy.card
-    return LoadedPolicy(policy.name, "policy", "market", policy, quote=_quote_of(policy))
+    return LoadedPolicy(policy.name, "policy", _dispatch_of(policy, "market"), policy, quote=_quote_of(policy))
 
 
 def _read_model(path: Path, card: Mapping[str, Any]) -> bytes:

@@ -33,7 +33,7 @@ Controller = Literal["policy", "paper"]
 KINDS: dict[str, tuple[Controller, Dispatch]] = {
     "local_only": ("policy", "market"),
     "paper": ("paper", "market"),
-    **{name: ("policy", name) for name in DISPATCHES if name not in {"market", "packing"}},
+    **{name: ("policy", name) for name in DISPATCHES if name not in {"market", "packing", "front_door"}},
     **dict.fromkeys(("random", "specialist", "time_only"), ("policy", "market")),
 }
 """Built-in policies, without a folder."""
@@ -46,7 +46,9 @@ ELASTIC_KINDS: dict[str, tuple[Controller, Dispatch]] = {
     "always_on": ("policy", "market"),
 }
 """Built-in policies of the elastic market."""
-TARGET = re.compile(r"(tuned_autoscaler|merit_order|hpa|knative|idle_timeout)(?::(?=.*[1-9])(\d*\.?\d+))?")
+FLEET_KINDS: dict[str, tuple[Controller, Dispatch]] = dict.fromkeys(("target_rule", "floor_only"), ("policy", "front_door"))
+"""Built-in policies of a node with a target for attainment."""
+TARGET = re.compile(r"(target_rule|tuned_autoscaler|merit_order|hpa|knative|idle_timeout)(?::(?=.*[1-9])(\d*\.?\d+))?")
 """An autoscaler, with a target other than its default: hpa:0.5."""
 CARD_VERSION = 1
 CARD_FILE, POLICY_FILE = "card.yaml", "policy.onnx"
@@ -81,8 +83,8 @@ def find(text: str) -> Named:
     _warn_if_ambiguous(HELD.sub("", text))
     if text in KINDS:
         return Named(*KINDS[text], None, None)
-    if text in ELASTIC_KINDS or TARGET.fullmatch(text):
-        return Named(*ELASTIC_KINDS[text.partition(":")[0]], None, None)
+    if text in ELASTIC_KINDS or text in FLEET_KINDS or TARGET.fullmatch(text):
+        return Named(*(ELASTIC_KINDS | FLEET_KINDS)[text.partition(":")[0]], None, None)
     if text.startswith("constant"):
         return Named("policy", "market", _levels(text), None)
     if CLASS.fullmatch(text):
@@ -118,7 +120,7 @@ def _warn_if_ambiguous(name: str) -> None:
 def folder_of(name: str) -> Path | None:
     """Find the folder of a policy: by its path, in FOLDER here, or among those that are shipped; None for a policy without one."""
     name = split_quote(name)[0]
-    if name in KINDS or name in ELASTIC_KINDS or name.startswith("constant"):
+    if name in KINDS or name in ELASTIC_KINDS or name in FLEET_KINDS or name.startswith("constant"):
         return None
     name = HELD.sub("", name)
     places = (Path(name), Path(FOLDER) / name, ROOT / name, ROOT / FOLDER / name)
@@ -144,7 +146,7 @@ def _levels(text: str) -> tuple[int, ...]:
 
 def _did_you_mean(text: str) -> str:
     """Suggest the closest policy name, or list all."""
-    known = [*KINDS, *ELASTIC_KINDS, "constant:3-2-2", *trained()]
+    known = [*KINDS, *ELASTIC_KINDS, *FLEET_KINDS, "constant:3-2-2", *trained()]
     close = difflib.get_close_matches(Path(text).name, known, n=1, cutoff=0.5)
     return f"did you mean {close[0]}?" if close else f"choose from {', '.join(known)}, or give a folder or package.module:Class"
 
@@ -170,7 +172,7 @@ def read_card(folder: Path) -> dict[str, Any]:
         raise PolicyError(f"{path}: training.agent_steps must be an integer >= 0, got {steps!r}; export the policy again")
     version = entry_of(path, card, "observation.version")
     if version not in list(NAMES_BY_VERSION):
-        raise PolicyError(f"{path}: observation.version is {version}, this build needs 2 or 3; {way_out}")
+        raise PolicyError(f"{path}: observation.version is {version}, this build needs 2, 3 or 4; {way_out}")
     _expect(path, card, "observation.names", list(NAMES_BY_VERSION[version]), way_out)
     _expect(path, card, "action.version", ACTION_VERSION, way_out)
     for head in ACTION_NAMES:

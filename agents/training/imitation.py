@@ -30,7 +30,7 @@ def _demonstrate(name: str, market: BatchedMarket, episodes: int, noise: float, 
     reward, rows, seen, chosen = 0.0, market.rewards.size, [], []
     for _ in range(episodes * market.steps_per_episode):
         observations, masks = market.observations.reshape(rows, -1), market.masks.reshape(rows, -1)
-        levels, online = teacher.player.act(observations, masks), observations[:, AT.online] > 0.0
+        levels, online = teacher.player_in(market).act(observations, masks), observations[:, AT.online] > 0.0
         seen.append(observations[online])
         chosen.append(levels[online])
         market.step(np.where(random.random(levels.shape) < noise, explorer.act(observations, masks), levels))

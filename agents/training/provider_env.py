@@ -42,7 +42,7 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
 
     def _load(self, seed: int) -> LoadedPolicy:
         found = load(self.others, seed=seed)
-        if found.dispatch != "market":
+        if found.dispatch != "market" and not (found.dispatch == "front_door" and self.market.batch.scenario.front_door):
             raise PolicyError(f"wwwserve/provider: others={self.others} controls all providers, and none is left to learn")
         found.adapt(self.market.batch.terms)
         return found
@@ -67,7 +67,8 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
     def step(self, action: Any) -> tuple[NDArray[np.float32], float, bool, bool, dict[str, Any]]:
         """Advance by one decision of all providers; action: levels of accept, forward and commit."""
         batch, agents = self.market.batch, self.market.agents
-        actions: dict[str, Any] = dict(zip(agents, self._rivals.player.act(batch.observations[0], batch.masks[0]), strict=False))
+        levels = self._rivals.player_in(batch).act(batch.observations[0], batch.masks[0])
+        actions: dict[str, Any] = dict(zip(agents, levels, strict=False))
         seen, rewards, _, truncations, infos = self.market.step(actions | {self._name: action})
         return seen[self._name], rewards[self._name], False, truncations[self._name], infos[self._name]
 

@@ -51,6 +51,8 @@ STOPPED = 130
 METRICS = "metrics.csv"
 ELASTIC_BASELINES = ("least_requests", "constant:4-1-4", "paper", "random")
 """What a run in an elastic market is compared with beside the autoscalers; the constant is the best in the default scenario."""
+FLEET_BASELINES = ("tuned_autoscaler", "always_on", "random")
+"""Behind a front door with a target, beside its own rules. A load balancer would replace the front door, and its reward."""
 CURVE_BASELINES = ("tuned_autoscaler", "hpa", "always_on")
 ABOUT = "Train, evaluate and export a policy for providers in an open market of LLM services."
 EXAMPLES = {
@@ -108,8 +110,10 @@ class RunConfig(Simulation):
     @property
     def baselines(self) -> list[str]:
         """The policies that the run is compared with."""
-        from wwwserve.agents.policies.registry import ELASTIC_KINDS, KINDS
+        from wwwserve.agents.policies.registry import ELASTIC_KINDS, FLEET_KINDS, KINDS
 
+        if self.env.front_door and self.env.front_door.target:
+            return [*FLEET_KINDS, *FLEET_BASELINES]
         for_sessions = ("cache_aware", "sticky")  # without sessions both equal least_requests
         names = [*ELASTIC_KINDS, *ELASTIC_BASELINES, "cache_aware"] if self.market.elastic else KINDS
         return [name for name in names if self.env.has_sessions or name not in for_sessions]
@@ -277,7 +281,8 @@ def _learn(
     threads = torch.get_num_threads()
     if run.market.elastic and run.curve_seeds:
         interval_s = run.training_env.decision_interval_s
-        start["on_checkpoint"] = curve.LearningCurve(run, run.curve_seeds, CURVE_BASELINES, interval_s, tracker)
+        baselines = run.baselines[:2] if run.env.front_door else CURVE_BASELINES
+        start["on_checkpoint"] = curve.LearningCurve(run, run.curve_seeds, baselines, interval_s, tracker)
         settings = replace(settings, checkpoint_every=min(settings.checkpoint_every, max(1, settings.steps // curve.POINTS)))
     try:
         trained = learner_of(settings)(batch, settings, tracker, folder=folder, probe=partial(_reward_parts, run, batch), **start)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 from pydantic import Field
 
-from wwwserve.agents.policies.registry import ELASTIC_KINDS, KINDS
+from wwwserve.agents.policies.registry import ELASTIC_KINDS, FLEET_KINDS, KINDS
 from wwwserve.market.action import LEVELS
 from wwwserve.market.market_config import MarketConfig, Range
 
@@ -20,7 +20,7 @@ Layers = tuple[Annotated[int, Range(1, 4096, "units")], ...]
 if TYPE_CHECKING:  # it follows tables, which a type checker cannot read
     _BaselineName = str
 else:
-    _BaselineName = Literal[*KINDS, *ELASTIC_KINDS]
+    _BaselineName = Literal[*KINDS, *ELASTIC_KINDS, *FLEET_KINDS]
 
 
 @dataclass(frozen=True)
@@ -85,7 +85,9 @@ class Imitation:
     def __post_init__(self) -> None:
         from wwwserve.agents.policies.registry import find
 
-        if not self.teachers or any(find(name)[:2] != ("policy", "market") for name in self.teachers):
+        if not self.teachers or any(
+            find(name)[:2] not in {("policy", "market"), ("policy", "front_door")} for name in self.teachers
+        ):
             raise ValueError(f"teachers must name policies that set levels, such as specialist, got {list(self.teachers)}")
 
 

@@ -7,7 +7,7 @@ advertise: null                               # URL at which peers reach this no
 join: []                                      # an invite token, or URLs of nodes of the network to join, of which one must answer; empty = create a network
 network: wwwserve                             # name of the network; messages of other networks are rejected
 market: quotes                                # rules of the market: a name in conf/market, or a YAML file; a data_dir of release 0.2.0 keeps wwwserve
-policy: ppo_general                           # name or folder of a policy, or module:quote; ppo_fleet if an engine can be released; in a market without quotes, ppo_wwwserve
+policy: ppo_general                           # name or folder of a policy, or module:quote; target_rule if an engine can be released (ppo_fleet with capacity.miss_worth_s); in a market without quotes, ppo_wwwserve
 slo_s:                                        # latency targets by service tier
   priority: 35                                # s from arrival to the last token; null = this tier is not offered
   default: null                               # s, likewise
@@ -59,7 +59,8 @@ engine:
   max_turn_s: 30                              # s for which the engine admits requests while others wait for its gpu
   fake_seed: 0                                # seed for the lengths of a fake engine's answers
 capacity:
-  miss_worth_s: 5                             # s of an average engine's time that one missed objective is worth; more keeps more engines running
+  target_attainment: null                     # share of requests that meet their objectives, for which the node runs the cheapest engines; null = 0.99
+  miss_worth_s: null                          # s of an average engine's time that one missed objective is worth, instead of a target and its floor
   dry_run: false                              # release nothing, and report what the policy would have released
   min_running: null                           # engines of each model that are never released; with 0, a request may wait for a start; null = 1, or 0 with release_after_idle_s
   min_attainment: 0.8                         # share of the last 50 requests in time, below which all engines start

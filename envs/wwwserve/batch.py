@@ -27,7 +27,7 @@ from wwwserve.market.action import ACTION_NAMES, ACTION_NVEC, LEVELS, MASK_SIZE
 from wwwserve.market.jit import COMPILED, copy_into, is_cached, to_array
 from wwwserve.market.jit import compiled as compile_rule
 from wwwserve.market.market_config import MICRO, MarketConfig, put
-from wwwserve.market.observation import SIZE_BY_VERSION
+from wwwserve.market.observation import FLEET_VERSION, SIZE_BY_VERSION
 from wwwserve.market.prefix_cache import MAX_ENTRIES
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.protocol import SPARE
@@ -45,7 +45,8 @@ class BatchedMarket:
     networks   number of networks; the episodes of network i depend on the seed and on i, not on the batch size
     seed       >= 0
     record     keep one row a user request (`outcomes`)
-    dispatch   "market", or the name of a central scheduler or a load balancer (DISPATCHES in market_config.py)
+    dispatch   "market", or the name of a central scheduler or a load balancer (DISPATCHES in market_config.py);
+               "front_door" gives a scenario that has no front door one with a node's defaults
     autoreset  start a new episode in the step that ends one; `final_observations` holds the last observations
     stagger    for training only: shorten the first episodes of a seed evenly, so that the networks are at different times
     copies     as many networks in a row meet the same users, crashes and delays; it divides `networks`
@@ -84,6 +85,9 @@ class BatchedMarket:
         warn_if_superseded(scenario, terms)
         if stagger and not autoreset and networks > copies:
             warn_once("Batch: stagger=True shortens the first episodes of a seed; to evaluate a policy, leave it out")
+        front_door = tables.front_door_of(scenario, dispatch)
+        if front_door and not terms.elastic:
+            raise ConfigError("market.elastic: must be 1 for a front door and its policies, got 0; use market=elastic")
         self._made_of: dict[str, Any] = {"scenario": scenario, "terms": terms, "profiles": profiles, "networks": networks}
         self._made_of |= {
             "record": record,
@@ -112,7 +116,7 @@ class BatchedMarket:
         if self._reward_function and not callable(self._reward_function):
             raise ConfigError(f"env.reward.function: must be a function, or its name as package.module:name, got {function!r}")
         self.latency_weight = tables.latency_weight(scenario, terms)
-        self.observation_size = SIZE_BY_VERSION[terms.observation_version]
+        self.observation_size = SIZE_BY_VERSION[FLEET_VERSION if front_door and front_door.target else terms.observation_version]
         self._make_arrays()
         self._pool = ThreadPoolExecutor(threads) if threads > 1 else None
         bounds = np.linspace(0, networks, min(threads, networks) + 1).astype(int).tolist()

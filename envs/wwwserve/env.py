@@ -148,6 +148,8 @@ v1, and an elastic market warns about them
 
 `overrides`: any other settings, by their keys in `train.py`, such as `{"env.engine_jitter": 0, "market.duel_rate": 0.2}`
 
+`front_door`: True makes the providers the engines of one node, as in v3; "wwwserve" is then `conf/env/fleets.yaml`
+
 `fixed_tables`: True keeps the simulator's tables of requests and duels at the scenario's `request_slots` and `duel_slots`; False
 sizes them by the demand. A full table biases results and raises a `RuntimeWarning`
 
@@ -174,6 +176,9 @@ answered in it and are due later.
 
 An id keeps its episodes: the same seed and actions give the same rewards in every release.
 
+* v3: `front_door=True`: the agents are the engines of one operator's node, with a target for attainment, and each episode draws a
+  fleet. An action decides only whether an engine runs, the observation has version 4, and rewards are costs in minutes of an
+  average engine. docs/fleets.md describes it
 * v2: `market="elastic"` and `mask="info"`: GPUs cost money and can be released, demand comes in waves, forecasts know only recent
   answers, and the observation has version 3
 * v1 (0.3.0): `market="quotes"`: dispatch by quotes, a latency term in the reward, and the engine model validated on GPUs. As in v0,
@@ -202,7 +207,7 @@ from wwwserve.conf.files import scenario_for
 from wwwserve.envs import config_files
 from wwwserve.envs.batch import PART_NAMES, BatchedMarket
 from wwwserve.envs.render import FRAMES_PER_S, MODES, Renderer
-from wwwserve.envs.scenario import RewardFunction, Scenario
+from wwwserve.envs.scenario import FrontDoor, RewardFunction, Scenario
 from wwwserve.envs.spaces import FLAT_LEVELS, FLAT_SIZE, FlatLevels, Levels, flat_masks, noop_where_masked, observation_box
 from wwwserve.market.action import ACTION_NAMES, ACTION_NVEC, LEVELS, MASK_SIZE
 from wwwserve.market.market_config import MarketConfig
@@ -257,6 +262,7 @@ class MarketView:
         providers: int | None = None,
         reward: RewardFunction | str | Mapping[str, Any] | None = None,
         overrides: Mapping[str, Any] | None = None,
+        front_door: bool = False,
     ) -> None:
         for name, value in (("actions", actions), ("mask", mask), ("invalid_action", invalid_action)):
             if value not in CHOICES[name]:
@@ -264,9 +270,12 @@ class MarketView:
         if max_cycles is not None and max_cycles < 1:
             raise ValueError(f"wwwserve/market: max_cycles must be >= 1 or None, got {max_cycles}")
         terms = market if isinstance(market, MarketConfig) else config_files.terms(str(market))
+        scenario = "fleets" if front_door and scenario == "wwwserve" else scenario
         chosen = (
             scenario if isinstance(scenario, Scenario) else config_files.scenario(scenario_for(str(scenario), terms.elastic == 1))
         )
+        if front_door and chosen.front_door is None:
+            chosen = replace(chosen, front_door=FrontDoor())
         if settings := _as_overrides(chosen, providers, reward) | dict(overrides or {}):
             chosen, terms = config_files.with_overrides(chosen, terms, settings)
         if decision_interval_s is not None:
@@ -279,7 +288,7 @@ class MarketView:
         profiles = config_files.profiles(chosen.profile_names)
         self.batch = BatchedMarket(chosen, terms, profiles, networks=1, autoreset=False)
         if terms.quote_peers > 0:
-            self.metadata = self.metadata | {"name": f"wwwserve_market_v{1 + terms.elastic}"}
+            self.metadata = self.metadata | {"name": f"wwwserve_market_v{3 if chosen.front_door else 1 + terms.elastic}"}
         self.render_mode = render_mode
         self.max_cycles: float = math.inf if max_cycles is None else max_cycles
         self._flat, self._dict, self._strict = actions == "flat", mask == "observation", invalid_action == "raise"

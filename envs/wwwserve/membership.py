@@ -1,6 +1,7 @@
 """Providers that join, crash and leave: gossip rounds, and recovery of requests that a crash lost."""
 
 from wwwserve.envs.central import schedule
+from wwwserve.envs.fleets import spec_of
 from wwwserve.envs.requests import as_asked, fail_request
 from wwwserve.envs.state import MARKET_DISPATCH
 from wwwserve.envs.workload import next_arrival_s
@@ -114,7 +115,7 @@ def _crash(w, g, now):
     """Crash provider g: it loses all requests that it holds, and sends no message."""
     node = w.node[g]
     engine = w.engine[g]
-    node.online = 0
+    node.online, node.down = 0, 1
     _lose_list(w, g, node.queue_head)
     _lose_list(w, g, engine.waiting_head if engine.waiting > 0 else NONE)
     _lose_list(w, g, engine.finished_head)
@@ -170,7 +171,7 @@ def _contact(w, g):
 @jit
 def _join(w, g, now):
     """Bring provider g online in a new incarnation; it gets the membership table from its bootstrap peer."""
-    w.node[g].online = 1
+    w.node[g].online, w.node[g].down = 1, int(w.profile[g].max_num_seqs == 0)
     w.node[g].power, w.node[g].withdrawn, w.node[g].ready_s = SERVING, 0, 0.0
     protocol.write_heartbeat(w, g, now, membership.INCARNATION)
     peer = _contact(w, g)
@@ -183,7 +184,7 @@ def _join(w, g, now):
 @jit
 def next_churn_s(w, g, now):
     """Time at which provider g next joins or crashes (s), or NEVER."""
-    spec = w.spec[g - w.node[g].first]
+    spec = spec_of(w, g)
     if w.node[g].online == 0:
         if now >= spec.leave_s:
             return NEVER

@@ -1,5 +1,6 @@
 """Outcomes of users' requests: answered, missed or failed. Each request is counted once and has one row in the log."""
 
+from wwwserve.envs.workload import forecaster
 from wwwserve.market.action import TIERS
 from wwwserve.market.deadlines import meets_token_objectives
 from wwwserve.market.forecast import record_answer
@@ -48,6 +49,7 @@ def open_request(w, g, r, now):
     request.deadline_s = now + slo_s
     request.answered = 0
     request.missed = 0
+    request.moved = 0
     request.log_row = NONE
     _add_due(w, g, r)
     net.arrived += 1
@@ -103,8 +105,8 @@ def complete_request(w, r, executor, answered_s, first_token_s, is_right=True):
     if request.answered == 1:
         return
     request.answered = 1
-    g = request.origin
-    record_answer(w.node[g], request.tier, request.output_tokens)
+    g = request.origin - request.moved
+    record_answer(forecaster(w, g), request.tier, request.output_tokens)
     latency = answered_s - request.arrival_s
     if request.missed == 0:
         _drop_due(w, g, r)
@@ -132,7 +134,7 @@ def complete_request(w, r, executor, answered_s, first_token_s, is_right=True):
 def fail_request(w, r):
     """Record a user's request as failed, unless it was answered, and free its slot."""
     request = w.request[r]
-    g = request.origin
+    g = request.origin - request.moved
     net = w.net[w.node[g].network]
     if request.answered == 0:
         request.answered = 1

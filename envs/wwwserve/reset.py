@@ -1,7 +1,10 @@
 """Starts an episode: draws the providers' hardware, demand and availability, and resets all state."""
 
+from wwwserve.envs import fleets
 from wwwserve.envs.balancers import assign_pools
+from wwwserve.envs.front_door import open_front_door
 from wwwserve.envs.membership import empty_engine, next_churn_s
+from wwwserve.envs.scenario import OF_CAPACITY, OF_GOODPUT
 from wwwserve.envs.state import ProviderSpec, Rent, SimTables
 from wwwserve.envs.wave import draw_wave
 from wwwserve.envs.workload import next_arrival_s, set_wake, switch_burst
@@ -34,6 +37,8 @@ def _vary(w, g, share):
 def _set_profile(w, g, spec):
     """Give provider g a profile drawn from its choices, its coefficients varied within the setting's error; returns its index."""
     chosen = _pick(w, g, spec.profile_first, spec.profile_count)
+    if w.setting[0].drawn_groups > 0:
+        chosen = fleets.profile_of(w, g)
     source = w.profiles[chosen]
     target = w.profile[g]
     error = w.setting[0].engine_jitter
@@ -60,6 +65,8 @@ def _set_rent(world: SimTables, index: int, spec: ProviderSpec, rent: Rent) -> N
     driver.dollars_per_s = (spec.engine * rent.cost_per_hour if spec.cost_per_hour < 0.0 else spec.cost_per_hour) / 3600.0
     node.cost_per_s = driver.dollars_per_s * world.net[node.network].gpu_cost / max(setting.slo_met + setting.slo_missed, 1e-9)
     drawn_s = spec.start_s[0] + (spec.start_s[1] - spec.start_s[0]) * next_uniform(world, index, SETUP)
+    if setting.drawn_groups > 0 and drawn_s > 0.0:
+        drawn_s = fleets.start_s_of(world, index)
     node.start_s = rent.start_s if drawn_s < 0.0 else drawn_s
     node.releasable = 1 if next_uniform(world, index, SETUP) < spec.releasable and spec.engine > 0.0 else 0
     node.lot = 1.0 + LOT_SPREAD * next_uniform(world, index, SETUP)
@@ -136,17 +143,21 @@ def _set_demand(w, g, spec):
         node.tier_slo_s[tier] = 0.0
     for k in range(spec.class_first, spec.class_first + spec.class_count):
         kind = w.kind[int(w.choice[k])]
-        node.tier_slo_s[kind.tier] = kind.slo_s
-        node.slo_s = min(node.slo_s, kind.slo_s)
+        node.tier_slo_s[kind.tier] = kind.slo_s * (1.0 - w.net[node.network].strictness)
+        node.slo_s = min(node.slo_s, node.tier_slo_s[kind.tier])
     _set_means(w, driver.kind, node)
     provider.estimate_capacity(node, w.profile[g])
-    unit = node.capacity_tps / node.mean_forecast if spec.of_capacity == 1 else 1.0
+    unit = node.capacity_tps / node.mean_forecast if spec.of_capacity == OF_CAPACITY else 1.0
+    if spec.of_capacity == OF_GOODPUT:
+        unit = fleets.goodput_rps(w.profile[g], node.mean_prompt, node.mean_forecast, w.kind[driver.kind].slo_s)
     _rotate(w, g, spec, driver, unit)
     # Both states begin with their share of time: `switch_burst` goes to the other one and draws how long it lasts.
     in_burst = next_uniform(w, g, BURST) < spec.burst_s / (spec.burst_s + spec.calm_s)
     driver.bursting = 0 if in_burst else 1
     driver.toggle_s = 0.0
     switch_burst(w, g, spec, driver)
+    if w.setting[0].drawn_groups > 0 and fleets.is_calm(w.net[node.network]):
+        driver.bursting, driver.toggle_s = 0, NEVER
     driver.trace_place = 0
 
 
@@ -159,7 +170,7 @@ def _open_provider(w, n, g):
     node.network = n
     node.first = n * w.setting[0].providers
     node.first_stream = (g - node.first) * RNG_STREAMS
-    spec = w.spec[g - node.first]
+    spec = fleets.spec_of(w, g)
     for stream in range(RNG_STREAMS):
         node.draws[stream] = 0
     chosen = _set_profile(w, g, spec)
@@ -268,6 +279,8 @@ def reset_network(w, n):
     choices = setting.providers - setting.min_providers + 1
     net.present = setting.min_providers + min(int(uniform(net.key, EPISODE, 0) * choices), choices - 1)
     draw_wave(w, net)
+    if setting.drawn_groups > 0:
+        fleets.draw_fleet(w, net)
     net.gpu_cost = setting.gpu_cost * setting.gpu_cost_spread ** (2.0 * uniform(net.key, EPISODE, 6) - 1.0)
     first = n * setting.providers
     for g in range(first, first + setting.providers):
@@ -282,8 +295,10 @@ def reset_network(w, n):
         online = w.node[g].online == 1
         driver.gossip_next_s = w.terms[0].gossip_s * next_uniform(w, g, GOSSIP) if online else NEVER
         driver.arrival_next_s = next_arrival_s(w, g, 0.0) if online else NEVER
-        joins_s = w.spec[g - first].join_s if g - first < net.present else NEVER
+        joins_s = fleets.spec_of(w, g).join_s if g - first < net.present else NEVER
         driver.churn_next_s = next_churn_s(w, g, 0.0) if online else joins_s
         set_wake(w, g)
         if w.terms[0].observation_version > 2:
             protocol.survey_capacity(w, g, 0.0)
+    if setting.front_door == 1:
+        open_front_door(w, n)

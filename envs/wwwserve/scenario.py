@@ -1,7 +1,8 @@
 """Scenarios: the settings of conf/env files, with units, ranges and defaults."""
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import numpy as np
@@ -11,6 +12,7 @@ from wwwserve.conf.validation import warn_once
 from wwwserve.envs import lengths, traces
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s, estimate_completion_after_s
+from wwwserve.market.fleet import FLOOR_HEADROOM, TARGET_ATTAINMENT
 from wwwserve.market.market_config import MarketConfig, Range
 from wwwserve.market.profile import EngineProfile, HourlyCost, StartTime
 
@@ -23,6 +25,8 @@ Count = Annotated[int, Range(1, 100_000, "count")]
 _Slots = Annotated[int, Range(4, 100_000_000, "requests")]
 SEGMENTS = 24
 """Most segments of constant rate in a provider's schedule."""
+UNITS = ("requests_per_s", "share_of_capacity", "share_of_goodput")
+_, OF_CAPACITY, OF_GOODPUT = range(len(UNITS))
 LEAST_BLOCKS = 8
 """Least KV blocks of an engine (market/profile.py)."""
 _TOLERATED_CUT = 0.05
@@ -99,7 +103,7 @@ class Burst:
 class Demand:
     """Arrival process of a provider's requests."""
 
-    unit: Literal["requests_per_s", "share_of_capacity"]  # capacity: of the provider's own engine with a full batch
+    unit: Literal[UNITS]  # type: ignore[valid-type]  # of the own engine with a full batch; goodput counts prefill and slo_s, too
     schedule: list[tuple[Time, Rate, Rate]] = field(default_factory=list)  # until s, lowest and highest rate; one is drawn between
     shift_s: Time = 0.0  # each provider begins the schedule at a random time up to this
     interarrival_cv: Annotated[float, Range(0.05, 20.0, "ratio")] = 1.0  # coefficient of variation of gaps; 1 = Poisson
@@ -199,7 +203,7 @@ class Group:
             require(bool(getattr(self, key)), f"{key} must name at least one")
         require(not self.start_s or self.start_s[0] <= self.start_s[1], f"start_s must have low <= high, got {self.start_s}")
         stated = self.endowment.engine > 0.0 or self.demand.unit == "requests_per_s" or self.demand.trace is not None
-        require(stated, "demand.unit must be requests_per_s where endowment.engine = 0, got share_of_capacity")
+        require(stated, f"demand.unit must be requests_per_s where endowment.engine = 0, got {self.demand.unit}")
 
 
 @dataclass(frozen=True)
@@ -209,6 +213,38 @@ class LowEffort:
     tokens: Share  # of an answer's tokens that it takes
     right: Share  # of such answers; a wrong one counts as missed
     quality: Annotated[float, Range(0.0, 1000.0, "quality")]  # by which a judge finds them worse
+
+
+@dataclass(frozen=True)
+class FrontDoor:
+    """All providers are the engines of one node, which places every request; the settings are a node's under `capacity`."""
+
+    target_attainment: Annotated[float, Range(0.01, 1.0, "share")] | None = None  # null = 0.99, unless miss_worth_s is set
+    miss_worth_s: Span | None = None  # s of an average engine that a miss is worth, in place of a target and its floor
+    floor_headroom: Annotated[float, Range(0.0, 100.0, "ratio")] = FLOOR_HEADROOM  # goodput that runs, over the recent peak load
+    min_running: Annotated[int, Range(0, 1000, "engines")] = 1
+    min_attainment: Share = 0.8  # of the last 50 requests, below which all engines start
+    all_on_s: Time = 300.0  # for which they then stay on
+    max_starts_per_hour: Count = 6  # of each engine; after that many it is not released again
+
+    def __post_init__(self) -> None:
+        rule = f"must be null where miss_worth_s is set, got {self.target_attainment}; remove one of the two"
+        require(self.target_attainment is None or self.miss_worth_s is None, f"target_attainment {rule}")
+
+    @property
+    def target(self) -> float:
+        """The target in force; 0 = none."""
+        return 0.0 if self.miss_worth_s else self.target_attainment or TARGET_ATTAINMENT
+
+
+@dataclass(frozen=True)
+class Draw:
+    """Each episode draws one fleet: one group of `providers`, up to `count` engines of one or two of its profiles, one start time.
+
+    Half of the episodes have no bursts. The wave's curve is drawn from curves.py, and its `level` is the peak.
+    """
+
+    slack: tuple[Span, Span] = (1.0, 1.0)  # each episode draws a factor on all objectives between these
 
 
 @dataclass(frozen=True)
@@ -237,6 +273,8 @@ class Scenario:
     wave: Wave | None = None
     length_predictor: bool | None = None  # forecasts are true lengths with an error, which no node has; null = unless elastic
     superseded_by: str | None = None  # the scenario that an elastic market plays in its place by default; null = no warning
+    front_door: FrontDoor | None = None
+    draw: Draw | None = None
 
     @property
     def steps(self) -> int:
@@ -246,7 +284,8 @@ class Scenario:
     @property
     def population(self) -> int:
         """Providers of a network."""
-        return sum(group.count for group in self.providers)
+        counts = [group.count for group in self.providers]
+        return max(counts) if self.draw else sum(counts)
 
     @property
     def has_sessions(self) -> bool:
@@ -257,6 +296,15 @@ class Scenario:
     def profile_names(self) -> set[str]:
         """Serving profiles that its providers may have."""
         return {name for group in self.providers for name in group.profiles}
+
+    def each_group(self) -> "list[Scenario]":
+        """Split a scenario that draws its fleets into the largest fleet of each group, at the peak of its wave."""
+        wave = self.wave and replace(self.wave, depth=(0.0, 0.0))
+        common = partial(replace, self, draw=None, wave=wave, min_providers=None, pool_shares=None)
+        return [
+            common(providers=[group], workloads={name: self.workloads[name] for name in group.workloads})
+            for group in self.providers
+        ]
 
     def __post_init__(self) -> None:
         for key, slots in (("max_requests", "request_slots"), ("max_duels", "duel_slots")):
@@ -269,6 +317,10 @@ class Scenario:
             f"got {decision_interval_s:g}",
         )
         require(bool(self.providers), "providers must name at least one group of providers")
+        if self.draw:
+            is_generated = not any(group.demand.trace for group in self.providers) and not (self.wave and self.wave.curves)
+            require(is_generated, "draw must be null where a demand has a trace or the wave has curves; remove one of the two")
+        require(not (self.front_door and self.low_effort), "front_door must be null where low_effort is set; remove one of the two")
         shares = self.pool_shares
         require(shares is None or abs(sum(shares.values()) - 1.0) < 1e-6, f"pool_shares must add up to 1, got {shares}")
         fewest = self.min_providers or 1
@@ -345,6 +397,10 @@ def check(scenario: Scenario, profiles: Mapping[str, EngineProfile]) -> None:
     require(until_s <= horizon_s, f"arrivals_until_s must be <= horizon_s = {horizon_s:g}, got {until_s:g}")
     for i, group in enumerate(scenario.providers):
         _check_names(f"providers.{i}.profiles", group.profiles, profiles)
+    if scenario.draw:
+        for one in scenario.each_group():
+            check(one, profiles)
+        return
     engines = [profiles[name] for name in scenario.profile_names]
     max_context = BLOCK_TOKENS * min(engine.kv_blocks for engine in engines)
     for name, kind in scenario.workloads.items():

@@ -73,4 +73,4 @@ def noop_where_masked(levels: NDArray[np.int64], masks: NDArray[np.int8]) -> NDA
     levels = np.ascontiguousarray(levels, np.int64)
     allowed = masks.reshape(-1).take(_places(len(levels)) + levels, mode="clip")
     outside = levels.view(np.uint64) >= LEVELS  # as unsigned integers, negative levels are large ones
-    return np.where(outside | (allowed == 1), levels, 1 - masks.reshape(-1, MASK_SIZE)[:, _FIRST])
+    return np.where(outside | (allowed == 1), levels, masks.reshape(-1, HEADS, LEVELS).argmax(axis=2))

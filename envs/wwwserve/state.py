@@ -14,6 +14,7 @@ from wwwserve.envs.scenario import SEGMENTS
 from wwwserve.market.action import TIERS
 from wwwserve.market.duel import DUEL
 from wwwserve.market.engine_model import ENGINE
+from wwwserve.market.fleet import FLEET, Fleet
 from wwwserve.market.jit import COMPILED, Int8, Int32, allocate_records, dtype_of
 from wwwserve.market.ledger import ACCOUNT
 from wwwserve.market.membership import MEMBER
@@ -69,6 +70,16 @@ class SimConfig(Limits):
     low_quality: float  # by which a judge finds them worse
     trace_sessions: int  # highest number of a session in the traces
     pool_shares: Annotated[list[float], TIERS]  # of the engines, for the load balancer with one pool per tier
+    front_door: int  # 1: a network is one node; the next seven are as in scenario.FrontDoor
+    target_attainment: float  # 0 = none
+    miss_worth_s: float
+    floor_headroom: float
+    min_running: int
+    min_attainment: float
+    all_on_s: float
+    max_starts_per_hour: int
+    drawn_groups: int  # > 0: each episode draws one of the first rows of `spec`, as in scenario.Draw
+    slack: Annotated[list[float], 2]
 
 
 SIM_CONFIG = dtype_of(SimConfig)
@@ -87,7 +98,7 @@ class ProviderSpec:
     until_s: Annotated[list[float], SEGMENTS]
     low: Annotated[list[float], SEGMENTS]
     high: Annotated[list[float], SEGMENTS]
-    of_capacity: int  # 1: rates are shares of own capacity, 0: requests per s
+    of_capacity: int  # index of the unit of rates in scenario.UNITS
     shift_s: float  # the schedule is rotated by a random time up to this
     gap_shape: float  # Gamma shape of gaps between arrivals; 1 = Poisson
     burst_factor: float  # rate while bursting over rate while calm; 1 = no bursts
@@ -107,6 +118,7 @@ class ProviderSpec:
     cost_per_hour: float  # < 0: the profile's
     start_s: Annotated[list[float], 2]  # low and high; < 0: the profile's
     releasable: float
+    group_count: int
 
 
 PROVIDER_SPEC = dtype_of(ProviderSpec)
@@ -204,6 +216,8 @@ class Driver:
     dollars: float  # spent in this episode
     dollars_mark: float
     always_on_dollars: float  # that it would have spent without a release
+    starts_mark: int
+    avoidable_misses: int  # since the last step
 
 
 PROVIDER_SIM = dtype_of(Driver)
@@ -227,6 +241,9 @@ class SimNetwork(Network):
     wave_depth: float
     wave_period_s: float
     wave_phase: float
+    group: int  # drawn for this episode
+    strictness: float  # the objectives are those of the workloads times 1 - this
+    recent_misses: int  # see guard.Outcomes
 
 
 NETWORK_SIM = dtype_of(SimNetwork)
@@ -236,6 +253,7 @@ class SimRequest(Request):
     due_previous: Int32
     due_next: Int32
     log_row: Int32
+    moved: Int32  # behind a front door, `origin` is the engine that holds it; this much less is the provider of its user
     answered: Int8
     missed: Int8  # already counted as a miss
 
@@ -285,11 +303,15 @@ class SimTables(Tables, Protocol):
     net: Sequence[SimNetwork]
     driver: Sequence[Driver]
     event: Sequence[Message]
+    request: Sequence[SimRequest]
     kind: Sequence[WorkloadRow]
     session: Sequence[Session]
     spec: Sequence[ProviderSpec]
     rent: Sequence[Rent]
     wave: Sequence[float]
+    choice: Sequence[int]
+    fleet: Sequence[Fleet]
+    empty_fleet: Sequence[Fleet]
     reward_terms: Sequence[RewardTerms]
     latency: MutableSequence[float]
     latency_penalty: MutableSequence[float]
@@ -301,6 +323,7 @@ STATIC = ("setting", "terms", "spec", "choice", "profiles", "rent", "wave", "kin
 
 STATE = {
     "net": NETWORK_SIM,
+    "fleet": FLEET,
     "node": PROVIDER,
     "driver": PROVIDER_SIM,
     "profile": PROFILE,
@@ -343,6 +366,7 @@ def allocate(
     everyone = networks * providers
     sizes = {
         "net": networks,
+        "fleet": networks,
         "node": everyone,
         "driver": everyone,
         "profile": everyone,
@@ -362,6 +386,7 @@ def allocate(
         for name, size in sizes.items()
     }
     tables["mix"] = allocate_records(MIX, networks * len(static["kind"]), compiled)
+    tables["empty_fleet"] = allocate_records(FLEET, 1, compiled)
     tables["reward_terms"] = allocate_records(REWARD_TERMS, everyone, compiled)
     tables["quoter"] = allocate_records(QUOTER, everyone, compiled)
     tables |= {name: column(everyone, compiled) for name in ("wake", "latency", "latency_penalty", "dollars")}

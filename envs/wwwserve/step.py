@@ -1,5 +1,8 @@
 """One control step of a network: apply the agents' actions, let time pass event by event and tick by tick, reward, observe."""
 
+from typing import Any
+
+from wwwserve.envs import front_door
 from wwwserve.envs.central import schedule
 from wwwserve.envs.membership import gossip_round, join_or_crash, reclaim_lost
 from wwwserve.envs.requests import expire_deadlines, fail_request, open_request
@@ -9,7 +12,7 @@ from wwwserve.envs.sessions import NEXT_TURN, recall_host
 from wwwserve.envs.state import MARKET_DISPATCH, SimTables
 from wwwserve.envs.transport import deliver, run_engine
 from wwwserve.envs.workload import draw_request, next_arrival_s, set_wake
-from wwwserve.market import capacity, ledger, protocol, provider
+from wwwserve.market import capacity, guard, ledger, protocol, provider
 from wwwserve.market.action import LEVELS
 from wwwserve.market.jit import jit
 from wwwserve.market.queues import NONE, USER, alloc_request, pop_message
@@ -41,6 +44,8 @@ def _on_arrival(w: SimTables, g: int, session: int, now: float) -> None:
     if net.free == 0:
         # The last slot stays free: a request that would take it is refused, which counts as a failure.
         fail_request(w, r)
+    elif w.setting[0].front_door == 1:
+        front_door.receive(w, g, r, now)
     elif w.setting[0].dispatch == MARKET_DISPATCH:
         protocol.receive_request(w, g, r, now)
     else:
@@ -67,7 +72,10 @@ def _on_wake(w, g):
     driver = w.driver[g]
     now = w.wake[g]
     if w.node[g].engine_next_s <= now:
+        experience = w.node[g].experience
         run_engine(w, g, now)
+        if w.node[g].experience > experience:  # behind a front door, it has answered a request
+            front_door.steal(w, g, now)
     elif driver.arrival_next_s <= now:
         _on_arrival(w, g, 0, now)
         driver.arrival_next_s = next_arrival_s(w, g, now)
@@ -120,6 +128,7 @@ def _before_tick(w, g, now):
     was_starting = node.power == provider.STARTING
     change = protocol.before_tick(w, g, now, tick_s)
     if was_starting and node.power != provider.STARTING:
+        guard.keep_after_start(node, w.setting[0], now)
         run_engine(w, g, now)
         set_wake(w, g)
     driver.always_on_dollars += tick_s * driver.dollars_per_s
@@ -139,7 +148,10 @@ def _after_tick(w, g, now):
     provider.tick(w.node[g], setting.tick_s)
     if w.node[g].online == 0:
         reclaim_lost(w, g, now)
-    if setting.dispatch == MARKET_DISPATCH and protocol.review_queue(w, g, now):
+    if setting.front_door == 1:
+        if w.node[g].queued > 0:
+            run_engine(w, g, now)
+    elif setting.dispatch == MARKET_DISPATCH and protocol.review_queue(w, g, now):
         run_engine(w, g, now)
     set_wake(w, g)
 
@@ -148,8 +160,26 @@ def _after_tick(w, g, now):
 def _observe(w, n, now, observations, masks):
     """Write the observations and action masks of network n."""
     providers = w.setting[0].providers
+    if w.setting[0].front_door == 1:
+        front_door.observe(w, n, now, observations, masks)
+        return
     for g in range(n * providers, (n + 1) * providers):
         protocol.observe(w, g, now, observations[g], masks[g])
+
+
+@jit
+def _apply_actions(world: SimTables, network: int, actions: Any, now: float) -> None:
+    setting = world.setting[0]
+    for index in range(network * setting.providers, (network + 1) * setting.providers):
+        world.latency[index] = 0.0
+        accept = actions[index, 0]
+        if setting.low_effort == 1:
+            world.driver[index].careless = 1 if accept in CARELESS_LEVELS else 0
+            accept -= world.driver[index].careless
+        if setting.front_door == 0:
+            protocol.apply_action(world, index, accept, actions[index, 1], actions[index, 2], now)
+    if setting.front_door == 1:
+        front_door.apply_actions(world, network, actions, now)
 
 
 @jit
@@ -167,23 +197,23 @@ def step_network(w, n, actions, observations, masks, rewards, parts, truncated, 
     setting = w.setting[0]
     net = w.net[n]
     first = n * setting.providers
-    last = first + setting.providers
+    last = first + (net.present if setting.front_door == 1 else setting.providers)
     first_tick = net.step * setting.ticks
-    for g in range(first, last):
-        w.latency[g] = 0.0
-        accept = actions[g, 0]
-        if setting.low_effort == 1:
-            w.driver[g].careless = 1 if accept in CARELESS_LEVELS else 0
-            accept -= w.driver[g].careless
-        protocol.apply_action(w, g, accept, actions[g, 1], actions[g, 2], first_tick * setting.tick_s)
+    _apply_actions(w, n, actions, first_tick * setting.tick_s)
     for tick in range(first_tick, first_tick + setting.ticks):
         for g in range(first, last):
             _before_tick(w, g, tick * setting.tick_s)
+        if setting.front_door == 1:
+            front_door.move_waiting(w, n, tick * setting.tick_s)
         _run_until(w, n, (tick + 1) * setting.tick_s)
         for g in range(first, last):
             _after_tick(w, g, (tick + 1) * setting.tick_s)
+        if setting.front_door == 1:
+            front_door.tick(w, n, (tick + 1) * setting.tick_s)
     until = (first_tick + setting.ticks) * setting.tick_s
     write_rewards(w, n, until, rewards, parts)
+    if setting.target_attainment > 0.0:
+        front_door.write_rewards(w, n, rewards)
     net.step += 1
     truncated[n] = net.step >= net.end_step
     if truncated[n] and setting.autoreset == 1:

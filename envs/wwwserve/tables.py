@@ -7,7 +7,9 @@ from typing import Any
 import numpy as np
 
 from wwwserve.envs import lengths, traces
-from wwwserve.envs.scenario import Burst, Group, LowEffort, Scenario, Wave, WorkloadClass
+from wwwserve.envs.curves import drawn_curves
+from wwwserve.envs.fleets import goodput_rps
+from wwwserve.envs.scenario import UNITS, Burst, Draw, FrontDoor, Group, LowEffort, Scenario, WorkloadClass
 from wwwserve.envs.state import PROVIDER_SPEC, QUANTILE, RENT, SIM_CONFIG, STATE, TRACE, WORKLOAD_CLASS
 from wwwserve.market import provider
 from wwwserve.market.action import TIER_NAMES
@@ -37,7 +39,7 @@ def static_tables(
     regions = list(scenario.delay_s)
     choice: list[int] = []
     trace_rows: list[np.ndarray] = []
-    spec = np.zeros(scenario.population, PROVIDER_SPEC)
+    spec = np.zeros(max(scenario.population, len(scenario.providers)), PROVIDER_SPEC)
     coalitions = [None, *sorted({group.endowment.coalition for group in scenario.providers if group.endowment.coalition})]
     for group in scenario.providers:
         values = _spec_values(group, terms) | {"coalition": coalitions.index(group.endowment.coalition)}
@@ -46,7 +48,7 @@ def static_tables(
             values |= {f"{key}_first": len(choice), f"{key}_count": len(wanted)}
             choice += [table.index(name) for name in wanted]
         numbered = _highest_session(trace_rows)
-        for mine in _trace_rows(scenario, group):
+        for mine in _trace_rows(scenario, group)[: 1 if scenario.draw else None]:
             values |= {"trace_first": sum(map(len, trace_rows)), "trace_count": len(mine)}
             is_unscheduled = group.demand.trace and not (len(mine) and group.demand.schedule)  # without rows it has no demand
             changes = {"segments": 0, "shift_s": 0.0} if is_unscheduled else {}
@@ -60,7 +62,7 @@ def static_tables(
         "choice": np.array(choice, np.int64),
         "profiles": _table(PROFILE, [asdict(profiles[n]) for n in names]),
         "rent": _table(RENT, [asdict(profiles[n]) for n in names]),
-        "wave": scenario.wave.shapes.ravel() if scenario.wave else np.ones(1),
+        "wave": _wave_shapes(scenario).ravel() if scenario.wave else np.ones(1),
         "kind": _table(WORKLOAD_CLASS, [_kind_row(scenario.workloads[name], i) for i, name in enumerate(kinds)]),
         "trace": _trace_table(trace_rows),
         "length": _table(QUANTILE, [dict(zip(QUANTILE.names or (), row, strict=True)) for row in tables.reshape(-1, 3).tolist()]),
@@ -121,7 +123,8 @@ def _spec_values(group: Group, terms: MarketConfig) -> dict[str, Any]:
     burst = demand.burst or Burst(1.0, 1.0, 1.0)
     return {
         "segments": len(demand.schedule),
-        "of_capacity": int(demand.unit == "share_of_capacity"),
+        "of_capacity": UNITS.index(demand.unit),
+        "group_count": group.count,
         "shift_s": demand.shift_s,
         "gap_shape": 1.0 / demand.interarrival_cv**2,
         "burst_factor": burst.factor,
@@ -155,8 +158,27 @@ def latency_weight(scenario: Scenario, terms: MarketConfig) -> float:
     return terms.latency_cost * (pay.slo_met + pay.slo_missed) if pay.latency is None else pay.latency
 
 
-def _wave_values(wave: Wave | None) -> dict[str, Any]:
-    curves, points = wave.shapes.shape if wave else (0, 0)
+def _wave_shapes(scenario: Scenario) -> np.ndarray:
+    if scenario.wave is None:
+        return np.zeros((0, 0))
+    return drawn_curves() if scenario.draw else scenario.wave.shapes
+
+
+def front_door_of(scenario: Scenario, dispatch: str) -> FrontDoor | None:
+    """A load balancer or a central scheduler takes the place of a scenario's front door; some policies bring their own."""
+    if dispatch == "front_door":
+        return scenario.front_door or FrontDoor()
+    return scenario.front_door if dispatch == "market" else None
+
+
+def _front_door_values(front_door: FrontDoor | None) -> dict[str, Any]:
+    values = asdict(front_door or FrontDoor()) | {"front_door": int(front_door is not None)}
+    return values | {"target_attainment": front_door.target if front_door else 0.0, "miss_worth_s": values["miss_worth_s"] or 5.0}
+
+
+def _wave_values(scenario: Scenario) -> dict[str, Any]:
+    wave = scenario.wave
+    curves, points = _wave_shapes(scenario).shape
     ranges = {f"wave_{key}": getattr(wave, key, (0.0, 0.0)) for key in ("level", "depth", "period_s")}
     return ranges | {"wave_curves": curves, "wave_points": points, "wave_any_phase": int(not (wave and wave.curves))}
 
@@ -188,11 +210,14 @@ def _setting(
         "length_forecast_sigma": -1.0 if scenario.length_forecast_sigma is None else float(scenario.length_forecast_sigma),
         "length_predictor": int(not terms.elastic if scenario.length_predictor is None else scenario.length_predictor),
         "latency": latency_weight(scenario, terms),
-        **_wave_values(scenario.wave),
+        **_wave_values(scenario),
+        **_front_door_values(front_door_of(scenario, dispatch)),
+        "drawn_groups": len(scenario.providers) if scenario.draw else 0,
+        "slack": (scenario.draw or Draw()).slack,
         "engine_jitter": float(scenario.engine_jitter),
         "min_providers": scenario.min_providers or scenario.population,
         "mix_s": float(scenario.mix_s),
-        "dispatch": DISPATCHES.index(dispatch),
+        "dispatch": DISPATCHES.index("market" if dispatch == "front_door" else dispatch),
         "autoreset": 1,
         "trace_sessions": 0,
         "pool_shares": [shares.get(tier, 0.0) for tier in TIER_NAMES],
@@ -214,16 +239,18 @@ def _turns(scenario: Scenario, group: Group) -> float:
 
 
 def mean_requests(scenario: Scenario, profiles: dict[str, EngineProfile]) -> float:
-    """Estimate the user requests of an episode in which all providers take part."""
+    """Estimate the user requests of an episode in which all providers take part; of drawn fleets, those of the busiest."""
+    if scenario.draw:
+        return max(mean_requests(one, profiles) for one in scenario.each_group())
     total = 0.0
     for group in scenario.providers:
         if group.demand.trace:
             total += sum(map(len, _trace_rows(scenario, group)))
             continue
         unit = 1.0
-        if group.demand.unit == "share_of_capacity":
+        if group.demand.unit != "requests_per_s":
             kind = scenario.workloads[group.workloads[0]]
-            unit = float(np.mean([_requests_per_s(profiles[name], kind, 0.0) for name in group.profiles]))
+            unit = float(np.mean([_requests_per_s(profiles[name], kind, group.demand.unit, 0.0) for name in group.profiles]))
         unit *= sum(scenario.wave.level) / 2 if scenario.wave else 1.0
         until_s, low, high = np.array(group.demand.schedule).T
         total += group.count * _turns(scenario, group) * unit * float(np.diff(until_s, prepend=0.0) @ (low + high)) / 2
@@ -235,6 +262,9 @@ def table_sizes(scenario: Scenario, terms: MarketConfig, profiles: dict[str, Eng
 
     Under a wave, requests that are given up at their deadline need slots only for that long.
     """
+    if scenario.draw:
+        sizes = [table_sizes(one, terms, profiles) for one in scenario.each_group()]
+        return {name: max(one[name] for one in sizes) for name in sizes[0]}
     requests, duels = scenario.max_requests, scenario.max_duels
     assert requests and duels, "a scenario fills in its slots"
     demand = min(mean_requests(scenario, profiles), _BACKLOG * scenario.population)
@@ -254,7 +284,14 @@ def table_sizes(scenario: Scenario, terms: MarketConfig, profiles: dict[str, Eng
 def network_bytes(scenario: Scenario, terms: MarketConfig, profiles: dict[str, EngineProfile], record: bool) -> float:
     """Estimate the resident memory of one network; reading its record makes two copies."""
     sizes, providers = table_sizes(scenario, terms, profiles), scenario.population
-    rows = {"net": 1, "row": providers**2, "request": sizes["requests"], "event": sizes["events"], "duel": sizes["duels"]}
+    rows = {
+        "net": 1,
+        "fleet": 1,
+        "row": providers**2,
+        "request": sizes["requests"],
+        "event": sizes["events"],
+        "duel": sizes["duels"],
+    }
     rows |= {"reputation": providers**2, "session": sizes["sessions"]}
     rows["log"] = 3 * round(mean_requests(scenario, profiles)) if record else 0
     return sum(rows.get(name, providers) * dtype.itemsize for name, dtype in STATE.items())
@@ -262,15 +299,17 @@ def network_bytes(scenario: Scenario, terms: MarketConfig, profiles: dict[str, E
 
 def most_requests(scenario: Scenario, profiles: dict[str, EngineProfile]) -> int:
     """Bound the user requests of an episode from above with a margin that Poisson noise does not cross (8 sigma)."""
+    if scenario.draw:
+        return max(most_requests(one, profiles) for one in scenario.each_group())
     total = 0.0
     for group in scenario.providers:
         if group.demand.trace:
             total += sum(map(len, _trace_rows(scenario, group)))
             continue
         unit = 1.0
-        if group.demand.unit == "share_of_capacity":
+        if group.demand.unit != "requests_per_s":
             kind = scenario.workloads[group.workloads[0]]
-            unit = max(_requests_per_s(profiles[name], kind, scenario.engine_jitter) for name in group.profiles)
+            unit = max(_requests_per_s(profiles[name], kind, group.demand.unit, scenario.engine_jitter) for name in group.profiles)
         burst = group.demand.burst
         # An episode that is all burst is the worst case of a modulated process.
         unit *= burst.factor * (burst.burst_s + burst.calm_s) / (burst.factor * burst.burst_s + burst.calm_s) if burst else 1.0
@@ -283,11 +322,14 @@ def most_requests(scenario: Scenario, profiles: dict[str, EngineProfile]) -> int
     return int(1.2 * total + spread * math.sqrt(total) + 100)
 
 
-def _requests_per_s(profile: EngineProfile, kind: WorkloadClass, error: float) -> float:
+def _requests_per_s(profile: EngineProfile, kind: WorkloadClass, unit: str, error: float) -> float:
     """Requests per s that are a load of 1 (as at the start of an episode), were all coefficients at their fastest."""
     table = lengths.load(kind.lengths)
     node = allocate_records(PROVIDER, 1)[0]
     forecast = min(float(np.trapezoid(table[:, 2], table[:, 0])), float(kind.max_tokens))
     node.mean_prompt, node.mean_forecast = float(np.trapezoid(table[:, 1], table[:, 0])), forecast
     provider.estimate_capacity(node, to_profile(profile)[0])
-    return float(node.capacity_tps) / forecast / max(1.0 - error, 0.1) ** 2
+    rate = (
+        goodput_rps(profile, node.mean_prompt, forecast, kind.slo_s) if unit == "share_of_goodput" else node.capacity_tps / forecast
+    )
+    return float(rate) / max(1.0 - error, 0.1) ** 2

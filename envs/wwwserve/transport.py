@@ -1,8 +1,10 @@
 """Delivers messages between providers, collects finished requests from engines, and settles payments."""
 
+from wwwserve.envs import front_door
 from wwwserve.envs.membership import mark_lost
 from wwwserve.envs.requests import complete_request, fail_request
 from wwwserve.envs.sessions import remember_host
+from wwwserve.envs.state import SimTables
 from wwwserve.market import duel as duels
 from wwwserve.market import engine_model, ledger, protocol, provider, quotes
 from wwwserve.market.jit import jit
@@ -64,11 +66,13 @@ def deliver(w, n):
 
 
 @jit
-def _deliver_to_origin(world: quotes.Tables, kind: int, index: int, peer: int, now: float) -> int:
+def _deliver_to_origin(world: SimTables, kind: int, index: int, peer: int, now: float) -> int:
     """Handle a message about a request at its origin, and return the origin."""
     origin = world.request[index].origin
     if kind == GIVE_UP or (kind == QUOTES and world.node[origin].online == 0):
         fail_request(world, index)
+        if world.setting[0].front_door == 1:
+            front_door.record_end(world, world.request[index], now)
     elif kind == ASK_QUOTES:
         _collect_quotes(world, index, now)
     elif kind == QUOTES:
@@ -237,6 +241,9 @@ def _hand_out(w, g, r):
     done_s = request.finish_s + w.profile[g].http_overhead_s
     if request.origin == g and request.kind == USER:
         complete_request(w, r, g, done_s, request.first_token_s + w.profile[g].http_overhead_s)
+        if w.setting[0].front_door == 1:
+            w.node[g].experience += 1.0
+            front_door.record_end(w, request, request.finish_s)
         free_request(w, w.node[g].network, r)
         return
     w.node[g].delegated_in -= 1

@@ -1,10 +1,13 @@
 """Workload generation: arrival times, prompt lengths and answer lengths of users' requests."""
 
 from wwwserve import former_names
+from wwwserve.envs.fleets import spec_of
 from wwwserve.envs.sessions import lognormal, plan_next_turn, session_of
+from wwwserve.envs.state import SimTables
 from wwwserve.envs.wave import STEP_S, wave_factor
 from wwwserve.market.forecast import forecast_output
 from wwwserve.market.jit import jit
+from wwwserve.market.provider import Provider
 from wwwserve.market.queues import BURST, GAP, LENGTH, NEVER, RNG_STREAMS, next_uniform
 from wwwserve.market.rng import exponential, gamma, uniform
 
@@ -42,7 +45,7 @@ def next_arrival_s(w, g, now):
     method   a gap of unit mean is used up at the current rate: piecewise constant, times the burst state and the wave
     """
     setting = w.setting[0]
-    spec = w.spec[g - w.node[g].first]
+    spec = spec_of(w, g)
     driver = w.driver[g]
     if spec.trace_count > 0:
         return _next_of_trace(w, spec, driver, now, setting.arrivals_until_s)
@@ -133,6 +136,12 @@ def _draw_kind(w, g, spec, now):
 
 
 @jit
+def forecaster(world: SimTables, origin: int) -> Provider:
+    """The provider that keeps the lengths of an origin's answers: a node has one record for all its engines."""
+    return world.node[world.node[origin].first if world.setting[0].front_door == 1 else origin]
+
+
+@jit
 def draw_request(w, g, request, now):
     """Write service tier, prompt, answer and forecast tokens of the next request of provider g, in place.
 
@@ -141,13 +150,14 @@ def draw_request(w, g, request, now):
     """
     setting = w.setting[0]
     driver = w.driver[g]
-    spec = w.spec[g - w.node[g].first]
+    spec = spec_of(w, g)
     if request.session != 0:
         driver.kind = session_of(w, g, request.session).kind
     elif spec.class_count > 1:
         driver.kind = _draw_kind(w, g, spec, now)
     kind = w.kind[driver.kind]
-    request.tier, request.ttft_slo_s, request.tpot_slo_s = kind.tier, kind.ttft_s, kind.tpot_s
+    slack = 1.0 - w.net[w.node[g].network].strictness
+    request.tier, request.ttft_slo_s, request.tpot_slo_s = kind.tier, slack * kind.ttft_s, slack * kind.tpot_s
     longest_prompt = w.net[w.node[g].network].max_prompt
     if spec.trace_count > 0:
         recorded = w.trace[spec.trace_first + driver.trace_place]
@@ -172,7 +182,7 @@ def draw_request(w, g, request, now):
     request.output_tokens = min(max(output, 1), longest)
     request.forecast_tokens = longest
     if setting.length_predictor == 0:
-        request.forecast_tokens = forecast_output(w.node[g], kind.tier, longest)
+        request.forecast_tokens = forecast_output(forecaster(w, g), kind.tier, longest)
     elif setting.length_forecast_sigma >= 0.0:
         forecast = int(request.output_tokens * lognormal(w, g, setting.length_forecast_sigma))
         request.forecast_tokens = min(max(forecast, 1), longest)

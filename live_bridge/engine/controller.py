@@ -356,7 +356,7 @@ class EngineController:
         if provider.answers != (is_serving or is_expected):
             dispatch(on.EngineDown(index) if provider.answers else on.EngineUp(index))
         is_late = self.observed is STARTING and (self._elapsed_s > self._overdue_s or self._failed_starts or self._action_error)
-        if is_late and provider.node.power == power.STARTING and not provider.is_overdue:
+        if is_late and provider.node.power == power.STARTING and not provider.node.overdue:
             dispatch(on.EngineOverdue(index))
 
     def _announce(self, verb: str, reason: str, *, dry_run: bool = False) -> Change:

@@ -25,6 +25,7 @@ from live_bridge.http.server import HttpServer
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.periodic import every
 from wwwserve.conf import suggest
+from wwwserve.market.fleet import FLOOR_HEADROOM
 from wwwserve.market.queues import NONE
 
 LOG = logging.getLogger(__name__)
@@ -53,6 +54,7 @@ class Fleet:
         self._told: dict[int, on.EngineConfigured] = {}
         self._alias_errors: list[str] = []
         self._bill = Bill()
+        self._target_note: str | None = None
         for command in (on.StartEngine, on.ReleaseEngine):
             node.runner.register(command, self._wake)
         node.runner.register(on.AllStarted, lambda started: self._tell(f"all engines start: {started.reason}"))
@@ -128,7 +130,8 @@ class Fleet:
                 self._runner.dispatch(on.EngineStopped(engine.monitor.index))
         min_running = 1 if capacity.min_running is None else capacity.min_running
         limits = min_running, capacity.min_attainment, capacity.all_on_s, capacity.max_starts_per_hour
-        self._runner.dispatch(on.LimitsConfigured(*limits, capacity.dry_run))
+        target = capacity.target if settings.may_release else 0.0
+        self._runner.dispatch(on.LimitsConfigured(*limits, capacity.dry_run, target, FLOOR_HEADROOM))
         self.describe()
         for engine in self.engines:
             engine.start_for_models()
@@ -203,7 +206,7 @@ class Fleet:
             gpu = str(settings.gpu) if settings.gpu in self._shared_gpus else ""
             event = on.EngineConfigured(
                 monitor.index,
-                cost_per_s=settings.cost_per_hour / mean / self._capacity.miss_worth_s,
+                cost_per_s=settings.cost_per_hour / mean / (self._capacity.miss_worth_s or 1.0),
                 is_releasable=settings.can_stop or self._capacity.dry_run,
                 start_s=engine.start_s or engine.assumed_start_s,
                 models=[*monitor.models],
@@ -225,9 +228,22 @@ class Fleet:
         for engine in [*self._exits]:
             engine.count()
         self.describe()
+        self._check_target()
         self._state_file.save(self.engines)
         for engine in [engine for engine in self.engines if engine.settings.can_restart]:
             await engine.driver.tidy()
+
+    def _check_target(self) -> None:
+        """Say when the target gets out of reach, and when it no longer is."""
+        guard, note = self._runner.scheduler.guard, None
+        if models := [model for own in guard.fleets if own.record.is_unreachable for model in own.models]:
+            note = (
+                f"{', '.join(models)}: attainment is below capacity.target_attainment = {guard.limits.target_attainment:g} "
+                "although all engines serve, so all stay on; add engines, relax the objectives, or lower the target"
+            )
+        if note != self._target_note:
+            self._tell(note or "capacity.target_attainment is no longer out of reach", logging.WARNING if note else logging.INFO)
+        self._target_note = note
 
     async def _discover(self, model: str) -> list[str]:
         """See EnginePool.discover."""
@@ -269,7 +285,12 @@ class Fleet:
 
     def report(self) -> dict[str, Any]:
         """Return the engines' part of GET /status; costs are in the currency of `cost_per_hour`."""
-        return {"engines": [*map(_report, self.engines)], "cost": asdict(self._bill) | {"dry_run": self._capacity.dry_run}}
+        target = self._runner.scheduler.guard.limits.target_attainment
+        return {
+            "engines": [*map(_report, self.engines)],
+            "cost": asdict(self._bill) | {"dry_run": self._capacity.dry_run},
+            "target": {"attainment": target, "note": self._target_note} if target else None,
+        }
 
     def _tell(self, text: str, level: int = logging.INFO) -> None:
         LOG.log(level, text)

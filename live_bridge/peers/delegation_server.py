@@ -27,11 +27,11 @@ from live_bridge.peers.fields import MAX_NAMES, NO_LIMIT, OTHER_ROUTE, WEB_SEARC
 from live_bridge.peers.framing import DEADLINE, Encoder, is_header
 from live_bridge.peers.signing import SignedRequest
 from live_bridge.scheduler.events import Accept, Details, DuelFinished, OfferReceived, RequestFinished, WorkReceived
-from live_bridge.scheduler.releases import HOUR_S
 from wwwserve.former_names import grown_from
 from wwwserve.market import provider
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.engine_model import BLOCK_TOKENS
+from wwwserve.market.guard import HOUR_S
 
 MOST_TOKENS = 10_000_000
 ENVELOPE_BYTES = 65_536

@@ -10,23 +10,17 @@ from copy import copy
 from typing import Any
 
 from live_bridge.scheduler.tables import SELF, EngineLoadEstimate
-from wwwserve.market import capacity, membership, power, protocol, provider, quotes
+from wwwserve.market import capacity, membership, placement, power, protocol, provider
 from wwwserve.market.action import TIERS
 from wwwserve.market.engine_model import BLOCK_TOKENS
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.profile import to_record as profile_record
-from wwwserve.market.provider import DRAINING, PROVIDER, RELEASED, SERVING, STARTING
+from wwwserve.market.provider import PROVIDER
 from wwwserve.market.queues import NONE, RNG_STREAMS
 from wwwserve.market.tables import World
 
-_READINESS = {SERVING: 0, DRAINING: 2, STARTING: 4, RELEASED: 5}
-"""The order in which engines get a request, whatever they quote. One that has just failed a request counts one more."""
-_OVERDUE, _DOWN, _PAUSED = 6, 7, 8
-_OTHER_TIER_MARKUP = 5.0
-"""On the latency of a tier that an engine leaves to the others: that of a provider which always forwards."""
-_EXPERIENCE_S = 600.0
-"""Time constant with which the answers of an engine stop counting as evidence of its speed."""
+_PAUSED = placement.IS_DOWN + 1
 _NO_DEMAND_TPS = 0.01
 _MAX_SESSIONS = 10_000
 _LOT = 1e-6
@@ -42,7 +36,7 @@ class OwnEngine:
     max_turn_s = 0.0
     keeps_minimum = True
     used_s = 0.0  # when it last had a request
-    is_overdue = False  # its start
+    cost_per_s = 0.0  # as configured; under a target, that of `node` follows the worth of a miss
     reason = ""  # why it was last committed or withdrawn, for the operator
 
     def __init__(self, index: int, world: World, load: EngineLoadEstimate) -> None:
@@ -54,8 +48,6 @@ class OwnEngine:
         self.is_paused = False  # by its owner, or removed from the settings
         self.down_since_s = 0.0
         self.avoid_until_s = 0.0  # it has failed a request
-        self.keep_until_s = 0.0  # it is not released before
-        self.experience = 0.0  # recent answers
         self.turn = 0.0  # own requests that counted as its users', over its capacity
 
     @property
@@ -86,22 +78,15 @@ class OwnEngine:
         if is_down:
             self.down_since_s = now
             protocol.remove_engine(self.world.profile[SELF])
+        self.node.down = int(is_down)
         self.load.set_down(is_down)
 
     def readiness(self, now: float) -> int:
         """Return 0 for an engine that serves, and more the worse a place it is for a request."""
-        if self.load.is_down:
-            return _PAUSED if self.is_paused else _DOWN
-        if self.is_overdue:
-            return _OVERDUE
-        return _READINESS[self.node.power] + (now < self.avoid_until_s and self.node.power <= DRAINING)
-
-    def leaves_to_others(self, tier: int) -> bool:
-        """Return whether it specialises in another tier, and there is demand for that."""
-        node = self.node
-        return not node.hosts[tier] and any(
-            hosted and demand > 1.0 for hosted, demand in zip(node.hosts, node.market_demand, strict=True)
-        )
+        if self.is_paused:
+            return _PAUSED
+        readiness = placement.readiness(self.node)
+        return readiness + (now < self.avoid_until_s and readiness <= placement.IS_DRAINING)
 
     def show_tiers_in_use(self, slo_s: Sequence[float]) -> None:
         """Let the policy see the objectives of tiers with recent demand, as in training: an unused strict one keeps engines on."""
@@ -111,15 +96,7 @@ class OwnEngine:
         node.slo_s = min(filter(None, node.tier_slo_s))
 
     def quote(self, record: Any, now: float) -> tuple[float, float]:
-        """Return the cost of a request here, and its forecast latency, which breaks ties.
-
-        An idle engine gives a discount on new conversations until it has answered many requests: one that is believed too slow
-        would get no work, and never correct that.
-        """
-        features = quotes.features_of(self.world, SELF, record, now)
-        cost = quotes.cost_of(self.world, SELF, features, _OTHER_TIER_MARKUP if self.leaves_to_others(record.tier) else 0.0)
-        share = 1.0 if self.load.running or record.shared_tokens else 1.0 - 1.0 / math.sqrt(1.0 + self.experience)
-        return share * cost, share * features.completion_s
+        return placement.bid(self.world, SELF, record, bool(self.load.running), now)
 
     def queued(self) -> Iterator[int]:
         """Yield the waiting requests from the head of the queue; the caller may remove the latest."""
@@ -165,9 +142,9 @@ class OwnEngines:
         best = min(ranks)
         ready = [engine for engine, rank in zip(able, ranks, strict=True) if rank == best]
         chosen = ready[0]
-        if best[0] == _READINESS[RELEASED]:
+        if best[0] == placement.IS_RELEASED:
             chosen = min(ready, key=lambda engine: engine.node.token_cost)
-        elif len(ready) > 1 and best[0] < _DOWN:
+        elif len(ready) > 1 and best[0] < placement.IS_DOWN:
             least = math.inf, math.inf
             for engine in ready:
                 engine.load.list_running()
@@ -199,7 +176,7 @@ class OwnEngines:
         """Let the record of each engine fade."""
         least = min((engine.turn for engine in self.all if not engine.load.is_down), default=0.0)
         for engine in self.all:
-            engine.experience *= math.exp(-span_s / _EXPERIENCE_S)
+            engine.node.experience *= math.exp(-span_s / placement.EXPERIENCE_S)
             engine.turn = min(max(engine.turn - least, 0.0), 1.0 / max(engine.node.capacity_tps, 1e-9))
 
     def siblings(self, engine: OwnEngine) -> list[OwnEngine]:

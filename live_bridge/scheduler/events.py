@@ -212,7 +212,7 @@ class EngineAdded:
 @dataclass(slots=True)
 class EngineConfigured:
     engine: int
-    cost_per_s: float  # in missed objectives
+    cost_per_s: float  # in missed objectives; under a target, only the ratios between engines count
     is_releasable: bool
     start_s: float  # time that a start takes
     models: list[str]
@@ -267,6 +267,8 @@ class LimitsConfigured:
     all_on_s: float
     max_starts_per_hour: int
     is_dry_run: bool
+    target_attainment: float = 0.0  # 0 = none
+    floor_headroom: float = 0.0
 
 
 @dataclass(slots=True)

@@ -20,7 +20,7 @@ def release_idle(engines: Sequence[OwnEngine], guard: ReleaseGuard, now: float) 
         if engine.has_work or engine.load.record.running or engine.node.power == STARTING:
             engine.used_s = now
             engine.commit(now, "a request is waiting")
-        elif now >= max(engine.used_s + engine.idle_s, engine.keep_until_s) and guard.is_spare(engine):
+        elif now >= max(engine.used_s + engine.idle_s, engine.node.keep_until_s) and guard.is_spare(engine):
             engine.withdraw(now, f"idle for {engine.idle_s:g} s")
 
 

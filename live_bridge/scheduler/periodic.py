@@ -122,7 +122,7 @@ class PeriodicTasks:
     def _observe(self) -> Seen:
         """Return the current observation as an event, so that a replay queries its policy at the same point."""
         may_release = any(engine.node.releasable for engine in self._runner.scheduler.engines)
-        version = 3 if may_release else self._policy_runner.baseline.observation_version
+        version = max(3 if may_release else 2, self._policy_runner.baseline.observation_version)
         self._runner.dispatch(PolicyQueried(self._policy_runner.loads, version))
         return self._runner.scheduler.seen
 

@@ -5,9 +5,9 @@ from collections.abc import Iterable, Sequence
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler import on_demand
 from live_bridge.scheduler.engines import OwnEngine, OwnEngines
-from live_bridge.scheduler.releases import HOUR_S, ReleaseGuard
+from live_bridge.scheduler.releases import ReleaseGuard
 from live_bridge.scheduler.tables import SELF, dequeue
-from wwwserve.market import engine_model, protocol, provider
+from wwwserve.market import engine_model, fleet, guard, placement, protocol, provider
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.queues import NONE, send
 
@@ -47,7 +47,7 @@ class Placement:
                 engine.set_availability(now, answers=False, is_paused=engine.is_paused)
             case on.EngineOverdue():
                 self._replace(engine, now, "the start of another engine is overdue")
-                engine.is_overdue = node.power == provider.STARTING
+                node.overdue = int(node.power == provider.STARTING)
             case on.EngineUp():
                 engine.set_availability(now, answers=True, is_paused=engine.is_paused)
                 protocol.admit_to_engine(engine.world, SELF, now)
@@ -71,7 +71,7 @@ class Placement:
 
     def _replace(self, engine: OwnEngine, now: float, reason: str) -> None:
         """Commit a stand-in for an engine that is wanted and does not serve, once."""
-        if engine.answers and not engine.is_overdue and not engine.node.withdrawn:
+        if engine.answers and not engine.node.overdue and not engine.node.withdrawn:
             self.guard.commit_one(self.providers.siblings(engine), now, reason)
 
     def add_engine(self, index: int, profile: EngineProfile, slots: Iterable[int]) -> None:
@@ -79,12 +79,14 @@ class Placement:
         former = range(len(self.engines))
         self._able = {r: [one for one in self._able.get(r, former) if one != index] or [0] for r in slots}
         self.providers.add(index, profile)
+        self.guard.regroup()
 
     def _configure(self, engine: OwnEngine, event: on.EngineConfigured) -> None:
         """Take an engine's settings. With new models, it may execute the requests of engines that have no others."""
         node = engine.node
         node.cost_per_s, node.releasable, node.start_s = event.cost_per_s, int(event.is_releasable), event.start_s
         node.withdrawn, node.lot = node.withdrawn & node.releasable, node.lot or 1.0
+        engine.cost_per_s = event.cost_per_s
         engine.idle_s, engine.keeps_minimum = event.idle_s, event.keeps_minimum
         engine.gpu, engine.max_turn_s = event.gpu, event.max_turn_s
         self.providers.is_plain &= not event.is_releasable
@@ -94,11 +96,13 @@ class Placement:
             for r, able in self._able.items():
                 if r not in self._stored and engine.index not in able and not replaced.isdisjoint(able):
                     self._able[r] = [*able, engine.index]
+        self.guard.regroup()
 
     def apply(self, actions: Sequence[Sequence[int]], now: float) -> list[on.Command]:
-        """Put a decision in force. Where not all engines may be released, the costliest go first."""
+        """Put a decision in force. Where not all engines may be released, the least useful go first."""
         for engine, (accept, forward, commit) in sorted(
-            zip(self.engines, actions, strict=False), key=lambda pair: -pair[0].row.token_cost
+            zip(self.engines, actions, strict=False),
+            key=lambda pair: -fleet.release_priority(pair[0].node, pair[0].row, self.guard.limits),
         ):
             engine.node.paper_rules, was_withdrawn = 0, engine.node.withdrawn
             protocol.apply_action(engine.world, SELF, accept, forward, self.guard.permitted(engine, commit, now), now)
@@ -109,12 +113,16 @@ class Placement:
     def engine_of(self, r: int) -> OwnEngine:
         return self._at.get(r) or self.engines[0]
 
+    def able_for(self, r: int) -> Sequence[OwnEngine]:
+        """Return the engines that can execute a request."""
+        return self.providers.able(self._able.get(r, ()))
+
     def choose(self, r: int, now: float) -> OwnEngine:
         """Give a request that no engine holds to the one with the lowest quote."""
         if len(self.engines) == 1:
             return self.engines[0]
         record = self.world.request[r]
-        self._at[r] = self.providers.choose(record, self.providers.able(self._able.get(r, ())), now, for_peer=record.origin != SELF)
+        self._at[r] = self.providers.choose(record, self.able_for(r), now, for_peer=record.origin != SELF)
         return self._at[r]
 
     def choose_among(self, r: int, engines: Sequence[int], now: float) -> OwnEngine:
@@ -156,7 +164,8 @@ class Placement:
             for r in other.queued():
                 if engine.load.record.waiting or engine.node.queued or passed == protocol.REVIEWED:
                     break
-                if engine.index in self._able.get(r, (engine.index,)) and not engine.leaves_to_others(request[r].tier):
+                is_able = engine.index in self._able.get(r, (engine.index,))
+                if is_able and not placement.leaves_to_others(engine.node, request[r].tier):
                     dequeue(other.world, r)
                     self._enqueue(engine, r, now)
                 else:
@@ -171,9 +180,7 @@ class Placement:
         for engine in self.engines:
             r = engine.node.queue_head
             if r != NONE and self.world.request[r].arrival_s <= since_s:
-                able = self.providers.able(self._able.get(r, ()))
-                if not any(one.node.power == provider.STARTING and one.answers and not one.is_overdue for one in able):
-                    self.guard.commit_one(able, now, "requests are queueing")
+                self.guard.relieve(self.able_for(r), now)
 
     def move(self, r: int, able: Sequence[OwnEngine], now: float) -> None:
         """Start a request that no engine holds on one of `able`, past its queue."""
@@ -185,9 +192,7 @@ class Placement:
 
     def stand_ins(self, r: int, now: float) -> list[OwnEngine]:
         """Return the other engines that serve and can execute a request."""
-        return [
-            one for one in self.providers.able(self._able.get(r, ())) if not one.readiness(now) and one is not self.engine_of(r)
-        ]
+        return [one for one in self.able_for(r) if not one.readiness(now) and one is not self.engine_of(r)]
 
     def mark_stored(self, r: int) -> None:
         self._stored[r] = None
@@ -198,11 +203,11 @@ class Placement:
     def end(self, r: int, now: float) -> None:
         """Record that an engine has finished a request, which it no longer holds."""
         engine = self.engine_of(r)
-        engine.experience += 1.0
+        engine.node.experience += 1.0
         engine.used_s = now
         if r in self._stored and not (engine.gpu and engine.node.power == provider.RELEASED):
             engine.commit(now, "it stores responses")
-            engine.keep_until_s = max(engine.keep_until_s, now + HOUR_S)
+            guard.commit(engine.node, now, guard.HOUR_S)
         protocol.admit_to_engine(engine.world, SELF, now)
         self._steal(engine, now)
 

@@ -208,7 +208,7 @@ def load_policy(name: str, decision_interval_s: float, seed: int) -> LoadedPolic
     except (OSError, MemoryError, RecursionError, *ORT_ERRORS) as error:
         reason = str(error).partition("\n")[0][:300]
         raise PolicyError(f"policy: {name} cannot be used: {type(error).__name__}: {reason}; export it again") from None
-    if found.dispatch != "market" or found.name.partition(":")[0] == "tuned_autoscaler":
+    if found.dispatch not in {"market", "front_door"} or found.name.partition(":")[0] == "tuned_autoscaler":
         raise PolicyError(
             f"policy: {found.name} is a central scheduler or load balancer; a node can use paper, local_only or a trained policy"
         )

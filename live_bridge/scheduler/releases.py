@@ -1,20 +1,17 @@
-"""Starts and releases the engines of a node as its policy commits them, within limits that no policy can break."""
+"""Starts and releases the engines of a node as its policy commits them, within the limits of `market/guard.py` and its target."""
 
 import math
-from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from typing import Any
 
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.engines import OwnEngine
-from wwwserve.market import power
+from live_bridge.scheduler.target import ModelFleet, regroup
+from wwwserve.market import fleet, guard, power
 from wwwserve.market.provider import DRAINING, RELEASED, SERVING, STARTING
 from wwwserve.market.queues import NONE
 
-HOUR_S = 3600.0
-_JUDGED = 50
-"""Latest requests by which attainment is compared with its floor."""
-_KEEP_S = 60.0
-"""Market seconds for which an engine is kept after its start, and after the node's: the policy has to see the demand first."""
+HOUR_S = guard.HOUR_S
 
 
 class ReleaseGuard:
@@ -22,32 +19,38 @@ class ReleaseGuard:
 
     def __init__(self, engines: list[OwnEngine]) -> None:
         self.limits = on.LimitsConfigured(1, 0.0, 0.0, 1_000_000, is_dry_run=False)
+        self.recent_misses = 0  # see guard.Outcomes
+        self.fleets: list[ModelFleet] = []  # none without a target
         self._engines = engines
-        self._starts: dict[int, deque[float]] = {}  # within the last hour, by engine
-        self._missed: deque[bool] = deque()  # an event log would lose `maxlen`
 
-    def _recent_starts(self, engine: OwnEngine, now: float) -> int:
-        starts = self._starts.get(engine.index, deque())
-        while starts and starts[0] <= now - HOUR_S:
-            starts.popleft()
-        return len(starts)
+    def regroup(self) -> None:
+        """Follow a change of the limits, or of the engines' models or costs."""
+        self.fleets = regroup(self._engines, self.fleets) if self.limits.target_attainment else []
+
+    def fleet_of(self, engines: Iterable[OwnEngine]) -> ModelFleet | None:
+        """Return the fleet of the first of some engines that has one."""
+        return next((one for engine in engines for one in self.fleets if engine in one.engines), None)
 
     def may_release(self, engine: OwnEngine, now: float) -> bool:
         """A node that shuts down releases nothing, although its policy can only choose level 0."""
-        if not (engine.node.releasable and engine.node.online and engine.answers) or engine.is_on_demand:
+        if engine.is_on_demand or not (engine.answers and engine.models) or guard.is_held(engine.node, self.limits, now):
             return False
-        if now < max(engine.keep_until_s, min(self.limits.all_on_s, _KEEP_S)):
-            return False
-        return self.is_spare(engine) and bool(engine.models) and self._recent_starts(engine, now) < self.limits.max_starts_per_hour
+        own = self.fleet_of([engine])
+        return self.is_spare(engine) and (own is None or own.keeps_floor(engine, self.limits))
 
     def is_spare(self, engine: OwnEngine) -> bool:
         """Return whether each of its models has `min_running` engines without it."""
-        others = [one for one in self._engines if one is not engine and _is_committed(one) and one.node.power == SERVING]
-        return not engine.keeps_minimum or all(len(_serving(model, others)) >= self.limits.min_running for model in engine.models)
+        groups = (_serving(model, self._engines) for model in engine.models if engine.keeps_minimum)
+        return all(guard.is_spare(*_span(group), group.index(engine), self.limits) for group in groups)
+
+    def may_start(self, engine: OwnEngine) -> bool:
+        """Return whether the policy may commit an engine."""
+        own = self.fleet_of([engine])
+        return not (engine.is_on_demand and engine.node.withdrawn) and (own is None or fleet.may_start(engine.node, own.record))
 
     def permitted(self, engine: OwnEngine, level: int, now: float) -> int:
         """Return the level of commit that takes effect: the adjacent one where a release or a start is not allowed."""
-        if level == power.START and engine.is_on_demand and engine.node.withdrawn:
+        if level == power.START and not self.may_start(engine):
             return level - 1
         is_refused = level == power.RELEASE and engine.node.releasable and not engine.node.withdrawn
         return level + 1 if is_refused and not self.may_release(engine, now) else level
@@ -60,10 +63,15 @@ class ReleaseGuard:
 
     def commit_one(self, candidates: Iterable[OwnEngine], now: float, reason: str) -> None:
         """Commit the released engine that is ready soonest and costs least, if there is one."""
-        spare = [one for one in candidates if one.node.withdrawn and not one.load.is_down and not self._is_gpu_taken(one)]
-        if spare:
-            engine = min(spare, key=lambda one: (one.node.power == RELEASED, one.node.token_cost))
-            self.commit(engine, now, engine.node.start_s + _KEEP_S, reason)
+        able = [one for one in candidates if not self._is_gpu_taken(one)]
+        if (index := guard.next_to_start(*_span(able))) != NONE:
+            self._start(able[index], now, reason)
+
+    def relieve(self, candidates: Iterable[OwnEngine], now: float) -> None:
+        """Commit one more engine for a waiting request, unless one is starting."""
+        able = [one for one in candidates if not self._is_gpu_taken(one)]
+        if (index := guard.next_for_queue(*_span(able))) != NONE:
+            self._start(able[index], now, "requests are queueing")
 
     def _is_gpu_taken(self, engine: OwnEngine) -> bool:
         rivals = (one for one in self._engines if one is not engine and one.gpu == engine.gpu)
@@ -73,27 +81,45 @@ class ReleaseGuard:
         """Commit an engine, and keep the policy from releasing it for `keep_s`."""
         engine.commit(now, reason)
         if not engine.is_on_demand:
-            engine.keep_until_s = max(engine.keep_until_s, now + keep_s)
+            guard.commit(engine.node, now, keep_s)
+
+    def _start(self, engine: OwnEngine, now: float, reason: str) -> None:
+        engine.commit(now, reason)
+        if not engine.is_on_demand:
+            guard.start(engine.node, now)
+
+    def record_arrival(self, able: Iterable[OwnEngine], request: Any) -> None:
+        if own := self.fleet_of(able):
+            fleet.record_arrival(own.record, request)
+
+    def record_end(self, able: Iterable[OwnEngine], arrival_s: float, now: float, *, missed: bool) -> list[on.Command]:
+        """Record the end of an own request. Under a target it counts only if a fleet can execute it: others are beyond its help."""
+        if own := self.fleet_of(able):
+            fleet.record_outcome(own.record, self.limits, arrival_s, missed)
+        return self.record(now, missed=missed) if own or not self.limits.target_attainment else []
 
     def record(self, now: float, *, missed: bool) -> list[on.Command]:
-        """Record the end of an own request. Attainment below its floor commits all engines for a while."""
-        self._missed.append(missed)
-        if len(self._missed) > _JUDGED:
-            self._missed.popleft()
-        if not missed or sum(self._missed) <= (1.0 - self.limits.min_attainment) * _JUDGED + 1e-9:
+        """Count a request for `min_attainment`, below which all engines are committed for a while."""
+        if not guard.record_outcome(self, self.limits, missed):
             return []
-        self._missed.clear()
         was_saving = any(engine.node.withdrawn and not engine.is_on_demand for engine in self._engines)
         reason = "attainment is below capacity.min_attainment"
         self.commit_all(now, reason)
         return [on.AllStarted(reason)] if was_saving else []
 
+    def keep_target(self, span_s: float, now: float) -> None:
+        """Commit the engines that the floor of each fleet needs, or a cheaper one in exchange for the last."""
+        for own in self.fleets if span_s > 0.0 else ():
+            for engine, reason in own.tick(self.limits, span_s, now):
+                self._start(engine, now, reason)
+
     def keep_minimum(self, now: float) -> None:
         """Commit engines until each model has `min_running` that answer or start."""
         for model in dict.fromkeys(model for engine in self._engines if engine.node.withdrawn for model in engine.models):
             engines = _serving(model, self._engines)
-            for _ in range(self.limits.min_running - sum(map(_is_committed, engines))):
-                self.commit_one((one for one in engines if one.keeps_minimum), now, "capacity.min_running")
+            able = [one for one in engines if not one.node.withdrawn or (one.keeps_minimum and not self._is_gpu_taken(one))]
+            while (index := guard.next_for_minimum(*_span(able), self.limits)) != NONE:
+                self._start(able[index], now, "capacity.min_running")
 
     def update(self, engine: OwnEngine, now: float) -> list[on.Command]:
         """Move an engine to its next state; return the command that makes it so."""
@@ -104,7 +130,7 @@ class ReleaseGuard:
             return []  # it waits for its turn
         elif before == RELEASED:
             if node.withdrawn and node.queue_head != NONE:  # not for a peer's offer, which is not paid yet
-                self.commit(engine, now, node.start_s + _KEEP_S, "a request is waiting")
+                self._start(engine, now, "a request is waiting")
             if not node.withdrawn or self.limits.is_dry_run:
                 self.expect_start(engine, now)
         elif self.limits.is_dry_run:
@@ -119,15 +145,13 @@ class ReleaseGuard:
 
     def released(self, engine: OwnEngine, now: float) -> on.Command:
         """Forget that an engine has failed, which its next start will show; return the command that stops it."""
-        engine.is_overdue = False
+        engine.node.overdue = 0
         engine.set_availability(now, answers=True, is_paused=engine.is_paused)
         return on.ReleaseEngine(engine.index)
 
     def expect_start(self, engine: OwnEngine, now: float) -> None:
         """Hold the engine's requests until it reports that it has started."""
-        engine.node.power, engine.node.ready_s = STARTING, math.inf
-        self._starts.setdefault(engine.index, deque()).append(now)
-        self._recent_starts(engine, now)
+        power.begin_start(engine.node, math.inf, now)
 
     def started(self, engine: OwnEngine, now: float) -> None:
         """Put an engine into service, also one that somebody else has started, unless another holds its GPU."""
@@ -136,14 +160,15 @@ class ReleaseGuard:
         if engine.node.power == RELEASED and not engine.is_paused:
             self.commit(engine, now, self.limits.all_on_s, "somebody else started it")
         engine.node.power, engine.node.ready_s = SERVING, now
-        engine.is_overdue, engine.used_s = False, now
+        engine.node.overdue, engine.used_s = 0, now
         if not engine.is_on_demand:
-            engine.keep_until_s = max(engine.keep_until_s, now + min(self.limits.all_on_s, _KEEP_S))
+            guard.keep_after_start(engine.node, self.limits, now)
         engine.set_availability(now, answers=True, is_paused=engine.is_paused)
 
 
-def _is_committed(engine: OwnEngine) -> bool:
-    return not (engine.node.withdrawn or engine.load.is_down or engine.is_overdue)
+def _span(engines: Sequence[OwnEngine]) -> tuple[list[Any], int, int]:
+    """Give engines the form that the rules take."""
+    return [engine.node for engine in engines], 0, len(engines)
 
 
 def _serving(model: str, engines: Iterable[OwnEngine]) -> list[OwnEngine]:

@@ -21,6 +21,7 @@ from live_bridge.scheduler.policy_runner import ask, load_policy
 from live_bridge.scheduler.releases import ReleaseGuard
 from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
 from live_bridge.scheduler.tables import EngineLoadEstimate, FairQueue, PeerTable
+from live_bridge.scheduler.target import ModelFleet
 from live_bridge.scheduler.user_quote import NamedQuote, register
 from wwwserve.agents.policies.policy import LoadedPolicy
 from wwwserve.market.market_config import MarketConfig
@@ -30,7 +31,7 @@ from wwwserve.market.tables import World
 FORMAT = 9
 STATE = (
     *(Scheduler, FairQueue, SchedulerConfig, MarketConfig, EngineProfile, World, PeerTable, EngineLoadEstimate, NamedQuote),
-    *(OwnEngine, OwnEngines, Placement, ReleaseGuard, LimitsConfigured),
+    *(OwnEngine, OwnEngines, Placement, ReleaseGuard, LimitsConfigured, ModelFleet),
 )
 """Classes in the state of a scheduler, besides records."""
 

@@ -28,7 +28,7 @@ from wwwserve.market.ledger import ACCOUNT
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.market_config import to_record as terms_record
 from wwwserve.market.membership import MEMBER
-from wwwserve.market.observation import SIZE_BY_VERSION
+from wwwserve.market.observation import FLEET_VERSION, SIZE_BY_VERSION, write_fleet_mask
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.profile import to_record as profile_record
 from wwwserve.market.provider import PROVIDER
@@ -179,6 +179,7 @@ class Scheduler:
                 self.placement.add_engine(index, EngineProfile(**profile), self.slots.values())
             case on.LimitsConfigured():
                 self.guard.limits = event
+                self.guard.regroup()
             case on.Tick(span_s, generated):
                 out += self._tick(span_s, generated, now)
             case on.PolicyQueried(_, observation_version):
@@ -335,6 +336,7 @@ class Scheduler:
         origin = self.providers.origin(self.providers.able(event.engines)).node
         provider.record_arrival(origin, min(size[0], largest), min(size[1], largest), tier)
         capacity.record_shape(origin, record)
+        self.guard.record_arrival(self.providers.able(event.engines), record)
         protocol.route_request(self.placement.choose_among(r, event.engines, now).world, SELF, r, now)
         return self._queued(r, now)
 
@@ -580,11 +582,13 @@ class Scheduler:
             protocol.judge_quote(self.world, SELF, record, True, now)
         if was_running and not self.providers.is_plain:
             self.placement.end(r, now)
+        able = () if r in self._only_at else self.placement.able_for(r)
         self._close(r)
         if not was_remote and node.queue_head != NONE:
             protocol.admit_to_engine(engine.world, SELF, now)
         if is_own and not self.providers.is_plain:
-            out += self.guard.record(now, missed=event.is_missed or latency_s > self.config.slo_s[record.tier])
+            missed = event.is_missed or latency_s > self.config.slo_s[record.tier]
+            out += self.guard.record_end(able, now - latency_s, now, missed=missed)
         return out + self.placement.settle(now) if engine.gpu and not engine.has_work else out
 
     def _record_length(self, r: int, tokens: int, *, is_own: bool) -> None:
@@ -656,6 +660,7 @@ class Scheduler:
             return [on.Ignored("work_without_offer")]
         engine = self.placement.engine_of(r)
         count_queued(engine.node, self.world.request[r], -1)
+        self.guard.record_arrival([engine], self.world.request[r])
         protocol.enqueue(engine.world, SELF, r, now, 1)
         return self.placement.settle(now) if engine.readiness(now) else []
 
@@ -680,6 +685,7 @@ class Scheduler:
             self.providers.age(span_s)
             on_demand.release_idle(self.engines, self.guard, now)
             self.placement.relieve(now - span_s, now)
+            self.guard.keep_target(span_s, now)
             out += self.placement.settle(now)
         for engine in self.engines:
             out += self._reject_late(engine, now)
@@ -710,13 +716,25 @@ class Scheduler:
         """Return the policy's input: observations (engines, size of their version) float32, masks (engines, MASK_SIZE) int8."""
         seen, masks = [[0.0] * SIZE_BY_VERSION[version] for _ in self.engines], [[0] * MASK_SIZE for _ in self.engines]
         worlds = [self.world] if self.providers.is_plain else self.providers.survey(now)
+        for own in self.guard.fleets:
+            own.rank(self.guard.limits)
         for engine, world, row, mask in zip(self.engines, worlds, seen, masks, strict=True):
             if engine.node.releasable:
                 engine.show_tiers_in_use(self.config.slo_s)
             protocol.observe(world, SELF, now, row, mask)
             if engine.node.online and self.guard.permitted(engine, power.RELEASE, now) != power.RELEASE:
                 mask[2 * LEVELS + power.RELEASE] = 0
+            if version == FLEET_VERSION:
+                self._observe_fleet(engine, now, row, mask)
         return np.array(seen, np.float32), np.array(masks, np.int8)
+
+    def _observe_fleet(self, engine: OwnEngine, now: float, row: list[float], mask: list[int]) -> None:
+        """An engine of no fleet sees no demand, so the policy must not release it."""
+        if own := self.guard.fleet_of([engine]):
+            own.observe(engine, self.guard.limits, now, row)
+        elif engine.node.online and not engine.node.withdrawn:
+            mask[2 * LEVELS + power.RELEASE] = 0
+        write_fleet_mask(mask, engine.node, self.guard.may_start(engine))
 
     def _gossip(self, now: float) -> list[on.Command]:
         """Run a gossip round; reclaim requests from peers that now count as dead."""

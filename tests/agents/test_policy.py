@@ -12,14 +12,14 @@ from hypothesis import strategies as st
 from stand_ins import linear_onnx
 
 from wwwserve.agents.policies.policy import ConstantPolicy, OnnxPolicy, PartlyFixedPolicy, Policy, RulePolicy, UniformPolicy, load
-from wwwserve.agents.policies.registry import CARD_FILE, ELASTIC_KINDS, KINDS, POLICY_FILE, PolicyError
+from wwwserve.agents.policies.registry import CARD_FILE, ELASTIC_KINDS, FLEET_KINDS, KINDS, POLICY_FILE, PolicyError
 from wwwserve.agents.policies.rules import RULES
 from wwwserve.market.action import ACTION_NVEC, ACTION_VERSION, MASK_SIZE, NOOP
-from wwwserve.market.observation import OBSERVATION_NAMES, OBSERVATION_SIZE, OBSERVATION_VERSION
+from wwwserve.market.observation import OBSERVATION_NAMES, OBSERVATION_SIZE
 
 WriteFolder = Callable[..., Path]
 ROOT = Path(__file__).parents[2]
-BUILT_IN = ", ".join(KINDS | ELASTIC_KINDS)
+BUILT_IN = ", ".join(KINDS | ELASTIC_KINDS | FLEET_KINDS)
 
 
 def observations(count: int, seed: int = 0) -> np.ndarray:
@@ -171,8 +171,8 @@ def test_a_file_that_is_no_onnx_is_refused_even_when_its_card_vouches_for_it(wri
     ("change", "text"),
     [
         (
-            lambda card: card["observation"].update(version=OBSERVATION_VERSION + 2),
-            f"observation.version is {OBSERVATION_VERSION + 2}, this build needs 2 or 3; retrain it with the card's",
+            lambda card: card["observation"].update(version=9),
+            "observation.version is 9, this build needs 2, 3 or 4; retrain it with the card's",
         ),
         (lambda card: card["observation"]["names"].__setitem__(3, "warp"), r"observation.names\[3\] is warp, this build needs "),
         (

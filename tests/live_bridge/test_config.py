@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from live_bridge.config import (
     AT_ONCE,
+    TARGET_POLICY,
     NodeSettings,
     defaults,
     engine_profile,
@@ -204,7 +205,9 @@ def test_a_website_is_named_by_its_origin(origin: str) -> None:
 
 def test_a_node_that_can_release_an_engine_defaults_to_a_policy_that_does() -> None:
     found = settings(engine__release="stop", engines=[{"url": "http://a", "launch_command": ["true"]}])
-    assert (found.policy, found.decision_interval_s) == ("ppo_fleet", 20.0)
+    assert (found.policy, found.decision_interval_s) == (TARGET_POLICY, 20.0) and found.capacity.target == 0.99
+    found = settings(engine__release="stop", engines=[{"url": "http://a", "launch_command": ["true"]}], capacity__miss_worth_s=5)
+    assert (found.policy, found.capacity.target) == ("ppo_fleet", 0.0)
 
 
 def test_terms_that_a_node_cannot_keep_are_refused_by_name() -> None:
@@ -272,3 +275,16 @@ def test_what_cannot_change_while_a_node_runs_is_named() -> None:
 
 def test_a_mapping_as_an_override_keeps_the_other_settings_of_its_group() -> None:
     assert settings(engine={"kind": "fake"}) == settings(engine__kind="fake")
+
+
+@pytest.mark.parametrize(
+    ("capacity", "error"),
+    [
+        ({"target_attainment": 99}, r"capacity.target_attainment must be above 0 and at most 1, got 99; .* such as 0.99"),
+        ({"target_attainment": 0}, r"capacity.target_attainment must be above 0"),
+        ({"target_attainment": 0.9, "miss_worth_s": 5}, r"capacity.target_attainment must be left out .* remove miss_worth_s"),
+    ],
+)
+def test_a_wrong_target_is_refused_with_the_fix(capacity, error):
+    with pytest.raises(ConfigError, match=error):
+        settings(capacity=capacity)

@@ -8,8 +8,11 @@ import numpy as np
 
 from tests.market import rows
 from tests.market.rows import TERMS
+from wwwserve.envs.state import SIM_CONFIG
 from wwwserve.market import market_config
+from wwwserve.market.fleet import FLEET
 from wwwserve.market.jit import RULES, allocate_records, compiled, copy_into, to_array
+from wwwserve.market.tables import World
 
 COUNT = 6
 
@@ -185,13 +188,17 @@ class Sample:
 
     def observation(self) -> None:
         """A sight of one provider."""
-        out = np.zeros(observation.SIZE_BY_VERSION[3], np.float32)
+        out = np.zeros(observation.SIZE_BY_VERSION[4], np.float32)
         g = self.whole(COUNT)
         observation.write_observation(
             out, self.nodes[g], self.engine[0], self.profile[0], self.accounts[g], self.whole(99), 9.0 * self.u(), self.u()
         )
         observation.write_capacity(out, self.nodes[g], 100.0 * self.u())
-        self.note(*out)
+        world, mask = World(node=self.nodes, engine=self.engine, profile=self.profile), np.ones(action.MASK_SIZE, np.int8)
+        demand, limits = one(FLEET, load=self.u(), caution=self.u()), one(SIM_CONFIG, target_attainment=0.99)
+        observation.write_fleet(out, world, 0, 1, 0, demand[0], limits[0], 100.0 * self.u())
+        observation.write_fleet_mask(mask, self.nodes[g], self.u() < 0.5)
+        self.note(*out, *mask)
 
     def image(self) -> bytes:
         """Every byte of every record, and every value returned."""

@@ -11,7 +11,7 @@ from wwwserve.market.engine_model import decode_s, prefill_s
 from wwwserve.market.jit import jit
 from wwwserve.market.membership import ALIVE, Member
 from wwwserve.market.profile import EngineProfile
-from wwwserve.market.provider import Provider, up_to
+from wwwserve.market.provider import Provider, Shapes, up_to
 from wwwserve.market.queues import Request
 
 SHAPE_REQUESTS = 50
@@ -22,7 +22,7 @@ TREND_S = 150.0
 
 
 @jit
-def record_shape(node: Provider, request: Request) -> None:
+def record_shape(node: Shapes, request: Request) -> None:
     """Record the size and objectives of an own request, or of one that is executed here."""
     tier = request.tier
     node.shape_count[tier] = min(node.shape_count[tier] + 1, SHAPE_REQUESTS)

@@ -13,8 +13,8 @@ MICRO = 1_000_000
 """Micro-credits in a credit: money is int64, so that totals are kept exactly."""
 _Scheduler = Literal["paper_central", "central", "omniscient"]
 _Balancer = Literal["round_robin", "least_requests", "power_of_two", "tier_pools", "cache_aware", "sticky", "packing"]
-Dispatch = Literal["market", _Scheduler, _Balancer]
-"""Who places requests: the providers themselves, a central scheduler, or a load balancer."""
+Dispatch = Literal["market", _Scheduler, _Balancer, "front_door"]
+"""Who places requests: the providers themselves, a central scheduler, a load balancer, or the node whose engines they are."""
 DISPATCHES: tuple[Dispatch, ...] = get_args(Dispatch)
 
 

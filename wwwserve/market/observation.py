@@ -2,18 +2,21 @@
 
 The vector's length does not depend on the number of providers. Every entry lies in [0, 1]. Quantities without an upper end are
 squashed by x / (half + x) around a stated half-way point. Version 2 is OBSERVATION_TABLE; version 3 appends
-CAPACITY_TABLE, so that older policies read its beginning. docs/architecture.md says how to add an entry.
+CAPACITY_TABLE and version 4 FLEET_TABLE, so that older policies read its beginning. docs/architecture.md says how to add an entry.
 """
 
 from collections import namedtuple
 from collections.abc import MutableSequence
 from typing import Any, NamedTuple
 
-from wwwserve.market.action import TIER_NAMES, TIERS
+from wwwserve.market import fleet as fleets
+from wwwserve.market import guard
+from wwwserve.market.action import ALL_TIERS, LEVELS, TIER_NAMES, TIERS
 from wwwserve.market.capacity import load
 from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s, kv_cache_usage
 from wwwserve.market.jit import jit
 from wwwserve.market.ledger import total_balance
+from wwwserve.market.power import RELEASE, START
 from wwwserve.market.provider import (
     RELEASED,
     STARTING,
@@ -124,9 +127,38 @@ CAPACITY_TABLE = (
     Feature("trend", "demand of all over its mean of 150 s", "1", 1),
     Feature("shared_prompt", "share of prompt tokens that an earlier turn had"),
 )
-NAMES_BY_VERSION = {2: OBSERVATION_NAMES, 3: OBSERVATION_NAMES + tuple(entry.name for entry in CAPACITY_TABLE)}
+FLEET_TABLE = (
+    Feature("fleet_share", "share of this engine in the goodput of the fleet"),
+    Feature("fleet_ahead", "share of the engines ahead of it in the merit order: those that run, by cost, then the others"),
+    Feature("fleet_committed", "share of the committed engines"),
+    Feature("fleet_starting", "share of the engines that start"),
+    Feature("fleet_price", "price of this engine over the mean of the fleet", "1", 1),
+    Feature("fleet_load", "demand over 60 s, over the goodput of the fleet", "1", 0.3),
+    Feature("fleet_slow_load", "the same over 300 s", "1", 0.3),
+    Feature("fleet_recent_peak", "the highest `fleet_load` of the last 10 minutes", "1", 0.3),
+    Feature("fleet_long_peak", "and of the last 30 minutes", "1", 0.3),
+    Feature("fleet_fill", "share of the fleet's places or KV caches that requests need, over 60 s", "1", 0.3),
+    Feature("fleet_fill_peak", "the highest `fleet_fill` of the last 10 minutes", "1", 0.3),
+    Feature("fleet_context", "repeated prompt tokens of conversations per minute, over the fleet's KV caches", "1", 1),
+    Feature("fleet_waiting", "waiting requests per committed engine", "requests", 2),
+    Feature("fleet_request_cost", "time of an average engine that a request takes at full goodput", "s", 1),
+    Feature("fleet_margin", "factor on the floor, which follows the worth of a miss", "1", 1),
+    Feature("fleet_misses", "share of recent requests that missed an objective", "1", 0.01),
+    Feature("fleet_age", "time for which the demand has been measured", "s", 600),
+    Feature("tightness", "decode time of a typical request on this engine when idle, over its objective", "1", 0.3),
+    Feature("ttft_tightness", "its uncached prefill, over the objective for the first token", "1", 0.1),
+    Feature("started_lately", "1 when this engine has started twice within the last hour"),
+)
+FLEET_VERSION = 4
+FLEET_ROUTING = ALL_TIERS, 2
+"""The levels of accept and forward under a target. They leave routing to the quotes: host all, slightly prefer the own engine."""
+NAMES_BY_VERSION = {
+    2: OBSERVATION_NAMES,
+    3: OBSERVATION_NAMES + tuple(entry.name for entry in CAPACITY_TABLE),
+    FLEET_VERSION: OBSERVATION_NAMES + tuple(entry.name for entry in (*CAPACITY_TABLE, *FLEET_TABLE)),
+}
 SIZE_BY_VERSION = {version: len(names) for version, names in NAMES_BY_VERSION.items()}
-AT: Any = namedtuple("At", NAMES_BY_VERSION[3])(*range(SIZE_BY_VERSION[3]))  # noqa: PYI024 - its fields are those of the table
+AT: Any = namedtuple("At", NAMES_BY_VERSION[4])(*range(SIZE_BY_VERSION[4]))  # noqa: PYI024 - its fields are those of the table
 """Where each entry stands, by its name."""
 TIER_ENTRIES = len(_of_tier(""))
 
@@ -282,3 +314,57 @@ def write_capacity(out: MutableSequence[float], node: Provider, now: float) -> N
             shared += node.shape_shared[tier]
             prompt += node.shape_prompt[tier]
     out[AT.shared_prompt] = min(shared / (prompt + 1.0), 1.0)
+
+
+@jit
+def write_fleet(
+    out: MutableSequence[float],
+    world: fleets.Engines,
+    first: int,
+    last: int,
+    index: int,
+    fleet: fleets.Fleet,
+    limits: guard.Limits,
+    now: float,
+) -> None:
+    """Write the entries of FLEET_TABLE for one of the engines `first` to `last`, after `fleet.rank`."""
+    node = world.node[index]
+    starting = waiting = committed = 0.0
+    for other in range(first, last):
+        starting += world.node[other].share if world.node[other].power == STARTING else 0.0
+        waiting += world.node[other].queued + world.engine[other].waiting
+        committed += guard.is_committed(world.node[other])
+    whole, first_token = fleets.tightness(fleet, world.profile[index])
+    out[AT.fleet_share] = node.share
+    out[AT.fleet_ahead] = min(node.ahead, 1.0)
+    out[AT.fleet_committed] = min(fleets.committed_share(world.node, first, last), 1.0)
+    out[AT.fleet_starting] = min(starting, 1.0)
+    out[AT.fleet_price] = _squash(node.price, 1.0)
+    out[AT.fleet_load] = _squash(fleet.load, 0.3)
+    out[AT.fleet_slow_load] = _squash(fleet.slow_load, 0.3)
+    out[AT.fleet_recent_peak] = _squash(fleet.recent_peak, 0.3)
+    out[AT.fleet_long_peak] = _squash(fleet.long_peak, 0.3)
+    out[AT.fleet_fill] = _squash(fleet.fill, 0.3)
+    out[AT.fleet_fill_peak] = _squash(fleet.fill_peak, 0.3)
+    out[AT.fleet_context] = _squash(fleet.context, 1.0)
+    out[AT.fleet_waiting] = _squash(waiting / max(committed, 1.0), 2.0)
+    out[AT.fleet_request_cost] = _squash(fleet.request_s, 1.0)
+    out[AT.fleet_margin] = _squash(fleets.margin(fleet, limits), 1.0)
+    out[AT.fleet_misses] = _squash(fleet.miss_share, 0.01)
+    out[AT.fleet_age] = _squash(min(fleet.age_s, guard.HOUR_S), 600.0)
+    out[AT.tightness] = _squash(whole, 0.3)
+    out[AT.ttft_tightness] = _squash(first_token, 0.1)
+    out[AT.started_lately] = guard.has_started(node, 2, now)
+
+
+@jit
+def write_fleet_mask(mask: MutableSequence[int], node: Provider, may_start: bool) -> None:
+    """Narrow a mask for version 4, in which a policy decides only whether an engine runs."""
+    if node.online == 0:
+        return
+    forward = FLEET_ROUTING[1] if mask[LEVELS + FLEET_ROUTING[1]] == 1 else 0
+    for level in range(LEVELS):
+        mask[level] = int(level == FLEET_ROUTING[0])
+        mask[LEVELS + level] = int(level == forward)
+        if level != RELEASE:
+            mask[2 * LEVELS + level] = int(level == START and may_start)

@@ -7,7 +7,7 @@ a release that the next random action ended would cost a start and save nothing,
 from wwwserve.market.action import LEVELS, TIERS
 from wwwserve.market.decoding import Engine
 from wwwserve.market.jit import jit
-from wwwserve.market.provider import DRAINING, RELEASED, SERVING, STARTING, Provider, up_to
+from wwwserve.market.provider import DRAINING, RELEASED, REMEMBERED_STARTS, SERVING, STARTING, Provider, up_to
 
 STATE_NAMES = ("serving", "draining", "released", "starting")
 RELEASE, START = 0, LEVELS - 1
@@ -27,6 +27,13 @@ def commit(node: Provider, level: int, now: float) -> None:
 
 
 @jit
+def begin_start(node: Provider, ready_s: float, now: float) -> None:
+    node.power, node.ready_s = STARTING, ready_s
+    node.started_s[node.starts % REMEMBERED_STARTS] = now
+    node.starts += 1
+
+
+@jit
 def update(node: Provider, engine: Engine, now: float) -> None:
     """Move the engine to its next state. A request that no peer took starts it, even if it is withdrawn."""
     has_work = node.queued + up_to(node.tier_running, TIERS - 1) + node.delegated_in > 0
@@ -34,7 +41,6 @@ def update(node: Provider, engine: Engine, now: float) -> None:
         node.power = RELEASED
         engine.cache_entries = engine.cache_blocks = engine.peak_blocks = 0
     elif node.power == RELEASED:
-        node.power, node.ready_s = STARTING, now + node.start_s
-        node.starts += 1
+        begin_start(node, now + node.start_s, now)
     elif now >= node.ready_s:
         node.power = DRAINING if node.withdrawn == 1 else SERVING

@@ -31,9 +31,34 @@ REFERENCE_BATCH = 30.0, 60_000.0
 """Requests, and KV tokens that they hold, by which the paces of two engines are compared."""
 INITIAL_OUTPUT_TOKENS = 1000.0
 """Assumed tokens of an answer before the first request of its tier."""
+REMEMBERED_STARTS = 64
+"""More than fit in an hour, since an engine is kept for a minute after each."""
 
 
-class Capacity:
+class Shapes:
+    """Moving averages of the requests of each tier."""
+
+    shape_count: Annotated[list[int], TIERS]  # requests in the means below
+    shape_prompt: Annotated[list[float], TIERS]  # tokens
+    shape_shared: Annotated[list[float], TIERS]  # tokens of the prompt that a turn before had
+    shape_output: Annotated[list[float], TIERS]  # tokens, forecast
+    shape_budget_s: Annotated[list[float], TIERS]
+
+
+class InFleet:
+    """The part of a provider's record that guard.py, fleet.py and placement.py keep, where it is one of a node's engines."""
+
+    down: int  # 1: the engine does not answer, or its owner has paused it
+    overdue: int  # 1: its start takes longer than usual, which happens only to real engines
+    keep_until_s: float  # it is not released before
+    experience: float  # recent answers
+    price: float  # of its time, over the mean of the fleet
+    share: float  # of the fleet's goodput
+    ahead: float  # share of the engines before it in the merit order
+    started_s: Annotated[list[float], REMEMBERED_STARTS]  # a ring, indexed by `starts`
+
+
+class Capacity(Shapes):
     """The part of a provider's record that power.py and capacity.py keep; all zero for an engine that always runs."""
 
     power: int  # SERVING, DRAINING, RELEASED or STARTING
@@ -46,11 +71,6 @@ class Capacity:
     cost_per_s: float  # of the engine, in misses
     token_cost: float  # of an output token of the market's mix at full goodput, likewise
     lot: float  # factor just above 1 on the published cost, so that equal providers have an order
-    shape_count: Annotated[list[int], TIERS]  # requests in the means below
-    shape_prompt: Annotated[list[float], TIERS]  # tokens
-    shape_shared: Annotated[list[float], TIERS]  # tokens of the prompt that a turn before had
-    shape_output: Annotated[list[float], TIERS]  # tokens, forecast
-    shape_budget_s: Annotated[list[float], TIERS]
     goodput_tps: Annotated[list[float], TIERS]  # output tokens per s within the objectives, if it served only this tier
     committed_tps: Annotated[list[float], TIERS]  # goodput of the peers that are not withdrawn
     cheaper_tps: Annotated[list[float], TIERS]  # of those whose tokens cost less
@@ -63,7 +83,7 @@ class Capacity:
     trend_s: float  # when that was updated
 
 
-class Provider(Participation, Capacity):
+class Provider(Participation, Capacity, InFleet):
     network: int  # to which it belongs
     first: int  # index of that network's first provider
     region: int
@@ -131,8 +151,11 @@ PROVIDER = dtype_of(Provider)
 
 
 @jit
-def _reset_capacity(node: Capacity) -> None:
-    node.power = SERVING
+def _reset_capacity(node: Provider) -> None:
+    node.power, node.down, node.overdue = SERVING, 0, 0
+    node.keep_until_s = node.experience = node.price = node.share = node.ahead = 0.0
+    for slot in range(REMEMBERED_STARTS):
+        node.started_s[slot] = 0.0
     node.releasable = node.withdrawn = node.starts = node.peers_withdrawn = node.peers_cheaper = 0
     node.switched_s = node.start_s = node.ready_s = node.trend_s = 0.0
     node.cost_per_s = node.token_cost = node.lot = node.faster_tps = node.peers_usage = 0.0

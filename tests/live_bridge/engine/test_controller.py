@@ -38,7 +38,7 @@ async def timed(work):
 @in_virtual_time
 async def test_a_start_that_is_overdue_by_its_history_gets_a_stand_in(tmp_path):
     cheap, twin = Machine("cheap"), Machine("twin", cost_per_hour=2)
-    async with virtual_node(tmp_path, cheap, twin, **EAGER) as node:
+    async with virtual_node(tmp_path, cheap, twin, **EAGER, miss_worth_s=5) as node:
         await release_all(node)
         assert await node.ask() == "cheap"
         await asyncio.sleep(120.0)
@@ -87,7 +87,7 @@ async def test_a_paused_engine_that_comes_back_is_stopped_again_and_pause_report
 
 @in_virtual_time
 async def test_an_aborted_start_counts_as_a_start(tmp_path):
-    async with virtual_node(tmp_path, Machine("a"), **EAGER) as node:
+    async with virtual_node(tmp_path, Machine("a"), **EAGER, miss_worth_s=5) as node:
         await release_all(node)
         node.decide(START)
         await asyncio.sleep(1.0)

@@ -9,24 +9,27 @@ import copy
 import heapq
 from collections import Counter, defaultdict
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import asdict, replace
 from itertools import count
 from typing import Any
 
 import numpy as np
 import pytest
 
+import wwwserve
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.state_machine import VERDICTS, Scheduler, SchedulerConfig
 from live_bridge.scheduler.tables import EngineLoadEstimate
 from tests.envs.small_market import PROFILES, market, who
 from tests.market.rows import TERMS
 from wwwserve.envs.batch import BatchedMarket
-from wwwserve.envs.scenario import WorkloadClass
+from wwwserve.envs.scenario import Demand, FrontDoor, WorkloadClass
 from wwwserve.market import duel as duels
 from wwwserve.market import engine_model, ledger, membership, protocol, queues
 from wwwserve.market.action import LEVELS
 from wwwserve.market.jit import allocate_records
+from wwwserve.market.observation import AT
+from wwwserve.market.provider import RELEASED, STARTING
 
 ACTIONS = ((4, 3, 3), (1, 3, 3), (3, 2, 3), (4, 3, 4), (4, 0, 2), (3, 0, 4))
 """What each provider has posted: some host a single tier and forward the other, some host all."""
@@ -360,3 +363,111 @@ def test_live_providers_decide_as_simulated_ones(monkeypatch: pytest.MonkeyPatch
     for p in set(live.all) - live.gone:
         counterpart, node = live.schedulers[p].node, batch.world.node[p]
         assert [getattr(counterpart, name) for name in MONEY] == pytest.approx([getattr(node, name) for name in MONEY])
+
+
+class EngineOfNode(SimulatedEngine):
+    def __init__(self, record, profile, node):
+        super().__init__(record, profile)
+        self._node = node
+
+    @property
+    def running(self):
+        return range(sum(self._node.tier_running))
+
+    def set_down(self, is_down):
+        """It never is."""
+
+
+class LiveNode:
+    """One scheduler whose engines begin as the providers behind the front door of a simulated market."""
+
+    def __init__(self, batch, decisions):
+        w, door = batch.world, batch.scenario.front_door
+        profile = PROFILES["cpu_tiny"]
+        self.scheduler = Scheduler(SchedulerConfig("me", batch.terms, profile, tuple(w.node[0].tier_slo_s), 1, 0))
+        self.engines, self.now, self.ready_s = self.scheduler.engines, 0.0, {}
+        limits = door.min_running, door.min_attainment, door.all_on_s, door.max_starts_per_hour
+        self.tell(on.LimitsConfigured(*limits, False, door.target, door.floor_headroom))
+        for index in range(1, batch.providers):
+            self.tell(on.EngineAdded(index, asdict(profile)))
+        for engine, node in zip(self.engines, w.node, strict=True):
+            world = engine.world
+            world.profile[0], world.engine[0] = copy.copy(w.profile[engine.index]), copy.deepcopy(w.engine[engine.index])
+            engine.load = EngineOfNode(world.engine[0], world.profile[0], engine.node)
+            decisions.engines[id(world.engine[0])] = "live", engine.index
+            self.tell(on.EngineConfigured(engine.index, node.price, True, node.start_s, ["m"]))
+
+    def tell(self, event):
+        for command in self.scheduler.handle(event, self.now):
+            self._carry_out(command)
+
+    def _carry_out(self, command):
+        if isinstance(command, on.StartEngine):
+            self.ready_s[command.engine] = self.now + self.engines[command.engine].node.start_s
+        elif isinstance(command, on.Fail):
+            waited_s = self.now - self.scheduler.world.request[self.scheduler.slots[command.request]].arrival_s
+            self.tell(on.RequestFinished(command.request, False, waited_s, is_missed=True))
+
+    def run_until(self, until_s):
+        while (engine := min(self.engines, key=lambda one: one.node.engine_next_s)).node.engine_next_s < until_s:
+            self.now, w = engine.node.engine_next_s, engine.world
+            engine_model.advance(w.engine[0], w.profile[0], w.request, self.now)
+            thieves = {}
+            with pytest.MonkeyPatch.context() as patch:  # the model hands out all answers of an iteration before it takes more
+                patch.setattr(protocol, "admit_to_engine", lambda *_: None)
+                patch.setattr(self.scheduler.placement, "_steal", thieves.setdefault)
+                while (r := engine_model.pop_finished(w.engine[0], w.request, self.now)) >= 0:
+                    request = next(name for name, slot in self.scheduler.slots.items() if slot == r)
+                    self.tell(on.RequestFinished(request, True, self.now + w.profile[0].http_overhead_s - w.request[r].arrival_s))
+            protocol.admit_to_engine(w, 0, self.now)
+            for thief in thieves:
+                self.scheduler.placement._steal(thief, self.now)
+            for command in self.scheduler._drain(self.now):
+                self._carry_out(command)
+        self.now = until_s
+
+    def play(self, demand, policy, horizon_s, interval_s):
+        """Yield the observation and the engines' states before each decision."""
+        for second in range(horizon_s):
+            if second % interval_s == 0:
+                self.tell(on.PolicyQueried(0, 4))
+                yield self.scheduler.seen, [engine.node.power for engine in self.engines]
+                first, *others = policy.act(*self.scheduler.seen).tolist()
+                self.tell(on.PolicyDecided(*first, others))
+            for index in [index for index, ready_s in self.ready_s.items() if ready_s <= second]:
+                del self.ready_s[index]
+                self.tell(on.EngineStarted(index))
+            for row in demand[demand["arrival_s"] // 1 == second].view(np.recarray):
+                self.run_until(float(row.arrival_s))
+                self.tell(on.RequestArrived(str(row.arrival_s), int(row.tier), int(row.prompt_tokens), int(row.forecast_tokens)))
+            self.run_until(second + 1.0)
+            self.tell(on.Tick(1.0, {}))
+
+
+def test_a_node_places_requests_and_releases_engines_as_a_simulated_front_door(monkeypatch):
+    """Four unequal engines under `target_rule`, in a lull and a sudden overload: queues, stolen work, misses and feedback."""
+    demand = Demand("requests_per_s", [(200.0, 0.02, 0.02), (260.0, 2.0, 2.0), (500.0, 0.1, 0.1)])
+    groups = [
+        replace(who(), workloads=list(KINDS), demand=demand, cost_per_hour=cost, start_s=(20.0, 40.0)) for cost in (3, 1, 2, 4)
+    ]
+    changes = {"engine_jitter": 0.1, "decision_interval_s": 20.0, "arrivals_until_s": 500.0, "front_door": FrontDoor(all_on_s=60.0)}
+    scenario = market(*groups, horizon_s=1200.0, workloads=KINDS, length_predictor=True, length_forecast_sigma=0.0, **changes)
+    batch = BatchedMarket(scenario, wwwserve.terms("elastic"), PROFILES, seed=5, record=True, autoreset=False, compiled=False)
+    decisions, policy, simulated = Decisions(monkeypatch), wwwserve.load("target_rule").policy, []
+    decisions.watch("simulated", batch.world, list(range(batch.providers)))
+    live = LiveNode(batch, decisions)
+    for engine in live.engines:
+        decisions.providers[id(engine.world)] = "live", [engine.index]
+    for _ in range(scenario.steps):
+        simulated.append((batch.observations[0].copy(), batch.masks[0].copy()))
+        batch.step(policy.act(batch.observations[0], batch.masks[0])[None])
+    monkeypatch.setattr(protocol, "before_tick", lambda *_: 0)  # it would start and release these engines, unlike real ones
+    played = list(live.play(batch.outcomes(), policy, 1200, 20))
+    for engine in range(batch.providers):
+        assert decisions.made["live", engine] == decisions.made["simulated", engine]
+    for ((seen, mask), _), (expected, expected_mask) in zip(played[1:], simulated[1:], strict=True):
+        assert seen[:, AT.fleet_share :] == pytest.approx(expected[:, AT.fleet_share :], abs=1e-4)
+        assert (mask[:, 2 * LEVELS :] == expected_mask[:, 2 * LEVELS :]).all()
+    states = np.array([states for _, states in played])
+    assert (states[[8, -1]] == RELEASED).any(axis=1).all() and (states == STARTING).any(axis=0).sum() >= 2
+    assert batch.world.fleet[0].caution > 0.0 and [one.node.starts for one in live.engines] == batch.engines()["starts"][0].tolist()

@@ -1,0 +1,75 @@
+"""Rules for a node with a target for attainment. They read only the observation, so that nodes run them as they are."""
+
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from wwwserve.agents.policies.rules import unsquash, within_mask
+from wwwserve.market.observation import AT, FLEET_ROUTING, FLEET_VERSION
+from wwwserve.market.power import RELEASE, START
+
+Array = NDArray[Any]
+_NO_LOAD = 1e-5
+
+
+def has_load(observation: Array) -> Array:
+    """Return whether each engine's fleet has had requests in about the last half hour."""
+    return np.asarray(observation[:, AT.fleet_long_peak] > _NO_LOAD)
+
+
+def switch(runs: Array, mask: Array) -> NDArray[np.int64]:
+    """Return the levels that run or release each engine, as far as its mask allows."""
+    return within_mask(np.stack(np.broadcast_arrays(*FLEET_ROUTING, np.where(runs, START, RELEASE)), axis=1), mask)
+
+
+class FloorOnly:
+    """Releases whatever it may, so that only the node's floor and limits keep engines running."""
+
+    observation_version = FLEET_VERSION
+
+    def reset(self, decision_interval_s: float) -> None:
+        """See Policy.reset; there is no state."""
+
+    def act(self, observation: Array, mask: Array) -> NDArray[np.int64]:
+        return switch(self.runs(observation), mask)
+
+    def runs(self, observation: Array) -> Array:
+        return np.zeros(len(observation), bool)
+
+
+@dataclass
+class TargetRule(FloorOnly):
+    """Runs engines in the merit order until their goodput covers the peak demand, with more headroom the slower they start.
+
+    The defaults are the best that `python -m benchmarks.fleets.tune` finds in `env=fleets`.
+    """
+
+    scale: float = 1.0  # on all of the capacity; target_rule:SCALE sets it
+    headroom: float = 0.67  # on the peak load, for an engine that starts at once
+    slow_headroom: float = 0.66  # added for one that takes very long
+    half_start_s: float = 140.0  # start time at which half of that is added
+    steepness: float = 1.2  # exponent of the start time in that share
+    long_share: float = 0.63  # weight of the peak of 30 minutes against that of 10
+    trend: float = 0.41  # weight of a rise of the load over its mean of 5 minutes
+    fill: float = 1.1  # weight of the peak of places and KV caches in use
+    context: float = 0.3  # weight of the conversations that the caches have to hold
+    tight: float = 0.16  # more headroom for tight objectives
+    reserve: float = 0.18  # share of the fleet that is added where starts take very long
+    least: float = 0.44  # share of the fleet that runs at least where starts take very long
+    band: float = 0.1  # a running engine stops only at a need this share lower
+
+    def runs(self, observation: Array) -> Array:
+        load, slow, recent, long, fill = (
+            unsquash(observation[:, entry], 0.3)
+            for entry in (AT.fleet_load, AT.fleet_slow_load, AT.fleet_recent_peak, AT.fleet_long_peak, AT.fleet_fill_peak)
+        )
+        start_s = unsquash(observation[:, AT.start_time], 60.0)
+        slowness = 1.0 - 1.0 / (1.0 + (start_s / self.half_start_s) ** self.steepness)
+        demand = recent + self.long_share * (long - recent) + self.trend * np.maximum(load - slow, 0.0) + self.fill * fill
+        demand += self.context * unsquash(observation[:, AT.fleet_context], 1.0)
+        headroom = self.headroom + self.slow_headroom * slowness + self.tight * observation[:, AT.tightness]
+        need = np.maximum(headroom * demand + self.reserve * slowness, self.least * slowness) * has_load(observation)
+        need *= self.scale * unsquash(observation[:, AT.fleet_margin], 1.0) * (1.0 + self.band * observation[:, AT.committed])
+        return np.asarray(need > observation[:, AT.fleet_ahead])

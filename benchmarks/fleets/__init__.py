@@ -1,0 +1,1 @@
+"""Policies on fleets as operators have them."""

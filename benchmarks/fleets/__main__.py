@@ -1,0 +1,110 @@
+"""Compares policies on fleets behind a node with default settings, and writes tables, figures and fleets.json."""
+
+import argparse
+import shlex
+import sys
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from benchmarks.fleets import report
+from benchmarks.fleets.play import REFERENCE, SCHEDULES, Fleet, Played
+from wwwserve.agents.atomic_io import write_results, write_whole
+from wwwserve.agents.evaluation.plots import draw_figure
+from wwwserve.agents.git_info import source
+from wwwserve.agents.policies.registry import find
+from wwwserve.agents.progress import progress_bar
+from wwwserve.conf import YAML, ConfigError
+from wwwserve.conf.run_folder import new_folder
+from wwwserve.envs.batch import announce_compilation
+from wwwserve.envs.config_files import Simulation, scenario, terms
+from wwwserve.envs.scenario import Scenario
+
+SCENARIOS = Path(__file__).parent / "scenarios"
+POLICIES = [
+    *(report.RULE, f"{report.RULE}:0.8", f"{report.RULE}:1.25", "floor_only", *SCHEDULES),
+    *("ppo_fleet", "tuned_autoscaler", "hpa", "random"),
+]
+_POINTS = 720
+"""Most of an episode's curves."""
+
+
+def read_scenarios(places: list[str]) -> dict[str, Scenario]:
+    """Read and check the scenarios of folders, files and names."""
+    scenarios = {}
+    for place in places:
+        is_folder = Path(place).is_dir()
+        files = sorted(str(path) for path in Path(place).iterdir() if path.name.lower().endswith(YAML)) if is_folder else [place]
+        if not files:
+            raise ConfigError(f"{place}: holds no YAML file; name a folder of scenarios, such as benchmarks/fleets/scenarios")
+        for file in files:
+            name = file if Path(file).stem in scenarios else Path(file).stem
+            try:
+                scenarios[name] = Simulation(env=scenario(file), market=terms("elastic")).env
+            except ValueError as error:
+                raise ConfigError(str(error) if isinstance(error, ConfigError) else f"{file}: {error}") from None
+    return scenarios
+
+
+def _rows(name: str, fleet: Fleet, played: dict[str, Played]) -> dict[str, dict[str, dict[str, float]]]:
+    rows: dict[str, dict[str, dict[str, float]]] = {}
+    for policy, one in played.items():
+        lost = 100.0 * (played[REFERENCE].attainment - one.attainment)
+        for key, values in {"attainment": one.attainment, "points_lost": lost, "gpu_cost": one.cost, "starts": one.starts}.items():
+            for index, value in enumerate(fleet.per_fleet(values)):
+                row = rows.setdefault(f"{name}-{index}" if fleet.scenario.draw else name, {})
+                row.setdefault(policy, {})[key] = round(float(value), 5)
+    return rows
+
+
+def _episode(name: str, fleet: Fleet, played: dict[str, Played]) -> dict[str, Any]:
+    load = max((one.load[0] for one in played.values()), key=sum)
+    every = -(-len(load) // _POINTS)
+    shown = [policy for policy in played if policy in {REFERENCE, *report.COLOURS}]
+    running = {policy: played[policy].running[0, ::every].tolist() for policy in shown}
+    return {"fleet": name, "hours": fleet.scenario.horizon_s / 3600.0, "load": load[::every].round(3).tolist(), "running": running}
+
+
+def compare(scenarios: dict[str, Scenario], policies: list[str], seeds: int, first_seed: int) -> dict[str, Any]:
+    results: dict[str, Any] = {"seeds": seeds, "first_seed": first_seed, "fleets": {}}
+    shown = max(scenarios, key=lambda name: (scenarios[name].horizon_s, scenarios[name].population))
+    with progress_bar("fleets", len(scenarios) * len(policies)) as advance:
+        for name, env in scenarios.items():
+            fleet = Fleet(env, seeds, first_seed)
+            played = fleet.play_all(policies, advance)
+            results["fleets"] |= _rows(name, fleet, played)
+            if name == shown:
+                results["episode"] = _episode(name, fleet, played)
+    return {"summary": report.summarise(results["fleets"]), **results}
+
+
+def main(arguments: list[str]) -> None:
+    parser = argparse.ArgumentParser("python -m benchmarks.fleets", description=__doc__)
+    parser.add_argument("fleets", nargs="*", metavar="FOLDER", help="or files, or names in conf/env; default: the 18 in scenarios/")
+    parser.add_argument("--policies", type=lambda text: text.split(","), default=POLICIES, help=f"default: {','.join(POLICIES)}")
+    parser.add_argument("--seeds", type=int, default=3, help="episodes of each scenario")
+    parser.add_argument("--first-seed", type=int, default=5_000_000)
+    parser.add_argument("--output", type=Path, help="folder; default: runs/fleets/benchmark/TIME")
+    given = parser.parse_args(arguments)
+    if given.seeds < 1 or given.first_seed < 0:
+        parser.error(f"--seeds must be >= 1 and --first-seed >= 0, got {given.seeds} and {given.first_seed}")
+    try:
+        for name in set(given.policies) - set(SCHEDULES):
+            find(name)
+        scenarios = read_scenarios(given.fleets or [str(SCENARIOS)])
+        announce_compilation()
+        origin = {"command": shlex.join(["python", "-m", "benchmarks.fleets", *arguments]), **source()._asdict()}
+        results = origin | compare(scenarios, given.policies, given.seeds, given.first_seed)
+    except ConfigError as error:
+        parser.exit(2, f"{error}\n")
+    folder = given.output or new_folder("runs/fleets/benchmark")
+    tables = f"{report.fleet_table(results)}\n\n{report.table(results)}\n"
+    write_results(folder / "fleets.json", results)
+    write_whole(folder / "fleets.md", tables.encode())
+    draw_figure(folder / "frontier.png", partial(report.draw_frontier, results), (6.5, 4.4))
+    draw_figure(folder / "episode.png", partial(report.draw_episode, results), (8, 5.5))
+    print(f"{tables}\nwrote fleets.json, fleets.md, frontier.png and episode.png to {folder}")
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])

@@ -1,0 +1,2 @@
+# Releases whatever the floor of a node with a target allows
+name: floor_only
