@@ -424,6 +424,11 @@ class EngineClient:
             is_retry = True
             job.executions += 1
 
+    def _would_mistake(self, engine: EngineMonitor, model: str) -> bool:
+        """Return whether an engine would answer with another model: it may have changed while the request waited."""
+        is_unlisted = bool(model and engine.models) and model not in engine.aliases
+        return is_unlisted and engine.adapter.takes_other_names and not self._engines.takes_other_names
+
     async def _run_in_turn(self, engine: EngineMonitor, job: InFlightRequest, sink: ResponseWriter, now: Now) -> str:
         """Wait for room in a cache that must not overflow. A peer's work needs it for its limit: its forecast may be a lie."""
         facts = job.facts
@@ -435,7 +440,11 @@ class EngineClient:
         body, usage = job.body, ALL_USAGE
         if job.facts.usage != ALL_USAGE and engine.adapter.counts_tokens:
             body, usage = ask_usage(body, job.facts.usage, self._stream_usage)
-        if engine.aliases and job.facts.model in engine.aliases:
+        if job.facts.model not in engine.models:
+            if self._would_mistake(engine, job.facts.model):
+                text = f"model: no {job.facts.model[:100]!r}; its engine has restarted with other models"
+                await sink.whole(404, JSON, json.dumps(error_body(job.path, 404, text, "model_not_found")).encode())
+                return REJECTED
             body = _without_alias(body, engine)
         if self._has_priorities:
             body = with_priority(body, job.facts.tier)

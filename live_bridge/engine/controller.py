@@ -4,10 +4,10 @@ import asyncio
 import logging
 import math
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
-from live_bridge.config import EngineSettings, NodeSettings, engine_profile
+from live_bridge.config import EngineSettings, engine_profile
 from live_bridge.engine.driver import EngineDriver
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.states import SERVING, SILENT, STARTING, STOPPED, STOPPING, UNKNOWN, Finding, Observed, Wanted, next_state
@@ -51,6 +51,7 @@ class EngineController:
     def __init__(self, runner: SchedulerRunner, monitor: EngineMonitor, driver: EngineDriver, bill: Bill, tell: Tell) -> None:
         self.monitor, self.driver, self.provider = monitor, driver, runner.scheduler.engines[monitor.index]
         self._runner, self._clock, self._bill, self._tell = runner, runner.clock, bill, tell
+        self.settings = driver.settings.engine  # the latest
         self.observed = UNKNOWN
         self.rivals: Sequence[EngineController] = ()  # the other engines of its GPU
         self.on_serving: Callable[[], None] = lambda: None  # called before the scheduler hears of a start
@@ -61,7 +62,7 @@ class EngineController:
         self.last_stop: Change | None = None
         self.starts = self.failures = 0
         self.listed_s = self.running_s = 0.0  # in the node, and of that time not stopped
-        self._next_settings: NodeSettings | None = None  # that a restart will apply
+        self._has_restart_failed = False  # since the latest reload
         self._pursued = Wanted.RUNNING  # at the latest step
         self._action: asyncio.Task[UserError | None] | None = None  # the start or stop under way
         self._action_error: UserError | None = None
@@ -77,18 +78,14 @@ class EngineController:
     # -- states
 
     @property
-    def settings(self) -> EngineSettings:
-        return self.driver.settings.engine
-
-    @property
     def wanted(self) -> Wanted:
         if self.provider.node.power == power.RELEASED:
             return Wanted.PAUSED if self.provider.is_paused else Wanted.RELEASED
-        return Wanted.RUNNING if self._next_settings is None else Wanted.RESTARTED
+        return Wanted.RESTARTED if self._needs_restart else Wanted.RUNNING
 
     @property
     def can_stop(self) -> bool:
-        return self.settings.can_stop and not self._is_dry_run
+        return self._run_by.can_stop and not self._is_dry_run
 
     @property
     def state(self) -> str:
@@ -107,9 +104,27 @@ class EngineController:
         return self._runner.scheduler.guard.limits.is_dry_run
 
     @property
+    def _run_by(self) -> EngineSettings:
+        """The settings with which it was started, and by which it is stopped."""
+        return self.driver.settings.engine
+
+    @property
+    def _is_outdated(self) -> bool:
+        old, new = self._run_by, self.settings
+        return old is not new and old.invocation != new.invocation and (new.can_restart or old.is_launched)
+
+    @property
+    def _can_restart(self) -> bool:
+        return self._can_start and (self._run_by.is_launched or bool(self._run_by.stop_command))
+
+    @property
+    def _needs_restart(self) -> bool:
+        return self._is_outdated and self._can_restart and not self._has_restart_failed
+
+    @property
     def _can_start(self) -> bool:
         """A dry run has to launch its child processes, and runs nothing else."""
-        return self.settings.is_launched or (self.settings.can_start and not self._is_dry_run)
+        return self._run_by.is_launched or (self._run_by.can_start and not self._is_dry_run)
 
     @property
     def _is_busy(self) -> bool:
@@ -161,6 +176,7 @@ class EngineController:
     def step(self) -> None:
         """Make the transition that the latest probe calls for, if there is one."""
         self.count()
+        self._update_driver()
         if self.wanted is not self._pursued:
             self._pursue(self.wanted)
         self._collect_action()
@@ -173,7 +189,7 @@ class EngineController:
             if failure:
                 self._fail(failure)
             self._enter(following, has_failed=failure is not None)
-        elif self.observed is STARTING and self._action_error and self._clock.now() >= self._retry_s:
+        elif self.observed is STARTING and self._action_error and self._may_enter(STARTING, finding):
             self._act(self.driver.start)
         self._stepped_s = self.monitor.probed_s
         if self.wanted is not Wanted.RELEASED and not self.provider.is_paused:
@@ -201,7 +217,7 @@ class EngineController:
             return
         action, self._action = self._action, None
         self._action_error = action.result()
-        if self._action_error and self.observed is STARTING and not self.settings.is_launched:
+        if self._action_error and self.observed is STARTING and not self._run_by.is_launched:
             self._record_failure(self._action_error)
             self._is_failing |= not self.monitor.models  # it has never served, so its settings are probably wrong
 
@@ -216,8 +232,8 @@ class EngineController:
             return None
         if error := self.driver.exit_error():
             return None if self.observed is STOPPED else error
-        silent_s = self._clock.to_wall_seconds(self._clock.now() - self.monitor.answered_s)
-        if self.observed is SILENT and settings.can_start and silent_s > settings.silence_timeout_s:
+        silent_s = self._clock.to_wall_seconds(self.monitor.probed_s - self.monitor.answered_s)
+        if self.observed in (SERVING, SILENT) and self._run_by.can_start and silent_s > settings.silence_timeout_s:
             return UserError(f"has not answered for {settings.silence_timeout_s:g} s; its own log says why")
         return self._start_failure(elapsed_s) if self.observed is STARTING and not self.is_up else None
 
@@ -229,9 +245,9 @@ class EngineController:
         """Where the node gives up before `start_timeout_s`, it is twice as patient the next time."""
         settings = self.settings
         is_hopeless = self._elapsed_s > self._overdue_s * 2.0 ** min(1 + self._failed_starts, 10)
-        if self._action_error and (settings.is_launched or is_hopeless):
+        if self._action_error and (self._run_by.is_launched or is_hopeless):
             return self._action_error
-        if is_hopeless and self.start_s and any(not rival.provider.node.withdrawn for rival in self.rivals):
+        if is_hopeless and any(rival.provider.has_work for rival in self.rivals):
             return UserError(f"does not answer after {elapsed_s:.0f} s, and another engine needs its GPU; its own log says why")
         if elapsed_s > settings.start_timeout_s:
             advice = f"check {'start_command and ' if settings.start_command else ''}url, or raise start_timeout_s"
@@ -267,7 +283,7 @@ class EngineController:
                 self._backoff_s = FIRST_RETRY_S
             reason = self._cause or self.provider.reason
             self.last_stop = Change(self._entered_s, reason) if former is UNKNOWN else self._announce("stops", reason)
-            may_sleep = not has_failed and self._next_settings is None
+            may_sleep = not has_failed and not self._needs_restart
             self._act(partial(self.driver.stop, has_served=former in (SERVING, SILENT, UNKNOWN), may_sleep=may_sleep))
         elif state is SERVING and former is not SILENT:
             self._serve(former, took_s)
@@ -296,8 +312,7 @@ class EngineController:
         if self.observed is STOPPED and (self.failed_stops or not self._is_failing):
             self.error, self.failed_stops = None, 0
         self._cancel_action()
-        if self._next_settings is not None:
-            self._apply(self._next_settings)
+        self._update_driver()
         for engine in (self, *self.rivals):
             engine.monitor.interrupt()
 
@@ -305,6 +320,9 @@ class EngineController:
         self._is_failing = True
         if self.observed is STOPPING:
             self.failed_stops += 1
+            if self.wanted is Wanted.RESTARTED:
+                self._has_restart_failed = True
+                self._tell(f"engine {self.settings.label} keeps its old command; reload again to retry", logging.WARNING)
         else:
             self._cause = f"it failed: {error}"
         if self.observed in (SERVING, SILENT):
@@ -365,7 +383,7 @@ class EngineController:
 
     def _rehearse(self, following: Observed, failure: str) -> None:
         """Report the starts and stops that a dry run leaves out."""
-        if following not in (STARTING, STOPPING) or (self.settings.is_launched and (failure or following is STARTING)):
+        if following not in (STARTING, STOPPING) or (self._run_by.is_launched and (failure or following is STARTING)):
             following = STOPPING if self.provider.node.withdrawn else SERVING
         former, self._rehearsed = self._rehearsed, following
         reason = failure or self.provider.reason or "it was not running"
@@ -393,27 +411,32 @@ class EngineController:
 
     def start_for_models(self) -> None:
         """Ask for the start of a released engine whose models are unknown, unless it has just failed."""
-        has_just_failed = self._failed_starts and self._elapsed_s < self._backoff_s
+        has_just_failed = self._failed_starts and self._elapsed_s < MAX_RETRY_S
         if self.wanted is Wanted.RELEASED and self.provider.node.withdrawn and not self.monitor.models and not has_just_failed:
             self._runner.dispatch(on.EngineStarting(self.monitor.index))
 
-    def configure(self, settings: NodeSettings) -> None:
-        """Take new settings. If they start the engine differently, it is first drained and stopped by the old ones."""
-        old = self.settings
-        can_restart = old.is_launched or (bool(old.stop_command) and not self._is_dry_run)
-        is_outdated = old.invocation != settings.engine.invocation and (settings.engine.can_restart or old.is_launched)
-        if is_outdated and can_restart and self.observed is not STOPPED:
-            self._next_settings = settings
-        else:
-            self._apply(settings)
+    def configure(self, settings: EngineSettings) -> None:
+        """Take new settings. If they start the engine differently, it is first drained, and stopped by the old ones."""
+        self.count()
+        self.settings, self._has_restart_failed = settings, False
+        if self._needs_restart and self.observed is STOPPED and self._run_by.release == "sleep":
+            self.observed = UNKNOWN  # it may only be asleep
+        self._update_driver()
+        if self._is_outdated and not self._can_restart:
+            self._tell(f"engine {settings.label} still runs; its new command applies once it has stopped", logging.WARNING)
         self.monitor.interrupt()
 
-    def _apply(self, settings: NodeSettings) -> None:
-        self.count()
-        if settings.engine.invocation != self.settings.invocation and self.observed is STOPPED:
+    def _update_driver(self) -> None:
+        """Hand the settings to the driver, unless the engine runs by a command that they no longer have."""
+        old, new = self._run_by, self.settings
+        is_foreign = new.is_launched and self.monitor.alive  # it would not be the node's child
+        must_stop_first = self._is_outdated and (old.is_launched or bool(old.stop_command) or is_foreign)
+        if old is new or (must_stop_first and self.observed is not STOPPED):
+            return
+        if self._is_outdated and self.observed is STOPPED:
             self.monitor.models, self.start_s = {}, 0.0
-        self.driver.settings, self._next_settings = settings, None
-        self.monitor.configure(settings)
+        self.driver.settings = replace(self.driver.settings, engine=new)
+        self.monitor.configure(self.driver.settings)
 
     async def until_released(self) -> bool:
         """Wait until a paused engine is drained and stopped, or resumed; return False if a stop fails."""

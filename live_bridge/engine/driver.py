@@ -51,7 +51,7 @@ class EngineDriver:
     async def start(self) -> None:
         """Launch, wake or start the engine. This need not return: cancel it when the engine serves."""
         engine = self.settings.engine
-        if engine.is_launched and not (self.may_run and self.process and self.process.words == launch_args(engine)):
+        if engine.is_launched and not self.may_run:
             await self._launch()
         elif engine.release == "sleep" and await self._monitor.is_sleeping():
             await self._post("/wake_up")
@@ -70,9 +70,11 @@ class EngineDriver:
         """
         engine = self.settings.engine
         if engine.release == "sleep" and may_sleep and (has_served or not engine.can_restart):
-            if self._monitor.serves:
+            if self._monitor.alive and self.may_run:
                 await self._post("/sleep?level=1&mode=wait")  # the default mode aborts the requests of other clients
-            return
+                return
+            if self.may_run and await self._monitor.is_sleeping():
+                return
         await self._end_process()
         if not has_served or not engine.stop_command:
             self._end_start_command()
@@ -104,7 +106,6 @@ class EngineDriver:
             process = EngineProcess(launch_args(engine), monitor.root, log, {})
         except LaunchError as error:
             raise UserError("cannot be launched; the node's log says why") from error
-        await process.outlive_former()
         await monitor.poll()
         if monitor.serves:
             key = "launch_command" if engine.launch_command else "launch_model"
@@ -119,9 +120,12 @@ class EngineDriver:
             LOG.info("%s: starting for %.0f s; %s", process.url, waited_s, process.tail(1))
 
     async def _end_process(self) -> None:
+        """End the child process, or wait for the end of one that a killed node has left."""
         if self.process is not None:
             await self.process.stop()
             self.process = None
+        elif self.settings.engine.is_launched:
+            await EngineProcess([], "", self.settings.engine_file(LAUNCH_LOG), {}).outlive_former()
 
     def _end_start_command(self) -> None:
         if self._start_command is not None:

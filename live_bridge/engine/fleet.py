@@ -74,6 +74,7 @@ class Fleet:
         await asyncio.gather(*(engine.probe() for engine in self.engines))
         if errors := self.pool.resolve_aliases():
             raise UserError("\n".join(errors))
+        self._set_limits(self._node.settings)
         self._run(self.engines, self._node.settings)
 
     async def until_one_is_launched(self) -> None:
@@ -119,19 +120,20 @@ class Fleet:
             self._tell(f"engine {settings.engine.label} is paused; `live_bridge resume` ends that")
         return engine
 
-    def _run(self, added: list[EngineController], settings: NodeSettings) -> None:
-        """Apply the settings, and start the tasks of new engines, which have been probed."""
+    def _set_limits(self, settings: NodeSettings) -> None:
         capacity = self._capacity = settings.capacity
-        self._shared_gpus = settings.shared_gpus
-        for engine in added:
-            if engine.settings.is_on_demand(self._shared_gpus) and not (
-                engine.is_up or engine.provider.is_paused or capacity.dry_run
-            ):
-                self._runner.dispatch(on.EngineStopped(engine.monitor.index))
         min_running = 1 if capacity.min_running is None else capacity.min_running
         limits = min_running, capacity.min_attainment, capacity.all_on_s, capacity.max_starts_per_hour
         target = capacity.target if settings.may_release else 0.0
         self._runner.dispatch(on.LimitsConfigured(*limits, capacity.dry_run, target, FLOOR_HEADROOM))
+
+    def _run(self, added: list[EngineController], settings: NodeSettings) -> None:
+        """Describe all engines to the scheduler, and start the tasks of new ones, which have been probed."""
+        self._shared_gpus = settings.shared_gpus
+        for engine in added:
+            is_stopped = not (engine.is_up or engine.provider.is_paused or self._capacity.dry_run)
+            if is_stopped and engine.settings.is_on_demand(self._shared_gpus):
+                self._runner.dispatch(on.EngineStopped(engine.monitor.index))
         self.describe()
         for engine in self.engines:
             engine.start_for_models()
@@ -150,6 +152,7 @@ class Fleet:
 
     async def reload(self, fresh: NodeSettings, read_models: Callable[[], Awaitable[None]]) -> list[str]:
         """Apply new settings; return the changed ones that need a restart. A removed engine finishes its requests first."""
+        self._set_limits(fresh)  # first, since a dry run forbids restarts
         new, leaving, waiting = fresh.per_engine(), [*self.engines], []
         for key in _MATCHES:
             for engine in [*leaving]:
@@ -158,7 +161,7 @@ class Fleet:
                     leaving.remove(engine)
                     applied = replace(engine.settings, **{name: getattr(settings.engine, name) for name in RELOADED_OF_ENGINE})
                     waiting += _differences(applied, settings.engine)
-                    engine.configure(replace(engine.driver.settings, engine=applied))
+                    engine.configure(applied)
         identities = {settings.engine.identity for settings in new}
         while any(engine.settings.identity in identities and engine not in self.engines for engine in self._exits):
             await asyncio.sleep(_POLL_S)  # it is being removed

@@ -54,7 +54,7 @@ class StateFile:
 def _entry(engine: EngineController) -> dict[str, Any]:
     return {
         "name": engine.settings.label,
-        "invocation": _digest(engine.settings),
+        "invocation": _digest(engine.driver.settings.engine),  # that has listed these models
         "is_paused": engine.provider.is_paused,
         "start_s": engine.start_s,
         "models": {name: {key: model.get(key) for key in _MODEL_KEYS} for name, model in engine.monitor.models.items()},

@@ -17,7 +17,7 @@ def release_idle(engines: Sequence[OwnEngine], guard: ReleaseGuard, now: float) 
     for engine in engines:
         if not engine.idle_s or engine.node.power == RELEASED:
             continue
-        if engine.has_work or engine.load.record.running or engine.node.power == STARTING:
+        if engine.has_work or engine.load.record.running or (engine.node.power == STARTING and not engine.load.is_down):
             engine.used_s = now
             engine.commit(now, "a request is waiting")
         elif now >= max(engine.used_s + engine.idle_s, engine.node.keep_until_s) and guard.is_spare(engine):

@@ -119,7 +119,8 @@ class VirtualNode:
         first, *others = [(4, 2, commit) for commit in commits]
         self.runner.dispatch(on.PolicyDecided(*first, others))
 
-    async def reload(self):
+    async def reload(self, **capacity):
+        self._overrides |= {f"capacity.{key}": value for key, value in capacity.items()}
         return await self.fleet.reload(self.settings(), AsyncMock())
 
     async def ask(self, model="m", takes_s=1.0):

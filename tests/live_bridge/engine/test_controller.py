@@ -64,7 +64,7 @@ async def test_a_frozen_engine_is_restarted_although_it_holds_a_request(tmp_path
     machine = Machine("a")
     async with virtual_node(tmp_path, machine) as node:
         machine.hangs = True
-        assert await timed(node.ask()) == (None, pytest.approx(61.0, abs=2.0))
+        assert await timed(node.ask()) == (None, pytest.approx(63.0, abs=3.0))  # the last probe takes time, too
         await asyncio.sleep(5.0)
         assert await node.ask() == "a" and "has not answered for 60 s" in node.report("last_start")["a"]["reason"]
 
@@ -107,6 +107,48 @@ async def test_a_reload_follows_a_new_address_and_restarts_only_for_a_new_comman
         assert await asyncio.gather(running, node.ask("other"), node.ask()) == ["changed", "changed", "moved"]
         assert (moved.commands, changed.commands) == ([], ["stop", "start"])
         assert node.fleet.pool.first.root == "http://moved.moved"
+
+
+@in_virtual_time
+async def test_a_new_command_waits_for_the_end_of_a_dry_run_and_for_a_stop_that_works(tmp_path):
+    machine = Machine("a")
+    async with virtual_node(tmp_path, machine) as node:
+        machine.settings["start_command"] = ["true", "--new"]
+        for is_dry_run, stop_fails, commands in (
+            (True, False, []),
+            (False, True, ["stop"]),
+            (False, False, ["stop", "stop", "start"]),
+        ):
+            machine.stop_fails = stop_fails
+            await node.reload(dry_run=is_dry_run)
+            await asyncio.sleep(100.0)
+            assert (await node.ask(), machine.commands) == ("a", commands)
+
+
+@in_virtual_time
+async def test_an_engine_that_gets_a_gpu_and_a_new_command_at_once_never_runs_beside_its_rival(tmp_path):
+    poet, coder = Machine("poet", "poet"), Machine("coder", "coder", is_on=False, gpu=0)
+    async with virtual_node(tmp_path, poet) as node:
+        user = asyncio.create_task(node.ask("poet", takes_s=20.0))
+        await asyncio.sleep(1.0)
+        poet.settings |= {"gpu": 0, "start_command": ["true", "--new"]}
+        node.machines["coder"] = coder
+        await node.reload()
+        for _ in range(100):
+            await asyncio.sleep(1.0)
+            assert not (poet.is_on and coder.is_on)
+        assert [await user, await node.ask("coder"), await node.ask("poet")] == ["poet", "coder", "poet"]
+
+
+@in_virtual_time
+async def test_an_idle_engine_that_cannot_start_is_not_retried_for_ever(tmp_path):
+    machine = Machine("a", release_after_idle_s=20, start_timeout_s=30)
+    async with virtual_node(tmp_path, machine) as node:
+        await asyncio.sleep(30.0)
+        machine.faults = ["dies"] * 99
+        assert await node.ask() is None
+        await asyncio.sleep(60.0)
+        assert (node.report("state"), machine.is_on) == ({"a": "released"}, False)
 
 
 @in_virtual_time
@@ -179,6 +221,23 @@ async def test_a_busy_model_keeps_another_waiting_for_one_turn_and_loses_no_requ
             await asyncio.sleep(1.0)
         assert await code == ("coder", pytest.approx(30.0 + 5.0 + 2.0 + 10.0 + 1.0, abs=2.0))
         assert set(await asyncio.gather(*poems)) == {"poet"}
+
+
+@in_virtual_time
+async def test_neither_a_first_start_that_dies_nor_a_frozen_drain_holds_a_shared_gpu_for_long(tmp_path):
+    poet, coder = sharing()
+    coder.faults = ["dies"]
+    async with virtual_node(tmp_path, poet, coder) as node:
+        await asyncio.sleep(20.0)
+        assert await timed(node.ask("poet")) == ("poet", pytest.approx(100.0, abs=10.0))
+        await asyncio.sleep(400.0)
+        assert await node.ask("coder") == "coder"
+        frozen = asyncio.create_task(node.ask("coder", takes_s=40.0))
+        await asyncio.sleep(1.0)
+        waiting = asyncio.create_task(timed(node.ask("poet")))
+        await asyncio.sleep(35.0)
+        coder.hangs = True
+        assert (await waiting, await frozen) == (("poet", pytest.approx(35.0 + 60.0 + 13.0, abs=10.0)), None)
 
 
 @pytest.mark.parametrize("fault", ["start", "stop"])

@@ -11,7 +11,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from live_bridge.api.proxy import FAILED_BEFORE_OUTPUT, SUCCESS, EngineClient
+from live_bridge.api.proxy import FAILED_BEFORE_OUTPUT, REJECTED, SUCCESS, EngineClient
 from live_bridge.api.request import InFlightRequest, RequestInfo
 from live_bridge.clock import Clock
 from live_bridge.config import node_settings
@@ -66,12 +66,22 @@ def test_an_unlisted_name_is_passed_on_only_if_no_engine_could_answer_for_anothe
     assert listing({"kind": "llamacpp", "models": ["a"]}, {"kind": "llamacpp", "models": [other]}).takes_other_names == is_passed
 
 
+async def test_a_request_whose_engine_has_restarted_with_another_model_gets_404() -> None:
+    made, sink = listing({"kind": "llamacpp", "models": ["new"]}, {"kind": "llamacpp", "models": ["other"]}), AsyncMock()
+    job = InFlightRequest("1", "", [], b"{}", RequestInfo(1, 1, stream=False, model="old", most=1, tier=0), 0.0)
+    assert await EngineClient(Mock(), made, [], 1.0, 1.0, 1.0).run(job, sink, Mock()) == REJECTED
+    assert sink.whole.call_args[0][0] == 404
+
+
 async def test_engines_that_refuse_requests_but_answer_their_monitors_keep_no_client_waiting() -> None:
     async def refuse(*_: object, **__: object) -> None:
         await asyncio.sleep(0)
         raise ConnectFailed("no place")
 
-    some = [Mock(in_flight=0, requests=0, shared_cache_tokens=0, root="", executions={}, headers=[], aliases={}) for _ in "ab"]
+    some = [
+        Mock(in_flight=0, requests=0, shared_cache_tokens=0, root="", executions={}, headers=[], aliases={}, models={})
+        for _ in "ab"
+    ]
     made = EnginePool(some)
     made.reassign = lambda *_: True
     job = InFlightRequest("1", "", [], b"{}", RequestInfo(1, 1, stream=False, model="", most=1, tier=0), 0.0)
