@@ -297,7 +297,7 @@ async def test_whatever_happens_requests_end_states_converge_a_gpu_is_exclusive_
         assert all(answerer is None or node.machines[answerer].model == model for model, answerer in answers)
         for machine in machines:
             machine.faults = []
-        await asyncio.sleep(200.0)
+        await asyncio.sleep(400.0)  # beyond the longest backoff
         assert not overlaps and not node.runner.scheduler.slots
         for engine, machine in zip(node.fleet.engines, machines, strict=True):
             is_wanted = engine.wanted is Wanted.RUNNING
