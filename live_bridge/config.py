@@ -114,6 +114,11 @@ class EngineSettings:
                 raise ValueError(f"{key} must begin with a program that exists, got {str(args[0])!r}; {advice}")
 
     @property
+    def is_fake(self) -> bool:
+        """Whether it runs inside the node, or is launched as `live_bridge fake-engine`."""
+        return self.kind == "fake" or "fake-engine" in self.launch_command
+
+    @property
     def is_launched(self) -> bool:
         """Whether the engine is a child process of the node."""
         return self.launch_model is not None or bool(self.launch_command)
@@ -301,7 +306,7 @@ class NodeSettings:
 
     def __post_init__(self) -> None:
         engines = self._listed_engines()
-        if real := self.time_scale != 1.0 and next((engine.kind for engine in engines if engine.kind != "fake"), ""):
+        if real := self.time_scale != 1.0 and next((engine.kind for engine in engines if not engine.is_fake), ""):
             raise ValueError(f"time_scale must be 1 with a real engine (engine.kind is {real}), got {self.time_scale:g}")
         for what, counts in (("URL", Counter(one.identity for one in engines)), ("name", Counter(one.label for one in engines))):
             if self.engines and (twice := counts.most_common(1)[0])[1] > 1:

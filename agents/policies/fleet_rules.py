@@ -43,21 +43,21 @@ class FloorOnly:
 class TargetRule(FloorOnly):
     """Runs engines in the merit order until their goodput covers the peak demand, with more headroom the slower they start.
 
-    The defaults are the best that `python -m benchmarks.fleets.tune` finds in `env=fleets`.
+    The defaults were chosen in `env=fleets`; starting from them, `python -m benchmarks.fleets.tune` finds none that do better.
     """
 
     scale: float = 1.0  # on all of the capacity; target_rule:SCALE sets it
-    headroom: float = 0.67  # on the peak load, for an engine that starts at once
-    slow_headroom: float = 0.66  # added for one that takes very long
-    half_start_s: float = 140.0  # start time at which half of that is added
-    steepness: float = 1.2  # exponent of the start time in that share
-    long_share: float = 0.63  # weight of the peak of 30 minutes against that of 10
-    trend: float = 0.41  # weight of a rise of the load over its mean of 5 minutes
-    fill: float = 1.1  # weight of the peak of places and KV caches in use
-    context: float = 0.3  # weight of the conversations that the caches have to hold
-    tight: float = 0.16  # more headroom for tight objectives
-    reserve: float = 0.18  # share of the fleet that is added where starts take very long
-    least: float = 0.44  # share of the fleet that runs at least where starts take very long
+    headroom: float = 0.9  # on the peak load, for an engine that starts at once
+    slow_headroom: float = 0.6  # added for one that takes very long
+    half_start_s: float = 350.0  # start time at which half of that is added
+    steepness: float = 1.6  # exponent of the start time in that share
+    long_share: float = 0.3  # weight of the peak of 30 minutes against that of 10
+    trend: float = 1.0  # weight of a rise of the load over its mean of 5 minutes
+    fill: float = 0.7  # weight of the peak of places and KV caches in use
+    context: float = 0.5  # weight of the conversations that the caches have to hold
+    tight: float = 0.6  # more headroom for tight objectives
+    reserve: float = 0.15  # share of the fleet that is added where starts take very long
+    least: float = 0.5  # share of the fleet that runs at least where starts take very long
     band: float = 0.1  # a running engine stops only at a need this share lower
 
     def runs(self, observation: Array) -> Array:

@@ -101,8 +101,8 @@ def main(arguments: list[str]) -> None:
     tables = f"{report.fleet_table(results)}\n\n{report.table(results)}\n"
     write_results(folder / "fleets.json", results)
     write_whole(folder / "fleets.md", tables.encode())
-    draw_figure(folder / "frontier.png", partial(report.draw_frontier, results), (6.5, 4.4))
-    draw_figure(folder / "episode.png", partial(report.draw_episode, results), (8, 5.5))
+    draw_figure(folder / "frontier.png", partial(report.draw_frontier, results), report.FRONTIER_SIZE)
+    draw_figure(folder / "episode.png", partial(report.draw_episode, results), report.EPISODE_SIZE)
     print(f"{tables}\nwrote fleets.json, fleets.md, frontier.png and episode.png to {folder}")
 
 

@@ -13,6 +13,7 @@ Results = Mapping[str, Any]
 LEARNED, RULE = "ppo_fleet_v2", "target_rule"
 COLOURS = {LEARNED: RED, RULE: BLUE, "clairvoyant": GREEN, "ppo_fleet": PURPLE, "tuned_autoscaler": ORANGE}
 """Of the policies that the figures show."""
+FRONTIER_SIZE, EPISODE_SIZE = (6.5, 4.4), (8.0, 5.5)
 
 
 def _mean(values: Any) -> list[float]:
@@ -73,6 +74,16 @@ def fleet_table(results: Results) -> str:
         cells = (f"{one[name]['attainment']:.3f} at {one[name]['gpu_cost']:.2f}" for name in names)
         lines.append(f"| `{fleet}` | {' | '.join(cells)} |")
     return "\n".join([*lines, "", _origin(results)])
+
+
+def live_table(results: Results) -> str:
+    """A row for each fleet of `python -m benchmarks.fleets.live`."""
+    forms = {"slo_attainment": ".3f", "gpu_cost": ".3f", "engine_starts": ".0f"}
+    lines = ["| node / simulator | requests | attainment | GPU cost | starts |", "|---|" + "---:|" * 4]
+    for fleet, one in results["fleets"].items():
+        cells = (f"{one['node'][key]:{form}} / {one['simulator'][key]:{form}}" for key, form in forms.items())
+        lines.append(f"| `{fleet}` | {one['requests']:,} | {' | '.join(cells)} |")
+    return "\n".join([*lines, "", f"`{results['policy']}`, one episode each at {results['time_scale']:g}x. `{results['command']}`"])
 
 
 def _origin(results: Results) -> str:

@@ -23,7 +23,7 @@ tpot_s:                                       # objectives for the time per outp
 service_tier: flex                            # priority | default | flex: tier of requests that name none
 decision_interval_s: 5                        # s between decisions of the policy; 20 if an engine can be released
 tick_s: 1                                     # s between updates of stake, waiting requests and averages
-time_scale: 1                                 # market seconds per wall-clock second; other than 1 only with a fake engine
+time_scale: 1                                 # market seconds per wall-clock second; other than 1 only with fake engines, which need the same --time-scale if launched
 engines: []                                   # several engines: URLs, or mappings with url and what differs from the settings under `engine`
 engine:
   kind: auto                                  # vllm | sglang | llamacpp | openai | fake; auto = ask the engine

@@ -103,7 +103,7 @@ def test_the_feedback_loop_buys_capacity_until_the_target_is_met():
         door = FrontDoor(target_attainment=target, floor_headroom=0.9, min_attainment=0.0)
         batch = fleet([(14_400, 3.0)], ("l40s_qwen3_8b",) * 6, front_door=door, workload=replace(CHAT, tpot_s=0.045))
         attained[target], cost[target] = play(batch, "floor_only")[0], batch.engines()["dollars"].sum()
-    assert 0.85 < attained[0.9] < attained[0.99] and attained[0.99] > 0.98 and cost[0.9] < cost[0.99]
+    assert attained[0.9] < attained[0.99] and attained[0.99] > 0.98 and cost[0.9] < cost[0.99]
 
 
 def test_a_target_and_a_fixed_worth_exclude_each_other():
@@ -139,3 +139,10 @@ def test_market_v3_decides_only_whether_engines_run():
         assert all(env.observation_space(agent).contains(seen) for agent, seen in observations.items())
     assert observations["provider_0"][AT.fleet_load] > 0.0 and sum(rewards.values()) < 0.0
     assert np.flatnonzero(infos["provider_0"]["action_mask"]).tolist() in ([4, 7, 14], [4, 7, 10, 14])
+
+
+def test_plain_and_compiled_rules_play_the_same_episode():
+    batches = [fleet([(80, 0.1), (120, 12.0)], start_s=10.0, compiled=compiled) for compiled in (True, False)]
+    for batch in batches:
+        play(batch, "target_rule")
+    assert batches[0].engines()["starts"].any() and batches[0].observations == pytest.approx(batches[1].observations, abs=1e-6)

@@ -27,6 +27,8 @@ RECENT_MINUTES, MINUTES = 10, 30
 """Windows of the peaks."""
 USUAL_WORTH = 200.0
 """Of a miss, in requests, at the default target."""
+IDLE_WORTH_S = 5.0
+"""Of a miss, in s of an average engine, without requests whose cost could be counted."""
 CAUTION_RANGE = -2.0, 4.0
 """Doublings by which the feedback loop may change the worth of a miss."""
 _AIM = 0.5
@@ -195,7 +197,7 @@ def tick(world: Engines, first: int, last: int, fleet: Fleet, limits: Limits, sp
     fleet.excess_misses = max(fleet.excess_misses - span_s / 60.0, 0.0)
     if fleet.excess_misses == 0.0:
         fleet.is_unreachable = 0
-    miss_s = miss_worth(fleet, limits) * fleet.request_s
+    miss_s = miss_worth(fleet, limits) * fleet.request_s if is_in_use(fleet) else IDLE_WORTH_S
     for index in range(first, last):
         node = world.node[index]
         node.cost_per_s = node.price / miss_s
