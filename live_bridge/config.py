@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 from live_bridge.engine.adapters import ADAPTERS
+from wwwserve.agents.policies.registry import TARGET_POLICY
 from wwwserve.conf import COMMAND_LINE, FOLDER, ConfigError, Layers, flatten, load, read_yaml, validate
 from wwwserve.conf import parse_value as parse_value  # noqa: PLC0414 - programs import it from here
 from wwwserve.market.action import TIER_NAMES
@@ -32,10 +33,10 @@ Arguments = list[str | int | float]
 _ENGINE_NAME = re.compile(r"[A-Za-z0-9._:-]{1,64}")
 _COMMANDS = ("launch_command", "start_command", "stop_command")
 _CANNOT_STOP = "the node cannot stop the engine; set start_command and stop_command, or launch_command and `release: stop`"
-_OF_ALL_ENGINES = ("replicas", "connect_timeout_s", "first_byte_timeout_s", "idle_timeout_s", "priority_scheduling", "stream_usage")
+OF_ALL_ENGINES = ("replicas", "connect_timeout_s", "first_byte_timeout_s", "idle_timeout_s", "priority_scheduling", "stream_usage")
 """Settings under `engine` that an entry of `engines` cannot change."""
-TARGET_POLICY, ELASTIC_POLICY, ELASTIC_INTERVAL_S = "target_rule", "ppo_fleet", 20.0
-"""The default policy of a node that can release an engine; that with `capacity.miss_worth_s`; the decision interval of both."""
+ELASTIC_POLICY, ELASTIC_INTERVAL_S = "ppo_fleet", 20.0
+"""The default policy in place of TARGET_POLICY with `capacity.miss_worth_s`; the decision interval of both."""
 if TYPE_CHECKING:  # these types follow tables, which a type checker cannot read
     EngineKind = str
     Tier = str
@@ -349,7 +350,7 @@ class NodeSettings:
             entry = {"url": given} if isinstance(given, str) else given
             if not isinstance(entry, dict) or not ("url" in entry or (shared | entry)["kind"] == "fake"):
                 raise ValueError(f"engines.{number} must be a URL, or a mapping with url, got {given!r}")
-            if keys := [key for key in _OF_ALL_ENGINES if key in entry]:
+            if keys := [key for key in OF_ALL_ENGINES if key in entry]:
                 raise ValueError(f"engines.{number}.{keys[0]} holds for all engines; set engine.{keys[0]} instead")
             try:
                 engine = validate(EngineSettings, shared | entry, f"engines.{number}.{{}}".format)
