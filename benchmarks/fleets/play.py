@@ -8,12 +8,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from wwwserve.agents.evaluation.episodes import play_episodes
-from wwwserve.agents.policies.fleet_rules import FloorOnly
 from wwwserve.agents.policies.policy import LoadedPolicy, load
-from wwwserve.agents.policies.rules import unsquash
+from wwwserve.agents.policies.schedule import Schedule
 from wwwserve.envs.config_files import Simulation, terms
 from wwwserve.envs.scenario import FrontDoor, Scenario
-from wwwserve.market.observation import AT, FLEET_VERSION
+from wwwserve.market.observation import FLEET_VERSION
 from wwwserve.market.provider import RELEASED
 
 Array = NDArray[Any]
@@ -42,24 +41,6 @@ class Played:
     def where(self, chosen: Array, other: "Played") -> "Played":
         """Take the chosen episodes from this one, and the rest from another."""
         return Played(*(np.where(chosen, mine.T, getattr(other, name).T).T for name, mine in vars(self).items()))
-
-
-class Schedule(FloorOnly):
-    """Runs a share of the goodput that is known in advance for each step, (episodes, steps), and starts engines in time for it."""
-
-    def __init__(self, shares: Array) -> None:
-        self._shares = shares
-
-    def reset(self, decision_interval_s: float) -> None:
-        self._interval_s, self._step = decision_interval_s, 0
-
-    def runs(self, observation: Array) -> Array:
-        start_s = unsquash(observation[:, AT.start_time], 60.0).reshape(len(self._shares), -1)
-        first, self._step = max(self._step - round(120.0 / self._interval_s), 0), self._step + 1
-        last = self._step + np.ceil((start_s + 120.0) / self._interval_s).astype(int)  # the measured load lags by a minute
-        peaks = np.maximum.accumulate(self._shares[:, first : last.max()], axis=1)
-        needed = np.take_along_axis(peaks, np.minimum(last - first, peaks.shape[1]) - 1, axis=1)
-        return np.asarray(needed.ravel() > observation[:, AT.fleet_ahead])
 
 
 @dataclass(frozen=True)
