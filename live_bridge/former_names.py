@@ -8,7 +8,7 @@ from collections import namedtuple
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from copy import copy
-from dataclasses import fields, replace
+from dataclasses import replace
 from functools import wraps
 from pkgutil import resolve_name
 from types import SimpleNamespace
@@ -334,7 +334,7 @@ def upgrade_scheduler(scheduler: Any) -> None:
 def _move_into_records(scheduler: Any) -> None:
     """Up to 0.4.0, the guard and the engines kept what the rules of the market now keep in each provider's record."""
     guard = scheduler.guard
-    guard.limits = on.LimitsConfigured(*(getattr(guard.limits, field.name, 0.0) for field in fields(on.LimitsConfigured)))
+    guard.limits.target_attainment = guard.limits.floor_headroom = 0.0
     guard.fleets, guard.recent_misses = (
         [],
         sum(missed << age for age, missed in enumerate(reversed(vars(guard).pop("_missed", ())))),

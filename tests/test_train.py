@@ -129,7 +129,8 @@ def test_the_whole_config_is_printed_on_request(tmp_path: Path) -> None:
     [(group, file.stem) for group in ("agents", "tracking") for file in sorted((FOLDER / group).glob("*.yaml"))],
 )
 def test_every_shipped_choice_is_good(group: str, option: str) -> None:
-    assert getattr(configure(program.RunConfig, ["env=tiny", f"{group}={option}"]), group).name == option
+    env = "env=fleets" if option == "ppo_fleet" else "env=tiny"
+    assert getattr(configure(program.RunConfig, [env, f"{group}={option}"]), group).name == option
 
 
 def test_a_multirun_checks_each_choice_once_not_each_combination() -> None:

@@ -85,7 +85,7 @@ def build(vec_env: VecEnv, settings: SB3Learner, seed: int) -> Model:
     """Make an untrained learner on the processor: for nets of this size a GPU is slower."""
     torch.set_num_threads(settings.torch_threads)
     start = settings.learning_rate
-    masked = settings.name == "maskable_ppo"
+    masked = settings.name in {"maskable_ppo", "ppo_fleet"}
     batch = getattr(vec_env, "batch", None)  # of a MarketVecEnv
     refine = partial(refined, peer_weight=settings.peer_weight, balance=settings.balance, bounds=getattr(batch, "bounds", ()))
     layout: dict[str, Any] = {name: getattr(batch, name, 1) for name in ("networks", "copies")} | {"refine": refine}

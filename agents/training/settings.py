@@ -95,7 +95,7 @@ class Imitation:
 class SB3Learner(Learner):
     """A learner of Stable-Baselines3: actor and critic see one provider's observation."""
 
-    name: Literal["ppo", "maskable_ppo"]
+    name: Literal["ppo", "maskable_ppo", "ppo_fleet"]
     reward_scale: Annotated[float, Range(1e-6, 1e6, "")]
     vf_coef: Annotated[float, Range(0, 100, "")]
     imitation: Imitation | None = field(default=None, kw_only=True)

@@ -4,6 +4,7 @@ defaults:
   - maskable_ppo
   - _self_
 
+name: ppo_fleet
 imitation: {enabled: true, teachers: [target_rule], episodes: 1, epochs: 8, noise: 0.2}
 observation: wwwserve.agents.training.fleet_view:view
 decision_interval_s: 120  # a random switch that is undone after 20 s shows only its cost, and the policy soon stops exploring

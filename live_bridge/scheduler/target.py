@@ -5,7 +5,8 @@ Engines that follow requests and not the policy (on_demand.py) belong to none.
 
 import statistics
 from collections.abc import Iterator, MutableSequence, Sequence
-from typing import Any, NamedTuple
+from dataclasses import dataclass
+from typing import Any
 
 from live_bridge.scheduler.engines import OwnEngine
 from wwwserve.market import fleet, observation
@@ -14,7 +15,8 @@ from wwwserve.market.jit import allocate_records
 from wwwserve.market.queues import NONE
 
 
-class _Tables(NamedTuple):
+@dataclass
+class _Tables:
     node: Sequence[Any]
     engine: Sequence[Any]
     profile: Sequence[Any]

@@ -26,7 +26,7 @@ worlds = st.sampled_from([*SMALL, ROUGH, ROUGH, ROUGH, ROGUES])
 def endowments(batch: BatchedMarket) -> np.ndarray:
     """What each provider of a network begins with, in credits."""
     ratios = [group.endowment.wealth for group in batch.scenario.providers for _ in range(group.count)]
-    return (batch.terms.initial_credit + batch.terms.initial_stake) * np.array(ratios)
+    return (batch.terms.initial_credit + batch.terms.initial_stake) * np.array(ratios[: batch.providers])
 
 
 class Watch:

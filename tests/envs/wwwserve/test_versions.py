@@ -17,6 +17,8 @@ PINNED = [  # id, changes to the terms `wwwserve`, returns of seeds 0 and 1 unde
     ("wwwserve/provider-v1", {}, [343, 199]),
     ("wwwserve/market-v2", {}, [-251, -1398]),
     ("wwwserve/provider-v2", {}, [332, -91]),
+    ("wwwserve/market-v3", {}, [-2954, -1626]),
+    ("wwwserve/provider-v3", {}, [-158, -139]),
 ]
 
 

@@ -1,0 +1,500 @@
+format: 1
+name: ppo_fleet_v2
+reproduce: wwwserve train env=fleets agents=ppo_fleet name=ppo_fleet_v2 env.reward.slo_missed=2 env.reward.gpu_cost_spread=3
+  tracking=none curve_seeds=0 eval_seeds=32 agents.steps=21_500_000
+commit: e4ec0a5cf4ec7385d5fe0344c44197b21828c98d
+dirty: false
+policy_sha256: 50d5af09b5b4bcb88b2e1fe5e58eb59b636f56b602d471a22724f1788a33d51c
+training: {agent_steps: 21626880, wall_s: 1790.1}
+wandb: null
+seeds:
+  train: 0
+  evaluation: [4000000, 32]
+scores:
+  fleets:
+    slo_attainment:
+      ppo_fleet_v2: [0.999946, 0.999377, 1.0]
+      target_rule: [0.999969, 0.999697, 1.0]
+      floor_only: [0.99814, 0.991382, 0.999791]
+      tuned_autoscaler: [0.999846, 0.998676, 1.0]
+      always_on: [1.0, 0.999894, 1.0]
+      random: [0.999676, 0.99757, 1.0]
+    latency_s_mean:
+      ppo_fleet_v2: [12.4173, 8.00823, 36.1779]
+      target_rule: [11.2935, 7.34608, 35.6241]
+      floor_only: [15.6825, 10.1094, 38.981]
+      tuned_autoscaler: [12.5739, 8.0372, 36.4901]
+      always_on: [10.3749, 7.12046, 34.4971]
+      random: [12.7152, 8.87476, 36.9248]
+    latency_s_p50:
+      ppo_fleet_v2: [10.0283, 5.45201, 39.7202]
+      target_rule: [9.41726, 5.10535, 39.4759]
+      floor_only: [11.7786, 6.6452, 41.1978]
+      tuned_autoscaler: [10.1922, 5.53975, 39.6053]
+      always_on: [8.64678, 4.94917, 38.8185]
+      random: [9.88883, 6.06661, 40.17]
+    latency_s_p95:
+      ppo_fleet_v2: [32.7915, 21.4447, 63.4088]
+      target_rule: [29.3832, 19.5955, 60.67]
+      floor_only: [43.2343, 26.7612, 74.8265]
+      tuned_autoscaler: [33.5026, 21.6323, 64.5477]
+      always_on: [26.7776, 18.5375, 57.3675]
+      random: [34.5702, 23.2651, 65.4151]
+    ttft_s_mean:
+      ppo_fleet_v2: [0.308633, 0.180615, 0.53267]
+      target_rule: [0.293141, 0.177575, 0.457279]
+      floor_only: [0.691716, 0.398206, 1.23051]
+      tuned_autoscaler: [0.361529, 0.215615, 0.560679]
+      always_on: [0.256993, 0.161397, 0.417697]
+      random: [0.408016, 0.24981, 0.690668]
+    goodput_rps:
+      ppo_fleet_v2: [1.71043, 0.599685, 3.65337]
+      target_rule: [1.71252, 0.60427, 3.66881]
+      floor_only: [1.7025, 0.586682, 3.65429]
+      tuned_autoscaler: [1.70717, 0.591212, 3.66849]
+      always_on: [1.71282, 0.604517, 3.66914]
+      random: [1.71011, 0.601509, 3.64213]
+    delegated_share:
+      ppo_fleet_v2: [0.814937, 0.703234, 0.881231]
+      target_rule: [0.815971, 0.704912, 0.886227]
+      floor_only: [0.816682, 0.711539, 0.880721]
+      tuned_autoscaler: [0.79713, 0.690787, 0.865991]
+      always_on: [0.814012, 0.704664, 0.881869]
+      random: [0.81953, 0.718053, 0.88257]
+    unfinished_share:
+      ppo_fleet_v2: [0.0, 0.0, 0.0]
+      target_rule: [0.0, 0.0, 0.0]
+      floor_only: [0.0, 0.0, 0.0]
+      tuned_autoscaler: [0.0, 0.0, 0.0]
+      always_on: [0.0, 0.0, 0.0]
+      random: [0.0, 0.0, 0.0]
+    welfare:
+      ppo_fleet_v2: [-657.636, -829.222, -496.767]
+      target_rule: [-561.579, -706.054, -416.833]
+      floor_only: [-734.792, -1292.34, -426.813]
+      tuned_autoscaler: [-525.009, -687.384, -408.851]
+      always_on: [-855.0, -1230.19, -570.0]
+      random: [-1297.52, -1811.13, -854.852]
+    latency_s_p99:
+      ppo_fleet_v2: [56.7318, 38.8277, 87.3863]
+      target_rule: [50.1159, 35.1426, 86.6327]
+      floor_only: [73.211, 47.4749, 118.517]
+      tuned_autoscaler: [57.4971, 38.6434, 91.7855]
+      always_on: [46.9687, 34.477, 76.2495]
+      random: [59.3305, 42.9194, 93.6379]
+    score: {ppo_fleet_v2: null, target_rule: null, floor_only: null, tuned_autoscaler: null, always_on: null, random: null}
+    price_of_anarchy: {ppo_fleet_v2: null, target_rule: null, floor_only: null, tuned_autoscaler: null, always_on: null, random: null}
+    gpu_cost:
+      ppo_fleet_v2: [0.704528, 0.598907, 0.799403]
+      target_rule: [0.679436, 0.559343, 0.813787]
+      floor_only: [0.563681, 0.45221, 0.684043]
+      tuned_autoscaler: [0.71838, 0.567653, 0.862417]
+      always_on: [1.0, 1.0, 1.0]
+      random: [0.892297, 0.86537, 0.92222]
+observation:
+  version: 4
+  names: [kv_usage, batch_fill, queue, wait, completion, oldest, work_ahead, kv_forecast, pace, prefill_rate, decode_step,
+    kv_capacity, capacity, load_fast, load_slow, prompt, output, slo, credit, stake_share, stake_of_wealth, unbonding_of_wealth,
+    duel_record, offer_success, delegated_latency, income, spend, delegated_out, delegated_in, places_delegated_in, peers_alive,
+    peers_wait_mean, peers_wait_min, peers_wait_max, peers_accept, market_load, capacity_rank, faster, urgent_place, news_age,
+    commit_now, decision_gap, online, hosts_priority, keeps_priority, running_priority, queue_priority, completion_priority,
+    load_priority, mix_priority, free_priority, pace_priority, room_priority, hosts_default, keeps_default, running_default,
+    queue_default, completion_default, load_default, mix_default, free_default, pace_default, room_default, hosts_flex, keeps_flex,
+    running_flex, queue_flex, completion_flex, load_flex, mix_flex, free_flex, pace_flex, room_flex, committed, powered, starting,
+    releasable, since_switch, start_time, start_over_slo, miss_worth, request_cost, cost_rank, peers_withdrawn, peers_usage,
+    load_alone, load_with, load_without, slow_load_without, load_cheaper, slow_load_cheaper, load_cheaper_committed, load_faster,
+    trend, shared_prompt, fleet_share, fleet_ahead, fleet_committed, fleet_starting, fleet_price, fleet_load, fleet_slow_load,
+    fleet_recent_peak, fleet_long_peak, fleet_fill, fleet_fill_peak, fleet_context, fleet_waiting, fleet_request_cost, fleet_margin,
+    fleet_misses, fleet_age, tightness, ttft_tightness, started_lately]
+action:
+  version: 2
+  levels:
+    accept: [none, priority, default, flex, all]
+    forward: [1000000000.0, 1.0, 0.7, 0.4, 0.0]
+    commit: [0.1, 0.2, 0.4, 0.7, 1.0]
+  interval_s: 120.0
+config:
+  env:
+    name: fleets
+    horizon_s: 7200.0
+    arrivals_until_s: 7200.0
+    decision_interval_s: 20.0
+    min_providers: 1
+    mix_s: 7200.0
+    tick_s: 1.0
+    max_requests: 8192
+    max_duels: 8
+    length_forecast_sigma: 0.5
+    engine_jitter: 0.1
+    reward: {slo_met: 1.0, slo_missed: 2.0, credit: 1.0, token_cost: 0.0, team_share: 0.0, function: null, latency: null,
+      gpu_cost: 400.0, gpu_cost_spread: 3.0}
+    delay_s:
+      lab: {lab: 0.0005}
+    workloads:
+      chat: {lengths: chat, slo_s: 90.0, max_tokens: 1024, service_tier: default, ttft_s: 4.0, tpot_s: 0.1, sessions: null,
+        weight: 1.0}
+      plain_chat: {lengths: conversation, slo_s: 60.0, max_tokens: 1024, service_tier: default, ttft_s: null, tpot_s: null,
+        sessions: null, weight: 1.0}
+      urgent_chat: {lengths: chat, slo_s: 30.0, max_tokens: 400, service_tier: priority, ttft_s: null, tpot_s: null, sessions: null,
+        weight: 1.0}
+      code: {lengths: code, slo_s: 10.0, max_tokens: 128, service_tier: priority, ttft_s: null, tpot_s: null, sessions: null,
+        weight: 1.0}
+      summary: {lengths: summary, slo_s: 120.0, max_tokens: 1024, service_tier: flex, ttft_s: null, tpot_s: null, sessions: null,
+        weight: 1.0}
+      batch: {lengths: summary, slo_s: 300.0, max_tokens: 1024, service_tier: flex, ttft_s: null, tpot_s: null, sessions: null,
+        weight: 1.0}
+      reasoning: {lengths: reasoning, slo_s: 400.0, max_tokens: 4096, service_tier: default, ttft_s: 10.0, tpot_s: null, sessions: null,
+        weight: 1.0}
+      urgent_reasoning: {lengths: reasoning, slo_s: 80.0, max_tokens: 2048, service_tier: priority, ttft_s: null, tpot_s: null,
+        sessions: null, weight: 1.0}
+      agent:
+        lengths: agent
+        slo_s: 600.0
+        max_tokens: 4096
+        service_tier: default
+        ttft_s: 30.0
+        tpot_s: null
+        sessions: {turns: 69.0, pause_s: 18.0, pause_sigma: 1.54, new_tokens: 705, new_tokens_sigma: 1.37, max_context: 131072}
+        weight: 1.0
+      urgent_agent:
+        lengths: agent
+        slo_s: 300.0
+        max_tokens: 4096
+        service_tier: default
+        ttft_s: 12.0
+        tpot_s: 0.08
+        sessions: {turns: 69.0, pause_s: 18.0, pause_sigma: 1.54, new_tokens: 705, new_tokens_sigma: 1.37, max_context: 131072}
+        weight: 1.0
+    providers:
+    - count: 10
+      profiles: [h100_qwen3_8b, a100_qwen3_8b, l40s_qwen3_8b, rtx4090_qwen3_8b, rtx6000ada_qwen3_8b, rtx3090_qwen3_8b, rtxpro6000_qwen3_8b]
+      regions: [lab]
+      workloads: [chat]
+      demand:
+        unit: share_of_goodput
+        schedule:
+        - [7200.0, 0.6, 0.6]
+        shift_s: 0.0
+        interarrival_cv: 1.0
+        burst: {factor: 2.0, burst_s: 60.0, calm_s: 240.0}
+        trace: null
+        sessions: false
+        trace_format: null
+      availability: {join_s: 0.0, leave_s: null, mtbf_s: null, mttr_s: 120.0}
+      endowment: {wealth: 1.0, engine: 1.0, coalition: null, understatement: 0.0}
+      cost_per_hour: null
+      start_s: [25.0, 750.0]
+      releasable: 1.0
+    - count: 16
+      profiles: [h100_qwen3_32b, h200_qwen3_32b, rtxpro6000_qwen3_32b, a100_qwen3_32b]
+      regions: [lab]
+      workloads: [chat]
+      demand:
+        unit: share_of_goodput
+        schedule:
+        - [7200.0, 0.5, 0.5]
+        shift_s: 0.0
+        interarrival_cv: 1.0
+        burst: {factor: 2.0, burst_s: 60.0, calm_s: 240.0}
+        trace: null
+        sessions: false
+        trace_format: null
+      availability: {join_s: 0.0, leave_s: null, mtbf_s: null, mttr_s: 120.0}
+      endowment: {wealth: 1.0, engine: 1.0, coalition: null, understatement: 0.0}
+      cost_per_hour: null
+      start_s: [25.0, 750.0]
+      releasable: 1.0
+    - count: 6
+      profiles: [h100_qwen3_8b, a100_qwen3_8b, l40s_qwen3_8b, rtx4090_qwen3_8b, rtx6000ada_qwen3_8b, rtx3090_qwen3_8b, rtxpro6000_qwen3_8b]
+      regions: [lab]
+      workloads: [plain_chat]
+      demand:
+        unit: share_of_goodput
+        schedule:
+        - [7200.0, 0.55, 0.55]
+        shift_s: 0.0
+        interarrival_cv: 1.0
+        burst: {factor: 2.0, burst_s: 60.0, calm_s: 240.0}
+        trace: null
+        sessions: false
+        trace_format: null
+      availability: {join_s: 0.0, leave_s: null, mtbf_s: null, mttr_s: 120.0}
+      endowment: {wealth: 1.0, engine: 1.0, coalition: null, understatement: 0.0}
+      cost_per_hour: null
+      start_s: [25.0, 750.0]
+      releasable: 1.0
+    - count: 8
+      profiles: [h100_qwen3_8b, a100_qwen3_8b, l40s_qwen3_8b, rtx4090_qwen3_8b, rtx6000ada_qwen3_8b, rtx3090_qwen3_8b, rtxpro6000_qwen3_8b]
+      regions: [lab]
+      workloads: [code]
+      demand:
+        unit: share_of_goodput
+        schedule:
+        - [7200.0, 0.62, 0.62]
+        shift_s: 0.0
+        interarrival_cv: 1.0
+        burst: {factor: 2.0, burst_s: 60.0, calm_s: 240.0}
+        trace: null
+        sessions: false
+        trace_format: null
+      availability: {join_s: 0.0, leave_s: null, mtbf_s: null, mttr_s: 120.0}
+      endowment: {wealth: 1.0, engine: 1.0, coalition: null, understatement: 0.0}
+      cost_per_hour: null
+      start_s: [25.0, 750.0]
+      releasable: 1.0
+    - count: 10
+      profiles: [h100_qwen3_8b, a100_qwen3_8b, l40s_qwen3_8b, rtx4090_qwen3_8b, rtx6000ada_qwen3_8b, rtx3090_qwen3_8b, rtxpro6000_qwen3_8b]
+      regions: [lab]
+      workloads: [summary]
+      demand:
+        unit: share_of_goodput
+        schedule:
+        - [7200.0, 0.95, 0.95]
+        shift_s: 0.0
+        interarrival_cv: 1.0
+        burst: {factor: 2.0, burst_s: 60.0, calm_s: 240.0}
+        trace: null
+        sessions: false
+        trace_format: null
+      availability: {join_s: 0.0, leave_s: null, mtbf_s: null, mttr_s: 120.0}
+      endowment: {wealth: 1.0, engine: 1.0, coalition: null, understatement: 0.0}
+      cost_per_hour: null
+      start_s: [25.0, 750.0]
+      releasable: 1.0
+    - count: 32
+      profiles: [h100_qwen3_32b, h200_qwen3_32b, rtxpro6000_qwen3_32b, a100_qwen3_32b]
+      regions: [lab]
+      workloads: [summary]
+      demand:
+        unit: share_of_goodput
+        schedule:
+        - [7200.0, 0.9, 0.9]
+        shift_s: 0.0
+        interarrival_cv: 1.0
+        burst: {factor: 2.0, burst_s: 60.0, calm_s: 240.0}
+        trace: null
+        sessions: false
+        trace_format: null
+      availability: {join_s: 0.0, leave_s: null, mtbf_s: null, mttr_s: 120.0}
+      endowment: {wealth: 1.0, engine: 1.0, coalition: null, understatement: 0.0}
+      cost_per_hour: null
+      start_s: [25.0, 750.0]
+      releasable: 1.0
+    - count: 16
+      profiles: [h100_qwen3_8b, a100_qwen3_8b, l40s_qwen3_8b, rtx4090_qwen3_8b, rtx6000ada_qwen3_8b, rtx3090_qwen3_8b, rtxpro6000_qwen3_8b]
+      regions: [lab]
+      workloads: [reasoning]
+      demand:
+        unit: share_of_goodput
+        schedule:
+        - [7200.0, 1.7, 1.7]
+        shift_s: 0.0
+        interarrival_cv: 1.0
+        burst: {factor: 2.0, burst_s: 60.0, calm_s: 240.0}
+        trace: null
+        sessions: false
+        trace_format: null
+      availability: {join_s: 0.0, leave_s: null, mtbf_s: null, mttr_s: 120.0}
+      endowment: {wealth: 1.0, engine: 1.0, coalition: null, understatement: 0.0}
+      cost_per_hour: null
+      start_s: [25.0, 750.0]
+      releasable: 1.0
+    - count: 32
+      profiles: [h100_qwen3_32b, h200_qwen3_32b, rtxpro6000_qwen3_32b, a100_qwen3_32b]
+      regions: [lab]
+      workloads: [reasoning]
+      demand:
+        unit: share_of_goodput
+        schedule:
+        - [7200.0, 1.85, 1.85]
+        shift_s: 0.0
+        interarrival_cv: 1.0
+        burst: {factor: 2.0, burst_s: 60.0, calm_s: 240.0}
+        trace: null
+        sessions: false
+        trace_format: null
+      availability: {join_s: 0.0, leave_s: null, mtbf_s: null, mttr_s: 120.0}
+      endowment: {wealth: 1.0, engine: 1.0, coalition: null, understatement: 0.0}
+      cost_per_hour: null
+      start_s: [25.0, 750.0]
+      releasable: 1.0
+    - count: 12
+      profiles: [h100_qwen3_8b, a100_qwen3_8b, l40s_qwen3_8b, rtx4090_qwen3_8b, rtx6000ada_qwen3_8b, rtx3090_qwen3_8b, rtxpro6000_qwen3_8b]
+      regions: [lab]
+      workloads: [urgent_reasoning, batch]
+      demand:
+        unit: share_of_goodput
+        schedule:
+        - [7200.0, 1.35, 1.35]
+        shift_s: 0.0
+        interarrival_cv: 1.0
+        burst: {factor: 2.0, burst_s: 60.0, calm_s: 240.0}
+        trace: null
+        sessions: false
+        trace_format: null
+      availability: {join_s: 0.0, leave_s: null, mtbf_s: null, mttr_s: 120.0}
+      endowment: {wealth: 1.0, engine: 1.0, coalition: null, understatement: 0.0}
+      cost_per_hour: null
+      start_s: [25.0, 750.0]
+      releasable: 1.0
+    - count: 10
+      profiles: [h100_qwen3_8b, a100_qwen3_8b, l40s_qwen3_8b, rtx4090_qwen3_8b, rtx6000ada_qwen3_8b, rtx3090_qwen3_8b, rtxpro6000_qwen3_8b]
+      regions: [lab]
+      workloads: [urgent_chat, batch]
+      demand:
+        unit: share_of_goodput
+        schedule:
+        - [7200.0, 0.47, 0.47]
+        shift_s: 0.0
+        interarrival_cv: 1.0
+        burst: {factor: 2.0, burst_s: 60.0, calm_s: 240.0}
+        trace: null
+        sessions: false
+        trace_format: null
+      availability: {join_s: 0.0, leave_s: null, mtbf_s: null, mttr_s: 120.0}
+      endowment: {wealth: 1.0, engine: 1.0, coalition: null, understatement: 0.0}
+      cost_per_hour: null
+      start_s: [25.0, 750.0]
+      releasable: 1.0
+    - count: 16
+      profiles: [h100_qwen3_32b, h200_qwen3_32b, rtxpro6000_qwen3_32b, a100_qwen3_32b]
+      regions: [lab]
+      workloads: [urgent_chat, batch]
+      demand:
+        unit: share_of_goodput
+        schedule:
+        - [7200.0, 0.38, 0.38]
+        shift_s: 0.0
+        interarrival_cv: 1.0
+        burst: {factor: 2.0, burst_s: 60.0, calm_s: 240.0}
+        trace: null
+        sessions: false
+        trace_format: null
+      availability: {join_s: 0.0, leave_s: null, mtbf_s: null, mttr_s: 120.0}
+      endowment: {wealth: 1.0, engine: 1.0, coalition: null, understatement: 0.0}
+      cost_per_hour: null
+      start_s: [25.0, 750.0]
+      releasable: 1.0
+    - count: 12
+      profiles: [h100_qwen3_8b, h200_qwen3_8b, rtxpro6000_qwen3_8b, a100_qwen3_8b]
+      regions: [lab]
+      workloads: [agent]
+      demand:
+        unit: share_of_goodput
+        schedule:
+        - [7200.0, 0.015, 0.015]
+        shift_s: 0.0
+        interarrival_cv: 1.0
+        burst: {factor: 2.0, burst_s: 60.0, calm_s: 240.0}
+        trace: null
+        sessions: false
+        trace_format: null
+      availability: {join_s: 0.0, leave_s: null, mtbf_s: null, mttr_s: 120.0}
+      endowment: {wealth: 1.0, engine: 1.0, coalition: null, understatement: 0.0}
+      cost_per_hour: null
+      start_s: [25.0, 750.0]
+      releasable: 1.0
+    - count: 6
+      profiles: [h100_qwen3_8b, h200_qwen3_8b, rtxpro6000_qwen3_8b, a100_qwen3_8b]
+      regions: [lab]
+      workloads: [agent]
+      demand:
+        unit: share_of_goodput
+        schedule:
+        - [7200.0, 0.015, 0.015]
+        shift_s: 0.0
+        interarrival_cv: 1.0
+        burst: {factor: 2.0, burst_s: 60.0, calm_s: 240.0}
+        trace: null
+        sessions: false
+        trace_format: null
+      availability: {join_s: 0.0, leave_s: null, mtbf_s: null, mttr_s: 120.0}
+      endowment: {wealth: 1.0, engine: 1.0, coalition: null, understatement: 0.0}
+      cost_per_hour: null
+      start_s: [25.0, 750.0]
+      releasable: 1.0
+    - count: 12
+      profiles: [h100_qwen3_8b, h200_qwen3_8b, rtxpro6000_qwen3_8b, a100_qwen3_8b]
+      regions: [lab]
+      workloads: [urgent_agent]
+      demand:
+        unit: share_of_goodput
+        schedule:
+        - [7200.0, 0.01, 0.01]
+        shift_s: 0.0
+        interarrival_cv: 1.0
+        burst: {factor: 2.0, burst_s: 60.0, calm_s: 240.0}
+        trace: null
+        sessions: false
+        trace_format: null
+      availability: {join_s: 0.0, leave_s: null, mtbf_s: null, mttr_s: 120.0}
+      endowment: {wealth: 1.0, engine: 1.0, coalition: null, understatement: 0.0}
+      cost_per_hour: null
+      start_s: [25.0, 750.0]
+      releasable: 1.0
+    low_effort: null
+    request_slots: 8192
+    duel_slots: 8
+    pool_shares: null
+    wave:
+      level: [0.55, 1.0]
+      depth: [0.9, 1.0]
+      period_s: [7200.0, 86400.0]
+      curves: null
+    length_predictor: null
+    superseded_by: null
+    front_door: {target_attainment: null, miss_worth_s: null, floor_headroom: 1.2, min_running: 1, min_attainment: 0.8, all_on_s: 300.0,
+      max_starts_per_hour: 6}
+    draw:
+      slack: [0.7, 1.5]
+  market: {initial_credit: 50000.0, initial_stake: 20.0, price_priority: 0.5, price_default: 0.5, price_flex: 0.5, price_per_ktoken: 0.0,
+    judge_fee: 1.0, max_offers: 3, offer_timeout_s: 2.0, redispatch_interval_s: 1.0, gossip_s: 3.0, suspect_rounds: 2.0, gone_rounds: 2.0,
+    duel_rate: 0.0, duel_timeout_s: 600.0, judges: 3, judge_tokens: 16, judge_temperature: 1.0, slash_per_mille: 100, min_stake: 0.0,
+    minority_slash_per_mille: 20, unbonding_period_s: 60.0, collateral: 1.0, stake_rate: 50.0, max_engine_queue: 2, paper_usage_target: 0.7,
+    paper_offload: 0.8, paper_accept: 0.8, paper_queue: 0.2, central_usage_target: 0.6, dispatch_interval_s: 0.0, late_fee_per_mille: 500,
+    give_up: 1, escrow: 1, duellists_judge: 0, min_judges: 1, most_losses: 0.7, engine_model: 2, quote_peers: 4, quote_timeout_s: 0.25,
+    latency_cost: 0.1, elastic: 1, observation_version: 3}
+  seed: 0
+  name: ppo_fleet_v2
+  resume: runs/fleets/maskable_ppo/2026-12-26_16-48-04_s0
+  output: null
+  eval_seeds: 32
+  eval_first_seed: 4000000
+  agents:
+    name: maskable_ppo
+    warm_start: null
+    networks: 384
+    steps: 21500000
+    decision_interval_s: 120.0
+    rollout: 20
+    minibatch: 24576
+    epochs: 3
+    learning_rate: 0.002
+    schedule: linear
+    gamma: 0.92
+    gae_lambda: 0.8
+    clip: 0.2
+    ent_coef: 0.025
+    max_grad_norm: 0.5
+    hidden: [64, 64]
+    torch_threads: 1
+    checkpoint_every: 2000000
+    time_limit_s: null
+    observation: wwwserve.agents.training.fleet_view:view
+    copies: null
+    whiten: true
+    peer_weight: 1.0
+    balance: false
+    most_losses: 0.0
+    reward_scale: 0.02
+    vf_coef: 0.5
+    imitation:
+      teachers: [target_rule]
+      episodes: 1
+      epochs: 8
+      noise: 0.2
+      enabled: true
+  tracking: {name: none}
+  mixture: []
+  quote_search: {share: 0.0, pairs: 12, sigma: 0.3, learning_rate: 0.3, mixture: null, start: null}
+  curve_seeds: 0
