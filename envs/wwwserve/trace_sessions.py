@@ -11,7 +11,7 @@ _BLOCK_SIZES = (512, *(2**power for power in range(13) if power != 9))
 _SYSTEM_PROMPT_TOKENS = 512
 """A prompt continues a session if it shares more than this with an earlier one; less is often a common system prompt."""
 _LOG = logging.getLogger(__name__)
-_SESSION_COLUMNS = ("session", "session_id", "conversation_id")
+SESSION_COLUMNS = ("session", "session_id", "conversation_id")
 _NULLS = {"null", "none", "nan", "na", "n/a", "#n/a", "\\n"}
 """How databases, pandas and spreadsheets write a missing value, in small letters."""
 Turn = tuple[int, dict[str, str], int]
@@ -24,12 +24,12 @@ def link(path: str, turns: list[Turn], column: str | None, block_tokens: int | N
     returns   (requests, 2): session, numbered from 1, and prompt tokens shared with the turn before; and how they were found
     errors    ValueError naming file and row
     """
-    known = [column] if column else [*_SESSION_COLUMNS, "hash_ids"]
+    known = [column] if column else [*SESSION_COLUMNS, "hash_ids"]
     present = [name for name in known if any(name in cells for _, cells, _ in turns)]
     if not present:
         way_out = "name yours in trace_format.session_column, or set sessions: false"
         raise ValueError(f"{path}: needs a column {' or '.join(known)} for its sessions; {way_out}")
-    source = next((name for name in present if any(_identifier(cells.get(name, "")) for _, cells, _ in turns)), present[0])
+    source = next((name for name in present if any(identifier(cells.get(name, "")) for _, cells, _ in turns)), present[0])
     if source == "hash_ids":
         size = _block_tokens(path, turns, block_tokens)
         links = _by_hashes(turns, size)
@@ -46,7 +46,7 @@ def link(path: str, turns: list[Turn], column: str | None, block_tokens: int | N
 def _by_column(column: str, turns: Iterable[Turn]) -> Iterator[tuple[int, int]]:
     latest: dict[str | int, tuple[int, int, int]] = {}  # number, turn and prompt tokens
     for row, cells, prompt in turns:
-        name = _identifier(cells.get(column, "")) or row
+        name = identifier(cells.get(column, "")) or row
         number, turn_before, prompt_before = latest.get(name, (len(latest) + 1, -1, 0))
         turn = _integer(row, cells, "turn", turn_before + 1)
         if turn <= turn_before:
@@ -62,7 +62,7 @@ def _hashes(cells: dict[str, str]) -> list[str]:
     return re.findall(r"([\w-]+)(?:\.0\b)?", cells.get("hash_ids", ""))
 
 
-def _identifier(text: str) -> str:
+def identifier(text: str) -> str:
     """Name a session: 7.0 is 7, and a missing value is empty."""
     return "" if text.lower() in _NULLS else re.sub(r"^(\d+)\.0$", r"\1", text)
 

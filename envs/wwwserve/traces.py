@@ -13,7 +13,7 @@ import sys
 import zlib
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from importlib import import_module, resources
 from pathlib import Path
@@ -38,6 +38,7 @@ NAMES = {
         "arrival_time_ns",
         "created",
         "created_at",
+        "starttime",
     ),
     "prompt_tokens": (
         "prompt_tokens",
@@ -69,6 +70,8 @@ Row = tuple[int, list[str]]
 """Number of a row in its file, and its cells."""
 _BLOCK = 16_384
 """Rows that are always read; then the number doubles until they cover an episode."""
+ARRAY_SUFFIX = ".npy"
+"""Of a trace that NumPy has saved: COLUMNS, then session and shared tokens if it has sessions."""
 _PER_SECOND = {"s": 1.0, "ms": 1e3, "us": 1e6, "ns": 1e9}
 _UNITS = {"arrival_ms": "ms", "arrival_time_us": "us", "arrival_time_ns": "ns", "arrival_days": "days"}
 """Columns whose names state their unit."""
@@ -80,6 +83,7 @@ _TOLERATED_DISORDER_S = 600.0
 """A log that is written as requests end is out of order by up to their duration."""
 _BY_FRACTIONS, _BY_HASHES = "inferred from the fractions", "inferred from integers beside hash_ids, as in Mooncake"
 _LOG = logging.getLogger(__name__)
+csv.field_size_limit(2**31 - 1)  # logs may hold whole prompts
 # columns and numbers are the same in all 8-bit encodings of spreadsheets
 codecs.register_error("wwwserve.latin-1", lambda error: (error.object[error.start : error.end].decode("latin-1"), error.end))  # type: ignore[attr-defined]
 
@@ -118,7 +122,7 @@ class _Trace(NamedTuple):
     providers: tuple[str, ...] = ()  # by index, if the file has names for them
 
 
-class _AmbiguousError(ValueError):
+class AmbiguousError(ValueError):
     """The rows so far can be read in two ways; later rows may decide."""
 
 
@@ -147,11 +151,43 @@ def played_rows(
     """
     status = Path(path).stat() if Path(path).is_file() else None
     version = status and (status.st_ino, status.st_ctime_ns, status.st_size)
-    dealt, (tokens, row) = _read_played(path, count, until_s, form or TraceFormat(), max_context is not None, version)
+    if path.endswith(ARRAY_SUFFIX):
+        dealt, (tokens, row) = _array_played(path, count, until_s, has_sessions=max_context is not None)
+    else:
+        dealt, (tokens, row) = _read_played(path, count, until_s, form or TraceFormat(), max_context is not None, version)
     if max_context is not None and tokens > max_context:
         rule = f"must fit the smallest KV cache, {max_context:.0f} tokens, got {tokens:.0f}"
         raise ValueError(f"{path}: row {row}: prompt and answer {rule}; choose larger profiles, or leave the row out")
     return dealt
+
+
+def _array(path: str | Path) -> np.ndarray:
+    """Map an array into memory, and check it."""
+    try:
+        values: np.ndarray = np.load(path, mmap_mode="r")
+    except (OSError, ValueError, EOFError) as error:
+        raise ValueError(f"{path}: cannot be read: {error}") from None
+    if values.dtype != np.float64 or values.shape[1:] not in {(3,), (5,)}:
+        raise ValueError(f"{path}: must be float64 with 3 or 5 columns, got {values.dtype} of shape {values.shape}")
+    least = np.array([0.0, 1.0, 1.0, 1.0, 0.0])[: values.shape[1]]
+    is_valid = ((values >= least) & (values < 1e12)).all(axis=1) & (np.diff(values[:, 0], prepend=0.0) >= 0.0)
+    if not is_valid.all():
+        rule = f"must be sorted by arrival and have at least the values {least.tolist()}"
+        raise ValueError(f"{path}: row {is_valid.argmin() + 1}: {rule}, got {values[is_valid.argmin()].tolist()}; correct the row")
+    return np.asarray(values)
+
+
+def _array_played(path: str, count: int, until_s: float, *, has_sessions: bool) -> tuple[list[np.ndarray], tuple[float, int]]:
+    """As `_read_played`."""
+    values = _array(path)
+    values = values[: np.searchsorted(values[:, 0], until_s)]
+    if not has_sessions:
+        return [values[k::count, :3] for k in range(count)], (0.0, 0)
+    if values.shape[1] == len(COLUMNS):
+        raise ValueError(f"{path}: needs 5 columns for its sessions, got 3; set sessions: false")
+    tokens = np.append(0.0, values[:, 1] + values[:, 2])
+    owners = values[:, 3].astype(int) % count
+    return [values[owners == k] for k in range(count)], (float(tokens.max()), int(tokens.argmax()))
 
 
 @lru_cache(maxsize=64)
@@ -176,7 +212,9 @@ def _read_played(
     links, sessions, longest = np.zeros((len(values), 0)), "not read (sessions: false)", (0.0, 0)
     if has_sessions:
         turns = _turns(path, form, trace)
-        links, sessions = trace_sessions.link(path, turns, form.session_column and _plain(form.session_column), form.block_tokens)
+        links, sessions = trace_sessions.link(
+            path, turns, form.session_column and plain_name(form.session_column), form.block_tokens
+        )
         longest = max(zip(values[played, 1:3].sum(axis=1), (row for row, _, _ in turns), strict=False), default=longest)
     if path not in names():
         _report(path, trace, until_s, sessions)
@@ -217,13 +255,13 @@ def _report(path: str, trace: _Trace, until_s: float, sessions: str) -> None:
 
 def _turns(path: str, form: TraceFormat, trace: _Trace) -> list[trace_sessions.Turn]:
     with ExitStack() as files:
-        text = _open(path, files)
+        text = open_text(path, files)
         try:
-            header, table, _ = _table(text, trace_json.is_json(text), form)
+            header, table, _ = find_table(text, trace_json.is_json(text), form)
         except ValueError:  # `_read` has accepted the file
             raise ValueError(f"{path}: sessions are not read from a load generator's results; set sessions: false") from None
         rows = list(itertools.islice(table, len(trace.order)))
-    columns = [_plain(name) for name in header]
+    columns = [plain_name(name) for name in header]
     return [
         (rows[i][0], dict(zip(columns, map(str.strip, rows[i][1]), strict=False)), int(prompt))
         for i, prompt in zip(trace.order, trace.values[:, 1], strict=True)
@@ -260,13 +298,16 @@ def load(path: str | Path) -> np.ndarray:
 
 def _read(path: str | Path, form: TraceFormat, enough: Callable[[_Trace], bool] | None = None) -> _Trace:
     """Read a trace as `load` does, or until the rows are `enough`."""
+    if str(path).endswith(ARRAY_SUFFIX):
+        values = np.array(_array(path)[:, :3])
+        return _Trace(values, list(COLUMNS), "s", np.arange(len(values)))
     source = f"envs/wwwserve/traces/{path}.csv" if str(path) in names() else str(path)
     try:
         with ExitStack() as files:
-            text = _open(path, files)
+            text = open_text(path, files)
             is_json = trace_json.is_json(text)
             try:
-                table = _table(text, is_json, form)
+                table = find_table(text, is_json, form)
             except ValueError as error:
                 if not is_json or not any(map(load_generators.MARKS.search, _lines(text))):
                     raise
@@ -290,7 +331,7 @@ def _read(path: str | Path, form: TraceFormat, enough: Callable[[_Trace], bool] 
 def _parse(
     header: list[str], rows: Iterator[Row], separator: str, form: TraceFormat, enough: Callable[[_Trace], bool] | None
 ) -> _Trace:
-    found = _find_columns(header, form)
+    found = find_columns(header, form)
     labels = [header[i].strip() for i in found.values()]
     table: list[Row] = []
     while True:
@@ -299,13 +340,13 @@ def _parse(
         table += [(number, _pick(number, row, len(header), found)) for number, row in block]
         if not table:
             raise ValueError("holds no request")
-        if late := [header[i] for i in _find_columns(header, form).values() if i not in found.values()]:
+        if late := [header[i] for i in find_columns(header, form).values() if i not in found.values()]:
             raise ValueError(f"row {table[0][0]}: lacks {late[0]}, which later rows have; give it in every row or in none")
         try:
             numbered, providers = _number_providers(table)
             values = _values(numbered, labels, separator)
             values[:, 0], time_unit = _seconds(table, values[:, 0], labels[0], header, form)
-        except _AmbiguousError:
+        except AmbiguousError:
             if len(table) != wanted:
                 raise
         else:
@@ -316,9 +357,24 @@ def _parse(
                 return trace
 
 
+def parse_block(header: list[str], rows: list[Row], separator: str, form: TraceFormat) -> tuple[np.ndarray, str, TraceFormat]:
+    """Read some rows of a table that `find_table` has found.
+
+    returns   COLUMNS in the order of the rows; how the times were read; and the format in which further rows read the same
+    errors    ValueError naming the row; AmbiguousError if more rows may help
+    """
+    trace = _parse(header, iter(rows), separator, form, None)
+    unit = re.search(r"\b(s|ms|us|ns|days) \(", trace.time_unit)
+    order = next((order for order in trace_dates.ORDERS if order in trace.time_unit), form.date_order)
+    settled: dict[str, Any] = {"time_unit": unit[1] if unit else form.time_unit, "date_order": order}
+    return trace.values[trace.order.argsort(), :3], trace.time_unit, replace(form, **settled)
+
+
 def _number_providers(table: list[Row]) -> tuple[list[Row], tuple[str, ...]]:
     """Replace the names in the provider column by indices, in natural order: gpu2 precedes gpu10. Also returns the names."""
-    if len(table[0][1]) > len(COLUMNS) and not any(row[-1] for _, row in table):
+    if len(table[0][1]) == len(COLUMNS):
+        return table, ()
+    if not any(row[-1] for _, row in table):
         return [(number, [*row[:-1], "0"]) for number, row in table], ("(empty)",)
     found = {name for _, row in table for name in row[len(COLUMNS) :] if name and not SPREADSHEET_ERROR.match(f"{name},")}
     if all(re.fullmatch(r"[+-]?\d+([.,]\d*)?([eE][+-]?\d+)?", name) for name in found):
@@ -331,7 +387,7 @@ def _number_providers(table: list[Row]) -> tuple[list[Row], tuple[str, ...]]:
     return [(number, [*row[:-1], indices[row[-1]]]) for number, row in table], providers
 
 
-def _open(path: str | Path, files: ExitStack) -> TextIO:
+def open_text(path: str | Path, files: ExitStack) -> TextIO:
     """Open a shipped trace or a file, which may be packed by gzip, be a parquet table, and be in any usual encoding."""
     file = resources.files("wwwserve.envs") / "traces" / f"{path}.csv" if str(path) in names() else Path(path)
     if not file.is_file():
@@ -361,17 +417,17 @@ def _lines(text: TextIO) -> Iterator[str]:
     yield from iter(text.readline, "")
 
 
-def _table(text: TextIO, is_json: bool, form: TraceFormat) -> tuple[list[str], Iterator[Row], str]:
+def find_table(text: TextIO, is_json: bool, form: TraceFormat) -> tuple[list[str], Iterator[Row], str]:
     """Find the row that names the columns, below a title if there is one; returns it, the rows below, and the separator."""
     if is_json:
-        tables = [(",", trace_json.rows(text, lambda keys: _find_columns(keys, form).keys() >= set(COLUMNS)))]
+        tables = [(",", trace_json.rows(text, lambda keys: find_columns(keys, form).keys() >= set(COLUMNS)))]
     else:
         tables = [(separator, _rows(_lines(text), separator)) for separator in ",;\t"]
     needed = dict(zip(COLUMNS, COLUMNS, strict=True)) | form.columns
     best: dict[str, int] = {}
     for separator, rows in tables:
         for _, header in itertools.islice(rows, 100):
-            found = _find_columns(header, form)
+            found = find_columns(header, form)
             if found.keys() >= needed.keys():
                 return header, rows, separator
             best = max(best, found, key=len)
@@ -381,17 +437,27 @@ def _table(text: TextIO, is_json: bool, form: TraceFormat) -> tuple[list[str], I
 
 def _rows(lines: Iterable[str], separator: str) -> Iterator[Row]:
     """Rows of a CSV file that are neither blank nor comments."""
-    reader = csv.reader(
-        ("\n" if line.startswith("#") and not SPREADSHEET_ERROR.match(line) else line for line in lines), delimiter=separator
-    )
-    return ((reader.line_num, row) for row in reader if any(cell.strip() for cell in row))
+    begins_row = True  # otherwise a line continues a quoted cell
+
+    def uncommented() -> Iterator[str]:
+        nonlocal begins_row
+        for line in lines:
+            is_comment = begins_row and line.startswith("#") and not SPREADSHEET_ERROR.match(line)
+            begins_row = False
+            yield "\n" if is_comment else line
+
+    reader = csv.reader(uncommented(), delimiter=separator)
+    for row in reader:
+        begins_row = True
+        if "".join(row).strip():
+            yield reader.line_num, row
 
 
-def _find_columns(header: list[str], form: TraceFormat) -> dict[str, int]:
+def find_columns(header: list[str], form: TraceFormat) -> dict[str, int]:
     """Find COLUMNS and PROVIDER in a row; where all have their exact names, capitals and public traces don't matter."""
     given = form.columns
     if not {*COLUMNS, *given.values()} <= set(header):
-        header, given = [_plain(name) for name in header], {column: _plain(name) for column, name in given.items()}
+        header, given = [plain_name(name) for name in header], {column: plain_name(name) for column, name in given.items()}
     index = {name: i for i, name in enumerate(header)}
     nested = {name.rpartition("usage_")[2]: i for name, i in index.items() if "usage_" in name}  # usage.prompt_tokens
     aliases = NAMES | {column: (name,) for column, name in given.items()}
@@ -404,14 +470,14 @@ def _find_columns(header: list[str], form: TraceFormat) -> dict[str, int]:
 
 
 @lru_cache(maxsize=1024)
-def _plain(name: str) -> str:
+def plain_name(name: str) -> str:
     """Write a name in small letters, with _ for all that stands between words."""
     return re.sub(r"\W+", "_", name.strip().lower()).strip("_")
 
 
 def _pick(number: int, row: list[str], width: int, found: dict[str, int]) -> list[str]:
     """Return the cells of the columns that were found; a row that ends early has empty ones."""
-    if any(re.fullmatch(r"\s*\d[\d.]*\s*", cell) for cell in row[width:]):
+    if len(row) > width and any(re.fullmatch(r"\s*\d[\d.]*\s*", cell) for cell in row[width:]):
         raise ValueError(
             f"row {number}: has {len(row)} cells, and the header {width}; put a number with a comma into quotes, "
             "or separate the columns by semicolons"
@@ -425,7 +491,7 @@ def _values(table: list[Row], labels: list[str], separator: str) -> np.ndarray:
     if _is_date(cells[0][0]):
         cells = [["0", *row[1:]] for row in cells]  # _seconds reads them
     try:
-        readings = [np.array([[float(cell) for cell in row] for row in cells])]
+        readings = [np.fromiter(map(float, itertools.chain.from_iterable(cells)), float).reshape(len(cells), -1)]
     except ValueError:
         readings = []
     if separator != "," or not readings:
@@ -435,7 +501,7 @@ def _values(table: list[Row], labels: list[str], separator: str) -> np.ndarray:
     if len(fits) == 2 and (fits[0] != fits[1]).any():
         i, k = np.argwhere(fits[0] != fits[1])[0]
         less, more = sorted(float(values[i, k]) for values in fits)
-        raise _AmbiguousError(
+        raise AmbiguousError(
             f"row {table[i][0]}: {labels[k]} can be {less:.12g} or {more:.12g}, got {cells[i][k]!r}; write {more:.12g}, "
             f"or separate the columns by commas and write {less:.12g}"
         )
@@ -470,7 +536,7 @@ def _seconds(table: list[Row], times: np.ndarray, label: str, header: list[str],
 
 def _infer_unit(table: list[Row], times: np.ndarray, label: str, header: list[str]) -> tuple[str, str]:
     """Return the unit of arrival times, and the reason for it."""
-    first, name, others = float(times[0]), _plain(label), {_plain(other) for other in header}
+    first, name, others = float(times[0]), plain_name(label), {plain_name(other) for other in header}
     is_whole, is_neutral = not (times % 1.0).any(), name not in {"arrival_s", "arrived_at"}
     if name in _UNITS:
         return _UNITS[name], "inferred from the column's name"
@@ -493,7 +559,7 @@ def _infer_unit(table: list[Row], times: np.ndarray, label: str, header: list[st
         return "s", "inferred from the columns of BurstGPT"
     if name != "timestamp" or (is_whole and times.any()):
         number, row = table[int(times.argmax())]
-        raise _AmbiguousError(
+        raise AmbiguousError(
             f"row {number}: {label} can be in seconds or milliseconds, got {row[0]!r}; "
             "call the column arrival_s or arrival_ms, or set trace_format.time_unit"
         )
@@ -522,7 +588,7 @@ def _seconds_of_dates(table: list[Row], label: str, order: trace_dates.DateOrder
         raise ValueError(f"row {number}: {label} must be a date such as {example}, got {row[0]!r}; correct the row or leave it out")
     (chosen, times), *others = readings.items()
     if any((other != times).any() for _, other in others):
-        raise _AmbiguousError(
+        raise AmbiguousError(
             f"row {table[0][0]}: {label} can begin with the day or the month, got {first!r}; "
             "set trace_format.date_order to day_first or month_first"
         )

@@ -397,3 +397,25 @@ def test_pooling_the_shipped_customers_halves_the_peak_over_the_mean() -> None:
     peak = [float(np.quantile(load, 0.99) / load.mean()) for load in [*loads, sum(loads)]]
     assert np.mean(peak[:-1]) > 5.0 and peak[-1] < 4.0
     assert np.abs(np.corrcoef(loads)[np.triu_indices(8, 1)]).mean() < 0.2
+
+
+def test_an_array_is_dealt_in_turn_or_by_sessions(tmp_path: Path) -> None:
+    file = str(tmp_path / "trace.npy")
+    np.save(file, [[0.0, 5, 6, 1, 0], [1.0, 7, 8, 1, 5], [2.0, 9, 9, 2, 0], [50.0, 9, 9, 2, 0]])
+    assert [rows[:, 0].tolist() for rows in traces.played_rows(file, 2, 10.0)] == [[0.0, 2.0], [1.0]]
+    assert [rows[:, 0].tolist() for rows in traces.played_rows(file, 2, 10.0, 100.0)] == [[2.0], [0.0, 1.0]]
+
+
+@pytest.mark.parametrize(
+    ("values", "rule"),
+    [
+        ([[1.0, 5, 6], [0.0, 5, 6]], "row 2: must be sorted"),
+        ([[0.0, np.nan, 6]], "row 1"),
+        ([[0, 5, 6]], "float64"),
+        ([1.0], "3 or 5"),
+    ],
+)
+def test_a_bad_array_is_refused(tmp_path: Path, values, rule) -> None:
+    np.save(tmp_path / "trace.npy", values)
+    with pytest.raises(ValueError, match=rule):
+        traces.load(tmp_path / "trace.npy")
