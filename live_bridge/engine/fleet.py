@@ -13,6 +13,7 @@ from live_bridge.clock import Clock
 from live_bridge.config import RELOADED_OF_ENGINE, EngineSettings, NodeSettings, engine_profile, load_profile
 from live_bridge.context import NodeContext
 from live_bridge.engine.controller import Bill, EngineController
+from live_bridge.engine.description import DescriptionFile
 from live_bridge.engine.driver import EngineDriver
 from live_bridge.engine.learner import ProfileLearner, learns
 from live_bridge.engine.monitor import EngineMonitor, Job, monitor_of
@@ -51,6 +52,7 @@ class Fleet:
         self._exits: dict[EngineController, AsyncExitStack] = {}  # also of those that are being removed
         self._capacity, self._shared_gpus = node.settings.capacity, node.settings.shared_gpus
         self._state_file = StateFile(Path(node.settings.data_dir))
+        self._description = DescriptionFile(Path(node.settings.data_dir))
         self._told: dict[int, on.EngineConfigured] = {}
         self._alias_errors: list[str] = []
         self._bill = Bill()
@@ -130,6 +132,7 @@ class Fleet:
     def _run(self, added: list[EngineController], settings: NodeSettings) -> None:
         """Describe all engines to the scheduler, and start the tasks of new ones, which have been probed."""
         self._shared_gpus = settings.shared_gpus
+        self._description.configure(settings, self.engines)
         for engine in added:
             is_stopped = not (engine.is_up or engine.provider.is_paused or self._capacity.dry_run)
             if is_stopped and engine.settings.is_on_demand(self._shared_gpus):
@@ -235,6 +238,7 @@ class Fleet:
         self._state_file.save(self.engines)
         for engine in [engine for engine in self.engines if engine.settings.can_restart]:
             await engine.driver.tidy()
+        self._description.save()
 
     def _check_target(self) -> None:
         """Say when the target gets out of reach, and when it no longer is."""

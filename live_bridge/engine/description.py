@@ -1,0 +1,75 @@
+"""Describes a node's settings and engines for `wwwserve plan`, which reads them from the data folder."""
+
+from collections.abc import Mapping
+from dataclasses import asdict, replace
+from pathlib import Path
+from typing import Any
+
+import orjson
+
+from live_bridge.config import OF_ALL_ENGINES, NodeSettings, defaults, engine_profile
+from live_bridge.engine import learner
+from live_bridge.engine.controller import EngineController
+from live_bridge.private_files import write_private
+from wwwserve.conf import YAML
+
+DESCRIPTION_FILE = "description.json"
+_PATHS = {"data_dir", "file", "keys_file", "api_key_file", "cert_file", "key_file", "ca_file"}
+
+
+class DescriptionFile:
+    """Only its owner can read it, since it holds the engines' commands."""
+
+    def __init__(self, data_dir: Path) -> None:
+        self._path = data_dir / DESCRIPTION_FILE
+        self._settings: dict[str, Any] = {}
+        self._engines: dict[EngineController, dict[str, Any]] = {}
+        self._saved: dict[str, Any] = {}
+
+    def configure(self, settings: NodeSettings, engines: list[EngineController]) -> None:
+        self._settings = describe_settings(settings)
+        self._engines = {engine: describe_engine(replace(engine.driver.settings, engine=engine.settings)) for engine in engines}
+
+    def save(self) -> None:
+        """Write the file if anything has changed."""
+        engines = [
+            described | {"index": engine.monitor.index, "models": [*engine.monitor.models], "start_s": engine.start_s}
+            for engine, described in self._engines.items()
+        ]
+        description = {"settings": self._settings, "engines": engines}
+        if description != self._saved:
+            self._saved = description  # a full disk is reported once
+            write_private(self._path, orjson.dumps(description).decode())
+
+
+def describe_settings(settings: NodeSettings) -> dict[str, Any]:
+    """Return the settings that differ from the defaults, with absolute paths and without an invite. They list no engines."""
+    values = asdict(settings) | {"join": settings.join_urls, "engines": []}
+    values["engine"] = {key: values["engine"][key] for key in OF_ALL_ENGINES if key != "replicas"}
+    return _changed(values, defaults()) | {"data_dir": str(Path(settings.data_dir).absolute())}
+
+
+def describe_engine(settings: NodeSettings) -> dict[str, Any]:
+    """Describe `settings.engine`; `entry` is what a list under `engines` needs for it."""
+    engine = settings.engine
+    own = {key: value for key, value in asdict(engine).items() if key not in OF_ALL_ENGINES}
+    address = {} if engine.kind == "fake" else {"url": engine.url}
+    return {
+        "entry": address | _changed(own, defaults()["engine"]),
+        "profile": asdict(engine_profile(engine)) | {"cost_per_hour": engine.cost_per_hour},
+        "hardware": Path(engine.profile).name,
+        "can_stop": engine.can_stop,
+        "learned": settings.engine_file(learner.FILE).name if learner.learns(settings) else None,
+    }
+
+
+def _changed(values: Mapping[str, Any], usual: Mapping[str, Any]) -> dict[str, Any]:
+    changed: dict[str, Any] = {}
+    for key, value in values.items():
+        if isinstance(value, dict):
+            if inner := _changed(value, usual[key]):
+                changed[key] = inner
+        elif value != usual[key]:
+            is_path = key in _PATHS or (key in {"profile", "market"} and value.lower().endswith(YAML))
+            changed[key] = str(Path(value).absolute()) if is_path else value
+    return changed
