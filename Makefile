@@ -3,7 +3,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help train evaluate suite results up test test-nodes test-rest test-e2e test-slow test-live test-adapters test-newest gpu-proof vllm llama ollama clients coding-agents adapters compile lint format docs site lock clean
+.PHONY: help train evaluate suite results up test test-nodes test-rest test-e2e test-slow test-live test-adapters test-newest gpu-proof vllm llama ollama prometheus clients coding-agents adapters compile lint format docs site lock clean
 
 VENV ?= .venv
 VLLM_VENV ?= .venv-vllm
@@ -65,7 +65,7 @@ test-nodes: $(VENV)/.dev
 test-rest: $(VENV)/.dev
 	nice -n 19 $(RUN) $(PYTEST) auto -m "$(USUAL) and not e2e" --ignore tests/live_bridge $(ARGS)
 
-test-e2e: compile clients ## the page in a browser, other people's clients, the examples of the docs, whole commands; ARGS go to pytest
+test-e2e: compile clients $(if $(shell command -v micromamba),prometheus) ## the page in a browser, other people's clients, the examples of the docs, whole commands; ARGS go to pytest
 	$(RUN) $(PYTEST) 3 -m "$(USUAL) and e2e" --dist loadgroup $(ARGS)
 
 test-slow: $(VENV)/.dev ## the tests that take more than 20 s; ARGS go to pytest
@@ -96,6 +96,9 @@ llama: ## llama.cpp's server for tests, by micromamba, unless it is installed
 
 ollama: ## Ollama for tests, likewise
 	command -v ollama .venv-ollama/bin/ollama || micromamba create -qy -p "$(CURDIR)/.venv-ollama" -c conda-forge 'ollama=*=cpu*'
+
+prometheus: ## Prometheus for tests, likewise
+	command -v prometheus .venv-prometheus/bin/prometheus || micromamba create -qy -p "$(CURDIR)/.venv-prometheus" -c conda-forge prometheus
 
 clients: $(CLIENTS_VENV)/.clients ## programs that chat with a node in tests, in an environment of their own, as users install them
 

@@ -15,8 +15,9 @@ DEPENDENCIES: dict[str, set[str]] = {
     "envs": {"market", "conf"},
     "agents": {"market", "conf"},
     "live_bridge": {"market", "agents", "conf"},
+    "plan": {"market", "envs", "agents", "live_bridge", "conf"},
     "train": {"market", "envs", "agents", "conf"},
-    "benchmarks": {"market", "envs", "agents", "live_bridge", "conf", "train"},
+    "benchmarks": {"market", "envs", "agents", "live_bridge", "conf", "plan", "train"},
 }
 """Which package may import which."""
 PROGRAMS = {
@@ -89,7 +90,7 @@ def test_no_files_import_each_other() -> None:
     """Imports inside functions and for the type checker count, too."""
     files = {
         ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"): path
-        for folder in ("benchmarks", "live_bridge", *(f"wwwserve/{name}" for name in ("agents", "conf", "envs", "market")))
+        for folder in ("benchmarks", "live_bridge", *(f"wwwserve/{name}" for name in ("agents", "conf", "envs", "market", "plan")))
         for path in (ROOT / folder).rglob("*.py")
     }
     graph = {

@@ -16,6 +16,7 @@ class Command(NamedTuple):
 COMMANDS = {
     "train": Command("wwwserve.agents.training.run", "train a policy, compare it with every baseline, and export it"),
     "evaluate": Command("wwwserve.agents.evaluation.evaluate", "evaluate policies on the same seeds of a scenario"),
+    "plan": Command("wwwserve.plan.cli", "replay your fleet's traffic, and get the cheapest policy that meets your target"),
     "crossplay": Command("wwwserve.agents.evaluation.crossplay", "play different policies in one market"),
     "benchmark": Command("wwwserve.agents.benchmark.run", "score learners and policies on six tasks"),
     "policies": Command("wwwserve.agents.policies.list_policies", "list the shipped policies, or verify them"),
@@ -29,6 +30,7 @@ USAGE = """usage: wwwserve COMMAND [...]; `wwwserve COMMAND --help` shows exampl
 examples:
   wwwserve train env=wwwserve agents=ppo
   wwwserve evaluate "policies=[ppo_general,specialist]" seeds=50
+  wwwserve plan --example
 """
 
 

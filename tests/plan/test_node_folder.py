@@ -1,0 +1,102 @@
+"""A node's data folder gives requests and fleet without a further argument."""
+
+import json
+import tarfile
+from pathlib import Path
+
+import numpy as np
+import pytest
+import yaml
+
+from live_bridge.config import node_settings
+from live_bridge.scheduler import events as on
+from tests.live_bridge.engine.machines import Machine, virtual_node
+from tests.live_bridge.engine.virtual_clock import in_virtual_time
+from wwwserve.conf import ConfigError
+from wwwserve.plan import deployment, fleet, node_folder
+from wwwserve.plan.candidates import Row
+
+RELEASED = Path(__file__).parents[1] / "released"
+
+
+@pytest.fixture
+def folder(tmp_path):
+    """Of a node of release 0.4.0, with two engines."""
+    with tarfile.open(RELEASED / "067561d" / "data.tar.gz") as archive:
+        archive.extractall(tmp_path, filter="data")
+    return tmp_path / "node"
+
+
+def test_a_folder_of_0_4_0_gives_requests_objectives_and_the_ratio_of_prices(folder):
+    history, own = node_folder.read(folder, None)
+    assert len(history.requests) == (folder / "event_log.jsonl").read_text().count('["RequestArrived"')
+    assert history.requests[["prompt_tokens", "output_tokens"]][0].tolist() == (13, 9)
+    assert history.requests["latency_s"][0] == pytest.approx(0.2916, abs=1e-4)
+    prices = np.array([entry["cost_per_hour"] for entry in yaml.safe_load((folder.parent / "node.yaml").read_text())["engines"]])
+    assert [engine.profile.cost_per_hour for engine in own.engines] == pytest.approx(prices / prices.mean(), rel=1e-3)
+    assert own.objectives[2].slo_s == 30.0 and "older node" in own.notes[0]
+
+
+@pytest.mark.parametrize(("release", "name"), [("48e6f95", "node"), ("6e62315", "founder")])
+def test_older_folders_open_and_leave_out_the_models_of_peers(tmp_path, release, name):
+    with tarfile.open(RELEASED / release / "data.tar.gz") as archive:
+        archive.extractall(tmp_path, filter="data")
+    history, own = node_folder.read(tmp_path / name, None)
+    assert len(own.engines) == 1 and not len(history.requests) and "models of peers" in history.notes[-1]
+
+
+def test_runs_are_joined_in_the_order_of_their_files(folder):
+    once = node_folder.read(folder, None)[0]
+    header = (folder / "event_log.jsonl").read_text().partition("\n")[0]
+    for number, tokens in ((2, 2222), (10, 1010)):
+        arrival = json.dumps([0.5, on.to_json(on.RequestArrived("r", 2, tokens, 5)), []], separators=(",", ":"))
+        state = json.loads(header)
+        next(content for kind, content in state["state"] if kind == "SchedulerConfig")[5] = number  # the incarnation
+        (folder / f"event_log.{number}.jsonl").write_text(f"{json.dumps(state)}\n{arrival}\n[1.0,")
+    joined = node_folder.read(folder, None)[0]
+    assert joined.requests["prompt_tokens"][:3].tolist() == [2222, 1010, 13] and joined.span_s > once.span_s
+    assert "3 runs" in joined.notes[1] and "2 requests have no recorded answer" in joined.notes[2]
+
+
+@pytest.mark.parametrize(
+    ("file", "text", "cause"),
+    [("event_log.1.jsonl", "{}\n", "line 1 is damaged"), ("description.json", "[]", "is damaged"), (None, "", "has no event_log")],
+)
+def test_a_damaged_or_other_folder_is_refused(folder, file, text, cause):
+    if file:
+        (folder / file).write_text(text)
+    with pytest.raises(ConfigError, match=cause):
+        node_folder.read(folder if file else folder.parent, None)
+
+
+@in_virtual_time
+async def test_a_node_privately_describes_its_engines(tmp_path):
+    machines = Machine("a", cost_per_hour=0.5), Machine("b", cost_per_hour=2.0)
+    async with virtual_node(tmp_path, *machines, min_running=2) as node:
+        await node.fleet.tick()
+    [file] = tmp_path.rglob("description.json")
+    engines, models, settings, _ = node_folder._described(file.parent)
+    assert [(one.entry["name"], one.profile.cost_per_hour, one.can_stop) for one in engines.values()] == [
+        ("a", 0.5, 1),
+        ("b", 2, 1),
+    ]
+    assert models == {0: ["m"], 1: ["m"]} and settings["capacity"] == {"min_running": 2}
+    assert file.stat().st_mode & 0o077 == 0
+
+
+@pytest.mark.parametrize("engines", [{"engine": {"url": "http://a:1", "replicas": ["http://b:1"]}}, {"engines": ["http://a:1"]}])
+def test_written_settings_differ_from_the_node_s_only_in_the_plan(tmp_path, engines):
+    given = {"listen": "127.0.0.1:9100", "slo_s": {"flex": 99}, "data_dir": str(tmp_path), "capacity": {"miss_worth_s": 9}}
+    given |= engines | {"engine": engines.get("engine", {}) | {"cost_per_hour": 3, "priority_scheduling": True}}
+    (tmp_path / "given.yaml").write_text(yaml.safe_dump(given))
+    deployment.write(tmp_path, fleet.from_config(tmp_path / "given.yaml"), None, Row("rule", "", [], "target_rule:0.8"))
+    before, after = (node_settings(tmp_path / name, {}) for name in ("given.yaml", "node.yaml"))
+    assert (after.policy, after.capacity.target, after.capacity.dry_run) == ("target_rule:0.8", 0.99, True)
+    assert (after.listen, after.slo_s, after.limits, after.data_dir) == (
+        before.listen,
+        before.slo_s,
+        before.limits,
+        before.data_dir,
+    )
+    for old, new in zip(before.per_engine(), after.per_engine(), strict=True):
+        assert vars(old.engine) | {"name": None} == vars(new.engine) | {"name": None}

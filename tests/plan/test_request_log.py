@@ -1,0 +1,130 @@
+"""Request logs are read in blocks, and LiteLLM's spend logs as they are exported."""
+
+import csv
+import gzip
+import io
+import json
+
+import numpy as np
+import pytest
+
+from wwwserve.conf import ConfigError
+from wwwserve.envs import traces
+from wwwserve.envs.traces import TraceFormat
+from wwwserve.plan import request_log
+
+HEAD = "arrival_s,prompt_tokens,output_tokens"
+
+
+@pytest.fixture(autouse=True)
+def small_blocks(monkeypatch):
+    monkeypatch.setattr(request_log, "_BLOCK", 2)
+
+
+def read(folder, content, model=None, **form):
+    (folder / "log").write_bytes(content if isinstance(content, bytes) else content.encode())
+    return request_log.read(str(folder / "log"), model, TraceFormat(**form))
+
+
+def spend(second, prompt=100, output=10, group="chat", cache_hit="None", messages="{}"):
+    return {
+        "api_key": "hash",
+        "prompt_tokens": prompt,
+        "completion_tokens": output,
+        "startTime": f"2025-03-01T10:00:{second:02}.250Z",
+        "endTime": f"2025-03-01T10:00:{second + 2:02}.750Z",
+        "model": f"hosted_vllm/{group}",
+        "model_group": group,
+        "cache_hit": cache_hit,
+        "messages": messages,
+    }
+
+
+SPEND = [
+    spend(30, 300, 30, messages="x" * 200_000),
+    spend(20, group="code"),
+    spend(19, 0, 0),
+    spend(18, output=None),
+    spend(15, cache_hit="True"),
+    spend(12, 200, 20, messages="a prompt\n# with a heading"),
+    spend(10),
+]
+
+
+def as_csv(rows):
+    text = io.StringIO()
+    writer = csv.DictWriter(text, rows[0])
+    writer.writeheader()
+    writer.writerows(rows)
+    return text.getvalue()
+
+
+@pytest.mark.parametrize(
+    "export",
+    [
+        as_csv,
+        lambda rows: gzip.compress(as_csv(rows).encode()),
+        json.dumps,
+        lambda rows: "\n".join(map(json.dumps, rows)),
+        lambda rows: "\n".join(json.dumps({"data": page, "total_pages": 2}) for page in (rows[:3], rows[3:])),
+    ],
+    ids=["csv", "gzip", "array", "lines", "pages"],
+)
+def test_spend_logs_give_what_the_engines_of_one_model_have_answered(tmp_path, export):
+    history = read(tmp_path, export(SPEND), "chat")
+    columns = history.requests[["arrival_s", "prompt_tokens", "output_tokens", "latency_s"]]
+    assert columns.tolist() == [(0.0, 100, 10, 2.5), (2.0, 200, 20, 2.5), (20.0, 300, 30, 2.5)]
+    assert [note.split()[0] for note in history.notes if "left out" in note] == ["1", "1", "2"]
+
+
+@pytest.mark.parametrize(("model", "cause"), [(None, "several models"), ("other", "no requests for the model 'other'")])
+def test_a_model_must_be_chosen_among_those_of_the_log(tmp_path, model, cause):
+    with pytest.raises(ConfigError, match=rf"{cause}; choose one with --model: 'chat' \(6\), 'code' \(1\)"):
+        read(tmp_path, as_csv(SPEND), model)
+
+
+@pytest.mark.parametrize(
+    "times",
+    [
+        ["0.5", "1.5", "3", "4", "9"],
+        [str(1_700_000_000_000 + 250 * step) for step in (3, 2, 1, 7, 0)],
+        [f"{date}/2024 09:30:00" for date in ("05/11", "05/12", "05/13", "05/31", "06/01", "06/02")],
+    ],
+    ids=["fractions only at first", "unsorted Unix times", "order of dates decided late"],
+)
+def test_blocks_read_as_the_whole_file_does(tmp_path, times):
+    requests = read(tmp_path, "timestamp,input_tokens,output_tokens\n" + "".join(f"{time},5,6\n" for time in times)).requests
+    whole = traces.load(tmp_path / "log")[:, 0]
+    assert requests["arrival_s"] == pytest.approx(whole - whole[0])
+
+
+def test_a_turn_shares_the_prompt_before_it_in_its_session(tmp_path):
+    requests = read(tmp_path, f"{HEAD},session_id\n0,10,1,a\n1,50,1,b\n2,30,1,a\n3,20,1,b\n4,70,1,\n5,80,1,null\n").requests
+    assert requests["shared_tokens"].tolist() == [0, 0, 10, 0, 0, 0]
+
+
+def test_hashes_link_turns(tmp_path):
+    rows = [(0, 1024, [1, 2]), (5, 512, [7]), (9, 1536, [1, 2, 3])]
+    lines = [json.dumps({"timestamp": at, "input_length": size, "output_length": 1, "hash_ids": ids}) for at, size, ids in rows]
+    assert read(tmp_path, "\n".join(lines)).requests[["session", "shared_tokens"]].tolist() == [(1, 0), (2, 0), (1, 1024)]
+
+
+def test_results_of_a_load_generator_and_arrays_are_logs_too(tmp_path):
+    results = {"start_times": [7.0, 9.5], "input_lens": [5, 6], "output_lens": [7, 8], "errors": ["", ""]}
+    np.save(tmp_path / "log.npy", [[7.0, 5, 7], [9.5, 6, 8]])
+    for history in read(tmp_path, json.dumps(results)), request_log.read(str(tmp_path / "log.npy"), None, TraceFormat()):
+        assert history.requests[["arrival_s", "prompt_tokens", "output_tokens"]].tolist() == [(0.0, 5, 7), (2.5, 6, 8)]
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        (f"{HEAD}\n0,1,1\n1,1,1\n2,1,1\n3,many,1\n", "row 5: prompt_tokens must be a number >= 1, got 'many'"),
+        (f"{HEAD}\n0,0,0\n", "has no request that an engine has answered"),
+        ("timestamp,prompt_tokens,output_tokens\n1,1,1\n2,1,1\n3,1,1\n", "--trace-format time_unit"),
+        ("time,tokens\n1,2\n", "needs the columns"),
+    ],
+)
+def test_a_bad_log_is_refused_with_its_place(tmp_path, text, cause):
+    with pytest.raises(ConfigError, match=f"log: .*{cause}"):
+        read(tmp_path, text)
