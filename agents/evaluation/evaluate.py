@@ -8,7 +8,7 @@ import itertools
 import math
 import sys
 from collections.abc import Callable, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -24,6 +24,7 @@ from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import configure
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.envs.config_files import Simulation
+from wwwserve.envs.scenario import FrontDoor
 
 if TYPE_CHECKING:  # policies and environments are slow to import, and wait until the settings are checked
     from wwwserve.agents.policies.policy import LoadedPolicy
@@ -142,6 +143,9 @@ def _run(settings: Settings) -> None:
     from wwwserve.agents.policies.policy import load
 
     policies = [load(name, seed=settings.first_seed) for name in settings.policy_names]
+    if settings.env.front_door is None and any(policy.dispatch == "front_door" for policy in policies):
+        print("a policy needs a target, so all but load balancers play behind one front door, with its rewards", file=sys.stderr)
+        settings = replace(settings, env=replace(settings.env, front_door=FrontDoor()))
     evaluation = evaluate_in(settings, policies, settings.seeds, settings.first_seed)
     show(ResultsTable(evaluation))
     folder = Path(settings.output) if settings.output else new_folder(f"runs/{settings.env.name}/evaluate")

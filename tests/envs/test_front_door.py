@@ -1,5 +1,6 @@
 """A network as one node: placement, the limits on releases, the target with its floor, and drawn fleets."""
 
+import json
 from dataclasses import replace
 
 import numpy as np
@@ -7,6 +8,7 @@ import pytest
 
 import wwwserve
 from tests.envs.small_market import every_request_is_somewhere
+from wwwserve.agents.evaluation import evaluate
 from wwwserve.agents.evaluation.episodes import play_episodes
 from wwwserve.conf import ConfigError
 from wwwserve.envs.scenario import Demand, FrontDoor, Group, WorkloadClass
@@ -70,7 +72,7 @@ def test_the_floor_follows_the_peak_of_ten_minutes_whatever_the_policy_wants():
     assert attainment > 0.98 and running[:55].min() >= 2 and running[-15:].max() == 1
 
 
-@pytest.mark.parametrize("policy", ["random", "ppo_fleet", "target_rule"])
+@pytest.mark.parametrize("policy", ["random", "ppo_fleet", "ppo_fleet_v2", "target_rule"])
 def test_no_policy_starts_an_engine_in_twelve_idle_hours(policy):
     batch = fleet([(43_200, 0.0)], front_door=FrontDoor(min_running=0))
     _, states = play(batch, policy)
@@ -146,3 +148,8 @@ def test_plain_and_compiled_rules_play_the_same_episode():
     for batch in batches:
         play(batch, "target_rule")
     assert batches[0].engines()["starts"].any() and batches[0].observations == pytest.approx(batches[1].observations, abs=1e-6)
+
+
+def test_evaluate_puts_all_policies_behind_the_front_door_that_one_needs(tmp_path):
+    assert evaluate.main(["env=tiny", "policies=[ppo_fleet_v2,always_on]", "seeds=2", f"output={tmp_path}"]) == 0
+    assert json.loads((tmp_path / "evaluation.json").read_text())["config"]["env"]["front_door"]["min_running"] == 1
