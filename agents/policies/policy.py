@@ -53,9 +53,6 @@ MEMORY_INPUT, MEMORY_OUTPUT = "memory", "next_memory"
 HEADS = len(ACTION_NVEC)
 _NEUTRAL = (4, 2, 4)
 """Levels that leave routing to the quotes: host everything, and slightly prefer the own engine."""
-KEEP_CHANCE, START_CHANCE = 0.65, 0.73
-"""Of running, above which a policy of version 4 keeps or starts an engine. They exceed a half because a policy in training adds
-engines against its own random releases; they were chosen in `env=fleets`."""
 CERTAIN = 1e4
 """A logit far above all others."""
 
@@ -469,13 +466,11 @@ def draw_stride(trained_s: float, decision_interval_s: float) -> int:
 
 
 def decide_switches(logits: np.ndarray, observation: np.ndarray, mask: np.ndarray) -> Actions:
-    """Choose without sampling: an engine runs if a draw would run it with more than KEEP_CHANCE or START_CHANCE.
+    """Choose without sampling: an engine runs if that is more probable than its release.
 
     The first engine runs while there is demand, and none without: in training, `min_running` takes that choice from a policy.
     """
-    preference = logits[:, 2 * LEVELS + START] - logits[:, 2 * LEVELS + RELEASE]
-    least = np.where(observation[:, AT.committed] > 0.0, KEEP_CHANCE, START_CHANCE)
-    is_wanted = preference > np.log(least / (1.0 - least))
+    is_wanted = logits[:, 2 * LEVELS + START] > logits[:, 2 * LEVELS + RELEASE]
     return switch((is_wanted | (observation[:, AT.fleet_ahead] == 0.0)) & has_load(observation), mask)
 
 

@@ -22,7 +22,7 @@ from wwwserve.envs.scenario import Scenario
 
 SCENARIOS = Path(__file__).parent / "scenarios"
 POLICIES = [
-    *(report.LEARNED, report.RULE, f"{report.RULE}:0.8", f"{report.RULE}:1.25", "floor_only", *SCHEDULES),
+    *(report.LEARNED, report.RULE, *(f"{report.RULE}:{scale}" for scale in (0.8, 1.12, 1.25, 1.5)), "floor_only", *SCHEDULES),
     *("ppo_fleet", "tuned_autoscaler", "hpa", "random"),
 ]
 _POINTS = 720
