@@ -373,9 +373,10 @@ def gap(policy: OnnxPolicy, actor: torch.nn.Module) -> float:
     return float(np.max(largest))
 
 
-def put_start(settings: Learner, hidden: torch.nn.Module, heads: torch.nn.Module) -> None:
+def put_start(settings: Learner, hidden: torch.nn.Module, heads: torch.nn.Module, view: torch.nn.Module | None = None) -> None:
     """Put the weights of the policy `settings.warm_start` into an actor, given as its hidden layers and the last one.
 
+    view     what the actor makes of an observation, which must be the policy's own
     errors   PolicyError for a policy that cannot be served, or has other layers than `settings.hidden`
     """
     folder = folder_of(str(settings.warm_start))
@@ -386,7 +387,8 @@ def put_start(settings: Learner, hidden: torch.nn.Module, heads: torch.nn.Module
     if policy.card["observation"].get("normalized"):
         raise PolicyError(f"agents.warm_start: {policy.name} normalises observations, and this learner does not; choose another")
     stored = onnx.load(folder / POLICY_FILE).graph.initializer  # named by wwwserve.agents.policies.export as in `actor`
-    weights = {weight.name: torch.from_numpy(onnx.numpy_helper.to_array(weight).copy()) for weight in stored}
+    layers = [weight for weight in stored if weight.name.startswith(("hidden.", "heads."))]  # others are constants of a view
+    weights = {weight.name: torch.from_numpy(onnx.numpy_helper.to_array(weight).copy()) for weight in layers}
     first, own = next(iter(actor.state_dict().items()))
     added = max(own.shape[1] - SIZE_BY_VERSION[policy.observation_version], 0) if own.shape[1] in SIZE_BY_VERSION.values() else 0
     if first in weights:
@@ -398,7 +400,7 @@ def put_start(settings: Learner, hidden: torch.nn.Module, heads: torch.nn.Module
             f"write agents.hidden={str(sizes).replace(' ', '')}, or start from another policy"
         )
     actor.load_state_dict(weights)
-    found = gap(policy, torch.nn.Sequential(torch.nn.ZeroPad1d((0, added)), actor))
+    found = gap(policy, torch.nn.Sequential(torch.nn.ZeroPad1d((0, added)), view or torch.nn.Identity(), actor))
     if not found <= TOLERANCE:
         raise PolicyError(
             f"agents.warm_start: the layers of {policy.name} compute something else in this learner (logits differ by {found:g}); "

@@ -172,7 +172,7 @@ def learn(
     if resumed:
         restore(resumed, learner.parts)
     elif settings.warm_start:
-        put_start(settings, learner.actor.hidden, learner.actor.heads)
+        put_start(settings, learner.actor.hidden, learner.actor.heads, learner.actor.view)
     if learner.league:
         learner.league.start()
     actor, parts = learner.actor, learner.parts

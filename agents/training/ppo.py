@@ -64,7 +64,7 @@ def learn(
         restore(resumed, parts)
         model.num_timesteps = resumed.steps
     elif settings.warm_start:
-        put_start(settings, policy.mlp_extractor.policy_net, policy.action_net)
+        put_start(settings, policy.mlp_extractor.policy_net, policy.action_net, policy.pi_features_extractor)
     elif settings.imitation and (batch := getattr(vec_env, "batch", None)) and settings.imitation.applies_in(batch.terms):
         teachers = imitate(settings.imitation, Actor(policy), getattr(batch, "batches", [batch]), seed)
         print(f"{settings.name}: starts as a clone of {', '.join(teachers)}", file=sys.stderr)

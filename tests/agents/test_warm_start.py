@@ -10,9 +10,11 @@ from learners import MAPPO, train
 from test_export import ORIGIN
 
 from wwwserve.agents.policies.export import export, put_start
+from wwwserve.agents.policies.policy import load
 from wwwserve.agents.policies.registry import PolicyError
 from wwwserve.agents.training.loop import read_checkpoint
 from wwwserve.agents.training.mappo import Actor
+from wwwserve.market.observation import FLEET_VERSION, SIZE_BY_VERSION
 
 
 def published(
@@ -59,3 +61,10 @@ def test_a_policy_whose_layers_mean_something_else_is_refused(tmp_path: Path) ->
     _, folder = published(tmp_path, activation=torch.nn.ReLU)
     with pytest.raises(PolicyError, match=r"agents\.warm_start: the layers of expert compute something else in this learner"):
         train(tmp_path / "run", warm_start=folder)
+
+
+def test_an_actor_with_a_view_starts_as_the_policy_with_that_view() -> None:
+    actor = Actor((64, 64), "wwwserve.agents.training.fleet_view:view", SIZE_BY_VERSION[FLEET_VERSION])
+    put_start(replace(MAPPO, warm_start="ppo_fleet_v2", hidden=(64, 64)), actor.hidden, actor.heads, actor.view)
+    rows = np.random.default_rng(1).random((5, SIZE_BY_VERSION[FLEET_VERSION]), np.float32)
+    assert actor(torch.from_numpy(rows)).detach().numpy() == pytest.approx(load("ppo_fleet_v2").policy.logits(rows), abs=1e-3)
