@@ -57,6 +57,12 @@ class LearningProgress:
         if self._bar:
             self._bar.stop()
 
+    def expect(self, total: int) -> None:
+        """Change the total, as a time limit does."""
+        self._total = total
+        if self._bar:
+            self._bar.update(self._task, total=total)
+
     def show(self, done: int, steps_per_s: float, reward: float) -> None:
         """Show one iteration.
 

@@ -172,8 +172,11 @@ class TrainingLoop:
         means = {f"train/{name}": total / self._settings.rollout for name, total in self._sums.items()}
         self._sums = {}
         self._tracker.log({**means, "train/agent_steps_per_s": rate, "train/wall_s": self.wall_s, **figures}, steps)
-        self._progress.show(steps, rate, means["train/reward_mean"])
         limit_s = self._settings.time_limit_s
+        if limit_s is not None:
+            expected = steps + round(rate * max(limit_s - (now_s - self._began_s), 0.0))
+            self._progress.expect(min(expected, self._settings.steps))
+        self._progress.show(steps, rate, means["train/reward_mean"])
         self.over = steps >= self._settings.steps or (limit_s is not None and now_s - self._began_s >= limit_s)
         if self.over or steps - self._saved_at >= self._settings.checkpoint_every:
             self._save()

@@ -24,3 +24,11 @@ def test_progress_in_a_terminal_is_a_bar_with_rate_and_time_left() -> None:
     with LearningProgress("ppo", 0, 3000, stream) as progress:
         progress.show(1500, 500.0, 0.25)
     assert "50%" in stream.getvalue() and "1500/3000" in stream.getvalue()
+
+
+def test_the_time_left_follows_a_total_that_a_time_limit_has_lowered() -> None:
+    stream = io.StringIO()
+    with LearningProgress("ppo", 0, 1_000_000, stream) as progress:
+        progress.expect(700)
+        progress.show(100, 10.0, 0.0)
+    assert "100 of 700" in stream.getvalue() and "0:01:00 left" in stream.getvalue()
