@@ -10,6 +10,7 @@ from matplotlib.figure import Figure
 
 from benchmarks import published
 from benchmarks.elastic import report as elastic
+from benchmarks.fleets import report as fleets
 from benchmarks.live.summary import LEARNED, OVERALL
 from benchmarks.scale import report as scale
 from wwwserve.agents.benchmark.reports import REPORTS
@@ -112,6 +113,8 @@ DRAWINGS: dict[str, tuple[Callable[[Figure], None], tuple[float, float]]] = {
     "learning": (elastic.learning_curve, (6.5, 3.4)),
     "frontier": (elastic.frontier, (6.5, 4.2)),
     "day": (elastic.day, (8, 4)),
+    "fleets": (lambda figure: fleets.draw_frontier(published.kept("simulator/fleets"), figure), fleets.FRONTIER_SIZE),
+    "fleet_day": (lambda figure: fleets.draw_episode(published.kept("simulator/fleets-recorded"), figure), fleets.EPISODE_SIZE),
     "live": (live, (10, 3.4)),
     "scale": (lambda figure: scale.draw(figure, published.kept("live/scale")), scale.SIZE),
 }

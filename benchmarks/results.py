@@ -9,6 +9,7 @@ from collections.abc import Callable
 
 from benchmarks import autoscaling, figures, routing
 from benchmarks.elastic import report as elastic
+from benchmarks.fleets import report as fleets
 from benchmarks.live import tables
 from benchmarks.measure import ROOT
 from benchmarks.published import LEARNED, SETTINGS, Found, benchmark, kept, settings_of
@@ -16,9 +17,12 @@ from benchmarks.scale import report as scale
 from wwwserve.agents.benchmark.reports import REPORTS
 from wwwserve.agents.evaluation.statistics import cell
 
-PAGES = (*(ROOT / "docs" / f"{page}.md" for page in ("results", "paper", "leaderboard", "trust", "quotes")), ROOT / "README.md")
+PAGES = (
+    *(ROOT / "docs" / f"{page}.md" for page in ("results", "paper", "leaderboard", "trust", "quotes", "fleets")),
+    ROOT / "README.md",
+)
 FIGURES = ROOT / "docs" / "figures"
-KINDS = "table|groups|plays|scale|headline|gains|benchmark|routing|autoscaling|transfer|fixed"
+KINDS = "table|groups|plays|scale|headline|gains|benchmark|routing|autoscaling|transfer|fixed|fleets|each_fleet|live_fleets"
 MARK = re.compile(rf"<!-- (?P<kind>{KINDS})(?:: (?P<name>[\w/-]+))? -->\n.*?<!-- end -->", re.DOTALL)
 METRICS = {
     "slo_attainment": ("SLO attainment", ".3f"),
@@ -100,6 +104,9 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "autoscaling": autoscaling.table,
     "transfer": elastic.transfer,
     "fixed": elastic.fixed,
+    "fleets": fleets.table,
+    "each_fleet": fleets.fleet_table,
+    "live_fleets": fleets.live_table,
 }
 
 

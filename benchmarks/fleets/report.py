@@ -6,12 +6,12 @@ from typing import Any
 import numpy as np
 from matplotlib.figure import Figure
 
-from wwwserve.agents.evaluation.plots import BLUE, GREEN, INK, ORANGE, PURPLE, RED
+from wwwserve.agents.evaluation.plots import BLUE, GREEN, INK, PURPLE, RED
 from wwwserve.agents.evaluation.statistics import cell, estimate, mean
 
 Results = Mapping[str, Any]
 LEARNED, RULE = "ppo_fleet_v2", "target_rule"
-COLOURS = {LEARNED: RED, RULE: BLUE, "clairvoyant": GREEN, "ppo_fleet": PURPLE, "tuned_autoscaler": ORANGE}
+COLOURS = {LEARNED: RED, RULE: BLUE, "clairvoyant": GREEN, "ppo_fleet": PURPLE, "tuned_autoscaler": "#777777"}
 """Of the policies that the figures show."""
 FRONTIER_SIZE, EPISODE_SIZE = (6.5, 4.4), (8.0, 5.5)
 
@@ -102,7 +102,7 @@ def draw_frontier(results: Results, figure: Figure) -> None:
     axes.set_yscale("symlog", linthresh=1.0)
     axes.set_yticks([0, 0.5, 1, 3, 10, 30], ["0", "0.5", "1", "3", "10", "30"])
     axes.set(xlabel="GPU cost, share of always on", ylabel="attainment, points below always on")
-    axes.invert_yaxis()
+    axes.set_ylim(1.3 * axes.get_ylim()[1], -0.2)
     axes.legend(frameon=False, fontsize=8, loc="lower right", title="mean of the fleets", title_fontsize=8, labelspacing=0.9)
 
 
@@ -113,7 +113,7 @@ def draw_episode(results: Results, figure: Figure) -> None:
     names = [name for name in (LEARNED, RULE, "clairvoyant") if name in episode["running"]]
     top, *others = figure.subplots(1 + len(names), 1, sharex=True, squeeze=False)[:, 0]
     top.fill_between(hours, episode["load"], color="#999999", linewidth=0)
-    top.set(ylabel="demand over\nthe fleet's goodput", title=episode["fleet"], ylim=(0.0, None), xlim=(0.0, episode["hours"]))
+    top.set(ylabel="load", title=episode["fleet"], ylim=(0.0, None), xlim=(0.0, episode["hours"]))
     for axes, name in zip(others, names, strict=True):
         axes.fill_between(hours, episode["running"][name], step="mid", color=COLOURS[name], linewidth=0)
         axes.set(ylabel=f"engines,\n{name}", ylim=(0, max(episode["running"]["always_on"])))

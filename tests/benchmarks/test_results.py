@@ -25,6 +25,7 @@ from wwwserve.conf.compose import configure
 
 LIVE = ("live/plays", "live/scale", "live/routing-vllm", "live/autoscaling-fake", "live/autoscaling-vllm")
 ELASTIC = ("simulator/elastic-transfer", "simulator/elastic-fixed")
+FLEETS = ("simulator/fleets", "simulator/fleets-drawn", "simulator/fleets-recorded")
 BENCHMARKS = ("elastic", "prices", "deviation", "trust")
 SUITES = ("learning", "paper", "extended")
 EVERY = sorted(f"{suite}/{path.stem}" for suite in SUITES for path in (KEPT / suite).glob("*.json"))
@@ -93,7 +94,7 @@ def test_results_are_of_the_protocol_and_of_the_entrants_that_the_suite_names(na
 def test_every_table_is_shown_once() -> None:
     text = "".join(page.read_text(encoding="utf-8") for page in PAGES)
     shown = [match["name"] for match in results.MARK.finditer(text) if match["name"]]
-    assert set(shown) == {*EVERY, *LIVE, *ELASTIC, *BENCHMARKS}
+    assert set(shown) == {*EVERY, *LIVE, *ELASTIC, *FLEETS, *BENCHMARKS}
 
 
 @pytest.mark.slow
