@@ -13,84 +13,40 @@ seeds:
 scores:
   fleets:
     slo_attainment:
-      ppo_fleet_v2: [0.999946, 0.999377, 1.0]
-      target_rule: [0.999969, 0.999697, 1.0]
-      floor_only: [0.99814, 0.991382, 0.999791]
-      tuned_autoscaler: [0.999846, 0.998676, 1.0]
-      always_on: [1.0, 0.999894, 1.0]
-      random: [0.999676, 0.99757, 1.0]
+      ppo_fleet_v2: [0.999958, 0.999471, 1.0]
+      target_rule: [0.999973, 0.99966, 1.0]
     latency_s_mean:
-      ppo_fleet_v2: [12.4173, 8.00823, 36.1779]
-      target_rule: [11.2935, 7.34608, 35.6241]
-      floor_only: [15.6825, 10.1094, 38.981]
-      tuned_autoscaler: [12.5739, 8.0372, 36.4901]
-      always_on: [10.3749, 7.12046, 34.4971]
-      random: [12.7152, 8.87476, 36.9248]
+      ppo_fleet_v2: [12.4531, 7.80068, 35.8512]
+      target_rule: [11.216, 7.29447, 35.6142]
     latency_s_p50:
-      ppo_fleet_v2: [10.0283, 5.45201, 39.7202]
-      target_rule: [9.41726, 5.10535, 39.4759]
-      floor_only: [11.7786, 6.6452, 41.1978]
-      tuned_autoscaler: [10.1922, 5.53975, 39.6053]
-      always_on: [8.64678, 4.94917, 38.8185]
-      random: [9.88883, 6.06661, 40.17]
+      ppo_fleet_v2: [10.1456, 5.41159, 40.0323]
+      target_rule: [9.36204, 5.10357, 39.3329]
     latency_s_p95:
-      ppo_fleet_v2: [32.7915, 21.4447, 63.4088]
-      target_rule: [29.3832, 19.5955, 60.67]
-      floor_only: [43.2343, 26.7612, 74.8265]
-      tuned_autoscaler: [33.5026, 21.6323, 64.5477]
-      always_on: [26.7776, 18.5375, 57.3675]
-      random: [34.5702, 23.2651, 65.4151]
+      ppo_fleet_v2: [32.3106, 20.732, 62.9128]
+      target_rule: [28.939, 19.2982, 60.4881]
     ttft_s_mean:
-      ppo_fleet_v2: [0.308633, 0.180615, 0.53267]
-      target_rule: [0.293141, 0.177575, 0.457279]
-      floor_only: [0.691716, 0.398206, 1.23051]
-      tuned_autoscaler: [0.361529, 0.215615, 0.560679]
-      always_on: [0.256993, 0.161397, 0.417697]
-      random: [0.408016, 0.24981, 0.690668]
+      ppo_fleet_v2: [0.302227, 0.175516, 0.509112]
+      target_rule: [0.287571, 0.193933, 0.445299]
     goodput_rps:
-      ppo_fleet_v2: [1.71043, 0.599685, 3.65337]
-      target_rule: [1.71252, 0.60427, 3.66881]
-      floor_only: [1.7025, 0.586682, 3.65429]
-      tuned_autoscaler: [1.70717, 0.591212, 3.66849]
-      always_on: [1.71282, 0.604517, 3.66914]
-      random: [1.71011, 0.601509, 3.64213]
+      ppo_fleet_v2: [1.71066, 0.600394, 3.65634]
+      target_rule: [1.71262, 0.604185, 3.66882]
     delegated_share:
-      ppo_fleet_v2: [0.814937, 0.703234, 0.881231]
-      target_rule: [0.815971, 0.704912, 0.886227]
-      floor_only: [0.816682, 0.711539, 0.880721]
-      tuned_autoscaler: [0.79713, 0.690787, 0.865991]
-      always_on: [0.814012, 0.704664, 0.881869]
-      random: [0.81953, 0.718053, 0.88257]
+      ppo_fleet_v2: [0.8094, 0.699243, 0.877349]
+      target_rule: [0.81524, 0.701572, 0.884644]
     unfinished_share:
       ppo_fleet_v2: [0.0, 0.0, 0.0]
       target_rule: [0.0, 0.0, 0.0]
-      floor_only: [0.0, 0.0, 0.0]
-      tuned_autoscaler: [0.0, 0.0, 0.0]
-      always_on: [0.0, 0.0, 0.0]
-      random: [0.0, 0.0, 0.0]
     welfare:
-      ppo_fleet_v2: [-657.636, -829.222, -496.767]
-      target_rule: [-561.579, -706.054, -416.833]
-      floor_only: [-734.792, -1292.34, -426.813]
-      tuned_autoscaler: [-525.009, -687.384, -408.851]
-      always_on: [-855.0, -1230.19, -570.0]
-      random: [-1297.52, -1811.13, -854.852]
+      ppo_fleet_v2: [-574.344, -698.53, -436.629]
+      target_rule: [-529.522, -693.31, -382.275]
     latency_s_p99:
-      ppo_fleet_v2: [56.7318, 38.8277, 87.3863]
-      target_rule: [50.1159, 35.1426, 86.6327]
-      floor_only: [73.211, 47.4749, 118.517]
-      tuned_autoscaler: [57.4971, 38.6434, 91.7855]
-      always_on: [46.9687, 34.477, 76.2495]
-      random: [59.3305, 42.9194, 93.6379]
-    score: {ppo_fleet_v2: null, target_rule: null, floor_only: null, tuned_autoscaler: null, always_on: null, random: null}
-    price_of_anarchy: {ppo_fleet_v2: null, target_rule: null, floor_only: null, tuned_autoscaler: null, always_on: null, random: null}
+      ppo_fleet_v2: [56.411, 38.5422, 86.3102]
+      target_rule: [50.2914, 34.5892, 88.6606]
+    score: {ppo_fleet_v2: null, target_rule: null}
+    price_of_anarchy: {ppo_fleet_v2: null, target_rule: null}
     gpu_cost:
-      ppo_fleet_v2: [0.704528, 0.598907, 0.799403]
-      target_rule: [0.679436, 0.559343, 0.813787]
-      floor_only: [0.563681, 0.45221, 0.684043]
-      tuned_autoscaler: [0.71838, 0.567653, 0.862417]
-      always_on: [1.0, 1.0, 1.0]
-      random: [0.892297, 0.86537, 0.92222]
+      ppo_fleet_v2: [0.681841, 0.574048, 0.784065]
+      target_rule: [0.691826, 0.56736, 0.820292]
 observation:
   version: 4
   names: [kv_usage, batch_fill, queue, wait, completion, oldest, work_ahead, kv_forecast, pace, prefill_rate, decode_step,
