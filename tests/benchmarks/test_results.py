@@ -25,7 +25,7 @@ from wwwserve.conf.compose import configure
 
 LIVE = ("live/plays", "live/scale", "live/routing-vllm", "live/autoscaling-fake", "live/autoscaling-vllm")
 ELASTIC = ("simulator/elastic-transfer", "simulator/elastic-fixed")
-FLEETS = ("simulator/fleets", "simulator/fleets-drawn", "simulator/fleets-recorded", "simulator/fleets-live")
+FLEETS = tuple(f"simulator/fleets{part}" for part in ("", "-drawn", "-recorded", "-live", "-live-slow"))
 BENCHMARKS = ("elastic", "prices", "deviation", "trust")
 SUITES = ("learning", "paper", "extended")
 EVERY = sorted(f"{suite}/{path.stem}" for suite in SUITES for path in (KEPT / suite).glob("*.json"))
