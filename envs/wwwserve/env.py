@@ -2,34 +2,29 @@
 """
 # WWW.Serve market
 
-Providers of LLM services form a decentralised market (WWW.Serve, arXiv 2603.20661). Each serves its own users with its own
-engine, executes requests of others for credits, and delegates requests to the lowest quote. Its GPU costs money until it is
-released, and takes time to start again. Demand rises and falls for the whole market. An agent controls one provider.
+LLM providers compete in a decentralised market (WWW.Serve, arXiv 2603.20661), and each agent controls one of them. A provider
+serves its own users on its own inference engine. It can earn credits by executing its peers' requests, and spend credits to
+delegate its own. Its GPU costs money until it is released, and takes time to start again. Demand rises and falls for all.
 
-| Import             | `from wwwserve import market_v2`                                                  |
-|--------------------|-----------------------------------------------------------------------------------|
-| Actions            | Discrete                                                                          |
-| Parallel API       | Yes                                                                               |
-| Manual Control     | No                                                                                |
-| Agents             | `agents = ['provider_0', 'provider_1', ...]`                                      |
-| Agents             | as many as the scenario has, 12 by default                                        |
-| Action Shape       | (3,), or () with `actions="flat"`                                                 |
-| Action Values      | MultiDiscrete([5, 5, 5]), or Discrete(125)                                        |
-| Observation Shape  | (OBSERVATION_SIZE,)                                                                             |
-| Observation Values | [0, 1]                                                                            |
-| State Shape        | (OBSERVATION_SIZE * agents,)                                                                    |
+| Import             | `from wwwserve import market_v2`                 |
+|--------------------|--------------------------------------------------|
+| Actions            | Discrete                                         |
+| Parallel API       | Yes                                              |
+| Manual Control     | No                                               |
+| Agents             | `agents = ['provider_0', 'provider_1', ...]`     |
+| Agents             | set by the scenario, 12 by default               |
+| Action Shape       | (3,), or () with `actions="flat"`                |
+| Action Values      | MultiDiscrete([5, 5, 5]), or Discrete(125)       |
+| Observation Shape  | (OBSERVATION_SIZE,)                                            |
+| Observation Values | [0, 1]                                           |
+| State Shape        | (OBSERVATION_SIZE * agents,)                                   |
 
-The market is a mixed-motive game: a provider is rewarded for its own users and its own wealth, yet all are better off when idle
-hardware takes work from busy hardware. The simulation runs in virtual time; `conf/` holds all parameters of the rules, the
-hardware and the users. Both interfaces are thin views of `wwwserve.envs.batch.BatchedMarket` with one network. For fast training,
-use the batch itself, `wwwserve.envs.sb3.MarketVecEnv` or `wwwserve.envs.gym.MarketVectorEnv`.
+This is a mixed-motive game. A provider is rewarded only for its own users and its own wealth, but all providers gain when idle
+hardware takes work from busy hardware.
 
 ### Actions
 
-An action sets the participation rules of a provider until the next decision; the rules then route each request. A request has a
-service tier: priority, default or flex. A queue serves urgent tiers first. Levels are shares of the time left until a request's
-deadline, and of the places of an engine (a place is one typical request in a full batch), so that they carry over between slow and
-fast hardware. All agents act together; in the AEC interface they act in turn, and the market moves when the last one has acted.
+An agent does not route single requests. It sets three levels, which apply to every request until its next action.
 
 | head    | 0       | 1        | 2       | 3    | 4      | meaning                                                               |
 |---------|---------|----------|---------|------|--------|-----------------------------------------------------------------------|
@@ -37,74 +32,69 @@ fast hardware. All agents act together; in the AEC interface they act in turn, a
 | forward | never   | 1        | 0.7     | 0.4  | always | offer a request that would need more than this share of its time left |
 | commit  | release | 20 %     | 40 %    | 70 % | 100 %  | accept requests while less than this share of the places is in use    |
 
-Commit level 0 releases the GPU: the provider stops quoting, offers its own requests to peers, finishes its work, and then pays
-nothing. The release holds until level 4 starts the engine. A start takes time and is paid for. A request that no peer takes
-starts its own engine, too.
+A *tier* is a request's urgency: priority, default or flex. A *place* is the room that one typical request takes in a full batch.
 
-An agent that accepts a single tier offers its own requests of other tiers to peers, unless forward is *never*.
+* **Accept.** An agent that accepts a single tier also offers its own requests of the other tiers to peers, unless forward is
+  *never*.
+* **Forward.** Each request goes to the provider that quotes the lowest cost. A higher forward level raises the agent's cost of
+  keeping a request, so it delegates more.
+* **Commit.** The lower the level, the faster the agent's quotes rise with its load. Level 0 releases the GPU: the provider offers
+  its requests to peers, finishes its running work, and then stops paying. The engine starts again at level 4, or when no peer
+  takes one of the provider's requests.
 
-A request goes to the lowest quote, so the levels act as markups: a higher forward level raises the cost of keeping a request, and
-a lower commit level makes quotes rise faster with load. *None* and *never* are absolute.
+All agents act at once. In the AEC API they act in turn, and the market advances after the last one. With `actions="flat"`, an
+action is the number 25 * accept + 5 * forward + commit.
 
-With `actions="flat"` an action is the number 25 * accept + 5 * forward + commit.
+#### Action masks
 
-The mask has one entry per level, accept first, then forward, then commit (or 125 entries): 1 = allowed. It is in
-`infos[agent]["action_mask"]`, and for all agents in `env.action_masks()`. `env.action_space(agent).sample(mask)` accepts it
-directly. A provider that is offline stays a live agent whose mask allows only (0, 0, 0), since PettingZoo's agents cannot come
-back. One without credit for a request cannot forward, and one whose engine cannot be released has no commit level 0.
+`infos[agent]["action_mask"]` has one entry per level, in the order accept, forward, commit (125 entries for flat actions), and 1
+means allowed. Pass it to `env.action_space(agent).sample(mask)`. `env.action_masks()` returns the masks of all agents.
 
-A masked level counts as the lowest allowed level of its head, and the agent's info says `invalid_action: True`. Algorithms without
-masking therefore work. With `invalid_action="raise"` a masked level raises ValueError.
+A provider cannot forward without credit, and cannot choose commit level 0 unless its engine is releasable. An offline provider
+remains an agent, and its mask allows only (0, 0, 0).
+
+Algorithms without masking work too: a masked level is replaced by the lowest allowed level of its head, and the agent's info has
+`invalid_action: True`.
 
 ### Observations
 
-A vector whose length does not depend on the number of providers. It holds the provider's own load, hardware, demand and balance
-exactly, and aggregates over its peers as known by gossip. The true length of an answer is never visible.
-`wwwserve.market.observation.AT` gives the index of an entry by its name; docs/environment.md lists them.
+The observation is a vector whose length does not depend on the number of providers. A provider sees its own load, hardware, demand
+and balance exactly. Of its peers, it sees only aggregates that it has learned by gossip. It never sees the true length of an
+answer.
 
-`env.state()` holds the observations of all agents, one after another.
+`env.state()` concatenates the observations of all agents. `wwwserve.market.observation.AT` gives the index of an entry by its
+name; docs/environment.md lists them.
 
 ### Rewards
 
-An agent's reward per step is the sum of these parts, each times its weight in the scenario's `reward`. The agent's info holds the
+An agent's reward is a weighted sum of these parts. The scenario's `reward` sets the weights, and the agent's info holds the
 unweighted parts.
 
-| info       | part                                                                 | weight        | default |
-|------------|----------------------------------------------------------------------|---------------|---------|
-| `attained` | own requests that met their objectives                               | `slo_met`     | 1       |
-| `missed`   | own requests that did not, counted at their deadline                 | -`slo_missed` | -1      |
-| `wealth`   | change of own wealth, in credits                                     | `credit`      | 1       |
-| `dollars`  | spent on the own GPU                                                 | -`gpu_cost`   | -400    |
-| `energy`   | tokens executed                                                      | -`token_cost` | 0       |
-| `latency`  | own requests' latencies over their objectives; a miss counts 1       | -`latency`    | -0.2    |
+| info       | part                                                              | weight        | default |
+|------------|-------------------------------------------------------------------|---------------|---------|
+| `attained` | own requests that met their objectives                            | `slo_met`     | 1       |
+| `missed`   | own requests that missed them, counted at the deadline            | -`slo_missed` | -1      |
+| `wealth`   | change of own wealth, in credits                                  | `credit`      | 1       |
+| `dollars`  | cost of the provider's GPU                                        | -`gpu_cost`   | -400    |
+| `energy`   | tokens executed                                                   | -`token_cost` | 0       |
+| `latency`  | latency / objective, summed over own requests; a miss counts as 1 | -`latency`    | -0.2    |
 
-The weight `latency` defaults to the market's `latency_cost` * (`slo_met` + `slo_missed`). `team_share` in [0, 1] blends in the mean
-over all providers, those that are absent and earn 0 included. *Welfare* is the sum of all rewards without the latency term.
+The weight `latency` defaults to the market's `latency_cost` * (`slo_met` + `slo_missed`). `team_share`, from 0 (the default) to 1,
+blends in the mean reward of all providers, including absent ones. *Welfare* is the sum of all rewards without the latency term.
 
-### Start
+### Episodes and seeds
 
-Each episode samples how many providers take part (`min_providers` or more; the others stay offline), each provider's hardware
-profile, region and rates from the scenario's choices, and how the workload mix drifts; it also perturbs the engines'
-coefficients. `reset(seed=s)` starts the first episode of seed s, the same on every machine and in every interface;
-`reset()` starts the next episode of the current seed, or of a random seed if none was given.
+Each episode samples the number of providers that take part, their hardware, regions and demand. The other providers stay offline.
+The episode is truncated for all agents at the scenario's horizon, and never terminates early.
 
-`reset(seed=s, options={"episode": i})` starts episode i, from 0, of `wwwserve evaluate first_seed=s`. Evaluated episodes are
-independent networks, so `reset()` reaches none of them. Training should avoid the seeds from 1,000,000 up, which evaluations use.
+* `reset(seed=s)` starts the first episode of seed s, which is the same on every machine. Do not train on seeds from 1,000,000 up,
+  because evaluations use them.
+* `reset()` starts the next episode of the current seed, or of a random seed if none was given.
+* `reset(seed=s, options={"episode": i})` starts episode i of `wwwserve evaluate first_seed=s`, counting from 0. Repeated calls of
+  `reset()` do not reach these episodes.
 
-A copy or pickle of a seeded environment has the same future, and warns when it is reset without a seed. With SuperSuit's
-`concat_vec_envs_v1`, which makes such copies, call `reset(seed=s)` on the vector environment (for Stable-Baselines3, on its
-`venv`), or do not seed the original.
-
-The scenario sets an `endowment` for each group of providers. `wealth` multiplies the initial credit and stake of the market's
-terms. `engine` is the share of the profile's engine that a provider has. Providers of the same `coalition` vote for each other as
-judges. A share below 1 models one of several identities with a common engine: it gets that share of the KV blocks, requests and
-tokens of an iteration, and the cost of a token is divided by the share, as if the other identities were equally busy. When they
-are idle, a real engine would be faster, in prefill by up to 1 / share. A provider with `engine: 0` has no engine and delegates all
-its requests.
-
-### End
-
-Episodes are truncated for all agents at once, at the scenario's horizon or after `max_cycles` steps; none is terminated.
+A copy of a seeded environment plays the same episodes as the original, and warns if you reset it without a seed. SuperSuit's
+`concat_vec_envs_v1` makes such copies, so call `reset(seed=s)` on the vector environment (for Stable-Baselines3, on its `venv`).
 
 ### Arguments
 
@@ -123,40 +113,38 @@ while env.agents:
 
 After `import wwwserve`, `pettingzoo.make("parallel", "wwwserve/market-v2")` makes the same environment.
 
-`scenario`: a file in conf/env by name, a YAML file by its path, or a `wwwserve.envs.scenario.Scenario`. In an elastic market,
-"wwwserve" is `conf/env/waves.yaml`. `wwwserve.scenario("wwwserve")` and `defaults: [wwwserve]` always mean the scenario of v0 and
-v1, and an elastic market warns about them
+`scenario`: a name in conf/env, the path of a YAML file, or a `Scenario`. The default, "wwwserve", selects `conf/env/waves.yaml`
 
-`market`: a file in conf/market by name, a YAML file by its path, or a `wwwserve.market.market_config.MarketConfig`
+`market`: a name in conf/market, the path of a YAML file, or a `MarketConfig`
 
-`decision_interval_s`: simulated seconds between two steps; None = the scenario's: 20 by default, as in `train.py`
+`decision_interval_s`: simulated seconds per step. None uses the scenario's value, which is 20 in the default scenario
 
 `actions`: "levels" or "flat"
 
-`mask`: where the mask is returned: "info", or "observation", which makes an observation a dict of `observation` and `action_mask`
+`mask`: "info" returns the mask in the infos. "observation" makes each observation a dict of `observation` and `action_mask`
 
-`invalid_action`: effect of a masked level: "noop" takes the lowest allowed level, "raise" raises ValueError
+`invalid_action`: "noop" replaces a masked level, and "raise" raises ValueError
 
-`max_cycles`: maximum steps per episode; None = the scenario's horizon
+`max_cycles`: maximum steps per episode
 
-`render_mode`: None, "ansi" (a table as text), "human" (the table, live in the terminal), "rgb_array" (a 960 x 640 image)
+`render_mode`: None, "ansi" (a table as text), "human" (the same table, live in the terminal) or "rgb_array" (a 960 x 640 image)
 
-`providers`: number of agents, all of which take part in every episode; None = as in the scenario
+`providers`: a fixed number of agents, all of which take part in every episode
 
-`reward`: weights, such as `{"gpu_cost": 50}`, or a function that replaces them, such as
-`lambda parts: parts["attained"] - 3 * parts["missed"]`. Each part is an array of shape (1, agents). `team_share` applies to both
+`reward`: weights, such as `{"gpu_cost": 50}`, or a function of the parts, such as
+`lambda parts: parts["attained"] - 3 * parts["missed"]`. Each part is an array of shape (1, agents). `team_share` still applies
 
 `overrides`: any other settings, by their keys in `train.py`, such as `{"env.engine_jitter": 0, "market.duel_rate": 0.2}`
 
-`front_door`: True makes the providers the engines of one node, as in v3; "wwwserve" is then `conf/env/fleets.yaml`
+`front_door`: True makes the providers the engines of one node, as in v3. The default scenario is then `conf/env/fleets.yaml`
 
-`fixed_tables`: True keeps the simulator's tables of requests and duels at the scenario's `request_slots` and `duel_slots`; False
-sizes them by the demand. A full table biases results and raises a `RuntimeWarning`
+`fixed_tables`: True limits the simulator to the scenario's `request_slots` and `duel_slots`, as in v0. False sizes its tables by
+the demand. A full table biases the results and emits a `RuntimeWarning`
 
 ### Running a policy
 
-`wwwserve.play` yields the actions of any policy that `wwwserve evaluate` takes, and sets the policy's quotes and dispatch in the
-market. The episode and its metrics equal those of `wwwserve evaluate policies=[hpa] first_seed=4000000`:
+`wwwserve.play` yields the actions of any policy that `wwwserve evaluate` accepts, and applies the policy's way of routing
+requests. This loop repeats episode 3 of `wwwserve evaluate policies=[hpa] first_seed=4000000`, with the same metrics:
 
 ``` python
 import wwwserve
@@ -169,24 +157,18 @@ for actions in episode:
 print(episode.metrics()["welfare"])
 ```
 
-The metric `slo_attainment` counts the requests whose deadline lies within the episode. The infos also count those that were
-answered in it and are due later.
+The metric `slo_attainment` counts the requests whose deadline falls within the episode. The infos also count requests that were
+answered during the episode but are due after it.
 
 ### Version history
 
-An id keeps its episodes: the same seed and actions give the same rewards in every release.
+An id never changes: the same seed and actions give the same rewards in every release.
 
-* v3: `front_door=True`: the agents are the engines of one operator's node, with a target for attainment, and each episode draws a
-  fleet. An action decides only whether an engine runs, the observation has version 4, and rewards are costs in minutes of an
-  average engine. docs/fleets.md describes it
-* v2: `market="elastic"` and `mask="info"`: GPUs cost money and can be released, demand comes in waves, forecasts know only recent
-  answers, and the observation has version 3
-* v1 (0.3.0): `market="quotes"`: dispatch by quotes, a latency term in the reward, and the engine model validated on GPUs. As in v0,
-  the default scenario has 16 agents and steps of 5 s, `mask="observation"`, the observation is entries 0 to 72 (version 2), GPUs
-  are free, and commit level 0 means 10 %
-* v0 (0.2.0): `market="wwwserve"`, which `wwwserve.parallel_env()` also defaults to, with a warning. Levels are thresholds, and
-  `fixed_tables=True`. For the episodes that this id had in 0.1.0 (commit 2a9b608), pass
-  `market=dataclasses.replace(wwwserve.terms("wwwserve"), most_losses=0)`
+* v3: one operator's fleet instead of a market. The agents are the engines of one node, and an action decides only whether an
+  engine runs. See docs/fleets.md
+* v2: the market that this page describes (`market="elastic"`)
+* v1: engines are free and always run (`market="quotes"`). See docs/legacy.md for v1 and v0
+* v0: no quotes (`market="wwwserve"`). `wwwserve.parallel_env()` defaults to this version, with a warning
 """
 
 import math
