@@ -21,7 +21,7 @@ FILE = "engine_profile.yaml"
 """In the data folder. It is a serving profile like those of conf/serving, so a scenario can train on it."""
 _NO_START = "; start_s is assumed, since the node has not started this engine"
 SETTLED, SETTLED_S = 200, 10.0
-"""From this many requests on, fits are this many market seconds apart."""
+"""From this many requests on, fits are this many seconds apart. These are wall-clock seconds, since a fit costs CPU time."""
 
 
 def learns(settings: NodeSettings) -> bool:
@@ -64,7 +64,8 @@ class ProfileLearner:
         """Fit the profile again if requests have ended since the last time."""
         engine = max(self._engines, key=lambda one: one.served[-1].end_s if one.served else -math.inf)
         ended, now = engine.served, self._runner.clock.now()
-        if not ended or ended[-1].end_s <= self._fitted_s or (len(ended) >= SETTLED and now - self._fitted_s < SETTLED_S):
+        is_recent = self._runner.clock.to_wall_seconds(now - self._fitted_s) < SETTLED_S
+        if not ended or ended[-1].end_s <= self._fitted_s or (len(ended) >= SETTLED and is_recent):
             return
         self._fitted_s = now
         running = [

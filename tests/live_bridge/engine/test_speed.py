@@ -8,8 +8,9 @@ from unittest.mock import Mock
 import numpy as np
 import pytest
 
+from live_bridge.clock import Clock
 from live_bridge.config import load_profile, node_settings
-from live_bridge.engine.learner import FILE, ProfileLearner
+from live_bridge.engine.learner import FILE, SETTLED, SETTLED_S, ProfileLearner
 from live_bridge.engine.speed import Served, fit
 from tests.live_bridge.schedulers import runner_of, scheduler
 from wwwserve.market import engine_model
@@ -89,3 +90,13 @@ async def test_what_is_learned_is_kept_as_a_profile_for_the_same_engine(tmp_path
     assert await believed_s([], "http://127.0.0.1:2") == alone_s(GUESS)
     (tmp_path / FILE).write_text("token_s: [")
     assert await believed_s([]) == alone_s(GUESS)
+
+
+async def test_a_faster_clock_does_not_make_fits_more_frequent(tmp_path: Path) -> None:
+    wall_s = 0.0
+    runner = Mock(clock=Clock(20.0, lambda: wall_s))
+    engine = Mock(served=deque([Served(1e4, 1e4 + 5.0, 100, 100, True)] * SETTLED), executions={}, load=lambda: None)
+    learner = ProfileLearner(node_settings(None, {"data_dir": str(tmp_path)}), runner, [engine], lambda: (1.0, 0.0))
+    for wall_s, fits in ((0.0, 1), (SETTLED_S / 2, 1), (SETTLED_S, 2)):
+        await learner.learn()
+        assert runner.dispatch.call_count == fits, wall_s
