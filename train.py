@@ -6,9 +6,9 @@ if __name__ == "__main__":
     from wwwserve.packages import explained
 
     with explained("train.py"):
-        from wwwserve.agents.training import run
+        from wwwserve.agents.training import cli
 
-        run.main(command="python train.py")
+        cli.main(command="python train.py")
 else:  # `import train`
     from wwwserve.agents.training import run
 

@@ -33,6 +33,7 @@ PROGRAMS = {
     "wwwserve.agents.training.provider_env": {"envs"},
     "wwwserve.agents.training.quote_search": {"envs"},
     "wwwserve.agents.training.run": {"envs"},
+    "wwwserve.agents.training.run_config": {"envs"},
     "wwwserve.agents.training.tune": {"train"},
 }
 """Modules that are programs or run markets themselves, and the further packages that they put together."""

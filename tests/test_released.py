@@ -26,8 +26,9 @@ from tests.serve import serve
 from wwwserve.agents.evaluation import evaluate
 from wwwserve.agents.evaluation.episodes import Settings
 from wwwserve.agents.policies.policy import load
+from wwwserve.agents.training.cli import resumed
 from wwwserve.agents.training.loop import read_checkpoint
-from wwwserve.agents.training.run import RunConfig, resumed, train
+from wwwserve.agents.training.run import RunConfig, train
 from wwwserve.conf import read_yaml
 from wwwserve.conf.compose import configure
 

@@ -12,8 +12,10 @@ import torch
 import yaml
 
 from wwwserve.agents.policies.registry import ELASTIC_KINDS, KINDS
+from wwwserve.agents.training import cli
 from wwwserve.agents.training import run as program
 from wwwserve.agents.training.loop import read_checkpoint
+from wwwserve.agents.training.run_config import ELASTIC_BASELINES
 from wwwserve.agents.training.tracking import NoTracker
 from wwwserve.conf import FOLDER, ConfigError
 from wwwserve.conf.compose import configure, configure_each
@@ -32,7 +34,7 @@ SMALL = [
 """A minute of the default market: enough for every part to run."""
 TINY = ["agents.networks=2", "agents.rollout=4", "agents.minibatch=32", "agents.steps=256", "agents.checkpoint_every=128"]
 """Two iterations of 128 agent-steps."""
-BASELINES = {"quotes": set(KINDS) - {"cache_aware", "sticky"}, "elastic": {*ELASTIC_KINDS, *program.ELASTIC_BASELINES}}
+BASELINES = {"quotes": set(KINDS) - {"cache_aware", "sticky"}, "elastic": {*ELASTIC_KINDS, *ELASTIC_BASELINES}}
 """Of a scenario without conversations."""
 
 
@@ -87,7 +89,7 @@ def test_a_wrong_setting_is_refused_by_name_and_leaves_no_file(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     with pytest.raises(SystemExit) as stop:
-        program.main(arguments.split())
+        cli.main(arguments.split())
     (line,) = capsys.readouterr().err.splitlines()
     assert stop.value.code == 2 and WRONG[arguments] in line and list(tmp_path.iterdir()) == []
 
@@ -103,13 +105,13 @@ def test_an_error_in_a_file_of_ones_own_names_the_file(tmp_path: Path, capsys: p
     file = tmp_path / "mine.yaml"
     file.write_text("defaults: [paper]\nduel_rate: 3\n")
     with pytest.raises(SystemExit):
-        program.main([f"market={file}"])
+        cli.main([f"market={file}"])
     assert capsys.readouterr().err == f"{file}: duel_rate must be less than or equal to 1, got 3\n"
 
 
 def test_help_lists_every_group_with_its_options(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
-        program.main(["--help"])
+        cli.main(["--help"])
     lines = [line.split() for line in capsys.readouterr().out.splitlines()]
     for group in ("env", "market", "agents", "tracking"):
         assert [f"{group}=..."] in lines
@@ -143,15 +145,15 @@ def test_resume_brings_back_the_settings_of_the_run_and_new_ones_win(tmp_path: P
     (tmp_path / ".hydra").mkdir()
     (tmp_path / ".hydra" / "overrides.yaml").write_text("- ++seed=3\n- agents=maskable_ppo\n- ++resume=older\n")
     overrides = ["seed=4", f"resume={tmp_path}"]
-    assert program.resumed(overrides) == ["agents=maskable_ppo", *overrides]
+    assert cli.resumed(overrides) == ["agents=maskable_ppo", *overrides]
 
 
 def test_a_run_that_was_not_started_from_the_command_line_is_resumed_with_its_settings_or_not_at_all(tmp_path: Path) -> None:
     (tmp_path / "config.yaml").write_text("env: {}\n")
     with pytest.raises(ConfigError, match=r"has no \.hydra/overrides\.yaml"):
-        program.resumed([f"resume={tmp_path}"])
+        cli.resumed([f"resume={tmp_path}"])
     overrides = ["env=tiny", "agents=ppo", f"resume={tmp_path}"]
-    assert program.resumed(overrides) == overrides
+    assert cli.resumed(overrides) == overrides
 
 
 @pytest.mark.slow
@@ -212,7 +214,9 @@ def test_the_default_command_trains_offline_and_leaves_no_stray_files(tmp_path: 
     assert {path.name for path in tmp_path.iterdir()} - {"temporary", ".cache", ".config"} == {"runs"}
     (folder,) = (tmp_path / "runs" / "wwwserve" / "ppo").iterdir()
     assert {path.name for path in folder.iterdir()} >= {"checkpoint.pt", "config.yaml", "report.png", "evaluation.json"}
-    assert (folder / "metrics.csv").read_text().startswith("agent_steps,train/reward_mean,")
+    assert re.match(r"agent_steps,curve/welfare,.*,train/reward_mean,.*\n0,", (folder / "metrics.csv").read_text())
+    policy = folder.relative_to(tmp_path) / "ppo_wwwserve"
+    assert done.stdout.endswith(f"live_bridge up --policy {policy}\ncheck it: live_bridge compare --policies {policy},always_on\n")
     assert (folder / "curves.png").read_bytes().startswith(b"\x89PNG")
     assert {path.name for path in (folder / "ppo_wwwserve").iterdir()} == {"policy.onnx", "card.yaml"}
     card = yaml.safe_load((folder / "ppo_wwwserve" / "card.yaml").read_text())

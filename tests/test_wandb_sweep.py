@@ -7,7 +7,8 @@ import pytest
 import yaml
 from wandb.sdk.launch.sweeps.utils import create_sweep_command_args
 
-from wwwserve.agents.training.run import RunConfig, main
+from wwwserve.agents.training.cli import main
+from wwwserve.agents.training.run import RunConfig
 from wwwserve.conf import FOLDER, read_yaml
 from wwwserve.conf.compose import configure
 

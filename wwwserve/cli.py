@@ -14,7 +14,7 @@ class Command(NamedTuple):
 
 
 COMMANDS = {
-    "train": Command("wwwserve.agents.training.run", "train a policy, compare it with every baseline, and export it"),
+    "train": Command("wwwserve.agents.training.cli", "train a policy, compare it with every baseline, and export it"),
     "evaluate": Command("wwwserve.agents.evaluation.evaluate", "evaluate policies on the same seeds of a scenario"),
     "plan": Command("wwwserve.plan.cli", "replay your fleet's traffic, and get the cheapest policy that meets your target"),
     "crossplay": Command("wwwserve.agents.evaluation.crossplay", "play different policies in one market"),

@@ -171,7 +171,11 @@ FORMER: dict[str, dict[str, Any]] = {
     "wwwserve.agents.evaluation.results": {"table": "wwwserve.agents.evaluation.results:ResultsTable"},
     "wwwserve.agents.jobs": {"ROOT": "wwwserve.agents.policies.registry:ROOT"},
     "wwwserve.agents.training.mappo": {name: f"wwwserve.agents.training.levels:{name}" for name in ("HEADS", "IMPOSSIBLE")},
-    "wwwserve.agents.training.run": {"BEFORE": "wwwserve.former_names:BEFORE"},
+    "wwwserve.agents.training.run": {
+        "BEFORE": "wwwserve.former_names:BEFORE",
+        "ELASTIC_BASELINES": "wwwserve.agents.training.run_config:ELASTIC_BASELINES",
+        **{name: f"wwwserve.agents.training.cli:{name}" for name in ("ABOUT", "EXAMPLES", "STOPPED", "job", "main", "resumed")},
+    },
     "wwwserve.agents.training.tracking_wandb": {"has_key": has_wandb_key, "choose_mode": _choose_mode},
     "wwwserve.envs.workload": {"toggle_burst": _toggle_burst},
     "wwwserve.market.numba_pipeline": {"OPTIONS": "wwwserve.market.jit:OPTIONS", "compiled": _compiled},

@@ -21,7 +21,7 @@ from wwwserve.agents.benchmark.entries import Task, check_entry, enter_policy, e
 from wwwserve.agents.evaluation.results import BEST_RULE, SCALE
 from wwwserve.agents.evaluation.suite import Entrant, file_digests, has_class, with_market
 from wwwserve.agents.jobs import Job, resumable, run_jobs
-from wwwserve.agents.training.run import RunConfig
+from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import Learner
 from wwwserve.conf import ConfigError, suggest
 from wwwserve.conf.command_line import parser

@@ -12,18 +12,27 @@ from wwwserve.envs.config_files import Simulation
 SEED = 3_000_000
 """Of the episodes; neither training nor the evaluation uses it."""
 POINTS = 10
+"""Of a whole run, and of its first DENSE_STEPS, in which most is learned."""
+DENSE_STEPS = 1_000_000
 
 
 class LearningCurve:
-    """Logs `curve/welfare`, and the constant `curve/BASELINE`, whenever it is called with a policy."""
+    """Logs `curve/welfare`, and the constant `curve/BASELINE`, when it is called with a policy and a point is due."""
 
     def __init__(
-        self, simulation: Simulation, episodes: int, baselines: Sequence[str], interval_s: float, tracker: Tracker
+        self, simulation: Simulation, episodes: int, baselines: Sequence[str], interval_s: float, tracker: Tracker, steps: int = 0
     ) -> None:
+        """`steps` are the agent-steps of the whole run; without them, every call logs a point."""
+        self._steps, self._due = steps, 0
         self._simulation, self._episodes, self._interval_s, self._tracker = simulation, episodes, interval_s, tracker
         self._baselines = {f"curve/{name}": self._welfare(load(name, seed=SEED)) for name in baselines}
 
     def __call__(self, trained: Trained) -> None:
+        if trained.steps < self._due:
+            return
+        span = min(self._steps, DENSE_STEPS) if trained.steps < DENSE_STEPS else self._steps
+        spacing = max(span // POINTS, 1)
+        self._due = min((trained.steps // spacing + 1) * spacing, self._steps)
         player = ActorPolicy(actor_of(trained.policy, "learner"), SEED, self._interval_s)
         welfare = self._welfare(LoadedPolicy("learner", "policy", "market", player))
         self._tracker.log({"curve/welfare": welfare, **self._baselines}, trained.steps)

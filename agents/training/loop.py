@@ -119,6 +119,7 @@ class TrainingLoop:
     folder    of the run; the latest checkpoint lies in it
     resumed   checkpoint that the run goes on from
     on_save   called with agent-steps and seconds of learning at each checkpoint
+    on_update called likewise before the first iteration, and after each
     """
 
     def __init__(
@@ -130,8 +131,9 @@ class TrainingLoop:
         resumed: Checkpoint | None = None,
         probe: Probe | None = None,
         on_save: Callable[[int, float], None] = lambda _steps, _wall_s: None,
+        on_update: Callable[[int, float], None] = lambda _steps, _wall_s: None,
     ) -> None:
-        self._on_save = on_save
+        self._on_save, self._on_update = on_save, on_update
         self.steps = resumed.steps if resumed else 0  # agent-steps so far
         self.wall_s = self._before_s = resumed.wall_s if resumed else 0.0  # of learning so far
         self.over = self.steps >= settings.steps
@@ -142,6 +144,8 @@ class TrainingLoop:
         self._began_s = self._closed_s = time.perf_counter()
 
     def __enter__(self) -> Self:
+        if self.steps == 0:
+            self._on_update(self.steps, self.wall_s)
         self._progress.__enter__()
         if self.over:  # nothing is left to do, and others may go on from here
             self._save()
@@ -180,6 +184,7 @@ class TrainingLoop:
         self.over = steps >= self._settings.steps or (limit_s is not None and now_s - self._began_s >= limit_s)
         if self.over or steps - self._saved_at >= self._settings.checkpoint_every:
             self._save()
+        self._on_update(self.steps, self.wall_s)
 
     def _save(self) -> None:
         states = {name: part.state_dict() for name, part in self._parts.items()}

@@ -166,6 +166,7 @@ def learn(
     resumed: Checkpoint | None = None,
     probe: Probe | None = None,
     on_checkpoint: Callable[[Trained], None] = lambda _: None,
+    on_update: Callable[[Trained], None] = lambda _: None,
 ) -> Trained:
     """Train in a market that has not been stepped; the rest, and the errors, as wwwserve.agents.training.ppo.learn."""
     learner = MappoAlgorithm(market, settings, seed)
@@ -176,10 +177,18 @@ def learn(
     if learner.league:
         learner.league.start()
     actor, parts = learner.actor, learner.parts
+    iterations = TrainingLoop(
+        settings,
+        tracker,
+        parts,
+        folder,
+        resumed,
+        probe,
+        on_save=lambda *at: on_checkpoint(Trained(actor, *at)),
+        on_update=lambda *at: on_update(Trained(actor, *at)),
+    )
     with (
-        TrainingLoop(
-            settings, tracker, parts, folder, resumed, probe, lambda *at: on_checkpoint(Trained(actor, *at))
-        ) as iterations,
+        iterations,
         whitened(actor, learner.actor_adam, enabled=settings.whiten),
         whitened(learner.critic, learner.critic_adam, enabled=settings.whiten),
     ):

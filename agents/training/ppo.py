@@ -47,6 +47,7 @@ def learn(
     resumed: Checkpoint | None = None,
     probe: Probe | None = None,
     on_checkpoint: Callable[[Trained], None] = lambda _: None,
+    on_update: Callable[[Trained], None] = lambda _: None,
 ) -> Trained:
     """Train until `settings.steps` agent-steps or `settings.time_limit_s`, whichever is first.
 
@@ -68,7 +69,16 @@ def learn(
     elif settings.imitation and (batch := getattr(vec_env, "batch", None)) and settings.imitation.applies_in(batch.terms):
         teachers = imitate(settings.imitation, Actor(policy), getattr(batch, "batches", [batch]), seed)
         print(f"{settings.name}: starts as a clone of {', '.join(teachers)}", file=sys.stderr)
-    iterations = TrainingLoop(settings, tracker, parts, folder, resumed, probe, lambda *at: on_checkpoint(Trained(policy, *at)))
+    iterations = TrainingLoop(
+        settings,
+        tracker,
+        parts,
+        folder,
+        resumed,
+        probe,
+        on_save=lambda *at: on_checkpoint(Trained(policy, *at)),
+        on_update=lambda *at: on_update(Trained(policy, *at)),
+    )
     with iterations, whitened(policy, policy.optimizer, enabled=settings.whiten):
         left = settings.steps - iterations.steps
         try:

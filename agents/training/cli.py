@@ -1,0 +1,116 @@
+"""The command line of `wwwserve train`: Hydra, sweeps and resuming. Slow imports follow after the settings are checked."""
+
+import shlex
+import sys
+from collections.abc import Sequence
+from dataclasses import asdict
+from pathlib import Path
+
+import hydra
+import yaml
+from hydra.core.hydra_config import HydraConfig
+from hydra.errors import CompactHydraException
+from omegaconf import DictConfig
+
+from wwwserve.agents.signals import exit_status
+from wwwserve.agents.training.run import train
+from wwwserve.agents.training.run_config import RunConfig, check_fits
+from wwwserve.conf import FOLDER, ConfigError, read_yaml
+from wwwserve.conf.command_line import parser
+from wwwserve.conf.compose import checked, configure, configure_each, force, options_of, readable, text_of
+from wwwserve.conf.run_folder import new_folder
+from wwwserve.conf.validation import NONE
+from wwwserve.former_names import former_defaults
+
+STOPPED = 130
+"""Exit code of a run that was stopped from the keyboard."""
+ABOUT = "Train, evaluate and export a policy for providers in an open market of LLM services."
+EXAMPLES = {
+    "": "train PPO in the default market, compare with every baseline",
+    "env=paper-2 agents=maskable_ppo": "another scenario, another learner",
+    "agents=paper tracking=none": "evaluate the paper's rules; nothing to learn",
+    "market.duel_rate=0.2 agents.steps=2_000_000": "other values; --cfg job prints them all",
+    "-m seed=0,1,2 hydra/launcher=joblib": "several runs in parallel; sequential without joblib",
+    "resume=runs/wwwserve/ppo/2026-01-31_12-00-00_s0": "resume from a run's checkpoint",
+}
+
+
+def main(arguments: Sequence[str] | None = None, command: str = "wwwserve train") -> None:
+    """Run the command line; a wrong setting is refused before anything heavy is loaded, with exit code 2."""
+    line = parser(command, ABOUT, EXAMPLES)
+    line.add_argument("-m", "--multirun", action="store_true", help="a run for each combination of KEY=VALUE,VALUE,...")
+    line.add_argument("--cfg", choices=["job"], help="print every value, and run nothing")
+    given = line.parse_intermixed_args(arguments)
+    try:
+        overrides = resumed(given.overrides)
+        runs = list(configure_each(RunConfig, overrides)) if given.multirun else [configure(RunConfig, overrides)]
+        for run in () if given.cfg else runs:
+            check_fits(run)
+    except ConfigError as error:
+        line.exit(2, f"{error}\n")
+    if given.cfg:
+        print(yaml.safe_dump(asdict(runs[0]), sort_keys=False), end="")
+        return
+    sweep = _sweep(overrides) if given.multirun else []
+    sys.argv = [sys.argv[0], *sweep, *map(force, overrides)]  # Hydra's launchers and sweepers have no other public entry
+    try:
+        hydra.main(version_base="1.3", config_path=str(FOLDER), config_name="config")(job)()
+    finally:
+        if sweep:
+            from wwwserve.agents.evaluation.results import show, sweep_table
+
+            show(sweep_table(Path(text_of(sweep[-1]))))
+
+
+def _sweep(overrides: Sequence[str]) -> list[str]:
+    """Tell Hydra to do several runs, in a folder that is known here, each named by what differs between them."""
+    options = options_of(overrides)
+    same = [key for key, values in options.items() if len(values) == 1]
+    folder = text_of(options["hydra.sweep.dir"][0]) if "hydra.sweep.dir" in options else new_folder("runs/sweeps")
+    exclude = f"hydra.job.config.override_dirname.exclude_keys=[{','.join(same)}]"
+    return ["--multirun", exclude, readable(f"hydra.sweep.dir={folder}")]
+
+
+def resumed(overrides: Sequence[str]) -> list[str]:
+    """Prepend the overrides of the run that `resume=PATH` names; `overrides` take precedence.
+
+    errors   ConfigError when PATH does not exist, or was not started from the command line
+    """
+    keys = {override.lstrip("+~").partition("=")[0]: override for override in overrides}
+    path = Path(text_of(keys["resume"]) if "resume" in keys else "null")
+    if str(path) in {"null", NONE}:
+        return list(overrides)
+    if not path.exists():
+        raise ConfigError(f"command line: resume must be a checkpoint or a run's folder, and {path} does not exist")
+    folder = path if path.is_dir() else path.parent
+    earlier = folder / ".hydra" / "overrides.yaml"
+    if not earlier.exists() and (folder / "config.yaml").exists() and not {"env", "agents"} <= keys.keys():
+        text = "has no .hydra/overrides.yaml, so its settings are unknown; name env, agents and the rest of its config.yaml"
+        raise ConfigError(f"command line: resume: {folder} {text}")
+    lines = yaml.safe_load(earlier.read_text(encoding="utf-8")) if earlier.exists() else []
+    lines = [line for line in lines if line.lstrip("+~").partition("=")[0] not in keys] + list(overrides)
+    if not (folder / "config.yaml").exists():
+        return lines
+    return [*former_defaults(read_yaml(folder / "config.yaml"), asdict(configure(RunConfig, lines)), lines, keys), *lines]
+
+
+def job(config: DictConfig) -> float:
+    """Do one run under Hydra; returns its score. A multirun continues after a failed run."""
+    from wwwserve.agents.training.loop import CHECKPOINT_FILE, CheckpointError, LearningError
+
+    folder = Path(HydraConfig.get().runtime.output_dir)
+    try:
+        words = [override.lstrip("+") for override in HydraConfig.get().overrides.task if not override.startswith("++resume=")]
+        return train(checked(RunConfig, config, HydraConfig.get()), folder, command=shlex.join(["wwwserve", "train", *words])).score
+    except (ConfigError, CheckpointError, LearningError) as error:
+        raise CompactHydraException(str(error)) from None
+    except KeyboardInterrupt as stop:
+        way_on = f"; resume with: wwwserve train {shlex.quote(f'resume={folder}')}" if (folder / CHECKPOINT_FILE).exists() else ""
+        sys.stderr.write(f"stopped{way_on}\n")
+        sys.exit(exit_status(stop))
+
+
+if __name__ == "__main__":
+    from wwwserve.agents.training import cli  # what lives in __main__ reaches the processes of a parallel multirun as a broken copy
+
+    cli.main()

@@ -1,0 +1,171 @@
+"""The settings of a training run, the markets that they describe, and the checks before it starts."""
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any, cast
+
+from wwwserve.agents.training.settings import Agents, Learner, MappoLearner, QuoteSearch, Tracking
+from wwwserve.conf import read_yaml
+from wwwserve.conf.validation import warn_once
+from wwwserve.envs.config_files import Simulation, scenario
+from wwwserve.market.market_config import Range
+from wwwserve.market.quote_function import QuoteFunction
+
+if TYPE_CHECKING:
+    from wwwserve.agents.training.loop import Trained
+    from wwwserve.envs.batch import BatchedMarket
+    from wwwserve.envs.scenario import Scenario
+    from wwwserve.market.market_config import MarketConfig
+
+ELASTIC_BASELINES = ("least_requests", "constant:4-1-4", "paper", "random")
+"""What a run in an elastic market is compared with beside the autoscalers; the constant is the best in the default scenario."""
+FLEET_BASELINES = ("tuned_autoscaler", "always_on", "random")
+"""Behind a front door with a target, beside its own rules. A load balancer would replace the front door, and its reward."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class RunConfig(Simulation):
+    """conf/config.yaml and the files of its groups."""
+
+    seed: Annotated[int, Range(0, 2**31 - 1, "")]
+    name: str | None
+    resume: str | None
+    output: str | None
+    eval_seeds: Annotated[int, Range(2, 100_000, "seeds")]
+    eval_first_seed: Annotated[int, Range(0, 2**31 - 1, "")]
+    agents: Agents
+    tracking: Tracking
+    mixture: tuple[str, ...] = ()
+    quote_search: QuoteSearch | None = None
+    curve_seeds: Annotated[int, Range(0, 100_000, "seeds")] = 0
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if self.quote_search and self.quote_search.share is None:
+            object.__setattr__(self, "quote_search", replace(self.quote_search, share=0.0 if self.market.elastic else 0.5))
+        function = self.env.reward.function
+        if function and not isinstance(function, str):
+            raise ValueError(f"env.reward.function must be package.module:name, which a run can record, got {function!r}")
+        if self.seed == self.eval_first_seed:
+            raise ValueError(f"seed must differ from eval_first_seed, got {self.seed} for both")
+        if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]*", self.title):
+            raise ValueError(f"name must be letters, digits, '.', '_' and '-', since it names a folder; got {self.title}")
+        try:
+            _ = self.training_env
+        except ValueError as error:
+            raise ValueError(f"agents.decision_interval_s does not fit the scenario: {error}") from None
+        if self.mixture and isinstance(self.agents, MappoLearner):
+            raise ValueError(f"mixture needs a critic of single providers, got agents={self.agents.name}; use agents=ppo")
+        for name in (*self.mixture, *((self.quote_search and self.quote_search.mixture) or ())):
+            if (got_s := scenario(name).horizon_s) != self.env.horizon_s:
+                raise ValueError(f"mixture needs the horizon_s of env, {self.env.horizon_s:g}, got {got_s:g} in {name}; change one")
+
+    @property
+    def title(self) -> str:
+        """Name of the run and of its policy."""
+        return self.name or f"{self.agents.name}_{self.env.name}"
+
+    @property
+    def baselines(self) -> list[str]:
+        """The policies that the run is compared with."""
+        from wwwserve.agents.policies.registry import ELASTIC_KINDS, FLEET_KINDS, KINDS
+
+        if self.env.front_door and self.env.front_door.target:
+            return [*FLEET_KINDS, *FLEET_BASELINES]
+        for_sessions = ("cache_aware", "sticky")  # without sessions both equal least_requests
+        names = [*ELASTIC_KINDS, *ELASTIC_BASELINES, "cache_aware"] if self.market.elastic else KINDS
+        return [name for name in names if self.env.has_sessions or name not in for_sessions]
+
+    @property
+    def training_env(self) -> "Scenario":
+        """The scenario with the learner's decision interval."""
+        asked_s = self.agents.decision_interval_s if isinstance(self.agents, Learner) else None
+        return self.env if asked_s is None else replace(self.env, decision_interval_s=asked_s)
+
+    @property
+    def training_market(self) -> "MarketConfig":
+        """The terms with the learner's limit on what work may cost, which only markets without quotes take."""
+        most = self.agents.most_losses if isinstance(self.agents, Learner) else None
+        return self.market if most is None or self.market.quote_peers else replace(self.market, most_losses=most)
+
+    def training_batch(self, seed: int, threads: int) -> "BatchedMarket":
+        """Make the networks in which the learner learns."""
+        from wwwserve.envs.batch import announce_compilation
+        from wwwserve.envs.mixture import Mixture
+
+        assert isinstance(self.agents, Learner)
+        announce_compilation()
+        batches = self._batches(
+            networks=self.agents.networks, seed=seed, stagger=True, copies=self.agents.same_demand, threads=threads
+        )
+        for batch in batches:
+            batch.set_quote(self._first_quote())
+        return cast("BatchedMarket", Mixture(batches)) if self.mixture else batches[0]
+
+    def learn_quote(self, trained: "Trained", threads: int) -> QuoteFunction:
+        """Learn the quote function that goes with trained levels, if the market has quotes."""
+        from wwwserve.agents.policies.export import ActorPolicy, actor_of
+        from wwwserve.agents.training.quote_search import search
+
+        settings = self.quote_search
+        if settings is None or not settings.share or not self.market.quote_peers:
+            return self._first_quote()
+        markets = self._batches(
+            settings.mixture, networks=2 * settings.pairs, seed=2**32 + self.seed, copies=2, autoreset=False, threads=threads
+        )
+        levels = ActorPolicy(actor_of(trained.policy, self.title), self.seed)
+        return search(markets, levels, self._first_quote(), settings, int(settings.share * trained.steps), self.seed)
+
+    def _batches(self, mixture: Sequence[str] | None = None, **arguments: int) -> "list[BatchedMarket]":
+        """Make a batch of each training scenario, with the decision interval and the reward of `env`."""
+        first = self.training_env
+        others = [
+            replace(scenario(name), decision_interval_s=first.decision_interval_s, reward=first.reward)
+            for name in (self.mixture if mixture is None else mixture)
+        ]
+        return [Simulation(env=env, market=self.training_market).batch(**arguments) for env in (first, *others)]
+
+    def _first_quote(self) -> QuoteFunction:
+        from wwwserve.agents.policies.policy import load
+
+        start = self.agents.warm_start if isinstance(self.agents, Learner) else None
+        start = (self.quote_search and self.quote_search.start) or start
+        return QuoteFunction(load(start).quote.weights) if start else QuoteFunction()
+
+
+def keep_shipped_policy(run: RunConfig) -> RunConfig:
+    """Rename a run whose default name would replace the shipped policy of another market."""
+    from wwwserve.agents.policies import registry
+
+    shipped = registry.ROOT / registry.FOLDER / run.title
+    if run.name or not run.output or Path(run.output, run.title).resolve() != shipped or not shipped.is_dir():
+        return run
+    trained_in = read_yaml(shipped / registry.CARD_FILE).get("config", {}).get("market", {})
+    market = _kind_of_market(asdict(run.market))
+    if market == _kind_of_market(trained_in):
+        return run
+    name = f"{run.title}_{market}"
+    warn_once(f"name: using {name}, since {shipped} is the policy of another market; to replace that one, set name={run.title}")
+    return replace(run, name=name)
+
+
+def _kind_of_market(terms: Mapping[str, Any]) -> str:
+    if terms.get("elastic"):
+        return "elastic"
+    return "quotes" if terms.get("quote_peers") else "wwwserve"
+
+
+def check_fits(run: RunConfig) -> None:
+    """Refuse, before it trains, a run that has no demand or does not fit in memory."""
+    from wwwserve.agents.evaluation.episodes import check_size
+    from wwwserve.agents.policies.registry import KINDS
+    from wwwserve.envs import memory, tables
+    from wwwserve.market.observation import OBSERVATION_SIZE
+
+    check_size(run, "eval_seeds", run.eval_seeds, 1 + len(KINDS))
+    if isinstance(run.agents, Learner):
+        rollout = 3 * 4 * OBSERVATION_SIZE * run.agents.rollout * run.env.population  # float32, copied twice for minibatches
+        network = tables.network_bytes(run.env, run.market, run.profiles, record=False)
+        memory.require(f"with agents.rollout={run.agents.rollout}, agents.networks", run.agents.networks, network + rollout)
