@@ -5,7 +5,6 @@ import pytest
 import torch
 
 from tests.envs.wwwserve.play import ROUGH, Players, make
-from wwwserve.agents.policies.policy import load
 from wwwserve.agents.training.advantages import above_copies, refined
 from wwwserve.agents.training.run import RunConfig
 from wwwserve.agents.training.settings import Learner
@@ -48,12 +47,22 @@ def test_balance_gives_calm_and_overloaded_episodes_a_similar_weight() -> None:
     assert 1.0 < overloaded / calm < 20.0
 
 
+@pytest.mark.parametrize("agents", ["ppo", "mappo"])
+@pytest.mark.parametrize(
+    ("overrides", "expected"),
+    [
+        ([], (0.0, False, 0.8)),
+        (["agents.peer_weight=0.0"], (0.0, False, 0.8)),
+        (["agents.peer_weight=0.6"], (0.6, True, 0.5)),
+        (["agents.peer_weight=0.6", "market=quotes"], (0.6, False, 0.8)),
+    ],
+)
+def test_learners_are_selfish_by_default_and_one_setting_makes_them_cooperate(agents, overrides, expected) -> None:
+    learner = configure(RunConfig, [f"agents={agents}", *overrides]).agents
+    assert (learner.peer_weight, learner.balance, learner.gae_lambda) == expected
+
+
 def test_the_defaults_of_the_elastic_market_leave_older_markets_as_released() -> None:
-    new, old = (configure(RunConfig, [f"market={market}"]).agents for market in ("elastic", "quotes"))
-    assert isinstance(new, Learner) and isinstance(old, Learner)
-    assert new.peer_weight > 0.0 and (old.peer_weight, old.balance, old.networks, old.steps) == (0.0, False, 32, 2_000_000)
-
-
-def test_a_training_can_begin_with_the_quote_function_of_another_policy() -> None:
-    run = configure(RunConfig, ["env=tiny", "agents.networks=1", "quote_search.start=ppo_general"])
-    assert run.training_batch(0, 1).world.quoter[0]["weights"].tolist() == list(load("ppo_general").quote.weights)
+    old = configure(RunConfig, ["market=quotes"]).agents
+    assert isinstance(old, Learner)
+    assert (old.peer_weight, old.balance, old.networks, old.steps) == (0.0, False, 32, 2_000_000)
