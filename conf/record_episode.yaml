@@ -9,6 +9,7 @@ seed: 0            # of the episode: places, hardware, demand
 replays: 20        # times that each policy plays the same demand, each with chance of its own in the market
 providers: null    # how many; null = as many as the scenario has, else its places in turn
 profiles: []       # serving profiles by name or file, in turn, instead of the scenario's and as exact as they are; [] = the scenario's
+costs_per_hour: [] # dollars that each engine costs in an elastic market, in turn; [] = the scenario's, or else the profile's
 load: 1            # times the scenario's rates of arrival
 stay: false        # true: all providers are there from the first moment to the last
 pace: null         # JSON file [[1, 1.2], ...]: how many times longer than by its profile an iteration takes, a row a decision, a number a provider

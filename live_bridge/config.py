@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 from live_bridge.engine.adapters import ADAPTERS
+from live_bridge.training_terms import training_of
 from wwwserve.agents.policies.registry import TARGET_POLICY
 from wwwserve.conf import COMMAND_LINE, FOLDER, ConfigError, Layers, flatten, load, read_yaml, validate
 from wwwserve.conf import parse_value as parse_value  # noqa: PLC0414 - programs import it from here
@@ -37,6 +38,10 @@ OF_ALL_ENGINES = ("replicas", "connect_timeout_s", "first_byte_timeout_s", "idle
 """Settings under `engine` that an entry of `engines` cannot change."""
 ELASTIC_POLICY, ELASTIC_INTERVAL_S = "ppo_fleet", 20.0
 """The default policy in place of TARGET_POLICY with `capacity.miss_worth_s`; the decision interval of both."""
+PROVIDER_POLICY = "ppo_elastic"
+"""The default policy with `capacity.miss_cost`, and of `live_bridge up`."""
+PROVIDER_LIMITS: dict[str, Any] = {"min_running": 0, "min_attainment": 0.0, "all_on_s": 0.0, "max_starts_per_hour": 1_000_000}
+"""The defaults under `capacity` with `miss_cost`: a provider in the simulator has no limits on its releases."""
 if TYPE_CHECKING:  # these types follow tables, which a type checker cannot read
     EngineKind = str
     Tier = str
@@ -101,8 +106,8 @@ class EngineSettings:
             raise ValueError("stop_command needs a start_command, or the engine would stay stopped; set both, or neither")
         if self.release == "stop" and not (self.is_launched or self.stop_command):
             raise ValueError("release is stop, but the node cannot stop the engine; set launch_command, or the two commands")
-        if self.kind == "fake" and self.can_start:
-            raise ValueError("kind is fake, which runs inside the node; to start and stop one, launch `live_bridge fake-engine`")
+        if self.kind == "fake" and self.can_restart:
+            raise ValueError("kind is fake, which runs inside the node; set `release: sleep`, or launch `live_bridge fake-engine`")
         if self.release_after_idle_s and not self.can_stop:
             raise ValueError(f"release_after_idle_s is {self.release_after_idle_s:g}, but {_CANNOT_STOP}")
         if self.gpu == "":
@@ -168,6 +173,7 @@ class CapacitySettings:
     all_on_s: Seconds = 300.0
     max_starts_per_hour: Some = 6
     target_attainment: float | None = None
+    miss_cost: Annotated[float, Range(1e-18, 1e18, "in the currency of cost_per_hour")] | None = None
 
     def __post_init__(self) -> None:
         target = self.target_attainment
@@ -179,11 +185,19 @@ class CapacitySettings:
                 f"target_attainment must be left out where miss_worth_s is set, got {target:g} and {self.miss_worth_s:g}; "
                 "remove miss_worth_s to keep the target"
             )
+        if self.miss_cost is not None and (target or self.miss_worth_s):
+            other = "target_attainment" if target else "miss_worth_s"
+            raise ValueError(f"miss_cost must be left out where {other} is set, got {self.miss_cost:g}; keep one of them")
 
     @property
     def target(self) -> float:
         """The target in force; 0 = none."""
-        return 0.0 if self.miss_worth_s else self.target_attainment or TARGET_ATTAINMENT
+        return 0.0 if self.miss_worth_s or self.miss_cost else self.target_attainment or TARGET_ATTAINMENT
+
+    @property
+    def default_policy(self) -> str:
+        """The policy of a node that can release an engine."""
+        return PROVIDER_POLICY if self.miss_cost else ELASTIC_POLICY if self.miss_worth_s else TARGET_POLICY
 
 
 @dataclass(frozen=True)
@@ -315,6 +329,8 @@ class NodeSettings:
         if self.engine.priority_scheduling and not ADAPTERS[self.engine.kind].has_priorities:
             kinds = " or ".join(kind for kind, adapter in ADAPTERS.items() if adapter.has_priorities)
             raise ValueError(f"engine.priority_scheduling must be false unless engine.kind is {kinds}, got {self.engine.kind}")
+        if self.capacity.miss_cost and len(engines) > 1:
+            raise ValueError(f"capacity.miss_cost needs one engine, got {len(engines)}; run a node for each, or leave it out")
         self._check_objectives()
         self._check_shared_gpus(engines)
         if not self.engines and len({engine.identity for engine in engines}) < len(engines):
@@ -477,16 +493,30 @@ def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettin
             return node_settings(file, {**unset, **overrides})
     if "market" not in chosen and os.path.exists(folder / "node.key") and not os.path.exists(folder / QUOTES_MARK):  # noqa: PTH110 - never raises
         settings = replace(settings, market="wwwserve")
-    if "policy" not in chosen and not validate(MarketConfig, *load("market", settings.market)).quote_peers:
+    terms = validate(MarketConfig, *load("market", settings.market))
+    settings = replace(settings, capacity=_capacity_of(settings, terms, chosen))
+    if "policy" not in chosen and not terms.quote_peers:
         settings = replace(settings, policy="policies_trained/ppo_wwwserve")
     if "policy" not in chosen and settings.may_release:
-        settings = replace(settings, policy=TARGET_POLICY if settings.capacity.target else ELASTIC_POLICY)
-    if "decision_interval_s" not in chosen and settings.may_release:
+        settings = replace(settings, policy=settings.capacity.default_policy)
+    if "decision_interval_s" not in chosen and (settings.may_release or settings.capacity.miss_cost):
         settings = replace(settings, decision_interval_s=ELASTIC_INTERVAL_S)
     if settings.limits.reject_late is None and chosen & {"service_tier", f"slo_s.{settings.service_tier}"}:
         waits = settings.limits.wait_for_start is not False
         return replace(settings, limits=replace(settings.limits, reject_late=True, wait_for_start=waits))
     return settings
+
+
+def _capacity_of(settings: NodeSettings, terms: MarketConfig, chosen: Container[str]) -> CapacitySettings:
+    """Give a provider of an elastic market the cost of a miss that its policy was trained with, unless the operator has a goal."""
+    capacity = settings.capacity
+    has_goal = capacity.target_attainment or capacity.miss_worth_s or capacity.miss_cost
+    if terms.elastic and "policy" in chosen and not has_goal and len(settings.per_engine()) == 1:
+        training = training_of(settings.policy)
+        if training and training.is_elastic:
+            capacity = replace(capacity, miss_cost=training.weights.miss_cost)
+    limits = {key: value for key, value in PROVIDER_LIMITS.items() if f"capacity.{key}" not in chosen}
+    return replace(capacity, **limits) if capacity.miss_cost else capacity
 
 
 SAFE = {"dispatch_interval_s": 0.0, "escrow": 1, "duellists_judge": 0, "min_judges": 1}

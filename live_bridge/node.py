@@ -19,7 +19,7 @@ from live_bridge.api.auth import ApiKeysError
 from live_bridge.api.models import ModelCatalog
 from live_bridge.api.router import Router
 from live_bridge.clock import Clock
-from live_bridge.config import ELASTIC_POLICY, TARGET_POLICY, NodeSettings, engine_profile, load_terms, needs_restart
+from live_bridge.config import NodeSettings, engine_profile, load_terms, needs_restart
 from live_bridge.context import NodeContext
 from live_bridge.duels.audits import ModelAudits
 from live_bridge.duels.coordinator import DuelCoordinator
@@ -47,7 +47,7 @@ from live_bridge.peers.signing import MessageSigner, ReplayBounds, ReplayCache
 from live_bridge.scheduler.event_log import EventLog
 from live_bridge.scheduler.events import QuoteFunctionLoaded
 from live_bridge.scheduler.periodic import PeriodicTasks, Round, every
-from live_bridge.scheduler.policy_runner import PolicyRunner
+from live_bridge.scheduler.policy_runner import PolicyRunner, difference_from_training
 from live_bridge.scheduler.replay import header
 from live_bridge.scheduler.runner import SchedulerRunner
 from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
@@ -147,7 +147,13 @@ class Node:
                 self.address = await self._listen(server, server_tls)
                 await self.fleet.until_one_is_launched()
                 self.engine_process = self.fleet.engines[0].driver.process
-                peers, absent = await fetch_all_peer_info(self.client, self.address_policy, settings.join_urls, settings.network)
+                peers, absent = await fetch_all_peer_info(
+                    self.client,
+                    self.address_policy,
+                    settings.join_urls,
+                    settings.network,
+                    patience_s=settings.engine.start_timeout_s,
+                )
                 self._absent = [] if self._network else load_known_peers(self._data_dir) + absent
                 ledger = await self._connect_ledger(node, peers[0]["ledger"] if peers else None)
                 wallet.set_result(self.wallet)
@@ -195,10 +201,13 @@ class Node:
         policy, terms = self.policy_runner.baseline, self.runner.scheduler.config.terms
         policy.adapt(terms)
         if self.settings.may_release and getattr(policy.policy, "observation_version", 2) < 3:
-            advice = TARGET_POLICY if self.settings.capacity.target else ELASTIC_POLICY
-            LOG.warning("policy: %s never releases an engine; use %s", policy.name, advice)
+            LOG.warning("policy: %s never releases an engine; use %s", policy.name, self.settings.capacity.default_policy)
         if policy.observation_version == FLEET_VERSION and not self.settings.capacity.target:
-            LOG.warning("policy: %s releases no engine without a target; remove capacity.miss_worth_s", policy.name)
+            key = "miss_cost" if self.settings.capacity.miss_cost else "miss_worth_s"
+            LOG.warning("policy: %s releases no engine without a target; remove capacity.%s", policy.name, key)
+        if difference := difference_from_training(policy, self.settings):
+            LOG.warning("policy: %s", difference)
+            self.history.event(difference)
         if terms.quote_peers:
             self.runner.dispatch(QuoteFunctionLoaded(list(policy.quote.weights), register(policy.quote.function)))
         elif policy.quote.function:

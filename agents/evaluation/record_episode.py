@@ -8,7 +8,7 @@ import json
 import math
 import sys
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -24,7 +24,7 @@ from wwwserve.envs.config_files import profiles as load_profiles
 from wwwserve.envs.scenario import Scenario, check
 from wwwserve.market.jit import to_array
 from wwwserve.market.market_config import MarketConfig, Range, put
-from wwwserve.market.profile import EngineProfile
+from wwwserve.market.profile import EngineProfile, HourlyCost
 
 if TYPE_CHECKING:
     from wwwserve.agents.policies.policy import LoadedPolicy
@@ -61,6 +61,7 @@ class Settings:
     stay: bool
     pace: str | None
     out: str | None
+    costs_per_hour: list[HourlyCost] = field(default_factory=list)
 
     def __post_init__(self) -> None:
         if len(set(self.policies)) < len(self.policies):
@@ -104,6 +105,7 @@ def record_episode(setup: EpisodeSetup, policies: "Sequence[LoadedPolicy]") -> d
         "decision_interval_s": scenario.decision_interval_s,
         "tick_s": scenario.tick_s,
         "terms": asdict(setup.terms),
+        "reward": lead["reward"],
         "providers": lead["providers"],
         "delay_s": lead["delay_s"],
         "demand": lead["demand"],
@@ -114,7 +116,7 @@ def record_episode(setup: EpisodeSetup, policies: "Sequence[LoadedPolicy]") -> d
 def play(setup: EpisodeSetup, policy: "LoadedPolicy", *, replays: int) -> dict[str, Any]:
     """Run one policy in `replays` copies of the episode; replay 0 equals the episode in a batch of one network.
 
-    returns  demand, providers, delay_s, controller, dispatch and replays
+    returns  demand, providers, delay_s, reward, controller, dispatch and replays
     """
     from wwwserve.market.action import ACTION_NVEC, LEVELS
 
@@ -136,6 +138,7 @@ def play(setup: EpisodeSetup, policy: "LoadedPolicy", *, replays: int) -> dict[s
         for level in range(LEVELS):
             chosen[:, :, level] += (actions == level).sum(axis=1)
     outcomes, accounts, counters = batch.outcomes(), batch.accounts(), batch.counters()
+    engines = batch.engines() if setup.terms.elastic else {}
     runs, demand = [], None
     for n in range(replays):
         mine = outcomes[outcomes["network"] == n]
@@ -146,10 +149,12 @@ def play(setup: EpisodeSetup, policy: "LoadedPolicy", *, replays: int) -> dict[s
             {name: _finite(mine[name]) for name in RESULT_FIELDS}
             | {"accounts": {name: values[n].tolist() for name, values in accounts.items()}}
             | {"counters": {name: values[n].tolist() for name, values in counters.items()}}
+            | {"engines": {name: values[n].tolist() for name, values in engines.items()}}
             | {"actions": chosen[n].tolist() if policy.controller == "policy" else None}
         )
     delay_s = [[apart[one["region"]][other["region"]] for other in places] for one in places]
-    made = {"demand": demand, "providers": places, "delay_s": delay_s}
+    reward = asdict(setup.scenario.reward) | {"gpu_cost": float(_value(batch.world.net[0], "gpu_cost"))}
+    made = {"demand": demand, "providers": places, "delay_s": delay_s, "reward": reward}
     return made | {"controller": policy.controller, "dispatch": policy.dispatch, "replays": runs}
 
 
@@ -207,6 +212,9 @@ def _places(batch: "BatchedMarket", setup: EpisodeSetup) -> list[dict[str, Any]]
         name = next(name for name in group.profiles if _is_of(values, setup.profiles[name]))
         profile = setup.profiles[name]
         notes = {"provenance": profile.provenance, "error": profile.error, "source": profile.source}
+        if setup.terms.elastic:
+            notes["cost_per_hour"] = 3600.0 * float(_value(batch.world.driver[p], "dollars_per_s"))
+            notes["start_s"] = float(nodes[p]["start_s"])
         out.append(
             {
                 "profile_name": name,
@@ -214,6 +222,7 @@ def _places(batch: "BatchedMarket", setup: EpisodeSetup) -> list[dict[str, Any]]
                 "region": regions[nodes[p]["region"]],
                 "demand": list(group.workloads),
                 "slo_s": nodes[p]["tier_slo_s"].tolist(),
+                "releasable": bool(nodes[p]["releasable"]),
             }
         )
     return out
@@ -231,16 +240,16 @@ def _finite(column: np.ndarray) -> list[Any]:
 
 
 def _same_demand(one: Mapping[str, Any], other: Mapping[str, Any], name: str) -> None:
-    """Raise an error when the demand differs between two policies."""
+    """Raise an error when the demand differs between two policies. Forecasts may differ, since they can follow recent answers."""
     for column, values in one.items():
-        if values != other[column]:
+        if column != "forecast_tokens" and values != other[column]:
             raise ValueError(
                 f"{name}: {column} of the demand differs from that of the first policy; a decision must not change demand"
             )
 
 
 def arrange(scenario: Scenario, settings: Settings) -> Scenario:
-    """Apply the settings for load, availability, number of providers and profiles to a scenario."""
+    """Apply the settings for load, availability, number of providers, profiles and costs to a scenario."""
     profiles = settings.profiles
     end_s = scenario.horizon_s
     places = [replace(group, count=1) for group in scenario.providers for _ in range(group.count)]
@@ -255,7 +264,9 @@ def arrange(scenario: Scenario, settings: Settings) -> Scenario:
         group = replace(group, demand=replace(group.demand, schedule=rates, shift_s=shift_s))
         if settings.stay:
             group = replace(group, availability=replace(group.availability, join_s=0.0, leave_s=None, mtbf_s=None))
-        groups.append(replace(group, profiles=[profiles[i % len(profiles)]]) if profiles else group)
+        if costs := settings.costs_per_hour:
+            group = replace(group, cost_per_hour=costs[i % len(costs)])
+        groups.append(replace(group, profiles=[profiles[i % len(profiles)]], start_s=None) if profiles else group)
     error = 0.0 if profiles else scenario.engine_jitter
     until_s = min(scenario.arrivals_until_s, end_s)
     return replace(scenario, providers=groups, min_providers=None, arrivals_until_s=until_s, engine_jitter=error)

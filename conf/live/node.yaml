@@ -7,7 +7,7 @@ advertise: null                               # URL at which peers reach this no
 join: []                                      # an invite token, or URLs of nodes of the network to join, of which one must answer; empty = create a network
 network: wwwserve                             # name of the network; messages of other networks are rejected
 market: quotes                                # rules of the market: a name in conf/market, or a YAML file; a data_dir of release 0.2.0 keeps wwwserve
-policy: ppo_general                           # name or folder of a policy, or module:quote; ppo_fleet_v2 if an engine can be released (ppo_fleet with capacity.miss_worth_s); in a market without quotes, ppo_wwwserve
+policy: ppo_general                           # name or folder of a policy, or module:quote; ppo_fleet_v2 if an engine can be released (ppo_fleet with capacity.miss_worth_s, ppo_elastic with capacity.miss_cost); in a market without quotes, ppo_wwwserve
 slo_s:                                        # latency targets by service tier
   priority: 35                                # s from arrival to the last token; null = this tier is not offered
   default: null                               # s, likewise
@@ -50,7 +50,7 @@ engine:
   launch_command: []                          # arguments of any server that the node runs as its child, such as [llama-server, -m, model.gguf]
   start_command: []                           # arguments of a command that starts the engine, such as [docker, start, vllm]; it may stay in the foreground
   stop_command: []                            # and of one that stops it
-  release: null                               # stop | sleep (vLLM's sleep mode) | never; null = stop with a stop_command, otherwise never
+  release: null                               # stop | sleep (vLLM's sleep mode; a fake engine wakes in its profile's start_s) | never; null = stop with a stop_command, otherwise never
   start_timeout_s: 900                        # s (wall clock) from the beginning of a start until the engine must answer
   stop_timeout_s: 120                         # s (wall clock), likewise for a stop
   silence_timeout_s: 60                       # s (wall clock) without an answer or a token after which the node restarts the engine
@@ -61,6 +61,7 @@ engine:
 capacity:
   target_attainment: null                     # share of requests that meet their objectives, for which the node runs the cheapest engines; null = 0.99
   miss_worth_s: null                          # s of an average engine's time that one missed objective is worth, instead of a target and its floor
+  miss_cost: null                             # of a missed objective, in the currency of cost_per_hour: the node is one provider of an elastic market, without a target and by default without the limits below; null = as in the policy's training, if it and the node have market=elastic
   dry_run: false                              # release nothing, and report what the policy would have released
   min_running: null                           # engines of each model that are never released; with 0, a request may wait for a start; null = 1, or 0 with release_after_idle_s
   min_attainment: 0.8                         # share of the last 50 requests in time, below which all engines start

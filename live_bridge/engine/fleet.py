@@ -27,6 +27,7 @@ from live_bridge.scheduler import events as on
 from live_bridge.scheduler.periodic import every
 from wwwserve.conf import suggest
 from wwwserve.market.fleet import FLOOR_HEADROOM
+from wwwserve.market.guard import HOUR_S
 from wwwserve.market.queues import NONE
 
 LOG = logging.getLogger(__name__)
@@ -127,7 +128,7 @@ class Fleet:
         min_running = 1 if capacity.min_running is None else capacity.min_running
         limits = min_running, capacity.min_attainment, capacity.all_on_s, capacity.max_starts_per_hour
         target = capacity.target if settings.may_release else 0.0
-        self._runner.dispatch(on.LimitsConfigured(*limits, capacity.dry_run, target, FLOOR_HEADROOM))
+        self._runner.dispatch(on.LimitsConfigured(*limits, capacity.dry_run, target, FLOOR_HEADROOM, bool(capacity.miss_cost)))
 
     def _run(self, added: list[EngineController], settings: NodeSettings) -> None:
         """Describe all engines to the scheduler, and start the tasks of new ones, which have been probed."""
@@ -204,6 +205,7 @@ class Fleet:
                 self._tell(error, logging.ERROR)
         self._alias_errors = errors
         mean = statistics.fmean(engine.settings.cost_per_hour for engine in self.engines) or 1.0
+        miss_cost_per_hour = HOUR_S * (self._capacity.miss_cost or 0.0) or mean * (self._capacity.miss_worth_s or 1.0)
         for engine in self._exits:
             others = [one for one in self._exits if one is not engine and one.settings.gpu is not None]
             engine.rivals = [one for one in others if one.settings.gpu == engine.settings.gpu]
@@ -212,7 +214,7 @@ class Fleet:
             gpu = str(settings.gpu) if settings.gpu in self._shared_gpus else ""
             event = on.EngineConfigured(
                 monitor.index,
-                cost_per_s=settings.cost_per_hour / mean / (self._capacity.miss_worth_s or 1.0),
+                cost_per_s=settings.cost_per_hour / miss_cost_per_hour,
                 is_releasable=settings.can_stop or self._capacity.dry_run,
                 start_s=engine.start_s or engine.assumed_start_s,
                 models=[*monitor.models],
@@ -309,7 +311,8 @@ async def start_fake_engine(settings: NodeSettings, clock: Clock) -> tuple[str, 
     from live_bridge.engine.fake.server import FakeEngineServer
 
     model = Path(settings.engine.profile).name.removesuffix(".yaml")
-    engine = FakeEngineServer(load_profile(settings.engine.profile), clock, model, settings.engine.fake_seed)
+    profile = load_profile(settings.engine.profile)
+    engine = FakeEngineServer(profile, clock, model, settings.engine.fake_seed, wake_s=profile.start_s)
     server = HttpServer(engine.handle)
     port = await server.listen("127.0.0.1", 0)
     return f"http://127.0.0.1:{port}", server

@@ -13,6 +13,7 @@ import orjson
 from live_bridge.encoding import canonical_bytes, parse_json_or_none
 from live_bridge.identity import ID_BYTES, KEY_BYTES, SIGNATURE_BYTES, Identity, node_id, verify
 from live_bridge.peers.client import AddressError
+from wwwserve.former_names import grown_from
 from wwwserve.market.action import TIERS
 
 DOMAIN = "wwwserve/1/row"
@@ -41,6 +42,15 @@ MOST_INFLATION = 64
 """Signatures cannot be compressed, so no honest payload shrinks more than this."""
 
 
+class Capacity(NamedTuple):
+    """What a provider of an elastic market publishes of its engine, as in market/capacity.py."""
+
+    withdrawn: int  # 1: its policy has released it
+    token_cost: float  # missed objectives per output token
+    goodput_tps: tuple[float, ...]  # by service tier
+
+
+@grown_from(15)
 class PeerRecord(NamedTuple):
     public: bytes
     address: str  # URL
@@ -57,6 +67,7 @@ class PeerRecord(NamedTuple):
     hosts: tuple[int, ...]  # 1: accepts peers' work, by service tier
     demand_tps: tuple[float, ...]  # tokens per market s that its own clients request, by service tier
     leaving: bool  # accepts no more work and will leave
+    capacity: Capacity | None = None  # without it, releases up to 0.4.0 can read the record
 
     @property
     def id(self) -> str:
@@ -94,6 +105,8 @@ class _Held(NamedTuple):
 def write(row: PeerRecord) -> str:
     """Encode a record in the form that is signed."""
     fields = row._asdict() | {"public": row.public.hex()}
+    if capacity := fields.pop("capacity"):
+        fields["capacity"] = [*capacity]
     return orjson.dumps(fields).decode()
 
 
@@ -105,8 +118,12 @@ def sign(identity: Identity, network: str, text: str) -> str:
 def read(text: str) -> PeerRecord | None:
     """Parse the text of a record; None when a field is missing, unknown, of the wrong type or out of range."""
     fields = parse_json_or_none(text)
-    if not isinstance(fields, dict) or set(fields) != set(PeerRecord._fields):
+    if not isinstance(fields, dict) or {*fields, "capacity"} != set(PeerRecord._fields):
         return None
+    if "capacity" in fields:
+        fields["capacity"] = _read_capacity(fields["capacity"])
+        if fields["capacity"] is None:
+            return None
     public = _unhex(fields["public"], KEY_BYTES)
     models = fields["models"]
     texts = _is_text(fields["address"], LONGEST_ADDRESS) and _is_text(fields["name"], LONGEST_NAME)
@@ -124,6 +141,14 @@ def read(text: str) -> PeerRecord | None:
     floats: dict[str, Any] = {name: float(fields[name]) for name in NUMBERS}
     tuples = {name: tuple(fields[name]) for name in ("hosts", "demand_tps")}
     return PeerRecord(**(fields | floats | tuples | {"public": public}))
+
+
+def _read_capacity(value: Any) -> Capacity | None:
+    match value:
+        case [withdrawn, token_cost, [*goodput_tps]] if len(goodput_tps) == TIERS and _is_count(withdrawn, 1):
+            if all(_is_number(number, MOST) for number in (token_cost, *goodput_tps)):
+                return Capacity(withdrawn, token_cost, tuple(goodput_tps))
+    return None
 
 
 def pack(payload: bytes, ledger: str) -> bytes:

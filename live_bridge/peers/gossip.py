@@ -30,6 +30,7 @@ from live_bridge.peers.directory import (
     MOST,
     MOST_AGE_S,
     MOST_MODELS,
+    Capacity,
     GossipUpdate,
     PeerRecord,
     PeerUpdate,
@@ -56,6 +57,7 @@ GOSSIP, INFO = "/peer/v1/gossip", "/peer/v1/info"
 GOSSIP_S = 30.0
 """Wall-clock seconds for a gossip answer, which can have megabytes, once it has begun."""
 INFO_BYTES = 65_536
+STARTING_POLL_S = 0.25
 NO_NODE = "answers, but not as a node of this version; is it another release?"
 MET_FILE, MOST_MET = "peers", 100
 """File of peers' addresses, and how many it has: after a restart, the node that created the network finds it again."""
@@ -69,6 +71,10 @@ WARN_S = 600.0
 
 class NodeUnreachableError(UserError):
     """No node answers at an address."""
+
+
+class NodeStartingError(NodeUnreachableError):
+    """The node at an address is still starting, as while it launches its engine."""
 
 
 class OtherNetworkError(PeerUnavailableError):
@@ -179,6 +185,9 @@ class Membership:
             tuple(round(_within(demand, MOST), 3) for demand in row.demand_tps),  # an average would never reach 0
             self.leaving,
         )
+        if self._runner.scheduler.providers.is_provider:
+            goodput_tps = tuple(_within(goodput, MOST) for goodput in row.goodput_tps)
+            mine = mine._replace(capacity=Capacity(int(row.withdrawn), _within(row.token_cost, MOST), goodput_tps))
         self._directory.post(self._identity, mine, self._runner.clock.now())
 
     async def exchange(self, peer: str, least_s: float = 0.25) -> bool:
@@ -398,7 +407,7 @@ def _within(value: float, most: float) -> float:
 def _as_event(one: PeerUpdate) -> list[Any]:
     """Convert a record to the form of `PeersUpdated`."""
     row = one.row
-    return [row.id, row.version, one.age_s, *(getattr(row, name) for name in membership.POSTED)]
+    return [row.id, row.version, one.age_s, *(getattr(row, name) for name in membership.POSTED), *(row.capacity or ())]
 
 
 async def fetch_peer_info(client: HttpClient, guard: AddressPolicy, url: str, network: str) -> dict[str, str]:
@@ -419,6 +428,8 @@ async def fetch_peer_info(client: HttpClient, guard: AddressPolicy, url: str, ne
     match info:
         case {"invite_only": True} | {"error": {"code": "invite_only"}}:
             raise UserError(f"join: {url} is of an invite-only network; join with a token from `live_bridge invite`")
+        case {"error": {"code": "starting"}}:
+            raise NodeStartingError(f"join: {url} is still starting; try again when its /ready answers 200")
     wanted = {"id", "public", "network", "address", "ledger"}
     if not isinstance(info, dict) or not wanted <= set(info) or not all(isinstance(info[key], str) for key in wanted):
         raise NodeUnreachableError(f"join: {url} {NO_NODE}")
@@ -428,21 +439,28 @@ async def fetch_peer_info(client: HttpClient, guard: AddressPolicy, url: str, ne
 
 
 async def fetch_all_peer_info(
-    client: HttpClient, guard: AddressPolicy, urls: list[str], network: str
+    client: HttpClient, guard: AddressPolicy, urls: list[str], network: str, *, patience_s: float = 0.0
 ) -> tuple[list[dict[str, str]], list[str]]:
     """Fetch the identities of the nodes to join; return them, and the URLs that do not answer.
 
-    errors   UserError when none answers, or one belongs to another network
+    patience_s   wall-clock seconds to wait for one that is starting, if no other answers
+    errors       UserError when none answers, or one belongs to another network
     """
-    found, absent = [], {}
-    for url in urls:
-        try:
-            found.append(await fetch_peer_info(client, guard, url, network))
-        except NodeUnreachableError as error:
-            absent[url] = str(error).removeprefix("join: ")
+    until_s = time.monotonic() + patience_s
+    while True:
+        found, absent = [], {}
+        for url in urls:
+            try:
+                found.append(await fetch_peer_info(client, guard, url, network))
+            except NodeUnreachableError as error:
+                absent[url] = error
+        if found or time.monotonic() >= until_s or not any(isinstance(error, NodeStartingError) for error in absent.values()):
+            break
+        await asyncio.sleep(STARTING_POLL_S)
+    reasons = [str(error).removeprefix("join: ") for error in absent.values()]
     if absent and not found:
-        raise UserError(f"join: {'; '.join(absent.values())}")
-    for reason in absent.values():
+        raise UserError(f"join: {'; '.join(reasons)}")
+    for reason in reasons:
         LOG.warning("a node to join does not answer; retrying", extra={"reason": reason})
     return found, list(absent)
 

@@ -110,11 +110,18 @@ class OwnEngine:
 class OwnEngines:
     """The engines of a node by index. The record of the first also counts the node's business with peers."""
 
+    is_provider = False  # as in LimitsConfigured; a default also for the state in event logs of release 0.4.0
+
     def __init__(self, world: World, load: EngineLoadEstimate) -> None:
         self.all = [OwnEngine(0, world, load)]
         self.is_plain = True  # there is one engine, which is never released: its world is the node's
         self.siblings_alive = 0  # other engines among the first one's `peers_alive`
         self._sessions: dict[int, int] = {}  # the engine that has cached a conversation, the most recent last
+
+    @property
+    def is_single(self) -> bool:
+        """Whether the node's world is that of its only engine, which peers then see as in the simulator."""
+        return self.is_plain or (self.is_provider and len(self.all) == 1)
 
     def add(self, index: int, profile: EngineProfile) -> None:
         """Add an engine after the last, or in the place of one that was removed."""
@@ -186,7 +193,7 @@ class OwnEngines:
 
     def survey(self, now: float) -> list[World]:
         """Let each engine sum up its market; return the worlds in which the other engines are peers, to observe in."""
-        if self.is_plain:
+        if self.is_single:
             protocol.aggregate_peers(self.all[0].world, SELF, now)
             return [self.all[0].world]
         for engine in self.all:

@@ -269,6 +269,7 @@ class LimitsConfigured:
     is_dry_run: bool
     target_attainment: float = 0.0  # 0 = none
     floor_headroom: float = 0.0
+    is_provider: bool = False  # of an elastic market, by the rules of the simulator
 
 
 @dataclass(slots=True)
@@ -307,7 +308,7 @@ class GossipRound:
 
 @dataclass(slots=True)
 class PeersUpdated:
-    """Verified updates of peers: (id, version, age_s, fields as in POSTED of market/membership.py)."""
+    """Verified updates of peers: (id, version, age_s, POSTED of market/membership.py, then any CAPACITY of tables.py)."""
 
     rows: list[list[Any]]
 

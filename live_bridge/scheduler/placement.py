@@ -11,6 +11,9 @@ from wwwserve.market import engine_model, fleet, guard, placement, protocol, pro
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.queues import NONE, send
 
+_LOT_SPREAD = 0.2
+"""Most by which a provider raises its published cost at random, as in the simulator: equal engines then have an order."""
+
 
 class Placement:
     """The part of the scheduler that handles the events of engines. Requests are named by their slot."""
@@ -85,7 +88,8 @@ class Placement:
         """Take an engine's settings. With new models, it may execute the requests of engines that have no others."""
         node = engine.node
         node.cost_per_s, node.releasable, node.start_s = event.cost_per_s, int(event.is_releasable), event.start_s
-        node.withdrawn, node.lot = node.withdrawn & node.releasable, node.lot or 1.0
+        lot = 1.0 + _LOT_SPREAD * (self.world.net[0].key % 1000) / 1000 if self.providers.is_provider else 1.0
+        node.withdrawn, node.lot = node.withdrawn & node.releasable, node.lot or lot
         engine.cost_per_s = event.cost_per_s
         engine.idle_s, engine.keeps_minimum = event.idle_s, event.keeps_minimum
         engine.gpu, engine.max_turn_s = event.gpu, event.max_turn_s
@@ -108,6 +112,7 @@ class Placement:
             protocol.apply_action(engine.world, SELF, accept, forward, self.guard.permitted(engine, commit, now), now)
             if engine.node.withdrawn != was_withdrawn:
                 engine.reason = "the policy wants more capacity" if was_withdrawn else "the policy does not need it"
+        self.guard.defer_release()
         return self.settle(now)
 
     def engine_of(self, r: int) -> OwnEngine:
@@ -177,6 +182,8 @@ class Placement:
 
     def relieve(self, since_s: float, now: float) -> None:
         """Start one more engine for a request that no running one has taken since `since_s`, unless one is starting."""
+        if self.providers.is_provider:  # its policy decides
+            return
         for engine in self.engines:
             r = engine.node.queue_head
             if r != NONE and self.world.request[r].arrival_s <= since_s:

@@ -5,6 +5,7 @@ A policy that returns non-finite values, raises or stalls fails no request: the 
 
 import asyncio
 import logging
+import math
 import sys
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
@@ -15,6 +16,8 @@ from typing import NamedTuple
 
 import numpy as np
 
+from live_bridge.config import NodeSettings, load_terms
+from live_bridge.training_terms import training_in
 from wwwserve.agents.policies.policy import ORT_ERRORS, LoadedPolicy, Policy, load
 from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, PolicyError, folder_of, task_difference
 from wwwserve.former_names import grown_from
@@ -214,6 +217,30 @@ def load_policy(name: str, decision_interval_s: float, seed: int) -> LoadedPolic
         )
     found.policy.reset(decision_interval_s)
     return found
+
+
+def difference_from_training(policy: LoadedPolicy, settings: NodeSettings) -> str:
+    """Say where a node's terms differ from those on the card of its policy, and how to match them; empty if they agree.
+
+    Policies for one operator's fleet are exempt: they run under a target or `capacity.miss_worth_s` in any market.
+    """
+    training, capacity = training_in(getattr(policy.policy, "card", {})), settings.capacity
+    if training is None or (training.is_elastic and capacity.miss_worth_s):
+        return ""
+    notes = []
+    if changed := training.market_difference(load_terms(settings.market)):
+        notes.append(f"{changed}; set market={training.market_name or 'FILE.yaml, with the values of config.market on its card'}")
+    elif training.is_elastic:
+        miss_cost, interval_s = training.weights.miss_cost, training.env.get("decision_interval_s", settings.decision_interval_s)
+        if not math.isclose(capacity.miss_cost or 0.0, miss_cost):
+            notes.append(
+                f"one engine and no target, with misses that cost {miss_cost:g} each; set capacity.miss_cost={miss_cost:g}"
+            )
+        if not settings.may_release:
+            notes.append("an engine that it can release; set engine.release, and how to start and stop it")
+        if interval_s != settings.decision_interval_s:
+            notes.append(f"a decision every {interval_s} s; set decision_interval_s={interval_s}")
+    return f"{policy.name} meets other terms than in its training, which had {'; and '.join(notes)}" if notes else ""
 
 
 def check_policy_files(folder: Path) -> None:

@@ -7,7 +7,7 @@ from typing import Any
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.engines import OwnEngine
 from live_bridge.scheduler.target import ModelFleet, regroup
-from wwwserve.market import fleet, guard, power
+from wwwserve.market import capacity, fleet, guard, power
 from wwwserve.market.provider import DRAINING, RELEASED, SERVING, STARTING
 from wwwserve.market.queues import NONE
 
@@ -16,6 +16,10 @@ HOUR_S = guard.HOUR_S
 
 class ReleaseGuard:
     """Owns `withdrawn` and `power` of each engine. In a dry run only the former changes."""
+
+    # defaults, also for the state in event logs of release 0.4.0
+    _begun_s = 0.0  # when a provider last awaited demand
+    _is_release_deferred = False
 
     def __init__(self, engines: list[OwnEngine]) -> None:
         self.limits = on.LimitsConfigured(1, 0.0, 0.0, 1_000_000, is_dry_run=False)
@@ -113,6 +117,36 @@ class ReleaseGuard:
             for engine, reason in own.tick(self.limits, span_s, now):
                 self._start(engine, now, reason)
 
+    @property
+    def awaits_demand(self) -> bool:
+        """Whether the node is a provider whose market has had no demand yet.
+
+        Its episode begins with the first demand, as in training: until then the engine runs, and each decision is the first.
+        """
+        node = self._engines[0].node
+        return self.limits.is_provider and not any(node.slow_demand) and not any(node.tier_rate)
+
+    def defer_release(self) -> None:
+        """Keep the release that a decision has just made for the first demand."""
+        node = self._engines[0].node
+        self._is_release_deferred = self.awaits_demand and bool(node.withdrawn) and node.power != RELEASED
+        if self._is_release_deferred:
+            node.withdrawn = 0
+
+    def begin_episode(self, span_s: float, now: float) -> None:
+        """Hold a provider's time at zero until there is demand; then release as decided, and average the demand from there."""
+        engine, node = self._engines[0], self._engines[0].node
+        if self.awaits_demand:
+            self._begun_s = node.switched_s = now
+        elif self._is_release_deferred:
+            self._is_release_deferred = False
+            if not node.paper_rules:
+                engine.withdraw(now, "the policy does not need it")
+        elif self.limits.is_provider and 0.0 < now - self._begun_s < capacity.TREND_S:
+            weight = span_s / (now - self._begun_s) - span_s / min(now, capacity.TREND_S)  # beyond that of capacity.survey
+            for tier, demand in enumerate(node.market_demand):
+                node.slow_demand[tier] += min(weight, 1.0) * (demand - node.slow_demand[tier])
+
     def keep_minimum(self, now: float) -> None:
         """Commit engines until each model has `min_running` that answer or start."""
         for model in dict.fromkeys(model for engine in self._engines if engine.node.withdrawn for model in engine.models):
@@ -129,9 +163,12 @@ class ReleaseGuard:
         elif before == RELEASED and engine.gpu:
             return []  # it waits for its turn
         elif before == RELEASED:
-            if node.withdrawn and node.queue_head != NONE:  # not for a peer's offer, which is not paid yet
+            is_needed = node.queue_head != NONE  # not for a peer's offer, which is not paid yet
+            if node.withdrawn and is_needed and self.limits.is_provider:  # it stays withdrawn, and drains after its start
+                engine.reason = "a request is waiting"
+            elif node.withdrawn and is_needed:
                 self._start(engine, now, "a request is waiting")
-            if not node.withdrawn or self.limits.is_dry_run:
+            if not node.withdrawn or is_needed or self.limits.is_dry_run:
                 self.expect_start(engine, now)
         elif self.limits.is_dry_run:
             node.power = STARTING if now < node.ready_s else SERVING
@@ -146,6 +183,8 @@ class ReleaseGuard:
     def released(self, engine: OwnEngine, now: float) -> on.Command:
         """Forget that an engine has failed, which its next start will show; return the command that stops it."""
         engine.node.overdue = 0
+        if self.limits.is_provider and not engine.is_paused and not engine.is_on_demand:
+            engine.reason = "the policy does not need it"
         engine.set_availability(now, answers=True, is_paused=engine.is_paused)
         return on.ReleaseEngine(engine.index)
 

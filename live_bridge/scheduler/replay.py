@@ -152,6 +152,8 @@ class PolicyReplayer:
         """Query the policy; where the node had reloaded it, restart its random numbers."""
         if loads != self._loads:
             self._loads, self._policy = loads, self._load(scheduler)
+        if scheduler.guard.awaits_demand:
+            self._policy.policy.reset(self._as_then[1])
         action, _, others = ask(self._policy.player, *scheduler.seen)
         self._chosen = None if action is None else [*action, *others]
 

@@ -178,7 +178,7 @@ class Scheduler:
             case on.EngineAdded(index, profile):
                 self.placement.add_engine(index, EngineProfile(**profile), self.slots.values())
             case on.LimitsConfigured():
-                self.guard.limits = event
+                self.guard.limits, self.providers.is_provider = event, event.is_provider
                 self.guard.regroup()
             case on.Tick(span_s, generated):
                 out += self._tick(span_s, generated, now)
@@ -329,7 +329,7 @@ class Scheduler:
             # not what the client expects: a low number would get it more than its share
             self._shares[tier].arrive(r, event.client, size[0] + (self._answer_tokens[tier] or size[1]))
         largest = self.world.net[0].max_prompt  # a client can ask for more than the KV cache holds; averages must not follow
-        if self.providers.is_plain:
+        if self.providers.is_single:
             provider.record_arrival(self.node, min(size[0], largest), min(size[1], largest), tier)
             protocol.receive_request(self.world, SELF, r, now)
             return self._queued(r, now)
@@ -684,6 +684,7 @@ class Scheduler:
         if not self.providers.is_plain:
             self.providers.age(span_s)
             on_demand.release_idle(self.engines, self.guard, now)
+            self.guard.begin_episode(span_s, now)
             self.placement.relieve(now - span_s, now)
             self.guard.keep_target(span_s, now)
             out += self.placement.settle(now)
@@ -715,11 +716,11 @@ class Scheduler:
     def observe(self, now: float, version: int = 2) -> tuple[np.ndarray, np.ndarray]:
         """Return the policy's input: observations (engines, size of their version) float32, masks (engines, MASK_SIZE) int8."""
         seen, masks = [[0.0] * SIZE_BY_VERSION[version] for _ in self.engines], [[0] * MASK_SIZE for _ in self.engines]
-        worlds = [self.world] if self.providers.is_plain else self.providers.survey(now)
+        worlds = [self.world] if self.providers.is_single else self.providers.survey(now)
         for own in self.guard.fleets:
             own.rank(self.guard.limits)
         for engine, world, row, mask in zip(self.engines, worlds, seen, masks, strict=True):
-            if engine.node.releasable:
+            if engine.node.releasable and not self.providers.is_provider:
                 engine.show_tiers_in_use(self.config.slo_s)
             protocol.observe(world, SELF, now, row, mask)
             if engine.node.online and self.guard.permitted(engine, power.RELEASE, now) != power.RELEASE:
@@ -741,7 +742,7 @@ class Scheduler:
         w = self.world
         before = set(self.peers.with_status(membership.DEAD))
         partner = protocol.begin_gossip(w, SELF, now)
-        if self.providers.is_plain:
+        if self.providers.is_single:
             protocol.end_gossip(w, SELF, now)
         else:
             for row in w.row[1:]:

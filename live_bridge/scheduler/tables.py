@@ -7,6 +7,7 @@ from collections.abc import Container, Sequence
 from typing import Any
 
 from wwwserve.market import linked_list, membership, prefix_cache
+from wwwserve.market.action import TIERS
 from wwwserve.market.engine_model import BLOCK_TOKENS, ENGINE, NEVER, blocks_for, decode_s, estimate_completion_s, reset_engine
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.ledger import ACCOUNT
@@ -20,7 +21,10 @@ SELF = 0
 """Index of the node itself among the providers that it knows."""
 AGES, AGES_A_ROUND = string.digits + string.ascii_letters, 8
 """Characters for the age of a record in `PeersHeard`, in eighths of a gossip round."""
-_POSTED = operator.attrgetter(*membership.POSTED)
+CAPACITY = ("withdrawn", "token_cost", "goodput_tps")
+"""Fields that a provider of an elastic market publishes after membership.POSTED."""
+_NO_CAPACITY = (0, 0.0, (0.0,) * TIERS)
+_POSTED = operator.attrgetter(*membership.POSTED, *CAPACITY)
 
 
 class EngineLoadEstimate:
@@ -163,6 +167,10 @@ class EngineLoadEstimate:
         self.refresh()
 
 
+def _with_capacity(posted: Sequence[Any]) -> tuple[Any, ...]:
+    return (*posted, *_NO_CAPACITY) if len(posted) == len(membership.POSTED) else tuple(posted)
+
+
 class PeerTable:
     """What the node knows of all providers, itself first: membership records and accounts by index.
 
@@ -225,7 +233,7 @@ class PeerTable:
             if index == SELF:
                 continue
             update.version, update.heartbeat_s = version, now - age_s
-            for name, value in zip(membership.POSTED, posted, strict=True):
+            for name, value in zip((*membership.POSTED, *CAPACITY), _with_capacity(posted), strict=True):
                 setattr(update, name, value)
             membership.merge(self._world.row[index], update, now)
 
@@ -236,7 +244,7 @@ class PeerTable:
             peer, version, age_s, *posted = row
             index, age = self.index.get(peer, SELF), round(AGES_A_ROUND * age_s / self._terms.gossip_s)
             known = self._world.row[index]
-            if index != SELF and version > known.version and age < len(AGES) and tuple(posted) == _POSTED(known):
+            if index != SELF and version > known.version and age < len(AGES) and _with_capacity(posted) == _POSTED(known):
                 ages[index] = AGES[age]
             else:
                 changed.append(row)

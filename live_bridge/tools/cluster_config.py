@@ -4,15 +4,23 @@
 """
 
 import argparse
+import json
+import tempfile
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import yaml
 
+from live_bridge.config import EngineSettings, defaults, load_profile, load_terms
 from live_bridge.engine.adapters import ADAPTERS
 from live_bridge.tools.local_cluster import NodeProcess, node, reserve_ports
-from live_bridge.tools.scenario import Episode
-from wwwserve.conf import ConfigError, parse_value, with_value
+from live_bridge.tools.scenario import Episode, simulate
+from live_bridge.training_terms import Training, training_of
+from wwwserve.agents.policies.registry import FOLDER, ROOT, folder_of
+from wwwserve.conf import ConfigError, parse_value, validate, with_value
+from wwwserve.conf.files import parse_yaml
+from wwwserve.former_names import grown_from
 from wwwserve.market.action import TIER_NAMES
 
 FAKE_TIME_SCALE = 20.0
@@ -23,14 +31,19 @@ STOP_S = 20.0
 """Wall-clock s between a node's SIGTERM and SIGKILL."""
 SCENARIO, NODES = "wwwserve", 4
 """The default scenario and its number of nodes."""
+ELASTIC_SCENARIO = "waves"
+"""The default scenario of an elastic market that no card names."""
 NODE_WORD = "node."
 """Prefix of settings for nodes; all others are for the scenario."""
 BESIDE = {"VLLM_ENABLE_V1_MULTIPROCESSING": "0"}
 """For engines on the same machine: by default, vLLM on CPUs starts a worker process per engine, and both busy-wait for each other
 (vllm/platforms/cpu.py). A node and the engine that it starts have one thread each."""
+OF_ENGINES = {"profiles": "profile", "costs_per_hour": "cost_per_hour"}
+"""Settings of `wwwserve record`, and those of an entry of --engines that they list."""
 SCHEDULERS = ("central", "omniscient", "paper_central")
 
 
+@grown_from(7)
 class ClusterConfig(NamedTuple):
     engine: str  # a key of ADAPTERS
     time_scale: float
@@ -39,20 +52,46 @@ class ClusterConfig(NamedTuple):
     launch_model: str | None  # model for which each node starts an engine
     overrides: dict[str, Any]  # settings of all nodes, by full key
     scenario: tuple[str, ...]  # overrides for wwwserve.agents.evaluation.record_episode
+    engines: tuple[dict[str, Any], ...] = ()  # the settings under `engine` of each node
+    trained: tuple[tuple[str, dict[str, Any]], ...] = ()  # env or market, with its values from a policy's card
+    is_elastic: bool = False
 
     @property
     def ready_s(self) -> float:
         """Startup timeout of a node in wall-clock s."""
-        return LAUNCH_READY_S if self.launch_model else READY_S
+        return LAUNCH_READY_S if self.launch_model or self.engines else READY_S
+
+    @property
+    def streams(self) -> bool:
+        """Whether clients ask for streams. A wave of demand on a fast clock has more tokens than a small host can relay."""
+        return not (self.is_elastic and self.time_scale > 1.0)
+
+    def simulate(self, policies: Sequence[str], replays: int = 1) -> Episode:
+        """Run the episode in the simulator; without policies, only draw its demand.
+
+        errors   EpisodeError
+        """
+        with tempfile.TemporaryDirectory(prefix="live_bridge_") as folder:
+            words = [*self.scenario, f"policies=[{','.join(policies)}]", f"replays={replays}"]
+            for group, values in self.trained:
+                file = Path(folder, f"{group}_of_the_card.yaml")
+                file.write_text(yaml.safe_dump(values, sort_keys=False), encoding="utf-8")
+                words.append(f"{group}={file}")
+            return simulate(words, compiled=self.is_elastic and bool(policies))
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the arguments that `up` and `compare` share."""
     parser.add_argument(
-        "--scenario", default=SCENARIO, metavar="NAME", help=f"of conf/env: providers, hardware, demand (default: {SCENARIO})"
+        "--scenario",
+        metavar="NAME",
+        help=f"of conf/env: providers, hardware, demand (default: that of the policy's card, else {SCENARIO})",
     )
     parser.add_argument(
-        "--nodes", type=int, metavar="N", help=f"number of nodes (default: {NODES} of {SCENARIO}, else all providers)"
+        "--nodes",
+        type=int,
+        metavar="N",
+        help=f"number of nodes (default: {NODES} if the default scenario draws it, else all providers)",
     )
     parser.add_argument(
         "--engine",
@@ -70,6 +109,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--urls", metavar="URL,URL", help="URLs of running engines, one per node")
     parser.add_argument("--launch-model", metavar="MODEL", help="let each node start an engine for this model")
     parser.add_argument(
+        "--engines",
+        type=Path,
+        metavar="FILE",
+        help="YAML list with the `engine` settings of each node, such as url and launch_command",
+    )
+    parser.add_argument(
         "--profiles", metavar="FILE,FILE", help="serving profiles by `live_bridge calibrate`, in turn (default: the scenario's)"
     )
     parser.add_argument(
@@ -80,16 +125,20 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def read(args: argparse.Namespace) -> ClusterConfig:
-    """Validate the arguments and their combination.
+def read(args: argparse.Namespace, policies: Sequence[str] = ()) -> ClusterConfig:
+    """Validate the arguments and their combination. The first of `policies` with a card sets the market and the scenario.
 
     errors   ConfigError
     """
     urls = _list(args.urls)
-    fake = args.engine == "fake"
+    engines = _read_engines(args.engines) if getattr(args, "engines", None) else ()
+    kind = next((one["kind"] for one in engines if not _settings_of(one).is_fake), args.engine)
+    fake = kind == "fake"
     time_scale = args.time_scale if args.time_scale is not None else FAKE_TIME_SCALE if fake else 1.0
     errors = []
-    if not fake and bool(urls) == bool(args.launch_model):
+    if engines and (urls or args.launch_model or args.profiles or args.engine != "fake"):
+        errors.append(("--engines", "describes the engines; leave out --engine, --urls, --launch-model and --profiles"))
+    if not fake and not engines and bool(urls) == bool(args.launch_model):
         errors.append(("--engine", f"{args.engine} needs --urls of engines that run, or --launch-model MODEL, and not both"))
     if fake and (urls or args.launch_model):
         errors.append(("--engine", "fake starts its engines itself; leave out --urls and --launch-model"))
@@ -97,22 +146,79 @@ def read(args: argparse.Namespace) -> ClusterConfig:
         errors.append(("--time-scale", f"must be 1 with a real engine, got {time_scale:g}"))
     if not time_scale > 0.0:
         errors.append(("--time-scale", f"must be > 0, got {time_scale:g}"))
-    nodes = args.nodes if args.nodes is not None else len(urls) or (NODES if args.scenario == SCENARIO else None)
+    chosen, trained, is_elastic = _market_and_scenario(args, policies)
+    is_drawn = trained["env"].get("min_providers") if "env" in trained else args.scenario in (None, SCENARIO)
+    nodes = args.nodes if args.nodes is not None else len(urls or engines) or (NODES if is_drawn else None)
     if nodes is not None and nodes < 1:
         errors.append(("--nodes", f"must be >= 1, got {nodes}"))
-    if urls and nodes != len(urls):
-        errors.append(("--urls", f"must name one engine per node: {nodes} nodes, got {len(urls)}"))
+    for key, listed in (("--urls", urls), ("--engines", engines)):
+        if listed and nodes != len(listed):
+            errors.append((key, f"must name one engine per node: {nodes} nodes, got {len(listed)}"))
     mine = [word for word in args.settings if word.startswith(NODE_WORD)]
     errors += [(word, "must be node.KEY=VALUE, such as node.decision_interval_s=2") for word in mine if "=" not in word]
     if errors:
         raise ConfigError("\n".join(f"command line: {key} {rule}" for key, rule in errors))
     pairs = [word.removeprefix(NODE_WORD).partition("=") for word in mine]
-    words = [f"env={args.scenario}", f"seed={args.seed}", f"load={args.load}", "stay=true"]
+    words = [*chosen, f"seed={args.seed}", f"load={args.load}", "stay=true"]
     words += [f"providers={nodes}"] if nodes is not None else []
     words += [f"profiles=[{','.join(_list(args.profiles))}]"] if args.profiles else []
+    if engines:
+        words += [f"{key}={json.dumps([one[name] for one in engines])}" for key, name in OF_ENGINES.items()]
     words += [word for word in args.settings if word not in mine]
     overrides = {key: parse_value(NODE_WORD + key, value) for key, _, value in pairs}
-    return ClusterConfig(args.engine, time_scale, nodes, urls, args.launch_model, overrides, tuple(words))
+    return ClusterConfig(
+        kind, time_scale, nodes, urls, args.launch_model, overrides, tuple(words), engines, tuple(trained.items()), is_elastic
+    )
+
+
+def _market_and_scenario(args: argparse.Namespace, policies: Sequence[str]) -> tuple[list[str], dict[str, dict[str, Any]], bool]:
+    """Return the overrides that choose them, the groups that come from a card instead, and whether the market is elastic."""
+    given = dict(word.partition("=")[::2] for word in args.settings)
+    training = next(filter(None, map(_training_to_follow, policies)), None)
+    words, trained = [], {}
+    if "market" in given:
+        is_elastic = bool(load_terms(given["market"]).elastic)
+    elif training:
+        trained["market"], is_elastic = training.market, training.is_elastic
+    else:
+        is_elastic = any(name.partition(":")[0] == "merit_order" for name in policies)
+        words += ["market=elastic"] if is_elastic else []
+    if training and not args.scenario and "env" not in given:
+        trained["env"] = with_value(training.env, "reward", training.env.get("reward", {}) | {"gpu_cost_spread": 1.0})
+    else:
+        words.append(f"env={args.scenario or (ELASTIC_SCENARIO if is_elastic else SCENARIO)}")
+    return words, trained, is_elastic
+
+
+def _training_to_follow(policy: str) -> Training | None:
+    """Shipped policies of the markets without GPU costs run in the default market and scenario, as they always have."""
+    training, folder = training_of(policy), folder_of(policy)
+    is_shipped = folder is not None and folder.resolve().parent == (ROOT / FOLDER).resolve()
+    return None if training is None or (is_shipped and not training.is_elastic) else training
+
+
+def _read_engines(file: Path) -> tuple[dict[str, Any], ...]:
+    """Read the file of --engines; each entry gets its kind and its cost."""
+    try:
+        entries = parse_yaml(file.read_text(encoding="utf-8"), str(file))
+    except (OSError, UnicodeDecodeError, yaml.YAMLError) as error:
+        raise ConfigError(f"command line: --engines {file} cannot be read: {error}") from None
+    if not isinstance(entries, list) or not entries:
+        raise ConfigError(
+            f"{file}: must be a list with one entry per node, such as `- {{url: URL, profile: FILE}}`, got {entries!r}"
+        )
+    engines = []
+    for number, entry in enumerate(entries):
+        place = f"{file}: entry {number}"
+        if not isinstance(entry, dict) or "profile" not in entry:
+            raise ConfigError(f"{place} must be a mapping with profile, got {entry!r}; `live_bridge calibrate` measures one")
+        settings = _settings_of(entry, place)
+        engines.append({"kind": settings.kind, "cost_per_hour": load_profile(settings.profile).cost_per_hour} | entry)
+    return tuple(engines)
+
+
+def _settings_of(engine: dict[str, Any], place: str = "engine") -> EngineSettings:
+    return validate(EngineSettings, defaults()["engine"] | engine, place)
 
 
 def policies(text: str) -> list[str]:
@@ -148,7 +254,8 @@ def write_node_configs(stage: ClusterConfig, episode: Episode, policy: str, fold
         profile = node_folder / "profile" / f"{Path(spec.profile_name).stem}.yaml"  # its name is the fake engine's model
         profile.parent.mkdir(parents=True, exist_ok=True)
         profile.write_text(yaml.safe_dump(spec.profile, sort_keys=False), encoding="utf-8")
-        values = {
+        engine = _engine(stage, i) | {"profile": str(profile)}
+        values: dict[str, Any] = {
             "join": [] if i == 0 else [f"http://127.0.0.1:{ports[0]}"],
             "network": f"{episode.scenario}-{ports[0]}",
             "market": str(terms),
@@ -158,19 +265,39 @@ def write_node_configs(stage: ClusterConfig, episode: Episode, policy: str, fold
             "decision_interval_s": episode.decision_interval_s,
             "tick_s": episode.tick_s,
             "time_scale": stage.time_scale,
-            "engine": _engine(stage, i)
-            | {"profile": str(profile), "first_byte_timeout_s": episode.horizon_s, "fake_seed": count * episode.seed + i},
+            "engine": {"first_byte_timeout_s": episode.horizon_s, "fake_seed": count * episode.seed + i} | engine,
             # escrows last as long as in the simulator
             "ledger": {"escrow_ttl_s": 2.0 * episode.horizon_s},
             "limits": {"shutdown_grace_s": 2},
         }
+        if episode.is_elastic:
+            values["capacity"] = {"miss_cost": episode.reward.miss_cost}
+            release = _release(engine) if spec.releasable else "never"
+            values["engine"] = {"cost_per_hour": spec.profile["cost_per_hour"], "release": release} | values["engine"]
         for key, value in stage.overrides.items():
             values = with_value(values, key, value)
         out.append(node(f"node-{i}", node_folder, ports[i], values, BESIDE if stage.launch_model else {}))
     return out
 
 
+def _release(engine: dict[str, Any]) -> str:
+    """Return how a provider of an elastic market releases this engine.
+
+    errors   ConfigError for one that the node cannot stop
+    """
+    if engine["kind"] == "fake":
+        return "sleep"
+    if not any(engine.get(key) for key in ("launch_model", "launch_command", "stop_command", "release")):
+        raise ConfigError(
+            f"command line: an elastic market releases engines, but a node cannot stop {engine.get('url')}; "
+            "use --launch-model, or --engines FILE with a launch_command for each"
+        )
+    return "stop"
+
+
 def _engine(config: ClusterConfig, i: int) -> dict[str, Any]:
+    if config.engines:
+        return config.engines[i]
     if config.urls:
         return {"kind": config.engine, "url": config.urls[i]}
     if config.launch_model:

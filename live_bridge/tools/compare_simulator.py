@@ -19,15 +19,17 @@ from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 
 from live_bridge.clock import Clock
 from live_bridge.http.client import HttpClient
+from live_bridge.ledger.audit import AuditFailure, audit_url
 from live_bridge.tools import cluster_config as staging
 from live_bridge.tools import report
 from live_bridge.tools.cluster_config import ClusterConfig
 from live_bridge.tools.load_generator import SENT, LoadGenerator, RequestResult, Target, TimerLag
 from live_bridge.tools.local_cluster import ClusterError, LocalCluster, NodeState, on_signals, states_of, tail, wealth_of
-from live_bridge.tools.metric_diff import BOUNDS, Comparison, compare, floor_s
-from live_bridge.tools.scenario import Episode, RunResult, rows, simulate
+from live_bridge.tools.metric_diff import BOUNDS, ELASTIC_BOUNDS, Comparison, compare, floor_s, numbers, rewards
+from live_bridge.tools.scenario import EngineCosts, Episode, RequestSpec, RunResult, rows
 from wwwserve.conf import ConfigError
 from wwwserve.conf.run_folder import new_folder
+from wwwserve.former_names import grown_from
 from wwwserve.packages import version
 
 FORMAT = 1
@@ -37,6 +39,15 @@ WIDTH = 130
 """Width of a table without a terminal."""
 
 
+class Audit(NamedTuple):
+    """The audit of a run's ledger: chain, signatures, rules and balances."""
+
+    passed: bool
+    entries: int = 0
+    error: str = ""
+
+
+@grown_from(5)
 class LiveRun(NamedTuple):
     """One live run of a policy."""
 
@@ -45,6 +56,7 @@ class LiveRun(NamedTuple):
     ruled: int  # decisions by the paper's rules, including those for which a policy was too slow or failed
     punctuality: TimerLag
     begun_s: float  # s since 1970
+    audit: Audit | None = None  # of an elastic market
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -69,21 +81,21 @@ def HELP() -> str:  # noqa: N802 - a constant that is computed on first use
 
 def run(args: argparse.Namespace) -> int:
     """Run, compare, show and write; return 1 when a bound is missed."""
-    config = staging.read(args)
     policies = staging.policies(args.policies)
+    config = staging.read(args, policies)
     for key, value, low in (("--repetitions", args.repetitions, 1), ("--replays", args.replays, 2)):
         if value < low:
             raise ConfigError(f"command line: {key} must be >= {low}, got {value}")
     console = Console(width=None if Console().is_terminal else WIDTH)
     with console.status("simulating the episode ..."):
-        episode = simulate([*config.scenario, f"policies=[{','.join(policies)}]", f"replays={args.replays}"])
+        episode = config.simulate(policies, args.replays)
     console.print(report.headline(episode, config))
     import uvloop
 
     names = dict(zip(episode.played, policies, strict=True))
     plays = uvloop.run(_play_all(config, episode, names, args.repetitions, console))
     floor = floor_s(config.time_scale, fake=config.engine == "fake")
-    found = [compare(name, episode, [play.result for play in plays[name]], floor) for name in names]
+    found = [compare(name, episode, [play.result for play in plays[name]], floor, streams=config.streams) for name in names]
     folder = args.out or new_folder(f"runs/compare/{episode.scenario}")
     return conclude(config, episode, found, plays, folder, console, log=args.wandb)
 
@@ -101,29 +113,36 @@ def conclude(
     """Show and write the results; return the exit status."""
     for comparison in found:
         console.print(report.comparison(comparison))
+    live = {name: [play.result for play in mine] for name, mine in plays.items()}
+    if episode.is_elastic:
+        console.print(report.providers(episode, live))
+        console.print(report.ranking(episode, live))
     for name, mine in plays.items():
         for line in report.failures(name, [result for play in mine for result in play.outcomes]):
             console.print(line, markup=False)
         for play in mine:
             for line in report.relieved(name, play.result.actions, play.ruled):
                 console.print(line)
+            if audit := play.audit:
+                result = f"passed, {audit.entries} entries" if audit.passed else f"FAILED: {audit.error}"
+                console.print(f"{name}: the ledger's audit {result}", markup=False)
     for line in report.remarks(found, {name: [play.punctuality for play in mine] for name, mine in plays.items()}, LATE_MS):
         console.print(line)
     folder.mkdir(parents=True, exist_ok=True)
     content = report_content(stage, episode, found, plays)
     (folder / "compare.json").write_text(json.dumps(content, allow_nan=False) + "\n", encoding="utf-8")
-    report.draw(episode, {name: [play.result for play in mine] for name, mine in plays.items()}, found, folder / "compare.png")
+    report.draw(episode, live, found, folder / "compare.png")
     for file in ("compare.json", "compare.png"):
         console.print(f"wrote {folder / file}", soft_wrap=True)
     if log:
         console.print(report.log_to_wandb(content, folder), soft_wrap=True)
-    return 1 if any(comparison.missed for comparison in found) else 0
+    return 1 if content["verdict"] == "missed" else 0
 
 
 async def _play_all(
     config: ClusterConfig, episode: Episode, names: dict[str, str], repetitions: int, console: Console
 ) -> dict[str, list[LiveRun]]:
-    """Run every policy on real nodes, one after the other; Ctrl-C ends all of them."""
+    """Run every policy on real nodes, in turns, so that a drift of the host affects all alike; Ctrl-C ends all of them."""
     task = asyncio.current_task()
     assert task is not None
     on_signals(task.cancel, task.cancel)
@@ -134,8 +153,8 @@ async def _play_all(
             Progress(*columns, console=console, transient=True) as progress,
             tempfile.TemporaryDirectory(prefix="live_bridge_") as folder,
         ):
-            for name, policy in names.items():
-                for turn in range(repetitions):
+            for turn in range(repetitions):
+                for name, policy in names.items():
                     label = name if repetitions == 1 else f"{name} {turn + 1} of {repetitions}"
                     bar = progress.add_task(label, total=len(episode.demand), status="nodes start")
                     tell = _teller(progress, bar, len(episode.demand))
@@ -168,21 +187,30 @@ async def play(
     urls = [member.url for member in members]
     async with HttpClient() as client:
         async with LocalCluster(client, ready_s=stage.ready_s, stop_s=staging.STOP_S) as cluster:
-            await cluster.start(members[:1])
-            await cluster.start(members[1:])
+            await cluster.start_network(members)
+            await cluster.until_serving(urls)
             await cluster.until_acquainted(urls)
             targets = await targets_of(client, urls)
             before = await states_of(client, urls)
             clock, begun_s = Clock(stage.time_scale), time.time()
-            load = LoadGenerator(targets, client, clock, on_done)
+            load = LoadGenerator(targets, client, clock, on_done, stream=stage.streams)
             await load.play(episode.demand, episode.horizon_s)
             await clock.sleep(episode.horizon_s - clock.now())
             if cluster.ended():
                 member, status = cluster.ended()[0]
                 raise ClusterError(f"{member.name}: has ended with status {status} during the run\n{tail(member)}")
             after, wealth = await states_of(client, urls), await wealth_of(client, urls[0])
+            audit = await _audit(client, urls[0]) if episode.is_elastic else None
         ruled = sum(state.ruled(then.actions) for then, state in zip(before, after, strict=True))
-        return LiveRun(run_result(episode, load.outcomes, before, after, wealth), load.outcomes, ruled, load.punctuality, begun_s)
+        result = run_result(episode, load.outcomes, before, after, wealth)
+        return LiveRun(result, load.outcomes, ruled, load.punctuality, begun_s, audit)
+
+
+async def _audit(client: HttpClient, url: str) -> Audit:
+    try:
+        return Audit(passed=True, entries=(await audit_url(client, url)).entries)
+    except AuditFailure as failure:
+        return Audit(passed=False, error=str(failure))
 
 
 async def targets_of(client: HttpClient, urls: Sequence[str]) -> list[Target]:
@@ -227,13 +255,17 @@ def run_result(
         name: [state.counters[name] - then.counters[name] for then, state in zip(before, after, strict=True)]
         for name in after[0].counters
     }
-    return RunResult(rows(episode.demand, executors, *ends), np.array([wealth[state.id] for state in after]), actions, counters)
+    pairs = list(zip(before, after, strict=True))
+    costs = EngineCosts(*([getattr(state, name) - getattr(then, name) for then, state in pairs] for name in EngineCosts._fields))
+    balances = np.array([wealth[state.id] for state in after])
+    return RunResult(rows(episode.demand, executors, *ends), balances, actions, counters, costs if episode.is_elastic else None)
 
 
 def report_content(
     stage: ClusterConfig, episode: Episode, found: Sequence[Comparison], plays: dict[str, list[LiveRun]]
 ) -> dict[str, Any]:
     versions = {"wwwserve": version()} | {name: metadata.version(name) for name in ("numpy", "uvloop")}
+    has_failed_audit = any(play.audit and not play.audit.passed for mine in plays.values() for play in mine)
     return {
         "format": FORMAT,
         "when": datetime.now(UTC).isoformat(timespec="seconds"),
@@ -244,21 +276,30 @@ def report_content(
         "seed": episode.seed,
         "horizon_s": episode.horizon_s,
         "requests": len(episode.demand),
-        "verdict": "missed" if any(comparison.missed for comparison in found) else "within",
-        "bounds": [bound._asdict() for bound in BOUNDS],
-        "policies": {comparison.policy: _policy(comparison, plays[comparison.policy]) for comparison in found},
+        "demand": {name: [getattr(ask, name) for ask in episode.demand] for name in RequestSpec._fields},
+        "reward": episode.reward._asdict(),
+        "verdict": "missed" if has_failed_audit or any(comparison.missed for comparison in found) else "within",
+        "bounds": [bound._asdict() for bound in (*BOUNDS, *(ELASTIC_BOUNDS if episode.is_elastic else ()))],
+        "policies": {comparison.policy: _policy(episode, comparison, plays[comparison.policy]) for comparison in found},
     }
 
 
-def _policy(comparison: Comparison, plays: Sequence[LiveRun]) -> dict[str, Any]:
+def _policy(episode: Episode, comparison: Comparison, plays: Sequence[LiveRun]) -> dict[str, Any]:
     lines = [{key: _plain(value) for key, value in line._asdict().items()} for line in comparison.lines]
     return {
         "load": comparison.load,
         "replays": comparison.replays,
         "missed": comparison.missed,
         "lines": lines,
-        "plays": [_one_play(play) for play in plays],
+        "plays": [_one_play(play) | _totals(episode, play.result) for play in plays],
+        "simulated": [_totals(episode, result) for result in episode.played[comparison.policy]],
     }
+
+
+def _totals(episode: Episode, result: RunResult) -> dict[str, Any]:
+    """Return the attainment of one run, and the reward and any costs of each provider."""
+    totals = {"slo_attainment": numbers(result, episode)["slo_attainment"], "rewards": rewards(result, episode).tolist()}
+    return totals | (result.costs._asdict() if result.costs else {})
 
 
 def _one_play(play: LiveRun) -> dict[str, Any]:
@@ -267,6 +308,7 @@ def _one_play(play: LiveRun) -> dict[str, Any]:
         "punctuality": play.punctuality._asdict(),
         "begun_s": play.begun_s,
         "ruled": play.ruled,
+        "audit": play.audit and play.audit._asdict(),
         "wealth": play.result.wealth.tolist(),
         "actions": None if play.result.actions is None else play.result.actions.tolist(),
         "counters": dict(play.result.counters),

@@ -27,7 +27,7 @@ from live_bridge.ledger.store import StoreError
 from live_bridge.observability.status import credit_advice
 from live_bridge.peers.client import AddressError, AddressPolicy, clock_lead_s
 from live_bridge.peers.gossip import INFO, fetch_peer_info, load_known_peers
-from live_bridge.scheduler.policy_runner import load_policy
+from live_bridge.scheduler.policy_runner import difference_from_training, load_policy
 from wwwserve.market.action import TIER_NAMES
 
 LOOK_UP_S = 2.0
@@ -246,10 +246,12 @@ class Doctor:
         """Load the policy, and ask the running node whether it follows it."""
         settings, status = self._settings, self._status
         found = load_policy(settings.policy, settings.decision_interval_s, 0)
+        difference = difference_from_training(found, settings)
+        note = f"; but {difference}" if difference else ""
         if status is None:
-            return f"{found.name} can be loaded"
+            return f"{found.name} can be loaded{note}"
         if status["policy"] != found.name:
             raise UserError(f"the node runs {status['policy']}, the settings name {found.name}; send the node SIGHUP")
         if status["actions"] and status["controller"] != found.controller:
             raise UserError(f"{found.name} fails, and the paper's rules replace it; wwwserve_policy_failures_total says why")
-        return f"the node follows {found.name}"
+        return f"the node follows {found.name}{note}"

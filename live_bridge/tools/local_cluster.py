@@ -24,6 +24,7 @@ from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import HttpError
 from live_bridge.tools.process_guard import signal_group
+from wwwserve.former_names import grown_from
 from wwwserve.market.action import ACTION_NVEC
 from wwwserve.market.market_config import MICRO
 
@@ -88,6 +89,17 @@ class LocalCluster:
         """
         for member in members:
             await self._spawn(member)
+        await self._until_all_ready(members)
+
+    async def start_network(self, members: Sequence[NodeProcess]) -> None:
+        """Start nodes, of which the first creates the network. The others begin once it listens, so all engines start together."""
+        await self._spawn(members[0])
+        await self._until_ready(members[0], listens=True)
+        for member in members[1:]:
+            await self._spawn(member)
+        await self._until_all_ready(members)
+
+    async def _until_all_ready(self, members: Sequence[NodeProcess]) -> None:
         try:
             async with asyncio.TaskGroup() as group:
                 for member in members:
@@ -120,12 +132,13 @@ class LocalCluster:
                 self._keeper.stdin.write(f"{group}\n")
                 self._keeper.stdin.flush()
 
-    async def _until_ready(self, member: NodeProcess) -> None:
+    async def _until_ready(self, member: NodeProcess, *, listens: bool = False) -> None:
+        """Wait until a process is ready, or with `listens` until it answers at all."""
         process = self._running[member.name][1]
         ended = asyncio.create_task(process.wait())
         try:
             async with asyncio.timeout(self._ready_s):
-                while not await self._is_ready(member):
+                while not await self._is_ready(member, listens=listens):
                     await asyncio.wait({ended}, timeout=LOOK_S)
                     if ended.done():
                         raise ClusterError(
@@ -136,12 +149,12 @@ class LocalCluster:
         finally:
             ended.cancel()
 
-    async def _is_ready(self, member: NodeProcess) -> bool:
+    async def _is_ready(self, member: NodeProcess, *, listens: bool) -> bool:
         try:
             with await self._client.request(
                 "GET", f"{member.url}/ready", connect_timeout_s=1.0, first_byte_timeout_s=self._ready_s
             ) as reply:
-                return reply.status == 200
+                return listens or reply.status == 200
         except HttpError:  # the process does not listen yet
             return False
 
@@ -158,6 +171,19 @@ class LocalCluster:
                         await asyncio.sleep(LOOK_S)
         except TimeoutError:
             raise ClusterError(f"{url}: has not read the accounts of all nodes after {self._ready_s:g} s") from None
+
+    async def until_serving(self, urls: Sequence[str]) -> None:
+        """Wait until the engines of all nodes serve: a node is ready before an engine that it starts by a command.
+
+        errors   ClusterError when they do not in time
+        """
+        try:
+            async with asyncio.timeout(self._ready_s):
+                for url in urls:
+                    while (await state_of(self._client, url)).engine_state != "serving":
+                        await asyncio.sleep(LOOK_S)
+        except TimeoutError:
+            raise ClusterError(f"{url}: its engine does not serve after {self._ready_s:g} s; its /status says why") from None
 
     def ended(self) -> list[tuple[NodeProcess, int]]:
         """Return processes that have ended unexpectedly, with their exit status (negative = signal)."""
@@ -251,6 +277,7 @@ def on_signals(first: Callable[[], object], second: Callable[[], object]) -> Non
         loop.add_signal_handler(word, call)
 
 
+@grown_from(6)
 class NodeState(NamedTuple):
     """The status of one node at one time."""
 
@@ -260,6 +287,10 @@ class NodeState(NamedTuple):
     counters: dict[str, int]
     totals: dict[str, int]  # requests since the start of the node
     actions: dict[str, int]  # decisions by their levels, such as 3-2-2, or RULES
+    engine_state: str = "serving"  # of its first engine
+    starts: int = 0  # of that engine
+    dollars: float = 0.0  # spent on engines since the start of the node
+    always_on_dollars: float = 0.0
 
     def levels(self, before: Mapping[str, int]) -> NDArray[np.int64]:
         """Return decisions by head and level since `before`, without those by the paper's rules."""
@@ -286,7 +317,13 @@ async def state_of(client: HttpClient, url: str) -> NodeState:
 def _state(content: dict[str, Any]) -> NodeState:
     balances = {name: float(content["balances"][name]) for name in BALANCES}
     rest = {name: dict(content[name]) for name in ("counters", "totals", "actions")}
-    return NodeState(id=content["id"], name=content["name"], balances=balances, **rest)
+    state = NodeState(content["id"], content["name"], balances, rest["counters"], rest["totals"], rest["actions"])
+    if not content.get("engines"):
+        return state
+    engine, cost = content["engines"][0], content["cost"]
+    return state._replace(
+        engine_state=engine["state"], starts=engine["starts"], dollars=cost["spent"], always_on_dollars=cost["always_on"]
+    )
 
 
 async def _ask(client: HttpClient, where: str, read: Callable[[dict[str, Any]], T]) -> T:

@@ -18,6 +18,7 @@ from rich.table import Table
 from rich.text import Text
 
 from live_bridge.clock import Clock
+from live_bridge.config import PROVIDER_POLICY
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import HttpError
@@ -26,14 +27,17 @@ from live_bridge.tools import report
 from live_bridge.tools.cluster_config import ClusterConfig
 from live_bridge.tools.compare_simulator import WIDTH, targets_of
 from live_bridge.tools.load_generator import LoadGenerator, RequestResult, repeated
-from live_bridge.tools.local_cluster import LocalCluster, NodeProcess, NodeState, on_signals, state_of
-from live_bridge.tools.scenario import FAILED, FINISHED, Episode, RequestSpec, simulate
+from live_bridge.tools.local_cluster import LocalCluster, NodeProcess, NodeState, on_signals, state_of, states_of
+from live_bridge.tools.scenario import FAILED, FINISHED, Episode, RequestSpec
 from wwwserve.conf import ConfigError
 from wwwserve.former_names import grown_from
 from wwwserve.market.action import TIER_NAMES
 
+GENERAL_POLICY = "ppo_general"
+"""The default policy where options choose a scenario, a market or real engines."""
 LOOK_S = 2.0
 """Wall-clock time between two tables."""
+GPU_STYLES = {"serving": "green", "released": "dim", "down": "bold red"}
 MOST_LATE_S = 0.5
 """Market s that nodes may take to show their status, before this host is too slow for them."""
 
@@ -46,13 +50,19 @@ class MarketRun(NamedTuple):
     asks: list[RequestSpec]  # sent requests, one for each result
     ids: dict[str, int]  # node id -> provider
     late_s: list[float]  # market s that the slowest node took to show its status, each time
+    first: Sequence[NodeState] = ()  # of each node, when the load began
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--duration", type=float, default=0.0, metavar="S", help="wall-clock seconds; 0 = until Ctrl-C (default: 0)"
     )
-    parser.add_argument("--policy", default="ppo_general", metavar="NAME", help="default: ppo_general")
+    parser.add_argument(
+        "--policy",
+        metavar="NAME",
+        help="a name or a folder, whose card sets the market and the scenario "
+        f"(default: {PROVIDER_POLICY}; {GENERAL_POLICY} with --scenario, --engine or market=NAME)",
+    )
     parser.add_argument(
         "--data-dir", type=Path, metavar="FOLDER", help="keeps configs, logs and ledger (default: a temporary folder)"
     )
@@ -61,14 +71,17 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Run a market; return 1 when a node has ended unexpectedly."""
-    config = staging.read(args)
-    policy, *more = staging.policies(args.policy)
+    has_chosen = args.scenario or args.engine != "fake" or any(word.startswith(("env=", "market=")) for word in args.settings)
+    default = GENERAL_POLICY if has_chosen and "market=elastic" not in args.settings else PROVIDER_POLICY
+    policy, *more = staging.policies(default if args.policy is None else args.policy)
     if more:
         raise ConfigError(f"command line: --policy must be one, got {1 + len(more)}")
     if not args.duration >= 0.0:
         raise ConfigError(f"command line: --duration must be >= 0 s, got {args.duration:g}")
+    config = staging.read(args, [policy])
     console = Console(width=None if Console().is_terminal else WIDTH)
-    episode = simulate([*config.scenario, "policies=[]"])
+    with console.status("drawing the demand ..."):
+        episode = config.simulate([])
     import uvloop
 
     with tempfile.TemporaryDirectory(prefix="live_bridge_") as folder:
@@ -95,8 +108,10 @@ async def _up(config: ClusterConfig, episode: Episode, policy: str, folder: Path
             console.print(f"{len(members)} nodes, policy {policy}, {config.time_scale:g}x real time; Ctrl-C ends it")
             console.print(f"dashboard: [bold]{members[0].url}/[/]   OpenAI API: {members[0].url}/v1", soft_wrap=True)
             await _watch(config, show, cluster, client, duration_s, over, console)
-            console.print(_nodes(show, await _states(client, members), cluster))
-            console.print(summary(show))
+            states = await _states(client, members)
+            console.print(_nodes(show, states, cluster))
+            console.print(_line(show, states))
+            console.print(summary(show, streams=config.streams))
             if too_slow := slowness(show.late_s):
                 console.print(f"[bold red]{too_slow}[/]")
             for line in report.failures(policy, show.load.outcomes):
@@ -113,9 +128,8 @@ async def _up(config: ClusterConfig, episode: Episode, policy: str, folder: Path
 
 
 async def _start(cluster: LocalCluster, members: Sequence[NodeProcess]) -> None:
-    """Start the first node, which creates the network, then the others, which join it."""
-    await cluster.start(members[:1])
-    await cluster.start(members[1:])
+    await cluster.start_network(members)
+    await cluster.until_serving([member.url for member in members])
 
 
 async def _first_of(task: asyncio.Task[Any], over: asyncio.Event, timeout_s: float | None = None) -> None:
@@ -127,8 +141,9 @@ async def _first_of(task: asyncio.Task[Any], over: asyncio.Event, timeout_s: flo
 async def _open(config: ClusterConfig, episode: Episode, members: list[NodeProcess], client: HttpClient) -> MarketRun:
     """Map node ids to providers, and start the load."""
     targets = await targets_of(client, [member.url for member in members])
-    ids = {(await state_of(client, member.url)).id: i for i, member in enumerate(members)}
-    return MarketRun(episode, members, LoadGenerator(targets, client, Clock(config.time_scale)), [], ids, [])
+    first = await states_of(client, [member.url for member in members])
+    load = LoadGenerator(targets, client, Clock(config.time_scale), stream=config.streams)
+    return MarketRun(episode, members, load, [], {state.id: i for i, state in enumerate(first)}, [], first)
 
 
 async def _watch(
@@ -156,11 +171,11 @@ async def _watch(
             asked_s = time.monotonic()
             states = await _states(client, show.members)
             show.late_s.append((time.monotonic() - asked_s) * config.time_scale)
-            table = Group(_nodes(show, states, cluster), Text(_line(show)), Text(slowness(show.late_s), "bold red"))
+            table = Group(_nodes(show, states, cluster), Text(_line(show, states)), Text(slowness(show.late_s), "bold red"))
             if terminal:
                 live.update(table, refresh=True)
             else:
-                console.print(_line(show))
+                console.print(_line(show, states))
     playing.cancel()
     with suppress(asyncio.CancelledError):
         await playing
@@ -178,13 +193,34 @@ async def _states(client: HttpClient, members: Sequence[NodeProcess]) -> list[No
     return list(await asyncio.gather(*(one(member) for member in members)))
 
 
-def _line(show: MarketRun) -> str:
-    """Return a summary of all clients in one line."""
+def _line(show: MarketRun, states: Sequence[NodeState | None]) -> str:
+    """Return a summary of all clients, and of the GPUs of an elastic market, in one line."""
     outcomes = show.load.outcomes
     done = [one for one in outcomes if one.status == FINISHED]
     failed = sum(one.status == FAILED for one in outcomes)
     mean = f", mean latency {np.mean([one.latency_s for one in done]):.1f} s" if done else ""
-    return f"{len(outcomes)} asked, {len(done)} answered, {failed} failed, {_attained(show):.1%} within SLO{mean}"
+    return (
+        f"{len(outcomes)} asked, {len(done)} answered, {failed} failed, {_attained(show):.1%} within SLO{mean}{_gpus(show, states)}"
+    )
+
+
+def _gpus(show: MarketRun, states: Sequence[NodeState | None]) -> str:
+    pairs = [(first, state) for first, state in zip(show.first, states, strict=False) if state]
+    always_on = sum(state.always_on_dollars - first.always_on_dollars for first, state in pairs)
+    if not show.episode.is_elastic or not always_on:
+        return ""
+    released = sum(state.engine_state == "released" for _, state in pairs)
+    share = sum(state.dollars - first.dollars for first, state in pairs) / always_on
+    return f"; {released} of {len(states)} GPUs released, cost {share:.0%} of always on"
+
+
+def _earnings(episode: Episode, first: NodeState, state: NodeState) -> list[str]:
+    """Return the cells of a provider of an elastic market: its GPU, and cost and reward since the load began."""
+    dollars, totals = state.dollars - first.dollars, state.totals
+    earned = sum(state.balances.values()) - episode.initial_wealth
+    missed = totals["missed"] + totals["failed"]
+    reward = episode.reward.reward(attained=totals["attained"], missed=missed, earned=earned, tokens=0, dollars=dollars)
+    return [f"[{GPU_STYLES.get(state.engine_state, 'yellow')}]{state.engine_state}[/]", f"{dollars:.2f}", f"{reward:.0f}"]
 
 
 def slowness(late_s: Sequence[float]) -> str:
@@ -203,9 +239,17 @@ def _attained(show: MarketRun) -> float:
 
 def _nodes(show: MarketRun, states: Sequence[NodeState | None], cluster: LocalCluster) -> Table:
     table = Table(title="the market (from peers: requests of peers)", title_justify="left", box=box.SIMPLE_HEAD, pad_edge=False)
+    is_elastic = show.episode.is_elastic
     for name in ("node", "engine"):
         table.add_column(name)
-    for name in ("asked", "busy", "queue", "in SLO", "from peers", "credit", "stake"):
+    for name in (
+        "asked",
+        "busy",
+        "queue",
+        "in SLO",
+        "from peers",
+        *(("GPU", "cost ($)", "reward") if is_elastic else ("credit", "stake")),
+    ):
         table.add_column(name, justify="right")
     ended = {member.name: status for member, status in cluster.ended()}
     for i, (member, state) in enumerate(zip(show.members, states, strict=True)):
@@ -218,13 +262,16 @@ def _nodes(show: MarketRun, states: Sequence[NodeState | None], cluster: LocalCl
         due = sum(state.totals[name] for name in ("attained", "missed", "failed"))
         row = [str(state.totals["in_flight"]), str(state.totals["queued"])]
         row += [f"{state.totals['attained'] / due:.1%}" if due else "-", str(state.totals["executed_for_others"])]
-        row += [f"{state.balances[name]:.1f}" for name in ("credit", "stake")]
+        if is_elastic:
+            row += _earnings(show.episode, show.first[i], state)
+        else:
+            row += [f"{state.balances[name]:.1f}" for name in ("credit", "stake")]
         table.add_row(member.name, engine, asked, *row)
     return table
 
 
-def summary(show: MarketRun) -> Table:
-    """Return the table of results, in total and per node."""
+def summary(show: MarketRun, *, streams: bool = True) -> Table:
+    """Return the table of results, in total and per node; without `streams`, the time to the first token is unknown."""
     table = Table(title="results of requests", title_justify="left", box=box.SIMPLE_HEAD, pad_edge=False)
     table.add_column("users of")
     for name in ("asked", "done", "failed", "in SLO", "mean (s)", "p95 (s)", "TTFT (s)", "by peers"):
@@ -237,11 +284,11 @@ def summary(show: MarketRun) -> Table:
     if len(tiers) > 1:
         groups[1:1] = [(TIER_NAMES[tier], [pair for pair in pairs if pair[0].tier == tier]) for tier in tiers]
     for name, mine in groups:
-        table.add_row(name, str(len(mine)), *_service(show, mine))
+        table.add_row(name, str(len(mine)), *_service(show, mine, streams=streams))
     return table
 
 
-def _service(show: MarketRun, mine: Sequence[tuple[RequestSpec, RequestResult]]) -> list[str]:
+def _service(show: MarketRun, mine: Sequence[tuple[RequestSpec, RequestResult]], *, streams: bool) -> list[str]:
     """Return one row of results: counts, and with any answers their latencies and executors."""
     done = [(ask, one) for ask, one in mine if one.status == FINISHED]
     failed = sum(one.status == FAILED for _, one in mine)
@@ -250,7 +297,8 @@ def _service(show: MarketRun, mine: Sequence[tuple[RequestSpec, RequestResult]])
         return counts + ["-"] * 5
     latencies = [one.latency_s for _, one in done]
     within = sum(one.latency_s <= ask.slo_s for ask, one in done) / (len(done) + failed)
-    times = [f"{np.mean(latencies):.1f}", f"{np.percentile(latencies, 95):.1f}", f"{np.mean([one.ttft_s for _, one in done]):.2f}"]
+    times = [f"{np.mean(latencies):.1f}", f"{np.percentile(latencies, 95):.1f}"]
+    times.append(f"{np.mean([one.ttft_s for _, one in done]):.2f}" if streams else "-")
     delegated = sum(bool(one.executor) and show.ids.get(one.executor) != ask.provider for ask, one in mine) / len(mine)
     return [*counts, f"{within:.1%}", *times, f"{delegated:.1%}"]
 

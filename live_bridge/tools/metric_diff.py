@@ -11,8 +11,8 @@ from typing import Any, Literal, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from live_bridge.tools.scenario import FINISHED, Episode, RunResult
-from wwwserve.agents.evaluation.metrics import measure
+from live_bridge.tools.scenario import FAILED, FINISHED, Episode, RunResult
+from wwwserve.agents.evaluation.metrics import due, measure, measure_engines
 from wwwserve.conf import validate
 from wwwserve.market import profile as profiles
 from wwwserve.market import provider
@@ -81,6 +81,10 @@ BOUNDS = (
     Tolerance("money", "points", 0.0, 0.0, 0.0, "total credit and stake minus what was minted: conserved to the micro-credit"),
 )
 """All bounds with their reasons; the load is that of the simulated run."""
+ELASTIC_BOUNDS = (
+    Tolerance("gpu_cost", "points", 0.05, 0.05, 0.05, "elastic markets: dollars spent on engines, as a share of always on"),
+    Tolerance("welfare", "relative", None, None, None, "elastic markets: the sum of rewards; it follows from attainment and cost"),
+)
 
 
 class MetricDiff(NamedTuple):
@@ -124,23 +128,24 @@ def floor_s(time_scale: float, *, fake: bool) -> float:
     return time_scale * (NODE_S + (FAKE_ENGINE_S if fake else 0.0))
 
 
-def compare(policy: str, episode: Episode, live: Sequence[RunResult], floor_s: float) -> Comparison:
+def compare(policy: str, episode: Episode, live: Sequence[RunResult], floor_s: float, *, streams: bool = True) -> Comparison:
     """Compare the live runs of a policy with its replays in the simulator.
 
     live     at least one
     floor_s  difference in market s that is always allowed for times, in addition to the bound
+    streams  False if live answers came whole, so that their first token is unknown
     errors   ValueError with fewer than two replays, since one has no spread
     """
     simulated = episode.played[policy]
     if len(simulated) < 2 or not live:
         raise ValueError(f"{policy}: needs 2 or more replays and a live run to compare, got {len(simulated)} and {len(live)}")
     load = float(np.mean([busiest_load(episode, result) for result in simulated]))
-    worlds = [[_numbers(result, episode.horizon_s) for result in plays] for plays in (simulated, live)]
-    minted = episode.terms["initial_credit"] + episode.terms["initial_stake"]
+    worlds = [[numbers(result, episode) for result in plays] for plays in (simulated, live)]
+    minted = episode.initial_wealth
     shares = [[_shares(result.actions) for result in plays if result.actions is not None] for plays in (simulated, live)]
     wealth = [[result.wealth for result in plays] for plays in (simulated, live)]
     lines = []
-    for bound in BOUNDS:
+    for bound in (BOUNDS[0], *ELASTIC_BOUNDS, *BOUNDS[1:]) if episode.is_elastic else BOUNDS:
         if bound.metric == "actions":
             if all(shares):  # the paper's rules choose no levels
                 lines.append(_distance_line(bound, shares, lambda a, b: float(0.5 * np.abs(a - b).sum(axis=1).max()), load))
@@ -148,16 +153,36 @@ def compare(policy: str, episode: Episode, live: Sequence[RunResult], floor_s: f
             lines.append(_distance_line(bound, wealth, lambda a, b: float(np.abs(a - b).mean() / minted), load))
         elif bound.metric == "money":
             lines.append(_money_line(bound, live, minted, load))
-        else:
+        elif streams or bound.metric != "ttft_s_mean":
             simulations, found = ([row[bound.metric] for row in world] for world in worlds)
             lines.append(_number_line(bound, simulations, found, floor_s, load))
     return Comparison(policy, load, len(simulated), len(live), lines)
 
 
-def _numbers(result: RunResult, horizon_s: float) -> dict[str, float]:
+def numbers(result: RunResult, episode: Episode) -> dict[str, float]:
     """Return the metrics of one run: wwwserve.agents.evaluation.metrics, makespan, duels."""
+    horizon_s = episode.horizon_s
     more = {"makespan_s": makespan_s(result.rows, horizon_s), "duels": float(sum(result.counters["duels_won"]))}
+    if result.costs is not None:
+        more |= measure_engines(result.costs._asdict()) | {"welfare": float(rewards(result, episode).sum())}
     return measure(result.rows, horizon_s=horizon_s) | more
+
+
+def rewards(result: RunResult, episode: Episode) -> NDArray[np.float64]:
+    """Return each provider's own reward in one run, by the scenario's weights; requests that are still open count nothing."""
+    rows, count = result.rows, len(episode.places)
+    is_answered = rows["status"] == FINISHED
+    is_attained = is_answered & (rows["latency_s"] <= rows["slo_s"])
+    is_missed = ~is_attained & ((rows["status"] == FAILED) | due(rows["arrival_s"], rows["slo_s"], episode.horizon_s))
+    executed = rows[is_answered & (rows["executor"] >= 0)]
+    reward: NDArray[np.float64] = episode.reward.reward(
+        attained=np.bincount(rows["origin"], is_attained, count),
+        missed=np.bincount(rows["origin"], is_missed, count),
+        earned=result.wealth - episode.initial_wealth,
+        tokens=np.bincount(executed["executor"], executed["prompt_tokens"] + executed["output_tokens"], count),
+        dollars=np.array(result.costs.dollars if result.costs else 0.0),
+    )
+    return reward
 
 
 def makespan_s(rows: np.ndarray, horizon_s: float) -> float:

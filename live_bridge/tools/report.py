@@ -11,12 +11,13 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 from numpy.typing import NDArray
+from rich.markup import escape
 from rich.table import Table
 
 from live_bridge.former_names import restore_former_names
 from live_bridge.tools.cluster_config import ClusterConfig
 from live_bridge.tools.load_generator import RequestResult, TimerLag
-from live_bridge.tools.metric_diff import BOUNDS, EASY, HARD, Comparison, MetricDiff
+from live_bridge.tools.metric_diff import BOUNDS, EASY, ELASTIC_BOUNDS, HARD, Comparison, MetricDiff, numbers, rewards
 from live_bridge.tools.scenario import FINISHED, Episode, RunResult
 from wwwserve.agents.evaluation.metrics import METRICS
 from wwwserve.conf import ConfigError
@@ -65,6 +66,51 @@ def comparison(found: Comparison) -> Table:
     return table
 
 
+def providers(episode: Episode, live: Plays) -> Table:
+    """Return the table of each provider's GPU cost and reward under each policy."""
+    table = Table(title="providers: simulated / live", title_justify="left")
+    for name in ("policy", "node", "engine"):
+        table.add_column(name)
+    for name in ("GPU cost ($)", "starts", "reward"):
+        table.add_column(name, justify="right")
+    for policy, results in live.items():
+        simulated, found = (_by_provider(runs, episode) for runs in (episode.played[policy], results))
+        for i, spec in enumerate(episode.places):
+            cells = [f"{a:{form}} / {b:{form}}" for a, b, form in zip(simulated[i], found[i], (".2f", ".1f", ".0f"), strict=True)]
+            table.add_row("" if i else escape(policy), f"node-{i}", escape(Path(spec.profile_name).stem), *cells)
+        table.add_section()
+    return table
+
+
+def _by_provider(runs: Sequence[RunResult], episode: Episode) -> NDArray[np.float64]:
+    """Return the means of dollars, starts and reward: (providers, 3)."""
+    values = [(run.costs.dollars, run.costs.starts, rewards(run, episode)) for run in runs if run.costs]
+    means: NDArray[np.float64] = np.mean(np.array(values), axis=0).T
+    return means
+
+
+def ranking(episode: Episode, live: Plays) -> Table:
+    """Return the table of all policies in an elastic market, the highest live welfare first."""
+    formats = {"slo_attainment": ".1%", "gpu_cost": ".2f", "welfare": ",.0f"}
+    means = {policy: [_means(runs, episode) for runs in (episode.played[policy], results)] for policy, results in live.items()}
+    simulated_order, order = (sorted(means, key=lambda policy: -means[policy][world]["welfare"]) for world in (0, 1))
+    caption = "the policies rank as in the simulator" if order == simulated_order else "the simulator ranks them differently"
+    table = Table(title="policies: simulated / live", title_justify="left", caption=caption if len(order) > 1 else None)
+    table.add_column("policy")
+    for name in ("attainment", "GPU cost (of always on)", "welfare"):
+        table.add_column(name, justify="right")
+    for policy in order:
+        table.add_row(
+            escape(policy), *(" / ".join(f"{one[name]:{form}}" for one in means[policy]) for name, form in formats.items())
+        )
+    return table
+
+
+def _means(runs: Sequence[RunResult], episode: Episode) -> dict[str, float]:
+    measured = [numbers(run, episode) for run in runs]
+    return {name: float(np.mean([one[name] for one in measured])) for name in measured[0]}
+
+
 def _money(line: MetricDiff) -> tuple[str, ...]:
     return (_value(line.simulated), _value(line.live), f"{line.difference:+.6g}", "none", "0")
 
@@ -111,7 +157,7 @@ def relieved(policy: str, actions: NDArray[np.int64] | None, ruled: int) -> Iter
 def bounds_text() -> str:
     """Return the table of bounds as plain text, for --help and the docs."""
     lines = [f"  {'metric':<16} {f'load <= {EASY:g}':>12} {f'<= {HARD:g}':>8} {'above':>8}   why"]
-    for bound in BOUNDS:
+    for bound in (*BOUNDS, *ELASTIC_BOUNDS):
         cells = bound.limits("pt")
         lines.append(f"  {bound.metric:<16} {cells[0]:>12} {cells[1]:>8} {cells[2]:>8}   {bound.reason}")
     return "\n".join(lines)

@@ -16,6 +16,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from live_bridge.errors import UserError
+from live_bridge.training_terms import RewardWeights
+from wwwserve.former_names import grown_from
 
 FORMAT = 2
 UNFINISHED, FINISHED, FAILED = 0, 1, 2
@@ -53,13 +55,24 @@ class RequestSpec(NamedTuple):
     tier: int  # index of TIER_NAMES in market/action.py
 
 
+@grown_from(4)
 class ProviderSpec(NamedTuple):
     profile_name: str
     profile: dict[str, Any]  # as in conf/serving, with the coefficients of this episode
     region: str
     slo_s: list[float]  # by service tier; 0 = no requests of this tier
+    releasable: bool = False  # its engine, in an elastic market
 
 
+class EngineCosts(NamedTuple):
+    """What the engines of an elastic market have cost in one run: (providers,) each."""
+
+    dollars: list[float]
+    always_on_dollars: list[float]
+    starts: list[int]
+
+
+@grown_from(4)
 class RunResult(NamedTuple):
     """The results of one run, simulated or live."""
 
@@ -67,8 +80,10 @@ class RunResult(NamedTuple):
     wealth: NDArray[np.float64]  # (providers,) final credits
     actions: NDArray[np.int64] | None  # decisions by head and level; None for the paper's rules
     counters: Mapping[str, list[int]]  # (providers,) each
+    costs: EngineCosts | None = None  # None unless the market is elastic
 
 
+@grown_from(11)
 class Episode(NamedTuple):
     """A simulated episode."""
 
@@ -83,19 +98,30 @@ class Episode(NamedTuple):
     demand: list[RequestSpec]
     played: dict[str, list[RunResult]]  # policy -> its replays
     source: dict[str, Any]  # commit of the simulator
+    reward: RewardWeights = RewardWeights()
+
+    @property
+    def is_elastic(self) -> bool:
+        return bool(self.terms.get("elastic"))
+
+    @property
+    def initial_wealth(self) -> float:
+        """The credits with which each provider begins."""
+        return float(self.terms["initial_credit"] + self.terms["initial_stake"])
 
 
-def simulate(words: Sequence[str]) -> Episode:
+def simulate(words: Sequence[str], *, compiled: bool = False) -> Episode:
     """Run an episode in the simulator.
 
     words    overrides for `wwwserve record`, without `out`
+    compiled whether to load the compiled rules: for one short episode, plain Python is faster
     errors   EpisodeError with the simulator's output
     """
     with tempfile.TemporaryDirectory(prefix="live_bridge_") as folder:
         file = Path(folder) / "episode.json"
         command = [sys.executable, "-m", "wwwserve", "record", *words, f"out={file}"]
-        # plain Python: for one episode it is faster than loading compiled rules
-        done = subprocess.run(command, env={**os.environ, "RULES": "python"}, capture_output=True, text=True, check=False)
+        environment = os.environ | ({} if compiled else {"RULES": "python"})
+        done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
         if done.returncode != 0:
             raise EpisodeError(done.stderr.strip() or f"{' '.join(command)} ended with status {done.returncode}")
         return load(file)
@@ -115,9 +141,12 @@ def load(file: Path) -> Episode:
             name: content[name]
             for name in ("scenario", "seed", "horizon_s", "arrivals_until_s", "decision_interval_s", "tick_s", "terms")
         },
-        places=[ProviderSpec(**{name: spec[name] for name in ProviderSpec._fields}) for spec in content["providers"]],
+        places=[
+            ProviderSpec(**{name: spec[name] for name in ProviderSpec._fields if name in spec}) for spec in content["providers"]
+        ],
         demand=demand,
         source=content["source"],
+        reward=RewardWeights.of(content.get("reward", {})),
         played={name: [_result(demand, one) for one in played["replays"]] for name, played in content["policies"].items()},
     )
 
@@ -126,7 +155,8 @@ def _result(demand: Sequence[RequestSpec], found: Mapping[str, Any]) -> RunResul
     endless = {name: [np.inf if value is None else value for value in found[name]] for name in ("latency_s", "ttft_s")}
     table = rows(demand, found["executor"], endless["latency_s"], endless["ttft_s"], found["status"])
     actions = None if found["actions"] is None else np.array(found["actions"], np.int64)
-    return RunResult(table, np.array(found["accounts"]["wealth"], np.float64), actions, found["counters"])
+    costs = EngineCosts(*(found["engines"][name] for name in EngineCosts._fields)) if found.get("engines") else None
+    return RunResult(table, np.array(found["accounts"]["wealth"], np.float64), actions, found["counters"], costs)
 
 
 def rows(

@@ -56,6 +56,8 @@ class FakeEngineServer:
         answer_tokens: float = 256.0,
         stream_interval: int = 1,
         fail_rate: float = 0.0,
+        *,
+        wake_s: float = 0.0,
     ) -> None:
         """Start idle.
 
@@ -64,6 +66,7 @@ class FakeEngineServer:
         answer_tokens    mean length of these answers
         stream_interval  tokens per event of a stream, as vLLM's --stream-interval
         fail_rate        share of answers that break off with an error, before the first token or behind any other
+        wake_s           market s that it takes to wake from sleep
         """
         self.engine = FakeEngine(profile, clock)
         self._conversations = Conversations()  # for the prefix cache
@@ -75,6 +78,7 @@ class FakeEngineServer:
         self._log_mean = math.log(answer_tokens) - SPREAD * SPREAD / 2.0
         self._interval = stream_interval
         self._fail_rate = fail_rate
+        self._clock, self._wake_s = clock, wake_s
         self._awake = asyncio.Event()
         self._awake.set()
         self._answers = itertools.count()
@@ -90,6 +94,7 @@ class FakeEngineServer:
             ("GET", "/metrics"): self._metrics,
             ("GET", "/health"): self._health,
             ("GET", "/ping"): self._health,
+            ("GET", "/is_sleeping"): self._is_sleeping,
             ("POST", "/sleep"): self._sleep,
             ("POST", "/wake_up"): self._wake_up,
         }
@@ -115,8 +120,13 @@ class FakeEngineServer:
         response.send(200, [], b"")
 
     async def _wake_up(self, request: Request, response: Response) -> None:
+        if not self._awake.is_set():
+            await self._clock.sleep(self._wake_s)
         self._awake.set()
         response.send(200, [], b"")
+
+    async def _is_sleeping(self, request: Request, response: Response) -> None:
+        response.send(200, JSON, orjson.dumps({"is_sleeping": not self._awake.is_set()}))
 
     async def _models(self, request: Request, response: Response) -> None:
         card = {"id": self.model, "object": "model", "created": self._began_s, "owned_by": "vllm", "root": self.model}
