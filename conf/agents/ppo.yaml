@@ -1,5 +1,6 @@
 # Stable-Baselines3 PPO: one policy, shared by all providers
-# ${elastic:A,B} is A in an elastic market, and B in others; ${cooperative:A,B} is A there with a peer_weight above 0
+# ${elastic:A,B} is A in an elastic market, and B in others
+# ${goal:A,B,C} is A for selfish providers of an elastic market, B for those with a peer_weight above 0, and C in other markets
 name: ppo
 warm_start: null             # policy to start from: a folder, or its name in policies_trained; null = untrained
 imitation:                   # without warm_start, begin as a clone; null = untrained
@@ -20,13 +21,13 @@ epochs: ${elastic:2,3}  # passes over a rollout     differs: SB3 takes 10
 learning_rate: ${elastic:0.004,0.003}  # of Adam, at the start; high, for minibatches are large
 whiten: true                 # take gradient steps as if the inputs of each layer were uncorrelated and of equal spread
 peer_weight: 0               # weight of each peer's advantage beside a provider's own: 0 = selfish, 0.6 learns to cooperate, 1 = the welfare of all
-balance: ${cooperative:true,false}  # divide advantages by their spread in each episode, so that overloads don't drown all else
+balance: ${goal:false,true,false}  # divide advantages by their spread in each episode, so that overloads don't drown all else
 schedule: linear             # learning rate over the run: constant, or linear to 0
 reward_scale: 0.02           # rewards are learned times this, so that returns are of order 1; logged rewards are unscaled
-gamma: 0.94                  # discount a decision: of 20 s each, it looks about 6 minutes ahead, past a request's deadline
-gae_lambda: ${cooperative:0.5,0.8}  # source: Schulman et al. 2016 (arXiv 1506.02438) for what it is
+gamma: ${goal:0.965,0.94,0.94}  # discount per decision of 20 s: it looks 6 to 10 minutes ahead, past a request's deadline
+gae_lambda: ${goal:0.88,0.5,0.8}  # source: Schulman et al. 2016 (arXiv 1506.02438) for what it is
 clip: 0.2                    # source: Schulman et al. 2017 (arXiv 1707.06347) for what it is
-ent_coef: ${elastic:0.002,0.001}  # weight of the entropy bonus: without one the policy collapses to a constant
+ent_coef: ${goal:0.003,0.002,0.001}  # weight of the entropy bonus: without one the policy collapses to a constant
 vf_coef: 0.5                 # weight of the value loss  source: as clip
 max_grad_norm: 0.5           # norm that gradients are cut to
 hidden: [64, 64]             # units of each hidden layer, for policy and value each

@@ -5,7 +5,7 @@ seeds: 3
 learners:
   all_four: [agents.peer_weight=0.6]
   no_copies: [agents.peer_weight=0.6, agents.copies=1]
-  no_peer_weight: [agents.peer_weight=0, agents.balance=true, agents.gae_lambda=0.5]
+  no_peer_weight: [agents.peer_weight=0, agents.balance=true, agents.gamma=0.94, agents.gae_lambda=0.5, agents.ent_coef=0.002]
   no_balance: [agents.peer_weight=0.6, agents.balance=false]
   no_whitening: [agents.peer_weight=0.6, agents.whiten=false]
   plain_sb3:  # its default hyperparameters, except for the sizes of rollouts and minibatches

@@ -12,6 +12,7 @@ learners:
     - agents.minibatch=2048
     - agents.epochs=3
     - agents.learning_rate=0.003
+    - agents.gamma=0.94
     - agents.gae_lambda=0.8
     - agents.ent_coef=0.001
 policies: []

@@ -51,8 +51,8 @@ def test_balance_gives_calm_and_overloaded_episodes_a_similar_weight() -> None:
 @pytest.mark.parametrize(
     ("overrides", "expected"),
     [
-        ([], (0.0, False, 0.8)),
-        (["agents.peer_weight=0.0"], (0.0, False, 0.8)),
+        ([], (0.0, False, 0.88)),
+        (["agents.peer_weight=0.0"], (0.0, False, 0.88)),
         (["agents.peer_weight=0.6"], (0.6, True, 0.5)),
         (["agents.peer_weight=0.6", "market=quotes"], (0.6, False, 0.8)),
     ],

@@ -28,8 +28,8 @@ OmegaConf.register_new_resolver("folder_name", lambda text: re.sub(r"[^\w.=-]+",
 OmegaConf.register_new_resolver(  # ${elastic:A,B} is A in an elastic market, and B in others
     "elastic", lambda new, old, *, _root_: new if _is_elastic(_root_) else old, replace=True
 )
-OmegaConf.register_new_resolver(  # ${cooperative:A,B} is A where providers of an elastic market learn to cooperate, and B elsewhere
-    "cooperative", lambda shared, own, *, _root_: shared if _is_cooperative(_root_) else own, replace=True
+OmegaConf.register_new_resolver(  # ${goal:A,B,C} is A for selfish providers of an elastic market, B for cooperating ones, else C
+    "goal", lambda *values, _root_: values[_goal(_root_)], replace=True
 )
 
 
@@ -37,8 +37,10 @@ def _is_elastic(values: DictConfig) -> bool:
     return OmegaConf.select(values, "market.elastic") in {1, "1"}
 
 
-def _is_cooperative(values: DictConfig) -> bool:
-    return _is_elastic(values) and str(OmegaConf.select(values, "agents.peer_weight")).strip("0.") != ""
+def _goal(values: DictConfig) -> int:
+    if not _is_elastic(values):
+        return 2
+    return 0 if OmegaConf.select(values, "agents.peer_weight") in (0, "0", "0.0") else 1
 
 
 def configure(kind: type[T], overrides: Sequence[str] = (), config: str = "config") -> T:
