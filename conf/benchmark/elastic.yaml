@@ -1,11 +1,12 @@
-# The leaderboard of market-v2: three learners from five seeds each, trained in the default scenario alone
+# The leaderboard of market-v2: learners from five seeds each, trained in the default scenario alone
 name: elastic
 report: elastic
 seeds: 5
 learners:
   ppo: [agents=ppo]
-  mappo: [agents=mappo, agents.steps=1_000_000]
-  recurrent_ppo: [agents=recurrent_ppo, agents.steps=1_000_000]
+  ppo_cooperative: [agents=ppo, agents.peer_weight=0.6]
+  mappo: [agents=mappo, agents.peer_weight=0.6, agents.steps=1_000_000]
+  recurrent_ppo: [agents=recurrent_ppo, agents.peer_weight=0.6, agents.steps=1_000_000]
 policies: [ppo_elastic, always_on, merit_order, hpa, knative, idle_timeout, least_requests, paper, random]
 tasks:
   default:
