@@ -32,11 +32,11 @@ if TYPE_CHECKING:  # policies and environments are slow to import, and wait unti
 
 ABOUT = "Evaluate policies on the same seeds of a scenario: SLO attainment, latency and market metrics, with intervals."
 EXAMPLES = {
-    "env=paper-2 policies=[local_only,paper,central,ppo_general]": "a trained policy and all baselines",
-    "env=wwwserve policies=[paper,ppo_general] seeds=50": "more seeds, narrower intervals",
-    "policies=[paper,random,constant:3-2-2] market.duel_rate=0": "levels of accept, forward, commit; other terms",
-    "env=paper-1 env.providers.0.count=16 output=/tmp/many": "another scenario and output folder",
-    "env=mine.yaml policies=[mine:Policy,specialist] gif=episode.gif": "a scenario and a policy of your own; an episode as a GIF",
+    "policies=[ppo_elastic,tuned_autoscaler,always_on]": "a trained policy and two baselines",
+    "env=trace-azure policies=[ppo_elastic,hpa] seeds=50": "another scenario; more seeds give narrower intervals",
+    "policies=[random,constant:3-2-2] market.duel_rate=0.1": "fixed levels of accept, forward and commit; other terms",
+    "env.providers.0.count=16 output=/tmp/many": "more providers, and another output folder",
+    "env=mine.yaml policies=[mine:Policy,always_on] gif=episode.gif": "a scenario and a policy of your own; an episode as a GIF",
     "--suite paper": "every experiment of the paper, by the protocol; --suite --help",
 }
 GIF_FRAMES = 120

@@ -1,6 +1,7 @@
 """Lists the shipped policies, and verifies their files, versions and scores.
 
-wwwserve policies list               every policy, its scenario and its score
+wwwserve policies list               the current policies and your own: what each is for, and its score
+wwwserve policies list --all         older ones too, each with the command that trained it
 wwwserve policies verify [NAME ...]  checks hash and versions, and repeats the evaluation of the card
 """
 
@@ -15,6 +16,14 @@ from wwwserve.agents.policies.policy import load_trained
 from wwwserve.agents.policies.registry import CARD_FILE, FOLDER, PolicyError, read_card, trained
 
 METRIC = "slo_attainment"
+PURPOSES = {
+    "ppo_elastic": "a market of providers",
+    "ppo_fleet_v2": "one operator's fleet, whose engines can be released",
+    "ppo_general": "engines that always run",
+}
+"""The shipped policies that are current."""
+LEGACY = ("ppo_fleet", "ppo_wwwserve", "ppo_wwwserve-2", "best_response", "ppo_paper-2", "ppo_paper-3")
+"""The other shipped policies, which docs/legacy.md describes."""
 
 
 class Entry(NamedTuple):
@@ -78,6 +87,8 @@ def verify(entry: Entry) -> str:
 def main(words: Sequence[str]) -> int:
     """Run the command line; returns the exit status: 1 when a policy is not as its card says, 2 for an error."""
     command, names = (words[0], words[1:]) if words else ("", [])
+    lists_all = command == "list" and list(names) == ["--all"]
+    names = [] if lists_all else names
     if command not in ("list", "verify") or {"-h", "--help"} & set(words) or (command == "list" and names):
         print(__doc__, end="")
         return 0 if {"-h", "--help"} & set(words) else 2
@@ -90,10 +101,27 @@ def main(words: Sequence[str]) -> int:
     if unknown:
         print(f"{FOLDER}: has no {unknown[0]}; choose from {', '.join(entry.name for entry in found)}", file=sys.stderr)
         return 2
-    return _list(found) if command == "list" else _verify([entry for entry in found if not names or entry.name in names])
+    if command == "verify":
+        return _verify([entry for entry in found if not names or entry.name in names])
+    order = [*PURPOSES, *(entry.name for entry in found if entry.name not in LEGACY), *LEGACY]
+    found.sort(key=lambda entry: order.index(entry.name))
+    return _list_all(found) if lists_all else _list_current(found)
 
 
-def _list(found: Sequence[Entry]) -> int:
+def _list_current(found: Sequence[Entry]) -> int:
+    from rich.table import Table
+
+    shown = Table("policy", "use it for", "trained in", f"{METRIC} there")
+    for entry in found:
+        if entry.name not in LEGACY:
+            shown.add_row(entry.name, PURPOSES.get(entry.name, "-"), entry.home, _shown(entry.score))
+    show(shown)
+    print(f"For older releases and published experiments (docs/legacy.md): {', '.join(LEGACY)}")
+    print("`wwwserve policies list --all` shows how each policy was trained.")
+    return 0
+
+
+def _list_all(found: Sequence[Entry]) -> int:
     from rich.markup import escape
     from rich.table import Column, Table
 

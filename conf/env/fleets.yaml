@@ -1,5 +1,6 @@
-# One operator's fleet behind one node. Each episode draws a kind of traffic, 1 to 32 GPUs of one or two kinds, objectives, a start
-# time and a demand curve whose period is between two hours and a day
+# One operator's fleet of 1 to 32 GPUs behind one node
+# Each episode draws a kind of traffic, GPUs of one or two kinds, objectives, a start time and a demand curve whose period is
+# between two hours and a day
 # inferred  all of it. A rate of 1 times the wave is about the highest steady load at which all engines together attain 99 %
 defaults: [_base, _lab]
 name: fleets

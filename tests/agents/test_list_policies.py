@@ -33,8 +33,19 @@ def rewrite(folder: Path, change: Callable[[dict], None]) -> None:
     (folder / CARD_FILE).write_text(yaml.safe_dump(card))
 
 
-def test_the_list_names_every_shipped_policy_with_its_score_and_command(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_list_has_the_current_policies_then_the_users_own_and_only_names_the_older_ones(
+    boasting: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert list_policies.main(["list"]) == 0
+    table, _, rest = capsys.readouterr().out.partition("docs/legacy.md")
+    rows = [line.split()[1] for line in table.splitlines() if line.startswith("│")]
+    assert rows == ["ppo_elastic", "ppo_fleet_v2", "ppo_general", boasting.name]
+    older = {entry.name for entry in list_policies.entries(SHIPPED)} - set(rows)
+    assert set(rest.splitlines()[0].removeprefix("): ").split(", ")) == older
+
+
+def test_the_full_list_names_every_shipped_policy_with_its_score_and_command(capsys: pytest.CaptureFixture[str]) -> None:
+    assert list_policies.main(["list", "--all"]) == 0
     told = capsys.readouterr().out
     for entry in list_policies.entries(SHIPPED):
         assert entry.name in told and entry.score is not None and f"{entry.score.point:.3f}" in told

@@ -2,13 +2,32 @@
 
 import argparse
 import sys
+import textwrap
 from collections.abc import Mapping, Sequence
+from fnmatch import fnmatch
 from pathlib import Path
 from typing import Any, TypeVar
 
 from wwwserve.conf import FOLDER, Layers, names, parse_value, read_yaml
 
 T = TypeVar("T")
+FIRST = {
+    "env": ("wwwserve", "waves", "fleets"),
+    "market": ("elastic", "quotes"),
+    "agents": ("ppo", "maskable_ppo", "ppo_fleet", "recurrent_ppo", "mappo"),
+    "tracking": ("wandb",),
+    "benchmark": ("elastic",),
+}
+"""The options that --help lists first in their group. The others follow in alphabetical order."""
+LEGACY = {
+    "env": (
+        "ablation backends colluding-judges crowd duel-quality free-riders hardware join leave low-quality mix-* paper-* "
+        "quantisation random-responders sybils three-tiers trust underquoting waves-agents waves-chat waves-large waves-light "
+        "waves-prompts waves-reasoning waves-sessions waves-slow waves-spare"
+    ),
+    "market": "min_stake paper paper_duels reference_code wwwserve",
+}
+"""Patterns of the options that docs/legacy.md describes. --help lists only their names, at its end."""
 
 
 def read_settings(kind: type[T], overrides: Sequence[str], config: str) -> T:
@@ -55,14 +74,43 @@ def parser(command: str, about: str, examples: Mapping[str, str], config: str = 
     """Make the parser of a program: its --help shows examples, the groups with their files, and conf/CONFIG.yaml itself."""
     width = max(map(len, examples)) + 2
     lines = ["examples:", *(f"  {command} {example:{width}} {what}" for example, what in examples.items())]
-    for group in _groups(read_yaml(FOLDER / f"{config}.yaml")["defaults"]):
-        if (FOLDER / group).is_dir():
-            lines += ["", f"{group}=..."]
-            lines += [f"  {name:<20} {_first_comment(FOLDER / group / f'{name}.yaml')}" for name in names(group)]
+    groups = [group for group in _groups(read_yaml(FOLDER / f"{config}.yaml")["defaults"]) if (FOLDER / group).is_dir()]
+    for group in groups:
+        lines += ["", f"{group}=...", *_current_options(group)]
     lines += ["", f"conf/{config}.yaml:", (FOLDER / f"{config}.yaml").read_text(encoding="utf-8")]
+    legacy = [_wrapped(f"{group}:", legacy_names(group)) for group in groups if group in LEGACY]
+    if legacy:
+        lines += ["options for older releases, training mixtures and published experiments (docs/legacy.md):", *legacy]
     made = _Parser(prog=command, description=about, epilog="\n".join(lines), formatter_class=argparse.RawDescriptionHelpFormatter)
     made.add_argument("overrides", nargs="*", metavar="GROUP=OPTION | GROUP=FILE.yaml | KEY=VALUE")
     return made
+
+
+def legacy_names(group: str) -> list[str]:
+    patterns = LEGACY.get(group, "").split()
+    return [name for name in names(group) if any(fnmatch(name, pattern) for pattern in patterns)]
+
+
+def _current_options(group: str) -> list[str]:
+    """Describe each current option of a group in a line. Baselines share one entry, after the learners."""
+    first = FIRST.get(group, ())
+    others = sorted(set(names(group)) - {*first, *legacy_names(group)})
+    baselines = [name for name in others if group == "agents" and not _is_learner(name)]
+    described = [name for name in (*first, *others) if name not in baselines]
+    lines = [f"  {name:<20} {_first_comment(FOLDER / group / f'{name}.yaml')}" for name in described]
+    if baselines:
+        lines.append(_wrapped("baselines, which are evaluated without training (docs/policies.md):", baselines))
+    return lines
+
+
+def _is_learner(name: str) -> bool:
+    """Whether a file of conf/agents sets a number of training steps, or extends another file, as only learners do."""
+    return not {"steps", "defaults"}.isdisjoint(read_yaml(FOLDER / "agents" / f"{name}.yaml"))
+
+
+def _wrapped(title: str, options: Sequence[str]) -> str:
+    text = f"{title} {', '.join(options)}"
+    return textwrap.fill(text, width=120, initial_indent="  ", subsequent_indent="    ", break_on_hyphens=False)
 
 
 def _first_comment(path: Path) -> str:
