@@ -22,52 +22,72 @@ PAGES = (
     ROOT / "README.md",
 )
 FIGURES = ROOT / "docs" / "figures"
-KINDS = "table|groups|plays|scale|headline|gains|benchmark|routing|autoscaling|transfer|fixed|fleets|each_fleet|live_fleets"
+KINDS = "table|misbehaviour|plays|scale|headline|gains|benchmark|routing|autoscaling|transfer|fixed|fleets|each_fleet|live_fleets"
 MARK = re.compile(rf"<!-- (?P<kind>{KINDS})(?:: (?P<name>[\w/-]+))? -->\n.*?<!-- end -->", re.DOTALL)
-METRICS = {
-    "slo_attainment": ("SLO attainment", ".3f"),
-    "worst_provider_slo_attainment": ("worst provider", ".2f"),
-    "welfare": ("welfare", ".0f"),
-    "latency_s_mean": ("mean latency, s", ".1f"),
-    "latency_s_p50": ("median, s", ".1f"),
-    "latency_s_p95": ("p95, s", ".1f"),
-    "delegated_share": ("delegated share", ".2f"),
-}
-GROUP_METRICS = {
-    "reward": ("reward", ".1f"),
-    "earned": ("credits earned", ".1f"),
-    "executed": ("answers to users", ".1f"),
-    "slo_attainment": ("SLO attainment", ".3f"),
-    "duel_win_rate": ("duel win rate", ".2f"),
-}
+METRICS = {"slo_attainment": ("SLO attainment", ".3f"), "latency_s_mean": ("mean latency, s", ".1f")}
+ENTRANTS = ("local_only", "paper", "paper_central", "least_requests", "specialist", "constant:4-2-4", LEARNED)
+"""The rows of `table`, where an experiment has them. Its file in benchmarks/results has all entrants and metrics."""
+MISBEHAVIOUR = (
+    (
+        "two delegate all their work and execute none",
+        ("free-riders", "ppo_wwwserve", "free riders"),
+        "the same two, acting honestly",
+        ("free-riders", "nobody rides", "free riders"),
+    ),
+    (
+        "two quote a tenth of their cost (`market=quotes`)",
+        ("underquoting", "ppo_general", "the two"),
+        "the same two, acting honestly",
+        ("underquoting", "all honest", "the two"),
+    ),
+    (
+        "two use a model a tenth of the size, despite a bond of 25 credits",
+        ("low-quality", "with a bond", "low quality"),
+        "the other six",
+        ("low-quality", "with a bond", "honest"),
+    ),
+    (
+        "three answer badly, and vote for each other",
+        ("colluding-judges", "ppo_wwwserve", "ring"),
+        "the same three, voting honestly",
+        ("colluding-judges", "no ring", "ring"),
+    ),
+    (
+        "one uses ten identities, which vote for each other",
+        ("sybils", "ppo_wwwserve", "one identity", 10),
+        "the same provider with one identity",
+        ("one-piece", "ppo_wwwserve", "the provider"),
+    ),
+)
+"""Rows of `misbehaviour`. Each description is followed by an experiment of the suite `extended`, its entrant and its group."""
 
 
 def table(found: Found) -> str:
-    """Write an experiment's table, a row an entrant from the worst to the best, beside what the paper reports."""
+    """Write an experiment's table, with a row for each of ENTRANTS, beside what the paper reports."""
     reported = {name: values["latency_s_mean"] for name, values in found["reported"].items() if "latency_s_mean" in values}
-    heads = [head for head, _ in METRICS.values()] + [f"welfare minus that of `{LEARNED}`"]
-    heads += ["the paper's mean latency, s"] if reported else []
-    lines = [f"| entrant | {' | '.join(heads)} |", "|---|" + "---:|" * len(heads)]
-    for name, part in sorted(found["entrants"].items(), key=lambda item: item[1]["summary"]["slo_attainment"][0]):
-        cells = [cell(part["summary"][metric], form) for metric, (_, form) in METRICS.items()]
-        beside = part["difference"].get(LEARNED)
-        cells.append(cell(beside["welfare"], "+.0f") if beside else "-")
+    heads = [head for head, _ in METRICS.values()]
+    heads += ["the paper's latency, s"] if reported else []
+    lines = [f"| policy | {' | '.join(heads)} |", "|---|" + "---:|" * len(heads)]
+    for name in ENTRANTS:
+        if name not in found["entrants"]:
+            continue
+        cells = [cell(found["entrants"][name]["summary"][metric], form) for metric, (_, form) in METRICS.items()]
         cells += [f"{reported[name]:.1f}" if name in reported else "-"] if reported else []
         lines.append(f"| `{name}` | {' | '.join(cells)} |")
     return "\n".join([*lines, "", _foot(found)])
 
 
-def groups(found: Found) -> str:
-    """Write a table of an experiment's groups of providers, under each entrant, beside what the paper reports."""
-    reported_keys = sorted({key for values in found["reported"].values() for key in values})
-    heads = [head for head, _ in GROUP_METRICS.values()] + [f"the paper: {key.replace('_', ' ')}" for key in reported_keys]
-    lines = [f"| entrant | providers | {' | '.join(heads)} |", "|---|---|" + "---:|" * len(heads)]
-    for name, part in found["entrants"].items():
-        for label, summary in part["groups"].items():
-            cells = [cell(summary[key], form) for key, (_, form) in GROUP_METRICS.items()]
-            cells += [_number(found["reported"].get(label, {}).get(key)) for key in reported_keys]
-            lines.append(f"| `{name}` | {label} | {' | '.join(cells)} |")
-    return "\n".join([*lines, "", _foot(found)])
+def misbehaviour() -> str:
+    """Write what a provider earns by each kind of fixed misbehaviour, beside what honest providers earn."""
+
+    def reward(experiment: str, entrant: str, group: str, identities: int = 1) -> str:
+        estimate = kept(f"extended/{experiment}")["entrants"][entrant]["groups"][group]["reward"]
+        return cell([identities * value for value in estimate], ".0f")
+
+    lines = ["| misbehaviour | reward | compared with | reward |", "|---|---:|---|---:|"]
+    for what, cheating, baseline, honest in MISBEHAVIOUR:
+        lines.append(f"| {what} | {reward(*cheating)} | {baseline} | {reward(*honest)} |")
+    return "\n".join(lines)
 
 
 def gains() -> str:
@@ -80,8 +100,8 @@ def gains() -> str:
     saved = [100 * (1 - ratio(f"paper/{setting}", LEARNED, "latency_s_mean")) for setting in SETTINGS]
     attained = max(ratio(f"paper/{setting}", LEARNED, "slo_attainment") for setting in SETTINGS)
     return (
-        "Against providers that stay alone, the paper reports up to 1.5x the SLO attainment and 27.6 % lower latency.\n"
-        f"In its four settings, `{LEARNED}` reaches up to {attained:.2f}x "
+        "Compared with providers that never delegate, the paper reports up to 1.5x the SLO attainment and 27.6 % lower latency.\n"
+        f"In its four settings, `{LEARNED}` reaches up to {attained:.2f}x the attainment "
         f"and {min(saved):.0f} to {max(saved):.0f} % lower mean latency."
     )
 
@@ -90,14 +110,9 @@ def _foot(found: Found) -> str:
     return f"{found['title']}; {found['seeds']} episodes. `{found['command']}`"
 
 
-def _number(value: float | None) -> str:
-    return "-" if value is None else f"{value:g}"
-
-
-WRITERS: dict[str, Callable[[], str]] = {"headline": elastic.headline, "gains": gains}
+WRITERS: dict[str, Callable[[], str]] = {"headline": elastic.headline, "gains": gains, "misbehaviour": misbehaviour}
 TABLES: dict[str, Callable[[Found], str]] = {
     "table": table,
-    "groups": groups,
     "plays": tables.plays,
     "scale": scale.table,
     "routing": routing.table,

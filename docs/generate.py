@@ -7,7 +7,6 @@ import sys
 from collections.abc import Callable, Mapping
 from dataclasses import fields
 from pathlib import Path
-from typing import get_args
 
 from benchmarks import fidelity
 from live_bridge.tools.generate_docs import TABLES as NODE_TABLES
@@ -30,15 +29,14 @@ def metrics_table() -> str:
 
 
 def terms_table() -> str:
-    markets = {name: terms(name) for name in ("elastic", "quotes", "wwwserve", "paper", "reference_code")}
-    text = "\n".join((conf.FOLDER / "market" / f"{name}.yaml").read_text("utf-8") for name in ("quotes", "paper"))
-    notes = {name: re.sub(r"\s{2,}", "; ", note.strip()) for name, note in re.findall(r"^(\w+):.*?# (.*)$", text, re.MULTILINE)}
+    markets = {name: terms(name) for name in ("elastic", "quotes")}
+    text = (conf.FOLDER / "market" / "paper.yaml").read_text("utf-8")
+    units = dict(re.findall(r"^(\w+):.*?# (.*?)(?:  .*)?$", text, re.MULTILINE))  # a comment's first column
     rows = []
     for field in fields(MarketConfig):
-        limit = get_args(field.type)[1]
         values = [f"{getattr(market, field.name):g}" for market in markets.values()]
-        rows.append((f"`{field.name}`", *values, f"{limit.low:g} to {limit.high:g}", notes.get(field.name, limit.unit)))
-    return table(("term", *(f"`{name}`" for name in markets), "range", "unit, and source of the value in `paper`"), rows)
+        rows.append((f"`{field.name}`", *values, units[field.name].strip()))
+    return table(("term", *(f"`{name}`" for name in markets), "unit"), rows)
 
 
 def decode_ms(profile: EngineProfile, batch: int) -> float:
@@ -61,8 +59,7 @@ def profiles_table() -> str:
         rest = f"{16 * profile.kv_blocks:,}", f"{profile.quality:.2f}", profile.provenance, f"{profile.error:.0%}"
         rows.append((f"`{name}`", *speeds, *rest))
     head = ("profile", "prefill, tokens/s", "decode ms, batch 1", "batch 32", "KV tokens", "quality", "provenance", "error")
-    others = ", ".join(f"`{name}`" for name in conf.names("serving") if name not in MEASURED)
-    return f"{table(head, rows)}\nNo error has been measured for the others: {others}.\n"
+    return table(head, rows)
 
 
 TABLES: dict[str, Mapping[str, Callable[[], str]]] = {

@@ -21,9 +21,11 @@ import pytest
 from PIL import Image
 
 from docs import generate
+from wwwserve.agents.policies import list_policies
 from wwwserve.agents.policies.registry import FOLDER
 from wwwserve.agents.training.run import RunConfig
 from wwwserve.conf import names
+from wwwserve.conf.command_line import legacy_names
 from wwwserve.conf.compose import configure_each
 
 ROOT = Path(__file__).parents[1]
@@ -196,9 +198,14 @@ def test_the_site_builds_without_a_broken_link(tmp_path: Path) -> None:
 
 
 def test_every_scenario_and_option_is_named() -> None:
-    assert {*names("env"), *names("market")} <= set(re.findall(r"`([\w-]+)`", prose("docs/scenarios.md")))
-    options = {path.stem for group in ("agents", "tracking") for path in (ROOT / "conf" / group).glob("*.yaml")}
-    assert options <= set(re.findall(r"`([\w-]+)`", prose("docs/training.md")))
+    def named(*pages: str) -> set[str]:
+        return {name for page in pages for name in re.findall(r"`([\w-]+)[`:]", prose(f"docs/{page}.md"))}
+
+    for group in ("env", "market"):
+        legacy = set(legacy_names(group))
+        assert legacy <= named("legacy") and set(names(group)) - legacy <= named("scenarios")
+    assert {*names("agents"), *names("tracking")} <= named("training", "policies")
+    assert set(list_policies.LEGACY) <= named("legacy") and set(list_policies.PURPOSES) <= named("policies")
 
 
 def test_generated_content_is_up_to_date() -> None:

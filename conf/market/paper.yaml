@@ -14,7 +14,7 @@ suspect_rounds: 2             # x gossip_s x log2(providers + 1)  source: SWIM (
 gone_rounds: 2                # x gossip_s x log2(providers + 1)
 duel_rate: 0.1                # share of delegated requests       differs: released code 1.0, the paper's ablation 5 / 10 / 25 %
 duel_timeout_s: 600           # s                                 source: DEFAULT_REQUEST_TIMEOUT
-judges: 3                     #                                   source: K_JUDGES
+judges: 3                     # judges of a duel, at most         source: K_JUDGES
 judge_tokens: 16              # tokens of a judge's answer        the prompt asks for one letter
 judge_temperature: 1          # quality difference that moves the odds by e (conf/serving states quality in log-odds)
 slash_per_mille: 100          # thousandths of the loser's stake  differs: released code takes all of at most 4 credits; stakes here are shares of wealth
@@ -35,10 +35,10 @@ give_up: 0                    # 1 = yes                           the paper answ
 escrow: 1                     # 1 = yes                           differs: released code pays after the answer, and not at all when credit is short
 duellists_judge: 0            # 1 = yes                           differs: released code draws judges among all but the origin
 min_judges: 1                 # judges a verdict needs            differs: released code drops a duel with fewer than 3
-most_losses: 0                # deadlines                         0 = no limit on what taking work may be forecast to cost
+most_losses: 0                # expected misses that accepting a request may cause; 0 = no limit
 engine_model: 1               # version                           2 applies the corrections of the serving profiles
 quote_peers: 0                # peers asked for a quote at once   0 = none: offers go to drawn peers in turn, as in the paper
 quote_timeout_s: 0.25         # s                                 longer than a round trip between continents
 elastic: 0                    # 1 = engines cost money, and commit level 0 releases them
 observation_version: 2        # version                           3 adds engine state, cost and goodput
-latency_cost: 0               # deadlines that a latency as long as the objective is worth
+latency_cost: 0               # cost, in misses, of a latency as long as the objective

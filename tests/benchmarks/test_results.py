@@ -94,7 +94,9 @@ def test_results_are_of_the_protocol_and_of_the_entrants_that_the_suite_names(na
 def test_every_table_is_shown_once() -> None:
     text = "".join(page.read_text(encoding="utf-8") for page in PAGES)
     shown = [match["name"] for match in results.MARK.finditer(text) if match["name"]]
-    assert set(shown) == {*EVERY, *LIVE, *ELASTIC, *FLEETS, *BENCHMARKS}
+    without_table = {name for name in EVERY if name.startswith("paper/")} - {f"paper/{setting}" for setting in SETTINGS}
+    without_table |= {f"extended/{group[0]}" for _, cheating, _, honest in results.MISBEHAVIOUR for group in (cheating, honest)}
+    assert set(shown) == {*EVERY, *LIVE, *ELASTIC, *FLEETS, *BENCHMARKS} - without_table
 
 
 @pytest.mark.slow
