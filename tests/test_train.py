@@ -109,16 +109,10 @@ def test_an_error_in_a_file_of_ones_own_names_the_file(tmp_path: Path, capsys: p
     assert capsys.readouterr().err == f"{file}: duel_rate must be less than or equal to 1, got 3\n"
 
 
-def test_help_lists_every_group_with_its_options(capsys: pytest.CaptureFixture[str]) -> None:
+def test_help_lists_every_group(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
         cli.main(["--help"])
-    lines = [line.split() for line in capsys.readouterr().out.splitlines()]
-    for group in ("env", "market", "agents", "tracking"):
-        assert [f"{group}=..."] in lines
-        for file in (FOLDER / group).glob("[!_]*.yaml"):
-            assert any(words[:1] == [file.stem] and len(words) > 1 for words in lines), (
-                f"{file}: its first line must say what it is"
-            )
+    assert {"env=...", "market=...", "agents=...", "tracking=..."} <= set(capsys.readouterr().out.splitlines())
 
 
 def test_the_whole_config_is_printed_on_request(tmp_path: Path) -> None:

@@ -29,7 +29,7 @@ USAGE = """usage: wwwserve COMMAND [...]; `wwwserve COMMAND --help` shows exampl
 
 examples:
   wwwserve train env=wwwserve agents=ppo
-  wwwserve evaluate "policies=[ppo_general,specialist]" seeds=50
+  wwwserve evaluate "policies=[ppo_elastic,tuned_autoscaler]" seeds=50
   wwwserve plan --example
 """
 

@@ -17,7 +17,8 @@ from wwwserve.agents.policies.registry import CARD_FILE, FOLDER, PolicyError, re
 
 METRIC = "slo_attainment"
 PURPOSES = {
-    "ppo_elastic": "a market of providers",
+    "ppo_selfish": "a market of providers that compete",
+    "ppo_elastic": "a market of providers that cooperate",
     "ppo_fleet_v2": "one operator's fleet, whose engines can be released",
     "ppo_general": "engines that always run",
 }

@@ -26,9 +26,10 @@ STOPPED = 130
 """Exit code of a run that was stopped from the keyboard."""
 ABOUT = "Train, evaluate and export a policy for providers in an open market of LLM services."
 EXAMPLES = {
-    "": "train PPO in the default market, compare with every baseline",
-    "env=paper-2 agents=maskable_ppo": "another scenario, another learner",
-    "agents=paper tracking=none": "evaluate the paper's rules; nothing to learn",
+    "": "train competing providers, and compare them with the baselines",
+    "agents.peer_weight=0.6": "train providers that cooperate",
+    "env=trace-azure agents=maskable_ppo": "another scenario, another learner",
+    "agents=hpa tracking=none": "evaluate a baseline, without training",
     "market.duel_rate=0.2 agents.steps=2_000_000": "other values; --cfg job prints them all",
     "-m seed=0,1,2 hydra/launcher=joblib": "several runs in parallel; sequential without joblib",
     "resume=runs/wwwserve/ppo/2026-01-31_12-00-00_s0": "resume from a run's checkpoint",

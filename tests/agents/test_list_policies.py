@@ -39,8 +39,9 @@ def test_the_list_has_the_current_policies_then_the_users_own_and_only_names_the
     assert list_policies.main(["list"]) == 0
     table, _, rest = capsys.readouterr().out.partition("docs/legacy.md")
     rows = [line.split()[1] for line in table.splitlines() if line.startswith("│")]
-    assert rows == ["ppo_elastic", "ppo_fleet_v2", "ppo_general", boasting.name]
-    older = {entry.name for entry in list_policies.entries(SHIPPED)} - set(rows)
+    shipped = {entry.name for entry in list_policies.entries(SHIPPED)}
+    assert rows == [*(name for name in list_policies.PURPOSES if name in shipped), boasting.name]
+    older = shipped - set(rows)
     assert set(rest.splitlines()[0].removeprefix("): ").split(", ")) == older
 
 
