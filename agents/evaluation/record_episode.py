@@ -24,6 +24,7 @@ from wwwserve.envs.config_files import profiles as load_profiles
 from wwwserve.envs.scenario import Scenario, check
 from wwwserve.market.jit import to_array
 from wwwserve.market.market_config import MarketConfig, Range, put
+from wwwserve.market.power import RELEASE, START
 from wwwserve.market.profile import EngineProfile, HourlyCost
 
 if TYPE_CHECKING:
@@ -62,6 +63,7 @@ class Settings:
     pace: str | None
     out: str | None
     costs_per_hour: list[HourlyCost] = field(default_factory=list)
+    warm_up: bool = False
 
     def __post_init__(self) -> None:
         if len(set(self.policies)) < len(self.policies):
@@ -80,6 +82,7 @@ class EpisodeSetup:
     seed: int
     replays: int
     pace: NDArray[np.float64] | None = None  # (decisions, providers) duration of an iteration, over that of the profile
+    warm_up: bool = False  # the first decision releases no engine
 
 
 def record_episode(setup: EpisodeSetup, policies: "Sequence[LoadedPolicy]") -> dict[str, Any]:
@@ -133,7 +136,10 @@ def play(setup: EpisodeSetup, policy: "LoadedPolicy", *, replays: int) -> dict[s
     for step in range(batch.steps_per_episode):
         if setup.pace is not None:
             _set_pace(batch, costs, setup.pace[step], step * setup.scenario.decision_interval_s)
-        actions = player.act(batch.observations.reshape(rows, -1), batch.masks.reshape(rows, -1)).reshape(shape)
+        masks = batch.masks.reshape(rows, -1).copy()
+        if step == 0 and setup.warm_up and setup.terms.elastic:
+            masks[masks[:, 2 * LEVELS + START] == 1, 2 * LEVELS + RELEASE] = 0
+        actions = player.act(batch.observations.reshape(rows, -1), masks).reshape(shape)
         batch.step(actions)
         for level in range(LEVELS):
             chosen[:, :, level] += (actions == level).sum(axis=1)
@@ -285,7 +291,7 @@ def prepare(settings: Settings) -> EpisodeSetup:
     except ValueError as error:
         raise ConfigError(f"conf/env/{scenario.name}.yaml: {error}") from None
     pace = None if settings.pace is None else read_pace(settings.pace, (scenario.steps, scenario.population))
-    return EpisodeSetup(scenario, settings.market, profiles, settings.seed, settings.replays, pace)
+    return EpisodeSetup(scenario, settings.market, profiles, settings.seed, settings.replays, pace, settings.warm_up)
 
 
 def read_pace(file: str, shape: tuple[int, int]) -> NDArray[np.float64]:

@@ -112,7 +112,6 @@ class Placement:
             protocol.apply_action(engine.world, SELF, accept, forward, self.guard.permitted(engine, commit, now), now)
             if engine.node.withdrawn != was_withdrawn:
                 engine.reason = "the policy wants more capacity" if was_withdrawn else "the policy does not need it"
-        self.guard.defer_release()
         return self.settle(now)
 
     def engine_of(self, r: int) -> OwnEngine:

@@ -12,14 +12,14 @@ from wwwserve.market.provider import DRAINING, RELEASED, SERVING, STARTING
 from wwwserve.market.queues import NONE
 
 HOUR_S = guard.HOUR_S
+FIRST_DEMAND_S = 10.0
+"""Time for which a provider keeps its engine once the market has demand: the policy has to see it first."""
 
 
 class ReleaseGuard:
     """Owns `withdrawn` and `power` of each engine. In a dry run only the former changes."""
 
-    # defaults, also for the state in event logs of release 0.4.0
-    _begun_s = 0.0  # when a provider last awaited demand
-    _is_release_deferred = False
+    _begun_s = 0.0  # when a provider last awaited demand; a default also for the state in event logs of release 0.4.0
 
     def __init__(self, engines: list[OwnEngine]) -> None:
         self.limits = on.LimitsConfigured(1, 0.0, 0.0, 1_000_000, is_dry_run=False)
@@ -40,7 +40,7 @@ class ReleaseGuard:
         if engine.is_on_demand or not (engine.answers and engine.models) or guard.is_held(engine.node, self.limits, now):
             return False
         own = self.fleet_of([engine])
-        return self.is_spare(engine) and (own is None or own.keeps_floor(engine, self.limits))
+        return not self.awaits_demand and self.is_spare(engine) and (own is None or own.keeps_floor(engine, self.limits))
 
     def is_spare(self, engine: OwnEngine) -> bool:
         """Return whether each of its models has `min_running` engines without it."""
@@ -119,29 +119,16 @@ class ReleaseGuard:
 
     @property
     def awaits_demand(self) -> bool:
-        """Whether the node is a provider whose market has had no demand yet.
-
-        Its episode begins with the first demand, as in training: until then the engine runs, and each decision is the first.
-        """
+        """Whether the node is a provider whose market has had no demand yet: its episode has not begun."""
         node = self._engines[0].node
         return self.limits.is_provider and not any(node.slow_demand) and not any(node.tier_rate)
 
-    def defer_release(self) -> None:
-        """Keep the release that a decision has just made for the first demand."""
-        node = self._engines[0].node
-        self._is_release_deferred = self.awaits_demand and bool(node.withdrawn) and node.power != RELEASED
-        if self._is_release_deferred:
-            node.withdrawn = 0
-
     def begin_episode(self, span_s: float, now: float) -> None:
-        """Hold a provider's time at zero until there is demand; then release as decided, and average the demand from there."""
-        engine, node = self._engines[0], self._engines[0].node
+        """Keep a provider's engine until there is demand, and average the demand from then on, as in training."""
+        node = self._engines[0].node
         if self.awaits_demand:
             self._begun_s = node.switched_s = now
-        elif self._is_release_deferred:
-            self._is_release_deferred = False
-            if not node.paper_rules:
-                engine.withdraw(now, "the policy does not need it")
+            node.keep_until_s = max(node.keep_until_s, now + FIRST_DEMAND_S)
         elif self.limits.is_provider and 0.0 < now - self._begun_s < capacity.TREND_S:
             weight = span_s / (now - self._begun_s) - span_s / min(now, capacity.TREND_S)  # beyond that of capacity.survey
             for tier, demand in enumerate(node.market_demand):

@@ -159,7 +159,7 @@ def read(args: argparse.Namespace, policies: Sequence[str] = ()) -> ClusterConfi
     if errors:
         raise ConfigError("\n".join(f"command line: {key} {rule}" for key, rule in errors))
     pairs = [word.removeprefix(NODE_WORD).partition("=") for word in mine]
-    words = [*chosen, f"seed={args.seed}", f"load={args.load}", "stay=true"]
+    words = [*chosen, f"seed={args.seed}", f"load={args.load}", "stay=true", "warm_up=true"]
     words += [f"providers={nodes}"] if nodes is not None else []
     words += [f"profiles=[{','.join(_list(args.profiles))}]"] if args.profiles else []
     if engines:
