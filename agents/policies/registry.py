@@ -48,7 +48,7 @@ ELASTIC_KINDS: dict[str, tuple[Controller, Dispatch]] = {
 """Built-in policies of the elastic market."""
 FLEET_KINDS: dict[str, tuple[Controller, Dispatch]] = dict.fromkeys(("target_rule", "floor_only"), ("policy", "front_door"))
 """Built-in policies of a node with a target for attainment."""
-TARGET_POLICY = "target_rule"
+TARGET_POLICY = "ppo_fleet_v2"
 """The default of a node that can release an engine."""
 TARGET = re.compile(r"(target_rule|tuned_autoscaler|merit_order|hpa|knative|idle_timeout)(?::(?=.*[1-9])(\d*\.?\d+))?")
 """An autoscaler, with a target other than its default: hpa:0.5."""

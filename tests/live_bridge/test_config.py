@@ -11,7 +11,6 @@ from hypothesis import strategies as st
 
 from live_bridge.config import (
     AT_ONCE,
-    TARGET_POLICY,
     NodeSettings,
     defaults,
     engine_profile,
@@ -205,7 +204,7 @@ def test_a_website_is_named_by_its_origin(origin: str) -> None:
 
 def test_a_node_that_can_release_an_engine_defaults_to_a_policy_that_does() -> None:
     found = settings(engine__release="stop", engines=[{"url": "http://a", "launch_command": ["true"]}])
-    assert (found.policy, found.decision_interval_s) == (TARGET_POLICY, 20.0) and found.capacity.target == 0.99
+    assert (found.policy, found.decision_interval_s) == ("ppo_fleet_v2", 20.0) and found.capacity.target == 0.99
     found = settings(engine__release="stop", engines=[{"url": "http://a", "launch_command": ["true"]}], capacity__miss_worth_s=5)
     assert (found.policy, found.capacity.target) == ("ppo_fleet", 0.0)
 

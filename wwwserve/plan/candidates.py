@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 from wwwserve.agents.policies.autoscalers import Autoscaler
 from wwwserve.agents.policies.fleet_rules import FloorOnly
 from wwwserve.agents.policies.policy import LoadedPolicy, load
-from wwwserve.agents.policies.registry import TARGET_POLICY, folder_of
+from wwwserve.agents.policies.registry import TARGET_POLICY
 from wwwserve.agents.policies.schedule import Schedule
 from wwwserve.agents.progress import progress_bar
 from wwwserve.envs.fleets import goodput_rps
@@ -30,8 +30,6 @@ ALWAYS_ON, FIXED, KEDA, RULE, SHIPPED, TRAINED, CLAIRVOYANT = (
     "trained",
     "clairvoyant",
 )
-SHIPPED_POLICY = TARGET_POLICY if folder_of(TARGET_POLICY) else "ppo_fleet_v2"
-"""The default of nodes, unless that is the rule, which has a row of its own."""
 _BISECTIONS = 4
 _THREADS = 2
 """More would not be faster, since policies hold the interpreter's lock, and each needs memory for a log of all requests."""
@@ -122,7 +120,7 @@ class Comparison:
         return Row(key, label, [twin.play(load(policy)) for twin in self._later], policy)
 
     def _shipped(self) -> Row:
-        return self._row(SHIPPED, f"shipped policy, {SHIPPED_POLICY}", SHIPPED_POLICY)
+        return self._row(SHIPPED, f"shipped policy, {TARGET_POLICY}", TARGET_POLICY)
 
     def _rule(self) -> Row:
         scale = _bisect(0.4, 2.5, lambda scale: self._suffices(load(f"target_rule:{scale:g}")))

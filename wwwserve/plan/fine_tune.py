@@ -6,10 +6,10 @@ from pathlib import Path
 
 import numpy as np
 
+from wwwserve.agents.policies.registry import TARGET_POLICY
 from wwwserve.agents.training.run import RunConfig, train
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
-from wwwserve.plan.candidates import SHIPPED_POLICY
 from wwwserve.plan.fleet import Fleet
 from wwwserve.plan.history import Part, Requests
 from wwwserve.plan.twin import write_scenario
@@ -34,7 +34,7 @@ def fine_tune(folder: Path, fleet: Fleet, requests: Requests, span_s: float, sec
     overrides = [
         *(f"env={files[0]}", f"mixture={json.dumps(files[1:])}", "agents=ppo_fleet", "name=fine_tuned"),
         *("curve_seeds=0", "eval_seeds=2", f"agents.time_limit_s={seconds}", "agents.networks=4", "agents.minibatch=4096"),
-        *("agents.schedule=constant", "agents.learning_rate=0.0003", f"agents.warm_start={SHIPPED_POLICY}"),
+        *("agents.schedule=constant", "agents.learning_rate=0.0003", f"agents.warm_start={TARGET_POLICY}"),
     ]
     with (folder / "train.log").open("w", encoding="utf-8") as log, redirect_stdout(log):
         policy = train(configure(RunConfig, overrides), folder, command=f"wwwserve plan SOURCE --train {seconds:g}").policy
