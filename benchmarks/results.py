@@ -23,6 +23,7 @@ PAGES = (
 )
 FIGURES = ROOT / "docs" / "figures"
 KINDS = "table|misbehaviour|plays|scale|headline|gains|benchmark|routing|autoscaling|transfer|fixed|fleets|each_fleet|live_fleets"
+KINDS += "|deviation|schelling"
 MARK = re.compile(rf"<!-- (?P<kind>{KINDS})(?:: (?P<name>[\w/-]+))? -->\n.*?<!-- end -->", re.DOTALL)
 METRICS = {"slo_attainment": ("SLO attainment", ".3f"), "latency_s_mean": ("mean latency, s", ".1f")}
 ENTRANTS = ("local_only", "paper", "paper_central", "least_requests", "specialist", "constant:4-2-4", LEARNED)
@@ -119,6 +120,8 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "autoscaling": autoscaling.table,
     "transfer": elastic.transfer,
     "fixed": elastic.fixed,
+    "deviation": elastic.deviation,
+    "schelling": elastic.schelling,
     "fleets": fleets.table,
     "each_fleet": fleets.fleet_table,
     "live_fleets": fleets.live_table,

@@ -22,7 +22,8 @@ from wwwserve.agents.evaluation.results import rounded
 from wwwserve.agents.evaluation.suite import input_digests, with_market
 from wwwserve.agents.git_info import source
 from wwwserve.agents.jobs import digest
-from wwwserve.agents.training.run import RunConfig, learner_of
+from wwwserve.agents.training.run import learner_of
+from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import Learner
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
@@ -122,7 +123,7 @@ def enter_training(
 ) -> None:
     """Train once, and write an entry for each task that has this training."""
     run = configure(RunConfig, overrides)
-    stages = _train(run, threads, CURVE_POINTS if curves else 1)
+    stages = train_stages(run, threads, CURVE_POINTS if curves else 1)
     began_s = time.perf_counter()
     with redirect_stderr(io.StringIO()):
         quote = run.learn_quote(stages[-1], threads)
@@ -135,13 +136,13 @@ def enter_training(
     }
     for path, (task, facts) in entries.items():
         simulation, few = task.simulation, max(2, round(CURVE_SHARE * task.episodes))
-        played = play(simulation, replace(_policy_of(stages[-1], run), quote=quote), task.episodes, task.others)
-        curve = [play(simulation, _policy_of(stage, run), few)["welfare"] for stage in stages[:-1]]
+        played = play(simulation, replace(policy_of(stages[-1], run), quote=quote), task.episodes, task.others)
+        curve = [play(simulation, policy_of(stage, run), few)["welfare"] for stage in stages[:-1]]
         check_entry(path, facts)  # another run may have written it meanwhile
         write_results(path, {**facts, **training, **played, "curve": [*curve, played["welfare"][:few]]})
 
 
-def _train(run: RunConfig, threads: int, points: int) -> "list[Trained]":
+def train_stages(run: RunConfig, threads: int, points: int) -> "list[Trained]":
     """Learn as `wwwserve train` does; returns the policy after each of some equal parts of the training."""
     from wwwserve.agents.policies.export import actor_of
     from wwwserve.agents.training.tracking import NoTracker
@@ -159,7 +160,7 @@ def _train(run: RunConfig, threads: int, points: int) -> "list[Trained]":
     return stages
 
 
-def _policy_of(stage: "Trained", run: RunConfig) -> "LoadedPolicy":
+def policy_of(stage: "Trained", run: RunConfig) -> "LoadedPolicy":
     from wwwserve.agents.policies.export import ActorPolicy
     from wwwserve.agents.policies.policy import LoadedPolicy
 

@@ -3,10 +3,12 @@
 import argparse
 from pathlib import Path
 
-from benchmarks.elastic import experiments, tune
+from benchmarks.elastic import experiments, game, tune
 from benchmarks.published import KEPT
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.git_info import source
+
+PARTS = experiments.PARTS | {"deviation": game.deviation, "schelling": game.schelling}
 
 
 def main() -> None:
@@ -16,13 +18,13 @@ def main() -> None:
     tuning.add_argument("names", nargs="*", help="autoscalers, constant or clock_only; default: all")
     tuning.add_argument("--trials", type=int, default=16, help="for each setting of an autoscaler")
     parts.add_parser("curve", help=experiments.curve.__doc__).add_argument("run", type=Path, help="folder of a training run")
-    for name, measure in experiments.PARTS.items():
+    for name, measure in PARTS.items():
         parts.add_parser(name, help=measure.__doc__)
     given = parser.parse_args()
     if given.part == "tune":
         tune.main(given.names, given.trials)
         return
-    measured = experiments.curve(given.run) if given.part == "curve" else experiments.PARTS[given.part]()
+    measured = experiments.curve(given.run) if given.part == "curve" else PARTS[given.part]()
     path = KEPT / "simulator" / f"elastic-{given.part}.json"
     write_results(path, {"commit": source().commit, **measured})
     print(f"wrote {path}")

@@ -12,8 +12,8 @@ from wwwserve.agents.evaluation.statistics import cell
 
 COLOURS = {LEARNED: RED, "tuned_autoscaler": GREEN, "merit_order": BLUE, "hpa": ORANGE, "knative": PURPLE, "idle_timeout": SKY}
 HEADLINE = {
-    LEARNED: "shipped policy (`ppo_elastic`)",
-    "ppo": "`python train.py`, mean of 5 seeds",
+    "ppo": "**competing providers** (`python train.py`)",
+    "ppo_cooperative": "cooperating providers (`agents.peer_weight=0.6`)",
     "tuned_autoscaler": "best hand-written rule, central (`tuned_autoscaler`)",
     "hpa": "Kubernetes' HPA with least requests (`hpa`)",
     "always_on": "quotes, no GPU released (`always_on`)",
@@ -56,9 +56,38 @@ def fixed(found: Found) -> str:
     return f"{markdown(heads, rows)}\n\n`python -m benchmarks.elastic fixed`"
 
 
+def deviation(found: Found) -> str:
+    populations = {"selfish": "`ppo_selfish`", "planted": "the same with a planted weakness"}
+    rows = [
+        [label, f"{found[key]['reward']:.0f}", deviator, cell(gain, "+.0f")]
+        for key, label in populations.items()
+        for deviator, gain in found[key]["gains"].items()
+    ]
+    table = markdown(["all others play", "reward for playing along", "deviator", "gain"], rows)
+    return f"{table}\n\n{found['episodes']} episodes. `python -m benchmarks.elastic deviation`"
+
+
+def schelling(found: Found) -> str:
+    rows = [[price, cell(one["temptation"], "+.0f"), cell(one["all_cooperate"], "+.0f")] for price, one in found["prices"].items()]
+    table = markdown(["price", "a provider's gain from being selfish", "its gain if all cooperate instead of none"], rows)
+    return f"{table}\n\n{found['episodes']} episodes of each mix. `python -m benchmarks.elastic schelling`"
+
+
+def schelling_diagram(figure: Figure) -> None:
+    prices = kept("simulator/elastic-schelling")["prices"]
+    for axes, (price, payoffs) in zip(figure.subplots(1, len(prices)), prices.items(), strict=True):
+        for kind, colour in (("selfish", RED), ("cooperative", BLUE)):
+            point, low, high = np.transpose(payoffs[kind])
+            axes.plot(point, color=colour, marker="o", markersize=4, label=f"{kind} provider")
+            axes.fill_between(range(len(point)), low, high, color=colour, alpha=0.15, linewidth=0)
+        axes.set(title=f"{price} credits per request", xlabel="other providers that cooperate")
+    figure.axes[0].set_ylabel("reward per episode")
+    figure.axes[0].legend(frameon=False, fontsize=9)
+
+
 def learning_curve(figure: Figure) -> None:
     axes, curves = figure.subplots(), dict(kept("simulator/elastic-curve")["curves"])
-    axes.plot(curves.pop("agent_steps"), curves.pop("welfare"), color=RED, marker="o", label="PPO from random weights")
+    axes.plot(curves.pop("agent_steps"), curves.pop("welfare"), color=RED, marker="o", markersize=4, label="selfish PPO")
     for name, values in curves.items():
         axes.axhline(values[0], color=COLOURS.get(name, "#777777"), linestyle="--", label=name)
     axes.set(xlabel="agent-steps", ylabel="welfare on 16 fixed episodes", xlim=(0, None))
