@@ -58,12 +58,12 @@ JOBS = {
     "up": Command(
         "live_bridge.tools.local_market",
         "run a whole market with simulated clients on this machine: the first thing to try",
-        ("live_bridge up", "live_bridge up --nodes 6 --time-scale 20 --duration 60"),
+        ("live_bridge up", "live_bridge up --policy FOLDER --nodes 6 --time-scale 10 --duration 60"),
     ),
     "compare": Command(
         "live_bridge.tools.compare_simulator",
         "run the same demand in the simulator and on real nodes, and compare the metrics",
-        ("live_bridge compare --policies paper,ppo_general",),
+        ("live_bridge compare --policies FOLDER,always_on", "live_bridge compare --policies paper,ppo_general"),
         needs="matplotlib",
     ),
     "calibrate": Command(

@@ -11,6 +11,7 @@ from wwwserve.market.observation import FLEET_VERSION
 
 MAX_NAMED = 4
 """Terms that a message names."""
+_FIRST_NAMED = ("elastic", "quote_peers")
 _FORMER_TERMS = {field.name: field.default for field in fields(MarketConfig) if field.default is not MISSING}
 """The values of terms that did not exist when an older card was written."""
 
@@ -34,7 +35,7 @@ class RewardWeights(NamedTuple):
         """The dollars that weigh as much as missing a request instead of attaining it. Free GPUs make it very large."""
         return max(self.slo_met + self.slo_missed, 1e-9) / max(self.gpu_cost, 1e-9)
 
-    def reward(self, *, attained: Any, missed: Any, earned: Any, tokens: Any, dollars: Any) -> Any:
+    def reward(self, *, attained: Any, missed: Any, earned: Any, dollars: Any, tokens: Any = 0) -> Any:
         """Return the reward of one provider, or of an array of them; `earned` is in credits, and `tokens` are those executed."""
         service = self.slo_met * attained - self.slo_missed * missed
         return service + self.credit * earned - self.token_cost * tokens - self.gpu_cost * dollars
@@ -63,9 +64,8 @@ class Training(NamedTuple):
     def market_difference(self, terms: MarketConfig) -> str:
         """Name the terms that differ from those of the training; empty if none does."""
         trained = _FORMER_TERMS | self.market
-        changed = [
-            f"{key} {trained[key]} (here {value:g})" for key, value in asdict(terms).items() if trained.get(key, value) != value
-        ]
+        values = sorted(asdict(terms).items(), key=lambda item: item[0] not in _FIRST_NAMED)
+        changed = [f"{key} {trained[key]} (here {value:g})" for key, value in values if trained.get(key, value) != value]
         more = f" and {len(changed) - MAX_NAMED} more" if len(changed) > MAX_NAMED else ""
         return ", ".join(changed[:MAX_NAMED]) + more
 

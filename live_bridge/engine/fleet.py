@@ -299,6 +299,7 @@ class Fleet:
             "engines": [*map(_report, self.engines)],
             "cost": asdict(self._bill) | {"dry_run": self._capacity.dry_run},
             "target": {"attainment": target, "note": self._target_note} if target else None,
+            "miss_cost": self._capacity.miss_cost,
         }
 
     def _tell(self, text: str, level: int = logging.INFO) -> None:

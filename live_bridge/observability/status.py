@@ -18,6 +18,7 @@ from live_bridge.scheduler.events import Verdict
 from live_bridge.scheduler.policy_runner import PolicyDecision, PolicyRunner
 from live_bridge.scheduler.runner import SchedulerRunner
 from live_bridge.scheduler.state_machine import DUPLICATE_SUFFIX
+from live_bridge.training_terms import RewardWeights, training_in
 from wwwserve.market import membership, protocol, provider
 from wwwserve.market.action import MASK_SIZE, TIER_NAMES
 from wwwserve.market.ledger import total_balance
@@ -237,6 +238,7 @@ class NodeStatus:
         self._engines: Callable[[], dict[str, Any]] = dict
         self._warned_s: dict[str, float] = {}
         self._day = DayHistory()
+        self._first_wealth: float | None = None  # credits, once the ledger has been read
 
     def show_engines(self, report: Callable[[], dict[str, Any]]) -> None:
         self._engines = report
@@ -375,8 +377,20 @@ class NodeStatus:
             "funded": [owner for owner in scheduler.peers.index if scheduler.peers.is_member(owner)],
             "audits": self._audits(),
             "kept": dict(self._kept),
+            "reward": self._reward(),
             **self._engines(),
         }
+
+    def _reward(self) -> float | None:
+        """Return the reward of a provider of an elastic market since the node's start, by the weights on its policy's card."""
+        report, totals = self._engines(), self.totals()
+        if not report.get("miss_cost") or self._first_wealth is None:
+            return None
+        training = training_in(getattr(self._policy_runner.baseline.policy, "card", {}))
+        weights = training.weights if training else RewardWeights()
+        weights = weights._replace(gpu_cost=(weights.slo_met + weights.slo_missed) / report["miss_cost"])
+        earned, missed = sum(self._balances(0).values()) - self._first_wealth, totals["missed"] + totals["failed"]
+        return float(weights.reward(attained=totals["attained"], missed=missed, earned=earned, dollars=report["cost"]["spent"]))
 
     def _balances(self, index: int) -> dict[str, float]:
         account = self._runner.scheduler.world.account[index]
@@ -391,6 +405,8 @@ class NodeStatus:
         """Add a point to the dashboard's curves, and warn when credit runs out."""
         scheduler, totals = self._runner.scheduler, self.totals()
         row, wealth = scheduler.world.row[0], total_balance(scheduler.world.account[0]) / MICRO
+        if self._first_wealth is None and not self.is_ledger_away:
+            self._first_wealth = wealth
         self._history.sample(row.wait_s, row.usage, wealth, _attainment(totals))
         credit, now = self._credit(), self._runner.clock.now()
         self._day.add(Totals(now, self._arrived, self._engines().get("cost", {}).get("running_s", 0.0)))
@@ -415,6 +431,7 @@ class NodeStatus:
             "kept": [[KEPT[reason], count] for reason, count in self._kept.most_common()],
             "tiers": self.tiers(),
             "day": self._day.series(),
+            "reward": self._reward(),
             **self._engines(),
         }
         audits = {peer: {"audits": results} for peer, results in self._audits().items()}
@@ -441,6 +458,7 @@ class NodeStatus:
             "running": sum(one.load.record.running for one in scheduler.engines) if mine else None,
             "waiting": sum(one.load.record.waiting for one in scheduler.engines) + scheduler.waiting() if mine else None,
             "accepts": float(any(row.hosts)),  # 1: peers' work of at least one tier
+            "released": bool(row.withdrawn),  # its GPU, by the policy of a provider in an elastic market
             "credit": balances["credit"],
             "stake": balances["stake"],
             "duels_won": row.duels_won,

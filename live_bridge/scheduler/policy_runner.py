@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from live_bridge.config import NodeSettings, load_terms
+from live_bridge.config import ELASTIC_POLICY, NodeSettings, is_pool, load_terms
 from live_bridge.training_terms import training_in
 from wwwserve.agents.policies.policy import ORT_ERRORS, LoadedPolicy, Policy, load
 from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, PolicyError, folder_of, task_difference
@@ -222,13 +222,14 @@ def load_policy(name: str, decision_interval_s: float, seed: int) -> LoadedPolic
 def difference_from_training(policy: LoadedPolicy, settings: NodeSettings) -> str:
     """Say where a node's terms differ from those on the card of its policy, and how to match them; empty if they agree.
 
-    Policies for one operator's fleet are exempt: they run under a target or `capacity.miss_worth_s` in any market.
+    One operator's machines are exempt: a policy runs their fleet in any market, and routes in a pool as it does for credit.
     """
     training, capacity = training_in(getattr(policy.policy, "card", {})), settings.capacity
-    if training is None or (training.is_elastic and capacity.miss_worth_s):
+    terms, runs_fleet = load_terms(settings.market), capacity.miss_worth_s or policy.name == ELASTIC_POLICY
+    if training is None or (runs_fleet if training.is_elastic else is_pool(terms)):
         return ""
     notes = []
-    if changed := training.market_difference(load_terms(settings.market)):
+    if changed := training.market_difference(terms):
         notes.append(f"{changed}; set market={training.market_name or 'FILE.yaml, with the values of config.market on its card'}")
     elif training.is_elastic:
         miss_cost, interval_s = training.weights.miss_cost, training.env.get("decision_interval_s", settings.decision_interval_s)

@@ -219,7 +219,7 @@ def _earnings(episode: Episode, first: NodeState, state: NodeState) -> list[str]
     dollars, totals = state.dollars - first.dollars, state.totals
     earned = sum(state.balances.values()) - episode.initial_wealth
     missed = totals["missed"] + totals["failed"]
-    reward = episode.reward.reward(attained=totals["attained"], missed=missed, earned=earned, tokens=0, dollars=dollars)
+    reward = episode.reward.reward(attained=totals["attained"], missed=missed, earned=earned, dollars=dollars)
     return [f"[{GPU_STYLES.get(state.engine_state, 'yellow')}]{state.engine_state}[/]", f"{dollars:.2f}", f"{reward:.0f}"]
 
 

@@ -169,7 +169,7 @@ def numbers(result: RunResult, episode: Episode) -> dict[str, float]:
 
 
 def rewards(result: RunResult, episode: Episode) -> NDArray[np.float64]:
-    """Return each provider's own reward in one run, by the scenario's weights; requests that are still open count nothing."""
+    """Return each provider's own reward in one run, without the latency term, as welfare counts it."""
     rows, count = result.rows, len(episode.places)
     is_answered = rows["status"] == FINISHED
     is_attained = is_answered & (rows["latency_s"] <= rows["slo_s"])

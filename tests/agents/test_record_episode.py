@@ -213,3 +213,9 @@ def test_the_command_writes_one_strict_json_file(
     assert found["terms"]["duel_rate"] == 0 and set(found["source"]) == {"commit", "dirty"}
     lengths = {len(column) for column in found["demand"].values()}
     assert lengths == {len(found["policies"]["tiny"]["replays"][1]["latency_s"])}
+
+
+@pytest.mark.parametrize("warm_up", [False, True])
+def test_with_a_warm_up_the_first_decision_releases_no_engine(warm_up: bool) -> None:
+    replay = lead(staged("market=elastic", "policies=[constant:4-2-0]", f"warm_up={warm_up}"), "constant:4-2-0")
+    assert replay["actions"][2][1] == (3 if warm_up else 0)

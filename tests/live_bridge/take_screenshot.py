@@ -20,10 +20,9 @@ PATIENCE_S = 120.0
 ROOT = Path(__file__).parents[2]
 FILE = ROOT / "docs" / "live.png"
 WIDTH, HEIGHT = 1280, 800
-MARKET = ("up", "--nodes", "5", "--time-scale", "8", "--load", "1", "market.duel_rate=0.1")
-"""Busy enough for requests to travel, with duels at the paper's rate. Each runs a request twice: at 0.5 they overload it."""
-LIVELY = "document.querySelectorAll('#duels b').length >= 2 && document.querySelectorAll('#ways .flow').length >= 4"
-"""What the picture is to show: it waits for it."""
+MARKET = ("up", "--nodes", "5", "--time-scale", "10")
+LIVELY = "now.nodes.some((node) => node.released && !node.usage) && document.querySelectorAll('#ways .flow').length >= 4"
+"""What the picture waits for: a released GPU, and requests that travel."""
 
 
 @asynccontextmanager
@@ -45,7 +44,7 @@ async def take(browser: Browser, url: str, seconds: float) -> bytes:
     async with await browser.new_page(viewport={"width": WIDTH, "height": HEIGHT}) as page:
         await page.goto(url)
         await asyncio.sleep(seconds)  # curves and counts grow with time
-        await until(page, LIVELY)
+        await until(page, f"now && {LIVELY}")
         return await page.screenshot(full_page=True)
 
 

@@ -131,6 +131,18 @@ def test_tiles_say_what_the_snapshot_says(browser):
     look(browser, scene, small())
 
 
+def test_a_provider_sees_its_cost_its_reward_and_released_gpus(browser):
+    snapshot = small()
+    snapshot["me"] |= {"reward": 123.4, "cost": {"spent": 0.3, "always_on": 0.4}}
+    snapshot["nodes"][1] |= {"released": True, "usage": 0.0}
+
+    async def scene(page, feed, address):
+        assert (await page.locator(".tile .value").all_text_contents())[-2:] == ["0.30", "123"]
+        assert await page.locator(".node.released .note").all_text_contents() == ["GPU released"]
+
+    look(browser, scene, snapshot)
+
+
 def test_errors_and_tokens_by_model_come_before_what_the_policy_decided(browser):
     models = [
         {"model": "large <b>", "requests": 30, "failed": 3, "tokens_s": 1234.5},
@@ -635,7 +647,9 @@ def test_the_picture_for_the_docs_waits_for_what_it_is_to_show(browser):
         taking = asyncio.create_task(take(browser[1], address, 0.0))
         await until(page, "document.querySelectorAll('.node').length === 2")
         feed.publish(small(duels=[], flows=[]))
-        feed.publish(lived(6, 300).snapshot())
+        lively = lived(6, 300).snapshot()
+        lively["nodes"][1] |= {"released": True, "usage": 0.0}
+        feed.publish(lively)
         picture = Image.open(io.BytesIO(await taking))
         assert picture.size[0] == WIDTH and picture.size[1] > 600
 

@@ -226,3 +226,17 @@ def test_the_page_is_plain_json() -> None:
     scene.arrive("a")
     scene.node_status.decided(PolicyDecision((3, 4, 2), None))
     assert json.loads(json.dumps(scene.node_status.snapshot(), allow_nan=False))["totals"]["arrived"] == 1
+
+
+async def test_a_provider_shows_its_reward_and_which_peers_have_released_their_gpu() -> None:
+    scene = Scene()
+    await scene.node_status.sample()
+    assert scene.node_status.state()["reward"] is None
+    scene.node_status.show_engines(lambda: {"miss_cost": 0.005, "cost": {"spent": 0.01}})
+    for outcome in ("success", "success", "success", "failed"):
+        scene.node_status.ended(outcome, 1.0, PATIENT, "")
+    scene.runner.dispatch(on.BalancesUpdated([["me", CREDIT + 500_000, STAKE, 0, 0]]))
+    scene.runner.dispatch(on.PeersUpdated([[*news("cas", 6), 1, 2e-5, (1.0, 1.0, 1.0)]]))
+    snapshot = scene.node_status.snapshot()
+    assert snapshot["me"]["reward"] == pytest.approx(3 - 1 + 0.5 - 400 * 0.01)
+    assert [node["id"] for node in snapshot["nodes"] if node["released"]] == ["cas"]

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from live_bridge.identity import Identity
 from live_bridge.peers import directory
 from live_bridge.peers.client import AddressPolicy
-from live_bridge.peers.directory import Bounds, GossipUpdate, PeerDirectory, PeerRecord, pack, read, sign, unpack, write
+from live_bridge.peers.directory import Bounds, Capacity, GossipUpdate, PeerDirectory, PeerRecord, pack, read, sign, unpack, write
 
 NET = "test"
 BOUNDS = Bounds(most=1000, silence_s=60.0, beat_s=1.0)
@@ -422,3 +422,17 @@ def test_no_json_breaks_a_directory(value: Any) -> None:
     carol = Watched()
     assert carol.merge(orjson.dumps(value), 0.0).rows == []
     assert carol.take(value).rows == [] and len(carol) == 0
+
+
+def test_only_a_provider_of_an_elastic_market_publishes_its_capacity() -> None:
+    provider = row(ALICE, capacity=Capacity(1, 2e-5, (900.0, 0.0, 1200.0)))
+    assert read(write(provider)) == provider
+    assert "capacity" not in orjson.loads(write(row(ALICE)))
+
+
+@pytest.mark.parametrize(
+    "capacity",
+    [None, 1, [1, 0.1], [2, 0.1, [1, 1, 1]], [1, -0.1, [1, 1, 1]], [1, 0.1, [1, 1]], [1, 0.1, "abc"], [1, 0.1, [1, 1, 1e99]]],
+)
+def test_a_record_with_an_invalid_capacity_is_refused(capacity: Any) -> None:
+    assert read(orjson.dumps(orjson.loads(write(row(ALICE))) | {"capacity": capacity}).decode()) is None

@@ -20,7 +20,17 @@ from live_bridge.ledger.store import StoreError
 from live_bridge.observability.status import History
 from live_bridge.peers.client import AddressPolicy, PeerUnavailableError
 from live_bridge.peers.directory import Bounds, PeerDirectory
-from live_bridge.peers.gossip import GOSSIP, INFO, MOST_MET, Membership, fetch_peer_info, load_known_peers, record_receipt, shown
+from live_bridge.peers.gossip import (
+    GOSSIP,
+    INFO,
+    MOST_MET,
+    Membership,
+    fetch_all_peer_info,
+    fetch_peer_info,
+    load_known_peers,
+    record_receipt,
+    shown,
+)
 from live_bridge.scheduler.events import EVENTS, BalancesUpdated
 from live_bridge.scheduler.state_machine import Scheduler
 from tests.live_bridge.real_nodes import JSON
@@ -471,6 +481,21 @@ async def test_a_node_says_who_it_is() -> None:
 async def test_what_answers_otherwise_is_no_node(answer: bytes) -> None:
     with pytest.raises(UserError, match="answers, but not as a node of this version"):
         await greeted(answer, lambda url, client, guard: fetch_peer_info(client, guard, url, NETWORK))
+
+
+async def test_a_node_that_is_still_starting_is_awaited(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("live_bridge.peers.gossip.STARTING_POLL_S", 0.0)
+    answers = [(200, GOOD), *[(503, {"error": {"code": "starting"}})] * 3]
+
+    async def handle(request: Any, response: Any) -> None:
+        status, body = answers.pop()
+        response.send(status, JSON, orjson.dumps(body))
+
+    async with serving(handle) as (client, url):
+        args = client, AddressPolicy(["127.0.0.0/8"], 10, 1.0), [url], NETWORK
+        with pytest.raises(UserError, match="is still starting; try again"):
+            await fetch_all_peer_info(*args)
+        assert await fetch_all_peer_info(*args, patience_s=60.0) == ([GOOD], [])
 
 
 async def test_a_node_of_another_network_is_named_with_the_way_out() -> None:

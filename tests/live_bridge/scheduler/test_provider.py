@@ -1,0 +1,151 @@
+"""A node as one provider of an elastic market: it plays the simulator's rules, on the terms of its policy's card."""
+
+from dataclasses import replace
+
+import pytest
+
+from live_bridge.config import load_terms, node_settings
+from live_bridge.scheduler import events as on
+from live_bridge.scheduler.policy_runner import difference_from_training, load_policy
+from live_bridge.tools import doctor
+from live_bridge.training_terms import RewardWeights
+from tests.live_bridge.schedulers import PATIENT, news, scheduler
+from wwwserve.conf import ConfigError, load
+from wwwserve.market.action import LEVELS
+from wwwserve.market.observation import AT
+from wwwserve.market.power import RELEASE, STATE_NAMES
+
+TRAINED = {"policy": "ppo_elastic", "market": "elastic", "engine.kind": "fake", "engine.release": "sleep"}
+
+
+class Provider:
+    """A scheduler with one releasable engine and one peer, which takes no work."""
+
+    def __init__(self):
+        self.scheduler, self.now, self.version = scheduler(peers=("ann",), terms=load_terms("elastic")), 1000.0, 5
+        self.node = self.scheduler.node
+        self.tell(on.LimitsConfigured(0, 0.0, 0.0, 1_000_000, is_dry_run=False, is_provider=True))
+        self.tell(on.EngineConfigured(0, 0.1, True, 45.0, ["m"]))
+
+    def tell(self, event):
+        return self.scheduler.handle(event, self.now)
+
+    def wait(self, seconds, *, demand_tps=100.0, capacity=()):
+        """Let time pass while the peer's users ask for patient work."""
+        for _ in range(seconds):
+            self.now += 1.0
+            self.version += 1
+            record = [*news("ann", self.version, hosts=(0, 0, 0))[:-1], (0.0, 0.0, demand_tps), *capacity]
+            self.tell(on.PeersUpdated([record]))
+            self.tell(on.Tick(1.0, {}))
+
+    def observe(self):
+        self.tell(on.PolicyQueried(0, 3))
+        observations, masks = self.scheduler.seen
+        return observations[0], masks[0]
+
+    @property
+    def may_release(self):
+        return bool(self.observe()[1][2 * LEVELS + RELEASE])
+
+    @property
+    def state(self):
+        return STATE_NAMES[self.node.power]
+
+
+def test_the_only_engine_is_kept_until_the_market_has_demand_and_then_released():
+    provider = Provider()
+    provider.wait(100, demand_tps=0.0)
+    assert not provider.may_release
+    provider.wait(11)
+    assert provider.may_release
+    assert provider.tell(on.PolicyDecided(4, 2, RELEASE)) == [on.ReleaseEngine(0)]
+
+
+def test_the_slow_demand_has_no_past_before_the_first_demand():
+    provider = Provider()
+    provider.wait(100, demand_tps=0.0)
+    provider.wait(20)
+    assert provider.node.slow_demand[PATIENT] == pytest.approx(100.0, rel=0.1)
+
+
+def test_a_request_that_no_peer_takes_starts_the_engine_only_for_itself():
+    provider = Provider()
+    provider.wait(20)
+    provider.tell(on.PolicyDecided(4, 2, RELEASE))
+    assert provider.tell(on.RequestArrived("r", PATIENT, 100, 10)) == [on.StartEngine(0)]
+    provider.wait(45)
+    assert provider.tell(on.EngineStarted(0)) == [on.RunLocally("r")] and provider.state == "draining"
+    provider.tell(on.RequestFinished("r", True, 50.0, 10))
+    provider.wait(1)
+    assert provider.state == "released"
+
+
+def test_a_released_provider_publishes_that_and_its_goodput():
+    provider = Provider()
+    provider.wait(20)
+    provider.tell(on.PolicyDecided(4, 2, RELEASE))
+    provider.tell(on.GossipRound())
+    row = provider.scheduler.world.row[0]
+    assert row.withdrawn == 1 and row.token_cost > 0.0 and min(row.goodput_tps) > 0.0
+
+
+@pytest.mark.parametrize(("withdrawn", "token_cost", "cost_rank"), [(0, 1e-9, 1.0), (1, 1.0, 0.0)])
+def test_the_policy_sees_what_peers_publish_of_their_engines(withdrawn, token_cost, cost_rank):
+    provider = Provider()
+    provider.wait(1)
+    provider.tell(on.GossipRound())
+    provider.wait(1, capacity=(withdrawn, token_cost, (500.0, 500.0, 500.0)))
+    observation, _ = provider.observe()
+    assert observation[AT.cost_rank] == cost_rank and (observation[AT.peers_withdrawn] > 0.0) == bool(withdrawn)
+
+
+def test_a_trained_provider_gets_the_cost_of_a_miss_from_its_card_and_no_limits():
+    capacity = node_settings(None, TRAINED | {"capacity.max_starts_per_hour": 3}).capacity
+    assert (capacity.miss_cost, capacity.target) == (2 / 400, 0.0)
+    assert (capacity.min_running, capacity.min_attainment, capacity.max_starts_per_hour) == (0, 0.0, 3)
+
+
+@pytest.mark.parametrize("change", [{"market": "quotes"}, {"capacity.target_attainment": 0.9}, {"policy": "ppo_fleet_v2"}])
+def test_other_nodes_keep_their_target(change):
+    capacity = node_settings(None, TRAINED | change).capacity
+    assert capacity.miss_cost is None and capacity.target > 0.0 and capacity.min_attainment == 0.8
+
+
+@pytest.mark.parametrize(
+    ("change", "text"),
+    [
+        ({"capacity.target_attainment": 0.9}, "miss_cost must be left out where target_attainment is set, got 0.01"),
+        ({"engines": ["http://a:1", "http://b:1"]}, "capacity.miss_cost needs one engine, got 2"),
+    ],
+)
+def test_a_cost_of_a_miss_excludes_a_target_and_a_fleet(change, text):
+    with pytest.raises(ConfigError, match=text):
+        node_settings(None, {"capacity.miss_cost": 0.01} | change)
+
+
+def test_the_default_weights_are_those_of_the_scenarios():
+    assert RewardWeights.of(load("env", "waves")[0]["reward"]) == RewardWeights()
+
+
+@pytest.mark.parametrize(
+    ("change", "advice"),
+    [
+        ({}, ""),
+        ({"policy": "ppo_general", "market": "pool"}, ""),
+        ({"policy": "ppo_fleet", "market": "quotes"}, ""),
+        ({"market": "quotes"}, "set market=elastic"),
+        ({"policy": "ppo_general"}, "set market=quotes"),
+        ({"capacity.target_attainment": 0.9}, "set capacity.miss_cost=0.005"),
+        ({"engine.release": "never"}, "set engine.release, and how to start and stop it"),
+        ({"decision_interval_s": 5}, "set decision_interval_s=20.0"),
+    ],
+)
+def test_other_terms_than_those_of_the_card_are_named_with_the_way_out(change, advice):
+    settings = node_settings(None, TRAINED | change)
+    assert difference_from_training(load_policy(settings.policy, 20.0, 0), settings).rpartition("; ")[2] == advice
+
+
+async def test_the_doctor_names_other_terms():
+    settings = replace(node_settings(None, TRAINED), market="quotes")
+    assert "which had elastic 1 (here 0)" in await doctor.Doctor(settings, None).policy()

@@ -1,0 +1,120 @@
+"""`up` and `compare` in the market of a policy's card: engines cost money, and nodes release and start them."""
+
+import argparse
+import json
+import shutil
+from pathlib import Path
+
+import numpy as np
+import pytest
+import yaml
+
+from live_bridge import cli
+from live_bridge.config import node_settings
+from live_bridge.tools import cluster_config, metric_diff, scenario
+from tests.live_bridge.tools.test_local_cluster import ROOT
+from wwwserve.agents.evaluation import record_episode
+from wwwserve.agents.policies.policy import load
+from wwwserve.conf import ConfigError
+from wwwserve.conf.command_line import read_settings
+from wwwserve.envs.batch import BatchedMarket
+
+SHORT = ("--load", "0.2", "env.horizon_s=60")
+ENGINE = {"url": "http://127.0.0.1:1", "launch_command": ["sleep", "1"], "profile": "cpu_small", "kind": "vllm"}
+
+
+def config_of(policies, *args):
+    parser = argparse.ArgumentParser()
+    cluster_config.add_arguments(parser)
+    return cluster_config.read(parser.parse_args(args), policies)
+
+
+def nodes_of(config, episode, folder):
+    members = cluster_config.write_node_configs(config, episode, "always_on", folder)
+    return [node_settings(Path(member.words[-1]), {}) for member in members]
+
+
+@pytest.mark.parametrize(
+    ("policies", "args", "from_card", "overrides", "is_elastic"),
+    [
+        (["always_on", "ppo_elastic"], [], {"env", "market"}, set(), True),
+        (["ppo_elastic"], ["--scenario", "tiny"], {"market"}, {"env=tiny"}, True),
+        (["ppo_elastic"], ["market=quotes"], {"env"}, {"market=quotes"}, False),
+        (["merit_order"], [], set(), {"env=waves", "market=elastic"}, True),
+        (["ppo_paper-2", "ppo_fleet_v2"], [], set(), {"env=wwwserve"}, False),
+    ],
+)
+def test_the_card_sets_what_the_command_line_leaves_open(policies, args, from_card, overrides, is_elastic):
+    config = config_of(policies, *args)
+    assert set(dict(config.trained)) == from_card and config.is_elastic == is_elastic
+    assert {word for word in config.scenario if word.startswith(("env=", "market="))} == overrides
+
+
+def test_nodes_get_the_prices_and_the_reward_of_the_card(tmp_path):
+    folder = shutil.copytree(ROOT / "policies_trained/ppo_elastic", tmp_path / "mine")
+    card = yaml.safe_load((folder / "card.yaml").read_text())
+    card["config"]["env"]["reward"]["gpu_cost"] = 100.0
+    card["config"]["market"]["price_flex"] = 0.25
+    (folder / "card.yaml").write_text(yaml.safe_dump(card))
+    config = config_of([str(folder)], *SHORT)
+    episode = config.simulate([])
+    nodes = nodes_of(config, episode, tmp_path)
+    assert episode.terms["price_flex"] == 0.25 and len(nodes) == 4
+    assert {(node.capacity.miss_cost, node.capacity.target, node.engine.release) for node in nodes} == {(0.02, 0.0, "sleep")}
+
+
+def test_a_file_gives_each_node_and_the_simulator_its_engine(tmp_path):
+    file = tmp_path / "engines.yaml"
+    file.write_text(yaml.safe_dump([ENGINE | {"cost_per_hour": 7}, ENGINE | {"url": "http://127.0.0.1:2"}]))
+    config = config_of(["merit_order"], "--engines", str(file), *SHORT)
+    episode = config.simulate([])
+    engines = [node.engine for node in nodes_of(config, episode, tmp_path)]
+    assert config.time_scale == 1.0 and [engine.url[-1] for engine in engines] == ["1", "2"]
+    assert [engine.cost_per_hour for engine in engines] == pytest.approx([spec.profile["cost_per_hour"] for spec in episode.places])
+    assert engines[0].cost_per_hour == 7 and all(engine.can_stop for engine in engines)
+
+
+@pytest.mark.parametrize(
+    ("content", "args", "text"),
+    [
+        ("url: x", [], "must be a list with one entry per node"),
+        ("[", [], "engines.yaml"),
+        ("- {url: x}", [], "entry 0 must be a mapping with profile"),
+        ("- {profile: cpu_small, lunch_command: []}", [], "entry 0.*lunch_command"),
+        ("- {profile: cpu_small}", ["--nodes", "2"], "--engines must name one engine per node: 2 nodes, got 1"),
+        ("- {profile: cpu_small}", ["--profiles", "cpu_tiny"], "--engines describes the engines"),
+    ],
+)
+def test_a_mistake_in_the_file_of_engines_is_named(tmp_path, content, args, text):
+    (tmp_path / "engines.yaml").write_text(content)
+    with pytest.raises(ConfigError, match=text):
+        config_of([], "--engines", str(tmp_path / "engines.yaml"), *args)
+
+
+def test_rewards_and_costs_of_a_run_are_those_of_the_simulator(tmp_path):
+    overrides = ["env=waves", "market=elastic", "providers=3", "stay=true", "env.horizon_s=400", "load=1.5", "replays=1"]
+    setup = record_episode.prepare(read_settings(record_episode.Settings, overrides, "record_episode"))
+    policy = load("constant:4-2-0")
+    (tmp_path / "episode.json").write_text(json.dumps(record_episode.record_episode(setup, [policy]) | {"source": {}}))
+    episode = scenario.load(tmp_path / "episode.json")
+    [result] = episode.played[policy.name]
+
+    batch = BatchedMarket(setup.scenario, setup.terms, setup.profiles, seed=0, record=True, autoreset=False)
+    rewards = np.zeros(3)
+    for _ in range(batch.steps_per_episode):
+        batch.step(policy.player.act(batch.observations[0], batch.masks[0])[None])
+        rewards += batch.rewards[0] + batch.latency_penalties[0]
+    assert metric_diff.rewards(result, episode) == pytest.approx(rewards)
+    assert 0.0 < metric_diff.numbers(result, episode)["gpu_cost"] < 1.0
+
+
+@pytest.mark.e2e
+def test_real_nodes_release_and_start_their_engines_and_the_ledger_is_audited(tmp_path, capsys):
+    """All providers withdraw, so each request starts the engine of its own node."""
+    policy = "constant:4-2-0"
+    args = ["--policies", policy, "--nodes", "2", "--replays", "2", "--load", "0.01", "--out", str(tmp_path)]
+    cli.main(["compare", *args, "market=elastic", "env.horizon_s=500"])
+    [play] = json.loads((tmp_path / "compare.json").read_text())["policies"][policy]["plays"]
+    assert play["audit"]["passed"] and sum(play["starts"]) > 0 and len(play["rewards"]) == 2
+    assert 0.0 < sum(play["dollars"]) < sum(play["always_on_dollars"])
+    assert "GPU cost (of always on)" in capsys.readouterr().out
