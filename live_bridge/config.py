@@ -174,6 +174,7 @@ class CapacitySettings:
     max_starts_per_hour: Some = 6
     target_attainment: float | None = None
     miss_cost: Annotated[float, Range(1e-18, 1e18, "in the currency of cost_per_hour")] | None = None
+    markup: Annotated[float, Range(0.0, 1.0, "")] | None = None
 
     def __post_init__(self) -> None:
         target = self.target_attainment

@@ -17,6 +17,7 @@ from numpy.typing import NDArray
 
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.git_info import source
+from wwwserve.agents.policies.rules import within_mask
 from wwwserve.conf import ConfigError
 from wwwserve.conf.command_line import parser, read_settings
 from wwwserve.conf.run_folder import new_folder
@@ -24,7 +25,7 @@ from wwwserve.envs.config_files import profiles as load_profiles
 from wwwserve.envs.scenario import Scenario, check
 from wwwserve.market.jit import to_array
 from wwwserve.market.market_config import MarketConfig, Range, put
-from wwwserve.market.power import RELEASE, START
+from wwwserve.market.power import START
 from wwwserve.market.profile import EngineProfile, HourlyCost
 
 if TYPE_CHECKING:
@@ -82,7 +83,7 @@ class EpisodeSetup:
     seed: int
     replays: int
     pace: NDArray[np.float64] | None = None  # (decisions, providers) duration of an iteration, over that of the profile
-    warm_up: bool = False  # the first decision releases no engine
+    warm_up: bool = False  # until the second decision, each engine runs for its own users alone
 
 
 def record_episode(setup: EpisodeSetup, policies: "Sequence[LoadedPolicy]") -> dict[str, Any]:
@@ -136,10 +137,9 @@ def play(setup: EpisodeSetup, policy: "LoadedPolicy", *, replays: int) -> dict[s
     for step in range(batch.steps_per_episode):
         if setup.pace is not None:
             _set_pace(batch, costs, setup.pace[step], step * setup.scenario.decision_interval_s)
-        masks = batch.masks.reshape(rows, -1).copy()
+        actions = player.act(batch.observations.reshape(rows, -1), batch.masks.reshape(rows, -1)).reshape(shape)
         if step == 0 and setup.warm_up and setup.terms.elastic:
-            masks[masks[:, 2 * LEVELS + START] == 1, 2 * LEVELS + RELEASE] = 0
-        actions = player.act(batch.observations.reshape(rows, -1), masks).reshape(shape)
+            actions = within_mask(np.array([0, 0, START]), batch.masks.reshape(rows, -1) != 0).reshape(shape)
         batch.step(actions)
         for level in range(LEVELS):
             chosen[:, :, level] += (actions == level).sum(axis=1)
@@ -229,6 +229,7 @@ def _places(batch: "BatchedMarket", setup: EpisodeSetup) -> list[dict[str, Any]]
                 "demand": list(group.workloads),
                 "slo_s": nodes[p]["tier_slo_s"].tolist(),
                 "releasable": bool(nodes[p]["releasable"]),
+                "markup": float(nodes[p]["lot"]) - 1.0 if setup.terms.elastic else None,
             }
         )
     return out

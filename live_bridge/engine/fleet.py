@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import random
 import statistics
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
@@ -32,6 +33,8 @@ from wwwserve.market.queues import NONE
 
 LOG = logging.getLogger(__name__)
 _POLL_S = 0.05
+_MAX_MARKUP = 0.2
+"""As the simulator draws it."""
 _MATCHES: tuple[Callable[[EngineSettings], object], ...] = (
     lambda engine: (engine.identity, engine.invocation),
     lambda engine: engine.label,
@@ -57,6 +60,7 @@ class Fleet:
         self._told: dict[int, on.EngineConfigured] = {}
         self._alias_errors: list[str] = []
         self._bill = Bill()
+        self._drawn_markup = random.uniform(0.0, _MAX_MARKUP)  # noqa: S311 - no secret
         self._target_note: str | None = None
         for command in (on.StartEngine, on.ReleaseEngine):
             node.runner.register(command, self._wake)
@@ -206,6 +210,7 @@ class Fleet:
         self._alias_errors = errors
         mean = statistics.fmean(engine.settings.cost_per_hour for engine in self.engines) or 1.0
         miss_cost_per_hour = HOUR_S * (self._capacity.miss_cost or 0.0) or mean * (self._capacity.miss_worth_s or 1.0)
+        markup = self._drawn_markup if self._capacity.markup is None else self._capacity.markup
         for engine in self._exits:
             others = [one for one in self._exits if one is not engine and one.settings.gpu is not None]
             engine.rivals = [one for one in others if one.settings.gpu == engine.settings.gpu]
@@ -222,6 +227,7 @@ class Fleet:
                 gpu=gpu,
                 max_turn_s=settings.max_turn_s,
                 keeps_minimum=not gpu and (not settings.release_after_idle_s or self._capacity.min_running is not None),
+                lot=1.0 + markup if self._capacity.miss_cost else 0.0,
             )
             if self._told.get(monitor.index) != event:
                 self._told[monitor.index] = event

@@ -220,6 +220,7 @@ class EngineConfigured:
     gpu: str = ""  # that it shares with other engines
     max_turn_s: float = 0.0  # for which it keeps that GPU while requests wait for another engine
     keeps_minimum: bool = True  # `min_running` applies to it
+    lot: float = 0.0  # factor on the cost that a provider publishes; 0 = none
 
 
 @dataclass(slots=True)

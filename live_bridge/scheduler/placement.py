@@ -7,12 +7,9 @@ from live_bridge.scheduler import on_demand
 from live_bridge.scheduler.engines import OwnEngine, OwnEngines
 from live_bridge.scheduler.releases import ReleaseGuard
 from live_bridge.scheduler.tables import SELF, dequeue
-from wwwserve.market import engine_model, fleet, guard, placement, protocol, provider
+from wwwserve.market import engine_model, fleet, guard, placement, power, protocol, provider
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.queues import NONE, send
-
-_LOT_SPREAD = 0.2
-"""Most by which a provider raises its published cost at random, as in the simulator: equal engines then have an order."""
 
 
 class Placement:
@@ -88,8 +85,7 @@ class Placement:
         """Take an engine's settings. With new models, it may execute the requests of engines that have no others."""
         node = engine.node
         node.cost_per_s, node.releasable, node.start_s = event.cost_per_s, int(event.is_releasable), event.start_s
-        lot = 1.0 + _LOT_SPREAD * (self.world.net[0].key % 1000) / 1000 if self.providers.is_provider else 1.0
-        node.withdrawn, node.lot = node.withdrawn & node.releasable, node.lot or lot
+        node.withdrawn, node.lot = node.withdrawn & node.releasable, event.lot or node.lot or 1.0
         engine.cost_per_s = event.cost_per_s
         engine.idle_s, engine.keeps_minimum = event.idle_s, event.keeps_minimum
         engine.gpu, engine.max_turn_s = event.gpu, event.max_turn_s
@@ -104,6 +100,8 @@ class Placement:
 
     def apply(self, actions: Sequence[Sequence[int]], now: float) -> list[on.Command]:
         """Put a decision in force. Where not all engines may be released, the least useful go first."""
+        if self.guard.is_warming_up(now):
+            actions = [(0, 0, power.START)]
         for engine, (accept, forward, commit) in sorted(
             zip(self.engines, actions, strict=False),
             key=lambda pair: -fleet.release_priority(pair[0].node, pair[0].row, self.guard.limits),

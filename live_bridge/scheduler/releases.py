@@ -13,7 +13,7 @@ from wwwserve.market.queues import NONE
 
 HOUR_S = guard.HOUR_S
 FIRST_DEMAND_S = 10.0
-"""Time for which a provider keeps its engine once the market has demand: the policy has to see it first."""
+"""Time from the market's first demand until a provider follows its policy, which has to see the demand first."""
 
 
 class ReleaseGuard:
@@ -40,7 +40,7 @@ class ReleaseGuard:
         if engine.is_on_demand or not (engine.answers and engine.models) or guard.is_held(engine.node, self.limits, now):
             return False
         own = self.fleet_of([engine])
-        return not self.awaits_demand and self.is_spare(engine) and (own is None or own.keeps_floor(engine, self.limits))
+        return self.is_spare(engine) and (own is None or own.keeps_floor(engine, self.limits))
 
     def is_spare(self, engine: OwnEngine) -> bool:
         """Return whether each of its models has `min_running` engines without it."""
@@ -123,12 +123,15 @@ class ReleaseGuard:
         node = self._engines[0].node
         return self.limits.is_provider and not any(node.slow_demand) and not any(node.tier_rate)
 
+    def is_warming_up(self, now: float) -> bool:
+        """Whether a provider still runs its engine for its own users alone, as at the start of an episode in training."""
+        return self.awaits_demand or (self.limits.is_provider and now < self._begun_s + FIRST_DEMAND_S)
+
     def begin_episode(self, span_s: float, now: float) -> None:
-        """Keep a provider's engine until there is demand, and average the demand from then on, as in training."""
+        """Count a provider's time, and average the demand, from the market's first demand."""
         node = self._engines[0].node
         if self.awaits_demand:
             self._begun_s = node.switched_s = now
-            node.keep_until_s = max(node.keep_until_s, now + FIRST_DEMAND_S)
         elif self.limits.is_provider and 0.0 < now - self._begun_s < capacity.TREND_S:
             weight = span_s / (now - self._begun_s) - span_s / min(now, capacity.TREND_S)  # beyond that of capacity.survey
             for tier, demand in enumerate(node.market_demand):

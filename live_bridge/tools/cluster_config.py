@@ -271,7 +271,7 @@ def write_node_configs(stage: ClusterConfig, episode: Episode, policy: str, fold
             "limits": {"shutdown_grace_s": 2},
         }
         if episode.is_elastic:
-            values["capacity"] = {"miss_cost": episode.reward.miss_cost}
+            values["capacity"] = {"miss_cost": episode.reward.miss_cost, "markup": spec.markup}
             release = _release(engine) if spec.releasable else "never"
             values["engine"] = {"cost_per_hour": spec.profile["cost_per_hour"], "release": release} | values["engine"]
         for key, value in stage.overrides.items():

@@ -62,6 +62,7 @@ class ProviderSpec(NamedTuple):
     region: str
     slo_s: list[float]  # by service tier; 0 = no requests of this tier
     releasable: bool = False  # its engine, in an elastic market
+    markup: float | None = None  # of the cost that it publishes there
 
 
 class EngineCosts(NamedTuple):

@@ -218,4 +218,4 @@ def test_the_command_writes_one_strict_json_file(
 @pytest.mark.parametrize("warm_up", [False, True])
 def test_with_a_warm_up_the_first_decision_releases_no_engine(warm_up: bool) -> None:
     replay = lead(staged("market=elastic", "policies=[constant:4-2-0]", f"warm_up={warm_up}"), "constant:4-2-0")
-    assert replay["actions"][2][1] == (3 if warm_up else 0)
+    assert replay["actions"][2][4] == (3 if warm_up else 0)

@@ -11,7 +11,6 @@ from live_bridge.tools import doctor
 from live_bridge.training_terms import RewardWeights
 from tests.live_bridge.schedulers import PATIENT, news, scheduler
 from wwwserve.conf import ConfigError, load
-from wwwserve.market.action import LEVELS
 from wwwserve.market.observation import AT
 from wwwserve.market.power import RELEASE, STATE_NAMES
 
@@ -41,12 +40,7 @@ class Provider:
 
     def observe(self):
         self.tell(on.PolicyQueried(0, 3))
-        observations, masks = self.scheduler.seen
-        return observations[0], masks[0]
-
-    @property
-    def may_release(self):
-        return bool(self.observe()[1][2 * LEVELS + RELEASE])
+        return self.scheduler.seen[0][0]
 
     @property
     def state(self):
@@ -56,9 +50,8 @@ class Provider:
 def test_the_only_engine_is_kept_until_the_market_has_demand_and_then_released():
     provider = Provider()
     provider.wait(100, demand_tps=0.0)
-    assert not provider.may_release
+    assert provider.tell(on.PolicyDecided(4, 2, RELEASE)) == [] and not any(provider.node.hosts)
     provider.wait(11)
-    assert provider.may_release
     assert provider.tell(on.PolicyDecided(4, 2, RELEASE)) == [on.ReleaseEngine(0)]
 
 
@@ -96,7 +89,7 @@ def test_the_policy_sees_what_peers_publish_of_their_engines(withdrawn, token_co
     provider.wait(1)
     provider.tell(on.GossipRound())
     provider.wait(1, capacity=(withdrawn, token_cost, (500.0, 500.0, 500.0)))
-    observation, _ = provider.observe()
+    observation = provider.observe()
     assert observation[AT.cost_rank] == cost_rank and (observation[AT.peers_withdrawn] > 0.0) == bool(withdrawn)
 
 
