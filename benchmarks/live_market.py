@@ -1,6 +1,6 @@
 """Checks a trained policy in a live market: 8 nodes with fake engines play a whole wave of demand, beside the simulator.
 
-python -m benchmarks.live_market     about 20 minutes on two idle cores; writes benchmarks/results/live/market.json
+python -m benchmarks.live_market     about 16 minutes on two idle cores; writes benchmarks/results/live/market.json
 """
 
 import argparse
@@ -15,7 +15,7 @@ from live_bridge import cli
 
 ARGS = (
     *("--policies", "ppo_selfish,merit_order,always_on"),
-    *("--nodes", "8", "--time-scale", "6"),
+    *("--nodes", "8", "--time-scale", "8"),
     "env.wave.period_s=[2400,2400]",
 )
 """Of `live_bridge compare`. The wave's period is the length of the episode."""

@@ -33,6 +33,8 @@ SCENARIO, NODES = "wwwserve", 4
 """The default scenario and its number of nodes."""
 ELASTIC_SCENARIO = "waves"
 """The default scenario of an elastic market that no card names."""
+ELASTIC_NODES, ELASTIC_TIME_SCALE = 6, 15.0
+"""The defaults there: enough providers to stand in for one that releases its GPU, at a speed that two cores can keep."""
 NODE_WORD = "node."
 """Prefix of settings for nodes; all others are for the scenario."""
 BESIDE = {"VLLM_ENABLE_V1_MULTIPROCESSING": "0"}
@@ -91,7 +93,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--nodes",
         type=int,
         metavar="N",
-        help=f"number of nodes (default: {NODES} if the default scenario draws it, else all providers)",
+        help=f"number of nodes (default: {NODES} of the default scenario, {ELASTIC_NODES} in an elastic market; else all providers)",
     )
     parser.add_argument(
         "--engine",
@@ -100,7 +102,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="default: fake, which needs no GPU",
     )
     parser.add_argument(
-        "--time-scale", type=float, metavar="X", help="market seconds per wall-clock second (default: 20 with fake engines, else 1)"
+        "--time-scale",
+        type=float,
+        metavar="X",
+        help=f"market seconds per wall-clock second (default: {FAKE_TIME_SCALE:g} with fake engines, "
+        f"{ELASTIC_TIME_SCALE:g} in an elastic market; else 1)",
     )
     parser.add_argument("--seed", type=int, default=0, metavar="N", help="of the episode (default: 0)")
     parser.add_argument(
@@ -134,7 +140,9 @@ def read(args: argparse.Namespace, policies: Sequence[str] = ()) -> ClusterConfi
     engines = _read_engines(args.engines) if getattr(args, "engines", None) else ()
     kind = next((one["kind"] for one in engines if not _settings_of(one).is_fake), args.engine)
     fake = kind == "fake"
-    time_scale = args.time_scale if args.time_scale is not None else FAKE_TIME_SCALE if fake else 1.0
+    chosen, trained, is_elastic = _market_and_scenario(args, policies)
+    usual_nodes, fake_time_scale = (ELASTIC_NODES, ELASTIC_TIME_SCALE) if is_elastic else (NODES, FAKE_TIME_SCALE)
+    time_scale = args.time_scale if args.time_scale is not None else fake_time_scale if fake else 1.0
     errors = []
     if engines and (urls or args.launch_model or args.profiles or args.engine != "fake"):
         errors.append(("--engines", "describes the engines; leave out --engine, --urls, --launch-model and --profiles"))
@@ -146,9 +154,8 @@ def read(args: argparse.Namespace, policies: Sequence[str] = ()) -> ClusterConfi
         errors.append(("--time-scale", f"must be 1 with a real engine, got {time_scale:g}"))
     if not time_scale > 0.0:
         errors.append(("--time-scale", f"must be > 0, got {time_scale:g}"))
-    chosen, trained, is_elastic = _market_and_scenario(args, policies)
     is_drawn = trained["env"].get("min_providers") if "env" in trained else args.scenario in (None, SCENARIO)
-    nodes = args.nodes if args.nodes is not None else len(urls or engines) or (NODES if is_drawn else None)
+    nodes = args.nodes if args.nodes is not None else len(urls or engines) or (usual_nodes if is_drawn else None)
     if nodes is not None and nodes < 1:
         errors.append(("--nodes", f"must be >= 1, got {nodes}"))
     for key, listed in (("--urls", urls), ("--engines", engines)):

@@ -20,7 +20,7 @@ PATIENCE_S = 120.0
 ROOT = Path(__file__).parents[2]
 FILE = ROOT / "docs" / "live.png"
 WIDTH, HEIGHT = 1280, 800
-MARKET = ("up", "--nodes", "5", "--time-scale", "10")
+MARKET = ("up", "--time-scale", "10")
 LIVELY = "now.nodes.some((node) => node.released && !node.usage) && document.querySelectorAll('#ways .flow').length >= 4"
 """What the picture waits for: a released GPU, and requests that travel."""
 

@@ -59,7 +59,7 @@ def test_nodes_get_the_prices_and_the_reward_of_the_card(tmp_path):
     config = config_of([str(folder)], *SHORT)
     episode = config.simulate([])
     nodes = nodes_of(config, episode, tmp_path)
-    assert episode.terms["price_flex"] == 0.25 and len(nodes) == 4
+    assert episode.terms["price_flex"] == 0.25 and len(nodes) == 6
     assert {(node.capacity.miss_cost, node.capacity.target, node.engine.release) for node in nodes} == {(0.02, 0.0, "sleep")}
 
 
