@@ -21,6 +21,7 @@ from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import Learner
 from wwwserve.conf.compose import configure
 from wwwserve.market.action import LEVELS, TIER_NAMES
+from wwwserve.market.observation import SIZE_BY_VERSION
 from wwwserve.market.power import RELEASE
 
 SELFISH, COOPERATIVE = "ppo_selfish", "ppo_elastic"
@@ -52,9 +53,10 @@ def _trained(*overrides: str) -> LoadedPolicy:
 
 def plant_weakness(name: str, folder: Path) -> Path:
     """Export a copy of a policy that releases its GPU too seldom."""
-    settings = configure(RunConfig, [f"agents.warm_start={name}"]).agents
+    run = configure(RunConfig, [f"agents.warm_start={name}"])
+    settings = run.agents
     assert isinstance(settings, Learner)
-    actor = Actor(settings.hidden)
+    actor = Actor(settings.hidden, inputs=SIZE_BY_VERSION[run.market.observation_version])
     put_start(settings, actor.hidden, actor.heads)
     with torch.no_grad():
         actor.heads.bias[2 * LEVELS + RELEASE] -= RELUCTANCE
