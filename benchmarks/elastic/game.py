@@ -30,14 +30,14 @@ SEARCH = (
     "agents.steps=2_000_000",
     "agents.warmup=200_000",
     "agents.networks=128",
-    "agents.minibatch=12_288",
-    "agents.learning_rate=0.004",
+    "agents.minibatch=6144",
+    "agents.learning_rate=0.002",
     "agents.league={networks:1,opponent_fraction:1,self_play_prob:0}",
 )
 """One provider of each market retrains the others' policy for its own reward."""
 SEARCHES, DEVIATION_EPISODES = 2, 512
-RELUCTANCE = 4.0
-"""The planted weakness: it is subtracted from the logit of releasing the GPU."""
+EAGERNESS = 6.0
+"""The planted weakness: it is added to the logit of releasing the GPU."""
 PRICES, PRICE_STEPS = (0.2, 0.5, 1.0), 2_000_000
 PROVIDERS, SCHELLING_EPISODES = 8, 96
 
@@ -52,14 +52,14 @@ def _trained(*overrides: str) -> LoadedPolicy:
 
 
 def plant_weakness(name: str, folder: Path) -> Path:
-    """Export a copy of a policy that releases its GPU too seldom."""
+    """Export a copy of a policy that releases its GPU too readily."""
     run = configure(RunConfig, [f"agents.warm_start={name}"])
     settings = run.agents
     assert isinstance(settings, Learner)
     actor = Actor(settings.hidden, inputs=SIZE_BY_VERSION[run.market.observation_version])
     put_start(settings, actor.hidden, actor.heads)
     with torch.no_grad():
-        actor.heads.bias[2 * LEVELS + RELEASE] -= RELUCTANCE
+        actor.heads.bias[2 * LEVELS + RELEASE] += EAGERNESS
     return export(actor, folder)
 
 

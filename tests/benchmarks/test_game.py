@@ -23,4 +23,4 @@ def test_the_planted_weakness_changes_only_the_logit_of_a_release(tmp_path) -> N
     planted = OnnxPolicy(game.plant_weakness(game.SELFISH, tmp_path / "planted"))
     observations = np.random.default_rng(0).random((3, 95), np.float32)
     change = planted.logits(observations) - load(game.SELFISH).policy.logits(observations)
-    assert change == pytest.approx(np.tile(-game.RELUCTANCE * np.eye(15)[10], (3, 1)), abs=1e-4)
+    assert change == pytest.approx(np.tile(game.EAGERNESS * np.eye(15)[10], (3, 1)), abs=1e-4)
