@@ -84,7 +84,7 @@ test-newest: ## `make test` with the newest versions that pyproject.toml allows,
 	.venv-newest/bin/python -m pip freeze --exclude-editable | grep -vxFf <(sed 's/ ;.*//' constraints/dev.txt) || echo "  nothing"; \
 	exit $$failed
 
-gpu-proof: $(VENV)/.dev ## train a policy for real engines and run it on them, on GPUs or cores: python -m benchmarks.live ARGS
+gpu-proof: $(VENV)/.dev ## check a trained market against always on, with real vLLM on GPUs or cores: python -m benchmarks.live ARGS
 	$(RUN) -m benchmarks.live $(ARGS)
 
 adapters: $(RAY_VENV)/.adapter $(TORCHRL_VENV)/.adapter ## Ray and TorchRL, each in an environment of its own; some GB

@@ -11,7 +11,6 @@ from matplotlib.figure import Figure
 from benchmarks import published
 from benchmarks.elastic import report as elastic
 from benchmarks.fleets import report as fleets
-from benchmarks.live.summary import LEARNED, OVERALL
 from benchmarks.scale import report as scale
 from wwwserve.agents.benchmark.reports import REPORTS
 from wwwserve.agents.evaluation.metrics import TIME_BINS
@@ -23,7 +22,7 @@ LEARNED_STYLE: dict[str, Any] = {"color": RED, "linestyle": "-", "linewidth": 2.
 
 def style(name: str) -> dict[str, Any]:
     """The line style of an entrant, the same in all figures."""
-    return LEARNED_STYLE if name in (published.LEARNED, LEARNED) else STYLES.get(name, {"color": PURPLE}) | {"linewidth": 1.6}
+    return LEARNED_STYLE if name == published.LEARNED else STYLES.get(name, {"color": PURPLE}) | {"linewidth": 1.6}
 
 
 def settings(figure: Figure) -> None:
@@ -89,22 +88,6 @@ def wealth(figure: Figure) -> None:
     figure.axes[0].legend(frameon=False, fontsize=8)
 
 
-def live(figure: Figure, found: published.Found | None = None) -> None:
-    """SLO attainment and latency on real engines, by load and policy; `found` = the published plays, or others."""
-    summary = (found or published.kept("live/plays"))["summary"]
-    loads = [where for where in summary["loads"] if where != OVERALL]
-    shown = {"slo_attainment": "SLO attainment (mean, 95 %)", "latency_s_mean": "mean latency, s"}
-    for axes, (metric, label) in zip(figure.subplots(1, 2), shown.items(), strict=True):
-        for number, name in enumerate(summary["policies"]):
-            points = np.array([summary["loads"][load][metric]["live"][name] for load in loads])
-            x = np.arange(len(loads)) + 0.06 * (number - (len(summary["policies"]) - 1) / 2)
-            look = style(name) | {"linestyle": ("-", "--", ":", "-.")[number % 4], "marker": "osv^DX"[number % 6], "markersize": 8}
-            axes.errorbar(x, points[:, 0], np.abs(points[:, 1:].T - points[:, 0:1].T), label=name, capsize=3, **look)
-        axes.set_xticks(np.arange(len(loads)), loads)
-        axes.set(xlabel="load, times that of the scenario", ylabel=label, ylim=(0.0, None))
-    figure.axes[0].legend(frameon=False, fontsize=8, ncols=2)
-
-
 DRAWINGS: dict[str, tuple[Callable[[Figure], None], tuple[float, float]]] = {
     "settings": (settings, (15, 3.8)),
     "quality": (quality, (15, 3.4)),
@@ -115,7 +98,6 @@ DRAWINGS: dict[str, tuple[Callable[[Figure], None], tuple[float, float]]] = {
     "day": (elastic.day, (8, 4)),
     "fleets": (lambda figure: fleets.draw_frontier(published.kept("simulator/fleets"), figure), fleets.FRONTIER_SIZE),
     "fleet_day": (lambda figure: fleets.draw_episode(published.kept("simulator/fleets-recorded"), figure), fleets.EPISODE_SIZE),
-    "live": (live, (10, 3.4)),
     "scale": (lambda figure: scale.draw(figure, published.kept("live/scale")), scale.SIZE),
 }
 UNPUBLISHED = ("learners", "speed", "elastic")

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from benchmarks import autoscaling, figures, routing
 from benchmarks.elastic import report as elastic
 from benchmarks.fleets import report as fleets
-from benchmarks.live import tables
+from benchmarks.live import summary as live_market
 from benchmarks.measure import ROOT
 from benchmarks.published import LEARNED, SETTINGS, Found, benchmark, kept, settings_of
 from benchmarks.scale import report as scale
@@ -22,7 +22,7 @@ PAGES = (
     ROOT / "README.md",
 )
 FIGURES = ROOT / "docs" / "figures"
-KINDS = "table|misbehaviour|plays|scale|headline|gains|benchmark|routing|autoscaling|transfer|fixed|fleets|each_fleet|live_fleets"
+KINDS = "table|misbehaviour|market|scale|headline|gains|benchmark|routing|autoscaling|transfer|fixed|fleets|each_fleet|live_fleets"
 KINDS += "|deviation|schelling"
 MARK = re.compile(rf"<!-- (?P<kind>{KINDS})(?:: (?P<name>[\w/-]+))? -->\n.*?<!-- end -->", re.DOTALL)
 METRICS = {"slo_attainment": ("SLO attainment", ".3f"), "latency_s_mean": ("mean latency, s", ".1f")}
@@ -114,7 +114,7 @@ def _foot(found: Found) -> str:
 WRITERS: dict[str, Callable[[], str]] = {"headline": elastic.headline, "gains": gains, "misbehaviour": misbehaviour}
 TABLES: dict[str, Callable[[Found], str]] = {
     "table": table,
-    "plays": tables.plays,
+    "market": live_market.table,
     "scale": scale.table,
     "routing": routing.table,
     "autoscaling": autoscaling.table,

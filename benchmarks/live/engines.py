@@ -1,4 +1,4 @@
-"""vLLM servers side by side: on a GPU that they share, or each on a core of its own."""
+"""vLLM servers side by side: each on a GPU or a core of its own, or on one GPU that they share."""
 
 import asyncio
 import os
@@ -35,9 +35,11 @@ NAMED = ("--served-model-name", "m")
 """All serve their models under one name, for any of them may execute a request."""
 PLACES = 64
 """Requests that an engine runs side by side: the more there are, the slower each of them is."""
+CONTEXT = 2048
+"""Tokens of a prompt and its answer."""
 SERVING = (
     *NAMED,
-    *("--max-model-len", "2048", "--max-num-seqs", str(PLACES)),
+    *("--max-model-len", str(CONTEXT), "--max-num-seqs", str(PLACES)),
     *("--stream-interval", "4", "--scheduling-policy", "priority"),
 )
 SIZES = {"cpu": ((512, 4), (512, 7)), "gpu": ((2048, 24), (3072, 28))}
@@ -49,11 +51,27 @@ def kind() -> str:
     return "gpu" if shutil.which("nvidia-smi") else "cpu"
 
 
+def _query_gpus(field: str) -> list[str]:
+    args = ["nvidia-smi", f"--query-gpu={field}", "--format=csv,noheader"]
+    return subprocess.run(args, capture_output=True, text=True, check=True).stdout.splitlines()
+
+
+def placement(number: int, count: int) -> tuple[list[str], list[str]]:
+    """Return what stands before the command of one of `count` engines, and its options, to give it its hardware."""
+    if kind() == "cpu":
+        variables = (f"{name}={value}" for name, value in (ENVIRONMENT | {"VLLM_CPU_OMP_THREADS_BIND": str(number)}).items())
+        return ["env", *variables, "taskset", "--cpu-list", str(number)], [*ON_CORE]
+    visible = os.environ.get("CUDA_VISIBLE_DEVICES")
+    gpus = visible.split(",") if visible else _query_gpus("index")
+    if len(gpus) >= count:
+        return ["env", f"CUDA_VISIBLE_DEVICES={gpus[number]}"], []
+    return [], ["--gpu-memory-utilization", f"{0.9 / count:.2f}"]
+
+
 def host() -> str:
     """Name the GPUs, or the CPU and its cores."""
     if kind() == "gpu":
-        words = ["nvidia-smi", "--query-gpu=name", "--format=csv,noheader"]
-        return ", ".join(subprocess.run(words, capture_output=True, text=True, check=True).stdout.splitlines())
+        return ", ".join(_query_gpus("name"))
     lines = Path("/proc/cpuinfo").read_text(encoding="utf-8").splitlines()
     return f"{os.cpu_count()} x {next(line.partition(': ')[2] for line in lines if line.startswith('model name'))}"
 
@@ -97,10 +115,8 @@ def commands(models: Sequence[str] | None, interpreter: Path, folder: Path) -> d
     dummy = () if models else ("--load-format", "dummy")
     models, by_url = models or random_models(interpreter, folder), {}
     for number, (model, port) in enumerate(zip(models, reserve_ports(len(models)), strict=True)):
-        url, prefix, options = f"http://127.0.0.1:{port}", [], ["--gpu-memory-utilization", f"{0.9 / len(models):.2f}"]
-        if kind() == "cpu":
-            variables = (f"{name}={value}" for name, value in (ENVIRONMENT | {"VLLM_CPU_OMP_THREADS_BIND": str(number)}).items())
-            prefix, options = ["env", *variables, "taskset", "--cpu-list", str(number)], [*ON_CORE]
+        url = f"http://127.0.0.1:{port}"
+        prefix, options = placement(number, len(models))
         by_url[url] = [*prefix, *command(str(interpreter), model, url, [*SERVING, *dummy, *options])]
     return by_url
 

@@ -1,102 +1,112 @@
-"""Summarises plays: means over episodes with intervals, differences between policies, and between engines and simulator.
+"""The measure of the experiment, and its tables.
 
-By the protocol's bootstrap (agents/evaluation/statistics.py), but by the mean: of a handful of episodes nothing can be cut off.
-Over all loads together, episodes are drawn within each load.
+The measure is the welfare of LEARNED minus that of BASELINE on the same episode, averaged over EPISODES episodes, with Student's
+95 % interval. LEARNED is better if that interval lies above 0. Every finished run counts. A bootstrap interval, as elsewhere in
+this project, would be too narrow for so few episodes.
 """
 
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
+from numpy.typing import ArrayLike, NDArray
+from scipy import stats
 
 from live_bridge.tools.compare_simulator import LATE_MS
 from live_bridge.tools.scenario import FAILED
-from wwwserve.agents.evaluation.statistics import Estimate, estimate, mean, paired_difference
+from wwwserve.agents.benchmark.reports import markdown
+from wwwserve.agents.evaluation.statistics import cell
 
-METRICS = ("slo_attainment", "latency_s_mean", "latency_s_p50", "latency_s_p99", "delegated_share")
-SHARES = ("slo_attainment", "delegated_share")
-"""Metrics whose difference from the simulator is stated in points, not relative to it."""
-LEARNED = "ppo_engines"
-"""The policy that has learned in a simulation of the engines."""
-SIMULATED = {"simulated": "as calibrated", "at_pace": "as during the play"}
-"""How fast the engines were in the simulator. The latter is known where the host's pace was measured."""
-OVERALL = "all"
-"""Stands for all loads together."""
+LEARNED, BASELINE = "ppo_engines", "always_on"
+EPISODES = 4
+METRICS = {
+    "welfare": ("welfare", ".0f"),
+    "slo_attainment": ("SLO attainment", ".3f"),
+    "gpu_cost": ("GPU cost, of always on", ".2f"),
+    "latency_s_mean": ("mean latency, s", ".1f"),
+}
+"""Heading and format of each column."""
+COUNTS = {
+    "failed": "failed requests",
+    "ruled": "decisions for which a policy came too late",
+    "failed_audits": "failed audits of the ledger",
+    "too_busy": "runs in which the host was too busy to keep time",
+}
 
-Play = Mapping[str, Any]
+Run = Mapping[str, Any]
 
 
-def play_of(load: float, episode: int, policy: str, found: Mapping[str, Any]) -> dict[str, Any]:
-    """Take from the report of `live_bridge compare` what is kept of a play.
-
-    found   the report's part about this policy, with one play
-    """
-    lines = {line["metric"]: line for line in found["lines"]}
-    (play,) = found["plays"]
-    decisions = sum(play["actions"][0]) if play["actions"] else 0
-    worlds = {world: {metric: lines[metric][world] for metric in METRICS} for world in ("live", "simulated")}
-    worlds |= {"at_pace": found["at_pace"]} if "at_pace" in found else {}
+def run_of(load: float, episode: int, policy: str, report: Mapping[str, Any]) -> Run:
+    """Reduce the report of `live_bridge compare` on one run of one policy to what is published."""
+    [result] = report["policies"].values()
+    [live] = result["plays"]
+    lines = {line["metric"]: line for line in result["lines"]}
     return {
         "load": load,
         "episode": episode,
         "policy": policy,
-        **{world: {metric: round(metrics[metric], 4) for metric in METRICS} for world, metrics in worlds.items()},
-        "requests": len(play["outcomes"]["status"]),
-        "failed": play["outcomes"]["status"].count(FAILED),
-        "decisions": decisions + play["ruled"],
-        "decisions_by_rules": play["ruled"] if decisions else 0,
-        "money_lost": lines["money"]["difference"] != 0.0,
-        "too_busy": play["punctuality"]["p99_ms"] > LATE_MS,
+        **{side: {metric: round(lines[metric][side], 4) for metric in METRICS} for side in ("live", "simulated")},
+        "requests": report["requests"],
+        "starts": sum(live["starts"]),
+        "rewards": [round(reward, 1) for reward in live["rewards"]],
+        "failed": live["outcomes"]["status"].count(FAILED),
+        "ruled": live["ruled"],
+        "failed_audits": int(not live["audit"]["passed"]),
+        "too_busy": int(live["punctuality"]["p99_ms"] > LATE_MS),
     }
 
 
-def summarise(plays: Sequence[Play]) -> dict[str, Any]:
-    """Summarise plays by load and over all loads: each policy, by how much LEARNED differs, and how true the simulator was.
+def interval(values: ArrayLike) -> NDArray[np.float64]:
+    """Return the mean over the last axis, and the ends of its 95 % interval by Student's t: (3, ...)."""
+    samples = np.asarray(values, np.float64)
+    mean, half = samples.mean(axis=-1), stats.t.ppf(0.975, samples.shape[-1] - 1) * stats.sem(samples, axis=-1)
+    return np.array([mean, mean - half, mean + half])
 
-    plays    of the same episodes for each load and policy, at least 2
-    errors   ValueError where one is missing
+
+def scores(runs: Sequence[Run], policy: str, side: str) -> NDArray[np.float64]:
+    """Return the metrics of a policy at one load, "live" or "simulated": (METRICS, episodes).
+
+    errors   ValueError where the policy lacks an episode
     """
-    policies = sorted({play["policy"] for play in plays}, key=lambda name: (name != LEARNED, name))
-    loads = sorted({play["load"] for play in plays})
-    places = {f"{load:g}": [load] for load in loads} | {OVERALL: loads}
-    sums = ("requests", "failed", "decisions", "decisions_by_rules", "money_lost", "too_busy")
-    return {
-        "policies": policies,
-        "loads": {
-            where: {metric: _summary(plays, policies, metric, chosen) for metric in METRICS} for where, chosen in places.items()
-        },
-        "totals": {"plays": len(plays)} | {key: int(sum(play[key] for play in plays)) for key in sums},
-    }
+    by_episode = {run["episode"]: run[side] for run in runs if run["policy"] == policy}
+    episodes = sorted({run["episode"] for run in runs})
+    if missing := [episode for episode in episodes if episode not in by_episode]:
+        raise ValueError(f"{policy}: has no run of episode {missing[0]}; run each episode under both policies")
+    return np.array([[by_episode[episode][metric] for episode in episodes] for metric in METRICS], np.float64)
 
 
-def _summary(plays: Sequence[Play], policies: Sequence[str], metric: str, loads: Sequence[float]) -> dict[str, Any]:
-    """Summarise a metric: by policy, live; LEARNED less each other; live less simulated, over all policies."""
-    live, *simulated = (
-        {name: _scores(plays, name, metric, loads, world) for name in policies}
-        for world in ("live", *SIMULATED)
-        if world in plays[0]
-    )
-    ours = np.hstack([*live.values()])
-    errors = [
-        ours - theirs if metric in SHARES else ours / theirs - 1.0 for theirs in (np.hstack([*one.values()]) for one in simulated)
+def table(results: Mapping[str, Any]) -> str:
+    """Write a table for each load, what was counted, and the simulator's prediction."""
+    runs = results["runs"]
+    loads = sorted({run["load"] for run in runs})
+    tables = [_load_table([run for run in runs if run["load"] == load]) for load in loads]
+    own = [run for run in runs if run["policy"] == LEARNED]
+    notes = [
+        f"{results['host']}; {len(own)} episodes and {sum(run['requests'] for run in own):,} requests per policy",
+        f"engine restarts by `{LEARNED}`: {sum(run['starts'] for run in own)}",
+        *(f"{label}: {sum(run[key] for run in runs)}" for key, label in COUNTS.items()),
     ]
-    return {
-        "live": {name: _rounded(estimate(scores, mean)) for name, scores in live.items()},
-        "gain": {name: _rounded(paired_difference(live[LEARNED], live[name], mean)) for name in policies if name != LEARNED},
-        "simulator_error": {world: _rounded(estimate(error, mean)) for world, error in zip(SIMULATED, errors, strict=False)},
+    return "\n\n".join([*tables, f"{'; '.join(notes)}. `{results['command']}`", prediction_table(results["prediction"])])
+
+
+def prediction_table(prediction: Sequence[Mapping[str, Any]]) -> str:
+    """Write the rows of `power.predict`."""
+    rows = [
+        [f"{row['slowdown']:g}x calibrated", *(cell(gain, "+.0f") for gain in row["gains"].values()), f"{row['power']:.2f}"]
+        for row in prediction
+    ]
+    return markdown(["simulated iteration time", *(f"gain of `{name}`" for name in prediction[0]["gains"]), "power"], rows)
+
+
+def _load_table(runs: Sequence[Run]) -> str:
+    live, simulated = ({name: scores(runs, name, side) for name in (LEARNED, BASELINE)} for side in ("live", "simulated"))
+    differences = {
+        "**difference, real**": live[LEARNED] - live[BASELINE],
+        "difference, simulated": simulated[LEARNED] - simulated[BASELINE],
+        **{f"`{name}`, simulated minus real": simulated[name] - live[name] for name in live},
     }
-
-
-def _scores(plays: Sequence[Play], policy: str, metric: str, loads: Sequence[float], world: str) -> NDArray[np.float64]:
-    """Give a metric of a policy: (episodes, loads)."""
-    found = {(play["episode"], play["load"]): play[world][metric] for play in plays if play["policy"] == policy}
-    episodes = sorted({play["episode"] for play in plays})
-    missing = [(episode, load) for episode in episodes for load in loads if (episode, load) not in found]
-    if missing:
-        raise ValueError(f"{policy}: episode {missing[0][0]} was not played at load {missing[0][1]:g}; play all of the series")
-    return np.array([[found[episode, load] for load in loads] for episode in episodes], np.float64)
-
-
-def _rounded(found: Estimate) -> list[float]:
-    return [float(f"{value:.4g}") for value in found]
+    headings, forms = zip(*METRICS.values(), strict=True)
+    rows = [[f"`{name}`, real", *map(format, values.mean(axis=1), forms)] for name, values in live.items()]
+    for label, values in differences.items():
+        rows.append([label, *(cell(interval(row).tolist(), f"+{form}") for row, form in zip(values, forms, strict=True))])
+    return markdown([f"mean per episode at {runs[0]['load']:g}x load", *headings], rows)

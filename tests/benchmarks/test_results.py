@@ -23,7 +23,7 @@ from wwwserve.agents.policies.policy import load
 from wwwserve.conf import read_yaml
 from wwwserve.conf.compose import configure
 
-LIVE = ("live/plays", "live/scale", "live/routing-vllm", "live/autoscaling-fake", "live/autoscaling-vllm")
+LIVE = ("live/scale", "live/routing-vllm", "live/autoscaling-fake", "live/autoscaling-vllm")
 ELASTIC = ("simulator/elastic-transfer", "simulator/elastic-fixed")
 FLEETS = tuple(f"simulator/fleets{part}" for part in ("", "-drawn", "-recorded", "-live", "-live-slow"))
 BENCHMARKS = ("elastic", "prices", "deviation", "trust")
@@ -129,8 +129,8 @@ def test_duels_win_back_what_learners_lose_by_cheating() -> None:
     ("page", "text"),
     [
         ("<!-- table: paper/setting-9 -->\n<!-- end -->", r"setting-9: has no results; wwwserve evaluate --suite paper"),
-        ("<!-- plays: live/other -->\n<!-- end -->", r"live/other: has no results; python -m benchmarks.live"),
-        ("<!-- plays -->\n<!-- end -->", "<!-- plays -->: needs SUITE/EXPERIMENT"),
+        ("<!-- market: live/other -->\n<!-- end -->", r"live/other: has no results; python -m benchmarks.live"),
+        ("<!-- market -->\n<!-- end -->", "<!-- market -->: needs SUITE/EXPERIMENT"),
         ("<!-- table -->\n<!-- end -->", "<!-- table -->: needs SUITE/EXPERIMENT"),
         ("<!-- gains: paper/setting-1 -->\n<!-- end -->", "<!-- gains -->: takes no SUITE/EXPERIMENT"),
     ],
