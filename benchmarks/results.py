@@ -7,7 +7,7 @@ import argparse
 import re
 from collections.abc import Callable
 
-from benchmarks import autoscaling, figures, routing
+from benchmarks import autoscaling, figures, routing, trading
 from benchmarks.elastic import report as elastic
 from benchmarks.fleets import report as fleets
 from benchmarks.live import summary as live_market
@@ -18,12 +18,12 @@ from wwwserve.agents.benchmark.reports import REPORTS
 from wwwserve.agents.evaluation.statistics import cell
 
 PAGES = (
-    *(ROOT / "docs" / f"{page}.md" for page in ("results", "paper", "leaderboard", "trust", "quotes", "fleets")),
+    *(ROOT / "docs" / f"{page}.md" for page in ("results", "paper", "leaderboard", "trust", "quotes", "fleets", "calibration")),
     ROOT / "README.md",
 )
 FIGURES = ROOT / "docs" / "figures"
 KINDS = "table|misbehaviour|market|scale|headline|gains|benchmark|routing|autoscaling|transfer|fixed|fleets|each_fleet|live_fleets"
-KINDS += "|deviation|schelling"
+KINDS += "|deviation|schelling|trading"
 MARK = re.compile(rf"<!-- (?P<kind>{KINDS})(?:: (?P<name>[\w/-]+))? -->\n.*?<!-- end -->", re.DOTALL)
 METRICS = {"slo_attainment": ("SLO attainment", ".3f"), "latency_s_mean": ("mean latency, s", ".1f")}
 ENTRANTS = ("local_only", "paper", "paper_central", "least_requests", "specialist", "constant:4-2-4", LEARNED)
@@ -117,6 +117,7 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "market": live_market.table,
     "scale": scale.table,
     "routing": routing.table,
+    "trading": trading.table,
     "autoscaling": autoscaling.table,
     "transfer": elastic.transfer,
     "fixed": elastic.fixed,

@@ -458,7 +458,7 @@ class NodeStatus:
             "running": sum(one.load.record.running for one in scheduler.engines) if mine else None,
             "waiting": sum(one.load.record.waiting for one in scheduler.engines) + scheduler.waiting() if mine else None,
             "accepts": float(any(row.hosts)),  # 1: peers' work of at least one tier
-            "released": bool(row.withdrawn),  # its GPU, by the policy of a provider in an elastic market
+            "released": bool(row.withdrawn) and (not mine or scheduler.providers.is_provider),  # its only GPU
             "credit": balances["credit"],
             "stake": balances["stake"],
             "duels_won": row.duels_won,

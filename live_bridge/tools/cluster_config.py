@@ -93,7 +93,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--nodes",
         type=int,
         metavar="N",
-        help=f"number of nodes (default: {NODES} of the default scenario, {ELASTIC_NODES} in an elastic market; else all providers)",
+        help=f"number of nodes (default: {NODES}, or {ELASTIC_NODES} in an elastic market; all providers of a --scenario)",
     )
     parser.add_argument(
         "--engine",
@@ -297,7 +297,7 @@ def _release(engine: dict[str, Any]) -> str:
     if not any(engine.get(key) for key in ("launch_model", "launch_command", "stop_command", "release")):
         raise ConfigError(
             f"command line: an elastic market releases engines, but a node cannot stop {engine.get('url')}; "
-            "use --launch-model, or --engines FILE with a launch_command for each"
+            "use --launch-model, or --engines FILE with a launch_command for each, or set market=quotes"
         )
     return "stop"
 

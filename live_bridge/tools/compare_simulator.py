@@ -89,6 +89,8 @@ def run(args: argparse.Namespace) -> int:
     console = Console(width=None if Console().is_terminal else WIDTH)
     with console.status("simulating the episode ..."):
         episode = config.simulate(policies, args.replays)
+    if len(episode.played) < len(policies):
+        raise ConfigError(f"command line: --policies must differ in their names, got {args.policies}; change `name` on one card")
     console.print(report.headline(episode, config))
     import uvloop
 

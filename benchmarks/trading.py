@@ -1,6 +1,6 @@
 """Checks a trained policy in a live market: 8 nodes with fake engines play a whole wave of demand, beside the simulator.
 
-python -m benchmarks.live_market     about 16 minutes on two idle cores; writes benchmarks/results/live/market.json
+python -m benchmarks.trading     about 16 minutes on two idle cores; writes benchmarks/results/live/trading-fake.json
 """
 
 import argparse
@@ -52,15 +52,15 @@ def table(results: Found) -> str:
     foot = (
         f"{results['requests']:,} requests in {results['horizon_s']:g} s, one live run per policy. "
         "GPU cost is a share of always on. "
-        f"Chance alone can move a run by up to {100 * attainment:.1f} points of attainment and {cost:.2f} of cost. "
-        "`python -m benchmarks.live_market`"
+        f"The noise of a run is up to {100 * attainment:.1f} points of attainment and {cost:.2f} of cost. "
+        "`python -m benchmarks.trading`"
     )
     return "\n".join([*rows, "", foot])
 
 
 def main() -> int:
     """Run the comparison and publish its summary; return the exit status of `live_bridge compare`."""
-    parser = argparse.ArgumentParser("python -m benchmarks.live_market", description=(__doc__ or "").partition("\n")[0])
+    parser = argparse.ArgumentParser("python -m benchmarks.trading", description=(__doc__ or "").partition("\n")[0])
     parser.add_argument("--keep", type=Path, metavar="FOLDER", help="for compare.json and compare.png (default: none is kept)")
     args = parser.parse_args()
     with tempfile.TemporaryDirectory() as scratch:
@@ -68,7 +68,7 @@ def main() -> int:
         status = cli.main(["compare", "--out", str(file.parent), *ARGS])
         if status in (0, 1):
             summary = summarise(json.loads(file.read_text(encoding="utf-8")))
-            (KEPT / "live" / "market.json").write_text(json.dumps(summary, indent=1) + "\n", encoding="utf-8")
+            (KEPT / "live" / "trading-fake.json").write_text(json.dumps(summary, indent=1) + "\n", encoding="utf-8")
     return status
 
 
