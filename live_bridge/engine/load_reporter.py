@@ -26,12 +26,16 @@ class LoadReporter:
         self._learns, self._has_limit = learns(settings), settings.engine.max_num_seqs is not None
         self._is_guess = settings.engine.profile == defaults()["engine"]["profile"]
         self._kv_blocks = self._provider.load.profile.kv_blocks
+        self._is_in_service = False  # at the latest report
         self._room = 1.0  # tokens by the node's estimate that fit into one token of the KV cache
         self._waited_s = math.inf  # since when requests wait in the node, and its limits are the same
 
     def report(self) -> None:
         runner, monitor, index = self._runner, self.monitor, self._index
+        was_in_service, self._is_in_service = self._is_in_service, monitor.is_in_service
         if not monitor.is_in_service:
+            if was_in_service:  # its last load would stay for as long as it is released
+                runner.dispatch(MetricsStale(index))
             return
         load = monitor.load()
         if load is None:

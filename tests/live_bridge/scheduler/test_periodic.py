@@ -72,3 +72,14 @@ def test_requests_are_not_held_back_from_an_engine_that_has_room(prompt: int, wa
         )
         reporter.report()
     assert (runner.scheduler.node.queued > 0) == is_held
+
+
+def test_the_last_load_of_an_engine_is_forgotten_when_it_is_released() -> None:
+    runner, monitor = runner_of(scheduler()), Mock(index=0, alive=True, models={}, is_in_service=True)
+    monitor.load.return_value = EngineLoad(3, 0, 0.5, None, 0.0)
+    reporter, record = LoadReporter(runner, monitor, context().settings), runner.scheduler.engine.record
+    reporter.report()
+    assert record.running == 3
+    monitor.is_in_service = False
+    reporter.report()
+    assert (record.running, record.blocks_used) == (0, 0)
