@@ -14,7 +14,7 @@ from wwwserve.market.engine_model import decode_s
 from wwwserve.market.profile import EngineProfile
 
 DECISION_S = 10
-EPISODE_S, MIN_STARTS = 240, 4
+EPISODE_S, MIN_STARTS = 200, 5
 """An episode lasts this long, and at least as long as this many starts of an engine."""
 LONGEST_S = 4.0
 """Time of the longest answer on the fastest engine when idle."""

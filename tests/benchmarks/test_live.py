@@ -46,7 +46,7 @@ def test_the_scenario_fits_the_engines_and_a_request_costs_less_than_its_price(p
 def test_an_episode_is_long_enough_for_engines_that_start_slowly(tmp_path):
     profile = yaml.safe_load(command.PROFILES[0].read_text()) | {"start_s": 200}
     (tmp_path / "slow.yaml").write_text(yaml.safe_dump(profile))
-    assert yaml.safe_load(world.scenario([command.PROFILES[1], tmp_path / "slow.yaml"]))["horizon_s"] == 800
+    assert yaml.safe_load(world.scenario([command.PROFILES[1], tmp_path / "slow.yaml"]))["horizon_s"] == 1000
 
 
 def report_of(welfare):
