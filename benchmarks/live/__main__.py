@@ -33,7 +33,7 @@ EXAMPLES = f"""examples:
   {PROGRAM} --fake                       the same without vLLM
   {PROGRAM} --models Qwen/Qwen3-8B,Qwen/Qwen3-0.6B --python venv/bin/python
 """
-STEPS, QUICK_STEPS = 1_000_000, 100_000
+STEPS, QUICK_STEPS = 500_000, 100_000
 PROFILES = tuple(KEPT / f"live/engine-{number}.yaml" for number in (0, 1))
 """Of the engines of the published runs."""
 

@@ -11,8 +11,10 @@ from numpy.typing import NDArray
 from benchmarks.live.summary import BASELINE, LEARNED, interval
 from wwwserve.agents.evaluation.evaluate import evaluate_in
 from wwwserve.agents.evaluation.record_episode import COSTS
-from wwwserve.agents.policies.policy import load
+from wwwserve.agents.policies.policy import LoadedPolicy, Policy, load
+from wwwserve.agents.policies.rules import within_mask
 from wwwserve.envs.config_files import Simulation, scenario, terms
+from wwwserve.market.power import START
 
 RIVALS = ("merit_order", "ppo_selfish")
 """Policies that run only in the simulator: a decentralised rule, and the shipped policy, which has never seen these engines."""
@@ -21,9 +23,29 @@ SLOWDOWNS = (0.8, 1.0, 1.2)
 SEEDS, FIRST_SEED = 128, 4_000_000
 
 
+class WarmUp:
+    """Overrules a policy's first decision as a node does: the engine runs, for its own users alone."""
+
+    observation_version = 3
+
+    def __init__(self, policy: Policy) -> None:
+        self._policy = policy
+
+    def reset(self, decision_interval_s: float) -> None:
+        self._is_first = True
+        self._policy.reset(decision_interval_s)
+
+    def act(self, observation: NDArray[np.float32], mask: NDArray[np.bool_]) -> NDArray[np.int64]:
+        levels = self._policy.act(observation, mask)
+        if self._is_first:
+            self._is_first = False
+            return within_mask(np.array([0, 0, START]), mask != 0)
+        return levels
+
+
 def predict(world: Path, policy: Path, episodes: int) -> list[dict[str, Any]]:
     """Return each policy's welfare minus that of BASELINE at each slowdown, and the power of an experiment of `episodes`."""
-    policies = {LEARNED: load(policy)} | {name: load(name) for name in (*RIVALS, BASELINE)}
+    policies = {LEARNED: _as_on_a_node(policy)} | {name: _as_on_a_node(name) for name in (*RIVALS, BASELINE)}
     rows = []
     for slowdown in SLOWDOWNS:
         played = evaluate_in(_slowed(world, slowdown), list(policies.values()), SEEDS, FIRST_SEED).played
@@ -38,6 +60,12 @@ def power(gains: NDArray[np.float64], episodes: int) -> float:
     """Return the share of experiments, each of `episodes` drawn from these gains, whose interval lies above 0."""
     _, low, _ = interval(np.random.default_rng(0).choice(gains, (10_000, episodes)))
     return float(np.mean(low > 0.0))
+
+
+def _as_on_a_node(name: str | Path) -> LoadedPolicy:
+    loaded = load(name)
+    loaded.adapt(terms("elastic"))
+    return replace(loaded, policy=WarmUp(loaded.player))
 
 
 def _slowed(world: Path, slowdown: float) -> Simulation:

@@ -26,7 +26,7 @@ CALIBRATE = (
 TRAINING = (
     *("market=elastic", "agents=ppo", "agents.peer_weight=0", "tracking=none", "curve_seeds=0", "eval_seeds=2"),
     *(f"agents.decision_interval_s={DECISION_S}", "agents.networks=128", "agents.minibatch=1024"),  # two providers to a network
-    "agents.ent_coef=0.02",  # random releases are costly, so with the default two providers often learn never to release
+    *("agents.warm_start=ppo_selfish", "agents.ent_coef=0.02"),  # else they may learn to release never, or only at time 0
 )
 FIRST_SEED = 5_000_000
 """Of the live runs: neither the training nor the design of the scenario has seen their episodes."""
