@@ -1,7 +1,7 @@
 """Checks on real vLLM whether selfish trained providers reach a higher welfare than engines that are always on.
 
 1. The speed and the start time of the engines are measured               live_bridge calibrate
-2. Providers learn in a simulation of them, under a wave of demand        train.py
+2. ppo_selfish is fine-tuned in a simulation of them, under a wave        train.py
 3. The simulator predicts the gain, and the power of the experiment
 4. Both policies run the same episodes in turn, on nodes that stop and    live_bridge compare
    start the engines, and in the simulator
@@ -29,7 +29,7 @@ from wwwserve.conf import ConfigError
 
 PROGRAM = "python -m benchmarks.live"
 EXAMPLES = f"""examples:
-  {PROGRAM}                              two engines, 50 minutes; resumes after Ctrl-C
+  {PROGRAM}                              two engines, 45 minutes; resumes after Ctrl-C
   {PROGRAM} --fake                       the same without vLLM
   {PROGRAM} --models Qwen/Qwen3-8B,Qwen/Qwen3-0.6B --python venv/bin/python
 """
@@ -48,7 +48,7 @@ def parser() -> argparse.ArgumentParser:
     out.add_argument(
         "--repetitions", type=int, default=summary.EPISODES, metavar="N", help="episodes at each load, >= 2 (default: %(default)s)"
     )
-    out.add_argument("--add", action="store_true", help="run further episodes than the published ones, and summarise all")
+    out.add_argument("--add", action="store_true", help="add episodes to the published ones; needs their --keep folder")
     out.add_argument("--keep", type=Path, metavar="FOLDER", help="for logs and results of all steps (default: in runs/live)")
     return out
 
@@ -85,6 +85,7 @@ async def run(args: argparse.Namespace) -> None:
     default = ROOT / "runs" / "live" / ("fake" if args.fake else "vllm") / ("quick" if args.quick else "whole")
     keep: Path = (args.keep or default).resolve()
     keep.mkdir(parents=True, exist_ok=True)
+    runs = _published_runs(keep) if args.add else []
     models = args.models.split(",") if args.models else None
     profiles = PROFILES if args.fake else await steps.calibrate(models, args.python, keep)
     world = keep / "world.yaml"
@@ -93,7 +94,6 @@ async def run(args: argparse.Namespace) -> None:
     prediction = power.predict(world, policy, args.repetitions)
     print(summary.prediction_table(prediction), flush=True)
 
-    runs = kept("live/market")["runs"] if args.add else []
     first = max((one["episode"] + 1 for one in runs), default=0)
     episodes = range(first, first + args.repetitions)
     loads = args.loads or sorted({one["load"] for one in runs}) or [1.0]
@@ -113,6 +113,18 @@ async def run(args: argparse.Namespace) -> None:
     text = summary.table(results)
     write_whole(keep / "market.md", text.encode())
     print(f"{text}\nwrote market.json and market.md into {keep}")
+
+
+def _published_runs(keep: Path) -> list[summary.Run]:
+    """Read the runs to which --add adds; ConfigError unless the folder holds their calibration, which sets the scenario."""
+    for published in PROFILES:
+        own = keep / published.name
+        if not own.is_file() or own.read_bytes() != published.read_bytes():
+            raise ConfigError(
+                f"command line: --add needs the scenario of the published runs, but {own} is not {published}; "
+                "give --keep the folder of those runs, or leave out --add"
+            )
+    return list(kept("live/market")["runs"])
 
 
 if __name__ == "__main__":

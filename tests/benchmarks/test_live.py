@@ -12,6 +12,7 @@ from benchmarks.live import __main__ as command
 from benchmarks.live import engines, power, steps, summary, world
 from benchmarks.live.summary import BASELINE, LEARNED
 from benchmarks.measure import ROOT
+from wwwserve.agents.policies.policy import ConstantPolicy
 from wwwserve.envs import config_files
 from wwwserve.envs.scenario import check
 
@@ -87,6 +88,12 @@ def test_the_measure_is_the_paired_difference_with_students_interval(runs):
         summary.table(results | {"runs": runs[:-1]})
 
 
+def test_the_prediction_overrules_only_the_first_decision():
+    policy, mask = power.WarmUp(ConstantPolicy("releases", (4, 1, 0))), np.ones((1, 15), bool)
+    policy.reset(10.0)
+    assert [policy.act(np.zeros((1, 95), np.float32), mask).tolist() for _ in range(2)] == [[[0, 0, 4]], [[4, 1, 0]]]
+
+
 @pytest.mark.parametrize(("gain", "expected"), [(0.0, 0.025), (2.128, 0.8)])
 def test_power_is_that_of_the_t_test(gain, expected):
     gains = np.random.default_rng(0).normal(gain, 1.0, 100_000)
@@ -98,6 +105,7 @@ def test_power_is_that_of_the_t_test(gain, expected):
     [
         (["--repetitions", "1"], "command line: --repetitions must be >= 2, as an interval needs, got 1"),
         (["--add", "--loads", "2"], "command line: --add repeats the published runs, so it cannot go with --fake, --quick or"),
+        (["--add"], "command line: --add needs the scenario of the published runs, but"),
         (["--python", "/no/python"], "command line: --python must be a Python that has vLLM, got /no/python"),
     ],
 )
