@@ -93,14 +93,17 @@ class Stream:
 
 
 def body_of(ask: RequestSpec, model: str | None, number: int, *, stream: bool = True) -> bytes:
-    """Return a request for exactly `output_tokens` tokens; its prompt is unique, so that no prefix cache helps."""
+    """Return a request for exactly `output_tokens` tokens; its prompt is unique, so that no prefix cache helps.
+
+    It has no `seed`: vLLM 0.32 on CPUs crashes when it splits the prefill of a request with one.
+    """
     draw = random.Random(number)  # noqa: S311 - the prompt need not be secret
     prompt = draw.choices(TOKEN_IDS, k=ask.prompt_tokens)
     length = {"max_tokens": ask.output_tokens, "min_tokens": ask.output_tokens, "ignore_eos": True}
     streamed = {"stream": True, "stream_options": {"include_usage": True}} if stream else {}
     named = {} if model is None else {"model": model}
     tier = {"service_tier": TIER_NAMES[ask.tier]}
-    return orjson.dumps(named | tier | {"prompt": prompt, "temperature": 1.0, "seed": number} | length | streamed)
+    return orjson.dumps(named | tier | {"prompt": prompt, "temperature": 1.0} | length | streamed)
 
 
 class LoadGenerator:

@@ -250,6 +250,10 @@ def test_no_two_prompts_are_alike_and_each_is_the_same_next_time() -> None:
     assert len(set(bodies)) == 200 and bodies[7] == body_of(ask(), "m", 7)
 
 
+def test_a_request_has_no_seed_since_that_can_crash_vllm_on_cpus():
+    assert b'"seed"' not in body_of(ask(), "m", 7)
+
+
 def test_a_repeated_demand_goes_on_a_period_later() -> None:
     asks = [ask(1.0), ask(4.0)]
     assert [one.arrival_s for one in islice(repeated(asks, 10.0), 5)] == [1.0, 4.0, 11.0, 14.0, 21.0]
