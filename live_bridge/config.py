@@ -509,12 +509,15 @@ def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettin
 
 
 def _capacity_of(settings: NodeSettings, terms: MarketConfig, chosen: Container[str]) -> CapacitySettings:
-    """Give a provider of an elastic market the cost of a miss that its policy was trained with, unless the operator has a goal."""
+    """Give a provider of an elastic market the cost of a miss that its policy was trained with, unless the operator has a goal.
+
+    Cooperative policies have run on nodes with the usual limits since release 0.4.0, and keep them.
+    """
     capacity = settings.capacity
     has_goal = capacity.target_attainment or capacity.miss_worth_s or capacity.miss_cost
     if terms.elastic and "policy" in chosen and not has_goal and len(settings.per_engine()) == 1:
         training = training_of(settings.policy)
-        if training and training.is_elastic:
+        if training and training.is_elastic and training.is_selfish:
             capacity = replace(capacity, miss_cost=training.weights.miss_cost)
     limits = {key: value for key, value in PROVIDER_LIMITS.items() if f"capacity.{key}" not in chosen}
     return replace(capacity, **limits) if capacity.miss_cost else capacity

@@ -46,6 +46,7 @@ class Training(NamedTuple):
 
     env: dict[str, Any]
     market: dict[str, Any]
+    is_selfish: bool
 
     @property
     def is_elastic(self) -> bool:
@@ -74,7 +75,8 @@ def training_in(card: Mapping[str, Any]) -> Training | None:
     """Return None for a card without these settings, and for a policy that runs one operator's fleet."""
     match card:
         case {"config": {"env": dict() as env, "market": dict() as market}, "observation": {"version": version}}:
-            return None if version == FLEET_VERSION or env.get("front_door") else Training(env, market)
+            is_selfish = not (card["config"].get("agents") or {}).get("peer_weight")
+            return None if version == FLEET_VERSION or env.get("front_door") else Training(env, market, is_selfish)
     return None
 
 

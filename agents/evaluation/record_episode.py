@@ -261,6 +261,13 @@ def arrange(scenario: Scenario, settings: Settings) -> Scenario:
     end_s = scenario.horizon_s
     places = [replace(group, count=1) for group in scenario.providers for _ in range(group.count)]
     count = settings.providers or len(places)
+    if any(group.demand.trace and group.count > 1 for group in scenario.providers):  # a group deals its trace among its providers
+        if count != len(places) or profiles or settings.costs_per_hour or settings.load != 1.0:
+            raise ConfigError(
+                f"env={scenario.name}: its {len(places)} providers share a trace, so their number, load and engines cannot be set "
+                "on the command line; change them in the scenario's file"
+            )
+        places, count = list(scenario.providers), len(scenario.providers)
     groups = []
     for i in range(count):
         group = places[i % len(places)]

@@ -61,7 +61,7 @@ engine:
 capacity:
   target_attainment: null                     # share of requests that meet their objectives, for which the node runs the cheapest engines; null = 0.99
   miss_worth_s: null                          # s of an average engine's time that one missed objective is worth, instead of a target and its floor
-  miss_cost: null                             # of a missed objective, in the currency of cost_per_hour: the node is one provider of an elastic market, without a target and by default without the limits below; null = as in the policy's training, if it and the node have market=elastic
+  miss_cost: null                             # of a missed objective, in the currency of cost_per_hour: the node is one provider of an elastic market, without a target and by default without the limits below; null = as in the training of a selfish policy, if it and the node have market=elastic
   markup: null                                # share by which such a provider raises the cost that it publishes, so that equal engines have an order; null = random, up to 0.2
   dry_run: false                              # release nothing, and report what the policy would have released
   min_running: null                           # engines of each model that are never released; with 0, a request may wait for a start; null = 1, or 0 with release_after_idle_s

@@ -187,7 +187,8 @@ class Membership:
         )
         if self._runner.scheduler.providers.is_provider:
             goodput_tps = tuple(_within(goodput, MOST) for goodput in row.goodput_tps)
-            mine = mine._replace(capacity=Capacity(int(row.withdrawn), _within(row.token_cost, MOST), goodput_tps))
+            is_released = row.withdrawn and not self._runner.scheduler.guard.limits.is_dry_run
+            mine = mine._replace(capacity=Capacity(int(is_released), _within(row.token_cost, MOST), goodput_tps))
         self._directory.post(self._identity, mine, self._runner.clock.now())
 
     async def exchange(self, peer: str, least_s: float = 0.25) -> bool:

@@ -182,6 +182,8 @@ def _market_and_scenario(args: argparse.Namespace, policies: Sequence[str]) -> t
     """Return the overrides that choose them, the groups that come from a card instead, and whether the market is elastic."""
     given = dict(word.partition("=")[::2] for word in args.settings)
     training = next(filter(None, map(_training_to_follow, policies)), None)
+    if training and training.is_elastic and args.urls:  # nodes cannot release engines that they know only by URL
+        training = None
     words, trained = [], {}
     if "market" in given:
         is_elastic = bool(load_terms(given["market"]).elastic)
@@ -278,7 +280,8 @@ def write_node_configs(stage: ClusterConfig, episode: Episode, policy: str, fold
             "limits": {"shutdown_grace_s": 2},
         }
         if episode.is_elastic:
-            values["capacity"] = {"miss_cost": episode.reward.miss_cost, "markup": spec.markup}
+            if not {"capacity.miss_worth_s", "capacity.target_attainment"} & stage.overrides.keys():
+                values["capacity"] = {"miss_cost": episode.reward.miss_cost, "markup": spec.markup}
             release = _release(engine) if spec.releasable else "never"
             values["engine"] = {"cost_per_hour": spec.profile["cost_per_hour"], "release": release} | values["engine"]
         for key, value in stage.overrides.items():

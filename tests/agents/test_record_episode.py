@@ -11,6 +11,7 @@ import yaml
 
 from wwwserve.agents.evaluation.record_episode import FORMAT, EpisodeSetup, Settings, main, prepare, record_episode
 from wwwserve.agents.policies.policy import load
+from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
 from wwwserve.envs.batch import BatchedMarket
 
@@ -219,3 +220,9 @@ def test_the_command_writes_one_strict_json_file(
 def test_with_a_warm_up_the_first_decision_releases_no_engine(warm_up: bool) -> None:
     replay = lead(staged("market=elastic", "policies=[constant:4-2-0]", f"warm_up={warm_up}"), "constant:4-2-0")
     assert replay["actions"][2][4] == (3 if warm_up else 0)
+
+
+def test_providers_that_share_a_trace_stay_one_group() -> None:
+    assert [group.count for group in stage("env=trace-azure", "stay=true").scenario.providers] == [8]
+    with pytest.raises(ConfigError, match="its 8 providers share a trace"):
+        stage("env=trace-azure", "providers=2")

@@ -14,7 +14,7 @@ from wwwserve.conf import ConfigError, load
 from wwwserve.market.observation import AT
 from wwwserve.market.power import RELEASE, STATE_NAMES
 
-TRAINED = {"policy": "ppo_elastic", "market": "elastic", "engine.kind": "fake", "engine.release": "sleep"}
+TRAINED = {"policy": "ppo_selfish", "market": "elastic", "engine.kind": "fake", "engine.release": "sleep"}
 
 
 class Provider:
@@ -99,7 +99,9 @@ def test_a_trained_provider_gets_the_cost_of_a_miss_from_its_card_and_no_limits(
     assert (capacity.min_running, capacity.min_attainment, capacity.max_starts_per_hour) == (0, 0.0, 3)
 
 
-@pytest.mark.parametrize("change", [{"market": "quotes"}, {"capacity.target_attainment": 0.9}, {"policy": "ppo_fleet_v2"}])
+@pytest.mark.parametrize(
+    "change", [{"market": "quotes"}, {"capacity.target_attainment": 0.9}, {"policy": "ppo_fleet_v2"}, {"policy": "ppo_elastic"}]
+)
 def test_other_nodes_keep_their_target(change):
     capacity = node_settings(None, TRAINED | change).capacity
     assert capacity.miss_cost is None and capacity.target > 0.0 and capacity.min_attainment == 0.8

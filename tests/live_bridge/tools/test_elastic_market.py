@@ -40,6 +40,7 @@ def nodes_of(config, episode, folder):
         (["always_on", "ppo_elastic"], [], {"env", "market"}, set(), True),
         (["ppo_elastic"], ["--scenario", "tiny"], {"market"}, {"env=tiny"}, True),
         (["ppo_elastic"], ["market=quotes"], {"env"}, {"market=quotes"}, False),
+        (["ppo_elastic"], ["--engine", "vllm", "--urls", "http://127.0.0.1:1"], set(), {"env=wwwserve"}, False),
         (["merit_order"], [], set(), {"env=waves", "market=elastic"}, True),
         (["ppo_paper-2", "ppo_fleet_v2"], [], set(), {"env=wwwserve"}, False),
     ],
@@ -61,6 +62,12 @@ def test_nodes_get_the_prices_and_the_reward_of_the_card(tmp_path):
     nodes = nodes_of(config, episode, tmp_path)
     assert episode.terms["price_flex"] == 0.25 and len(nodes) == 6
     assert {(node.capacity.miss_cost, node.capacity.target, node.engine.release) for node in nodes} == {(0.02, 0.0, "sleep")}
+
+
+def test_a_goal_on_the_command_line_replaces_the_cost_of_a_miss(tmp_path):
+    config = config_of(["ppo_elastic"], *SHORT, "node.capacity.miss_worth_s=5")
+    nodes = nodes_of(config, config.simulate([]), tmp_path)
+    assert {(node.capacity.miss_cost, node.capacity.miss_worth_s) for node in nodes} == {(None, 5.0)}
 
 
 def test_a_file_gives_each_node_and_the_simulator_its_engine(tmp_path):
