@@ -8,6 +8,10 @@ learners:
     - agents.warm_start=ppo_elastic
     - agents.hidden=[96,64]
     - agents.peer_weight=0
+    - agents.balance=true
+    - agents.gamma=0.94
+    - agents.gae_lambda=0.5
+    - agents.ent_coef=0.002
     - agents.steps=600_000
     - agents.warmup=60_000
     - agents.learning_rate=0.001

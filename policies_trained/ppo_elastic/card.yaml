@@ -2,7 +2,7 @@ format: 1
 name: ppo_elastic
 reproduce: wwwserve train name=ppo_elastic 'mixture=[waves-chat,waves-prompts,waves-reasoning,waves-sessions,waves-agents,waves-slow,waves-large]'
   env.reward.gpu_cost_spread=3 quote_search.start=ppo_general agents.steps=22_000_000 agents.networks=24 'agents.hidden=[96,64]'
-  agents.minibatch=4096 curve_seeds=0 eval_seeds=16 tracking=none
+  agents.minibatch=4096 curve_seeds=0 eval_seeds=16 tracking=none agents.peer_weight=0.6
 commit: 7241ac208e02522e0c394c0b00c85edce3e0bcad
 dirty: false
 policy_sha256: 638fc2ffad9bb44cbe89b23e2b3eedb7788e1c1e12c8d7cf555fed0612a739d9

@@ -2,7 +2,7 @@ format: 1
 name: ppo_fleet
 reproduce: wwwserve train name=ppo_fleet 'mixture=[waves-chat,waves-prompts,waves-reasoning,waves-sessions,waves-agents,waves-slow,waves-large,waves-light,waves-spare]'
   env.reward.gpu_cost_spread=3 agents.warm_start=ppo_elastic agents.steps=5_000_000 agents.networks=24 'agents.hidden=[96,64]'
-  agents.minibatch=4096 agents.learning_rate=0.001 curve_seeds=0 eval_seeds=16 tracking=none
+  agents.minibatch=4096 agents.learning_rate=0.001 curve_seeds=0 eval_seeds=16 tracking=none agents.peer_weight=0.6
 commit: 31d85db00f5ab15dd1216bf8bc14f87918c591b8
 dirty: false
 policy_sha256: ae17b7395c83ea384b247482361a0531e893a51545fff09fcbcf2812033fd09e
