@@ -94,13 +94,14 @@ DRAWINGS: dict[str, tuple[Callable[[Figure], None], tuple[float, float]]] = {
     "over_time": (over_time, (10, 3.4)),
     "credits": (wealth, (10, 3.4)),
     "learning": (elastic.learning_curve, (6.5, 3.4)),
+    "schelling": (elastic.schelling_diagram, (11, 3.4)),
     "frontier": (elastic.frontier, (6.5, 4.2)),
     "day": (elastic.day, (8, 4)),
     "fleets": (lambda figure: fleets.draw_frontier(published.kept("simulator/fleets"), figure), fleets.FRONTIER_SIZE),
     "fleet_day": (lambda figure: fleets.draw_episode(published.kept("simulator/fleets-recorded"), figure), fleets.EPISODE_SIZE),
     "scale": (lambda figure: scale.draw(figure, published.kept("live/scale")), scale.SIZE),
 }
-UNPUBLISHED = ("learners", "speed", "elastic")
+UNPUBLISHED = ("learners", "speed", "elastic", "prices")
 """Benchmarks whose figure no page shows."""
 
 

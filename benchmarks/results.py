@@ -22,9 +22,6 @@ PAGES = (
     ROOT / "README.md",
 )
 FIGURES = ROOT / "docs" / "figures"
-KINDS = "table|misbehaviour|market|scale|headline|gains|benchmark|routing|autoscaling|transfer|fixed|fleets|each_fleet|live_fleets"
-KINDS += "|deviation|schelling|trading"
-MARK = re.compile(rf"<!-- (?P<kind>{KINDS})(?:: (?P<name>[\w/-]+))? -->\n.*?<!-- end -->", re.DOTALL)
 METRICS = {"slo_attainment": ("SLO attainment", ".3f"), "latency_s_mean": ("mean latency, s", ".1f")}
 ENTRANTS = ("local_only", "paper", "paper_central", "least_requests", "specialist", "constant:4-2-4", LEARNED)
 """The rows of `table`, where an experiment has them. Its file in benchmarks/results has all entrants and metrics."""
@@ -111,7 +108,12 @@ def _foot(found: Found) -> str:
     return f"{found['title']}; {found['seeds']} episodes. `{found['command']}`"
 
 
-WRITERS: dict[str, Callable[[], str]] = {"headline": elastic.headline, "gains": gains, "misbehaviour": misbehaviour}
+WRITERS: dict[str, Callable[[], str]] = {
+    "headline": elastic.headline,
+    "fleets_headline": lambda: fleets.headline(kept("simulator/fleets")),
+    "gains": gains,
+    "misbehaviour": misbehaviour,
+}
 TABLES: dict[str, Callable[[Found], str]] = {
     "table": table,
     "market": live_market.table,
@@ -127,6 +129,8 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "each_fleet": fleets.fleet_table,
     "live_fleets": fleets.live_table,
 }
+KINDS = "|".join(["benchmark", *WRITERS, *TABLES])
+MARK = re.compile(rf"<!-- (?P<kind>{KINDS})(?:: (?P<name>[\w/-]+))? -->\n.*?<!-- end -->", re.DOTALL)
 
 
 def fill(page: str) -> str:

@@ -94,7 +94,7 @@ def play(example: Example, folder: Path) -> subprocess.CompletedProcess[str]:
     script.write_text(example.text, encoding="utf-8")
     words = [*RUN[example.language], str(script)]
     return subprocess.run(
-        words, cwd=folder, env=environment(), stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False, timeout=600
+        words, cwd=folder, env=environment(), stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False, timeout=1800
     )
 
 

@@ -92,7 +92,7 @@ def learning_curve(figure: Figure) -> None:
         axes.axhline(values[0], color=COLOURS.get(name, "#777777"), linestyle="--", label=name)
     axes.set(xlabel="agent-steps", ylabel="welfare on 16 fixed episodes", xlim=(0, None))
     axes.xaxis.set_major_formatter(EngFormatter(sep=""))
-    axes.legend(frameon=False, fontsize=9, loc="center right")
+    axes.legend(frameon=False, fontsize=9, loc="lower right")
 
 
 def frontier(figure: Figure) -> None:

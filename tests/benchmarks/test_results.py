@@ -24,9 +24,9 @@ from wwwserve.conf import read_yaml
 from wwwserve.conf.compose import configure
 
 LIVE = ("live/scale", "live/routing-vllm", "live/autoscaling-fake", "live/autoscaling-vllm", "live/trading-fake")
-ELASTIC = ("simulator/elastic-transfer", "simulator/elastic-fixed")
+ELASTIC = tuple(f"simulator/elastic-{part}" for part in ("transfer", "fixed", "deviation", "schelling"))
 FLEETS = tuple(f"simulator/fleets{part}" for part in ("", "-drawn", "-recorded", "-live", "-live-slow"))
-BENCHMARKS = ("elastic", "prices", "deviation", "trust")
+BENCHMARKS = ("elastic", "prices", "ablation", "trust")
 SUITES = ("learning", "paper", "extended")
 EVERY = sorted(f"{suite}/{path.stem}" for suite in SUITES for path in (KEPT / suite).glob("*.json"))
 COMMIT = re.compile(r'\bcommit"?: "?([0-9a-f]{40})')
@@ -107,9 +107,9 @@ def test_a_published_benchmark_is_whole_and_of_todays_settings(name: str) -> Non
     assert missing <= {"recurrent_ppo.seed_3", "recurrent_ppo.seed_4"}  # docs/leaderboard.md says so
 
 
-def test_every_run_of_ppo_and_the_shipped_policy_beat_the_best_rule() -> None:
+def test_every_run_of_cooperative_ppo_and_its_shipped_policy_beat_the_best_rule() -> None:
     result = benchmark("elastic")["default"]
-    for name in ("ppo", "ppo_elastic"):
+    for name in ("ppo_cooperative", "ppo_elastic"):
         assert all(estimate(gains, mean).low > 0.0 for gains in result.column(name) - result.column(BEST_RULE))
 
 
