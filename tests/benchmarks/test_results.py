@@ -23,7 +23,7 @@ from wwwserve.agents.policies.policy import load
 from wwwserve.conf import read_yaml
 from wwwserve.conf.compose import configure
 
-LIVE = ("live/scale", "live/routing-vllm", "live/autoscaling-fake", "live/autoscaling-vllm", "live/trading-fake")
+LIVE = ("live/market", "live/scale", "live/routing-vllm", "live/autoscaling-fake", "live/autoscaling-vllm", "live/trading-fake")
 ELASTIC = tuple(f"simulator/elastic-{part}" for part in ("transfer", "fixed", "deviation", "schelling"))
 FLEETS = tuple(f"simulator/fleets{part}" for part in ("", "-drawn", "-recorded", "-live", "-live-slow"))
 BENCHMARKS = ("elastic", "prices", "ablation", "trust")
