@@ -174,7 +174,7 @@ FORMER: dict[str, dict[str, Any]] = {
     "wwwserve.agents.training.run": {
         "BEFORE": "wwwserve.former_names:BEFORE",
         "ELASTIC_BASELINES": "wwwserve.agents.training.run_config:ELASTIC_BASELINES",
-        **{name: f"wwwserve.agents.training.cli:{name}" for name in ("ABOUT", "EXAMPLES", "STOPPED", "job", "main", "resumed")},
+        **{name: f"wwwserve.agents.training.cli:{name}" for name in ("ABOUT", "EXAMPLES", "STOPPED", "job", "resumed")},
     },
     "wwwserve.agents.training.tracking_wandb": {"has_key": has_wandb_key, "choose_mode": _choose_mode},
     "wwwserve.envs.workload": {"toggle_burst": _toggle_burst},

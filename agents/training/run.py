@@ -5,15 +5,15 @@
 """
 
 import os
-import runpy
 import shlex
 import shutil
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
 from functools import partial
 from pathlib import Path
+from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Any
 
 import yaml
@@ -251,6 +251,11 @@ def _open_tracker(run: RunConfig, folder: Path, resumed_id: str | None) -> "Trac
     return WatchedTracker(open_tracker(run.tracking, folder, about), MetricsFile(folder / METRICS).log)
 
 
+def main(arguments: Sequence[str] | None = None, command: str = "wwwserve train") -> None:
+    """Run the command line of cli.py, for programs that call `train.main`."""
+    resolve_name("wwwserve.agents.training.cli:main")(arguments, command)
+
+
 restore(__name__)
-if __name__ == "__main__":  # as in earlier releases
-    runpy.run_module("wwwserve.agents.training.cli", run_name="__main__")
+if __name__ == "__main__":
+    main()
