@@ -25,7 +25,7 @@ from wwwserve.envs.config_files import profiles as load_profiles
 from wwwserve.envs.scenario import Scenario, check
 from wwwserve.market.jit import to_array
 from wwwserve.market.market_config import MarketConfig, Range, put
-from wwwserve.market.power import START
+from wwwserve.market.power import WARM_UP_ACTION
 from wwwserve.market.profile import EngineProfile, HourlyCost
 
 if TYPE_CHECKING:
@@ -139,7 +139,7 @@ def play(setup: EpisodeSetup, policy: "LoadedPolicy", *, replays: int) -> dict[s
             _set_pace(batch, costs, setup.pace[step], step * setup.scenario.decision_interval_s)
         actions = player.act(batch.observations.reshape(rows, -1), batch.masks.reshape(rows, -1)).reshape(shape)
         if step == 0 and setup.warm_up and setup.terms.elastic:
-            actions = within_mask(np.array([0, 0, START]), batch.masks.reshape(rows, -1) != 0).reshape(shape)
+            actions = within_mask(np.array(WARM_UP_ACTION), batch.masks.reshape(rows, -1) != 0).reshape(shape)
         batch.step(actions)
         for level in range(LEVELS):
             chosen[:, :, level] += (actions == level).sum(axis=1)

@@ -14,7 +14,7 @@ from wwwserve.agents.evaluation.record_episode import COSTS
 from wwwserve.agents.policies.policy import LoadedPolicy, Policy, load
 from wwwserve.agents.policies.rules import within_mask
 from wwwserve.envs.config_files import Simulation, scenario, terms
-from wwwserve.market.power import START
+from wwwserve.market.power import WARM_UP_ACTION
 
 RIVALS = ("merit_order", "ppo_selfish")
 """Policies that run only in the simulator: a decentralised rule, and the shipped policy, which has never seen these engines."""
@@ -39,7 +39,7 @@ class WarmUp:
         levels = self._policy.act(observation, mask)
         if self._is_first:
             self._is_first = False
-            return within_mask(np.array([0, 0, START]), mask != 0)
+            return within_mask(np.array(WARM_UP_ACTION), mask != 0)
         return levels
 
 

@@ -10,14 +10,13 @@ from wwwserve.envs.wave import draw_wave
 from wwwserve.envs.workload import next_arrival_s, set_wake, switch_burst
 from wwwserve.market import ledger, membership, power, protocol, provider
 from wwwserve.market.action import TIERS
+from wwwserve.market.capacity import LOT_SPREAD
 from wwwserve.market.engine_model import BLOCK_TOKENS
 from wwwserve.market.jit import jit
 from wwwserve.market.queues import BURST, EPISODE, FREE, GOSSIP, NEVER, NONE, RNG_STREAMS, SETUP, next_uniform
 from wwwserve.market.rng import uniform
 from wwwserve.market.tables import copy_record
 
-LOT_SPREAD = 0.2
-"""Most by which a provider raises its published cost at random: above the noise in the estimates of equal providers."""
 LINKED_SLOTS = 256
 """Request slots that are free from the start. Without duels, arrivals add the others, so that unused ones take no memory."""
 

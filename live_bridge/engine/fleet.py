@@ -27,14 +27,13 @@ from live_bridge.http.server import HttpServer
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.periodic import every
 from wwwserve.conf import suggest
+from wwwserve.market.capacity import LOT_SPREAD
 from wwwserve.market.fleet import FLOOR_HEADROOM
 from wwwserve.market.guard import HOUR_S
 from wwwserve.market.queues import NONE
 
 LOG = logging.getLogger(__name__)
 _POLL_S = 0.05
-_MAX_MARKUP = 0.2
-"""As the simulator draws it."""
 _MATCHES: tuple[Callable[[EngineSettings], object], ...] = (
     lambda engine: (engine.identity, engine.invocation),
     lambda engine: engine.label,
@@ -60,7 +59,7 @@ class Fleet:
         self._told: dict[int, on.EngineConfigured] = {}
         self._alias_errors: list[str] = []
         self._bill = Bill()
-        self._drawn_markup = random.uniform(0.0, _MAX_MARKUP)  # noqa: S311 - no secret
+        self._drawn_markup = random.uniform(0.0, LOT_SPREAD)  # noqa: S311 - no secret
         self._target_note: str | None = None
         for command in (on.StartEngine, on.ReleaseEngine):
             node.runner.register(command, self._wake)

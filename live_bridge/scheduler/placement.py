@@ -101,7 +101,7 @@ class Placement:
     def apply(self, actions: Sequence[Sequence[int]], now: float) -> list[on.Command]:
         """Put a decision in force. Where not all engines may be released, the least useful go first."""
         if self.guard.is_warming_up(now):
-            actions = [(0, 0, power.START)]
+            actions = [power.WARM_UP_ACTION]
         for engine, (accept, forward, commit) in sorted(
             zip(self.engines, actions, strict=False),
             key=lambda pair: -fleet.release_priority(pair[0].node, pair[0].row, self.guard.limits),

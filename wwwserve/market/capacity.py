@@ -19,6 +19,8 @@ SHAPE_REQUESTS = 50
 BUDGET = 0.9
 """Share of its objective that a request may spend in the engine."""
 TREND_S = 150.0
+LOT_SPREAD = 0.2
+"""Most by which a provider raises its published cost at random: above the noise in the estimates of equal providers."""
 
 
 @jit

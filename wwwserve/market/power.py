@@ -12,6 +12,8 @@ from wwwserve.market.provider import DRAINING, RELEASED, REMEMBERED_STARTS, SERV
 STATE_NAMES = ("serving", "draining", "released", "starting")
 RELEASE, START = 0, LEVELS - 1
 """Levels of commit."""
+WARM_UP_ACTION = 0, 0, START
+"""What a provider does until it has seen the market's demand: its engine runs, for its own users alone."""
 
 
 @jit
