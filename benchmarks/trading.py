@@ -12,6 +12,8 @@ from typing import Any
 
 from benchmarks.published import KEPT, Found
 from live_bridge import cli
+from wwwserve.agents.atomic_io import write_results
+from wwwserve.agents.benchmark.reports import markdown
 
 ARGS = (
     *("--policies", "ppo_selfish,merit_order,always_on"),
@@ -40,13 +42,13 @@ def summarise(report: dict[str, Any]) -> dict[str, Any]:
 def table(results: Found) -> str:
     """Write a row for each policy, the highest live welfare first."""
     heads = [f"{head}, {world}" for head, _ in METRICS.values() for world in ("simulated", "live")]
-    rows = [f"| policy | {' | '.join(heads)} | ledger audit |", "|---|" + "---:|" * len(heads) + "---|"]
+    rows = []
     for name, policy in sorted(results["policies"].items(), key=lambda item: -item[1]["lines"]["welfare"]["live"]):
         cells = [
             format(policy["lines"][metric][world], form) for metric, (_, form) in METRICS.items() for world in ("simulated", "live")
         ]
         audit = "passed" if all(play["audit"]["passed"] for play in policy["plays"]) else "failed"
-        rows.append(f"| `{name}` | {' | '.join(cells)} | {audit} |")
+        rows.append([f"`{name}`", *cells, audit])
     lines = [policy["lines"] for policy in results["policies"].values()]
     attainment, cost = (max(one[metric]["noise"] for one in lines) for metric in ("slo_attainment", "gpu_cost"))
     foot = (
@@ -55,7 +57,7 @@ def table(results: Found) -> str:
         f"The noise of a run is up to {100 * attainment:.1f} points of attainment and {cost:.2f} of cost. "
         "`python -m benchmarks.trading`"
     )
-    return "\n".join([*rows, "", foot])
+    return f"{markdown(['policy', *heads, 'ledger audit'], rows)}\n\n{foot}"
 
 
 def main() -> int:
@@ -68,7 +70,7 @@ def main() -> int:
         status = cli.main(["compare", "--out", str(file.parent), *ARGS])
         if status in (0, 1):
             summary = summarise(json.loads(file.read_text(encoding="utf-8")))
-            (KEPT / "live" / "trading-fake.json").write_text(json.dumps(summary, indent=1) + "\n", encoding="utf-8")
+            write_results(KEPT / "live" / "trading-fake.json", summary)
     return status
 
 

@@ -27,7 +27,7 @@ TARGET_FACTORS = (0.5, 0.7, 1.0, 1.4, 2.0)
 GPU_COSTS = (100, 200, 400, 800, 1600)
 
 
-def _market(*overrides: str) -> Settings:
+def elastic_market(*overrides: str) -> Settings:
     return configure(Settings, ["market=elastic", *overrides], "evaluate")
 
 
@@ -49,11 +49,11 @@ def transfer() -> dict[str, Any]:
     """The shipped policy beside the best rule and always on, in the default scenario and in unseen ones."""
     rows = {}
     for name, episodes in TRANSFER.items():
-        market = _market(f"env={name}")
+        market = elastic_market(f"env={name}")
         ours, rule, always_on = (_play(market, policy, episodes) for policy in (LEARNED, "tuned_autoscaler", "always_on"))
         gains = {"over_rule": _gain(ours, rule, "welfare"), "over_always_on": _gain(ours, always_on, "attainment")}
         rows[name] = {"episodes": episodes, **_means(ours), **gains, "rule": _means(rule), "always_on": _means(always_on)}
-    clock_only = _means(_play(_market(), timetable(BEST_TIMETABLE), TRANSFER["wwwserve"]))
+    clock_only = _means(_play(elastic_market(), timetable(BEST_TIMETABLE), TRANSFER["wwwserve"]))
     return {"scenarios": rows, "clock_only": clock_only}
 
 
@@ -61,7 +61,7 @@ def fixed() -> dict[str, Any]:
     """The shipped policy's attainment minus those of least requests and of `ppo_general`, where no engine can be released."""
     rows = {}
     for name in FIXED:
-        market = _market(f"env={name}")
+        market = elastic_market(f"env={name}")
         groups = [replace(group, releasable=0.0) for group in market.env.providers]
         market = replace(market, env=replace(market.env, providers=groups))
         ours = _play(market, LEARNED, 32)
@@ -71,12 +71,12 @@ def fixed() -> dict[str, Any]:
 
 def frontier() -> dict[str, Any]:
     """Attainment over GPU cost: each autoscaler over its target, and the shipped policy over the weight of a dollar."""
-    market = _market()
+    market = elastic_market()
     curves = {
         name: [_means(_play(market, f"{name}:{factor * kind().target:.3f}", 32)) for factor in TARGET_FACTORS]
         for name, kind in AUTOSCALERS.items()
     }
-    curves[LEARNED] = [_means(_play(_market(f"env.reward.gpu_cost={weight}"), LEARNED, 32)) for weight in GPU_COSTS]
+    curves[LEARNED] = [_means(_play(elastic_market(f"env.reward.gpu_cost={weight}"), LEARNED, 32)) for weight in GPU_COSTS]
     return {"curves": curves | {"always_on": [_means(_play(market, "always_on", 32))]}}
 
 
@@ -85,7 +85,7 @@ def day() -> dict[str, Any]:
 
     def follow(name: str) -> dict[str, list[float]]:
         policy, steps = load(name, seed=FIRST_SEED), []
-        batch = make_batch(_market("env=day"), policy, FIRST_SEED, range(1), record=False)
+        batch = make_batch(elastic_market("env=day"), policy, FIRST_SEED, range(1), record=False)
 
         def note() -> None:
             running = (batch.engines()["power"] != RELEASED) & (batch.world.node["online"] == 1)

@@ -9,7 +9,8 @@ from typing import Any
 import numpy as np
 import torch
 
-from wwwserve.agents.benchmark.entries import Task, play, policy_of, train_stages
+from benchmarks.elastic.experiments import elastic_market
+from wwwserve.agents.benchmark.entries import play, policy_of, train_stages
 from wwwserve.agents.evaluation.episodes import Settings, make_batch, play_episodes
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.evaluation.results import rounded
@@ -42,10 +43,6 @@ PRICES, PRICE_STEPS = (0.2, 0.5, 1.0), 2_000_000
 PROVIDERS, SCHELLING_EPISODES = 8, 96
 
 
-def _market(*overrides: str) -> Settings:
-    return Task("", ["env=wwwserve", "market=elastic", *overrides], 2).simulation
-
-
 def _trained(*overrides: str) -> LoadedPolicy:
     run = configure(RunConfig, overrides)
     return policy_of(train_stages(run, os.cpu_count() or 1, 1)[-1], run)
@@ -68,7 +65,7 @@ def _gains(others: str, **known: LoadedPolicy) -> dict[str, Any]:
     against = (f"agents.warm_start={others}", f"agents.league.pool=[{others}]")
     deviators = {f"search {seed + 1}": _trained(*SEARCH, *against, f"seed={seed}") for seed in range(SEARCHES)} | known
     along, *deviating = (
-        np.array(play(_market(), policy, DEVIATION_EPISODES, others)["welfare"])
+        np.array(play(elastic_market(), policy, DEVIATION_EPISODES, others)["welfare"])
         for policy in (load(others, seed=FIRST_SEED + 1), *deviators.values())
     )
     gains = {name: rounded(estimate(rewards - along, mean)) for name, rewards in zip(deviators, deviating, strict=True)}
@@ -114,10 +111,10 @@ def schelling() -> dict[str, Any]:
     prices = {}
     for price in PRICES:
         terms = [f"market.price_{tier}={price}" for tier in TIER_NAMES]
-        market = _market(*terms)
+        market = elastic_market(*terms)
         [group] = market.env.providers
         market = replace(market, env=replace(market.env, providers=[replace(group, count=PROVIDERS)], min_providers=None))
-        is_default = market.market == _market().market
+        is_default = market.market == elastic_market().market
         selfish = load(SELFISH, seed=FIRST_SEED) if is_default else _trained(*terms, f"agents.steps={PRICE_STEPS}")
         prices[f"{price:g}"] = payoffs(np.array([_rewards(market, selfish, count) for count in range(PROVIDERS + 1)]))
     return {"episodes": SCHELLING_EPISODES, "prices": prices}
