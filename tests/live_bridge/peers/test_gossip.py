@@ -31,7 +31,7 @@ from live_bridge.peers.gossip import (
     record_receipt,
     shown,
 )
-from live_bridge.scheduler.events import EVENTS, BalancesUpdated
+from live_bridge.scheduler.events import EVENTS, BalancesUpdated, LimitsConfigured
 from live_bridge.scheduler.state_machine import Scheduler
 from tests.live_bridge.real_nodes import JSON
 from tests.live_bridge.schedulers import CREDIT, STAKE, config, context, runner_of
@@ -539,3 +539,16 @@ async def test_a_node_that_greets_itself_does_not_talk_to_itself() -> None:
     me = Identity(bytes([1]) * 32)
     a = await greeted(orjson.dumps(GOOD | {"id": me.id}), act)
     assert (a.directory._introduced, a.asked) == ({}, [])
+
+
+@pytest.mark.parametrize(("is_dry_run", "published"), [(False, 1), (True, 0)])
+async def test_peers_learn_of_a_providers_release_unless_it_is_a_dry_run(is_dry_run, published) -> None:
+    provider, peer = members(2)
+    provider.runner.dispatch(LimitsConfigured(0, 0.0, 0.0, 1, is_dry_run, is_provider=True))
+    provider.runner.scheduler.node.withdrawn = 1
+    await provider.round()
+    await peer.round()
+    await peer.membership.exchange(provider.id)
+    scheduler = peer.runner.scheduler
+    assert peer.alive() == [provider.id]
+    assert scheduler.world.row[scheduler.peers.index[provider.id]].withdrawn == published
