@@ -11,7 +11,7 @@ imitation:                   # without warm_start, begin as a clone; null = untr
   noise: 0.15                # share of random levels, in them and in the clone, which still has to explore
 networks: ${elastic:64,32}  # markets simulated side by side
 copies: null                 # networks that meet the same users: what one gains above the others is its own doing; null = 4, or fewer where 4 does not divide networks
-steps: ${elastic:7_000_000,2_000_000}  # agent-steps in total (networks x providers x decisions), those of absent providers included
+steps: ${goal:3_000_000,7_000_000,2_000_000}  # agent-steps in total (networks x providers x decisions), those of absent providers included
 decision_interval_s: 20      # s between decisions in training: a decision takes effect over minutes, and at 5 s its signal is lost in noise;
                              # the evaluation uses the scenario's interval. null = train with that interval, too
 most_losses: 0               # market.most_losses while learning without quotes: 0 is faster, and learns as well; null = the market's

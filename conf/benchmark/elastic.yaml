@@ -4,6 +4,7 @@ report: elastic
 seeds: 5
 learners:
   ppo: [agents=ppo]
+  ppo_long: [agents=ppo, agents.steps=7_000_000]
   ppo_cooperative: [agents=ppo, agents.peer_weight=0.6]
   mappo: [agents=mappo, agents.peer_weight=0.6, agents.steps=1_000_000]
   recurrent_ppo: [agents=recurrent_ppo, agents.peer_weight=0.6, agents.steps=1_000_000]
