@@ -192,6 +192,8 @@ def _market_and_scenario(args: argparse.Namespace, policies: Sequence[str]) -> t
     else:
         is_elastic = any(name.partition(":")[0] == "merit_order" for name in policies)
         words += ["market=elastic"] if is_elastic else []
+    if "market.elastic" in given:
+        is_elastic = bool(parse_value("market.elastic", given["market.elastic"]))
     if training and not args.scenario and "env" not in given:
         trained["env"] = with_value(training.env, "reward", training.env.get("reward", {}) | {"gpu_cost_spread": 1.0})
     else:

@@ -41,6 +41,7 @@ def nodes_of(config, episode, folder):
         (["ppo_elastic"], ["--scenario", "tiny"], {"market"}, {"env=tiny"}, True),
         (["ppo_elastic"], ["market=quotes"], {"env"}, {"market=quotes"}, False),
         (["ppo_elastic"], ["--engine", "vllm", "--urls", "http://127.0.0.1:1"], set(), {"env=wwwserve"}, False),
+        (["ppo_elastic"], ["market.elastic=0"], {"env", "market"}, set(), False),
         (["merit_order"], [], set(), {"env=waves", "market=elastic"}, True),
         (["ppo_paper-2", "ppo_fleet_v2"], [], set(), {"env=wwwserve"}, False),
     ],
