@@ -35,6 +35,8 @@ def terminate(groups: Iterable[int], grace_s: float, look: Callable[[], object] 
     look   called before each check, to reap own child processes
     """
     left = [group for group in groups if signal_group(group, signal.SIGTERM)]
+    for group in left:
+        signal_group(group, signal.SIGCONT)  # a stopped process cannot handle SIGTERM
     until = time.monotonic() + grace_s
     while left and time.monotonic() < until:
         time.sleep(LOOK_S)

@@ -2,6 +2,7 @@
 
 import argparse
 import asyncio
+import fcntl
 import json
 import os
 import random
@@ -17,6 +18,7 @@ import yaml
 from live_bridge import serve
 from live_bridge.config import node_settings
 from live_bridge.control import command
+from live_bridge.engine.driver import LAUNCH_LOG, EngineDriver
 from live_bridge.engine.fleet import Fleet
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
@@ -75,6 +77,12 @@ async def reach(nodes, **states):
         return {name: engine["state"] for name, engine in (await reports(nodes)).items()} == states
 
     await nodes.until(is_reached)
+
+
+def reload_engines(nodes, entries):
+    file = Path(nodes.members[0].words[nodes.members[0].words.index("--config") + 1])
+    file.write_text(yaml.safe_dump(yaml.safe_load(file.read_text()) | {"engines": entries}))
+    os.kill(nodes.cluster.pids()["n0"], signal.SIGHUP)
 
 
 def launched(name, port):
@@ -251,9 +259,7 @@ async def test_sighup_replaces_an_engine_without_losing_a_request_that_runs_or_w
 
         await nodes.until(all_arrived)
         assert (await nodes.get("/status"))["totals"]["queued"] > 0
-        file = Path(nodes.members[0].words[nodes.members[0].words.index("--config") + 1])
-        file.write_text(yaml.safe_dump(yaml.safe_load(file.read_text()) | {"engines": [{"name": "new", "url": new.url}]}))
-        os.kill(nodes.cluster.pids()["n0"], signal.SIGHUP)
+        reload_engines(nodes, [{"name": "new", "url": new.url}])
         await reach(nodes, new="serving")
         assert [(await nodes.ask(model="stub"))[0] for _ in range(3)] == [200] * 3
         hold.set()
@@ -274,6 +280,36 @@ async def test_a_launched_engine_is_restarted_after_a_crash_and_ends_with_its_no
         await nodes.revive(0)
         assert (await nodes.ask(model="m"))[0] == 200
     assert not pids(port)
+
+
+@pytest.mark.parametrize("cause", ["frozen", "new command"])
+async def test_a_launched_engine_in_sleep_mode_gets_a_new_process_when_sleep_would_not_help(tmp_path, cause):
+    [port] = reserve_ports(1)
+    entry = launched("gpu", port) | {"release": "sleep", "metrics_max_age_s": 1.0}
+    async with node_with(tmp_path, [entry]) as nodes:
+        former = max(pids(port))
+        if cause == "frozen":
+            reload_engines(nodes, [entry | {"silence_timeout_s": 1}])
+            os.kill(former, signal.SIGSTOP)
+        else:
+            reload_engines(nodes, [entry | {"launch_command": [*entry["launch_command"], "--seed", 1]}])
+
+        async def is_replaced():
+            report = (await reports(nodes))["gpu"]
+            return report["starts"] > 1 and report["state"] == "serving"
+
+        await nodes.until(is_replaced)
+        assert former not in pids(port) and (await nodes.ask(model="m"))[0] == 200
+
+
+async def test_a_stop_waits_for_the_engine_that_a_killed_node_has_left_on_the_gpu(tmp_path):
+    settings = node_settings(None, {"engines": [launched("gpu", 1)], "data_dir": str(tmp_path)}).per_engine()[0]
+    with settings.engine_file(LAUNCH_LOG).open("wb") as log:
+        fcntl.flock(log, fcntl.LOCK_EX)  # as the processes of a launched engine do
+        stop = asyncio.create_task(EngineDriver(settings, None, None).stop(has_served=False, may_sleep=False))
+        await asyncio.sleep(0.1)
+        assert not stop.done()
+    await stop
 
 
 @pytest.mark.parametrize(
