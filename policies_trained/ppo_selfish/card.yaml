@@ -1,6 +1,6 @@
 format: 1
 name: ppo_selfish
-reproduce: wwwserve train name=ppo_selfish
+reproduce: wwwserve train name=ppo_selfish agents.steps=7_000_000
 commit: ff4f6c1ea31a9a982ec7180c28f28effd6a36a57
 dirty: false
 policy_sha256: 381949025b2a370083b336d5e5fb23a086c46ef2d20b06e2d36cc29a436bb19a
