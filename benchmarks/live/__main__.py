@@ -29,7 +29,7 @@ from wwwserve.conf import ConfigError
 
 PROGRAM = "python -m benchmarks.live"
 EXAMPLES = f"""examples:
-  {PROGRAM}                              two engines, 45 minutes; resumes after Ctrl-C
+  {PROGRAM}                              two engines, an hour; resumes after Ctrl-C
   {PROGRAM} --fake                       the same without vLLM
   {PROGRAM} --models Qwen/Qwen3-8B,Qwen/Qwen3-0.6B --python venv/bin/python
 """

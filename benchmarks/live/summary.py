@@ -18,7 +18,7 @@ from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.statistics import cell
 
 LEARNED, BASELINE = "ppo_engines", "always_on"
-EPISODES = 4
+EPISODES = 6
 METRICS = {
     "welfare": ("welfare", ".0f"),
     "slo_attainment": ("SLO attainment", ".3f"),
