@@ -65,7 +65,7 @@ test-nodes: $(VENV)/.dev
 test-rest: $(VENV)/.dev
 	nice -n 19 $(RUN) $(PYTEST) auto -m "$(USUAL) and not e2e" --ignore tests/live_bridge $(ARGS)
 
-test-e2e: compile clients $(if $(shell command -v micromamba),prometheus) ## the page in a browser, other people's clients, the examples of the docs, whole commands; ARGS go to pytest
+test-e2e: compile clients $(if $(shell command -v micromamba),prometheus) ## the page in a browser, other people's clients, examples, whole commands, trainings, earlier releases, crashes; ARGS go to pytest
 	$(RUN) $(PYTEST) 3 -m "$(USUAL) and e2e" --dist loadgroup $(ARGS)
 
 test-slow: $(VENV)/.dev ## the tests that take more than 20 s; ARGS go to pytest

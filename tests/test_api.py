@@ -17,6 +17,8 @@ import pytest
 from live_bridge.former_names import FORMER as FORMER_OF_NODES
 from wwwserve.former_names import FORMER
 
+pytestmark = pytest.mark.e2e
+
 ROOT = Path(__file__).parents[1]
 RELEASED = ROOT / "tests" / "released"
 PACKAGES = ("wwwserve", "live_bridge")

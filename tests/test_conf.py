@@ -129,6 +129,7 @@ def test_a_path_that_names_a_shipped_file_too_is_refused() -> None:
 
 
 @pytest.mark.parametrize("name", conf.names("env"))
+@pytest.mark.e2e
 def test_hydra_composes_a_scenario_as_it_is_read_without_hydra(name: str) -> None:
     assert configure(Settings, [f"env={name}", "market=quotes"], "evaluate").env == validate(Scenario, *conf.load("env", name))
 

@@ -13,6 +13,8 @@ import pytest
 from live_bridge import cli
 from live_bridge.scheduler.policy_runner import PolicyDecision
 
+pytestmark = pytest.mark.e2e
+
 RELEASED = Path(__file__).parent / "released"
 COMMANDS = (RELEASED / "commands.txt").read_text(encoding="utf-8").splitlines()
 WORK = (

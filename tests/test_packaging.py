@@ -15,6 +15,8 @@ from packaging.requirements import Requirement
 
 from wwwserve import packages
 
+pytestmark = pytest.mark.e2e
+
 ROOT = Path(__file__).parents[1]
 WHOLE, NODE = (tomllib.loads((ROOT / file).read_text("utf-8"))["project"] for file in ("pyproject.toml", "node/pyproject.toml"))
 FOLDERS = ("agents", "conf", "envs", "live_bridge", "node", "policies_trained", "wwwserve")

@@ -32,6 +32,8 @@ from wwwserve.agents.training.run import RunConfig, train
 from wwwserve.conf import read_yaml
 from wwwserve.conf.compose import configure
 
+pytestmark = pytest.mark.e2e
+
 ROOT = Path(__file__).parents[1]
 
 
@@ -75,7 +77,6 @@ def test_a_node_starts_on_its_data_and_keeps_every_credit(released: Path) -> Non
     assert "2 accounts, 2040.000000 credits minted and all there" in live_bridge("ledger", "audit", "node/ledger.sqlite")
 
 
-@pytest.mark.e2e
 def test_a_run_is_resumed_where_it_stopped(released: Path) -> None:
     run = configure(RunConfig, resumed(["resume=run", "agents.steps=9000"]))
     assert (run.agents.copies, run.agents.whiten, run.agents.epochs, run.market.most_losses) == (1, False, 6, 0), "as it was"
@@ -111,7 +112,6 @@ def test_the_event_log_of_0_2_0_replays(second: None) -> None:
     assert "103 events" in replayed and "the same commands" in replayed
 
 
-@pytest.mark.e2e
 @pytest.mark.parametrize("folder", ["node", "backup"])
 def test_a_node_starts_on_the_ledger_and_the_policy_of_0_2_0(second: None, folder: str) -> None:
     audit = live_bridge("ledger", "audit", f"{folder}/ledger.sqlite")
@@ -122,7 +122,6 @@ def test_a_node_starts_on_the_ledger_and_the_policy_of_0_2_0(second: None, folde
     assert "paper" not in status["actions"]
 
 
-@pytest.mark.e2e
 def test_a_run_of_0_2_0_continues_and_its_policy_plays(second: None) -> None:
     assert evaluate.main(["env=tiny", "policies=[run/kept]", "seeds=2"]) == 0
     steps: list[int] = []
@@ -187,19 +186,16 @@ def test_market_v1_plays_the_episodes_of_0_3_0() -> None:
         assert totals.round(1).tolist() == expected
 
 
-@pytest.mark.e2e
 def test_a_run_of_0_3_0_continues(third: None) -> None:
     steps: list[int] = []
     train(configure(RunConfig, resumed(["resume=run", "agents.steps=9000"])), watch=lambda _, step: steps.append(step))
     assert steps[0] > 6144 and steps[-1] == 9216
 
 
-@pytest.mark.e2e
 def test_the_policies_of_0_3_0_play(third: None) -> None:
     assert evaluate.main(["env=tiny", "policies=[run/kept,./remembers,./ppo_general]", "seeds=2"]) == 0
 
 
-@pytest.mark.e2e
 @pytest.mark.parametrize("policy", ["run/kept", "./remembers"])
 def test_a_policy_of_0_3_0_serves_a_node(third: None, policy: str) -> None:
     with fake_node(f"--policy={policy}") as url:
@@ -208,7 +204,6 @@ def test_a_policy_of_0_3_0_serves_a_node(third: None, policy: str) -> None:
     assert "paper" not in status["actions"]
 
 
-@pytest.mark.e2e
 def test_the_founder_and_the_member_of_0_3_0_restart_and_trade(third: None) -> None:
     address = "127.0.0.1:22111"  # in the signed list of members; the member starts only when the founder has this port
     body = json.dumps({"messages": [{"role": "user", "content": "Hello"}], "max_tokens": 4}).encode()
@@ -289,7 +284,6 @@ def test_a_scenario_takes_the_learned_profiles_of_0_4_0(fourth: None) -> None:
     assert [simulation.profiles[name].kv_blocks for name in sorted(simulation.env.profile_names)] == [5750, 5750]
 
 
-@pytest.mark.e2e
 def test_a_run_of_0_4_0_continues_in_the_elastic_market(fourth: None) -> None:
     run = configure(RunConfig, resumed(["resume=run", "agents.steps=9000"]))
     assert run.market.elastic and run.env.name == read_yaml(Path("run/config.yaml"))["env"]["name"]
@@ -298,7 +292,6 @@ def test_a_run_of_0_4_0_continues_in_the_elastic_market(fourth: None) -> None:
     assert steps[0] > 6144 and steps[-1] == 9216
 
 
-@pytest.mark.e2e
 def test_the_shipped_policies_of_0_4_0_keep_their_scores(fourth: None) -> None:
     market = ["market=elastic", "env=waves", "seeds=2", "first_seed=1000000"]
     assert evaluate.main([*market, "policies=[./ppo_elastic,./ppo_fleet]", "output=found"]) == 0
@@ -307,7 +300,6 @@ def test_the_shipped_policies_of_0_4_0_keep_their_scores(fourth: None) -> None:
         assert summary["slo_attainment"][0] > 0.97 and summary["gpu_cost"][0] < 0.6
 
 
-@pytest.mark.e2e
 @pytest.mark.parametrize("policy", [[], ["--policy=run/kept"]], ids=["default", "exported"])
 def test_the_fleet_of_0_4_0_restarts_with_its_paused_engine(fourth: None, monkeypatch: pytest.MonkeyPatch, policy) -> None:
     monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}")  # for launch_command

@@ -20,6 +20,8 @@ from wwwserve.agents.training.tracking import NoTracker
 from wwwserve.conf import FOLDER, ConfigError
 from wwwserve.conf.compose import configure, configure_each
 
+pytestmark = pytest.mark.e2e
+
 ROOT = Path(__file__).parents[1]
 SMALL = [
     "env.providers.0.count=16",
@@ -195,7 +197,6 @@ def test_a_learner_is_trained_exported_judged_and_resumed(tmp_path: Path, agents
     assert longer.agent_steps == 384 and weights(longer) != weights(whole)
 
 
-@pytest.mark.e2e
 def test_the_default_command_trains_offline_and_leaves_no_stray_files(tmp_path: Path) -> None:
     temporary = tmp_path / "temporary"
     temporary.mkdir()

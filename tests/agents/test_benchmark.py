@@ -18,6 +18,8 @@ from wwwserve.agents.training.run import RunConfig, train
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
 
+pytestmark = pytest.mark.e2e
+
 TINY = {"question": "?", "set": ["env=tiny"], "episodes": 3}
 MINE = {
     "name": "mine",
@@ -49,7 +51,6 @@ def benchmark(*words):
     return run.main(["benchmark=mine.yaml", "output=.", *words])
 
 
-@pytest.mark.e2e
 def test_a_benchmark_goes_on_after_a_full_disk_and_its_entries_can_be_trained_again(done, tmp_path, monkeypatch, capsys):
     write = entries.write_results
 

@@ -17,6 +17,7 @@ both_kinds = pytest.mark.parametrize("name", ["ppo", "mappo"])
 
 
 @every_learner
+@pytest.mark.e2e
 def test_learning_raises_the_reward(tmp_path: Path, name: str) -> None:
     notes = Notes()
     train(tmp_path, name, FakeBatch(16, 2), notes, steps=20 * 32 * ROLLOUT, minibatch=256, epochs=4, learning_rate=0.03)
@@ -25,6 +26,7 @@ def test_learning_raises_the_reward(tmp_path: Path, name: str) -> None:
 
 
 @every_learner
+@pytest.mark.e2e
 def test_the_same_seed_gives_the_same_weights_and_another_seed_others(tmp_path: Path, name: str) -> None:
     first, again = (weights(train(tmp_path / part, name)) for part in "ab")
     assert same(first, again) and not same(first, weights(train(tmp_path / "c", name, seed=4)))

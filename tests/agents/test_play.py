@@ -35,6 +35,7 @@ def env() -> Any:
 
 
 @pytest.mark.parametrize("name", [*KINDS, *ELASTIC_KINDS, *trained(), "specialist+examples.own_quote:quote"])
+@pytest.mark.e2e
 def test_a_policy_has_the_metrics_of_its_evaluation(env: Any, name: str) -> None:
     np.testing.assert_equal(played(name, env, 2), evaluated(wwwserve.load(name, seed=SEED), env, 2))
 

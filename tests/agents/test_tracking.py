@@ -18,6 +18,8 @@ from wwwserve.agents.training.settings import LocalTracking, Tracking
 from wwwserve.agents.training.tracking import MetricsFile, Run, Tracker, open_tracker
 from wwwserve.conf import ConfigError
 
+pytestmark = pytest.mark.e2e
+
 ROOT = Path(__file__).parents[2]
 RUN = Run(
     name="ppo_wwwserve_s0",

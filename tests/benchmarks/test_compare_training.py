@@ -18,6 +18,8 @@ from wwwserve.conf.compose import configure
 from wwwserve.market.action import MASK_SIZE
 from wwwserve.market.observation import OBSERVATION_SIZE
 
+pytestmark = pytest.mark.e2e
+
 STUDY = Study(
     title="a small one",
     variants={"selfish": ["agents=ppo", "env.reward.team_share=0"], "team": ["agents=mappo", "env.reward.team_share=1"]},

@@ -10,6 +10,8 @@ import pytest
 from wwwserve.market import ledger
 from wwwserve.market.jit import allocate_records, compiled, jit
 
+pytestmark = pytest.mark.e2e
+
 CHAIN = """
 from wwwserve.market.jit import compiled, jit
 

@@ -174,6 +174,7 @@ def test_it_works_below_the_wrappers_of_sb3() -> None:
 
 
 @pytest.mark.parametrize("kind", [PPO, MaskablePPO])
+@pytest.mark.e2e
 def test_learners_learn_in_it_and_masks_hold(kind: Any) -> None:
     market = view("join", networks=2, stagger=True)
     taken: list[np.ndarray] = []

@@ -20,6 +20,8 @@ from wwwserve.market.market_config import MICRO
 from .helpers import ledger_on
 from .victim import PEOPLE, TTL_S
 
+pytestmark = pytest.mark.e2e
+
 ROOT = Path(__file__).parents[3]
 
 

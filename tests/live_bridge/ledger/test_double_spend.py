@@ -22,6 +22,8 @@ from wwwserve.market.market_config import MICRO
 from .helpers import DOMAIN, ledger_on, person
 from .spender import PAYEE, POOR
 
+pytestmark = pytest.mark.e2e
+
 PAYERS, PAYMENTS, PROCESSES = 5, 200, 4
 ROOT = Path(__file__).parents[3]
 

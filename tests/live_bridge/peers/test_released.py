@@ -12,6 +12,8 @@ import pytest
 from tests.live_bridge.promises.test_money import PRICE, at_rest, ids, owned
 from tests.live_bridge.real_nodes import ALWAYS, NEVER, Engine, running_nodes, steady, stream
 
+pytestmark = pytest.mark.e2e
+
 ROOT = Path(__file__).parents[3]
 
 

@@ -41,6 +41,8 @@ from tests.live_bridge.real_nodes import (
 )
 from tests.live_bridge.streams import events_of
 
+pytestmark = pytest.mark.e2e
+
 RETRIED_S = 2.0
 EXECUTIONS = 2
 RESERVE = 10

@@ -21,6 +21,8 @@ from live_bridge.tools.local_cluster import reserve_ports
 from tests.live_bridge.promises.test_money import ids
 from tests.live_bridge.real_nodes import ALWAYS, NEVER, Engine, RunningNodes, running_nodes, steady, stream
 
+pytestmark = pytest.mark.e2e
+
 ANSWER_S = 90.0
 """Every request has an answer within this time, whatever is killed: most of it is a busy machine's."""
 RECOVERY_S, REVIVAL_S = 5.0, 3.0

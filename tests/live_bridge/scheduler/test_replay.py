@@ -104,6 +104,7 @@ Market = tuple[Path, list[str], dict[str, dict[str, float]]]
 
 @pytest.mark.parametrize("k", range(2))
 @pytest.mark.promise("V1")
+@pytest.mark.e2e
 def test_a_live_event_log_replays_to_the_same_commands_and_decisions(market: Market, k: int) -> None:
     path = market[0] / f"n{k}" / "data" / "event_log.jsonl"
     lines = list(read(path))
@@ -120,6 +121,7 @@ def test_a_live_event_log_replays_to_the_same_commands_and_decisions(market: Mar
 
 
 @pytest.mark.promise("V1")
+@pytest.mark.e2e
 def test_each_file_of_a_live_event_log_replays_by_itself_to_the_same_commands_and_decisions(market: Market) -> None:
     files = sorted((market[0] / "n2" / "data").glob("event_log*.jsonl"))
     assert len(files) > 4
@@ -133,6 +135,7 @@ def test_each_file_of_a_live_event_log_replays_by_itself_to_the_same_commands_an
     assert under_way > 0, "no file began while there were requests"
 
 
+@pytest.mark.e2e
 def test_a_replay_without_a_policy_takes_decisions_as_they_were(market: Market) -> None:
     path = market[0] / "n1" / "data" / "event_log.jsonl"
     code, content, _ = command(str(path))
@@ -140,6 +143,7 @@ def test_a_replay_without_a_policy_takes_decisions_as_they_were(market: Market) 
 
 
 @pytest.mark.promise("V1")
+@pytest.mark.e2e
 def test_a_replay_ends_with_the_balances_of_the_ledger(market: Market) -> None:
     folder, ids, balances = market
     for k, me in enumerate(ids):
@@ -151,6 +155,7 @@ def test_a_replay_ends_with_the_balances_of_the_ledger(market: Market) -> None:
         assert (result.scheduler.slots, result.scheduler.duels_open()) == ({}, 0)
 
 
+@pytest.mark.e2e
 def test_the_ledgers_journal_replays_to_the_balances_that_nodes_were_told(market: Market) -> None:
     folder, ids, _ = market
     first, *entries = [from_json(each) for each in orjson.loads((folder / "ledger.json").read_bytes())]
@@ -167,6 +172,7 @@ def test_the_ledgers_journal_replays_to_the_balances_that_nodes_were_told(market
     auditor.verdict()
 
 
+@pytest.mark.e2e
 def test_the_ledgers_file_passes_its_audit(market: Market) -> None:
     where = market[0] / "n0" / "data" / "ledger.sqlite"
     words = [sys.executable, "-m", "live_bridge", "ledger", "audit", str(where)]
@@ -174,6 +180,7 @@ def test_the_ledgers_file_passes_its_audit(market: Market) -> None:
     assert (done.returncode, done.stderr) == (0, "")
 
 
+@pytest.mark.e2e
 def test_another_policy_decides_otherwise_and_is_found_out(market: Market, tmp_path: Path) -> None:
     path = market[0] / "n0" / "data" / "event_log.jsonl"
     other = policies.folder_of(tmp_path / "other", policies.well((0, 0, 0)))

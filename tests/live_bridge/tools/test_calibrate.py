@@ -20,6 +20,8 @@ from live_bridge.tools.calibration.sweep import Coefficients, Decode, Limits, Pr
 from tests.live_bridge.engine.virtual_clock import run as run_virtually
 from wwwserve.market.profile import EngineProfile
 
+pytestmark = pytest.mark.e2e
+
 SPEED = 0.001
 """Market seconds per virtual second: a loop's milliseconds become microseconds."""
 LINEAR = Coefficients(

@@ -34,6 +34,8 @@ from live_bridge.tools.local_cluster import (
 )
 from tests.live_bridge.serving import serving
 
+pytestmark = pytest.mark.e2e
+
 STUB = Path(__file__).with_name("stub_node.py")
 ROOT = Path(__file__).parents[3]
 

@@ -17,6 +17,8 @@ from live_bridge import cli
 from tests.live_bridge.tools.test_compare_simulator import PROGRAM, STUB, marked
 from tests.live_bridge.tools.test_local_cluster import ROOT, gone
 
+pytestmark = pytest.mark.e2e
+
 QUICK = ("--scenario", "tiny", "--policy", "local_only", "--seed", "4", "--load", "0.3")
 
 
@@ -55,7 +57,6 @@ def mark(tmp_path: Path) -> Iterator[str]:
     assert left == []
 
 
-@pytest.mark.e2e
 def test_it_shows_where_it_is_and_what_users_got_and_ends_when_the_time_is_over(mark: str, tmp_path: Path) -> None:
     process = put_up(mark, "--time-scale", "20", "--duration", "3", "--nodes", "2", "--data-dir", str(tmp_path))
     output, _ = process.communicate(timeout=120)
@@ -67,7 +68,6 @@ def test_it_shows_where_it_is_and_what_users_got_and_ends_when_the_time_is_over(
     assert all((tmp_path / f"node-{i}" / name).exists() for i in range(2) for name in ("config.yaml", "profile", "output.log"))
 
 
-@pytest.mark.e2e
 def test_ctrl_c_ends_the_load_and_still_tells_what_users_got(mark: str) -> None:
     process = put_up(mark, "--time-scale", "20")
     content = read_until(process, " answered, ")
