@@ -1,11 +1,12 @@
 format: 1
 name: ppo_fleet_v2
-reproduce: wwwserve train env=fleets agents=ppo_fleet name=ppo_fleet_v2 env.reward.slo_missed=2 env.reward.gpu_cost_spread=3
-  tracking=none curve_seeds=0 eval_seeds=32 agents.steps=21_500_000
-commit: e4ec0a5cf4ec7385d5fe0344c44197b21828c98d
+reproduce: wwwserve train env=fleets agents=ppo_fleet name=ppo_fleet_v2 env.reward.slo_missed=4 env.reward.gpu_cost_spread=3
+  'env.wave.level=[0.65,1]' tracking=none curve_seeds=0 eval_seeds=32 agents.steps=36_000_000 hydra.run.dir=runs/fleet &&
+  wwwserve train resume=runs/fleet env.reward.slo_missed=1.5 agents.steps=48_000_000
+commit: a2c04f0fe7eb5730932ce8320beaca0cbf1e6834
 dirty: false
-policy_sha256: 50d5af09b5b4bcb88b2e1fe5e58eb59b636f56b602d471a22724f1788a33d51c
-training: {agent_steps: 21626880, wall_s: 1790.1}
+policy_sha256: 71d1845c14fb87521493c67b14aecf94e9bda55d8c1962fadb0991535ee4392e
+training: {agent_steps: 48168960, wall_s: 2986.1}
 wandb: null
 seeds:
   train: 0
@@ -13,40 +14,84 @@ seeds:
 scores:
   fleets:
     slo_attainment:
-      ppo_fleet_v2: [0.999958, 0.999471, 1.0]
-      target_rule: [0.999973, 0.99966, 1.0]
+      ppo_fleet_v2: [0.999999, 0.999822, 1.0]
+      target_rule: [0.999937, 0.999133, 1.0]
+      floor_only: [0.997501, 0.98838, 0.99931]
+      tuned_autoscaler: [0.999827, 0.998736, 1.0]
+      always_on: [1.0, 0.999906, 1.0]
+      random: [0.999621, 0.99666, 1.0]
     latency_s_mean:
-      ppo_fleet_v2: [12.4531, 7.80068, 35.8512]
-      target_rule: [11.216, 7.29447, 35.6142]
+      ppo_fleet_v2: [12.2105, 7.65726, 36.1529]
+      target_rule: [11.2761, 7.3771, 36.1515]
+      floor_only: [18.4134, 10.2526, 42.2984]
+      tuned_autoscaler: [12.8174, 8.10289, 36.7622]
+      always_on: [10.3704, 7.07049, 34.7455]
+      random: [13.1365, 9.16427, 37.5278]
     latency_s_p50:
-      ppo_fleet_v2: [10.1456, 5.41159, 40.0323]
-      target_rule: [9.36204, 5.10357, 39.3329]
+      ppo_fleet_v2: [10.0427, 5.2223, 40.3068]
+      target_rule: [9.37978, 5.1365, 39.5223]
+      floor_only: [11.2696, 6.54835, 41.6295]
+      tuned_autoscaler: [10.0907, 5.56782, 39.9279]
+      always_on: [8.65359, 4.86353, 39.2207]
+      random: [10.0707, 6.20044, 40.5967]
     latency_s_p95:
-      ppo_fleet_v2: [32.3106, 20.732, 62.9128]
-      target_rule: [28.939, 19.2982, 60.4881]
+      ppo_fleet_v2: [31.086, 20.4342, 62.5985]
+      target_rule: [29.2785, 19.6179, 61.4549]
+      floor_only: [47.9065, 26.5635, 83.9196]
+      tuned_autoscaler: [35.1544, 21.5307, 66.8112]
+      always_on: [26.6643, 18.5986, 57.8389]
+      random: [35.6823, 23.7228, 66.8315]
     ttft_s_mean:
-      ppo_fleet_v2: [0.302227, 0.175516, 0.509112]
-      target_rule: [0.287571, 0.193933, 0.445299]
+      ppo_fleet_v2: [0.317531, 0.18211, 0.540036]
+      target_rule: [0.315461, 0.207393, 0.481706]
+      floor_only: [0.702081, 0.386492, 1.464]
+      tuned_autoscaler: [0.412152, 0.227471, 0.639386]
+      always_on: [0.265212, 0.162256, 0.420941]
+      random: [0.424442, 0.262475, 0.767834]
     goodput_rps:
-      ppo_fleet_v2: [1.71066, 0.600394, 3.65634]
-      target_rule: [1.71262, 0.604185, 3.66882]
+      ppo_fleet_v2: [1.8178, 0.634468, 3.8176]
+      target_rule: [1.81735, 0.633912, 3.8165]
+      floor_only: [1.79854, 0.613914, 3.78737]
+      tuned_autoscaler: [1.8062, 0.625799, 3.82025]
+      always_on: [1.81779, 0.634475, 3.82131]
+      random: [1.81366, 0.62811, 3.80948]
     delegated_share:
-      ppo_fleet_v2: [0.8094, 0.699243, 0.877349]
-      target_rule: [0.81524, 0.701572, 0.884644]
+      ppo_fleet_v2: [0.807769, 0.698166, 0.876233]
+      target_rule: [0.811004, 0.707216, 0.874877]
+      floor_only: [0.811749, 0.701105, 0.883719]
+      tuned_autoscaler: [0.813538, 0.701617, 0.882428]
+      always_on: [0.815515, 0.707536, 0.881083]
+      random: [0.823801, 0.718418, 0.886506]
     unfinished_share:
       ppo_fleet_v2: [0.0, 0.0, 0.0]
       target_rule: [0.0, 0.0, 0.0]
+      floor_only: [0.0, 0.0, 0.0]
+      tuned_autoscaler: [0.0, 0.0, 0.0]
+      always_on: [0.0, 0.0, 0.0]
+      random: [0.0, 0.0, 0.0]
     welfare:
-      ppo_fleet_v2: [-574.344, -698.53, -436.629]
-      target_rule: [-529.522, -693.31, -382.275]
+      ppo_fleet_v2: [-560.697, -664.028, -426.22]
+      target_rule: [-534.361, -709.969, -392.035]
+      floor_only: [-688.512, -1398.34, -455.367]
+      tuned_autoscaler: [-537.661, -712.761, -411.83]
+      always_on: [-855.0, -1230.19, -570.0]
+      random: [-1300.14, -1752.82, -863.829]
     latency_s_p99:
-      ppo_fleet_v2: [56.411, 38.5422, 86.3102]
-      target_rule: [50.2914, 34.5892, 88.6606]
-    score: {ppo_fleet_v2: null, target_rule: null}
-    price_of_anarchy: {ppo_fleet_v2: null, target_rule: null}
+      ppo_fleet_v2: [54.2981, 37.9373, 85.4697]
+      target_rule: [50.6502, 35.4599, 91.074]
+      floor_only: [80.5723, 48.9086, 125.917]
+      tuned_autoscaler: [58.5476, 38.9124, 95.7777]
+      always_on: [46.8113, 34.918, 77.0344]
+      random: [62.0165, 44.2728, 98.5523]
+    score: {ppo_fleet_v2: null, target_rule: null, floor_only: null, tuned_autoscaler: null, always_on: null, random: null}
+    price_of_anarchy: {ppo_fleet_v2: null, target_rule: null, floor_only: null, tuned_autoscaler: null, always_on: null, random: null}
     gpu_cost:
-      ppo_fleet_v2: [0.681841, 0.574048, 0.784065]
-      target_rule: [0.691826, 0.56736, 0.820292]
+      ppo_fleet_v2: [0.681315, 0.571474, 0.800261]
+      target_rule: [0.686399, 0.558838, 0.823626]
+      floor_only: [0.573482, 0.463383, 0.690642]
+      tuned_autoscaler: [0.746281, 0.601464, 0.883858]
+      always_on: [1.0, 1.0, 1.0]
+      random: [0.898739, 0.87347, 0.925747]
 observation:
   version: 4
   names: [kv_usage, batch_fill, queue, wait, completion, oldest, work_ahead, kv_forecast, pace, prefill_rate, decode_step,
@@ -82,7 +127,7 @@ config:
     max_duels: 8
     length_forecast_sigma: 0.5
     engine_jitter: 0.1
-    reward: {slo_met: 1.0, slo_missed: 2.0, credit: 1.0, token_cost: 0.0, team_share: 0.0, function: null, latency: null,
+    reward: {slo_met: 1.0, slo_missed: 1.5, credit: 1.0, token_cost: 0.0, team_share: 0.0, function: null, latency: null,
       gpu_cost: 400.0, gpu_cost_spread: 3.0}
     delay_s:
       lab: {lab: 0.0005}
@@ -393,7 +438,7 @@ config:
     duel_slots: 8
     pool_shares: null
     wave:
-      level: [0.55, 1.0]
+      level: [0.65, 1.0]
       depth: [0.9, 1.0]
       period_s: [7200.0, 86400.0]
       curves: null
@@ -412,15 +457,15 @@ config:
     latency_cost: 0.1, elastic: 1, observation_version: 3}
   seed: 0
   name: ppo_fleet_v2
-  resume: runs/fleets/maskable_ppo/2026-12-26_16-48-04_s0
+  resume: runs/fleet
   output: null
   eval_seeds: 32
   eval_first_seed: 4000000
   agents:
-    name: maskable_ppo
+    name: ppo_fleet
     warm_start: null
     networks: 384
-    steps: 21500000
+    steps: 48000000
     decision_interval_s: 120.0
     rollout: 20
     minibatch: 24576
