@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from live_bridge.config import FIRST, NodeSettings, node_settings, setting_docs
+from live_bridge.event_loop import run_loop
 from wwwserve.conf import ConfigError, flatten, parse_value, read_yaml
 
 OPTIONS = {
@@ -95,14 +96,12 @@ def settings_reader(args: argparse.Namespace) -> Callable[[], NodeSettings]:
 def run(args: argparse.Namespace) -> int:
     """Run a node; return when it has stopped."""
     settings = node_settings(args.config, overrides(args))
-    import uvloop
-
     from live_bridge.node import Node
 
     if settings.is_invite_only:
         from live_bridge.network.joining import enrol
 
-        uvloop.run(enrol(settings))
+        run_loop(enrol(settings))
         settings = node_settings(args.config, overrides(args))  # with the network's terms
     node = Node(settings, settings_reader(args))
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -111,4 +110,4 @@ def run(args: argparse.Namespace) -> int:
         resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, needed) if hard == resource.RLIM_INFINITY else hard, hard))
     gc.freeze()  # exclude loaded modules from garbage collection
     gc.set_threshold(*COLLECT)
-    return uvloop.run(node.run())
+    return run_loop(node.run())

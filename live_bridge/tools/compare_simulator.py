@@ -18,6 +18,7 @@ from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 
 from live_bridge.clock import Clock
+from live_bridge.event_loop import run_loop
 from live_bridge.http.client import HttpClient
 from live_bridge.ledger.audit import AuditFailure, audit_url
 from live_bridge.tools import cluster_config as staging
@@ -92,10 +93,8 @@ def run(args: argparse.Namespace) -> int:
     if len(episode.played) < len(policies):
         raise ConfigError(f"command line: --policies must differ in their names, got {args.policies}; change `name` on one card")
     console.print(report.headline(episode, config))
-    import uvloop
-
     names = dict(zip(episode.played, policies, strict=True))
-    plays = uvloop.run(_play_all(config, episode, names, args.repetitions, console))
+    plays = run_loop(_play_all(config, episode, names, args.repetitions, console))
     floor = floor_s(config.time_scale, fake=config.engine == "fake")
     found = [compare(name, episode, [play.result for play in plays[name]], floor, streams=config.streams) for name in names]
     folder = args.out or new_folder(f"runs/compare/{episode.scenario}")

@@ -19,6 +19,7 @@ from rich.text import Text
 
 from live_bridge.clock import Clock
 from live_bridge.config import PROVIDER_POLICY
+from live_bridge.event_loop import run_loop
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import HttpError
@@ -82,10 +83,8 @@ def run(args: argparse.Namespace) -> int:
     console = Console(width=None if Console().is_terminal else WIDTH)
     with console.status("drawing the demand ..."):
         episode = config.simulate([])
-    import uvloop
-
     with tempfile.TemporaryDirectory(prefix="live_bridge_") as folder:
-        return uvloop.run(_up(config, episode, policy, args.data_dir or Path(folder), args.duration, console))
+        return run_loop(_up(config, episode, policy, args.data_dir or Path(folder), args.duration, console))
 
 
 async def _up(config: ClusterConfig, episode: Episode, policy: str, folder: Path, duration_s: float, console: Console) -> int:

@@ -5,17 +5,17 @@ import inspect
 
 import pytest
 
+from live_bridge.event_loop import run_loop
+
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_pyfunc_call(pyfuncitem):
     """Run an `async def` test on uvloop, as a node runs, for at most 5 minutes: a busy machine is no fault."""
     if not inspect.iscoroutinefunction(pyfuncitem.obj):
         return None
-    import uvloop
-
     arguments = {name: pyfuncitem.funcargs[name] for name in inspect.signature(pyfuncitem.obj).parameters}
     starts_s = 600 if pyfuncitem.get_closest_marker("live") else 0  # besides, for real engines to start
-    uvloop.run(asyncio.wait_for(pyfuncitem.obj(**arguments), 300 + starts_s))
+    run_loop(asyncio.wait_for(pyfuncitem.obj(**arguments), 300 + starts_s))
     return True
 
 

@@ -13,7 +13,6 @@ import time
 
 import numpy as np
 import orjson
-import uvloop
 
 from live_bridge.clock import Clock
 from live_bridge.engine.conversations import Conversations
@@ -30,6 +29,7 @@ from live_bridge.engine.fake.responses import (
     with_usage,
     words,
 )
+from live_bridge.event_loop import run_loop
 from live_bridge.http.server import HttpServer, Response
 from live_bridge.http.types import JSON, Headers, Limits, Request
 from wwwserve.conf import load, validate
@@ -352,7 +352,7 @@ def run(args: argparse.Namespace) -> int:
         args.stream_interval,
         args.fail_rate,
     )
-    uvloop.run(_serve(fake, args.host, args.port))
+    run_loop(_serve(fake, args.host, args.port))
     return 0
 
 
