@@ -1,17 +1,17 @@
-# Measured at http://127.0.0.1:38565
-weight_read_s: 0.01034          # s, floor of an iteration
-compute_fixed_s: 0.01034        # s, fixed part of a compute-bound iteration
-token_s: 0.0004847              # s per token computed
-sequence_s: 0.0001495           # s per decoding request
-kv_read_s: 9.874e-07            # s per KV token read by decoding requests
-prefill_fixed_s: 0.007102       # s added by any prefill
-prefill_attention_s: 2.278e-07  # s per prefill token x context token
-http_overhead_s: 0.003051       # s per request outside the engine
+# Measured at http://127.0.0.1:41879
+weight_read_s: 0.0118           # s, floor of an iteration
+compute_fixed_s: 0.0118         # s, fixed part of a compute-bound iteration
+token_s: 0.0003762              # s per token computed
+sequence_s: 0.0002311           # s per decoding request
+kv_read_s: 7.099e-07            # s per KV token read by decoding requests
+prefill_fixed_s: 0.008316       # s added by any prefill
+prefill_attention_s: 2.299e-07  # s per prefill token x context token
+http_overhead_s: 0.002113       # s per request outside the engine
 kv_blocks: 16384                # 16-token blocks
 max_num_seqs: 64                # requests running at once
 max_num_batched_tokens: 2048    # tokens an iteration may compute
 quality: 0.0                    # log-odds against the mean opponent; not measured here
 provenance: measured            # measured | derived | roofline
-error: 0.094                    # share, expected error of an iteration time
-source: "live_bridge calibrate on 2026-12-26: vLLM 0.32.0, model m; idle sweep, 253 requests at 0.5 of capacity, judged on 79 others"
-start_s: 37  # s until all engines served again
+error: 0.14                     # share, expected error of an iteration time
+source: "live_bridge calibrate on 2026-12-27: vLLM 0.32.0, model m; idle sweep, 288 requests at 0.5 of capacity, judged on 91 others"
+start_s: 32  # s until all engines served again
