@@ -16,7 +16,7 @@ _NO_LOAD = 1e-5
 
 def has_load(observation: Array) -> Array:
     """Return whether each engine's fleet has had requests in about the last half hour."""
-    return np.asarray(observation[:, AT.fleet_long_peak] > _NO_LOAD)
+    return observation[:, AT.fleet_long_peak] > _NO_LOAD
 
 
 def switch(runs: Array, mask: Array) -> NDArray[np.int64]:
@@ -61,15 +61,18 @@ class TargetRule(FloorOnly):
     band: float = 0.1  # a running engine stops only at a need this share lower
 
     def runs(self, observation: Array) -> Array:
+        return np.asarray(self.need(observation) > observation[:, AT.fleet_ahead])
+
+    def need(self, observation: Any) -> Any:
+        """Return the share of the fleet's goodput to run, as each engine sees it, for an array or a tensor."""
         load, slow, recent, long, fill = (
             unsquash(observation[:, entry], 0.3)
             for entry in (AT.fleet_load, AT.fleet_slow_load, AT.fleet_recent_peak, AT.fleet_long_peak, AT.fleet_fill_peak)
         )
         start_s = unsquash(observation[:, AT.start_time], 60.0)
         slowness = 1.0 - 1.0 / (1.0 + (start_s / self.half_start_s) ** self.steepness)
-        demand = recent + self.long_share * (long - recent) + self.trend * np.maximum(load - slow, 0.0) + self.fill * fill
+        demand = recent + self.long_share * (long - recent) + self.trend * (load - slow).clip(min=0.0) + self.fill * fill
         demand += self.context * unsquash(observation[:, AT.fleet_context], 1.0)
         headroom = self.headroom + self.slow_headroom * slowness + self.tight * observation[:, AT.tightness]
-        need = np.maximum(headroom * demand + self.reserve * slowness, self.least * slowness) * has_load(observation)
-        need *= self.scale * unsquash(observation[:, AT.fleet_margin], 1.0) * (1.0 + self.band * observation[:, AT.committed])
-        return np.asarray(need > observation[:, AT.fleet_ahead])
+        need = (headroom * demand + self.reserve * slowness).clip(min=self.least * slowness) * has_load(observation)
+        return need * self.scale * unsquash(observation[:, AT.fleet_margin], 1.0) * (1.0 + self.band * observation[:, AT.committed])

@@ -2,10 +2,16 @@
 
 import torch
 
+from wwwserve.agents.policies.fleet_rules import TargetRule
 from wwwserve.market.observation import AT, FLEET_TABLE
 
-_OWN = ("committed", "powered", "starting", "since_switch", "start_time", "start_over_slo", "kv_usage", "shared_prompt", "slo")
-_SEEN = [getattr(AT, name) for name in (*_OWN, *(entry.name for entry in FLEET_TABLE))]
+CEILING = 2.0
+"""Multiple of the rule's capacity, beyond which an engine is surplus."""
+_OWN = ("starting", "since_switch", "start_time", "start_over_slo", "kv_usage", "shared_prompt", "slo")
+_FLEET = [entry.name for entry in FLEET_TABLE if entry.name not in {"fleet_price", "fleet_misses"}]
+"""Recent misses include those that no engine would prevent. The node's feedback loop answers them, through `fleet_margin`."""
+_DETAILS = [getattr(AT, name) for name in (*_OWN, *_FLEET)]
+_BASICS = [AT.committed, AT.powered, AT.fleet_price]
 _LOADS = [
     AT.fleet_load,
     AT.fleet_slow_load,
@@ -18,9 +24,15 @@ _LOADS = [
 
 
 def view(observations: torch.Tensor) -> torch.Tensor:
-    """Add each load over the goodput of the engines ahead, which decides whether this one is needed."""
+    """Add each load, and the rule's need, over the goodput of the engines ahead, which decides whether this one is needed.
+
+    A surplus engine sees little else than that it is surplus, so that a fleet unlike those of training gives it no reason to run.
+    """
     squashed = observations[:, _LOADS].clamp(0.0, 0.99)
-    loads = 0.3 * squashed / (1.0 - squashed)
+    need = TargetRule().need(observations.clamp(0.0, 1.0))[:, None]
+    loads = torch.cat([0.3 * squashed / (1.0 - squashed), 0.5 * need], dim=1)
     ahead = observations[:, [AT.fleet_ahead]].abs()
     slow_start = observations[:, [AT.start_time]] ** 6  # spreads the times of several minutes
-    return torch.cat([observations[:, _SEEN], slow_start, loads / (loads + 0.5 * ahead + 1e-3)], dim=1)
+    details = torch.cat([observations[:, _DETAILS], slow_start, loads / (loads + 0.5 * ahead + 1e-3)], dim=1)
+    is_surplus = (ahead >= CEILING * need).float()
+    return torch.cat([is_surplus, observations[:, _BASICS], (1.0 - is_surplus) * details], dim=1)
