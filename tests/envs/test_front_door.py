@@ -10,9 +10,13 @@ import wwwserve
 from tests.envs.small_market import every_request_is_somewhere
 from wwwserve.agents.evaluation import evaluate
 from wwwserve.agents.evaluation.episodes import play_episodes
+from wwwserve.agents.policies.fleet_rules import TargetRule
+from wwwserve.agents.training.fleet_view import CEILING
 from wwwserve.conf import ConfigError
 from wwwserve.envs.scenario import Demand, FrontDoor, Group, WorkloadClass
-from wwwserve.market.observation import AT, SIZE_BY_VERSION
+from wwwserve.market.action import MASK_SIZE
+from wwwserve.market.observation import AT, FLEET_VERSION, SIZE_BY_VERSION
+from wwwserve.market.power import RELEASE
 from wwwserve.market.provider import RELEASED, STARTING
 
 FLEETS = wwwserve.scenario("fleets")
@@ -90,6 +94,22 @@ def test_the_last_engine_is_exchanged_for_a_cheaper_one_once_that_suffices():
     attainment, states = play(batch, "floor_only")
     assert (states[40] != RELEASED).tolist() == [True, False] and (states[-1] != RELEASED).tolist() == [False, True]
     assert batch.engines()["starts"].sum() == 1 and attainment == 1.0
+
+
+@pytest.mark.parametrize("policy", ["ppo_fleet_v2", "target_rule"])
+def test_light_traffic_leaves_only_the_cheapest_engine_after_the_first_minute(policy):
+    profiles = ("a100_qwen3_8b", "l40s_qwen3_8b", "l4_qwen3_8b")
+    attainment, states = play(fleet([(600, 0.1)], profiles, workload=replace(CHAT, max_tokens=200), start_s=15.0), policy)
+    assert ((states[4:] != RELEASED) == [False, False, True]).all() and attainment == 1.0
+
+
+def test_the_shipped_policy_releases_a_surplus_engine_whatever_else_it_observes():
+    rows = np.random.default_rng(1).uniform(0.0, 0.6, (5000, SIZE_BY_VERSION[FLEET_VERSION])).astype(np.float32)
+    rows[:, [AT.committed, AT.powered]] = 1.0
+    rows[:, AT.fleet_ahead] = 1.01 * CEILING * TargetRule().need(rows)
+    rows = rows[rows[:, AT.fleet_ahead] < 1.0]
+    actions = wwwserve.load("ppo_fleet_v2").policy.act(rows, np.ones((len(rows), MASK_SIZE), np.int8))
+    assert len(rows) > 100 and (actions[:, 2] == RELEASE).all()
 
 
 def test_all_engines_run_while_the_target_is_out_of_reach():
