@@ -13,7 +13,8 @@ PATIENT = TIERS - 1
 
 def unsquash(entry: NDArray[np.float32], half: float) -> NDArray[np.float32]:
     """Invert x / (half + x). It takes a tensor, too."""
-    return half * entry / (1.0 - entry).clip(min=1e-6)
+    value: NDArray[np.float32] = half * entry / (1.0 - entry).clip(min=1e-6)
+    return value
 
 
 def within_mask(levels: NDArray[np.int64], mask: NDArray[np.bool_]) -> NDArray[np.int64]:

@@ -1,12 +1,13 @@
 format: 1
 name: ppo_fleet_v2
 reproduce: wwwserve train env=fleets agents=ppo_fleet name=ppo_fleet_v2 env.reward.slo_missed=4 env.reward.gpu_cost_spread=3
-  'env.wave.level=[0.65,1]' tracking=none curve_seeds=0 eval_seeds=32 agents.steps=36_000_000 hydra.run.dir=runs/fleet &&
-  wwwserve train resume=runs/fleet env.reward.slo_missed=1.5 agents.steps=48_000_000
-commit: a2c04f0fe7eb5730932ce8320beaca0cbf1e6834
+  'env.wave.level=[0.65,1]' tracking=none curve_seeds=0 eval_seeds=32 agents.steps=28_000_000 hydra.run.dir=runs/fleet &&
+  wwwserve train resume=runs/fleet env.reward.slo_missed=1.5 agents.steps=38_000_000 hydra.run.dir=runs/fleet2 &&
+  wwwserve train resume=runs/fleet2 agents.steps=48_000_000
+commit: 34ac9804dcbd58cc0e5955aa24cb50126973934d
 dirty: false
-policy_sha256: 71d1845c14fb87521493c67b14aecf94e9bda55d8c1962fadb0991535ee4392e
-training: {agent_steps: 48168960, wall_s: 2986.1}
+policy_sha256: a9f917eee156035b14d7cb07ab58e349ce20dd8a97f24fdb702bbed337299e55
+training: {agent_steps: 48168960, wall_s: 2901.8}
 wandb: null
 seeds:
   train: 0
@@ -14,49 +15,49 @@ seeds:
 scores:
   fleets:
     slo_attainment:
-      ppo_fleet_v2: [0.999999, 0.999822, 1.0]
+      ppo_fleet_v2: [0.999992, 0.999868, 1.0]
       target_rule: [0.999937, 0.999133, 1.0]
       floor_only: [0.997501, 0.98838, 0.99931]
       tuned_autoscaler: [0.999827, 0.998736, 1.0]
       always_on: [1.0, 0.999906, 1.0]
       random: [0.999621, 0.99666, 1.0]
     latency_s_mean:
-      ppo_fleet_v2: [12.2105, 7.65726, 36.1529]
+      ppo_fleet_v2: [11.9502, 7.60045, 36.0128]
       target_rule: [11.2761, 7.3771, 36.1515]
       floor_only: [18.4134, 10.2526, 42.2984]
       tuned_autoscaler: [12.8174, 8.10289, 36.7622]
       always_on: [10.3704, 7.07049, 34.7455]
       random: [13.1365, 9.16427, 37.5278]
     latency_s_p50:
-      ppo_fleet_v2: [10.0427, 5.2223, 40.3068]
+      ppo_fleet_v2: [9.88357, 5.21722, 39.9731]
       target_rule: [9.37978, 5.1365, 39.5223]
       floor_only: [11.2696, 6.54835, 41.6295]
       tuned_autoscaler: [10.0907, 5.56782, 39.9279]
       always_on: [8.65359, 4.86353, 39.2207]
       random: [10.0707, 6.20044, 40.5967]
     latency_s_p95:
-      ppo_fleet_v2: [31.086, 20.4342, 62.5985]
+      ppo_fleet_v2: [30.3671, 20.0999, 62.1703]
       target_rule: [29.2785, 19.6179, 61.4549]
       floor_only: [47.9065, 26.5635, 83.9196]
       tuned_autoscaler: [35.1544, 21.5307, 66.8112]
       always_on: [26.6643, 18.5986, 57.8389]
       random: [35.6823, 23.7228, 66.8315]
     ttft_s_mean:
-      ppo_fleet_v2: [0.317531, 0.18211, 0.540036]
+      ppo_fleet_v2: [0.312481, 0.18005, 0.530872]
       target_rule: [0.315461, 0.207393, 0.481706]
       floor_only: [0.702081, 0.386492, 1.464]
       tuned_autoscaler: [0.412152, 0.227471, 0.639386]
       always_on: [0.265212, 0.162256, 0.420941]
       random: [0.424442, 0.262475, 0.767834]
     goodput_rps:
-      ppo_fleet_v2: [1.8178, 0.634468, 3.8176]
+      ppo_fleet_v2: [1.81781, 0.634527, 3.82023]
       target_rule: [1.81735, 0.633912, 3.8165]
       floor_only: [1.79854, 0.613914, 3.78737]
       tuned_autoscaler: [1.8062, 0.625799, 3.82025]
       always_on: [1.81779, 0.634475, 3.82131]
       random: [1.81366, 0.62811, 3.80948]
     delegated_share:
-      ppo_fleet_v2: [0.807769, 0.698166, 0.876233]
+      ppo_fleet_v2: [0.821056, 0.710083, 0.886688]
       target_rule: [0.811004, 0.707216, 0.874877]
       floor_only: [0.811749, 0.701105, 0.883719]
       tuned_autoscaler: [0.813538, 0.701617, 0.882428]
@@ -70,14 +71,14 @@ scores:
       always_on: [0.0, 0.0, 0.0]
       random: [0.0, 0.0, 0.0]
     welfare:
-      ppo_fleet_v2: [-560.697, -664.028, -426.22]
+      ppo_fleet_v2: [-539.521, -665.65, -390.929]
       target_rule: [-534.361, -709.969, -392.035]
       floor_only: [-688.512, -1398.34, -455.367]
       tuned_autoscaler: [-537.661, -712.761, -411.83]
       always_on: [-855.0, -1230.19, -570.0]
       random: [-1300.14, -1752.82, -863.829]
     latency_s_p99:
-      ppo_fleet_v2: [54.2981, 37.9373, 85.4697]
+      ppo_fleet_v2: [52.532, 36.8645, 84.1301]
       target_rule: [50.6502, 35.4599, 91.074]
       floor_only: [80.5723, 48.9086, 125.917]
       tuned_autoscaler: [58.5476, 38.9124, 95.7777]
@@ -86,7 +87,7 @@ scores:
     score: {ppo_fleet_v2: null, target_rule: null, floor_only: null, tuned_autoscaler: null, always_on: null, random: null}
     price_of_anarchy: {ppo_fleet_v2: null, target_rule: null, floor_only: null, tuned_autoscaler: null, always_on: null, random: null}
     gpu_cost:
-      ppo_fleet_v2: [0.681315, 0.571474, 0.800261]
+      ppo_fleet_v2: [0.645794, 0.530537, 0.789698]
       target_rule: [0.686399, 0.558838, 0.823626]
       floor_only: [0.573482, 0.463383, 0.690642]
       tuned_autoscaler: [0.746281, 0.601464, 0.883858]
@@ -457,7 +458,7 @@ config:
     latency_cost: 0.1, elastic: 1, observation_version: 3}
   seed: 0
   name: ppo_fleet_v2
-  resume: runs/fleet
+  resume: runs/fleets/ppo_fleet/2026-12-27_09-39-55_s0
   output: null
   eval_seeds: 32
   eval_first_seed: 4000000
