@@ -12,6 +12,8 @@ from wwwserve.market.power import RELEASE, START
 
 Array = NDArray[Any]
 _NO_LOAD = 1e-5
+CEILING = 2.0
+"""Multiple of the rule's capacity, beyond which no trained policy runs an engine."""
 
 
 def has_load(observation: Array) -> Array:
@@ -76,3 +78,8 @@ class TargetRule(FloorOnly):
         headroom = self.headroom + self.slow_headroom * slowness + self.tight * observation[:, AT.tightness]
         need = (headroom * demand + self.reserve * slowness).clip(min=self.least * slowness) * has_load(observation)
         return need * self.scale * unsquash(observation[:, AT.fleet_margin], 1.0) * (1.0 + self.band * observation[:, AT.committed])
+
+
+def is_surplus(observation: Any) -> Any:
+    """Return whether the engines ahead of each one reach the ceiling, for an array or a tensor."""
+    return observation[:, AT.fleet_ahead] >= CEILING * TargetRule().need(observation)

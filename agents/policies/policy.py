@@ -20,7 +20,7 @@ os.environ.setdefault("ORT_DISABLE_TELEMETRY", "1")  # onnxruntime sends usage d
 import onnxruntime
 
 from wwwserve.agents.policies.autoscalers import AUTOSCALERS, TunedAutoscaler
-from wwwserve.agents.policies.fleet_rules import FloorOnly, TargetRule, has_load, switch
+from wwwserve.agents.policies.fleet_rules import FloorOnly, TargetRule, has_load, is_surplus, switch
 from wwwserve.agents.policies.registry import (
     CARD_FILE,
     CLASS,
@@ -469,8 +469,9 @@ def decide_switches(logits: np.ndarray, observation: np.ndarray, mask: np.ndarra
     """Choose without sampling: an engine runs if that is more probable than its release.
 
     The first engine runs while there is demand, and none without: in training, `min_running` takes that choice from a policy.
+    No engine runs beyond the ceiling, whatever a network makes of a fleet unlike those of its training.
     """
-    is_wanted = logits[:, 2 * LEVELS + START] > logits[:, 2 * LEVELS + RELEASE]
+    is_wanted = (logits[:, 2 * LEVELS + START] > logits[:, 2 * LEVELS + RELEASE]) & ~is_surplus(observation)
     return switch((is_wanted | (observation[:, AT.fleet_ahead] == 0.0)) & has_load(observation), mask)
 
 

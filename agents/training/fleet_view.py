@@ -2,11 +2,9 @@
 
 import torch
 
-from wwwserve.agents.policies.fleet_rules import TargetRule
+from wwwserve.agents.policies.fleet_rules import TargetRule, is_surplus
 from wwwserve.market.observation import AT, FLEET_TABLE
 
-CEILING = 2.0
-"""Multiple of the rule's capacity, beyond which an engine is surplus."""
 _OWN = ("starting", "since_switch", "start_time", "start_over_slo", "kv_usage", "shared_prompt", "slo")
 _FLEET = [entry.name for entry in FLEET_TABLE if entry.name not in {"fleet_price", "fleet_misses"}]
 """Recent misses include those that no engine would prevent. The node's feedback loop answers them, through `fleet_margin`."""
@@ -26,7 +24,7 @@ _LOADS = [
 def view(observations: torch.Tensor) -> torch.Tensor:
     """Add each load, and the rule's need, over the goodput of the engines ahead, which decides whether this one is needed.
 
-    A surplus engine sees little else than that it is surplus, so that a fleet unlike those of training gives it no reason to run.
+    An engine beyond the ceiling sees little else than that, since it is released once the policy is trained.
     """
     squashed = observations[:, _LOADS].clamp(0.0, 0.99)
     need = TargetRule().need(observations.clamp(0.0, 1.0))[:, None]
@@ -34,5 +32,5 @@ def view(observations: torch.Tensor) -> torch.Tensor:
     ahead = observations[:, [AT.fleet_ahead]].abs()
     slow_start = observations[:, [AT.start_time]] ** 6  # spreads the times of several minutes
     details = torch.cat([observations[:, _DETAILS], slow_start, loads / (loads + 0.5 * ahead + 1e-3)], dim=1)
-    is_surplus = (ahead >= CEILING * need).float()
-    return torch.cat([is_surplus, observations[:, _BASICS], (1.0 - is_surplus) * details], dim=1)
+    surplus = is_surplus(observations.clamp(0.0, 1.0))[:, None].float()
+    return torch.cat([surplus, observations[:, _BASICS], (1.0 - surplus) * details], dim=1)
