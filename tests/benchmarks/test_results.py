@@ -25,7 +25,7 @@ from wwwserve.conf.compose import configure
 
 LIVE = ("live/market", "live/scale", "live/routing-vllm", "live/autoscaling-fake", "live/autoscaling-vllm", "live/trading-fake")
 ELASTIC = tuple(f"simulator/elastic-{part}" for part in ("transfer", "fixed", "deviation", "schelling"))
-FLEETS = tuple(f"simulator/fleets{part}" for part in ("", "-drawn", "-recorded", "-live"))
+FLEETS = tuple(f"simulator/fleets{part}" for part in ("", "-drawn", "-recorded", "-live", "-live-slow"))
 BENCHMARKS = ("elastic", "prices", "ablation", "trust")
 SUITES = ("learning", "paper", "extended")
 EVERY = sorted(f"{suite}/{path.stem}" for suite in SUITES for path in (KEPT / suite).glob("*.json"))
