@@ -81,7 +81,7 @@ class QuoteFeatures(NamedTuple):
     """What a quote function knows about a request and the provider that would execute it. All values are floats."""
 
     miss_chance: float  # probability that the request misses an objective here
-    other_misses: float  # expected deadline misses that it causes among the running requests
+    other_misses: float  # expected misses that it causes among the running requests; in the open market also among later ones
     first_token_s: float  # forecast time to its first token
     completion_s: float  # forecast time to its last token
     added_delay_s: float  # sum of the delays that it causes to the running requests
@@ -233,6 +233,20 @@ def _harm(world: Tables, host: int, request: Request, stall_s: float, now: float
 
 
 @jit
+def _later_misses(world: Tables, host: int, request: Request, cached: int, stall_s: float) -> float:
+    """Expected misses of requests yet to arrive: a prefill delays their first token, and evicts the caches of conversations."""
+    if request.ttft_slo_s == 0.0:
+        return 0.0
+    node, engine = world.node[host], world.engine[host]
+    usual_prompt = max(node.shape_prompt[request.tier], request.prompt_tokens)
+    repeated_share = min(node.shape_shared[request.tier] / max(node.shape_prompt[request.tier], 1.0), 1.0)
+    if engine.running == 0:  # only paused conversations are sure to come back
+        return repeated_share * stall_s / request.ttft_slo_s
+    evicted = repeated_share * (request.prompt_tokens - cached) / usual_prompt
+    return float(stall_s / request.ttft_slo_s + evicted * engine_model.kv_cache_usage(engine, world.profile[host]))
+
+
+@jit
 def _shares_around(by_tier: Sequence[float], tier: int) -> tuple[float, float]:
     """Shares of the more urgent and of the less urgent tiers; near 0 while the total is small."""
     total = provider.up_to(by_tier, TIERS - 1)
@@ -250,6 +264,8 @@ def features_of(world: Tables, host: int, request: Request, now: float) -> Quote
     first_s, done_s = forecast(world, host, request, cached)
     prefill_s = engine_model.prefill_s(profile, cached, request.prompt_tokens - cached)
     other_misses, added_delay_s = _harm(world, host, request, prefill_s, now)
+    if terms.payment_rule:
+        other_misses += _later_misses(world, host, request, cached, prefill_s)
     here = _shares_around(node.tier_running, request.tier)
     demand = _shares_around(node.market_demand, request.tier)
     slo_s = max(request.deadline_s - request.arrival_s, 0.1)
