@@ -41,6 +41,8 @@ COUNTERS = ("offers_made", "offers_accepted", "offers_received", "offers_decline
 PART_NAMES = ("attained", "missed", "wealth", "energy")
 _READ_ONLY = frozenset(("scenario", "terms", "networks", "providers", "steps_per_episode", "autoreset", "latency_weight"))
 """Attributes of a batch from which its tables were built."""
+_SHARES_PER_THREAD = 4
+"""Networks differ in load, so a thread that finishes early takes another share."""
 
 
 class BatchedMarket:
@@ -126,7 +128,7 @@ class BatchedMarket:
         self.action_names = action_names(self.observation_size)
         self._make_arrays()
         self._pool = ThreadPoolExecutor(threads) if threads > 1 else None
-        bounds = np.linspace(0, networks, min(threads, networks) + 1).astype(int).tolist()
+        bounds = np.linspace(0, networks, min(_SHARES_PER_THREAD * threads, networks) + 1).astype(int).tolist()
         self._shares = list(pairwise(bounds))
         self.reset(seed)
 
