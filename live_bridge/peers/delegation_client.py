@@ -66,10 +66,10 @@ from live_bridge.peers.framing import (
 from live_bridge.scheduler.events import AbandonPeer, Answer, Details, OfferAnswered, PeerUnresponsive, SendOffer
 from live_bridge.scheduler.state_machine import DUPLICATE_SUFFIX
 from live_bridge.trade.asks import Ask, Usage, fixed_ask, read_ask, token_price
-from live_bridge.trade.billing import Ending, checked_usage, owed_micro, reported_usage, text_tokens, unsigned_ending
+from live_bridge.trade.billing import Ending, checked_usage, owed_micro, reported_usage, unsigned_ending
 from live_bridge.trade.books import Books
 from live_bridge.trade.buyer import Buyer
-from live_bridge.trade.counts import PromptCount, count_prompt
+from live_bridge.trade.counts import TokenMeter, prompt_digits
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.engine_model import BLOCK_TOKENS
 from wwwserve.market.market_config import MICRO
@@ -262,6 +262,7 @@ class DelegationClient:
             message["has_deadline"] = False
         if self._runner.terms.payment_rule:
             message["pricing"] = "per_token" if self.buyer.max_rates(job.facts.model) else "any"
+            message["digits"] = prompt_digits(job)
         if job.restricted is None:
             job.restricted = restricted_fields(job.path, job.body)
         if job.restricted:
@@ -306,6 +307,7 @@ class DelegationClient:
         latest_us = self._latest_us(job, held) if held and job.has_deadline else LARGEST
         response = PeerResponse(job, sink, self._runner.clock.now, decoder, latest_us)
         body, response.usage = _body_for_peer(job, self._stream_usage)
+        response.meter = TokenMeter(job, self._engine_client)
         response.is_metered = bool(ask and ask.rates.output)
         if ask and self._runner.terms.payment_rule:
             job.cost = partial(self._cost, job, ask, response)
@@ -320,7 +322,7 @@ class DelegationClient:
                 del body  # a copy, which limits.max_queue_mb does not count
                 with reply:
                     if job.cost and reply.status == 200:
-                        response.prompt = await count_prompt(job, self._engine_client)
+                        await response.meter.count_prompt()
                     outcome = await response.run(reply)
         except TimeoutError:
             outcome = await response.cut("executor_gone", "was abandoned")
@@ -403,20 +405,18 @@ class PeerResponse:
         self.delivery: Delivery | None = None
         self.claimed: int | None = None  # tokens by the executor's signed receipt or error; None until it arrives
         self.is_metered = False  # the bill depends on the tokens
-        self.prompt: PromptCount | None = None  # by this node
-        self._estimate = 0.0  # tokens of a metered answer, by what has arrived
-        self._text_tokens = 0.0  # by its text alone, which a seller cannot raise by sending more events
+        self.meter = TokenMeter(job)
         job.reported_cached = None
         job.is_complete = False
 
     def billed_usage(self, ask: Ask) -> Usage:
         output = self.counted() if self.claimed is None else min(self.counted(), self.claimed)
-        return checked_usage(self._job, ask, output, round(self._estimate) if self.is_metered else output, self.prompt)
+        return checked_usage(self._job, ask, self.meter.answer.billed(output) if self.is_metered else output, self.meter.prompt)
 
     def estimated_usage(self, ask: Ask) -> Usage:
         """Return the tokens by the size of the texts, with the cached ones that the ask has promised."""
         prompt = self._job.facts.prompt
-        return Usage(prompt, min(ask.cached_tokens, prompt), round(self._text_tokens))
+        return Usage(prompt, min(ask.cached_tokens, prompt), round(self.meter.text_bytes / BYTES_PER_TOKEN))
 
     def counted(self) -> int:
         """Return the tokens counted here, limited by the size of the answer."""
@@ -467,9 +467,7 @@ class PeerResponse:
             self._bytes += len(frame)
             if self._stream is not None:
                 if self.is_metered:
-                    tokens = text_tokens(frame)
-                    self._text_tokens += tokens
-                    self._estimate += max(tokens, frame.count(b"data:"))
+                    await self.meter.count_answer(frame, is_streamed=True)
                 await self._stream.write(frame)
                 return
             self._job.first_s = self._job.first_s or self._now()
@@ -503,7 +501,7 @@ class PeerResponse:
         job.prompt_tokens, job.tokens = token_counts(body)[0], self.counted()
         job.reported_cached = cached_tokens(body)
         if self.is_metered:
-            self._estimate = self._text_tokens = text_tokens(body)
+            await self.meter.count_answer(body, is_streamed=False)
         if job.cost and head.status < 400:
             headers.append((b"x-cost-credits", b"%.6f" % job.cost()))
         if job.keep is not None:

@@ -446,7 +446,7 @@ class DelegationServer:
         ending = Ending.COMPLETE
         if outcome != SUCCESS:
             ending = unsigned_ending(job, has_client_left=outcome == "cancelled", is_sold=bool(ask.signature))
-        usage = checked_usage(job, ask, job.tokens, job.tokens)
+        usage = checked_usage(job, ask, job.tokens)
         is_bound = offer.has_deadline and job.tokens <= offer.forecast_tokens
         is_late = is_bound and self._runner.clock.now() > job.arrived_s + offer.remaining_s
         if is_late and ending is Ending.COMPLETE:
@@ -560,11 +560,12 @@ def offer_of(message: SignedRequest) -> Offer | None:
                 return None
             details = Details._make(more.get(name, 0) for name in Details._fields)
             fields = more.get("fields", [])
-            if not _is_valid(details) or not _are_names(fields):
+            digits = more.get("digits", 0)
+            if not _is_valid(details) or not _are_names(fields) or not isinstance(digits, int) or digits < 0:
                 return None
             if min(prompt, forecast, most) >= 1 and max(prompt, forecast, most) <= MOST_TOKENS and size >= 0 and -1e9 < left < 1e9:
                 rest = str(more.get("model", "")), details, frozenset(fields), more.get("has_deadline") is not False
-                return Offer(work_id, TIER_NAMES.index(tier), prompt, forecast, float(left), most, size, *rest)
+                return Offer(work_id, TIER_NAMES.index(tier), prompt, forecast, float(left), most, size, *rest, digits)
     return None
 
 

@@ -1,21 +1,11 @@
 """What a buyer owes for a request, by the way in which it has ended. docs/trade.md has the table."""
 
-import re
 from enum import Enum, auto
 
-from live_bridge.api.request import BYTES_PER_TOKEN, InFlightRequest
+from live_bridge.api.request import InFlightRequest
 from live_bridge.peers.fields import NO_LIMIT
 from live_bridge.trade.asks import Ask, Usage
-from live_bridge.trade.counts import TEMPLATE_TOKENS, PromptCount
-
-_COUNT_FACTOR = 2
-"""Without a tokenizer, a buyer accepts a count of up to this factor times its estimate, plus the tokens of a chat template."""
-_TEXT = re.compile(
-    rb'"(?:content|text|delta|reasoning|reasoning_content|thinking|refusal|arguments|partial_json)":\s*+"((?:[^"\\]++|\\.)*+)'
-    rb'|"(?:input|token_ids)":\s*+([\[{].*)',
-    re.DOTALL,
-)
-"""Generated text in an answer, and generated values whose end only a parser would find."""
+from live_bridge.trade.counts import Count, max_prompt_tokens, prompt_digits
 
 
 class Ending(Enum):
@@ -55,23 +45,11 @@ def unsigned_ending(job: InFlightRequest, *, has_client_left: bool, is_sold: boo
     return Ending.ABANDONED if has_client_left and has_unseen_work else Ending.NO_ANSWER
 
 
-def max_count(estimate: int) -> int:
-    """Return the highest count of tokens that a buyer accepts."""
-    return _COUNT_FACTOR * estimate + TEMPLATE_TOKENS
-
-
-def text_tokens(answer: bytes | bytearray) -> float:
-    """Estimate the tokens in an answer, or in a part of one, from the length of its text."""
-    return sum(len(match[1] or match[2] or b"") for match in _TEXT.finditer(answer)) / BYTES_PER_TOKEN
-
-
-def checked_usage(job: InFlightRequest, ask: Ask, output: int, estimated_output: int, counted: PromptCount | None = None) -> Usage:
-    """Return the tokens to bill: the seller's counts, or the buyer's own in place of one that is too high."""
+def checked_usage(job: InFlightRequest, ask: Ask, output: int, counted: Count | None = None) -> Usage:
+    """Return the tokens to bill. The seller's count of the prompt holds up to the limit of `counted`, or else of an estimate."""
     facts = job.facts
-    own = counted or PromptCount(facts.prompt, max_count(facts.prompt) - facts.prompt)
-    prompt = job.prompt_tokens if 0 < job.prompt_tokens <= own.tokens + own.margin else own.tokens
-    if output > max_count(estimated_output):
-        output = estimated_output
+    own = counted or Count(facts.prompt, max_prompt_tokens(facts.prompt, prompt_digits(job)))
+    prompt = own.billed(job.prompt_tokens) if job.prompt_tokens > 0 else own.tokens
     if NO_LIMIT not in (job.restricted or ()):
         output = min(output, facts.most)
     cached = ask.cached_tokens if job.reported_cached is None else job.reported_cached

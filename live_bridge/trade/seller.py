@@ -23,8 +23,8 @@ from live_bridge.trade.asks import (
     read_ask,
     token_price,
 )
-from live_bridge.trade.billing import max_count
 from live_bridge.trade.books import Books
+from live_bridge.trade.counts import max_prompt_tokens
 from wwwserve.market import payment
 from wwwserve.market.market_config import MICRO
 from wwwserve.market.payment import Rates
@@ -71,7 +71,7 @@ class Seller:
         if is_per_token:
             rates = per_token(rates, Usage(offer.prompt_tokens, cached, min(offer.forecast_tokens, offer.max_tokens)))
         rates, floor = self._with_owners_prices(rates, models)
-        prompt = max_count(offer.prompt_tokens)
+        prompt = max_prompt_tokens(offer.prompt_tokens, offer.digits)
         longest = max(offer.max_tokens, runner.scheduler.world.net[0].max_prompt if NO_LIMIT in offer.fields else 0)
         floor_micro = round(token_price(floor, Usage(prompt, 0, offer.max_tokens)) * MICRO)
         if is_uncapped(rates, payment.miss_price(runner.terms), has_deadline=offer.has_deadline):

@@ -19,7 +19,7 @@ from live_bridge.trade.asks import Ask, Usage, read_ask
 from live_bridge.trade.billing import Ending, checked_usage, owed_micro, unsigned_ending
 from live_bridge.trade.books import Books, Purchase
 from live_bridge.trade.buyer import Buyer
-from live_bridge.trade.counts import Overcounts
+from live_bridge.trade.counts import Overcounts, TokenMeter, prompt_digits
 from live_bridge.trade.seller import ASK_S, Seller
 from tests.live_bridge.ledger.helpers import person
 from tests.live_bridge.real_nodes import market_file
@@ -167,9 +167,43 @@ def test_what_is_owed_without_a_receipt(state, has_client_left, owed):
 
 
 def test_no_bill_counts_more_than_max_tokens_or_exceeds_the_escrow():
-    usage = checked_usage(a_job(prompt_tokens=150), replace(ASK, cached_tokens=16), 300, 300)
+    usage = checked_usage(a_job(prompt_tokens=150), replace(ASK, cached_tokens=16), 300)
     assert usage == Usage(150, 16, 200)
     assert owed_micro(Ending.COMPLETE, ASK, usage, 200) == ASK.max_micro
+
+
+@pytest.mark.parametrize(
+    ("events", "claimed", "billed"),
+    [
+        ([" understand"] * 200, 201, 201),
+        ([" understand"] * 200, 220, 200),
+        ([" understand", ""] * 200, 400, 200),
+        (["", "", "\N{DEVANAGARI LETTER KA}"] * 100, 300, 300),
+        ([" of a to"] * 100, 300, 300),
+        (["12,34,"] * 100, 600, 600),
+    ],
+    ids=["honest", "inflated", "padded with events", "one token per byte", "several per event", "digits"],
+)
+async def test_a_stream_is_billed_by_the_text_of_its_events(events, claimed, billed):
+    meter = TokenMeter(a_job())
+    for text in events:
+        await meter.count_answer(b'data: {"choices": [{"text": "%b"}]}\n\n' % text.encode(), is_streamed=True)
+    assert meter.answer.billed(claimed) == billed
+
+
+def test_a_prompt_of_digits_is_paid_in_full():
+    job = a_job(prompt_tokens=400)
+    job.body = b"123," * 100
+    offer = OFFER._replace(digits=prompt_digits(job))
+    ask = seller_with()[0].ask("ann", offer, ["m"], on.Price(offer.id, [*RATES], 0), is_per_token=False)
+    assert ask.bill_micro(checked_usage(job, ask, 200)) == 10_000 + 400 * 10 + 200 * 100
+
+
+def test_fresh_accounts_that_undercount_do_not_make_an_honest_seller_costlier():
+    overcounts = Overcounts()
+    for seller, ratio in [("ann", 1.0), ("sybil 1", 0.1), ("sybil 2", 0.1)] * 50:
+        overcounts.record("m", seller, ratio)
+    assert overcounts.factor("m", "ann") == 1.0
 
 
 def test_an_overstated_forecast_does_not_lower_the_rates():

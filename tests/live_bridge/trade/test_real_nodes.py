@@ -112,8 +112,8 @@ async def test_each_ending_is_billed_by_its_tokens_and_the_statements_agree(tmp_
         assert (row["model"], float(row["spent"])) == ("m", (balance - first) / 1e6)
 
 
-async def test_a_buyer_with_the_model_pays_for_the_prompt_by_its_own_tokenizer(tmp_path):
-    settings = steady(defaults=["open"]) | {"last": {"trade": {"price": [{"prompt": 10, "output": 0}]}}}
+async def test_a_buyer_with_the_model_pays_by_its_own_tokenizer(tmp_path):
+    settings = steady(defaults=["open"]) | {"last": {"trade": {"price": [{"prompt": 10, "output": 10}]}}}
     async with (
         Engine(status(200, b'{"count": 40}'), "m", context_tokens=512) as own,  # too short for the request
         Engine(model="m") as engine,
@@ -122,7 +122,12 @@ async def test_a_buyer_with_the_model_pays_for_the_prompt_by_its_own_tokenizer(t
         for path, claimed, paid in (("/v1", 40, 40), ("/v1", 41, 40), ("/v1/chat", 104, 104), ("/v1/chat", 105, 40)):
             engine.script = answers(prompt_tokens=claimed)
             _, _, headers = await nodes.ask(path=f"{path}/completions", **REQUEST | {"prompt": " abc" * 40})
-            assert float(dict(headers)[b"x-cost-credits"]) == paid / 1e5
+            assert float(dict(headers)[b"x-cost-credits"]) == (paid + 5) / 1e5
+        for claimed, paid in ((41, 41), (60, 40)):
+            answer = {"choices": [{"text": " abc" * 40}], "usage": USAGE | {"completion_tokens": claimed}}
+            engine.script = status(200, json.dumps(answer).encode())
+            _, _, headers = await nodes.ask(**REQUEST)
+            assert float(dict(headers)[b"x-cost-credits"]) == (40 + paid) / 1e5
 
 
 @pytest.mark.e2e
@@ -134,7 +139,7 @@ async def test_a_seller_that_inflates_its_answers_loses_the_work_to_an_honest_on
     async with (
         Engine(model="own") as own,
         Engine(answers(), "m") as honest,
-        Engine(answers(completion_tokens=60), "m", context_tokens=512) as inflating,
+        Engine(answers(completion_tokens=26), "m", context_tokens=512) as inflating,
         running_nodes(tmp_path, [own, honest, inflating], **settings) as nodes,
     ):
         for max_tokens in (1000, 100, 100, 100):  # the first fits only the honest seller
