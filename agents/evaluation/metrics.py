@@ -122,7 +122,7 @@ def measure(outcomes: np.ndarray, *, horizon_s: float) -> dict[str, float]:
     inside = due(outcomes["arrival_s"], outcomes["slo_s"], horizon_s)
     if not inside.any():
         raise ValueError(_nothing_due(len(outcomes), horizon_s))
-    rows = outcomes[inside]
+    rows = outcomes.compress(inside)
     answered = rows["status"] == FINISHED
     attained = _attained(rows)
     age = horizon_s - rows["arrival_s"]
@@ -140,7 +140,7 @@ def measure(outcomes: np.ndarray, *, horizon_s: float) -> dict[str, float]:
         "latency_s_p99": float(p99),
         "ttft_s_mean": float(ttft.mean()),
         "ttft_s_p99": float(np.percentile(ttft, 99)),
-        "tpot_s_mean": _tpot(rows[answered]),
+        "tpot_s_mean": _tpot(rows.compress(answered)),
         "unfinished_share": float((rows["status"] == UNFINISHED).mean()),
         "failed_share": float((rows["status"] == FAILED).mean()),
         "delegated_share": float((rows["delegated"] != 0).mean()),
@@ -196,13 +196,13 @@ def measure_providers(outcomes: np.ndarray, providers: int, *, horizon_s: float)
     returns   (providers,) each: slo_attainment and latency_s_mean by origin, nan where none was due; executed by executor
     """
     inside = due(outcomes["arrival_s"], outcomes["slo_s"], horizon_s)
-    rows = outcomes[inside]
+    rows = outcomes.compress(inside)
     answered = rows["status"] == FINISHED
     attained = _attained(rows)
     latency = np.where(answered, rows["latency_s"], horizon_s - rows["arrival_s"])
     count = np.bincount(rows["origin"], minlength=providers).astype(np.float64)
     known = np.where(count > 0, count, math.nan)
-    done = outcomes[outcomes["status"] == FINISHED]
+    done = outcomes.compress(outcomes["status"] == FINISHED)
     return {
         "slo_attainment": np.bincount(rows["origin"], attained, providers) / known,
         "latency_s_mean": np.bincount(rows["origin"], latency, providers) / known,
@@ -212,7 +212,7 @@ def measure_providers(outcomes: np.ndarray, providers: int, *, horizon_s: float)
 
 def latency_over_time(outcomes: np.ndarray, horizon_s: float) -> Array:
     """Average the latency of the due requests that arrived in each of TIME_BINS equal parts of the episode; nan: none did."""
-    rows = outcomes[due(outcomes["arrival_s"], outcomes["slo_s"], horizon_s)]
+    rows = outcomes.compress(due(outcomes["arrival_s"], outcomes["slo_s"], horizon_s))
     latency = np.where(rows["status"] == FINISHED, rows["latency_s"], horizon_s - rows["arrival_s"])
     bins = np.minimum((rows["arrival_s"] / horizon_s * TIME_BINS).astype(np.int64), TIME_BINS - 1)
     count = np.bincount(bins, minlength=TIME_BINS).astype(np.float64)
@@ -228,20 +228,21 @@ def attainment_curve(outcomes: np.ndarray, thresholds: ArrayLike, horizon_s: flo
     """
     _check(outcomes, horizon_s)
     latency = np.where(_is_prompt(outcomes), outcomes["latency_s"], np.inf)
+    arrival_s, slo_s = outcomes["arrival_s"].copy(), outcomes["slo_s"].copy()  # contiguous, which is faster
     curve = []
     for threshold in np.asarray(thresholds, np.float64):
-        limit = threshold * outcomes["slo_s"] if relative else np.full(len(outcomes), threshold)
-        inside = due(outcomes["arrival_s"], limit, horizon_s)
+        limit = threshold * slo_s if relative else threshold
+        inside = due(arrival_s, limit, horizon_s)
         if not inside.any():
             raise ValueError(_nothing_due(len(outcomes), horizon_s, float(threshold) if not relative else None))
-        curve.append(float((latency[inside] <= limit[inside]).mean()))
+        curve.append(np.count_nonzero(inside & (latency <= limit)) / np.count_nonzero(inside))
     return np.array(curve)
 
 
 def latencies(outcomes: np.ndarray, horizon_s: float) -> Array:
     """Give the latency of every request due in the window, inf where there is no answer: the data of a latency CDF."""
     _check(outcomes, horizon_s)
-    rows = outcomes[due(outcomes["arrival_s"], outcomes["slo_s"], horizon_s)]
+    rows = outcomes.compress(due(outcomes["arrival_s"], outcomes["slo_s"], horizon_s))
     return np.where(rows["status"] == FINISHED, rows["latency_s"], np.inf)
 
 
@@ -286,7 +287,7 @@ def _goodput(attained: NDArray[np.bool_], slo_s: Array, horizon_s: float) -> flo
 
 
 def _tpot(answered: np.ndarray) -> float:
-    long = answered[answered["output_tokens"] >= 2]
+    long = answered.compress(answered["output_tokens"] >= 2)
     return float(((long["latency_s"] - long["ttft_s"]) / (long["output_tokens"] - 1)).mean()) if len(long) else math.nan
 
 

@@ -5,6 +5,7 @@ every statistic works on the last two axes, so that all bootstrap resamples are 
 """
 
 from collections.abc import Callable, Sequence
+from functools import lru_cache
 from typing import NamedTuple
 
 import numpy as np
@@ -66,9 +67,14 @@ def estimate(scores: ArrayLike, statistic: Statistic = iqm, *, resamples: int = 
     errors     ValueError for fewer than 2 seeds or scores that are not finite
     """
     matrix = _matrix(scores, "scores")
-    rows = np.random.default_rng(seed).integers(len(matrix), size=(resamples, *matrix.shape))  # seeds, drawn within each task
-    draws = statistic(np.take_along_axis(np.broadcast_to(matrix, rows.shape), rows, axis=1))
+    draws = statistic(matrix.take(_stratified_indices(*matrix.shape, resamples, seed)))
     return _percentiles(float(statistic(matrix)), draws)
+
+
+@lru_cache(1)
+def _stratified_indices(seeds: int, tasks: int, resamples: int, seed: int) -> NDArray[np.int64]:
+    """Draw seeds within each task, as flat indices of a score matrix: (resamples, seeds, tasks)."""
+    return tasks * np.random.default_rng(seed).integers(seeds, size=(resamples, seeds, tasks)) + np.arange(tasks)
 
 
 def paired_difference(
@@ -134,16 +140,22 @@ def probability_of_improvement(x: ArrayLike, y: ArrayLike, *, resamples: int = R
         raise ValueError(
             f"probability_of_improvement: x has {first.shape[1]} tasks and y {second.shape[1]}; give both the same tasks"
         )
-    random = np.random.default_rng(seed)
-    draws = np.zeros(1 + resamples)  # the first is the sample itself
-    for x_task, y_task in zip(first.T, second.T, strict=True):
+    draws = np.zeros(1 + resamples)
+    counts = _counts_by_task(*first.shape, len(second), resamples, seed)
+    for x_task, y_task, (mine, theirs) in zip(first.T, second.T, counts, strict=True):
         # A resample only repeats seeds: each x beats as many of y as were drawn below it, and half of those equal to it.
-        mine, theirs = (np.vstack([np.ones(len(one)), _drawn(len(one), resamples, random)]) for one in (first, second))
         order = np.argsort(y_task)
-        below = np.pad(theirs[:, order].cumsum(axis=1), ((0, 0), (1, 0)))
-        beaten = below[:, np.searchsorted(y_task[order], x_task)] + below[:, np.searchsorted(y_task[order], x_task, "right")]
-        draws += (mine * beaten).sum(axis=1) / (2 * first.size * len(second))
+        below = np.pad(theirs[order].cumsum(axis=0), ((1, 0), (0, 0)))
+        beaten = below[np.searchsorted(y_task[order], x_task)] + below[np.searchsorted(y_task[order], x_task, "right")]
+        draws += (mine * beaten).sum(axis=0) / (2 * first.size * len(second))
     return _percentiles(float(draws[0]), draws[1:])
+
+
+@lru_cache(1)  # a report compares hundreds of pairs of the same size
+def _counts_by_task(x_seeds: int, tasks: int, y_seeds: int, resamples: int, seed: int) -> list[list[Array]]:
+    """Draw how often each seed of x and of y counts, (seeds, 1 + resamples); the first column is the sample itself."""
+    random = np.random.default_rng(seed)
+    return [[np.vstack([np.ones(n), _drawn(n, resamples, random)]).T.copy() for n in (x_seeds, y_seeds)] for _ in range(tasks)]
 
 
 def ratio_of_means(x: ArrayLike, y: ArrayLike, *, resamples: int = RESAMPLES, seed: int = 0) -> Estimate | None:

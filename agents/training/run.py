@@ -102,28 +102,28 @@ def learn_export_evaluate(
     run: RunConfig, folder: Path, tracker: "Tracker", resumed: "Checkpoint | None", command: str | None
 ) -> Result:
     """The whole run: make the environment, learn, export, evaluate."""
-    from wwwserve.agents.evaluation.evaluate import evaluate_in
     from wwwserve.agents.policies.policy import load, load_trained
     from wwwserve.agents.policies.registry import folder_of
+    from wwwserve.agents.training.baselines import evaluating_baselines
 
     write_whole(folder / "config.yaml", yaml.safe_dump(asdict(run), sort_keys=False).encode())
     policy, steps, wall_s = None, 0, 0.0
-    if isinstance(run.agents, Learner):
-        from wwwserve.agents.policies.export import add_scores, export
+    with evaluating_baselines(run) as evaluate:
+        if isinstance(run.agents, Learner):
+            from wwwserve.agents.policies.export import add_scores, export
 
-        seed = 2**31 + (run.seed + resumed.steps) % 2**31 if resumed else run.seed  # a resumed run gets episodes of no other
-        batch = run.training_batch(seed, os.cpu_count() or 1)
-        trained, quote = _learn(run, run.agents, batch, tracker, seed=seed, folder=folder, resumed=resumed)
-        policy = export(trained.policy, Path(run.output or folder) / run.title, _origin(run, trained, quote, tracker, command))
-        subject = load_trained(policy, sample_seed=run.eval_first_seed)  # as `wwwserve evaluate` draws
-        steps, wall_s = trained.steps, trained.wall_s
-    elif isinstance(run.agents, Fixed):
-        subject = replace(load(f"constant:{run.agents.accept}-{run.agents.forward}-{run.agents.commit}"), name="constant")
-    else:
-        subject = load(run.agents.name, seed=run.eval_first_seed)
+            seed = 2**31 + (run.seed + resumed.steps) % 2**31 if resumed else run.seed  # a resumed run gets episodes of no other
+            batch = run.training_batch(seed, os.cpu_count() or 1)
+            trained, quote = _learn(run, run.agents, batch, tracker, seed=seed, folder=folder, resumed=resumed)
+            policy = export(trained.policy, Path(run.output or folder) / run.title, _origin(run, trained, quote, tracker, command))
+            subject = load_trained(policy, sample_seed=run.eval_first_seed)  # as `wwwserve evaluate` draws
+            steps, wall_s = trained.steps, trained.wall_s
+        elif isinstance(run.agents, Fixed):
+            subject = replace(load(f"constant:{run.agents.accept}-{run.agents.forward}-{run.agents.commit}"), name="constant")
+        else:
+            subject = load(run.agents.name, seed=run.eval_first_seed)
+        evaluation = evaluate(subject)
 
-    baselines = [load(name, seed=run.eval_first_seed) for name in run.baselines if name != subject.name]
-    evaluation = evaluate_in(run, [subject, *baselines], run.eval_seeds, run.eval_first_seed)
     result = Result(run.title, folder, policy, steps, wall_s, subject.name, evaluation, run.scored_metric)
     _report(run, result, tracker)
     if policy:
