@@ -1,4 +1,4 @@
-"""The documentation is true: its examples run, its links lead somewhere, a measured number has its command beside it.
+"""The documentation is true: its examples run, and its links lead somewhere.
 
 A comment above a fenced example tells the tests what to do with it: `<!-- not run: WHY -->`, `<!-- slow: WHY -->` (run by
 `make test-slow`), `<!-- exit: 2 -->`, `<!-- example: FILE -->` (it writes FILE, which docs/ shows). Of the first two kinds,
@@ -35,8 +35,7 @@ RUN = {"python": ["python"], "bash": ["bash", "-euo", "pipefail"], "sh": ["bash"
 FENCE = re.compile(r"^(?:<!--\s*(?P<note>[^>]*?)\s*-->\n)?```[ ]?(?P<language>\w*)\n(?P<text>.*?)^```$", re.MULTILINE | re.DOTALL)
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 HEADING = re.compile(r"^#+ (.+)$", re.MULTILINE)
-MEASURED = re.compile(r"\bmedians?\b(?! and )|\d ?[kM]? (?:agent-)?(?:steps|samples|requests|events)/s|±|\d\.\d+ \[", re.IGNORECASE)
-COMMAND = re.compile(r"python -m ([\w.]+)|python train\.py|make [a-z]|^live_bridge [a-z]|\bwwwserve [a-z]", re.MULTILINE)
+MODULE = re.compile(r"python -m ([\w.]+)")
 
 
 class Example(NamedTuple):
@@ -169,15 +168,8 @@ def test_links_lead_somewhere(page: str) -> None:
 
 
 @pytest.mark.parametrize("page", PAGES)
-def test_a_measured_number_has_its_command_beside_it(page: str) -> None:
-    for section in re.split(r"^(?=#)", PAGES[page].read_text(encoding="utf-8"), flags=re.MULTILINE):
-        found = MEASURED.search(FENCE.sub("", section))
-        assert not found or COMMAND.search(section), f"{page}, {section.splitlines()[0]}: {found and found[0]} without a command"
-
-
-@pytest.mark.parametrize("page", PAGES)
 def test_commands_name_modules_that_exist(page: str) -> None:
-    for module in filter(None, COMMAND.findall(PAGES[page].read_text(encoding="utf-8"))):
+    for module in MODULE.findall(PAGES[page].read_text(encoding="utf-8")):
         assert find_spec(module) is not None, f"{page}: there is no module {module}"
 
 

@@ -73,7 +73,10 @@ def wheel(request: pytest.FixtureRequest, source: Path) -> zipfile.ZipFile:
 def test_a_wheel_holds_all_packages_with_their_data_and_the_licence(wheel: zipfile.ZipFile, source: Path) -> None:
     files = {Path(folder, file) for top in OURS for folder, _, names in os.walk(source / top, followlinks=True) for file in names}
     expected = {path.relative_to(source).as_posix() for path in files if path.suffix in {".py", ".yaml", ".csv", ".html", ".onnx"}}
-    found = {name for name in wheel.namelist() if ".dist-info/" not in name} - {"wwwserve.pth"}
+    found = {name for name in wheel.namelist() if ".dist-info/" not in name} - {
+        "wwwserve.pth",
+        "hydra_plugins/wwwserve_subfolders.py",
+    }
     assert found == expected
     assert any(name.endswith("licenses/LICENSE") for name in wheel.namelist())
 

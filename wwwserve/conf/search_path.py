@@ -41,10 +41,12 @@ class SubfolderSource(ConfigSource):
 class SubfolderSearch(SearchPathPlugin):
     def manipulate_search_path(self, search_path: ConfigSearchPath) -> None:
         """Add the subfolders wherever conf/ is searched, and leave other Hydra programs alone."""
-        if any(Path(entry.path).resolve() == FOLDER.resolve() for entry in search_path.get_path()):
+        paths = [entry.path.removeprefix("file://") for entry in search_path.get_path()]
+        if any(path == "pkg://wwwserve.configs" or Path(path).resolve() == FOLDER.resolve() for path in paths):
             search_path.append("wwwserve", f"{SubfolderSource.scheme()}://")
 
 
 def register_subfolders() -> None:
+    """For a checkout that is not installed; otherwise Hydra has discovered both classes (setup.py)."""
     Plugins.instance().register(SubfolderSource)
     Plugins.instance().register(SubfolderSearch)
