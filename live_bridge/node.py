@@ -132,7 +132,8 @@ class Node:
         self.api_keys = factory.api_keys(settings)
         self.address_policy = AddressPolicy(settings.peers.allowed_networks, MOST_NAMES, LOOK_UP_S)
         self._classes = factory.request_classes(self.identity.id)
-        server_tls, client_tls = factory.certificates(settings)
+        has_tls = settings.tls.cert_file or settings.tls.ca_file  # otherwise the system's CAs load on first use, which takes 0.1 s
+        server_tls, client_tls = factory.certificates(settings) if has_tls else (None, None)
         async with self._cleanup:
             self._start_scheduler()
             node = self._build_context()

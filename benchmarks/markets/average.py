@@ -19,6 +19,8 @@ from wwwserve.agents.training.settings import Learner
 from wwwserve.conf.compose import configure
 from wwwserve.market.observation import SIZE_BY_VERSION
 
+EPISODES = 16
+
 
 def _actor_of(folder: Path) -> Actor:
     card = read_card(folder)
@@ -36,12 +38,12 @@ def average(stages: Sequence[Path], output: Path, command: str) -> None:
     for actor in actors:
         mean.update_parameters(actor)
     card = read_card(stages[-1])
-    config = card["config"]
+    config, first_seed = card["config"], card["seeds"]["evaluation"][0]
+    card["seeds"]["evaluation"] = [first_seed, EPISODES]
     export(mean.module, output, Origin(config, card["seeds"], source(), **card["training"], wandb=None, command=command, scores={}))
     run = configure(RunConfig, [f"env={config['env']['name']}", f"market.payment={config['market']['payment']}"])
-    first_seed, episodes = card["seeds"]["evaluation"]
     policies = [load_trained(output, sample_seed=first_seed), *(load(name, seed=first_seed) for name in run.baselines)]
-    add_scores(output, evaluate_in(run, policies, episodes, first_seed).card_scores())
+    add_scores(output, evaluate_in(run, policies, EPISODES, first_seed).card_scores())
 
 
 if __name__ == "__main__":

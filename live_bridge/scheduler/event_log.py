@@ -67,7 +67,7 @@ class EventLog:
 
     def _append(self, line: list[Any] | dict[str, Any]) -> None:
         raw = orjson.dumps(line, option=orjson.OPT_APPEND_NEWLINE)
-        if raw.find(b"null") >= 0:  # for bytes, `in` is slower
+        if raw.find(b"null") >= 0 and orjson.loads(raw) != line:  # for bytes, `in` is slower
             _refuse_lost_numbers(line, line)
         self._held += raw
 

@@ -80,7 +80,7 @@ def dump(root: object) -> list[Any]:
 
     def content(one: Any) -> Any:
         if isinstance(one, np.ndarray):
-            return [one.dtype.name, one.shape, one.tobytes().hex()]
+            return [one.dtype.name, [*one.shape], one.tobytes().hex()]
         if isinstance(one, dict):
             return [[refer(key), refer(value)] for key, value in one.items()]
         if isinstance(one, (list, tuple, deque)):

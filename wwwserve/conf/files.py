@@ -1,6 +1,7 @@
 """Reads YAML files and the files that they extend."""
 
-from collections.abc import Mapping
+import os
+from collections.abc import Iterator, Mapping
 from copy import deepcopy
 from functools import lru_cache
 from pathlib import Path
@@ -24,7 +25,8 @@ def names(group: str) -> list[str]:
 
 def find_file(group: str, name: str) -> Path:
     """Return NAME.yaml in conf/GROUP, or else in a subfolder. For an unknown name, the path does not exist."""
-    files = (path for folder in _folders(group) if (path := folder / f"{name}.yaml").is_file() and path.stem == name)
+    paths = (folder / f"{name}.yaml" for folder in _folders(group))
+    files = (path for path in paths if path.stem == name and os.path.isfile(path))  # noqa: PTH113 - never raises
     return next(files, FOLDER / group / f"{name}.yaml")
 
 
@@ -33,8 +35,9 @@ def source_of(group: str, name: str) -> str:
     return name if name.lower().endswith(YAML) else f"conf/{find_file(group, name).relative_to(FOLDER).as_posix()}"
 
 
-def _folders(group: str) -> list[Path]:
-    return [FOLDER / group, *sorted((FOLDER / group).glob("[!.]*/"))]
+def _folders(group: str) -> Iterator[Path]:
+    yield FOLDER / group
+    yield from sorted((FOLDER / group).glob("[!.]*/"))
 
 
 def _follow_move(group: str, path: Path) -> Path:
@@ -58,10 +61,11 @@ def load(group: str, name: str) -> tuple[dict[str, Any], str]:
         return _with_parents(group, _follow_move(group, Path(name))), name
     if group == "serving" and is_description(name):
         return derive_profile(name), name
-    if name not in names(group):
+    file = find_file(group, name)
+    if name.startswith("_") or file.stem != name or not os.path.isfile(file):  # noqa: PTH113 - never raises
         advise = advice_for_unknown if group == "serving" else suggest
         raise ConfigError(f"conf/{group}: has no {name}.yaml; {advise(name, names(group))}")
-    return _with_parents(group, find_file(group, name)), source_of(group, name)
+    return _with_parents(group, file), source_of(group, name)
 
 
 def _with_parents(group: str, path: Path) -> dict[str, Any]:

@@ -1,6 +1,7 @@
 """What numba has to know of worlds: a table is a bare pointer to its items, a world a pointer to the tables' addresses."""
 
 import operator
+from functools import cache
 from typing import Any
 
 import numpy as np
@@ -57,10 +58,14 @@ class _PointerModel(models.PrimitiveModel):
         super().__init__(manager, kind, ir.IntType(8).as_pointer())
 
 
+_world_type = cache(WorldType)
+"""All batches have the same type, which takes 20 ms to build."""
+
+
 @typeof_impl.register(World)
 def _typeof_world(value: World, _context: Any) -> WorldType:
     if value.numba_type is None:
-        value.numba_type = WorldType(tuple((name, getattr(value, name).dtype) for name in value.names))
+        value.numba_type = _world_type(tuple((name, getattr(value, name).dtype) for name in value.names))
     return value.numba_type
 
 

@@ -306,11 +306,8 @@ def _fill(features: QuoteFeatures) -> float:
 
 
 @jit
-def weighted_cost(features: QuoteFeatures, weights: Sequence[float]) -> float:
-    """The built-in quote function: misses plus latency. Weights, in the order of WEIGHT_NAMES, scale latency by its context.
-
-    The context has no unit of time, so that the same weights fit short chats and long reasoning.
-    """
+def _latency_factor(features: QuoteFeatures, weights: Sequence[float]) -> float:
+    """Weigh a request's context. That has no unit of time, so that the same weights fit short chats and long reasoning."""
     patient = features.more_urgent_demand / (features.more_urgent_demand + 0.1)
     urgent = features.less_urgent_demand / (features.less_urgent_demand + 0.1)
     slow = 2.0 * features.speed_rank - 1.0
@@ -344,9 +341,20 @@ def weighted_cost(features: QuoteFeatures, weights: Sequence[float]) -> float:
     exponent = 0.0
     for index in range(len(context)):
         exponent += weights[_CONTEXT + index] * context[index]
+    return math.exp(min(exponent, 20.0))
+
+
+@jit
+def weighted_cost(features: QuoteFeatures, weights: Sequence[float]) -> float:
+    """The built-in quote function: misses plus latency. Weights, in the order of WEIGHT_NAMES, scale latency by its context."""
+    factor = 1.0
+    for index in range(_CONTEXT, _WEIGHTS):
+        if weights[index]:  # most policies have none
+            factor = _latency_factor(features, weights)
+            break
     misses = math.exp(weights[_MISS]) * features.miss_chance + math.exp(weights[_OTHER_MISSES]) * features.other_misses
     latency_s = features.completion_s + math.exp(weights[_DELAY]) * features.added_delay_s
-    return (misses + math.exp(min(exponent, 20.0)) * features.cost_per_s * latency_s) * (1.0 - _AFFINITY * features.is_warm)
+    return (misses + factor * features.cost_per_s * latency_s) * (1.0 - _AFFINITY * features.is_warm)
 
 
 @jit
