@@ -1,19 +1,19 @@
 format: 1
 name: ppo_provider
 reproduce: bash benchmarks/markets/train.sh ppo_provider asks
-commit: 06b79b0d26728bff91c7a6b3bb83bc6fb5b0f36b
+commit: b35bdadb538f46c04f85a02604f7939005fc7748
 dirty: false
-policy_sha256: d390b285cbe067dc1adf08f743b742a8cb7e15a5247b91539c8d0ff6e9a86229
-training: {agent_steps: 14008320, wall_s: 1427.2}
+policy_sha256: e841ff572bf210966ec2f21957fef849a50d850293492d91339c0431a2902e3c
+training: {agent_steps: 6062080, wall_s: 380.6}
 wandb: null
 seeds:
-  train: 14
+  train: 15
   evaluation: [4000000, 16]
 scores:
   markets:
     slo_attainment:
-      ppo_provider: [0.953812, 0.895938, 0.978925]
-      pricing_rule: [0.963253, 0.900392, 0.976029]
+      ppo_provider: [0.963679, 0.912026, 0.980731]
+      pricing_rule: [0.969142, 0.907095, 0.980177]
       tuned_autoscaler: [0.960145, 0.912066, 0.980293]
       merit_order: [0.961448, 0.89711, 0.975163]
       hpa: [0.856997, 0.771856, 0.916298]
@@ -25,8 +25,8 @@ scores:
       paper: [0.819945, 0.737157, 0.893435]
       random: [0.78455, 0.702964, 0.859665]
     latency_s_mean:
-      ppo_provider: [61.3314, 45.7526, 80.2025]
-      pricing_rule: [63.1505, 47.5079, 85.8821]
+      ppo_provider: [60.7168, 47.1062, 77.8648]
+      pricing_rule: [61.5895, 48.4774, 81.1265]
       tuned_autoscaler: [64.3358, 46.6854, 83.5753]
       merit_order: [61.9485, 48.2961, 85.2694]
       hpa: [50.463, 42.238, 62.5482]
@@ -38,8 +38,8 @@ scores:
       paper: [61.2521, 46.9245, 75.0403]
       random: [73.3118, 53.4062, 98.5905]
     latency_s_p50:
-      ppo_provider: [28.7813, 27.3388, 37.271]
-      pricing_rule: [28.4846, 26.864, 38.5165]
+      ppo_provider: [28.278, 27.0257, 37.797]
+      pricing_rule: [28.883, 26.7895, 39.4122]
       tuned_autoscaler: [28.5235, 26.724, 39.2291]
       merit_order: [28.5343, 27.046, 38.4851]
       hpa: [33.0444, 30.0106, 38.8555]
@@ -51,8 +51,8 @@ scores:
       paper: [35.4323, 31.1711, 41.7465]
       random: [37.6307, 33.9699, 46.7451]
     latency_s_p95:
-      ppo_provider: [141.762, 98.904, 185.257]
-      pricing_rule: [145.946, 105.049, 301.409]
+      ppo_provider: [140.304, 101.692, 179.649]
+      pricing_rule: [143.692, 111.499, 199.922]
       tuned_autoscaler: [158.505, 115.871, 198.968]
       merit_order: [145.769, 108.797, 295.395]
       hpa: [79.4748, 69.4522, 105.827]
@@ -64,8 +64,8 @@ scores:
       paper: [108.134, 83.4748, 127.731]
       random: [147.148, 110.898, 188.947]
     ttft_s_mean:
-      ppo_provider: [17.1979, 8.44279, 31.0002]
-      pricing_rule: [19.5401, 9.57479, 35.8253]
+      ppo_provider: [16.8918, 9.57505, 28.6948]
+      pricing_rule: [16.9583, 8.89778, 32.8314]
       tuned_autoscaler: [17.1666, 8.80508, 30.0532]
       merit_order: [18.6102, 9.35345, 35.8542]
       hpa: [13.6089, 7.89512, 20.0178]
@@ -77,8 +77,8 @@ scores:
       paper: [14.7288, 8.31054, 28.1435]
       random: [25.0591, 12.3978, 44.5242]
     goodput_rps:
-      ppo_provider: [2.80735, 1.64684, 3.75373]
-      pricing_rule: [2.80891, 1.64991, 3.76153]
+      ppo_provider: [2.80898, 1.66139, 3.80366]
+      pricing_rule: [2.8131, 1.65176, 3.78748]
       tuned_autoscaler: [2.78851, 1.67187, 3.71957]
       merit_order: [2.80877, 1.65193, 3.76164]
       hpa: [2.52285, 1.52026, 3.28805]
@@ -90,8 +90,8 @@ scores:
       paper: [2.40407, 1.51177, 3.09957]
       random: [2.27719, 1.46541, 2.91441]
     delegated_share:
-      ppo_provider: [0.628877, 0.554879, 0.694396]
-      pricing_rule: [0.558387, 0.450926, 0.615571]
+      ppo_provider: [0.633067, 0.548725, 0.686322]
+      pricing_rule: [0.569676, 0.472661, 0.63112]
       tuned_autoscaler: [0.674879, 0.553621, 0.73533]
       merit_order: [0.540059, 0.432886, 0.605212]
       hpa: [0.822919, 0.73857, 0.850353]
@@ -103,8 +103,8 @@ scores:
       paper: [0.00681929, 0.00102262, 0.0191175]
       random: [0.456388, 0.387658, 0.514407]
     unfinished_share:
-      ppo_provider: [0.0, 0.0, 8.33696e-05]
-      pricing_rule: [0.0, 0.0, 0.000206064]
+      ppo_provider: [0.0, 0.0, 3.90685e-05]
+      pricing_rule: [5.12614e-05, 0.0, 0.000310585]
       tuned_autoscaler: [0.0, 0.0, 3.75676e-05]
       merit_order: [0.0, 0.0, 0.000236862]
       hpa: [2.12152e-05, 0.0, 0.000151913]
@@ -116,8 +116,8 @@ scores:
       paper: [0.000185185, 0.0, 0.000865952]
       random: [0.000385551, 9.93276e-05, 0.00100668]
     welfare:
-      ppo_provider: [2999.18, 78.4461, 5264.39]
-      pricing_rule: [2572.18, -548.936, 5062.83]
+      ppo_provider: [3083.3, 166.201, 5309.41]
+      pricing_rule: [2877.43, -521.997, 5314.43]
       tuned_autoscaler: [3009.23, 83.4974, 5196.96]
       merit_order: [2576.54, -546.002, 5028.28]
       hpa: [921.738, -903.403, 2982.63]
@@ -129,8 +129,8 @@ scores:
       paper: [-582.881, -3407.67, 1905.46]
       random: [-663.747, -2918.75, 1457.64]
     latency_s_p99:
-      ppo_provider: [547.605, 165.977, 1246.79]
-      pricing_rule: [773.398, 212.452, 1468.38]
+      ppo_provider: [696.537, 174.397, 1363.2]
+      pricing_rule: [699.636, 174.91, 1420.23]
       tuned_autoscaler: [660.164, 170.535, 1386.92]
       merit_order: [735.362, 185.907, 1459.26]
       hpa: [207.672, 102.152, 726.625]
@@ -146,8 +146,8 @@ scores:
     price_of_anarchy: {ppo_provider: null, pricing_rule: null, tuned_autoscaler: null, merit_order: null, hpa: null, knative: null,
       idle_timeout: null, always_on: null, least_requests: null, 'constant:4-1-4': null, paper: null, random: null}
     gpu_cost:
-      ppo_provider: [0.794613, 0.684649, 0.895976]
-      pricing_rule: [0.821957, 0.753449, 0.920182]
+      ppo_provider: [0.789728, 0.688712, 0.892978]
+      pricing_rule: [0.829544, 0.745591, 0.910363]
       tuned_autoscaler: [0.727848, 0.635386, 0.858875]
       merit_order: [0.826658, 0.75428, 0.924498]
       hpa: [0.833028, 0.718702, 0.918977]
@@ -254,25 +254,25 @@ config:
     paper_offload: 0.8, paper_accept: 0.8, paper_queue: 0.2, central_usage_target: 0.6, dispatch_interval_s: 0.0, late_fee_per_mille: 100,
     give_up: 1, escrow: 1, duellists_judge: 0, min_judges: 1, most_losses: 0.7, engine_model: 2, quote_peers: 4, quote_timeout_s: 0.25,
     latency_cost: 0.1, elastic: 1, observation_version: 5, payment: asks, miss_price: 2.0, wait_for_start: 1}
-  seed: 14
-  name: ppo_provider
+  seed: 15
+  name: s5
   resume: null
   output: runs
-  eval_seeds: 16
+  eval_seeds: 2
   eval_first_seed: 4000000
   agents:
     name: ppo
-    warm_start: runs/ppo_provider_3
+    warm_start: ppo_provider
     networks: 32
-    steps: 14000000
+    steps: 6000000
     decision_interval_s: 20.0
-    rollout: 16
+    rollout: 40
     minibatch: 4096
     epochs: 2
-    learning_rate: 0.0012
+    learning_rate: 0.0008
     schedule: linear
     gamma: 0.965
-    gae_lambda: 0.88
+    gae_lambda: 1.0
     clip: 0.2
     ent_coef: 0.001
     max_grad_norm: 0.5
@@ -296,7 +296,7 @@ config:
       enabled: null
     balance_scenarios: true
   tracking: {name: none}
-  mixture: [markets-models, markets-traffic, markets-reasoning, markets-agents, markets-chat, markets-medium]
+  mixture: [markets-models, markets-traffic, markets-reasoning, markets-agents, markets-chat, waves-sessions]
   quote_search: {share: 0.0, pairs: 12, sigma: 0.3, learning_rate: 0.3, mixture: null, start: null}
   curve_seeds: 0
   sweep_metric: null
