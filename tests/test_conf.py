@@ -154,7 +154,7 @@ def test_the_default_scenario_of_the_elastic_market_is_waves_under_its_usual_nam
     assert found == validate(Scenario, conf.load("env", "waves")[0] | {"name": "wwwserve", "mix_s": 77}, "test")
 
 
-@pytest.mark.parametrize("name", conf.names("market"))
+@pytest.mark.parametrize("name", ["open", "paper"])  # one extends files of a subfolder, the other lies in one
 def test_hydra_composes_terms_as_they_are_read_without_hydra(name: str) -> None:
     assert configure(Settings, [f"market={name}"], "evaluate").market == validate(MarketConfig, *conf.load("market", name))
 

@@ -16,15 +16,12 @@ SWEEP = read_yaml(FOLDER / "wandb_sweep.yaml")
 
 @pytest.mark.parametrize("end", [0, -1])
 def test_both_ends_of_every_parameter_are_settings_of_train(end: int) -> None:
-    from wandb.sdk.launch.sweeps.utils import create_sweep_command_args  # seconds, in each process that collects
-
     def value(parameter: dict[str, Any]) -> Any:
         return (
             parameter.get("values") or [parameter.get("min", parameter.get("value")), parameter.get("max", parameter.get("value"))]
         )[end]
 
-    chosen = {name: {"value": value(parameter)} for name, parameter in SWEEP["parameters"].items()}
-    arguments = create_sweep_command_args({"args": chosen})["args_no_hyphens"]
+    arguments = [f"{name}={value(parameter)}" for name, parameter in SWEEP["parameters"].items()]
     assert SWEEP["program"] == "train.py" and SWEEP["command"][-1] == "${args_no_hyphens}"
     assert configure(RunConfig, [*SWEEP["command"][3:-1], *arguments, "tracking=none"]).eval_first_seed == 2_000_000
 

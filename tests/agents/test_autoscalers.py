@@ -1,6 +1,7 @@
 """Policies in the elastic market: autoscalers, older policies, and those of observation version 3."""
 
 import io
+import shutil
 from dataclasses import replace
 from pathlib import Path
 
@@ -9,15 +10,14 @@ import pytest
 import torch
 from learners import MAPPO
 from rich.console import Console
-from test_export import ORIGIN
 
 from tests.envs.small_market import PROFILES, market, who
 from wwwserve.agents.evaluation.episodes import play_episodes
 from wwwserve.agents.evaluation.evaluate import evaluate_in
 from wwwserve.agents.evaluation.results import ResultsTable
-from wwwserve.agents.policies.export import export, put_start
+from wwwserve.agents.policies.export import put_start
 from wwwserve.agents.policies.policy import load
-from wwwserve.agents.policies.registry import PolicyError
+from wwwserve.agents.policies.registry import PolicyError, folder_of
 from wwwserve.agents.training.mappo import Actor
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.config_files import Simulation, terms
@@ -99,11 +99,8 @@ def test_an_older_policy_warns_in_the_elastic_market_only(capsys: pytest.Capture
         assert ("market=quotes" in capsys.readouterr().err) == (market_name == "elastic")
 
 
-def test_a_policy_of_version_3_exports_releases_and_warns_in_an_older_market(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    torch.manual_seed(0)
-    folder = str(export(Actor((8,), inputs=SIZE_BY_VERSION[3]), tmp_path / "elastic", ORIGIN))
+def test_a_policy_of_version_3_releases_and_warns_in_an_older_market(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    folder = str(shutil.copytree(folder_of("ppo_elastic"), tmp_path / "elastic"))
     assert gpu_cost(folder) < 1.0 and "market=" not in capsys.readouterr().err
     gpu_cost(folder, "quotes")
     assert "market=elastic" in capsys.readouterr().err

@@ -10,7 +10,7 @@ from pettingzoo.test import parallel_api_test
 
 from tests.envs.small_market import PROFILES, everything, market, who
 from tests.market.rows import TERMS
-from wwwserve import BatchedMarket, ConfigError, RunConfig, configure, load, market_v4, mix_policies, terms
+from wwwserve import BatchedMarket, ConfigError, RunConfig, Simulation, configure, load, market_v4, mix_policies, scenario, terms
 from wwwserve.agents.evaluation.episodes import Settings, configure_for_policies, play_episodes
 from wwwserve.market.market_config import PAYMENT_RULES
 from wwwserve.market.observation import AT
@@ -51,6 +51,15 @@ def test_credit_is_conserved_under_every_rule(rule):
     changes = {"initial_credit": TERMS.initial_credit, "initial_stake": TERMS.initial_stake, "duel_rate": 0.5}
     trade = played([crashing], "random", check=lambda batch: everything(batch.save()), payment=rule, **changes).trade()
     assert 0.0 < trade["revenue"].sum() <= OPEN.miss_price * trade["sales"].sum()
+
+
+def test_charging_for_later_misses_keeps_conversations_in_time():
+    def attainment(name):
+        batch = Simulation(env=scenario("waves-agents"), market=terms(name)).batch(networks=12, seed=1, autoreset=False)
+        attained, missed = play_episodes(batch, load("always_on")).outcomes.sum(axis=(0, 1))
+        return attained / (attained + missed)
+
+    assert attainment("open") > attainment("elastic") + 0.03
 
 
 def test_plain_and_compiled_rules_trade_alike():

@@ -1,6 +1,7 @@
 """Nodes that are forked from a process that has loaded their code: each start takes a quarter of the processor time."""
 
 import asyncio
+import gc
 import os
 import sys
 from multiprocessing import get_context
@@ -21,6 +22,7 @@ PREPARED = node_settings(None, {}), load_terms("paper"), load_profile("cpu_tiny"
 
 def run(member: NodeProcess) -> None:
     """Run a node as `python -m live_bridge` does: in a session of its own, with its output in its log."""
+    gc.freeze()  # a collection would copy all pages of the parent
     os.setsid()
     with member.log.open("ab") as log:
         os.dup2(log.fileno(), 1)

@@ -196,9 +196,11 @@ class RunningNodes:
 
     async def until(self, true: Callable[[], Awaitable[bool]], patience_s: float = PATIENCE_S) -> None:
         """Ask again and again until something is true of the nodes: they have no way to tell a test."""
+        pause_s = 0.02
         async with asyncio.timeout(patience_s):
             while not await self._is(true):
-                await asyncio.sleep(0.02)
+                await asyncio.sleep(pause_s)
+                pause_s = min(1.3 * pause_s, 0.1)
 
     async def _is(self, true: Callable[[], Awaitable[bool]]) -> bool:
         try:

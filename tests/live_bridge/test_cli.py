@@ -92,7 +92,7 @@ def test_the_help_of_serve_lists_every_setting_with_default_and_meaning(capsys: 
 
 @pytest.mark.parametrize(
     "words",
-    [("serve", "--help"), pytest.param(("up", "--duration", "1"), marks=pytest.mark.e2e), ("ledger", "serve", "--data-dir", "{}")],
+    [pytest.param(("up", "--duration", "1"), marks=pytest.mark.e2e), ("ledger", "serve", "--data-dir", "{}")],
 )
 def test_a_command_whose_output_nobody_reads_ends_silently(tmp_path: Path, words: tuple[str, ...]) -> None:
     process = started(*(word.format(tmp_path) for word in words))

@@ -85,8 +85,8 @@ async def test_work_without_its_payment_is_refused_and_reaches_no_engine(tmp_pat
 @pytest.mark.promise("M13")
 async def test_a_node_signs_for_work_under_a_hold_for_work_and_for_a_vote_under_one_for_a_vote(tmp_path: Path) -> None:
     """A vote that is paid as work could lose a duel as work."""
-    async with Engine() as mine, Engine() as theirs, running_nodes(tmp_path, [mine, theirs], **steady()) as nodes:
-        _, executor = await ids(nodes)
+    async with Engine() as theirs, running_nodes(tmp_path, [theirs], **steady()) as nodes:
+        [executor] = await ids(nodes)
         one = await Outsider.of(nodes, tmp_path / "one")
         await one.open()
         work, vote = await one.hold(executor), await one.hold(executor, purpose="judge")
@@ -107,8 +107,8 @@ async def test_a_node_signs_for_work_under_a_hold_for_work_and_for_a_vote_under_
 
 @pytest.mark.promise("M5")
 async def test_work_and_answers_that_nobody_asked_for_pay_nothing(tmp_path: Path) -> None:
-    async with Engine() as mine, Engine() as theirs, running_nodes(tmp_path, [mine, theirs], **steady()) as nodes:
-        _, executor = await ids(nodes)
+    async with Engine() as theirs, running_nodes(tmp_path, [theirs], **steady()) as nodes:
+        [executor] = await ids(nodes)
         one, other = await Outsider.of(nodes, tmp_path / "one"), await Outsider.of(nodes, tmp_path / "other")
         await one.open()
         await other.open()
@@ -134,8 +134,8 @@ async def test_work_and_answers_that_nobody_asked_for_pay_nothing(tmp_path: Path
 
 @pytest.mark.promise("M7", "P17")
 async def test_only_its_origin_withdraws_a_reservation(tmp_path: Path) -> None:
-    async with Engine() as mine, Engine() as theirs, running_nodes(tmp_path, [mine, theirs], **steady()) as nodes:
-        _, executor = await ids(nodes)
+    async with Engine() as theirs, running_nodes(tmp_path, [theirs], **steady()) as nodes:
+        [executor] = await ids(nodes)
         one, other = await Outsider.of(nodes, tmp_path / "one"), await Outsider.of(nodes, tmp_path / "other")
         await one.open()
         proof = await one.hold(executor)

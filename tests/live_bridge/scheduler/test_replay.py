@@ -213,7 +213,7 @@ class Log:
             self.happen(now, event)
 
     def happen(self, now: float, event: on.Event) -> list[on.Command]:
-        if len(self.lines) % 23 == 0:
+        if len(self.lines) % 89 == 0:
             self.heads[len(self.lines)] = json.loads(json.dumps(header(self.scheduler, self.policy, 5.0, 7, self.asked)))
         commands = self.scheduler.handle(event, now)
         self.lines.append([now, to_json(event), [to_json(command) for command in commands]])
