@@ -21,7 +21,7 @@ def has_load(observation: Array) -> Array:
 
 def switch(runs: Array, mask: Array) -> NDArray[np.int64]:
     """Return the levels that run or release each engine, as far as its mask allows."""
-    return within_mask(np.stack(np.broadcast_arrays(*FLEET_ROUTING, np.where(runs, START, RELEASE)), axis=1), mask)
+    return within_mask(np.where(runs[:, None], (*FLEET_ROUTING, START), (*FLEET_ROUTING, RELEASE)), mask)
 
 
 class FloorOnly:

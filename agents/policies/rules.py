@@ -20,8 +20,8 @@ def unsquash(entry: NDArray[np.float32], half: float) -> NDArray[np.float32]:
 def within_mask(levels: NDArray[np.int64], mask: NDArray[np.bool_]) -> NDArray[np.int64]:
     """Replace each level that the mask forbids by the lowest allowed one; levels are (n, heads) or (heads,)."""
     allowed = mask.reshape(len(mask), np.shape(levels)[-1], LEVELS)
-    wanted = np.broadcast_to(levels, allowed.shape[:2])
-    return np.where(np.take_along_axis(allowed, wanted[..., None], axis=2)[..., 0], wanted, allowed.argmax(axis=2))
+    is_allowed = allowed[np.arange(len(mask))[:, None], np.arange(allowed.shape[1]), levels]
+    return np.where(is_allowed, levels, allowed.argmax(axis=2))
 
 
 def specialist(

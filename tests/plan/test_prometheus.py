@@ -47,7 +47,7 @@ def test_rates_and_lengths_survive_pages_a_counter_reset_and_gaps(tmp_path, monk
             with pytest.raises(ConfigError, match=cause):
                 prometheus.read(url, model, 1.0, prefix="vllm:")
     assert (len(prod.requests), len(both.requests), prod.running.mean()) == pytest.approx((4500, 7500, 1.5), rel=0.05)
-    assert prod.series.of("up") == 'kserve_vllm:up{cluster="prod",model_name="m"}'
+    assert prod.series.of("up") == 'kserve_vllm:up{cluster="prod",model_name="m"}' and prod.series.tenant == "team"
     assert history.span_s == pytest.approx(5000.0, abs=200.0) and [note.split()[-1] for note in history.notes[:2]] == [
         "interpolated.",
         "out.",

@@ -21,6 +21,8 @@ def scaled_object(fleet: Fleet, model: str | None, threshold: float, series: Ser
     query = f"sum({series.of('num_requests_running')}) + sum({series.of('num_requests_waiting')})"
     trigger = {"serverAddress": "http://prometheus:9090", "query": query, "threshold": f"{threshold:g}"}
     trigger["ignoreNullValues"] = "false"  # a query that matches nothing is then a failure, and not an idle fleet
+    if series.tenant:
+        trigger["customHeaders"] = f"X-Scope-OrgID={series.tenant}"
     return {
         "apiVersion": "keda.sh/v1alpha1",
         "kind": "ScaledObject",

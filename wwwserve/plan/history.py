@@ -44,6 +44,7 @@ class Series:
 
     prefix: str = "vllm:"
     labels: dict[str, str] = field(default_factory=dict)
+    tenant: str = ""  # the header X-Scope-OrgID; other headers may be secrets
 
     def of(self, metric: str) -> str:
         matchers = ",".join(f"{label}={json.dumps(value, ensure_ascii=False)}" for label, value in self.labels.items())

@@ -10,7 +10,7 @@ import time
 import urllib.error
 import urllib.request
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 from urllib.parse import unquote, urlencode, urlsplit
 
@@ -242,6 +242,8 @@ def read(
     engines = _without_gaps(np.where(np.isfinite(increases), counters.engines(), math.nan), step_s)[1]
     running = np.repeat(engines, int(step_s / MINUTE_S))[int(arrivals[0] / MINUTE_S) :] if len(arrivals) else None
     model = series.labels["model_name"]
+    tenant = next((value for name, value in (headers or {}).items() if name.lower() == "x-scope-orgid"), "")
+    series = replace(series, tenant=tenant)
     return History("Prometheus", model, in_order(requests), notes, in_order(smooth), running, series=series)
 
 
