@@ -38,7 +38,7 @@ def test_rates_and_lengths_survive_pages_a_counter_reset_and_gaps(tmp_path, monk
         lines += [f"kserve_{line}" for line in samples(requests, np.arange(0.0, end_s, 20.0), zero_s, labels)]
     with serving(tmp_path, lines) as url:
         history = prometheus.read(url, MODEL, 1.0, prefix="vllm:")
-        prod = prometheus.read(url, None, 1.0, labels={"cluster": "prod"})
+        prod = prometheus.read(url, None, 1.0, labels={"cluster": "prod"}, headers={"x-scope-orgid": "team"})
         both = prometheus.read(url, None, 1.0, labels={"cluster": "*"}, prefix="kserve_vllm:")
         for prefix, cause in ((None, "--metric-prefix"), ("kserve_vllm:", "cluster .'prod', 'staging'")):
             with pytest.raises(ConfigError, match=cause):
