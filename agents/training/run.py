@@ -108,21 +108,24 @@ def learn_export_evaluate(
 
     write_whole(folder / "config.yaml", yaml.safe_dump(asdict(run), sort_keys=False).encode())
     policy, steps, wall_s = None, 0, 0.0
-    with evaluating_baselines(run) as evaluate:
-        if isinstance(run.agents, Learner):
-            from wwwserve.agents.policies.export import add_scores, export
+    if isinstance(run.agents, Learner):
+        from wwwserve.agents.policies.export import add_scores, export
 
-            seed = 2**31 + (run.seed + resumed.steps) % 2**31 if resumed else run.seed  # a resumed run gets episodes of no other
-            batch = run.training_batch(seed, os.cpu_count() or 1)
+        seed = 2**31 + (run.seed + resumed.steps) % 2**31 if resumed else run.seed  # a resumed run gets episodes of no other
+        batch = run.training_batch(seed, os.cpu_count() or 1)
+        with evaluating_baselines(run) as evaluate:
             trained, quote = _learn(run, run.agents, batch, tracker, seed=seed, folder=folder, resumed=resumed)
             policy = export(trained.policy, Path(run.output or folder) / run.title, _origin(run, trained, quote, tracker, command))
             subject = load_trained(policy, sample_seed=run.eval_first_seed)  # as `wwwserve evaluate` draws
-            steps, wall_s = trained.steps, trained.wall_s
-        elif isinstance(run.agents, Fixed):
+            evaluation = evaluate(subject)
+        steps, wall_s = trained.steps, trained.wall_s
+    else:
+        if isinstance(run.agents, Fixed):
             subject = replace(load(f"constant:{run.agents.accept}-{run.agents.forward}-{run.agents.commit}"), name="constant")
         else:
             subject = load(run.agents.name, seed=run.eval_first_seed)
-        evaluation = evaluate(subject)
+        with evaluating_baselines(run) as evaluate:
+            evaluation = evaluate(subject)
 
     result = Result(run.title, folder, policy, steps, wall_s, subject.name, evaluation, run.scored_metric)
     _report(run, result, tracker)
