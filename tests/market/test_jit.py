@@ -96,10 +96,11 @@ def test_the_same_rule_gives_the_same_bytes_in_both_forms() -> None:
     assert to_array(tables[0], KIND).tobytes() == to_array(tables[1], KIND).tobytes() != rows().tobytes()
 
 
-def test_the_simulator_is_compiled_in_a_process_that_imported_a_node_first() -> None:
+def test_the_simulator_is_compiled_by_two_threads_in_a_process_that_imported_a_node_first() -> None:
     program = (
         "import live_bridge.scheduler.state_machine; from wwwserve import parallel_env; from wwwserve.market import rng\n"
-        "env = parallel_env(); env.reset(0); world = env.batch.world\n"
+        "from concurrent.futures import ThreadPoolExecutor\n"
+        "env, _ = ThreadPoolExecutor(2).map(parallel_env, ['tiny'] * 2); env.reset(0); world = env.batch.world\n"
         "print(hasattr(env.batch._step_networks, 'py_func'), type(world.node).__name__, hasattr(rng.uniform, 'py_func'))"
     )
     run = subprocess.run([sys.executable, "-c", program], cwd=ROOT, check=True, capture_output=True, text=True)

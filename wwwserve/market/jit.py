@@ -79,14 +79,15 @@ def compiled(rule: F) -> F:
 
     import wwwserve.market.numba_types  # noqa: F401 - numba has to know worlds
 
-    numba.config.CACHE_DIR = _cache_folder(Path(rule.__code__.co_filename))
-    if PIPELINE[0] <= numba.version_info.short <= PIPELINE[1]:
-        from wwwserve.market.numba_pipeline import entry_point
+    with numba.core.compiler_lock.global_compiler_lock:  # threads may make their first batches at once
+        numba.config.CACHE_DIR = _cache_folder(Path(rule.__code__.co_filename))
+        if PIPELINE[0] <= numba.version_info.short <= PIPELINE[1]:
+            from wwwserve.market.numba_pipeline import entry_point
 
-        return _repairing(entry_point(rule, RULES, OPTIONS))
-    # what numba offers everybody: the same results, after five times as long
-    _callable.extend(numba.extending.register_jitable(**OPTIONS)(other) for other in RULES[len(_callable) :])
-    return _repairing(numba.njit(cache=True, **OPTIONS)(rule))
+            return _repairing(entry_point(rule, RULES, OPTIONS))
+        # what numba offers everybody: the same results, after five times as long
+        _callable.extend(numba.extending.register_jitable(**OPTIONS)(other) for other in RULES[len(_callable) :])
+        return _repairing(numba.njit(cache=True, **OPTIONS)(rule))
 
 
 def _repairing(dispatcher: Any) -> Any:
