@@ -27,6 +27,8 @@ NO_CAPACITY = (0, 0.0, (0.0,) * TIERS)
 TRADE = ("markup", "model", "named_model")
 """Fields after those. A node numbers models only by whether its own engine serves them."""
 OWN_MODEL, OTHER_MODEL = 1, 2
+_MAX_OVERRUN = 1.5
+"""Multiple of its forecast up to which an answer that is not streamed is taken to grow. The profile may be too fast."""
 _FIELDS = (*membership.POSTED, *CAPACITY, *TRADE)
 _DEFAULTS = (*NO_CAPACITY, 0.0, OWN_MODEL, OWN_MODEL)
 _POSTED = operator.attrgetter(*_FIELDS)
@@ -110,10 +112,11 @@ class EngineLoadEstimate:
     def progress(self, span_s: float, generated: dict[int, int]) -> None:
         """Advance by `span_s` (market s): use counted tokens where they are known, else the profile's rate."""
         tokens = span_s / decode_s(self.profile, max(self.record.running, 1), self.record.kv_tokens)
+        overrun = _MAX_OVERRUN if self._world.terms[0].payment_rule else 1.0  # the event logs of older markets must replay
         for r in self.running:
             request = self._world.request[r]
-            known = generated.get(r)
-            request.generated = min(request.generated + tokens, max(request.forecast_tokens - 1.0, 0.0)) if known is None else known
+            longest = max(overrun * request.forecast_tokens - 1.0, 0.0)
+            request.generated = generated.get(r, min(request.generated + tokens, longest))
         self.refresh()
 
     def refresh(self) -> None:

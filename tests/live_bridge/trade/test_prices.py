@@ -206,6 +206,13 @@ def test_fresh_accounts_that_undercount_do_not_make_an_honest_seller_costlier():
     assert overcounts.factor("m", "ann") == 1.0
 
 
+def test_an_answer_that_outruns_its_forecast_keeps_filling_the_kv_cache():
+    node = scheduler(terms=OPEN, peers=())
+    node.handle(on.RequestArrived("r", PATIENT, 100, 50), 0.0)
+    node.handle(on.Tick(10.0, {}), 10.0)
+    assert node.engine.record.kv_tokens == 100 + 74
+
+
 def test_an_overstated_forecast_does_not_lower_the_rates():
     assert rates_at(provider(), 20_000).output >= rates_at(provider()).output > 0.0
 
