@@ -105,7 +105,7 @@ class TokenMeter:
         if self.text_bytes > _MAX_TEXT_BYTES:
             self._text = None
         if self._text and (not is_streamed or _FINISHED.search(part)):
-            text = read_object(b'{"prompt": "%b", "add_special_tokens": false}' % self._text)
+            text = read_object(b'{"prompt": "%b", "add_special_tokens": false}' % bytes(self._text))
             self._text = None
             if count := await self._tokenize(text | {"model": self._job.facts.model}):
                 self._tokens = count
