@@ -21,6 +21,8 @@ PYTEST := -m pytest --dist worksteal -n
 USUAL := not slow and not live and not adapters
 # tests start hundreds of processes: where bytecode is not to be written, each would compile all sources anew
 test test-e2e test-slow test-live: export PYTHONDONTWRITEBYTECODE =
+# idle threads of NumPy and torch would spin, while other tests wait for a core
+test test-e2e: export OMP_NUM_THREADS = 1
 # exact versions of everything that is installed; PINS=/dev/null takes the newest that pyproject.toml allows
 PINS ?= constraints/dev.txt
 # older versions of pip apply the first to build tools as well, newer ones the second
