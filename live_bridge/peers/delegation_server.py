@@ -203,9 +203,10 @@ class DelegationServer:
         return ask is not None and self.reserve(message.sender, offer, "work", ask)
 
     def ask_for(self, message: SignedRequest, offer: Offer, price: Price) -> Ask:
-        is_per_token = orjson.loads(message.body)["pricing"] == "per_token"
+        body = orjson.loads(message.body)
+        is_per_token = body["pricing"] == "per_token"
         models = [self.seller.priced_name(model, self._models.own) for model in self._models_for(offer)]
-        return self.seller.ask(message.sender, offer, models, price, is_per_token=is_per_token)
+        return self.seller.ask(message.sender, offer, models, price, is_per_token=is_per_token, digits=body.get("digits", 0))
 
     def _models_for(self, offer: Offer) -> list[str]:
         """Return the models that may answer."""
@@ -565,7 +566,7 @@ def offer_of(message: SignedRequest) -> Offer | None:
                 return None
             if min(prompt, forecast, most) >= 1 and max(prompt, forecast, most) <= MOST_TOKENS and size >= 0 and -1e9 < left < 1e9:
                 rest = str(more.get("model", "")), details, frozenset(fields), more.get("has_deadline") is not False
-                return Offer(work_id, TIER_NAMES.index(tier), prompt, forecast, float(left), most, size, *rest, digits)
+                return Offer(work_id, TIER_NAMES.index(tier), prompt, forecast, float(left), most, size, *rest)
     return None
 
 

@@ -29,7 +29,6 @@ class Offer(NamedTuple):
     details: Details = Details()
     fields: frozenset[str] = frozenset()  # restricted ones that the request has
     has_deadline: bool = True
-    digits: int = 0  # in the prompt, which raise its limit of tokens
 
 
 class Usage(NamedTuple):

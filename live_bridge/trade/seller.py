@@ -61,17 +61,18 @@ class Seller:
         floor = Rates(*map(max, _FREE, *floors))
         return floor if all(fixed) else Rates(*map(max, rates, floor)), floor
 
-    def ask(self, buyer: str, offer: Offer, models: Collection[str], price: Price, *, is_per_token: bool) -> Ask:
+    def ask(self, buyer: str, offer: Offer, models: Collection[str], price: Price, *, is_per_token: bool, digits: int = 0) -> Ask:
         """Sign the ask for a request. `miss_price` caps what the policy asks, unless `is_uncapped`, but never the owner's prices.
 
         is_per_token   the buyer limits its price per token, so the ask must have no fixed part
+        digits         in the prompt, which raise its limit of tokens
         """
         runner, rates = self._runner, Rates(*price.rates)
         cached = min(price.cached_tokens, offer.prompt_tokens)
         if is_per_token:
             rates = per_token(rates, Usage(offer.prompt_tokens, cached, min(offer.forecast_tokens, offer.max_tokens)))
         rates, floor = self._with_owners_prices(rates, models)
-        prompt = max_prompt_tokens(offer.prompt_tokens, offer.digits)
+        prompt = max_prompt_tokens(offer.prompt_tokens, digits)
         longest = max(offer.max_tokens, runner.scheduler.world.net[0].max_prompt if NO_LIMIT in offer.fields else 0)
         floor_micro = round(token_price(floor, Usage(prompt, 0, offer.max_tokens)) * MICRO)
         if is_uncapped(rates, payment.miss_price(runner.terms), has_deadline=offer.has_deadline):

@@ -194,8 +194,7 @@ async def test_a_stream_is_billed_by_the_text_of_its_events(events, claimed, bil
 def test_a_prompt_of_digits_is_paid_in_full():
     job = a_job(prompt_tokens=400)
     job.body = b"123," * 100
-    offer = OFFER._replace(digits=prompt_digits(job))
-    ask = seller_with()[0].ask("ann", offer, ["m"], on.Price(offer.id, [*RATES], 0), is_per_token=False)
+    ask = seller_with()[0].ask("ann", OFFER, ["m"], on.Price(OFFER.id, [*RATES], 0), is_per_token=False, digits=prompt_digits(job))
     assert ask.bill_micro(checked_usage(job, ask, 200)) == 10_000 + 400 * 10 + 200 * 100
 
 
