@@ -326,7 +326,7 @@ async def disturb(node, chance):
     return [(model, await user) for model, user in users]
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(3, 200))])
+@pytest.mark.parametrize("seed", [*range(3), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(3, 200))])
 @in_virtual_time
 async def test_whatever_happens_requests_end_states_converge_a_gpu_is_exclusive_and_the_bill_is_true(tmp_path, seed):
     limits, overlaps = {"start_timeout_s": 60, "silence_timeout_s": 20}, []

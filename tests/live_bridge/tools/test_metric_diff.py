@@ -63,11 +63,11 @@ def test_noise_is_what_separate_plays_of_the_simulator_differ_by(monkeypatch: py
     monkeypatch.setattr("live_bridge.tools.metric_diff.busiest_load", lambda *_: 0.5)  # it takes longest, and is not asked about
     outside = 0
     simulated = [result(DEMAND, seed=seed, spread=0.03) for seed in range(20)]
-    for seed in range(100, 140):
+    for seed in range(100, 160):
         found = compare("x", episode({"x": simulated}, DEMAND), [result(DEMAND, seed=seed, spread=0.03)], 0.0)
         mean = line(found, "latency_s_mean")
         outside += abs(mean.difference) > mean.noise
-    assert 1 <= outside <= 6
+    assert 1 <= outside <= 8
 
 
 def test_a_metric_in_which_noise_is_greater_than_its_bound_is_named() -> None:
