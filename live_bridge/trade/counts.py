@@ -128,7 +128,8 @@ class TokenMeter:
     @property
     def answer(self) -> Count:
         """An event without text counts only as part of a character, or under `ignore_eos`, where it may be a special token."""
-        silent = self._empty_events if self._job.facts.states_length else min(self._empty_events, self._non_ascii)
+        ignores_eos = self._job.facts.states_length and read_object(self._job.body).get("ignore_eos")
+        silent = self._empty_events if ignores_eos else min(self._empty_events, self._non_ascii)
         margin = TEMPLATE_TOKENS if b'"tools"' in self._job.body else _SPECIAL_TOKENS
         return Count(round(self._tokens) + silent, round(self._limit) + silent + margin)
 

@@ -191,6 +191,16 @@ async def test_a_stream_is_billed_by_the_text_of_its_events(events, claimed, bil
     assert meter.answer.billed(claimed) == billed
 
 
+@pytest.mark.parametrize(("body", "billed"), [(b"{}", 0), (b'{"ignore_eos": true}', 100)])
+async def test_empty_events_are_billed_under_ignore_eos_but_not_for_a_length_hint(body, billed):
+    job = a_job()
+    job.body = body
+    job.facts = job.facts._replace(states_length=True)
+    meter = TokenMeter(job)
+    await meter.count_answer(b'data: {"choices": [{"text": ""}]}\n\n' * 100, is_streamed=True)
+    assert meter.answer.billed(100) == billed
+
+
 def test_a_prompt_of_digits_is_paid_in_full():
     job = a_job(prompt_tokens=400)
     job.body = b"123," * 100
