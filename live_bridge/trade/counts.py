@@ -23,6 +23,8 @@ _RESPLIT_FACTOR = 1.05
 TOKENIZE_S = 2.0
 """Wall-clock limit of a count."""
 _MAX_TEXT_BYTES = 1 << 19
+_TEXTS_PER_TURN = 1000
+"""Of the event loop: a seller can put millions into one answer."""
 _TEXT = re.compile(
     rb'"(?:content|text|delta|reasoning|reasoning_content|thinking|refusal|arguments|partial_json)":\s*+"((?:[^"\\]++|\\.)*+)'
     rb'|"(?:input|token_ids)":\s*+([\[{].*)',
@@ -77,6 +79,7 @@ class TokenMeter:
         self._tokens = self._limit = 0.0
         self._empty_events = self._non_ascii = 0
         self._text: bytearray | None = None  # of an answer to be tokenized, with the escapes of JSON
+        self._is_tokenized = False
 
     async def count_prompt(self) -> None:
         job = self._job
@@ -96,7 +99,11 @@ class TokenMeter:
 
     async def count_answer(self, part: bytes, *, is_streamed: bool) -> None:
         """Count a whole answer, or some events of one."""
-        for match in _TEXT.finditer(part):
+        if self._is_tokenized:  # text after the end would escape the tokenizer
+            return
+        for number, match in enumerate(_TEXT.finditer(part), 1):
+            if number % _TEXTS_PER_TURN == 0:
+                await asyncio.sleep(0)
             if is_streamed and self._job.path == RESPONSES and not match[0].startswith(b'"delta"'):
                 continue  # its last events repeat the text
             self._add(match[1] or match[2] or b"")
@@ -111,6 +118,7 @@ class TokenMeter:
                 self._tokens = count
                 self._limit = _RESPLIT_FACTOR * count
                 self._non_ascii = 0
+                self._is_tokenized = True
 
     def _add(self, text: bytes) -> None:
         self.text_bytes += len(text)
