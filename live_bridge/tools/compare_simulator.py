@@ -37,6 +37,7 @@ from live_bridge.tools.local_cluster import (
     wealth_of,
 )
 from live_bridge.tools.metric_diff import Comparison, bounds_of, compare, floor_s, numbers, rewards
+from live_bridge.tools.node_lag import HostTooSlowError, NodeLag
 from live_bridge.tools.scenario import EngineCosts, Episode, FunctionReward, ProviderSpec, RequestSpec, RunResult, rows
 from wwwserve.conf import ConfigError
 from wwwserve.conf.run_folder import new_folder
@@ -105,7 +106,7 @@ def run(args: argparse.Namespace) -> int:
     config = real_engines.prepare(config, episode)
     console.print(report.headline(episode, config))
     names = dict(zip(episode.played, policies, strict=True))
-    plays = run_loop(_play_all(config, episode, names, args.repetitions, console))
+    config, plays = _play_at_host_speed(config, episode, names, args, console)
     floor = floor_s(config.time_scale, fake=config.engine == "fake")
     found = [compare(name, episode, [play.result for play in plays[name]], floor, streams=config.streams) for name in names]
     folder = args.out or new_folder(f"runs/compare/{episode.scenario}")
@@ -174,8 +175,25 @@ def conclude(
     return 1 if content["verdict"] == "missed" else 0
 
 
+def _play_at_host_speed(
+    config: ClusterConfig, episode: Episode, names: dict[str, str], args: argparse.Namespace, console: Console
+) -> tuple[ClusterConfig, dict[str, list[LiveRun]]]:
+    """Halve the default time scale until the host keeps up. Only the lag of the nodes decides that, never a result."""
+    while True:
+        lag = NodeLag(aborts=args.time_scale is None and config.time_scale > 2.0)
+        try:
+            plays = run_loop(_play_all(config, episode, names, args.repetitions, console, lag))
+        except* HostTooSlowError:
+            config = config._replace(time_scale=config.time_scale / 2.0)
+            console.print(f"{lag.warning}; starting again with --time-scale {config.time_scale:g}", soft_wrap=True)
+        else:
+            if lag.warning:
+                console.print(f"{lag.warning}; use a smaller --time-scale or an idle host", style="bold red", soft_wrap=True)
+            return config, plays
+
+
 async def _play_all(
-    config: ClusterConfig, episode: Episode, names: dict[str, str], repetitions: int, console: Console
+    config: ClusterConfig, episode: Episode, names: dict[str, str], repetitions: int, console: Console, lag: NodeLag
 ) -> dict[str, list[LiveRun]]:
     """Run every policy on real nodes, in turns, so that a drift of the host affects all alike; Ctrl-C ends all of them."""
     task = asyncio.current_task()
@@ -190,7 +208,7 @@ async def _play_all(
                     label = name if repetitions == 1 else f"{name} {turn + 1} of {repetitions}"
                     bar = progress.add_task(label, total=len(episode.demand), status="nodes start")
                     tell = _teller(progress, bar, len(episode.demand))
-                    plays.setdefault(name, []).append(await play(config, episode, policy, folder / f"{name}-{turn}", tell))
+                    plays.setdefault(name, []).append(await play(config, episode, policy, folder / f"{name}-{turn}", tell, lag))
     except asyncio.CancelledError:
         raise KeyboardInterrupt from None
     return plays
@@ -207,7 +225,12 @@ def _teller(progress: Progress, bar: Any, total: int) -> Callable[[RequestResult
 
 
 async def play(
-    stage: ClusterConfig, episode: Episode, policy: str, folder: Path, on_done: Callable[[RequestResult], None] = lambda _: None
+    stage: ClusterConfig,
+    episode: Episode,
+    policy: str,
+    folder: Path,
+    on_done: Callable[[RequestResult], None] = lambda _: None,
+    lag: NodeLag | None = None,
 ) -> LiveRun:
     """Run an episode on real nodes, from the first request to the horizon.
 
@@ -230,7 +253,10 @@ async def play(
             before = await states_of(client, urls)
             clock, begun_s = Clock(stage.time_scale), time.time()
             load = LoadGenerator(targets, client, clock, on_done, stream=stage.streams)
-            await load.play(episode.demand, episode.horizon_s)
+            async with asyncio.TaskGroup() as tasks:
+                watching = tasks.create_task((lag or NodeLag()).watch(client, urls, clock))
+                await load.play(episode.demand, episode.horizon_s)
+                watching.cancel()
             await clock.sleep(episode.horizon_s - clock.now())
             if cluster.ended():
                 member, status = cluster.ended()[0]

@@ -20,6 +20,8 @@ from wwwserve.market.profile import EngineProfile, to_record
 
 GAP_S = 0.01
 """Tokens generated within this wall-clock time are reported together."""
+FAST_GAP_S = 0.5
+"""Likewise in market s, on a fast clock: the work of relaying streams then falls with the time scale."""
 
 
 class Size(NamedTuple):
@@ -86,7 +88,8 @@ class FakeEngine:
         self.profile: Any = to_record(profile)[0]
         self.totals = Totals()
         self._clock = clock
-        self._gap_s = GAP_S * clock.time_scale
+        self._gap_s = max(GAP_S * clock.time_scale, FAST_GAP_S if clock.time_scale > 1.0 else 0.0)
+        self._report_s = 0.0  # when tokens other than the first are due next
         self._kind = record_class(engine_model.REQUEST)
         self._requests: list[Any] = []
         self._free: list[int] = []
@@ -212,6 +215,9 @@ class FakeEngine:
         """Report the output of watched sequences until `now`; return the time of the next output (s)."""
         record, requests = self._record, self._requests
         under_way = record.clock_s > now
+        is_due = now >= self._report_s
+        if is_due:
+            self._report_s = now + self._gap_s
         soon = False
         for job in self._watched:
             request = requests[job.index]
@@ -221,7 +227,7 @@ class FakeEngine:
             elif request.prefill_left == 0:
                 visible += 1 + record.iteration - request.joined - under_way
                 soon = soon or visible == 0
-            if visible > job.visible:
+            if visible > job.visible and (is_due or job.visible == 0):
                 self.totals.generated += visible - job.visible
                 job.visible = visible
                 job.ticket.tell()
@@ -230,4 +236,4 @@ class FakeEngine:
         end_s = record.clock_s
         if not under_way:
             end_s += engine_model.decode_s(self.profile, record.running, record.kv_tokens + record.running)
-        return float(end_s if soon else max(end_s, now + self._gap_s))
+        return float(end_s if soon else max(end_s, self._report_s))

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from live_bridge.clock import Clock
 from live_bridge.config import load_profile
-from live_bridge.engine.fake.engine import GAP_S, FakeEngine, Size, Submission
+from live_bridge.engine.fake.engine import FAST_GAP_S, GAP_S, FakeEngine, Size, Submission
 from tests.live_bridge.engine.virtual_clock import run
 from tests.market.test_decoding import judged
 from tests.market.workload import Workload, draw, sizes
@@ -145,6 +145,11 @@ def test_each_token_of_a_lone_stream_is_told_when_it_is_due() -> None:
     step_s = profile.weight_read_s + profile.sequence_s + profile.kv_read_s * 110
     assert len(told) == 20
     assert np.diff(told) == pytest.approx(np.full(19, step_s), abs=2 * TICK_S)
+
+
+def test_a_slower_fast_clock_reports_no_more_often_per_market_second() -> None:
+    told, _ = alone(500, watched=True, time_scale=2.0)
+    assert np.diff(told[1:-1]).min() >= FAST_GAP_S
 
 
 def test_tokens_due_together_on_the_wall_are_told_together() -> None:

@@ -18,7 +18,7 @@ from matplotlib.figure import Figure
 from rich.console import Console
 
 from live_bridge import cli
-from live_bridge.tools import cluster_config, metric_diff, report
+from live_bridge.tools import cluster_config, metric_diff, node_lag, report
 from live_bridge.tools.cluster_config import ClusterConfig
 from live_bridge.tools.compare_simulator import conclude, run_result
 from live_bridge.tools.load_generator import RequestResult, TimerLag
@@ -91,6 +91,19 @@ def test_the_same_demand_gives_the_same_figures_in_both_worlds(
     assert lines["money"]["difference"] == 0.0 and lines["delegated_share"]["live"] == 0.0
     assert set(found["plays"][0]["executor"]) == {0, 1, 2}
     assert (tmp_path / "compare.png").read_bytes().startswith(b"\x89PNG")
+    assert marked(tmp_path.name) == set()
+
+
+@pytest.mark.e2e
+@pytest.mark.parametrize(("options", "time_scale"), [([], 1.5), (["--time-scale", "3"], 3.0)])
+def test_a_slow_host_halves_only_the_default_time_scale(stub_nodes, tmp_path, capsys, monkeypatch, options, time_scale):
+    monkeypatch.setenv("MARK", tmp_path.name)
+    monkeypatch.setattr(cluster_config, "FAKE_TIME_SCALE", 3.0)
+    monkeypatch.setattr(node_lag, "WINDOW", 1)
+    monkeypatch.setattr(node_lag, "MAX_LAG_S", 0.0)
+    cli.main(["compare", *QUICK, *options, "--nodes", "1", "--out", str(tmp_path), SHORT])
+    assert json.loads((tmp_path / "compare.json").read_text())["stage"]["time_scale"] == time_scale
+    assert "too slow for the clock" in capsys.readouterr().out
     assert marked(tmp_path.name) == set()
 
 
