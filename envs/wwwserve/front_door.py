@@ -13,11 +13,11 @@ from wwwserve.envs.workload import set_wake
 from wwwserve.market import capacity, engine_model, membership, protocol, provider
 from wwwserve.market.action import TIERS
 from wwwserve.market.autoscaler import decide, demand, placement, reasons
-from wwwserve.market.autoscaler.state import FleetState
+from wwwserve.market.autoscaler.state import DEMAND, FleetState
 from wwwserve.market.jit import inlined, jit
 from wwwserve.market.observation import write_fleet, write_fleet_mask
 from wwwserve.market.queues import NEVER, NONE
-from wwwserve.market.tables import copy_record
+from wwwserve.market.tables import clear_fields, copy_record
 
 START_MINUTES = 3.0
 """What a start costs in the reward beside its time, in minutes of an average engine: it wears, and loses the caches."""
@@ -43,7 +43,7 @@ def open_front_door(world: SimTables, network: int) -> None:
     """Begin an episode, whose weight of a dollar says how far off the worth of a miss is at first."""
     setting = world.setting[0]
     fleet = _fleet(world, network)
-    copy_record(world.fleet[network], world.empty_fleet[0])
+    clear_fields(world.fleet[network], DEMAND)
     world.fleet[network].caution = math.log2(setting.gpu_cost / world.net[network].gpu_cost) if setting.gpu_cost > 0.0 else 0.0
     world.net[network].recent_misses = 0
     total = 0.0
@@ -54,7 +54,7 @@ def open_front_door(world: SimTables, network: int) -> None:
         node.price = driver.dollars_per_s * len(fleet.members) / total if total > 0.0 else 1.0
         node.cost_per_s = node.price / setting.miss_worth_s
         node.down = int(node.online == 0 or world.profile[index].max_num_seqs == 0)
-        driver.gossip_next_s, driver.starts_mark, driver.avoidable_misses = NEVER, 0, 0
+        driver.gossip_next_s = NEVER
         set_wake(world, index)
 
 
@@ -70,13 +70,12 @@ def _choose(world: SimTables, network: int, request: SimRequest, now: float) -> 
         count += placement.readiness(world.node[index], now) == readiest
     best, least = NONE, (math.inf, math.inf)
     for index in fleet.members:
-        node = world.node[index]
-        if placement.readiness(node, now) == readiest:
-            bid = node.token_cost, 0.0
-            if count > 1 and readiest < placement.IS_RELEASED:
-                request.moved += index - request.origin
-                request.origin = index
-                bid = placement.bid(world, index, request, provider.up_to(node.tier_running, TIERS - 1) > 0, now)
+        if placement.readiness(world.node[index], now) == readiest:
+            if count == 1:
+                return index
+            request.moved += index - request.origin
+            request.origin = index
+            bid = placement.bid(world, index, request, provider.up_to(world.node[index].tier_running, TIERS - 1) > 0, now)
             if best == NONE or bid < least:
                 best, least = index, bid
     return best

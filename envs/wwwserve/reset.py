@@ -5,7 +5,7 @@ from wwwserve.envs.balancers import assign_pools
 from wwwserve.envs.front_door import open_front_door
 from wwwserve.envs.membership import empty_engine, next_churn_s
 from wwwserve.envs.scenario import OF_CAPACITY, OF_GOODPUT
-from wwwserve.envs.state import ProviderSpec, Rent, SimTables
+from wwwserve.envs.state import PROVIDER_SIM, ProviderSpec, Rent, SimTables
 from wwwserve.envs.wave import draw_wave
 from wwwserve.envs.workload import next_arrival_s, set_wake, switch_burst
 from wwwserve.market import ledger, membership, power, protocol, provider
@@ -14,8 +14,9 @@ from wwwserve.market.capacity import LOT_SPREAD
 from wwwserve.market.engine_model import BLOCK_TOKENS
 from wwwserve.market.jit import jit
 from wwwserve.market.queues import BURST, EPISODE, FREE, GOSSIP, NEVER, NONE, RNG_STREAMS, SETUP, next_uniform
+from wwwserve.market.quotes import REPUTATION
 from wwwserve.market.rng import uniform
-from wwwserve.market.tables import copy_record
+from wwwserve.market.tables import clear_fields, copy_record
 
 LINKED_SLOTS = 256
 """Request slots that are free from the start. Without duels, arrivals add the others, so that unused ones take no memory."""
@@ -58,7 +59,6 @@ def _set_profile(w, g, spec):
 def _set_rent(world: SimTables, index: int, spec: ProviderSpec, rent: Rent) -> None:
     """Draw what a provider's engine costs, how long it starts, and whether it can be released."""
     node, driver, setting = world.node[index], world.driver[index], world.setting[0]
-    driver.dollars = driver.dollars_mark = driver.always_on_dollars = 0.0
     if world.terms[0].elastic == 0:
         return
     driver.dollars_per_s = (spec.engine * rent.cost_per_hour if spec.cost_per_hour < 0.0 else spec.cost_per_hour) / 3600.0
@@ -166,6 +166,7 @@ def _open_provider(w: SimTables, n: int, g: int) -> None:
     terms = w.terms[0]
     node = w.node[g]
     driver = w.driver[g]
+    clear_fields(driver, PROVIDER_SIM)
     node.network = n
     node.first = n * w.setting[0].providers
     node.first_stream = (g - node.first) * RNG_STREAMS
@@ -184,15 +185,8 @@ def _open_provider(w: SimTables, n: int, g: int) -> None:
         driver.due_head[tier] = NONE
         driver.due_tail[tier] = NONE
     driver.due_s = NEVER
-    driver.attained = 0
-    driver.missed = 0
-    driver.inbound = 0
-    driver.sales = driver.revenue_micro = 0
     w.quoter[g].understatement = spec.understatement
-    driver.careless = 0
-    driver.careless_answers = 0
     driver.lost_head = NONE
-    driver.tokens_mark = 0
     driver.balance_mark = ledger.total_balance(w.account[g])
     node.dispatch_next_s = 0.0
     node.review_next_s = terms.redispatch_interval_s * next_uniform(w, g, SETUP)
@@ -210,28 +204,14 @@ def _open_peer_table(w: SimTables, g: int) -> None:
     for peer in range(first, first + w.setting[0].providers):
         row = w.row[protocol.peer_row(w, g, peer)]
         known = w.node[peer].online == 1 and w.node[g].online == 1
+        clear_fields(row, membership.MEMBER)
         row.version = 1 if known else 0
         row.status = membership.ALIVE if known or g == peer else membership.DEAD
-        row.changed_s = 0.0
-        row.heartbeat_s = 0.0
-        row.wait_s = 0.0
-        row.usage = 0.0
         for tier in range(TIERS):
             row.hosts[tier] = 1 if known else 0
-            row.demand_tps[tier] = row.goodput_tps[tier] = 0.0
-        row.withdrawn = 0
-        row.token_cost = row.markup = 0.0
         row.model = w.node[peer].model
         row.named_model = w.node[peer].named_model
-        row.free_places = 0.0
-        row.capacity_tps = 0.0
-        row.pace_s = 0.0
-        row.duels_won = 0
-        row.duels_lost = 0
-        reputation = w.reputation[protocol.peer_row(w, g, peer)]
-        reputation.offers = 0
-        reputation.surprise = 0.0
-        reputation.judged_s = 0.0
+        clear_fields(w.reputation[protocol.peer_row(w, g, peer)], REPUTATION)
 
 
 @jit

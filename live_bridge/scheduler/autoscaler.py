@@ -11,6 +11,7 @@ from wwwserve.market import capacity, payment, power, protocol
 from wwwserve.market.autoscaler import decide, demand, reasons, state
 from wwwserve.market.autoscaler.state import NO_LIMITS, FleetState
 from wwwserve.market.jit import allocate_records
+from wwwserve.market.membership import Member
 from wwwserve.market.provider import DRAINING, RELEASED, SERVING, STARTING
 from wwwserve.market.queues import NONE, OFFERED, Request
 
@@ -126,16 +127,16 @@ class Autoscaler:
         if not self._is_left_to_policy:
             decide.relieve_queues(self.all, since_s=now - span_s, now=now)
         for fleet in self.fleets if span_s > 0.0 else ():
-            fleet.demand.peers_share = demand.peers_share(fleet, self._engines[0].world.row[1:]) if self._may_buy(now) else 0.0
+            fleet.demand.peers_share = demand.peers_share(fleet, self.sellers(now))
             decide.keep_target(fleet, span_s, now)
 
-    def _may_buy(self, now: float) -> bool:
-        """The scheduler knows only whether a peer has any of the node's models, so all engines must have the same."""
+    def sellers(self, now: float) -> list[Member]:
+        """Return the peers to count on. It is only known whether one has any of the node's models, so all engines need the same."""
         if not self.limits.is_provider or now < self._blocked_until_s or len(self.all.replicas) > 1:
-            return False
+            return []
         world, node = self._engines[0].world, self._engines[0].node
         reserve_micro = payment.reserve_micro(world.terms[0], int(node.mean_prompt), int(node.mean_forecast), tier=1)
-        return bool(world.account[SELF].credit_micro >= reserve_micro)
+        return demand.sellers_among(world.row[1:], node.model) if world.account[SELF].credit_micro >= reserve_micro else []
 
     def _release_if_idle(self, engine: OwnEngine, now: float) -> None:
         """Requests that bypass the node count as work."""
@@ -196,6 +197,12 @@ class Autoscaler:
         engine.node.overdue = 0
         engine.set_availability(now, answers=True, is_paused=engine.is_paused)
         return on.ReleaseEngine(engine.index)
+
+    def starting(self, engine: OwnEngine, now: float) -> None:
+        if engine.node.power == RELEASED:
+            self.propose(engine, reasons.MODELS_UNKNOWN, now)
+        else:
+            power.begin_start(engine.node, ready_s=math.inf, now=now)
 
     def started(self, engine: OwnEngine, now: float) -> None:
         """Put an engine into service, also one that somebody else has started, unless another holds its GPU."""

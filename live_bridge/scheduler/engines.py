@@ -93,11 +93,8 @@ class OwnEngine:
         node.tier_slo_s[:] = used if any(used) else [limit_s if limit_s == max(slo_s) else 0.0 for limit_s in slo_s]
         node.slo_s = min(filter(None, node.tier_slo_s))
 
-    def quote(self, record: Any, now: float) -> tuple[float, float]:
-        return placement.bid(self.world, SELF, record, bool(self.load.running), now)
-
-    def crowds_out(self, record: Any, slo_s: Sequence[float]) -> bool:
-        """Return whether a batch with one more of a peer's requests would be too slow for the recent requests of own users."""
+    def crowds_out(self, record: Any, slo_s: Sequence[float], sellers: Sequence[membership.Member]) -> bool:
+        """Return whether one more of a peer's requests would make the batch too slow for own users whom no seller would serve."""
         node, load, profile = self.node, self.load.record, self.load.profile
         if not node.delegated_in:
             return False
@@ -105,7 +102,8 @@ class OwnEngine:
         step_s = decode_s(profile, load.running + added, load.kv_tokens + added * record.prompt_tokens)
         step_s += (node.delegated_in + 1) * prefill_s(profile, 0, record.prompt_tokens) / record.forecast_tokens
         used = (tier for tier in range(TIERS) if node.tier_rate[tier] > pricing.IDLE_RATE)
-        return any(node.shape_output[tier] * step_s > capacity.BUDGET * slo_s[tier] for tier in used)
+        unserved = (tier for tier in used if not any(row.hosts[tier] for row in sellers))
+        return any(node.shape_output[tier] * step_s > capacity.BUDGET * slo_s[tier] for tier in unserved)
 
     @contextmanager
     def at_market_cost(self) -> Iterator[None]:
@@ -197,17 +195,15 @@ class OwnEngines:
         best = min(ranks)
         ready = [engine for engine, rank in zip(able, ranks, strict=True) if rank == best]
         chosen = ready[0]
-        if best[0] == placement.IS_RELEASED:
-            chosen = min(ready, key=lambda engine: engine.node.token_cost)
-        elif len(ready) > 1 and best[0] < placement.IS_DOWN:
-            least = math.inf, math.inf
-            for engine in ready:
-                engine.load.list_running()
-                self._mark_warm(record, engine)
-                if (quote := engine.quote(record, now)) < least:
-                    chosen, least = engine, quote
+        if len(ready) > 1 and best[0] < placement.IS_DOWN:
+            chosen = min(ready, key=lambda engine: self._bid(record, engine, now))
         self._mark_warm(record, chosen)
         return chosen
+
+    def _bid(self, record: Any, engine: OwnEngine, now: float) -> tuple[float, float]:
+        engine.load.list_running()
+        self._mark_warm(record, engine)
+        return placement.bid(engine.world, SELF, record, bool(engine.load.running), now)
 
     def _mark_warm(self, record: Any, engine: OwnEngine) -> None:
         if record.shared_tokens and record.warm_host in (SELF, NONE) and len(self.all) > 1:

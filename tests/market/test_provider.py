@@ -400,7 +400,7 @@ def test_a_new_provider_remembers_nothing() -> None:
     start |= {"markup": 2.0, "cost_advantage": 1.0}
     assert {name: row[name] for name in start} == start
     kept = "network first region first_stream draws paper_rules decision_s engine_next_s dispatch_next_s review_next_s".split()
-    kept += "paused unverified on_demand skips_minimum gpu avoid_until_s".split()  # only nodes write them
+    assert all(np.all(row[name]) for name in (*kept, *action.PARTICIPATION_FIELDS))
     kept += [*start, *action.PARTICIPATION_FIELDS]
     forgotten = [name for name, value in row.items() if np.any(value) and name not in kept]
     assert not forgotten, "market/provider.py:reset_provider must reset them, or one episode leaks into the next"

@@ -16,12 +16,13 @@ from numba.extending import (
     lower_getattr_generic,
     models,
     register_model,
+    type_callable,
     typeof_impl,
     unbox,
 )
 from numba.np.numpy_support import from_dtype
 
-from wwwserve.market.tables import World, call_function, copy_record
+from wwwserve.market.tables import World, call_function, clear_fields, copy_record
 
 
 class TableType(types.Type):
@@ -137,6 +138,20 @@ class _RecordCopy(AbstractTemplate):
 @lower_builtin(copy_record, types.Record, types.Record)
 def _lower_copy(context: Any, builder: Any, sig: Any, args: Any) -> Any:
     cgutils.raw_memcpy(builder, args[0], args[1], context.get_constant(types.intp, sig.args[0].size), 1)
+    return context.get_dummy_value()
+
+
+@type_callable(clear_fields)
+def _type_clear(_context: Any) -> Any:
+    return lambda _record, _fields: types.none
+
+
+@lower_builtin(clear_fields, types.Record, types.DType)
+def _lower_clear(context: Any, builder: Any, sig: Any, args: Any) -> Any:
+    record, fields = sig.args
+    for name in fields.dtype.fields:
+        start = cgutils.get_record_member(builder, args[0], record.offset(name), ir.IntType(8))
+        cgutils.memset(builder, start, context.get_constant(types.intp, record.dtype[name].itemsize), 0)
     return context.get_dummy_value()
 
 

@@ -143,9 +143,10 @@ def enqueue(w: quotes.Tables, g: int, r: int, now: float, placed: int) -> None:
 @jit
 def _may_offer(w: quotes.Tables, g: int, request: Request) -> bool:
     """Whether provider g can offer a request to others: an own user's, when there are others and credit for the price."""
+    if w.setting[0].providers <= 1 or request.kind != USER or w.node[g].online == 0:
+        return False
     cost = payment.reserve_micro(w.terms[0], request.prompt_tokens, request.forecast_tokens, request.tier)
-    own = request.kind == USER and w.node[g].online == 1
-    return own and w.setting[0].providers > 1 and w.account[g].credit_micro >= cost
+    return w.account[g].credit_micro >= cost
 
 
 @jit

@@ -7,7 +7,7 @@ import math
 from collections.abc import Sequence
 from typing import Annotated
 
-from wwwserve.market.action import FIXED_PRICE, PRICE_LEVELS, TIERS, Participation
+from wwwserve.market.action import FIXED_PRICE, PARTICIPATION_FIELDS, PRICE_LEVELS, TIERS, Participation
 from wwwserve.market.decoding import Engine
 from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s, estimate_completion_after_s, estimate_queue_delay_s, kv_cache_usage
 from wwwserve.market.jit import dtype_of, jit
@@ -15,6 +15,7 @@ from wwwserve.market.ledger import Account
 from wwwserve.market.membership import ANY_MODEL, Member, serves
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.queues import RNG_STREAMS
+from wwwserve.market.tables import clear_fields
 
 LOCAL = 0
 """Execute the request locally."""
@@ -175,83 +176,28 @@ class Provider(Participation, Capacity, InFleet, Trade):
 
 
 PROVIDER = dtype_of(Provider)
+_IDENTITY = "network", "first", "region", "first_stream", "draws", "paper_rules"
+_TIMERS = "decision_s", "engine_next_s", "dispatch_next_s", "review_next_s"
+_CLEARED = PROVIDER[[name for name in PROVIDER.names or () if name not in (*_IDENTITY, *_TIMERS, *PARTICIPATION_FIELDS)]]
 
 
 @jit
-def _reset_capacity(node: Provider) -> None:
-    node.power, node.down, node.overdue = SERVING, 0, 0
-    node.keep_until_s = node.experience = node.price = node.share = node.ahead = node.published_cost = 0.0
-    node.reason = node.lacks_sellers = 0
-    for slot in range(REMEMBERED_STARTS):
-        node.started_s[slot] = 0.0
-    node.releasable = node.withdrawn = node.starts = node.peers_withdrawn = node.peers_cheaper = 0
-    node.switched_s = node.start_s = node.ready_s = node.trend_s = 0.0
-    node.cost_per_s = node.token_cost = node.lot = node.faster_tps = node.peers_usage = 0.0
-    for tier in range(TIERS):
-        node.shape_count[tier] = 0
-        node.shape_prompt[tier] = node.shape_shared[tier] = node.shape_output[tier] = node.shape_budget_s[tier] = 0.0
-        node.goodput_tps[tier] = node.committed_tps[tier] = node.cheaper_tps[tier] = node.cheaper_committed_tps[tier] = 0.0
-        node.slow_demand[tier] = 0.0
-        node.sellers[tier] = 0
-    node.model = node.named_model = ANY_MODEL
-    node.markup = PRICE_LEVELS[FIXED_PRICE]
-    node.cost_advantage = 1.0
-    node.peers_markup = node.market_load = 0.0
-
-
-@jit
-def reset_provider(node, slo_s):
-    """Reset a provider in place; its own users expect answers within `slo_s`."""
+def reset_provider(node: Provider, slo_s: float) -> None:
+    """Reset a provider in place, except for its identity, timers and levels; its own users expect answers within `slo_s`."""
+    clear_fields(node, _CLEARED)
     node.online = 1
     node.slo_s = slo_s
     node.queue_head = -1
-    node.queued = 0
     for tier in range(TIERS):
         node.queue_tail[tier] = -1
         node.tier_slo_s[tier] = slo_s
-        node.tier_queued[tier] = 0
-        node.tier_queued_prompt[tier] = 0
-        node.tier_queued_output[tier] = 0
-        node.tier_running[tier] = 0
-        node.tier_arrivals[tier] = 0
-        node.tier_rate[tier] = 0.0
-        node.tier_answers[tier] = 0
-        node.tier_answer_tokens[tier] = 0.0
         node.tier_output[tier] = INITIAL_OUTPUT_TOKENS
-        node.market_demand[tier] = 0.0
-        node.free_places[tier] = 0.0
-    _reset_capacity(node)
+    node.markup = PRICE_LEVELS[FIXED_PRICE]
+    node.cost_advantage = 1.0
     node.places = 1.0
-    node.market_capacity = 0.0
     node.faster = 0.5
-    node.arrivals = 0
-    node.rate_fast = 0.0
-    node.rate_slow = 0.0
-    node.mean_prompt = 0.0
-    node.mean_forecast = 0.0
     node.offer_success = 0.5
     node.delegated_ratio = 0.5
-    node.income_rate = 0.0
-    node.spend_rate = 0.0
-    node.income_micro = 0
-    node.spend_micro = 0
-    node.delegated_out = 0
-    node.delegated_in = 0
-    node.capacity_tps = 0.0
-    node.news_s = 0.0
-    node.peers_alive = 0
-    node.peers_stake_micro = 0
-    node.peers_wait_mean_s = 0.0
-    node.peers_wait_min_s = 0.0
-    node.peers_wait_max_s = 0.0
-    node.peers_accept = 0.0
-    node.offers_made = 0
-    node.offers_accepted = 0
-    node.offers_received = 0
-    node.offers_declined = 0
-    node.duels_won = 0
-    node.duels_lost = 0
-    node.surveyed_s = node.surveyed_step_s = node.misses_per_stall = node.misses_per_slowdown = 0.0
 
 
 @jit

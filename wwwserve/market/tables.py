@@ -43,6 +43,12 @@ def copy_record(target: Any, source: Any) -> None:
         setattr(target, name, value[:] if isinstance(value, list) else value)
 
 
+def clear_fields(record: Any, fields: np.dtype) -> None:
+    """Zero the fields of a record that a dtype names."""
+    for name in fields.names or ():
+        setattr(record, name, np.zeros((), fields[name]).tolist())
+
+
 def call_function(function: Any, values: tuple[float, ...]) -> float:
     """Call a function that a record holds: a callable in plain rules; in compiled ones, the address of `double f(double *)`."""
     return float(function(values))

@@ -54,12 +54,13 @@ class Node:
         (peer(hosts=(0, 0, 1)), 0),
         (peer(hosts=(1, 1, 0)), 1),
         (peer(model=OTHER_MODEL), 1),
+        (peer(usage=0.98), 0),
         (peer(usage=1.0), 1),
         (on.PeerLeaving("ann"), 1),
         (on.BalancesUpdated([["me", 0, STAKE, 0, 0]]), 1),
         (on.PurchaseBlocked(), 1),
     ],
-    ids=["takes the tier", "other tiers", "other model", "full", "gone", "no credit", "owner's limit"],
+    ids=["takes the tier", "other tiers", "other model", "busy", "full", "gone", "no credit", "owner's limit"],
 )
 def test_only_a_peer_that_would_serve_the_users_replaces_the_last_engine(engines, event, running):
     node = Node(engines)
@@ -75,6 +76,16 @@ def test_an_engine_starts_when_the_peer_drops_its_tier_and_stays_for_ten_minutes
     assert node.run(20, has_users=False) == ["the recent peak needs it"]
     node.tell(peer(7))
     assert node.run(560) and not node.run(60)
+
+
+def test_an_engine_stays_for_less_time_among_more_peers(engines):
+    node = Node(engines)
+    node.tell(on.PeersUpdated([news(name, hosts=(1, 0, 0)) for name in ("ben", "cas")]))
+    assert not node.run(100)
+    node.tell(peer(hosts=(1, 0, 0)))
+    assert node.run(20, has_users=False)
+    node.tell(peer(7))
+    assert node.run(160) and not node.run(60)
 
 
 def test_a_peer_that_misses_the_target_stops_counting(engines):

@@ -96,6 +96,22 @@ def test_a_node_with_a_target_sells_no_batch_that_would_make_its_users_late(targ
     assert node.node.delegated_in == accepted
 
 
+@pytest.mark.parametrize(
+    ("peers", "is_only_here", "accepted"), [(["ann", "ben"], False, 4), (["ann", "ben"], True, 1), (["ann"], False, 1)]
+)
+def test_a_provider_fills_its_engine_only_if_a_third_node_would_serve_its_users(peers, is_only_here, accepted):
+    node = scheduler(terms=load_terms("open"), peers=peers)
+    node.handle(on.LimitsConfigured(0, 0.0, 0.0, 6, is_dry_run=False, is_provider=True, protects_users=True), 0.0)
+    node.handle(on.RequestArrived("own", URGENT, 100, 200), 0.0)
+    node.handle(on.RequestFinished("own", True, 1.0), 1.0)
+    node.handle(on.Tick(1.0, {}), 1.0)
+    for number in range(4):
+        node.handle(
+            on.OfferReceived(f"ann.{number}", "ann", PATIENT, 4000, 50, 200.0, is_vote=False, is_only_here=is_only_here), 1.0
+        )
+    assert node.node.delegated_in == accepted
+
+
 def test_a_released_provider_publishes_that_and_its_goodput():
     provider = Provider()
     provider.wait(20)

@@ -3,7 +3,7 @@
 import asyncio
 from dataclasses import replace
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -201,6 +201,22 @@ async def test_empty_events_are_billed_under_ignore_eos_but_not_for_a_length_hin
     assert meter.answer.billed(100) == billed
 
 
+async def test_text_after_an_early_finish_reason_is_not_billed():
+    client = Mock(post=AsyncMock(return_value=(200, b'{"count": 1}')))
+    client.engines.pick.return_value = Mock(models=["m"], adapter=Mock(kind="vllm"))
+    meter = TokenMeter(a_job(), client)
+    await meter.count_prompt()
+    for text in (b"a", b"b" * 400):
+        await meter.count_answer(b'data: {"choices": [{"text": "%b", "finish_reason": "stop"}]}\n\n' % text, is_streamed=True)
+    assert meter.answer.billed(200) == 1
+
+
+async def test_counting_a_long_answer_lets_other_tasks_run():
+    other = asyncio.create_task(asyncio.sleep(0))
+    await TokenMeter(a_job()).count_answer(b'"text":"",' * 5000, is_streamed=False)
+    assert other.done()
+
+
 def test_a_prompt_of_digits_is_paid_in_full():
     job = a_job(prompt_tokens=400)
     job.body = b"123," * 100
@@ -267,7 +283,7 @@ def test_a_host_of_another_model_is_no_capacity_for_users_who_name_theirs(names_
 def test_a_provider_keeps_its_engine_while_a_limit_keeps_requests_at_home():
     node = provider()
     node.handle(on.PurchaseBlocked(), 100.0)
-    assert [node.guard.may_release(node.engines[0], now) for now in (600.0, 800.0)] == [False, True]
+    assert [node.autoscaler.may_release(node.engines[0], now) for now in (600.0, 800.0)] == [False, True]
 
 
 @pytest.mark.parametrize(

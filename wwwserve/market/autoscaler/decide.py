@@ -80,8 +80,11 @@ def _hold_s(fleet: FleetState, node: Provider, reason: int) -> float:
         return fleet.limits.all_on_s
     if reason == reasons.STORES_RESPONSES:
         return HOUR_S
-    if reason == reasons.PURCHASE_BLOCKED or (fleet.is_provider and reason in (reasons.WAITING, reasons.FLOOR)):
+    if reason == reasons.PURCHASE_BLOCKED:
         return WITHOUT_PEERS_S
+    if fleet.is_provider and reason in (reasons.WAITING, reasons.FLOOR):  # the more peers, the sooner one fills a gap
+        peers = node.peers_alive + node.peers_withdrawn - (len(fleet.members) - 1)
+        return WITHOUT_PEERS_S / max(peers, 1)
     return node.start_s if reason == reasons.MODELS_UNKNOWN else node.start_s + KEEP_S
 
 

@@ -37,6 +37,8 @@ _EXCESS_MISSES = 5.0
 """Beyond the allowed ones, with all engines serving, that show a target to be out of reach. One is forgotten each minute."""
 _MAX_CAUTION_TO_BUY = 1.0
 """Peers count as capacity until misses have doubled their worth: what they publish is not verified."""
+_FULL = 0.99
+"""KV usage from which a peer has no room."""
 NO_DEMAND_TPS = 0.001
 
 
@@ -212,15 +214,18 @@ def record_outcome(demand: FleetDemand, limits: Limits, arrival_s: float, missed
 # -- the capacity that must run
 
 
-def peers_share(fleet: FleetState, peers: Sequence[Member]) -> float:
-    """The free capacity of the peers that serve a fleet's model, over its own, in the scarcest tier that its users need."""
-    nodes = [fleet.node[index] for index in fleet.members if fleet.node[index].down == 0]
-    if not nodes or fleet.demand.caution >= _MAX_CAUTION_TO_BUY:
-        return 0.0
-    sellers = [row for row in peers if row.status == ALIVE and row.withdrawn == 0 and serves(row.model, nodes[0].model)]
+def sellers_among(peers: Sequence[Member], model: int) -> list[Member]:
+    return [row for row in peers if row.status == ALIVE and not row.withdrawn and row.usage < _FULL and serves(row.model, model)]
+
+
+def peers_share(fleet: FleetState, sellers: Sequence[Member]) -> float:
+    """The capacity of the peers that take a fleet's tiers, over its own. Their load is not deducted: it includes the fleet's."""
+    own_tps = sum(fleet.node[index].capacity_tps for index in fleet.members if fleet.node[index].down == 0)
     tiers = [tier for tier in range(TIERS) if fleet.demand.tier_rate[tier] > pricing.IDLE_RATE or fleet.demand.arrivals[tier]]
-    free_tps = [sum(row.capacity_tps * max(1.0 - row.usage, 0.0) for row in sellers if row.hosts[tier]) for tier in tiers]
-    return min(free_tps, default=0.0) / sum(node.capacity_tps for node in nodes)
+    is_covered = all(any(row.hosts[tier] for row in sellers) for tier in tiers)
+    if not own_tps or not is_covered or fleet.demand.caution >= _MAX_CAUTION_TO_BUY:
+        return 0.0
+    return sum(row.capacity_tps for row in sellers if any(row.hosts[tier] for tier in tiers)) / own_tps
 
 
 @jit

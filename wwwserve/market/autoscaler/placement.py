@@ -51,12 +51,14 @@ def leaves_to_others(node: Provider, tier: int) -> bool:
 
 @jit
 def bid(world: quotes.Tables, host: int, request: Request, is_busy: bool, now: float) -> tuple[float, float]:
-    """The cost of a request at an engine, and its forecast latency, which breaks ties.
+    """The cost of a request at an engine, and its forecast latency, which breaks ties. One that is off bids its token cost.
 
     An idle engine gives a discount on new conversations until it has answered many requests: one that is believed too slow would
     get no work, and never correct that.
     """
     node = world.node[host]
+    if readiness(node, now) in (IS_RELEASED, IS_DOWN):
+        return node.token_cost, 0.0
     features = quotes.features_of(world, host, request, now)
     cost = quotes.cost_of(world, host, features, _OTHER_TIER_MARKUP if leaves_to_others(node, request.tier) else 0.0)
     share = 1.0 if is_busy or request.shared_tokens > 0 else 1.0 - 1.0 / math.sqrt(1.0 + node.experience)
