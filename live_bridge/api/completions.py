@@ -4,6 +4,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Awaitable
+from functools import partial
 from typing import Any
 
 from live_bridge.api.auth import ApiKey, TokenBucket, retry_after
@@ -135,6 +136,7 @@ class CompletionsHandler:
         self._default_tier = TIER_NAMES.index(node.settings.service_tier)
         self._max_executions = 1 + node.settings.peers.max_retries
         self._resumes = node.settings.api.resume_streams
+        self._forecast = partial(forecast_output, node.runner.scheduler.node)
         self._budget = RetryBudget()
         self._conversations = Conversations()
         self._has_token_objectives = any(node.runner.scheduler.config.ttft_s + node.runner.scheduler.config.tpot_s)
@@ -213,11 +215,10 @@ class CompletionsHandler:
     def _parse(self, request: Request, user: ApiKey | None) -> RequestInfo:
         scheduler = self._runner.scheduler
         tier = self._default_tier if user is None or user.tier is None else user.tier
-        facts = parse_request(request, self.default_max_tokens, tier)
+        facts = parse_request(request, self.default_max_tokens, tier, self._forecast)
         if scheduler.config.slo_s[facts.tier] == 0.0:  # not offered: as at OpenAI, the response says which tier it had
-            facts = facts._replace(tier=tier, names_tier=False)
-        if not facts.states_length:
-            facts = facts._replace(forecast=forecast_output(scheduler.node, facts.tier, facts.most))
+            forecast = facts.forecast if facts.states_length else self._forecast(tier, facts.most)
+            facts = facts._replace(tier=tier, names_tier=False, forecast=forecast)
         if facts.usage == ALL_USAGE:
             return facts
         if self._settings.engine.stream_usage == "continuous":  # peers compare the size of an offer with the body that they get

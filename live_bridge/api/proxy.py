@@ -568,5 +568,6 @@ def token_counts(body: bytes | bytearray) -> tuple[int, int]:
     if start < 0:
         return 0, 0
     prompt, answer = _PROMPT_TOKENS.search(body, start, start + USAGE_BYTES), USED_TOKENS.search(body, start, start + USAGE_BYTES)
-    cached = sum(map(int, _CACHED_TOKENS.findall(body, start, start + USAGE_BYTES))) if prompt and b"input" in prompt[0] else 0
+    excludes_cached = prompt and prompt[0].startswith(b'"input')
+    cached = sum(map(int, _CACHED_TOKENS.findall(body, start, start + USAGE_BYTES))) if excludes_cached else 0
     return int(prompt[1]) + cached if prompt else 0, int(answer[1]) if answer else 0

@@ -126,10 +126,13 @@ class RequestInfo(NamedTuple):
         return self.prompt + self.most // self.choices
 
 
-def parse_request(request: Request, default_max_tokens: int, default_tier: int) -> RequestInfo:
+def parse_request(
+    request: Request, default_max_tokens: int, default_tier: int, forecast: Callable[[int, int], int] = lambda _tier, most: most
+) -> RequestInfo:
     """Parse the properties of a request to one of ROUTES. Whatever makes no sense here is the engine's to refuse.
 
     default_tier   service tier of a request that names none
+    forecast       returns the length of an answer from its tier and limit, where the request states none
     errors   BadRequestError
     """
     if _form_type(request):
@@ -147,7 +150,16 @@ def parse_request(request: Request, default_max_tokens: int, default_tier: int) 
     model, level = model if isinstance(model, str) else "", default_tier if tier is None else tier
     length = _hint(request) or (most if options.get("ignore_eos") else 0)
     facts = RequestInfo(
-        size, length or most, stream, model, most, level, usage, choices, tier is not None, states_length=length > 0
+        size,
+        length or forecast(level, most),
+        stream,
+        model,
+        most,
+        level,
+        usage,
+        choices,
+        tier is not None,
+        states_length=length > 0,
     )
     if request.path != RESPONSES:
         return facts
