@@ -313,15 +313,12 @@ def upgrade_scheduler(scheduler: Any) -> None:
     new = type(scheduler)(scheduler.config)
     if not hasattr(world, "quoter"):
         vars(world).update(quoter=allocate_records(QUOTER, 1), reputation=allocate_records(REPUTATION, len(world.row)))
-    if hasattr(scheduler, "guard"):
-        scheduler.autoscaler = scheduler.placement.autoscaler = scheduler.guard
-        del scheduler.guard, scheduler.placement.guard
     if not hasattr(scheduler, "engines"):
         scheduler.providers = type(new.providers)(world, scheduler.engine)
-        scheduler.engines, scheduler.autoscaler = scheduler.providers.all, SimpleNamespace(limits=new.autoscaler.limits)
-        scheduler.placement = type(new.placement)(scheduler.providers, new.autoscaler)
+        scheduler.engines, scheduler.guard = scheduler.providers.all, SimpleNamespace(limits=new.guard.limits)
+        scheduler.placement = type(new.placement)(scheduler.providers, new.guard)
         scheduler.engines[0].answers, scheduler.engines[0].down_since_s = not scheduler.engine.is_down, scheduler._down_since_s
-    pairs = [(scheduler, new), (scheduler.engine.profile, new.engine.profile), (scheduler.autoscaler.limits, new.autoscaler.limits)]
+    pairs = [(scheduler, new), (scheduler.engine.profile, new.engine.profile), (scheduler.guard.limits, new.guard.limits)]
     for table in ("setting", "terms", "net", "node", "profile", "engine", "row", "request", "quoter", "reputation"):
         pairs += [(record, getattr(new.world, table)[0]) for record in getattr(world, table)]
     pairs += [(engine.node, new.node) for engine in scheduler.engines]
@@ -333,26 +330,26 @@ def upgrade_scheduler(scheduler: Any) -> None:
                 setattr(old, name, copy(getattr(model, name)))
     if is_before_targets:
         _move_into_records(scheduler)
-    if not isinstance(scheduler.autoscaler, type(new.autoscaler)):
-        _replace_guard(scheduler, new.autoscaler)
+    if not isinstance(scheduler.guard, type(new.guard)):
+        _replace_guard(scheduler, new.guard)
 
 
 def _replace_guard(scheduler: Any, autoscaler: Any) -> None:
     """Up to 0.5.0, a ReleaseGuard with ModelFleets stood in the place of the Autoscaler."""
-    fleets = [SimpleNamespace(members=[one.index for one in old.engines], demand=old.record) for old in scheduler.autoscaler.fleets]
+    fleets = [SimpleNamespace(members=[one.index for one in old.engines], demand=old.record) for old in scheduler.guard.fleets]
     for fleet in fleets:
         fleet.demand.peers_share = 0.0
     for engine in scheduler.engines:
         engine.node.avoid_until_s = vars(engine).pop("avoid_until_s", 0.0)
         engine.node.published_cost = engine.row.token_cost
-    vars(autoscaler).update(vars(scheduler.autoscaler), fleets=fleets, able=scheduler.placement._able, _engines=scheduler.engines)
-    scheduler.autoscaler = scheduler.placement.autoscaler = autoscaler
+    vars(autoscaler).update(vars(scheduler.guard), fleets=fleets, able=scheduler.placement._able, _engines=scheduler.engines)
+    scheduler.guard = scheduler.placement.guard = autoscaler
     autoscaler.regroup()
 
 
 def _move_into_records(scheduler: Any) -> None:
     """Up to 0.4.0, the guard and the engines kept what the rules of the market now keep in each provider's record."""
-    guard = scheduler.autoscaler
+    guard = scheduler.guard
     guard.fleets = []
     guard.recent_misses = sum(missed << age for age, missed in enumerate(reversed(vars(guard).pop("_missed", ()))))
     starts = vars(guard).pop("_starts", {})

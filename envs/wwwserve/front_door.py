@@ -13,11 +13,11 @@ from wwwserve.envs.workload import set_wake
 from wwwserve.market import capacity, engine_model, membership, protocol, provider
 from wwwserve.market.action import TIERS
 from wwwserve.market.autoscaler import decide, demand, placement, reasons
-from wwwserve.market.autoscaler.state import DEMAND, FleetState
+from wwwserve.market.autoscaler.state import FleetState
 from wwwserve.market.jit import inlined, jit
 from wwwserve.market.observation import write_fleet, write_fleet_mask
 from wwwserve.market.queues import NEVER, NONE
-from wwwserve.market.tables import clear_fields, copy_record
+from wwwserve.market.tables import copy_record
 
 START_MINUTES = 3.0
 """What a start costs in the reward beside its time, in minutes of an average engine: it wears, and loses the caches."""
@@ -43,7 +43,7 @@ def open_front_door(world: SimTables, network: int) -> None:
     """Begin an episode, whose weight of a dollar says how far off the worth of a miss is at first."""
     setting = world.setting[0]
     fleet = _fleet(world, network)
-    clear_fields(world.fleet[network], DEMAND)
+    copy_record(world.fleet[network], world.empty_fleet[0])
     world.fleet[network].caution = math.log2(setting.gpu_cost / world.net[network].gpu_cost) if setting.gpu_cost > 0.0 else 0.0
     world.net[network].recent_misses = 0
     total = 0.0

@@ -320,6 +320,7 @@ class SimTables(Tables, Protocol):
     wave: Sequence[float]
     choice: Sequence[int]
     fleet: Sequence[FleetDemand]
+    empty_fleet: Sequence[FleetDemand]
     reward_terms: Sequence[RewardTerms]
     latency: MutableSequence[float]
     latency_penalty: MutableSequence[float]
@@ -394,6 +395,7 @@ def allocate(
         for name, size in sizes.items()
     }
     tables["mix"] = allocate_records(MIX, networks * len(static["kind"]), compiled)
+    tables["empty_fleet"] = allocate_records(DEMAND, 1, compiled)
     tables["reward_terms"] = allocate_records(REWARD_TERMS, everyone, compiled)
     tables["quoter"] = allocate_records(QUOTER, everyone, compiled)
     tables |= {name: column(everyone, compiled) for name in ("wake", "latency", "latency_penalty", "dollars")}

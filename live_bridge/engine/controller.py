@@ -83,7 +83,7 @@ class EngineController:
 
     @property
     def _is_dry_run(self) -> bool:
-        return self._runner.scheduler.autoscaler.limits.is_dry_run
+        return self._runner.scheduler.guard.limits.is_dry_run
 
     @property
     def _run_by(self) -> EngineSettings:

@@ -265,11 +265,11 @@ class EngineManager:
 
     def _check_target(self) -> None:
         """Say when the target gets out of reach, and when it no longer is."""
-        autoscaler, note = self._runner.scheduler.autoscaler, None
-        failing = [index for fleet in autoscaler.fleets if fleet.demand.is_unreachable for index in fleet.members]
+        guard, note = self._runner.scheduler.guard, None
+        failing = [index for fleet in guard.fleets if fleet.demand.is_unreachable for index in fleet.members]
         if models := dict.fromkeys(model for index in failing for model in self._runner.scheduler.engines[index].models):
             note = (
-                f"{', '.join(models)}: attainment is below capacity.target_attainment = {autoscaler.limits.target_attainment:g} "
+                f"{', '.join(models)}: attainment is below capacity.target_attainment = {guard.limits.target_attainment:g} "
                 "although all engines serve, so all stay on; add engines, relax the objectives, or lower the target"
             )
         if note != self._target_note:
@@ -316,7 +316,7 @@ class EngineManager:
 
     def report(self) -> dict[str, Any]:
         """Return the engines' part of GET /status; costs are in the currency of `cost_per_hour`."""
-        target = self._runner.scheduler.autoscaler.limits.target_attainment
+        target = self._runner.scheduler.guard.limits.target_attainment
         return {
             "engines": [*map(_report, self.engines)],
             "cost": asdict(self._bill) | {"dry_run": self._capacity.dry_run},

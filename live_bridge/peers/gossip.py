@@ -198,7 +198,7 @@ class Membership:
         )
         if self._runner.scheduler.providers.is_provider:
             goodput_tps = tuple(_within(goodput, MOST) for goodput in row.goodput_tps)
-            is_released = row.withdrawn and not self._runner.scheduler.autoscaler.limits.is_dry_run
+            is_released = row.withdrawn and not self._runner.scheduler.guard.limits.is_dry_run
             mine = mine._replace(capacity=Capacity(int(is_released), _within(row.token_cost, MOST), goodput_tps))
         prices = self._seller.posted_prices(mine.models, self._models.own) if self._seller else None
         self._directory.post(self._identity, mine, self._runner.clock.now(), prices)

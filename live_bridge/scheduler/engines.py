@@ -93,6 +93,9 @@ class OwnEngine:
         node.tier_slo_s[:] = used if any(used) else [limit_s if limit_s == max(slo_s) else 0.0 for limit_s in slo_s]
         node.slo_s = min(filter(None, node.tier_slo_s))
 
+    def quote(self, record: Any, now: float) -> tuple[float, float]:
+        return placement.bid(self.world, SELF, record, bool(self.load.running), now)
+
     def crowds_out(self, record: Any, slo_s: Sequence[float], sellers: Sequence[membership.Member]) -> bool:
         """Return whether one more of a peer's requests would make the batch too slow for own users whom no seller would serve."""
         node, load, profile = self.node, self.load.record, self.load.profile
@@ -203,7 +206,7 @@ class OwnEngines:
     def _bid(self, record: Any, engine: OwnEngine, now: float) -> tuple[float, float]:
         engine.load.list_running()
         self._mark_warm(record, engine)
-        return placement.bid(engine.world, SELF, record, bool(engine.load.running), now)
+        return engine.quote(record, now)
 
     def _mark_warm(self, record: Any, engine: OwnEngine) -> None:
         if record.shared_tokens and record.warm_host in (SELF, NONE) and len(self.all) > 1:

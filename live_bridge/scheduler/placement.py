@@ -15,11 +15,11 @@ from wwwserve.market.queues import NONE, send
 class Placement:
     """The part of the scheduler that handles the events of engines. Requests are named by their slot."""
 
-    def __init__(self, providers: OwnEngines, autoscaler: Autoscaler) -> None:
-        self.providers, self.autoscaler = providers, autoscaler
+    def __init__(self, providers: OwnEngines, guard: Autoscaler) -> None:
+        self.providers, self.guard = providers, guard
         self.engines, self.world = providers.all, providers.all[0].world
         self._at: dict[int, OwnEngine] = {}  # the engine that a request belongs to, unless that is the first
-        self._able = autoscaler.able
+        self._able = guard.able
         self._stored: dict[int, None] = {}  # requests whose responses an engine will store
 
     def handle(self, event: on.Event, now: float) -> list[on.Command]:  # noqa: C901, PLR0912 - one place for these events
@@ -43,7 +43,7 @@ class Placement:
             case on.EngineConfigured():
                 self._configure(engine, event)
                 if not event.is_releasable:
-                    self.autoscaler.propose(engine, reasons.UNRELEASABLE, now)
+                    self.guard.propose(engine, reasons.UNRELEASABLE, now)
             case on.EngineDown():
                 self._replace(engine, now, reasons.OTHER_DOWN)
                 engine.set_availability(now, answers=False, is_paused=engine.is_paused)
@@ -55,16 +55,16 @@ class Placement:
                 protocol.admit_to_engine(engine.world, SELF, now)
             case on.EngineStarting():
                 self.providers.is_plain = False
-                self.autoscaler.starting(engine, now)
+                self.guard.starting(engine, now)
             case on.EngineStopped():
-                self.autoscaler.propose(engine, reasons.UNUSED, now)
-                self.autoscaler.release(engine, now)
+                self.guard.propose(engine, reasons.UNUSED, now)
+                self.guard.release(engine, now)
                 return []  # the next event configures it
             case on.EngineStarted():
-                self.autoscaler.started(engine, now)
+                self.guard.started(engine, now)
             case on.EnginePaused(_, is_paused):
                 self.providers.is_plain = False
-                self.autoscaler.propose(engine, reasons.RESUMED, now)  # in effect once it is not paused
+                self.guard.propose(engine, reasons.RESUMED, now)  # in effect once it is not paused
                 engine.set_availability(now, answers=engine.answers, is_paused=is_paused)
             case _:
                 raise NotImplementedError(f"Scheduler.handle has no case for the event {type(event).__name__}")
@@ -73,14 +73,14 @@ class Placement:
     def _replace(self, engine: OwnEngine, now: float, reason: int) -> None:
         """Commit a stand-in for an engine that is wanted and does not serve, once."""
         if engine.answers and not engine.node.overdue and not engine.node.withdrawn:
-            decide.start_one(self.autoscaler.all, [one.index for one in self.providers.siblings(engine)], reason, now)
+            decide.start_one(self.guard.all, [one.index for one in self.providers.siblings(engine)], reason, now)
 
     def add_engine(self, index: int, profile: EngineProfile, slots: Iterable[int]) -> None:
         """It may execute none of the open requests until its models are known."""
         former = range(len(self.engines))
         self._able |= {r: [one for one in self._able.get(r, former) if one != index] or [0] for r in slots}
         self.providers.add(index, profile)
-        self.autoscaler.regroup()
+        self.guard.regroup()
 
     def _configure(self, engine: OwnEngine, event: on.EngineConfigured) -> None:
         """Take an engine's settings. With new models, it may execute the requests of engines that have no others."""
@@ -98,7 +98,7 @@ class Placement:
             for r, able in self._able.items():
                 if r not in self._stored and engine.index not in able and not replaced.isdisjoint(able):
                     self._able[r] = [*able, engine.index]
-        self.autoscaler.regroup()
+        self.guard.regroup()
 
     def engine_of(self, r: int) -> OwnEngine:
         return self._at.get(r) or self.engines[0]
@@ -125,23 +125,23 @@ class Placement:
         """Move waiting requests to engines that can run them sooner, and start or release engines."""
         if self.providers.is_plain:
             return []
-        decide.keep_min_running(self.autoscaler.all, now)
+        decide.keep_min_running(self.guard.all, now)
         for engine in self.engines:
-            while (r := placement.evacuate(self.autoscaler.all, engine.index, now)) != NONE:
+            while (r := placement.evacuate(self.guard.all, engine.index, now)) != NONE:
                 self._enqueue(self.choose(r, now), r, now)
-        out = [command for engine in self.engines for command in self.autoscaler.update(engine, now)]
+        out = [command for engine in self.engines for command in self.guard.update(engine, now)]
         for gpu in dict.fromkeys(engine.gpu for engine in self.engines if engine.gpu and not engine.is_paused):
-            out += self.autoscaler.take_turns(gpu, now)
+            out += self.guard.take_turns(gpu, now)
         for engine in self.engines:
             protocol.admit_to_engine(engine.world, SELF, now)
             self._steal(engine, now)
         return out
 
     def _steal(self, engine: OwnEngine, now: float) -> None:
-        r, donor = placement.steal(self.autoscaler.all, engine.index, NONE, now)
+        r, donor = placement.steal(self.guard.all, engine.index, NONE, now)
         while r != NONE:
             self._enqueue(engine, r, now)
-            r, donor = placement.steal(self.autoscaler.all, engine.index, donor, now)
+            r, donor = placement.steal(self.guard.all, engine.index, donor, now)
 
     def _enqueue(self, engine: OwnEngine, r: int, now: float) -> None:
         self._at[r] = engine
@@ -171,7 +171,7 @@ class Placement:
         engine.node.experience += 1.0
         engine.used_s = now
         if r in self._stored and not (engine.gpu and engine.node.power == provider.RELEASED):
-            self.autoscaler.propose(engine, reasons.STORES_RESPONSES, now)
+            self.guard.propose(engine, reasons.STORES_RESPONSES, now)
         protocol.admit_to_engine(engine.world, SELF, now)
         self._steal(engine, now)
 

@@ -152,7 +152,7 @@ class PolicyReplayer:
         """Query the policy; where the node had reloaded it, restart its random numbers."""
         if loads != self._loads:
             self._loads, self._policy = loads, self._load(scheduler)
-        if scheduler.autoscaler.awaits_demand:
+        if scheduler.guard.awaits_demand:
             self._policy.policy.reset(self._as_then[1])
         action, _, others = ask(player_of(self._policy, scheduler.seen), *scheduler.seen)
         self._chosen = None if action is None else [*action, *others]

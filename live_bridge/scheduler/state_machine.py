@@ -123,8 +123,8 @@ class Scheduler:
         self.engine = EngineLoadEstimate(w)
         self.providers = OwnEngines(w, self.engine)
         self.engines = self.providers.all
-        self.autoscaler = Autoscaler(self.engines)
-        self.placement = Placement(self.providers, self.autoscaler)
+        self.guard = Autoscaler(self.engines)
+        self.placement = Placement(self.providers, self.guard)
         self.peers = PeerTable(w, config.me, config.terms)
         provider.reset_provider(self.node, min(slo_s for slo_s in config.slo_s if slo_s > 0.0))
         self.node.tier_slo_s[:] = config.slo_s
@@ -165,7 +165,7 @@ class Scheduler:
             case on.PaymentRuleLoaded(function):
                 self.world.quoter[SELF].payment_function = NamedQuote(function)
             case on.PurchaseBlocked():
-                self.autoscaler.block_purchases(now)
+                self.guard.block_purchases(now)
             case on.QuoteFunctionLoaded(weights, function):
                 quoter = self.world.quoter[SELF]
                 quoter.weights, quoter.function = weights, NamedQuote(function) if function else 0
@@ -182,16 +182,16 @@ class Scheduler:
             case on.EngineAdded(index, profile):
                 self.placement.add_engine(index, EngineProfile(**profile), self.slots.values())
             case on.LimitsConfigured():
-                self.autoscaler.limits, self.providers.is_provider = event, event.is_provider
+                self.guard.limits, self.providers.is_provider = event, event.is_provider
                 for engine in () if event.is_provider else self.engines:
                     engine.node.model = engine.node.named_model = membership.ANY_MODEL
-                self.autoscaler.regroup()
+                self.guard.regroup()
             case on.Tick(span_s, generated):
                 out += self._tick(span_s, generated, now)
             case on.PolicyQueried(_, observation_version):
                 self.seen = self.observe(now, observation_version)
             case on.PolicyDecided():
-                self.autoscaler.apply([event.levels, *event.others], now)
+                self.guard.apply([event.levels, *event.others], now)
                 out += self.placement.settle(now)
             case on.FallbackActive():
                 self._use_paper_rules(now)
@@ -342,8 +342,8 @@ class Scheduler:
             # not what the client expects: a low number would get it more than its share
             self._shares[tier].arrive(r, event.client, size[0] + (self._answer_tokens[tier] or size[1]))
         largest = self.world.net[0].max_prompt  # a client can ask for more than the KV cache holds; averages must not follow
-        if self.autoscaler.fleets:
-            self.autoscaler.record_arrival(self.providers.able(event.engines), record)
+        if self.guard.fleets:
+            self.guard.record_arrival(self.providers.able(event.engines), record)
         if self.providers.is_single:
             provider.record_arrival(self.node, min(size[0], largest), min(size[1], largest), tier)
             protocol.receive_request(self.world, SELF, r, now)
@@ -389,7 +389,7 @@ class Scheduler:
             return [self._reject(last if self.world.request[last].origin == SELF else r)]
         out = self._reject_late(engine, now, r) if record.placed else []  # otherwise it may still be offered to peers
         if engine.node.power == provider.RELEASED:
-            out += self.placement.settle(now) if engine.gpu else self.autoscaler.update(engine, now)
+            out += self.placement.settle(now) if engine.gpu else self.guard.update(engine, now)
         return out
 
     def _restore_order(self, now: float) -> None:
@@ -611,7 +611,7 @@ class Scheduler:
         if is_own and not self.providers.is_plain:
             able = () if r in self._only_at else self.placement.able_for(r)
             missed = event.is_missed or latency_s > self.config.slo_s[record.tier]
-            out += self.autoscaler.record_end(able, now - latency_s, now, missed=missed)
+            out += self.guard.record_end(able, now - latency_s, now, missed=missed)
         self._close(r)
         return out + self.placement.settle(now) if engine.gpu and not engine.has_work else out
 
@@ -664,8 +664,8 @@ class Scheduler:
         taken = may_vote if offer.is_vote else protocol.consider_offer(w, SELF, r, now)
         if not taken and offer.is_only_here and self._has_room(r, now, has_deadline=offer.has_deadline):
             taken, node.offers_declined = True, node.offers_declined - 1
-        if taken and self.autoscaler.limits.protects_users and not offer.is_vote:
-            sellers = [] if offer.is_only_here or origin == NONE else self.autoscaler.sellers(now)
+        if taken and self.guard.limits.protects_users and not offer.is_vote:
+            sellers = [] if offer.is_only_here or origin == NONE else self.guard.sellers(now)
             others = [row for row in sellers if row is not w.row[origin]]
             if engine.crowds_out(w.request[r], self.config.slo_s, others):
                 taken = False
@@ -701,7 +701,7 @@ class Scheduler:
         record = self.world.request[r]
         count_queued(engine.node, record, -1)
         if event.is_only_here or not self.providers.is_provider:  # a provider's policy decides what to run for other sales
-            self.autoscaler.record_arrival([engine], record)
+            self.guard.record_arrival([engine], record)
         self._note_model(is_named=event.names_model)
         if event.is_only_here and self.providers.is_provider:  # its origin publishes only the demand for its own models
             provider.record_arrival(engine.node, record.prompt_tokens, record.forecast_tokens, record.tier)
@@ -727,7 +727,7 @@ class Scheduler:
             protocol.admit_to_engine(engine.world, SELF, now)
         if not self.providers.is_plain:
             self.providers.age(span_s)
-            self.autoscaler.tick(span_s, now)
+            self.guard.tick(span_s, now)
             out += self.placement.settle(now)
         for engine in self.engines:
             out += self._reject_late(engine, now)
@@ -749,7 +749,7 @@ class Scheduler:
     def _use_paper_rules(self, now: float) -> None:
         """They never release an engine; after a failure of the policy, neither does that for a while."""
         if not self.node.paper_rules and self.node.decision_s:
-            decide.start_all(self.autoscaler.all, reasons.POLICY_FAILED, now)
+            decide.start_all(self.guard.all, reasons.POLICY_FAILED, now)
         for engine in self.engines:
             engine.node.paper_rules = 1
             protocol.before_tick(engine.world, SELF, now, 0.0)
@@ -760,22 +760,22 @@ class Scheduler:
         seen = [[0.0] * size for _ in self.engines]
         masks = [[0] * LEVELS * len(action_names(size)) for _ in self.engines]
         worlds = [self.world] if self.providers.is_single else self.providers.survey(now)
-        for own in self.autoscaler.fleets:
+        for own in self.guard.fleets:
             demand.rank(own)
         for engine, world, row, mask in zip(self.engines, worlds, seen, masks, strict=True):
             if engine.node.releasable and not self.providers.is_provider:
                 engine.show_tiers_in_use(self.config.slo_s)
             protocol.observe(world, SELF, now, row, mask)
-            fleet = self.autoscaler.fleet_of([engine])
+            fleet = self.guard.fleet_of([engine])
             if fleet or version != OPEN_VERSION:  # a floor counts the sellers for all of its engines together
                 engine.node.lacks_sellers = 0
-            decide.write_mask(mask, fleet or self.autoscaler.all, engine.index, now)
+            decide.write_mask(mask, fleet or self.guard.all, engine.index, now)
             if version == FLEET_VERSION:
                 if fleet:
                     write_fleet(row, fleet, engine.index, now)
                 elif engine.node.online and not engine.node.withdrawn:  # the policy sees no demand, so it must not release it
                     mask[2 * LEVELS + power.RELEASE] = 0
-                write_fleet_mask(mask, engine.node, decide.may_run(fleet or self.autoscaler.all, engine.index, now))
+                write_fleet_mask(mask, engine.node, decide.may_run(fleet or self.guard.all, engine.index, now))
         return np.array(seen, np.float32), np.array(masks, np.int8)
 
     def _gossip(self, now: float) -> list[on.Command]:
@@ -789,7 +789,7 @@ class Scheduler:
             for row in w.row[1:]:
                 membership.detect_failure(row, now, w.terms[0].suspect_s, w.terms[0].gone_s)
             self.providers.survey(now)
-            self.providers.publish(is_dry_run=self.autoscaler.limits.is_dry_run)
+            self.providers.publish(is_dry_run=self.guard.limits.is_dry_run)
         out: list[on.Command] = []
         for peer in self.peers.with_status(membership.DEAD):
             if peer not in before:

@@ -77,7 +77,7 @@ async def test_only_misses_of_its_own_model_make_a_fleet_more_cautious(tmp_path)
         miss(node, 30, peers=["ann"])
         miss(node, 2, engines=node.fleet.pool.able("m"))
         await asyncio.sleep(2.0)
-        fleets = node.runner.scheduler.autoscaler.fleets
+        fleets = node.runner.scheduler.guard.fleets
         assert [(fleet.members, fleet.demand.caution > 0.0) for fleet in fleets] == [([0, 1], True), ([2, 3], False)]
         assert list(node.report("state").values()).count("released") == 2
 
@@ -88,6 +88,4 @@ async def test_the_state_of_a_target_survives_in_an_event_log(tmp_path):
         await follow(node, TARGET_POLICY, 100, asks_every_s=20)
         scheduler, now = node.runner.scheduler, node.runner.clock.now()
         restored = replay.load(replay.dump(scheduler), replay.STATE)
-        assert (restored.observe(now, 4)[0] == scheduler.observe(now, 4)[0]).all() and restored.autoscaler.fleets[
-            0
-        ].demand.load > 0.0
+        assert (restored.observe(now, 4)[0] == scheduler.observe(now, 4)[0]).all() and restored.guard.fleets[0].demand.load > 0.0

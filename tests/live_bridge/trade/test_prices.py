@@ -283,7 +283,7 @@ def test_a_host_of_another_model_is_no_capacity_for_users_who_name_theirs(names_
 def test_a_provider_keeps_its_engine_while_a_limit_keeps_requests_at_home():
     node = provider()
     node.handle(on.PurchaseBlocked(), 100.0)
-    assert [node.autoscaler.may_release(node.engines[0], now) for now in (600.0, 800.0)] == [False, True]
+    assert [node.guard.may_release(node.engines[0], now) for now in (600.0, 800.0)] == [False, True]
 
 
 @pytest.mark.parametrize(
