@@ -78,14 +78,15 @@ def test_an_engine_starts_when_the_peer_drops_its_tier_and_stays_for_ten_minutes
     assert node.run(560) and not node.run(60)
 
 
-def test_an_engine_stays_for_less_time_among_more_peers(engines):
+@pytest.mark.parametrize(("others", "hold_s"), [(2, 200), (50, 120)])
+def test_more_peers_shorten_the_hold_to_no_less_than_two_minutes(engines, others, hold_s):
     node = Node(engines)
-    node.tell(on.PeersUpdated([news(name, hosts=(1, 0, 0)) for name in ("ben", "cas")]))
+    node.tell(on.PeersUpdated([news(f"peer{number}", hosts=(1, 0, 0)) for number in range(others)]))
     assert not node.run(100)
     node.tell(peer(hosts=(1, 0, 0)))
     assert node.run(20, has_users=False)
     node.tell(peer(7))
-    assert node.run(160) and not node.run(60)
+    assert node.run(hold_s - 40) and not node.run(60)
 
 
 def test_a_peer_that_misses_the_target_stops_counting(engines):

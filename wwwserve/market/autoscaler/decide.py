@@ -16,6 +16,8 @@ KEEP_S = 60.0
 """Time for which an engine is kept after its start, and after the node's: the policy has to see the demand first."""
 WITHOUT_PEERS_S = 600.0
 """Time for which an engine is kept after peers have failed to take its users' requests."""
+_MIN_WITHOUT_PEERS_S = 120.0
+"""Among any number of peers, which may be fresh accounts."""
 JUDGED = 50
 """Latest requests by which attainment is compared with `min_attainment`."""
 _EXCHANGE_SAVING = 0.15
@@ -84,7 +86,7 @@ def _hold_s(fleet: FleetState, node: Provider, reason: int) -> float:
         return WITHOUT_PEERS_S
     if fleet.is_provider and reason in (reasons.WAITING, reasons.FLOOR):  # the more peers, the sooner one fills a gap
         peers = node.peers_alive + node.peers_withdrawn - (len(fleet.members) - 1)
-        return WITHOUT_PEERS_S / max(peers, 1)
+        return max(WITHOUT_PEERS_S / max(peers, 1), _MIN_WITHOUT_PEERS_S)
     return node.start_s if reason == reasons.MODELS_UNKNOWN else node.start_s + KEEP_S
 
 
