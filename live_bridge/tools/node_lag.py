@@ -12,7 +12,7 @@ from live_bridge.http.client import HttpClient
 from live_bridge.http.types import HttpError
 
 MAX_LAG_S = 0.1
-"""Market s per round trip. A delegated request takes about ten, for its quotes, offer and escrow."""
+"""Market s per round trip. A delegated request takes several, for its quotes, offer and escrow."""
 PROBE_S = 0.1
 """Wall-clock s between two probes."""
 WINDOW = 50
