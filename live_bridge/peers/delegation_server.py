@@ -55,6 +55,8 @@ NEVER_US = 10**18 - 1
 """The deadline that an executor signs for work that has none."""
 MAX_ABANDONED_STARTS = 2
 """Starts per hour for peers that then hang up. Beyond that no peer starts an engine: a new account would evade its own limit."""
+_FORECAST_NOISE = 1.5
+"""By this factor the recent answers of an honest origin may exceed its forecasts."""
 _OVERESTIMATE = 4
 """By this factor the estimate of a prompt may exceed the context, and the engine still judges it if nobody else can."""
 
@@ -275,7 +277,7 @@ class DelegationServer:
     def size_of(self, origin: str, offer: Offer) -> tuple[int, int]:
         """Return the tokens of prompt and answer to plan with: the forecast grows by what its origin has understated."""
         lengths, context = self._lengths(origin), self._runner.scheduler.world.net[0].max_prompt
-        factor = max(lengths.answer / lengths.forecast, 1.0) if lengths.forecast else 1.0
+        factor = lengths.answer / lengths.forecast if lengths.answer > _FORECAST_NOISE * lengths.forecast > 0.0 else 1.0
         forecast = max(min(round(factor * offer.forecast_tokens), offer.max_tokens), offer.forecast_tokens)
         prompt = min(offer.prompt_tokens, context - 1)
         return prompt, min(forecast, context - prompt)

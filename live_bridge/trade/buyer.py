@@ -1,6 +1,7 @@
 """A node as a buyer: keeps asks within its owner's limits, holds their maximum in escrow, and pays."""
 
 from collections.abc import Callable
+from dataclasses import replace
 
 from live_bridge.api.request import ABOVE_MAX_PRICE, ABOVE_MISS_PRICE, OVER_BUDGET
 from live_bridge.config import TradeSettings
@@ -29,6 +30,12 @@ class Buyer:
             return owners_rates(prices, model)
         prompt = min(price.prompt for price in prices) / MILLION
         return Rates(0.0, prompt, prompt, min(price.output for price in prices) / MILLION)
+
+    def expected_price(self, ask: Ask, prompt: int, forecast: int, max_tokens: int) -> float:
+        """Price the whole forecast, as the own engine's bid does, even if `max_tokens` keeps the bill below that."""
+        if forecast > max_tokens:
+            ask = replace(ask, max_micro=max(ask.max_micro, round(self._terms.miss_price * MICRO)))
+        return ask.expected_price(prompt, forecast)
 
     def objection(self, model: str, ask: Ask, *, has_deadline: bool = True) -> str:
         """Return the limit that forbids an ask; empty if none does."""

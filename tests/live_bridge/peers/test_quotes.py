@@ -115,9 +115,10 @@ def test_the_forecast_follows_own_answers_and_the_price_follows_the_limit():
     assert (offer.price_micro, forecast_output(node.node, PATIENT, 32_000)) == (2_000_000, 100)
 
 
-async def test_an_origin_that_understates_is_planned_with_its_real_lengths():
+@pytest.mark.parametrize(("tokens", "planned"), [(800, 800), (13, 10)])
+async def test_an_origin_that_understates_beyond_noise_is_planned_with_its_real_lengths(tokens, planned):
     async def answer(job, *_):
-        job.tokens = 800
+        job.tokens = tokens
 
     node = context({"market": "pool"}, runner=runner_of(scheduler(terms=load_terms("pool"))), identity=PEER)
     ledger = Mock(now_us=lambda: 0, genesis=Mock(domain=Mock(ledger="test")))
@@ -126,8 +127,8 @@ async def test_an_origin_that_understates_is_planned_with_its_real_lengths():
     assert server.reserve("ann", offer, "work")
     head = orjson.dumps({"id": offer.id, "path": "/v1/completions", "headers": [], "proof": {}})
     await server.work(Mock(sender="ann", body=len(head).to_bytes(4, "big") + head + BODY), Mock())
-    assert [server.size_of(origin, offer)[1] for origin in ("ann", "ben")] == [800, 10]
-    assert server.size_of("ann", offer._replace(max_tokens=100))[1] == 100
+    assert [server.size_of(origin, offer)[1] for origin in ("ann", "ben")] == [planned, 10]
+    assert server.size_of("ann", offer._replace(max_tokens=100))[1] == min(planned, 100)
 
 
 def test_turns_are_linked_by_their_messages_whatever_else_a_client_changes():

@@ -95,6 +95,11 @@ def test_a_long_request_without_a_deadline_earns_its_rates(has_deadline, rate, p
     assert buyer.objection("m", Ask(RATES._replace(fixed=3.0), 3_000_000), has_deadline=has_deadline) == ABOVE_MISS_PRICE
 
 
+@pytest.mark.parametrize(("forecast", "price"), [(100, 0.021), (1000, 0.111), (100_000, 2.0)])
+def test_a_buyer_compares_asks_for_the_whole_forecast_even_beyond_max_tokens(forecast, price):
+    assert Buyer(TradeSettings(), OPEN, Books(), Mock()).expected_price(ASK, 100, forecast, max_tokens=200) == price
+
+
 def test_a_seller_that_counts_more_than_its_rivals_is_costlier_by_as_much():
     overcounts = Overcounts()
     for seller, ratio in [("ann", 1.8), ("ben", 1.2), ("cas", 1.25), ("dan", 1.2)] * 60:
