@@ -266,7 +266,8 @@ class EngineManager:
     def _check_target(self) -> None:
         """Say when the target gets out of reach, and when it no longer is."""
         guard, note = self._runner.scheduler.guard, None
-        failing = [index for fleet in guard.fleets if fleet.demand.is_unreachable for index in fleet.members]
+        enforced = [fleet for fleet in guard.fleets if fleet.limits.target_attainment]
+        failing = [index for fleet in enforced if fleet.demand.is_unreachable for index in fleet.members]
         if models := dict.fromkeys(model for index in failing for model in self._runner.scheduler.engines[index].models):
             note = (
                 f"{', '.join(models)}: attainment is below capacity.target_attainment = {guard.limits.target_attainment:g} "

@@ -3,6 +3,7 @@
 import math
 import statistics
 from collections.abc import Sequence
+from dataclasses import replace
 
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.engines import OwnEngine
@@ -124,11 +125,20 @@ class Autoscaler:
                 self._release_if_idle(engine, now)
         if self.limits.is_provider:
             self._begin_episode(span_s, now)
+            self.fleets = [fleet._replace(limits=self._limits_in_force(fleet, now)) for fleet in self.fleets]
         if not self._is_left_to_policy:
             decide.relieve_queues(self.all, since_s=now - span_s, now=now)
         for fleet in self.fleets if span_s > 0.0 else ():
             fleet.demand.peers_share = demand.peers_share(fleet, self.sellers(now))
             decide.keep_target(fleet, span_s, now)
+
+    def _limits_in_force(self, fleet: FleetState, now: float) -> on.LimitsConfigured:
+        """One engine with default limits in the open market meets those of the training, and its target only watches for misses."""
+        engine, *others = self._engines
+        is_default = not others and engine.world.terms[0].payment_rule and self.limits == replace(self.limits, **NO_LIMITS)
+        if is_default and demand.trusts_market(fleet.demand, engine.node, now):
+            return replace(self.limits, target_attainment=0.0)
+        return self.limits
 
     def sellers(self, now: float) -> list[Member]:
         """Return the peers to count on. It is only known whether one has any of the node's models, so all engines need the same."""
@@ -149,7 +159,8 @@ class Autoscaler:
     @property
     def _is_left_to_policy(self) -> bool:
         """Whether the node is a provider as in training, whose engine starts for waiting requests and then drains."""
-        return self.limits.is_provider and not self.limits.target_attainment and len(self._engines) == 1
+        fleet = self.fleet_of(self._engines) or self.all
+        return fleet.is_provider and not fleet.limits.target_attainment and len(self._engines) == 1
 
     @property
     def awaits_demand(self) -> bool:

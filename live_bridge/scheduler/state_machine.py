@@ -767,7 +767,7 @@ class Scheduler:
                 engine.show_tiers_in_use(self.config.slo_s)
             protocol.observe(world, SELF, now, row, mask)
             fleet = self.guard.fleet_of([engine])
-            if fleet or version != OPEN_VERSION:  # a floor counts the sellers for all of its engines together
+            if (fleet and fleet.limits.target_attainment) or version != OPEN_VERSION:  # a floor counts the sellers for all engines
                 engine.node.lacks_sellers = 0
             decide.write_mask(mask, fleet or self.guard.all, engine.index, now)
             if version == FLEET_VERSION:

@@ -38,7 +38,7 @@ SCENARIO, NODES = "wwwserve", 4
 ELASTIC_SCENARIO = "waves"
 """The default scenario of an elastic market that no card names."""
 ELASTIC_NODES, ELASTIC_TIME_SCALE = 6, 15.0
-"""The defaults there: enough providers to stand in for one that releases its GPU, at a speed that two cores can keep."""
+"""The defaults there: enough providers to stand in for one that releases its GPU, at a speed that two fast cores can keep."""
 NODE_WORD = "node."
 """Prefix of settings for nodes; all others are for the scenario."""
 BESIDE = {"VLLM_ENABLE_V1_MULTIPROCESSING": "0"}
@@ -110,7 +110,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=float,
         metavar="X",
         help=f"market seconds per wall-clock second (default: {FAKE_TIME_SCALE:g} with fake engines, "
-        f"{ELASTIC_TIME_SCALE:g} in an elastic market; else 1)",
+        f"{ELASTIC_TIME_SCALE:g} in an elastic market, where up takes half; else 1)",
     )
     parser.add_argument("--seed", type=int, default=0, metavar="N", help="of the episode (default: 0)")
     parser.add_argument(

@@ -1,4 +1,4 @@
-"""A market of default nodes, whose target no training has seen."""
+"""A market of default nodes against the simulator."""
 
 import pytest
 
@@ -10,4 +10,4 @@ def test_default_nodes_keep_most_of_what_the_simulator_promises():
     (attainment, cost), without_target, default = measure("ppo_provider", seed=0)
     for live_attainment, live_cost in (without_target, default):
         assert live_attainment == pytest.approx(attainment, abs=0.03)
-        assert live_cost == pytest.approx(cost, abs=0.1)
+        assert live_cost == pytest.approx(cost, abs=0.05)

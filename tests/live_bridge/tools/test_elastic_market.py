@@ -11,7 +11,7 @@ import yaml
 
 from live_bridge import cli
 from live_bridge.config import node_settings
-from live_bridge.tools import cluster_config, metric_diff, scenario
+from live_bridge.tools import cluster_config, local_market, metric_diff, scenario
 from tests.live_bridge.tools.test_local_cluster import ROOT
 from wwwserve.agents.evaluation import record_episode
 from wwwserve.agents.policies.policy import load
@@ -63,6 +63,13 @@ def test_nodes_get_the_prices_and_the_reward_of_the_card(tmp_path):
     nodes = nodes_of(config, episode, tmp_path)
     assert episode.terms["price_flex"] == 0.25 and len(nodes) == 6
     assert {(node.capacity.miss_cost, node.capacity.target, node.engine.release) for node in nodes} == {(0.02, 0.0, "sleep")}
+
+
+def test_up_gives_nodes_of_the_open_market_the_limits_of_serve(tmp_path):
+    config = config_of(["ppo_provider"], *SHORT)
+    episode = config.simulate([])
+    node, *_ = nodes_of(local_market.with_default_target(config, episode), episode, tmp_path)
+    assert node.capacity == node_settings(None, {"market": "open", "engine.kind": "fake", "engine.release": "sleep"}).capacity
 
 
 def test_a_goal_on_the_command_line_replaces_the_cost_of_a_miss(tmp_path):

@@ -228,6 +228,12 @@ def peers_share(fleet: FleetState, sellers: Sequence[Member]) -> float:
     return sum(row.capacity_tps for row in sellers if any(row.hosts[tier] for tier in tiers)) / own_tps
 
 
+def trusts_market(demand: FleetDemand, node: Provider, now: float) -> bool:
+    """Whether the limits of the training suffice for a provider's only engine: several peers trade, and have not let it down."""
+    is_busy = node.peers_alive + node.peers_withdrawn > 1 and sum(node.market_demand) > NO_DEMAND_TPS
+    return is_busy and demand.caution < _MAX_CAUTION_TO_BUY and not state.has_started(node, count=2, now=now)
+
+
 @jit
 def floor(fleet: FleetState) -> float:
     """The share of the goodput below which no policy can go."""
