@@ -7,7 +7,7 @@ import argparse
 import re
 from collections.abc import Callable
 
-from benchmarks import figures, routing, trading
+from benchmarks import figures, routing
 from benchmarks.elastic import report as elastic
 from benchmarks.fleets import report as fleets
 from benchmarks.markets import report as markets
@@ -118,7 +118,6 @@ WRITERS: dict[str, Callable[[], str]] = {
 TABLES: dict[str, Callable[[Found], str]] = {
     "scale": scale.table,
     "routing": routing.table,
-    "trading": trading.table,
     "deviation": elastic.deviation,
     "markets": markets.table,
     "economics": markets.economics,

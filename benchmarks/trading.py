@@ -10,10 +10,9 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-from benchmarks.published import KEPT, Found
+from benchmarks.published import KEPT
 from live_bridge import cli
 from wwwserve.agents.atomic_io import write_results
-from wwwserve.agents.benchmark.reports import markdown
 
 ARGS = (
     *("--policies", "ppo_selfish,merit_order,always_on"),
@@ -21,7 +20,6 @@ ARGS = (
     "env.wave.period_s=[2400,2400]",
 )
 """Of `live_bridge compare`. The wave's period is the length of the episode."""
-METRICS = {"slo_attainment": ("attainment", ".1%"), "gpu_cost": ("GPU cost", ".2f"), "welfare": ("welfare", ",.0f")}
 
 
 def summarise(report: dict[str, Any]) -> dict[str, Any]:
@@ -37,27 +35,6 @@ def summarise(report: dict[str, Any]) -> dict[str, Any]:
     }
     about = {key: report[key] for key in ("when", "host", "source", "seed", "horizon_s", "requests", "verdict")}
     return about | {"args": ARGS, "policies": policies}
-
-
-def table(results: Found) -> str:
-    """Write a row for each policy, the highest live welfare first."""
-    heads = [f"{head}, {world}" for head, _ in METRICS.values() for world in ("simulated", "live")]
-    rows = []
-    for name, policy in sorted(results["policies"].items(), key=lambda item: -item[1]["lines"]["welfare"]["live"]):
-        cells = [
-            format(policy["lines"][metric][world], form) for metric, (_, form) in METRICS.items() for world in ("simulated", "live")
-        ]
-        audit = "passed" if all(play["audit"]["passed"] for play in policy["plays"]) else "failed"
-        rows.append([f"`{name}`", *cells, audit])
-    lines = [policy["lines"] for policy in results["policies"].values()]
-    attainment, cost = (max(one[metric]["noise"] for one in lines) for metric in ("slo_attainment", "gpu_cost"))
-    foot = (
-        f"{results['requests']:,} requests in {results['horizon_s']:g} s, one live run per policy. "
-        "GPU cost is a share of always on. "
-        f"The noise of a run is up to {100 * attainment:.1f} points of attainment and {cost:.2f} of cost. "
-        "`python -m benchmarks.trading`"
-    )
-    return f"{markdown(['policy', *heads, 'ledger audit'], rows)}\n\n{foot}"
 
 
 def main() -> int:
