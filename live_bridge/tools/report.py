@@ -254,7 +254,6 @@ def _wealth(axes: "Axes", episode: Episode, live: Plays, colours: Mapping[str, s
     axes.set_xlabel("provider")
     axes.set_ylabel("credits (bar: 95 % of replays; diamond: live)")
     axes.set_xticks(range(len(episode.places)))
-    axes.use_sticky_edges = False  # or the lowest bar would touch the axis
 
 
 def _judged(comparison: Comparison) -> list[MetricDiff]:
