@@ -26,7 +26,7 @@ from live_bridge.tools.local_cluster import NodeState
 from live_bridge.tools.metric_diff import BOUNDS, compare
 from live_bridge.tools.scenario import FAILED, FINISHED, UNFINISHED, EpisodeError, load, simulate
 from tests.live_bridge.episodes import asks, episode, result
-from tests.live_bridge.tools.test_local_cluster import ROOT, gone, running
+from tests.live_bridge.tools.test_local_cluster import ROOT, gone, marked
 
 STUB = ROOT / "tests/live_bridge/tools/stub_market.py"
 PROGRAM = """
@@ -60,24 +60,12 @@ def stub_nodes(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     return iter(())
 
 
-def marked(mark: str) -> set[int]:
-    """Processes that run in an environment with MARK=`mark`: those of one test, and all that they have started."""
-    found = set()
-    for folder in Path("/proc").glob("[0-9]*"):
-        try:
-            if f"MARK={mark}\0".encode() in (folder / "environ").read_bytes() and running(int(folder.name)):
-                found.add(int(folder.name))
-        except (FileNotFoundError, ProcessLookupError, PermissionError):  # it has ended in the meantime
-            continue
-    return found - {os.getpid()}
-
-
 @pytest.mark.promise("V1")
 @pytest.mark.e2e
 def test_the_same_demand_gives_the_same_figures_in_both_worlds(
-    stub_nodes: None, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    stub_nodes: None, mark: str, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("MARK", tmp_path.name)
+    monkeypatch.setenv("MARK", mark)
     monkeypatch.setattr(metric_diff, "NODE_S", 0.3)  # how late a busy machine may make an answer
     status = cli.main(["compare", *QUICK, "--time-scale", "10", "--out", str(tmp_path), SHORT])
     output = capsys.readouterr().out
@@ -91,20 +79,20 @@ def test_the_same_demand_gives_the_same_figures_in_both_worlds(
     assert lines["money"]["difference"] == 0.0 and lines["delegated_share"]["live"] == 0.0
     assert set(found["plays"][0]["executor"]) == {0, 1, 2}
     assert (tmp_path / "compare.png").read_bytes().startswith(b"\x89PNG")
-    assert marked(tmp_path.name) == set()
+    assert marked(mark) == set()
 
 
 @pytest.mark.e2e
 @pytest.mark.parametrize(("options", "time_scale"), [([], 1.5), (["--time-scale", "3"], 3.0)])
-def test_a_slow_host_halves_only_the_default_time_scale(stub_nodes, tmp_path, capsys, monkeypatch, options, time_scale):
-    monkeypatch.setenv("MARK", tmp_path.name)
+def test_a_slow_host_halves_only_the_default_time_scale(stub_nodes, mark, tmp_path, capsys, monkeypatch, options, time_scale):
+    monkeypatch.setenv("MARK", mark)
     monkeypatch.setattr(cluster_config, "FAKE_TIME_SCALE", 3.0)
     monkeypatch.setattr(node_lag, "WINDOW", 1)
     monkeypatch.setattr(node_lag, "MAX_LAG_S", 0.0)
     cli.main(["compare", *QUICK, *options, "--nodes", "1", "--out", str(tmp_path), SHORT])
     assert json.loads((tmp_path / "compare.json").read_text())["stage"]["time_scale"] == time_scale
     assert "too slow for the clock" in capsys.readouterr().out
-    assert marked(tmp_path.name) == set()
+    assert marked(mark) == set()
 
 
 @pytest.mark.slow
@@ -119,9 +107,9 @@ def test_engines_that_are_slower_than_their_profile_are_found_out(
 
 @pytest.mark.promise("V1")
 @pytest.mark.e2e
-def test_real_nodes_trade_as_simulated_ones_do(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_real_nodes_trade_as_simulated_ones_do(mark: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Every request is offered to peers: offers, escrow, answers across nodes and payment, against the simulator's."""
-    monkeypatch.setenv("MARK", tmp_path.name)
+    monkeypatch.setenv("MARK", mark)
     policy = "constant:4-4-3"
     words = ["--scenario", "tiny", "--policies", policy, "--replays", "10", "--load", "0.2", "--seed", "4", "--time-scale", "5"]
     cli.main(["compare", *words, "--out", str(tmp_path), "env.horizon_s=30", "market.duel_rate=0"])
@@ -130,21 +118,21 @@ def test_real_nodes_trade_as_simulated_ones_do(tmp_path: Path, monkeypatch: pyte
     assert lines["delegated_share"]["simulated"] > 0.5 and lines["delegated_share"]["verdict"] != "missed", lines
     assert lines["failed_share"]["live"] == 0.0 and lines["money"]["difference"] == 0.0
     assert lines["wealth"]["verdict"] != "missed" and lines["slo_attainment"]["verdict"] != "missed"
-    assert marked(tmp_path.name) == set()
+    assert marked(mark) == set()
 
 
 @pytest.mark.slow
-def test_ctrl_c_ends_a_check_and_leaves_nothing(tmp_path: Path) -> None:
+def test_ctrl_c_ends_a_check_and_leaves_nothing(mark: str, tmp_path: Path) -> None:
     words = [sys.executable, "-c", PROGRAM, str(STUB), "compare", *QUICK, "--time-scale", "1", "--out", str(tmp_path)]
-    environment = {**os.environ, "PYTHONPATH": str(ROOT), "MARK": tmp_path.name}
+    environment = {**os.environ, "PYTHONPATH": str(ROOT), "MARK": mark}
     process = subprocess.Popen(words, cwd=ROOT, env=environment, stdout=subprocess.DEVNULL, start_new_session=True)
     until = time.monotonic() + 120.0
-    while len(marked(tmp_path.name)) < 5:  # itself, the keeper and three nodes
+    while len(marked(mark)) < 5:  # itself, the keeper and three nodes
         assert time.monotonic() < until and process.poll() is None
         time.sleep(0.1)
-    pids = list(marked(tmp_path.name))
+    pids = list(marked(mark))
     os.killpg(process.pid, signal.SIGINT)
-    assert process.wait(60) == 130 and gone(pids) and marked(tmp_path.name) == set()
+    assert process.wait(60) == 130 and gone(pids) and marked(mark) == set()
     assert not (tmp_path / "compare.json").exists()
 
 

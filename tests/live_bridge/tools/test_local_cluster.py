@@ -55,6 +55,18 @@ def running(pid: int) -> bool:
     return state != "Z"
 
 
+def marked(mark: str) -> set[int]:
+    """Processes that run in an environment with MARK=`mark`: those of one test, and all that they have started."""
+    found = set()
+    for folder in Path("/proc").glob("[0-9]*"):
+        try:
+            if f"MARK={mark}\0".encode() in (folder / "environ").read_bytes() and running(int(folder.name)):
+                found.add(int(folder.name))
+        except (FileNotFoundError, ProcessLookupError, PermissionError):  # it has ended in the meantime
+            continue
+    return found - {os.getpid()}
+
+
 def gone(pids: list[int], within_s: float = 60.0) -> bool:
     until = time.monotonic() + within_s
     while any(running(pid) for pid in pids):

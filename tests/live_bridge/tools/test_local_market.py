@@ -8,14 +8,13 @@ import subprocess
 import sys
 import time
 import urllib.request
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from live_bridge import cli
-from tests.live_bridge.tools.test_compare_simulator import PROGRAM, STUB, marked
-from tests.live_bridge.tools.test_local_cluster import ROOT, gone
+from tests.live_bridge.tools.test_compare_simulator import PROGRAM, STUB
+from tests.live_bridge.tools.test_local_cluster import ROOT, gone, marked
 
 pytestmark = pytest.mark.e2e
 
@@ -45,16 +44,6 @@ def read_until(process: subprocess.Popen[str], text: str, within_s: float = 120.
         assert line and time.monotonic() < until, content
         content += line
     return content
-
-
-@pytest.fixture
-def mark(tmp_path: Path) -> Iterator[str]:
-    """Finds the processes of a test again; none of them may be left."""
-    yield tmp_path.name
-    left = list(marked(tmp_path.name))
-    for pid in left:
-        os.kill(pid, signal.SIGKILL)
-    assert left == []
 
 
 def test_it_shows_where_it_is_and_what_users_got_and_ends_when_the_time_is_over(mark: str, tmp_path: Path) -> None:
