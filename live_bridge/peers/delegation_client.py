@@ -218,7 +218,7 @@ class DelegationClient:
         """Return the credits that a peer will probably bill, by its ask and its past counts; 0 without an ask."""
         ask = self.ask_of(job.id, peer)
         factor = self.buyer.overcounts.factor(self._model_at(job, peer), peer)
-        return factor * self.buyer.expected_price(ask, job.facts.prompt, job.facts.forecast, job.facts.most) if ask else 0.0
+        return factor * self.buyer.expected_price(ask, job.facts) if ask else 0.0
 
     def ask_of(self, job_id: str, peer: str) -> Ask | None:
         return self._asks.get(job_id, {}).get(peer)

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import replace
 
-from live_bridge.api.request import ABOVE_MAX_PRICE, ABOVE_MISS_PRICE, OVER_BUDGET
+from live_bridge.api.request import ABOVE_MAX_PRICE, ABOVE_MISS_PRICE, OVER_BUDGET, RequestInfo
 from live_bridge.config import TradeSettings
 from live_bridge.ledger.wallet import Escrow, Wallet
 from live_bridge.peers.framing import Deadline, Delivery
@@ -31,11 +31,14 @@ class Buyer:
         prompt = min(price.prompt for price in prices) / MILLION
         return Rates(0.0, prompt, prompt, min(price.output for price in prices) / MILLION)
 
-    def expected_price(self, ask: Ask, prompt: int, forecast: int, max_tokens: int) -> float:
-        """Price the whole forecast, as the own engine's bid does, even if `max_tokens` keeps the bill below that."""
-        if forecast > max_tokens:
+    def expected_price(self, ask: Ask, request: RequestInfo) -> float:
+        """Price the whole forecast, as the own engine's bid does, even if `max_tokens` keeps the bill below that.
+
+        Under trade.max_price the rates include the fixed part, spread over at most `max_tokens`, so they hold only that far.
+        """
+        if request.forecast > request.most and not self.max_rates(request.model):
             ask = replace(ask, max_micro=max(ask.max_micro, round(self._terms.miss_price * MICRO)))
-        return ask.expected_price(prompt, forecast)
+        return ask.expected_price(request.prompt, request.forecast)
 
     def objection(self, model: str, ask: Ask, *, has_deadline: bool = True) -> str:
         """Return the limit that forbids an ask; empty if none does."""

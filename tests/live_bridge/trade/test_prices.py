@@ -97,7 +97,16 @@ def test_a_long_request_without_a_deadline_earns_its_rates(has_deadline, rate, p
 
 @pytest.mark.parametrize(("forecast", "price"), [(100, 0.021), (1000, 0.111), (100_000, 2.0)])
 def test_a_buyer_compares_asks_for_the_whole_forecast_even_beyond_max_tokens(forecast, price):
-    assert Buyer(TradeSettings(), OPEN, Books(), Mock()).expected_price(ASK, 100, forecast, max_tokens=200) == price
+    request = a_job().facts._replace(forecast=forecast)
+    assert Buyer(TradeSettings(), OPEN, Books(), Mock()).expected_price(ASK, request) == price
+
+
+def test_a_fixed_part_spread_over_tokens_does_not_grow_beyond_max_tokens():
+    offer = OFFER._replace(forecast_tokens=1000, max_tokens=10)
+    ask = seller_with()[0].ask("ann", offer, ["m"], on.Price(offer.id, [*RATES], 0), is_per_token=True)
+    buyer = Buyer(TradeSettings(max_price=[TokenPrice(prompt=1e3, output=1e3)]), OPEN, Books(), Mock())
+    request = a_job().facts._replace(forecast=1000, most=10)
+    assert buyer.expected_price(ask, request) == ask.max_micro / 1e6
 
 
 def test_a_seller_that_counts_more_than_its_rivals_is_costlier_by_as_much():
