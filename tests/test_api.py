@@ -165,6 +165,18 @@ def test_nothing_of_the_release_is_removed_or_called_differently(tmp_path: Path,
     assert {change.partition(":")[0] for change in changes} == expected, "\n".join(changes)
 
 
+def test_the_documented_names_of_0_6_0_are_called_as_before(tmp_path: Path) -> None:
+    """Its other names are internal, or those of an earlier release."""
+    documented = set(re.findall(r"\w+", (ROOT / "docs" / "api.md").read_text("utf-8")))
+    released = snapshot("5e14302")
+    released["wwwserve/envs/batch.py"] += "\ndef export(): pass"  # shows that the comparison finds a break
+    modules = sorted((name.removesuffix(".py").replace("/", ".") for name in released), key=len, reverse=True)
+    top_level = re.compile(rf"(?:{'|'.join(modules)})\.(\w+)")
+    changes = [change for change in breaks(released, sources(ROOT), tmp_path) if change.startswith("wwwserve.")]
+    changes = [change for change in changes if (name := top_level.match(change)) and name[1] in documented]
+    assert [change.partition(":")[0] for change in changes] == ["wwwserve.envs.batch.export"]
+
+
 def test_no_tuple_grows_by_means_of_grown_from_after_0_5_0() -> None:
     def grown(files: Sources) -> set[tuple[str, int]]:
         nodes = [node for text in files.values() if "@grown_from" in text for node in ast.parse(text).body]

@@ -1,6 +1,7 @@
-"""What users have from releases 0.1.0 to 0.5.0 keeps opening: a test for each row of tests/released/README.md."""
+"""What users have from releases 0.1.0 to 0.6.0 keeps opening: a test for each row of tests/released/README.md."""
 
 import asyncio
+import csv
 import json
 import os
 import re
@@ -443,3 +444,68 @@ def test_a_market_plays_the_episodes_of_0_5_0(version: str, arguments, seeds, ep
         *parts, masks = (np.sum([info[key] for info in infos.values()]) for key in ("attained", "missed", "dollars", "action_mask"))
         totals += [1, sum(rewards.values()), *parts, np.sum(rows * np.linspace(0, 1, rows.shape[1])), masks]
     assert list(map(round, totals.tolist(), (0, 1, 0, 0, 3, 1, 0))) == expected
+
+
+@pytest.fixture
+def sixth(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Unpack the data of 0.6.0 into the working directory."""
+    monkeypatch.chdir(tmp_path)
+    with tarfile.open(ROOT / "tests" / "released" / "5e14302" / "data.tar.gz") as archive:
+        archive.extractall(filter="data")
+
+
+@pytest.mark.parametrize(("folder", "absolute", "weighted"), [("run/kept", 5.567, 1.540), ("ppo_provider", 204.540, 37.884)])
+def test_a_policy_of_0_6_0_has_the_same_logits(sixth: None, folder: str, absolute: float, weighted: float) -> None:
+    logits = load(str(Path(folder).resolve()), seed=None).policy.logits(np.random.default_rng(0).random((4, 106), np.float32))
+    assert (np.abs(logits).sum(), (logits * np.arange(1, 21)).sum()) == pytest.approx((absolute, weighted), abs=2e-3)
+
+
+def test_the_policies_of_0_6_0_play_and_the_shipped_one_keeps_its_scores(sixth: None) -> None:
+    market = ["market=open", "env=waves", "seeds=2", "first_seed=1000000"]
+    assert evaluate.main([*market, "policies=[./ppo_provider,run/kept]", "output=found"]) == 0
+    shipped, _ = json.loads(Path("found/evaluation.json").read_text())["policies"].values()
+    attainment, gpu_cost, price = (shipped["summary"][name][0] for name in ("slo_attainment", "gpu_cost", "price"))
+    assert attainment > 0.97 and gpu_cost < 0.58 and 0.35 < price < 0.65
+
+
+def test_a_run_of_0_6_0_continues_in_the_open_market(sixth: None) -> None:
+    run = configure(RunConfig, resumed(["resume=run", "agents.steps=9000"]))
+    assert (run.market.payment, run.agents.peer_weight, run.agents.gamma) == ("asks", 0, 0.965)
+    steps: list[int] = []
+    train(run, watch=lambda _, step: steps.append(step))
+    assert steps[0] >= 6144 and steps[-1] == 9216
+
+
+def test_the_ledgers_and_the_event_logs_of_0_6_0_open(sixth: None) -> None:
+    for folder, totals, head in (
+        ("founder", "55 entries, 2 accounts, 100040.0", "fd2a359c"),
+        ("backup", "55 entries, 2 accounts, 100040.0", "fd2a359c"),
+        ("amended", "4 entries, 1 accounts, 1020.0", "bec3e928"),
+    ):
+        audit = live_bridge("ledger", "audit", f"{folder}/ledger.sqlite")
+        assert totals in audit and head in audit
+    for folder, events in ("founder", 263), ("member", 250):
+        replayed = live_bridge("replay", f"{folder}/event_log.jsonl", "--policy", str(Path("ppo_provider").resolve()))
+        assert f"{events} events, the same commands, 5 policy queries" in replayed
+
+
+def statement_totals(folder: str) -> list[float]:
+    rows = list(csv.DictReader(live_bridge("statement", "--csv", f"--data-dir={folder}").splitlines()))
+    return [sum(float(row[name] or 0) for row in rows) for name in ("sold", "bought", "earned", "spent", "transfers")]
+
+
+def test_the_providers_of_0_6_0_keep_their_books_and_trade_at_their_price(sixth: None) -> None:
+    for folder in "founder", "backup":
+        assert statement_totals(folder) == pytest.approx([3, 6, 0.01106, 0.2224, -7])
+    command = sys.executable, "-m", "live_bridge", "serve", "--config"
+    with serve(*command, "founder.yaml") as url, serve(*command, "member.yaml"):
+        assert statement_totals("member") == pytest.approx([6, 3, 0.2224, 0.01106, 7])
+        assert served_by(url, "a100_qwen3_8b") == "7812307d"
+    price = (2 * 200 + 4 * 800) / 1e6  # for 2 prompt and 4 output tokens
+    assert statement_totals("founder") == pytest.approx([3, 7, 0.01106, 0.2224 + price, -7])
+
+
+def test_the_amended_network_of_0_6_0_serves_its_exported_policy_in_the_open_market(sixth: None) -> None:
+    with serve(sys.executable, "-m", "live_bridge", "serve", "--config=amended.yaml", "--policy=run/kept") as url:
+        assert served_by(url, "l4_qwen3_4b") == "1c8b3a47"
+    assert load_terms(node_settings(Path("amended.yaml"), {}).market).payment == "asks"

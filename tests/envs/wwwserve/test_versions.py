@@ -1,6 +1,7 @@
-"""Each environment id keeps its episodes. A change that moves these returns needs a new id."""
+"""Each environment id keeps its episodes. A change that moves these returns or digests needs a new id."""
 
-from dataclasses import replace
+import hashlib
+from dataclasses import dataclass, field, replace
 
 import gymnasium
 import numpy as np
@@ -46,9 +47,75 @@ def test_an_id_plays_the_episodes_of_its_release(name: str, changes: dict, retur
     assert [episode_return(name, seed, **arguments) for seed in (0, 1)] == returns
 
 
+@dataclass(frozen=True)
+class Episode:
+    name: str = "market-v4"
+    arguments: dict = field(default_factory=dict)
+    seed: int = 0
+    episode: int = 0
+    is_second: bool = False  # reached by a reset without a seed
+    policy: str | tuple[int, ...] | None = None  # a name, constant levels, or None for random ones
+
+    def actions(self, env):
+        if isinstance(self.policy, str):
+            yield from wwwserve.play(self.policy, env, seed=self.seed, episode=self.episode)
+            return
+        random = np.random.default_rng(0)
+        env.reset(seed=self.seed, options={"episode": self.episode})
+        if self.is_second:
+            env.reset()
+        while env.agents:
+            yield {agent: np.array(self.policy or random.integers(0, 5, env.action_space(agent).shape)) for agent in env.agents}
+
+
+def paid_by(rule: str) -> Episode:
+    return Episode(arguments={"overrides": {"market.payment": rule}}, seed=2)
+
+
+OWN_MARKET = {"providers": 5, "reward": {"gpu_cost": 50, "team_share": 0.5}, "overrides": {"market.late_fee_per_mille": 300}}
+DIGESTS = [  # of actions, outcomes and masks; floats are summed instead: return, randomly weighted rewards and observations
+    (Episode(seed=0), "0bd4d53143385b6b", [-143.35, -48.64, 25704.89]),
+    (Episode(seed=1), "3b13ffc6c1d0b9b7", [-1677.65, -826.08, 24350.87]),
+    (Episode(seed=1, is_second=True), "192517eff2ceb563", [-1297.28, -669.47, 24262.38]),
+    (Episode(seed=4_000_000, episode=3, policy=(4, 1, 4, 2)), "f01427903a062caa", [2474.09, 1244.63, 22858.28]),
+    (Episode(arguments=OWN_MARKET), "77c5181b7d1c0fba", [876.73, 446.34, 12369.69]),
+    (Episode(arguments={"scenario": "waves-chat"}), "831c1cc22e1ba8d0", [5752.02, 2924.95, 14639.88]),
+    (Episode(arguments={"scenario": "markets-models"}), "e5988ef8aec810fd", [88.49, 108.88, 25338.33]),
+    (paid_by("flat"), "c3d70dfaf940d27d", [86.68, 74.61, 23834.3]),
+    (paid_by("per_token"), "c3d70dfaf940d27d", [86.68, 103.6, 24147.65]),
+    (paid_by("cost_plus"), "46fa88e8b2621b8c", [23.26, 52.65, 23755.57]),
+    (paid_by("second_price"), "bde4f9edaa853671", [165.49, 123.82, 24098.14]),
+    (Episode(seed=4_000_000, episode=3, policy="ppo_provider"), "5c688d685b3fd8d1", [2443.02, 1169.31, 22752.87]),
+    (Episode(seed=5, policy="ppo_provider"), "c44ddc70eef99c26", [3418.87, 1819.69, 22461.04]),
+    (Episode("fleet-v0", seed=7), "4d247ab53f16ec0c", [-262.4, -133.99, 153327.73]),
+    (Episode("market-v3", seed=7), "4d247ab53f16ec0c", [-262.4, -133.99, 153327.73]),
+    (Episode("market-v2", seed=7), "270d5a06c6756440", [-823.1, -411.62, 17661.96]),
+    (Episode("market-v1", seed=7), "fba30928de42b57f", [374.61, 188.08, 33529.94]),
+    (Episode("market-v0", seed=7), "60aae6a66e8ddd87", [641.0, 320.82, 33444.55]),
+]
+
+
+@pytest.mark.parametrize(("episode", "released_digest", "released_sums"), DIGESTS)
+def test_every_step_of_an_episode_is_as_in_0_6_0(episode: Episode, released_digest: str, released_sums: list[float]) -> None:
+    env = pettingzoo.make("parallel", f"wwwserve/{episode.name}", **episode.arguments)
+    digest, weights, sums = hashlib.sha256(), np.random.default_rng(1), np.zeros(3)
+    for actions in episode.actions(env):
+        observations, rewards, _, _, infos = env.step(actions)
+        agents = [infos[agent] | (one if isinstance(one, dict) else {"observation": one}) for agent, one in observations.items()]
+        outcomes = [[agent["attained"], agent["missed"]] for agent in agents]
+        for part in list(actions.values()), outcomes, [agent["action_mask"] for agent in agents]:
+            digest.update(np.array(part, "<i8").tobytes())
+        paid, rows = np.array(list(rewards.values())), np.array([agent["observation"] for agent in agents])
+        sums += [paid.sum(), paid @ weights.random(len(paid)), np.sum(rows * weights.random(rows.shape))]
+    assert digest.hexdigest()[:16] == released_digest
+    assert sums == pytest.approx(released_sums, abs=0.05)
+
+
 def test_every_id_is_pinned() -> None:
     ids = {*gymnasium.registry, *pettingzoo.parallel_registry, *pettingzoo.aec_registry}
     assert {name for name in ids if name.startswith("wwwserve/")} == {name for name, *_ in PINNED} | {"wwwserve/fleet-v0"}
+    hashed = {f"wwwserve/{episode.name}" for episode, *_ in DIGESTS}
+    assert {name for name in pettingzoo.parallel_registry if name.startswith("wwwserve/")} == hashed
     for registry in (pettingzoo.parallel_registry, pettingzoo.aec_registry):
         assert registry["wwwserve/fleet-v0"].kwargs == registry["wwwserve/market-v3"].kwargs
 
