@@ -175,8 +175,9 @@ NAMES_BY_VERSION = {
     OPEN_VERSION: OBSERVATION_NAMES + tuple(entry.name for entry in (*CAPACITY_TABLE, *PRICE_TABLE)),
 }
 SIZE_BY_VERSION = {version: len(names) for version, names in NAMES_BY_VERSION.items()}
-AT: Any = namedtuple("At", NAMES_BY_VERSION[4])(*range(SIZE_BY_VERSION[4]))  # noqa: PYI024 - its fields are those of the table
-"""Where each entry stands, by its name."""
+_POSITIONS = {name: index for names in NAMES_BY_VERSION.values() for index, name in enumerate(names)}
+AT: Any = namedtuple("At", _POSITIONS)(**_POSITIONS)  # noqa: PYI024 - its fields are those of the tables
+"""Where each entry stands, by its name. The entries of FLEET_TABLE and of PRICE_TABLE share their positions."""
 PRICE_AT: Any = namedtuple("PriceAt", [entry.name for entry in PRICE_TABLE])(  # noqa: PYI024 - likewise
     *range(SIZE_BY_VERSION[3], SIZE_BY_VERSION[OPEN_VERSION])
 )
