@@ -316,7 +316,6 @@ class SimTables(Tables, Protocol):
     rent: Sequence[Rent]
     trace: Sequence[TraceRow]
     length: Sequence[Quantile]
-    duel: Sequence[Any]
     wave: Sequence[float]
     choice: Sequence[int]
     fleet: Sequence[FleetDemand]

@@ -142,6 +142,9 @@ class Terms(MarketConfig):
 
     min_stake_micro: int
     miss_price_micro: int
+    judge_fee_micro: int
+    suspect_s: float
+    gone_s: float
     price_per_ktoken_micro: int
     tier_price_micro: list[int]
     payment_rule: int  # 0 = none, then those of PAYMENT_RULES, then a user's function

@@ -14,7 +14,7 @@ messages into HTTP. A handler for provider g changes the records of g, and of th
     a decision                              `observe`, `apply_action`
 """
 
-from collections.abc import MutableSequence, Sequence
+from collections.abc import MutableSequence
 
 from wwwserve.market import (
     capacity,
@@ -31,22 +31,23 @@ from wwwserve.market import (
 )
 from wwwserve.market.action import FIXED_PRICE, LEVELS, MASK_SIZE, NO_LIMIT, apply_levels, apply_paper_rules, write_mask
 from wwwserve.market.autoscaler.decide import lacks_sellers
-from wwwserve.market.duel import ABSTAIN, PENDING
+from wwwserve.market.duel_protocol import begin_duel, count_answer
+from wwwserve.market.gossip import draw_peer, peer_row, survey_capacity
 from wwwserve.market.jit import jit
 from wwwserve.market.observation import OBSERVATION_SIZE, write_capacity, write_observation, write_prices
 from wwwserve.market.queues import (
+    ASK_QUOTES,
     DUPLICATE,
-    GOSSIP,
-    JUDGE,
+    GIVE_UP,
     MARKET,
     NONE,
+    OFFER,
     OFFERED,
-    REMOTE,
     RETURNING,
     RUNNING,
+    START,
     USER,
     Request,
-    alloc_request,
     delay_s,
     drop_queue,
     free_request,
@@ -55,21 +56,17 @@ from wwwserve.market.queues import (
     push_queue,
     send,
 )
-from wwwserve.market.tables import World
 
-OFFER, DECLINED, ACCEPTED, OFFER_TIMEOUT, RESULT, DISPATCH, DUEL_TIMEOUT, START, GIVE_UP = range(9)
-"""Kinds of messages. To a peer: a request on offer; work that needs no offer. To the origin: a refusal, an acceptance, silence for
-offer_timeout_s, an answer or a vote. To oneself: a duel's time is over; an observed engine is to run a request; an own request is
-given up."""
-ASK_QUOTES, QUOTES = 9, 10
-"""To the bidders of a request: what would it cost? To its origin: all have answered, or quote_timeout_s is over."""
+# isort: split
+# the remaining handlers and kinds of messages, which callers find here too
+from wwwserve.market.duel_protocol import cancel_duel, duel_timeout, is_open, vote_received  # noqa: F401
+from wwwserve.market.gossip import aggregate_peers, begin_gossip, end_gossip, is_lost, write_heartbeat  # noqa: F401
+from wwwserve.market.queues import ACCEPTED, DECLINED, DISPATCH, DUEL_TIMEOUT, OFFER_TIMEOUT, QUOTES, RESULT, SPARE  # noqa: F401
 
 STANDSTILL_S = 1e9
 """Iteration time of a missing engine, so large that no forecast expects a request to finish."""
 REVIEWED = 32
 """Most waiting requests that one review considers, from the head of the queue."""
-SPARE = 1
-"""Request slots that are reserved for users' requests."""
 
 
 # -- the engine and the queue in front of it
@@ -256,7 +253,7 @@ def _draw_bidders(world: quotes.Tables, origin: int, request: Request) -> None:
     for slot in range(world.terms[0].quote_peers):
         peer = quotes.warm_host(request) if slot == 0 else NONE
         if peer == NONE or peer == origin or peer == request.executor or not _may_host(world, origin, peer):
-            peer = _draw_peer(world, origin, request.excluded, request.excluded_count + slot, request.tier)
+            peer = draw_peer(world, origin, request.excluded, request.excluded_count + slot, request.tier)
         if peer == NONE:
             return
         request.excluded[request.excluded_count + slot] = peer
@@ -314,27 +311,6 @@ def judge_quote(world: quotes.Tables, origin: int, request: Request, missed: boo
 
 
 @jit
-def _draw_peer(w: quotes.Tables, g: int, excluded: Sequence[int], count: int, tier: int) -> int:
-    """Draw a peer of provider g by stake among those that host a tier (< 0: among all), none of `excluded`, or NONE."""
-    first = w.node[g].first
-    providers = w.setting[0].providers
-    u = next_uniform(w, g, MARKET)
-    return selection.sample_by_stake(
-        w.account,
-        w.row,
-        first,
-        g * providers,
-        providers,
-        excluded,
-        count,
-        w.terms[0].min_stake_micro,
-        tier,
-        u,
-        w.node[g].named_model,
-    )
-
-
-@jit
 def _offer_to_next(w, g, r, now):
     """Offer request r to the next peer; when none is left, place a user's request locally and drop a duplicate."""
     request = w.request[r]
@@ -342,7 +318,7 @@ def _offer_to_next(w, g, r, now):
         if request.bidders > 0:
             peer = _take_cheapest(w, g, request, now)
         else:
-            peer = _draw_peer(w, g, request.excluded, request.excluded_count, request.tier)
+            peer = draw_peer(w, g, request.excluded, request.excluded_count, request.tier)
         if peer != NONE:
             request.excluded[request.excluded_count] = peer
             request.excluded_count += 1
@@ -373,7 +349,7 @@ def offer_refused(w, g, r, peer, now, silent):
 
 
 @jit
-def offer_accepted(w, g, r, now):
+def offer_accepted(w: quotes.Tables, g: int, r: int, now: float) -> None:
     """Handle a peer's acceptance of request r at provider g: record the executor, and start a duel with probability duel_rate."""
     w.node[g].delegated_out += 1
     if w.request[r].kind != USER:
@@ -381,7 +357,9 @@ def offer_accepted(w, g, r, now):
     provider.record_offer(w.node[g], 1)
     rate = w.terms[0].duel_rate
     if rate > 0.0 and w.node[g].online == 1 and next_uniform(w, g, MARKET) < rate:
-        _begin_duel(w, g, r, now)
+        copy = begin_duel(w, g, r, now)
+        if copy != NONE:
+            _start_offers(w, g, copy, now)
 
 
 @jit
@@ -391,17 +369,7 @@ def answer_received(w, g, r, now):
         request = w.request[r]
         provider.record_delegated(w.node[g], now - request.arrival_s, request.deadline_s - request.arrival_s)
         judge_quote(w, g, request, now > request.deadline_s, now)
-    _count_answer(w, g, r, now)
-
-
-@jit
-def cancel_duel(w, r):
-    """Cancel the duel over request r, whose first executor failed; the caller routes the request again."""
-    request = w.request[r]
-    if is_open(w, request.duel, request.generation):
-        w.duel[request.duel].open = 0
-        w.duel[request.duel].request = NONE
-    request.duel = NONE
+    count_answer(w, g, r, now)
 
 
 # -- work of others
@@ -440,244 +408,6 @@ def take_work(w, g, r):
     if w.request[r].kind == USER:
         capacity.record_shape(w.node[g], w.request[r])
     w.request[r].incarnation = w.row[peer_row(w, g, g)].version // membership.INCARNATION
-
-
-# -- duels: a second copy is executed, judges read both answers, their votes move stake
-
-
-@jit
-def _begin_duel(w: World, g: int, r: int, now: float) -> None:
-    """Look for a second executor of request r, which a peer has just taken; without a free slot nothing happens."""
-    n = w.node[g].network
-    k = _free_duel(w, n)
-    if k == NONE:
-        return
-    copy = alloc_request(w, n, SPARE)
-    if copy == NONE:
-        return
-    request = w.request[r]
-    duplicate = w.request[copy]
-    duplicate.kind = DUPLICATE
-    duplicate.origin = g
-    duplicate.prompt_tokens = request.prompt_tokens
-    duplicate.output_tokens = request.output_tokens + request.spared_tokens
-    duplicate.forecast_tokens = request.forecast_tokens + request.spared_forecast
-    duplicate.max_tokens = request.max_tokens
-    duplicate.arrival_s = request.arrival_s
-    duplicate.deadline_s = request.deadline_s
-    duplicate.tier = request.tier
-    duplicate.excluded[0] = g
-    duplicate.excluded[1] = request.executor
-    duplicate.excluded_count = 2
-    _open_duel(w, k, r, copy, now)
-    w.net[n].duels += 1
-    send(w, n, now + w.terms[0].duel_timeout_s, DUEL_TIMEOUT, k, g)
-    _start_offers(w, g, copy, now)
-
-
-@jit
-def _free_duel(w, n):
-    slots = w.setting[0].duels
-    if w.net[n].duels < slots:
-        for k in range(n * slots, (n + 1) * slots):
-            if w.duel[k].origin == NONE:
-                return k
-    return NONE
-
-
-@jit
-def _open_duel(w, k, r, copy, now):
-    """Link two requests to duel slot k; the link is valid while their generation equals the slot's."""
-    duel = w.duel[k]
-    request = w.request[r]
-    duel.generation += 1
-    duel.origin = request.origin
-    duel.open = 1
-    duel.request = r
-    duel.executor_a = request.executor
-    duel.executor_b = NONE
-    duel.answers = 0
-    duel.judges = 0
-    duel.pending = 0
-    duel.fee_micro = 0
-    duel.opened_s = now
-    duel.prompt_tokens = request.prompt_tokens + 2 * request.output_tokens
-    request.duel = k
-    request.generation = duel.generation
-    w.request[copy].duel = k
-    w.request[copy].generation = duel.generation
-
-
-@jit
-def is_open(w, k, generation):
-    """Whether the duel that a request belongs to still waits for answers or votes."""
-    return k != NONE and w.duel[k].generation == generation and w.duel[k].open == 1
-
-
-@jit
-def _count_answer(w, g, r, now):
-    """Count an answer of a duel at its origin g; draw judges after the second answer."""
-    request = w.request[r]
-    k = request.duel
-    if not is_open(w, k, request.generation):
-        return
-    duel = w.duel[k]
-    if request.kind == DUPLICATE:
-        duel.executor_b = request.executor
-    duel.answers += 1
-    if duel.answers == 2:
-        _draw_judges(w, g, k, now)
-
-
-@jit
-def _draw_judges(w, g, k, now):
-    """Draw judges by stake, without the origin and (unless the terms allow it) the executors, and send them both answers."""
-    terms = w.terms[0]
-    duel = w.duel[k]
-    duel.excluded[0] = g
-    duel.excluded[1] = duel.executor_a
-    duel.excluded[2] = duel.executor_b
-    count = 1 if terms.duellists_judge == 1 else 3
-    for slot in range(terms.judges):
-        peer = _draw_peer(w, g, duel.excluded, count, -1)
-        if peer == NONE or not ledger.hold(w.account[g], terms.judge_fee_micro, terms.escrow):
-            break
-        duel.judge[slot] = peer
-        duel.vote[slot] = PENDING
-        duel.judges += 1
-        duel.excluded[count] = peer
-        count += 1
-    duel.fee_micro = terms.judge_fee_micro
-    if duel.judges < terms.min_judges:
-        for _slot in range(duel.judges):
-            ledger.refund(w.account, g, duel.fee_micro, terms.escrow)
-        duel.judges = 0
-        duel.open = 0
-    for slot in range(duel.judges):
-        _send_judge(w, g, k, slot, now)
-
-
-@jit
-def _send_judge(w, g, k, slot, now):
-    """Send one judge its work; without a free slot its fee goes back and it does not vote."""
-    terms = w.terms[0]
-    duel = w.duel[k]
-    n = w.node[g].network
-    r = alloc_request(w, n, SPARE)
-    if r == NONE:
-        ledger.refund(w.account, g, duel.fee_micro, terms.escrow)
-        duel.vote[slot] = ABSTAIN
-        return
-    judge = duel.judge[slot]
-    request = w.request[r]
-    request.kind = JUDGE
-    request.state = REMOTE
-    request.origin = g
-    request.executor = judge
-    request.output_tokens = terms.judge_tokens
-    request.forecast_tokens = terms.judge_tokens
-    request.prompt_tokens = max(min(duel.prompt_tokens, w.net[n].max_prompt - terms.judge_tokens), 1)
-    request.held_micro = duel.fee_micro
-    request.duel = k
-    request.generation = duel.generation
-    request.slot = slot
-    request.arrival_s = now
-    request.deadline_s = duel.opened_s + terms.duel_timeout_s
-    duel.pending += 1
-    w.node[g].delegated_out += 1
-    send(w, n, now + delay_s(w, g, judge), DISPATCH, r, judge)
-
-
-@jit
-def vote_received(w, r, vote):
-    """Handle a judge's vote at the origin; returns whether the duel is complete and can be settled."""
-    request = w.request[r]
-    duel = w.duel[request.duel]
-    duel.vote[request.slot] = vote
-    duel.pending -= 1
-    if duel.pending > 0:
-        return False
-    duel.open = 0
-    return True
-
-
-@jit
-def duel_timeout(w, n, k):
-    """The time of duel k of network n is over, and its slot is free; returns whether it is settled with the votes in hand."""
-    duel = w.duel[k]
-    was_open = duel.open == 1
-    duel.open = 0
-    duel.origin = NONE
-    w.net[n].duels -= 1
-    return was_open
-
-
-# -- peers
-
-
-@jit
-def peer_row(w, g, peer):
-    """Index of the membership row of provider g about a peer."""
-    return g * w.setting[0].providers + peer - w.node[g].first
-
-
-@jit
-def write_heartbeat(w, g, now, step):
-    """Write the row that provider g publishes about itself, and increase its version by `step`."""
-    engine_model.advance(w.engine[g], w.profile[g], w.request, now)
-    provider.fill_heartbeat(w.row[peer_row(w, g, g)], w.node[g], w.engine[g], w.profile[g], now, step)
-    capacity.publish(w.row[peer_row(w, g, g)], w.node[g])
-
-
-@jit
-def begin_gossip(w, g, now):
-    """Begin a gossip round of provider g: write its heartbeat and return a gossip partner, or NONE when there is no peer."""
-    write_heartbeat(w, g, now, 1)
-    first = w.node[g].first
-    providers = w.setting[0].providers
-    partner = membership.pick_gossip_peer(w.row, g * providers, providers, g - first, next_uniform(w, g, GOSSIP))
-    return NONE if partner == NONE else first + partner
-
-
-@jit
-def end_gossip(w, g, now):
-    """End a gossip round of provider g: detect failed peers, and aggregate the view of the market."""
-    terms = w.terms[0]
-    providers = w.setting[0].providers
-    first_row = g * providers
-    mine = g - w.node[g].first
-    for peer in range(providers):
-        if peer != mine:
-            membership.detect_failure(w.row[first_row + peer], now, terms.suspect_s, terms.gone_s)
-    provider.estimate_capacity(w.node[g], w.profile[g])
-    aggregate_peers(w, g, now)
-
-
-@jit
-def aggregate_peers(w, g, now):
-    """Sum up what provider g believes about the market."""
-    first = w.node[g].first
-    providers = w.setting[0].providers
-    provider.aggregate_peers(w.node[g], w.row, g * providers, w.account, first, providers, g - first, now)
-    if w.terms[0].observation_version > 2:
-        survey_capacity(w, g, now)
-
-
-@jit
-def survey_capacity(world: quotes.Tables, index: int, now: float) -> None:
-    """Estimate the goodput of a provider's engine, and sum up that of its peers."""
-    node, providers = world.node[index], world.setting[0].providers
-    capacity.estimate(node, world.profile[index])
-    capacity.survey(node, world.row, index * providers, providers, index - node.first, now)
-    if world.terms[0].payment_rule:
-        pricing.survey(node, world.row, index * providers, providers, index - node.first)
-
-
-@jit
-def is_lost(w, g, r):
-    """Whether provider g believes the executor of request r gone, or restarted since it took the work."""
-    row = w.row[peer_row(w, g, w.request[r].executor)]
-    return row.status == membership.DEAD or row.version // membership.INCARNATION > w.request[r].incarnation
 
 
 # -- time and decisions

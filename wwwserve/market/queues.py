@@ -31,6 +31,15 @@ USER, DUPLICATE, JUDGE = range(3)
 """Kind of a request: a user's, the second copy of a duelled one, a judge's."""
 HONEST, CARELESS, WRONG = range(3)
 """How a request is answered: with full effort, with little and yet right, with little and wrong."""
+SPARE = 1
+"""Request slots that are reserved for users' requests."""
+
+OFFER, DECLINED, ACCEPTED, OFFER_TIMEOUT, RESULT, DISPATCH, DUEL_TIMEOUT, START, GIVE_UP = range(9)
+"""Kinds of messages. To a peer: a request on offer; work that needs no offer. To the origin: a refusal, an acceptance, silence for
+offer_timeout_s, an answer or a vote. To oneself: a duel's time is over; an observed engine is to run a request; an own request is
+given up."""
+ASK_QUOTES, QUOTES = 9, 10
+"""To the bidders of a request: what would it cost? To its origin: all have answered, or quote_timeout_s is over."""
 
 
 def extend_dtype(dtype: np.dtype, **more: Any) -> np.dtype:

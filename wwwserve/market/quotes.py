@@ -11,12 +11,13 @@ from typing import Annotated, NamedTuple, Protocol
 from wwwserve.market import deadlines, engine_model, payment, provider
 from wwwserve.market.action import TIERS
 from wwwserve.market.decoding import BLOCK_TOKENS, Engine
+from wwwserve.market.duel import Duel
 from wwwserve.market.jit import dtype_of, jit
 from wwwserve.market.ledger import Account
 from wwwserve.market.market_config import Terms
 from wwwserve.market.membership import Member, serves
 from wwwserve.market.profile import EngineProfile
-from wwwserve.market.queues import NONE, Limits, Request
+from wwwserve.market.queues import NONE, Limits, Network, Request
 from wwwserve.market.tables import call_function
 
 NO_QUOTE = math.inf
@@ -132,6 +133,8 @@ class Tables(Protocol):
 
     setting: Sequence[Limits]
     terms: Sequence[Terms]
+    net: Sequence[Network]
+    duel: Sequence[Duel]
     node: Sequence[provider.Provider]
     engine: Sequence[Engine]
     profile: Sequence[EngineProfile]

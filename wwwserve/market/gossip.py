@@ -1,0 +1,94 @@
+"""What a provider publishes about itself, and what it believes about its peers."""
+
+from collections.abc import Sequence
+
+from wwwserve.market import capacity, engine_model, membership, pricing, provider, selection
+from wwwserve.market.jit import jit
+from wwwserve.market.queues import GOSSIP, MARKET, NONE, next_uniform
+from wwwserve.market.quotes import Tables
+
+
+@jit
+def peer_row(w: Tables, g: int, peer: int) -> int:
+    """Index of the membership row of provider g about a peer."""
+    return g * w.setting[0].providers + peer - w.node[g].first
+
+
+@jit
+def write_heartbeat(w: Tables, g: int, now: float, step: int) -> None:
+    """Write the row that provider g publishes about itself, and increase its version by `step`."""
+    engine_model.advance(w.engine[g], w.profile[g], w.request, now)
+    provider.fill_heartbeat(w.row[peer_row(w, g, g)], w.node[g], w.engine[g], w.profile[g], now, step)
+    capacity.publish(w.row[peer_row(w, g, g)], w.node[g])
+
+
+@jit
+def begin_gossip(w: Tables, g: int, now: float) -> int:
+    """Begin a gossip round of provider g: write its heartbeat and return a gossip partner, or NONE when there is no peer."""
+    write_heartbeat(w, g, now, 1)
+    first = w.node[g].first
+    providers = w.setting[0].providers
+    partner = membership.pick_gossip_peer(w.row, g * providers, providers, g - first, next_uniform(w, g, GOSSIP))
+    return NONE if partner == NONE else first + partner
+
+
+@jit
+def end_gossip(w: Tables, g: int, now: float) -> None:
+    """End a gossip round of provider g: detect failed peers, and aggregate the view of the market."""
+    terms = w.terms[0]
+    providers = w.setting[0].providers
+    first_row = g * providers
+    mine = g - w.node[g].first
+    for peer in range(providers):
+        if peer != mine:
+            membership.detect_failure(w.row[first_row + peer], now, terms.suspect_s, terms.gone_s)
+    provider.estimate_capacity(w.node[g], w.profile[g])
+    aggregate_peers(w, g, now)
+
+
+@jit
+def aggregate_peers(w: Tables, g: int, now: float) -> None:
+    """Sum up what provider g believes about the market."""
+    first = w.node[g].first
+    providers = w.setting[0].providers
+    provider.aggregate_peers(w.node[g], w.row, g * providers, w.account, first, providers, g - first, now)
+    if w.terms[0].observation_version > 2:
+        survey_capacity(w, g, now)
+
+
+@jit
+def survey_capacity(world: Tables, index: int, now: float) -> None:
+    """Estimate the goodput of a provider's engine, and sum up that of its peers."""
+    node, providers = world.node[index], world.setting[0].providers
+    capacity.estimate(node, world.profile[index])
+    capacity.survey(node, world.row, index * providers, providers, index - node.first, now)
+    if world.terms[0].payment_rule:
+        pricing.survey(node, world.row, index * providers, providers, index - node.first)
+
+
+@jit
+def is_lost(w: Tables, g: int, r: int) -> bool:
+    """Whether provider g believes the executor of request r gone, or restarted since it took the work."""
+    row = w.row[peer_row(w, g, w.request[r].executor)]
+    return row.status == membership.DEAD or row.version // membership.INCARNATION > w.request[r].incarnation
+
+
+@jit
+def draw_peer(world: Tables, index: int, excluded: Sequence[int], count: int, tier: int) -> int:
+    """Draw a peer of a provider by stake among those that host a tier (< 0: among all), none of `excluded`, or NONE."""
+    first = world.node[index].first
+    providers = world.setting[0].providers
+    u = next_uniform(world, index, MARKET)
+    return selection.sample_by_stake(
+        world.account,
+        world.row,
+        first,
+        index * providers,
+        providers,
+        excluded,
+        count,
+        world.terms[0].min_stake_micro,
+        tier,
+        u,
+        world.node[index].named_model,
+    )
