@@ -7,7 +7,8 @@ import sys
 from collections.abc import Sequence
 from typing import NamedTuple, NoReturn
 
-from live_bridge.errors import UserError, without_invites
+from live_bridge.errors import UserError
+from live_bridge.redaction import without_secrets
 
 EXTRA = {"asyncpg", "httptools", "nacl", "orjson", "prometheus_client", "uvloop"}  # deprecated; former_names is slow to import
 
@@ -118,7 +119,7 @@ class Parser(argparse.ArgumentParser):
 
     def error(self, message: str) -> NoReturn:
         """Print the error and exit with status 2."""
-        self.exit(2, f"{self.prog}: {without_invites(message)}; `{self.prog} --help` shows the options\n")
+        self.exit(2, f"{self.prog}: {without_secrets(message)}; `{self.prog} --help` shows the options\n")
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -149,7 +150,7 @@ def _run(words: list[str]) -> int:
     try:
         return int(module.run(args))
     except user_errors() as error:
-        sys.stderr.write(f"live_bridge {words[0]}: {without_invites(str(error))}\n")
+        sys.stderr.write(f"live_bridge {words[0]}: {without_secrets(str(error))}\n")
         return 2
     except OSError as error:
         if error.errno not in {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}:

@@ -22,6 +22,7 @@ from live_bridge.clock import Clock
 from live_bridge.event_loop import run_loop
 from live_bridge.http.client import HttpClient
 from live_bridge.ledger.audit import AuditFailure, audit_url
+from live_bridge.redaction import without_secrets
 from live_bridge.tools import cluster_config as staging
 from live_bridge.tools import real_engines, report
 from live_bridge.tools.cluster_config import ClusterConfig
@@ -336,7 +337,7 @@ def report_content(
         "when": datetime.now(UTC).isoformat(timespec="seconds"),
         "host": {"machine": platform.machine(), "system": platform.platform(), "python": platform.python_version(), **versions},
         "source": episode.source,
-        "stage": stage._asdict(),
+        "stage": without_secrets(stage._asdict()),
         "scenario": episode.scenario,
         "seed": episode.seed,
         "horizon_s": episode.horizon_s,

@@ -27,6 +27,7 @@ from live_bridge.ledger.store import StoreError
 from live_bridge.observability.status import credit_advice
 from live_bridge.peers.client import AddressError, AddressPolicy, clock_lead_s
 from live_bridge.peers.gossip import INFO, fetch_peer_info, load_known_peers
+from live_bridge.redaction import without_secrets
 from live_bridge.scheduler.policy_runner import difference_from_training, load_policy
 from live_bridge.tools import hardware
 from wwwserve.market.action import TIER_NAMES
@@ -69,7 +70,7 @@ async def examine(settings: NodeSettings) -> int:
                 verdict, text = "ok", await check()
             except failures as error:
                 verdict, text, status = "wrong", str(error), 1
-            sys.stdout.write(f"{name:<7} {verdict:<6} {subject}{text}\n")
+            sys.stdout.write(f"{name:<7} {verdict:<6} {subject}{without_secrets(text)}\n")
     return status
 
 

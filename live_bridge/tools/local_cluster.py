@@ -25,6 +25,7 @@ from live_bridge.errors import UserError
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import HttpError
+from live_bridge.private_files import write_private
 from live_bridge.tools.process_guard import signal_group
 from wwwserve.former_names import grown_from
 from wwwserve.market.action import ACTION_NVEC, OPEN_ACTION_NAMES
@@ -278,7 +279,7 @@ def node(name: str, folder: Path, port: int, settings: dict[str, Any], environme
     folder.mkdir(parents=True, exist_ok=True)
     file = folder / "config.yaml"
     listen = {"name": name, "data_dir": str(folder / "data"), "listen": f"127.0.0.1:{port}"}
-    file.write_text(yaml.safe_dump(listen | settings, sort_keys=False), encoding="utf-8")
+    write_private(file, yaml.safe_dump(listen | settings, sort_keys=False))  # a launch command may hold a token
     words = (sys.executable, "-m", "live_bridge", "serve", "--config", str(file))
     return NodeProcess(name, words, f"http://127.0.0.1:{port}", folder / "output.log", environment or {})
 

@@ -325,7 +325,7 @@ def start_wandb(job: str, subject: str, config: dict[str, Any], folder: Path) ->
         config=config,
         dir=str(folder),
         mode=choose_mode(),  # type: ignore[arg-type]
-        settings=wandb.Settings(silent=True, console="off"),
+        settings=wandb.Settings(silent=True, console="off", x_disable_meta=True),  # the metadata hold the command line
     )
 
 

@@ -20,6 +20,7 @@ from live_bridge.engine.adapters import ADAPTERS
 from live_bridge.engine.prometheus import MetricsError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import Headers
+from live_bridge.redaction import without_secrets
 from live_bridge.tools.calibration import load_test
 from live_bridge.tools.calibration.load_test import LatencySummary, TimedRequest
 from live_bridge.tools.calibration.probe import MIN_BATCHED_TOKENS, MOST_PLACES, HttpProbe, Probe, ProbeError
@@ -190,9 +191,9 @@ def run(args: argparse.Namespace) -> int:
     try:
         found, source = uvloop.run(_run(args))
     except (ProbeError, MetricsError, OSError) as error:
-        sys.stderr.write(f"live_bridge calibrate: {error}\n")
+        sys.stderr.write(f"live_bridge calibrate: {without_secrets(str(error))}\n")
         return 1
-    title = args.title or f"Measured at {args.url}"
+    title = args.title or f"Measured at {without_secrets(args.url)}"
     args.out.write_text(profile_text(found, args.quality, title, source), encoding="utf-8")
     if args.report is not None:
         args.report.write_text(json.dumps(report_json(found, source), indent=1) + "\n", encoding="utf-8")
@@ -207,7 +208,7 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _tell(text: str) -> None:
-    sys.stdout.write(f"{text}\n")
+    sys.stdout.write(f"{without_secrets(text)}\n")
     sys.stdout.flush()
 
 

@@ -19,6 +19,7 @@ from live_bridge.errors import UserError
 from live_bridge.event_loop import run_loop
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import HttpError
+from live_bridge.redaction import without_secrets
 from live_bridge.scheduler.policy_runner import load_policy
 from live_bridge.tools import cluster_config, hardware, real_engines
 from live_bridge.tools.calibration.probe import ProbeError
@@ -183,15 +184,15 @@ def _notes(experiment: Experiment, *, has_prices: bool) -> Iterator[str]:
 
 
 def _command(args: argparse.Namespace) -> str:
-    """Return a command line with the options that differ from their defaults."""
+    """Return a command line with the options that differ from their defaults, and without secrets."""
     parser = argparse.ArgumentParser()
     add_arguments(parser)
     command = ["live_bridge", "check"]
-    for key, value in vars(args).items():
+    for key, value in without_secrets(vars(args)).items():
         if key != "settings" and value != parser.get_default(key):
             flag = f"--{key.replace('_', '-')}"
             command.append(flag if value is True else f"{flag}={shlex.join(value) if isinstance(value, list) else value}")
-    return shlex.join([*command, *args.settings])
+    return shlex.join([*command, *without_secrets(args.settings)])
 
 
 @contextmanager

@@ -14,6 +14,7 @@ from live_bridge.config import load_profile
 from live_bridge.engine.process import EngineProcess, command
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
+from live_bridge.redaction import without_secrets
 from live_bridge.tools.calibration.probe import HttpProbe
 from live_bridge.tools.hardware import Gpu, Hardware, Placement, gpus_per_engine, option
 from live_bridge.tools.local_cluster import reserve_ports
@@ -62,7 +63,7 @@ async def at_urls(urls: Sequence[str], overrides: dict[str, Any]) -> list[Engine
             if load.running or load.waiting:
                 raise UserError(f"--urls: {url} must be idle, but has {load.running + load.waiting} requests; stop its clients")
             identity = [url, model, context, version, load.kv_blocks]
-            engines.append(Engine(f"{model} at {url}, {version}", settings, identity, context or CONTEXT))
+            engines.append(Engine(f"{model} at {without_secrets(url)}, {version}", settings, identity, context or CONTEXT))
     return engines
 
 
@@ -88,7 +89,7 @@ def to_launch(host: Hardware, models: Sequence[str], count: int | None, args: Se
         settings: dict[str, Any] = {"kind": "vllm", "url": url, "priority_scheduling": True}
         settings |= {"start_command": ["touch", switch], "stop_command": ["rm", "-f", switch]}
         settings |= {"start_timeout_s": TIMEOUT_S, "stop_timeout_s": TIMEOUT_S}
-        label = f"{model} on {placement.label}, vLLM {host.version}"
+        label = f"{without_secrets(model)} on {placement.label}, vLLM {host.version}"
         files = sorted((file.name, file.stat().st_mtime_ns) for file in Path(model).glob("*") if file.is_file())
         engines.append(
             Engine(
