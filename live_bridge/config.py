@@ -15,6 +15,7 @@ from live_bridge.training_terms import RewardWeights, training_of
 from wwwserve.agents.policies.registry import TARGET_POLICY, sets_prices
 from wwwserve.conf import COMMAND_LINE, FOLDER, ConfigError, Layers, flatten, load, read_yaml, validate
 from wwwserve.conf import parse_value as parse_value  # noqa: PLC0414 - programs import it from here
+from wwwserve.conf.market_choice import MarketChoice, choose_market, kind_of_market
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
 from wwwserve.market.autoscaler.state import NO_LIMITS
@@ -517,24 +518,19 @@ def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettin
     for key, value in overrides.items():
         layers.override(key, value, merges=True)
     settings = layers.check(NodeSettings)
-    chosen = {key for values in (read_yaml(file) if file else {}, dict(overrides)) for key, _ in flatten(values)}
+    chosen = given_keys(file, overrides)
     if settings.engines and (single := sorted(chosen & {"engine.url", "engine.name", "engine.replicas"})):
         raise ConfigError(f"{file or COMMAND_LINE}: {single[0]} must be left out, since `engines` lists the engines; add it there")
     folder = Path(settings.data_dir)
     if os.access(folder / NETWORK_FILE, os.F_OK):
-        agreed = read_yaml(folder / NETWORK_FILE) | {"market": str(folder / TERMS_FILE)}
-        if unset := {key: agreed.get(key) for key in ("market", "network", "time_scale") if key not in chosen}:
+        agreed = read_yaml(folder / NETWORK_FILE)
+        if unset := {key: agreed.get(key) for key in ("network", "time_scale") if key not in chosen}:
             return node_settings(file, {**unset, **overrides})
-    if "market" not in chosen:
-        settings = replace(settings, market=_default_market(settings, chosen))
+    settings = replace(settings, market=node_market(settings, chosen).name)
     terms = validate(MarketConfig, *load("market", settings.market))
     settings = replace(settings, capacity=_capacity_of(settings, terms, chosen))
-    if "policy" not in chosen and not terms.quote_peers:
-        settings = replace(settings, policy="policies_trained/ppo_wwwserve")
-    if "policy" not in chosen and settings.may_release:
-        settings = replace(settings, policy=settings.capacity.default_policy)
-    if "policy" not in chosen and terms.payment and settings.capacity.miss_cost:
-        settings = replace(settings, policy=OPEN_POLICY)
+    if "policy" not in chosen:
+        settings = replace(settings, policy=_default_policy(settings, terms))
     if "decision_interval_s" not in chosen and (settings.may_release or settings.capacity.miss_cost):
         settings = replace(settings, decision_interval_s=ELASTIC_INTERVAL_S)
     if settings.limits.reject_late is None and chosen & {"service_tier", f"slo_s.{settings.service_tier}"}:
@@ -543,17 +539,41 @@ def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettin
     return settings
 
 
-def _default_market(settings: NodeSettings, chosen: Container[str]) -> str:
-    """A new invite-only network trades in the open market, unless its founder names a policy that was trained in another."""
-    folder = Path(settings.data_dir)
+def given_keys(file: Path | None, overrides: Mapping[str, Any]) -> set[str]:
+    """Return the keys that the operator has set."""
+    return {key for values in (read_yaml(file) if file else {}, dict(overrides)) for key, _ in flatten(values)}
+
+
+def node_market(settings: NodeSettings, chosen: Container[str]) -> MarketChoice:
+    """Only the founder of a new invite-only network follows the card of its policy."""
+    folder, default = Path(settings.data_dir), defaults()["market"]
+    explicit = settings.market if "market" in chosen else None
+    stored = _stored_market(folder, default)
+    if explicit or stored or settings.members.address is None:
+        return choose_market("serve", explicit=explicit, stored=stored, default=default)
+    cards = {}
+    if "policy" in chosen and (training := training_of(settings.policy)):
+        competes = training.market.get("payment") or (training.is_elastic and training.is_selfish)
+        cards[settings.policy] = kind_of_market(training.market) if competes else default
+    return choose_market("serve --public", cards=cards)
+
+
+def _stored_market(folder: Path, default: str) -> str | None:
+    if os.access(folder / NETWORK_FILE, os.F_OK):
+        return str(folder / TERMS_FILE)
     if os.access(folder / "node.key", os.F_OK) and not os.access(folder / QUOTES_MARK, os.F_OK):
         return "wwwserve"
-    if settings.members.address is None or os.access(folder / "ledger.key", os.F_OK):  # a ledger keeps its terms
-        return settings.market
-    training = training_of(settings.policy) if "policy" in chosen else None
-    if training is None or training.market.get("payment"):
-        return "open"
-    return "elastic" if training.is_elastic and training.is_selfish else settings.market
+    return default if os.access(folder / "ledger.key", os.F_OK) else None  # a ledger keeps its terms
+
+
+def _default_policy(settings: NodeSettings, terms: MarketConfig) -> str:
+    """Return the policy of the first row that applies, or else that of conf/live/node.yaml."""
+    rows = (
+        (terms.payment and settings.capacity.miss_cost, OPEN_POLICY),
+        (settings.may_release, settings.capacity.default_policy),
+        (not terms.quote_peers, "policies_trained/ppo_wwwserve"),
+    )
+    return next((policy for applies, policy in rows if applies), settings.policy)
 
 
 def default_miss_cost(terms: MarketConfig) -> float:

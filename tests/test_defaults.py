@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from live_bridge.config import NETWORK_FILE, QUOTES_MARK, TERMS_FILE, node_settings
+from live_bridge.config import NETWORK_FILE, QUOTES_MARK, TERMS_FILE, defaults, node_settings
 from live_bridge.tools import cluster_config, compare_simulator, local_market
 from live_bridge.tools.check import cli as check
 from live_bridge.tools.check.steps import read_cluster
@@ -14,6 +14,8 @@ from wwwserve.agents.evaluation import crossplay, episodes, record_episode
 from wwwserve.agents.evaluation.suite import with_market
 from wwwserve.agents.training.tune import Search
 from wwwserve.conf import load
+from wwwserve.conf.command_line import market_of
+from wwwserve.conf.market_choice import DEFAULT_MARKETS, choose_market
 
 COMMANDS = {
     "train": lambda args: configure(RunConfig, args),
@@ -47,6 +49,17 @@ def test_defaults_of_the_simulator(line: str, market: str, env: str) -> None:
     command, *args = line.split()
     settings = COMMANDS[command](args)
     assert (settings.market, settings.env.providers) == (terms(market), scenario(env).providers)
+
+
+@pytest.mark.parametrize(("command", "market"), [("up", "elastic"), ("train", "open")])
+def test_duels_select_fixed_prices_only_on_nodes(command: str, market: str) -> None:
+    assert choose_market(command, settings={"market.duel_rate": "0.1"}).name == market
+
+
+def test_the_table_of_defaults_agrees_with_the_files() -> None:
+    files = {"train": "config", "tune": "tune", "evaluate": "evaluate", "crossplay": "crossplay", "record": "record_episode"}
+    markets = {command: market_of(file, []).name for command, file in files.items()} | {"serve": defaults()["market"]}
+    assert markets.items() <= DEFAULT_MARKETS.items()
 
 
 def test_defaults_of_record_and_benchmark() -> None:
@@ -95,7 +108,7 @@ def parse(command, line: str) -> argparse.Namespace:
 
 
 @pytest.fixture
-def market_of(monkeypatch: pytest.MonkeyPatch):
+def terms_of(monkeypatch: pytest.MonkeyPatch):
     """Give the terms that the simulator would get from a local market."""
     monkeypatch.setattr(cluster_config, "simulate", lambda args, **_: COMMANDS["record"](args))
     return lambda config: config.simulate([]).market
@@ -109,6 +122,8 @@ def market_of(monkeypatch: pytest.MonkeyPatch):
         ("--engine vllm --launch-model m", "quotes", "ppo_general"),
         ("--scenario tiny market=open", "open", "ppo_provider"),
         ("market=elastic", "elastic", "ppo_selfish"),
+        ("market.price_flex=0.5", "elastic", "ppo_selfish"),
+        ("market.duel_rate=0", "open", "ppo_provider"),
         ("market=pool", "pool", "ppo_general"),
         ("--policy ppo_selfish", "elastic", "ppo_selfish"),
         ("--policy ppo_wwwserve", "quotes", "ppo_wwwserve"),
@@ -116,11 +131,11 @@ def market_of(monkeypatch: pytest.MonkeyPatch):
         ("--policy pricing_rule", "open", "pricing_rule"),
     ],
 )
-def test_defaults_of_up(monkeypatch: pytest.MonkeyPatch, market_of, line: str, market: str, policy: str) -> None:
+def test_defaults_of_up(monkeypatch: pytest.MonkeyPatch, terms_of, line: str, market: str, policy: str) -> None:
     read = cluster_config.read
 
     def read_and_exit(args, policies):
-        assert (market_of(read(args, policies)), policies) == (terms(market), [policy])
+        assert (terms_of(read(args, policies)), policies) == (terms(market), [policy])
         raise SystemExit
 
     monkeypatch.setattr(cluster_config, "read", read_and_exit)
@@ -128,9 +143,9 @@ def test_defaults_of_up(monkeypatch: pytest.MonkeyPatch, market_of, line: str, m
         local_market.run(parse(local_market, line))
 
 
-def test_defaults_of_compare_and_check(market_of) -> None:
+def test_defaults_of_compare_and_check(terms_of) -> None:
     args = parse(compare_simulator, "")
     assert args.policies == "paper,local_only,ppo_general"
-    assert market_of(cluster_config.read(args, args.policies.split(","))) == terms("quotes")
+    assert terms_of(cluster_config.read(args, args.policies.split(","))) == terms("quotes")
     assert parse(check, "--model m").policy == "ppo_provider"
-    assert market_of(read_cluster([], ["ppo_provider"])) == terms("open")
+    assert terms_of(read_cluster([], ["ppo_provider"])) == terms("open")

@@ -1,7 +1,7 @@
 """Plays one policy in a batch of episodes, and measures them."""
 
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Annotated, TypeVar
 
@@ -11,9 +11,11 @@ from numpy.typing import NDArray
 from wwwserve.agents.evaluation import metrics
 from wwwserve.agents.evaluation.results import Evaluation, PolicyResult
 from wwwserve.agents.policies.registry import sets_prices
-from wwwserve.conf import ConfigError
-from wwwserve.conf.compose import configure
-from wwwserve.conf.validation import warn_once
+from wwwserve.conf import FOLDER, ConfigError, read_yaml
+from wwwserve.conf.command_line import market_of
+from wwwserve.conf.compose import configure, values_of
+from wwwserve.conf.unused import Unused
+from wwwserve.conf.validation import NONE
 from wwwserve.envs import memory, tables
 from wwwserve.envs.config_files import Simulation
 from wwwserve.market.action import LEVELS
@@ -25,6 +27,7 @@ if TYPE_CHECKING:  # policies and environments are slow to import, and wait unti
 
 Chosen = TypeVar("Chosen", bound=Simulation)
 WEALTH_SAMPLES = 150
+_SETTINGS_OF_POLICY = {"paper": "market.paper_*", "paper_central": "market.central_usage_target", "tier_pools": "env.pool_shares"}
 _CHUNK_PROVIDERS, _CHUNK_REQUESTS = 8192, 8_000_000
 """Most that are simulated at once. They do not depend on the machine, because a policy's random draws depend on the chunks."""
 
@@ -39,6 +42,12 @@ class Settings(Simulation):
     output: str | None
     gif: str | None
 
+    def unused_settings(self) -> Iterator[Unused]:
+        yield from super().unused_settings()
+        for policy, pattern in _SETTINGS_OF_POLICY.items():
+            if self.policies and policy not in self.policies:
+                yield (pattern,), f"on these policies; add {policy} to policies"
+
     @property
     def policy_names(self) -> list[str]:
         if self.policies is not None:
@@ -50,13 +59,13 @@ class Settings(Simulation):
 
 def configure_for_policies(kind: type[Chosen], overrides: Sequence[str], config: str) -> Chosen:
     """Read the settings of a command that plays `policies`. Unless a market is named, prices select the open one."""
-    keys = {word.lstrip("+").partition("=")[0] for word in overrides}
-    if "market.payment" not in keys or "market" in keys:
-        settings = configure(kind, overrides, config)
-        if "market" in keys or not any(map(sets_prices, getattr(settings, "policies", None) or ())):
-            return settings
-    warn_once("market: using market=open, in which providers set prices")
-    return configure(kind, ["market=open", *overrides], config)
+    policies = (read_yaml(FOLDER / f"{config}.yaml") | values_of(overrides))["policies"]
+    names = policies if isinstance(policies, list) else [policies]
+    cards = {name: "open" for name in names if isinstance(name, str) and name != NONE and sets_prices(name)}
+    market = market_of(config, overrides, cards=cards)
+    settings = configure(kind, overrides if market.source == "explicit" else [f"market={market.name}", *overrides], config)
+    print(market)
+    return settings
 
 
 def run_episodes(

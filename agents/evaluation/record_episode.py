@@ -7,7 +7,7 @@ episode is fixed, the market's random numbers are not, so each policy has severa
 import json
 import math
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -19,10 +19,12 @@ from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.rules import within_mask
 from wwwserve.conf import ConfigError
-from wwwserve.conf.command_line import parser, read_settings
+from wwwserve.conf.command_line import market_of, parser, read_settings
 from wwwserve.conf.run_folder import new_folder
+from wwwserve.conf.unused import Unused
 from wwwserve.envs.config_files import profiles as load_profiles
 from wwwserve.envs.scenario import Scenario, check
+from wwwserve.envs.unused_settings import unused_settings
 from wwwserve.market.jit import to_array
 from wwwserve.market.market_config import MICRO, MarketConfig, Range, put
 from wwwserve.market.power import WARM_UP_ACTION
@@ -71,6 +73,9 @@ class Settings:
             raise ValueError(f"policies must name each policy once, got {self.policies}")
         if self.load != 1.0 and any(group.demand.trace for group in self.env.providers):
             raise ValueError(f"load must be 1 with a recorded trace, got {self.load:g}")
+
+    def unused_settings(self) -> Iterator[Unused]:
+        return unused_settings(self.env, self.market)
 
 
 @dataclass(frozen=True)
@@ -337,6 +342,7 @@ def main(arguments: Sequence[str]) -> int:
     except ConfigError as error:
         print(error, file=sys.stderr)
         return 2
+    print(market_of("record_episode", given.overrides))
     content = record_episode(setup, policies) | {"source": source()._asdict()}
     path = Path(settings.out) if settings.out else new_folder(f"runs/{settings.env.name}/record_episode") / "episode.json"
     write_whole(path, (json.dumps(content, allow_nan=False) + "\n").encode())

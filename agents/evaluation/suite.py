@@ -26,6 +26,7 @@ from wwwserve.agents.jobs import Job, digest, resumable, run_jobs
 from wwwserve.conf import YAML, ConfigError, import_named, load, suggest, validate
 from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import configure
+from wwwserve.conf.market_choice import choose_market
 from wwwserve.market.action import LEVELS
 from wwwserve.market.market_config import Range
 
@@ -187,7 +188,7 @@ def expand_levels(policy: str) -> list[str]:
 def with_market(overrides: Sequence[str]) -> list[str]:
     """A file of a suite, benchmark or study that names no market means `quotes`, the default when such files were released."""
     is_named = any(override.startswith("market=") for override in overrides)
-    return [*([] if is_named else ["market=quotes"]), *overrides]
+    return [*([] if is_named else [f"market={choose_market('suite').name}"]), *overrides]
 
 
 @lru_cache(maxsize=16)

@@ -17,7 +17,7 @@ from omegaconf import DictConfig
 from wwwserve.agents.signals import exit_status
 from wwwserve.agents.training.resume import resume_path, with_stored_settings
 from wwwserve.agents.training.run import train
-from wwwserve.agents.training.run_config import RunConfig, check_fits
+from wwwserve.agents.training.run_config import RunConfig, announce_market, check_fits
 from wwwserve.conf import FOLDER, ConfigError
 from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import checked, configure, configure_each, force, key_of, options_of, readable, text_of
@@ -53,6 +53,7 @@ def main(arguments: Sequence[str] | None = None, command: str = "wwwserve train"
     if given.cfg:
         print(yaml.safe_dump(asdict(runs[0]), sort_keys=False), end="")
         return
+    announce_market(runs[0], given.overrides, is_resumed=bool(runs[0].resume))
     sweep = _sweep(overrides) if given.multirun else []
     sys.argv = [sys.argv[0], *sweep, *map(force, overrides)]  # Hydra's launchers and sweepers have no other public entry
     try:

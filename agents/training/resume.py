@@ -11,6 +11,7 @@ import yaml
 from wwwserve.conf import YAML, read_yaml
 from wwwserve.conf.compose import configure, key_of, quoted, text_of
 from wwwserve.conf.files import merge
+from wwwserve.conf.market_choice import kind_of_market
 from wwwserve.conf.validation import NONE
 from wwwserve.former_names import BEFORE
 
@@ -76,14 +77,6 @@ def _stored_choices(folder: Path, stored: Mapping[str, Any]) -> dict[str, str]:
             choices["market"] = "elastic"
         return {group: choices[group] for group in GROUPS if group in choices}
     return {"market": kind_of_market(stored["market"])} if "market" in stored else {}
-
-
-def kind_of_market(terms: Mapping[str, Any]) -> str:
-    if terms.get("payment"):
-        return "open"
-    if terms.get("elastic"):
-        return "elastic"
-    return "quotes" if terms.get("quote_peers") else "wwwserve"
 
 
 def _keys(values: Mapping[str, Any], prefix: str) -> Iterator[str]:

@@ -1,15 +1,18 @@
 """The settings of a training run, the markets that they describe, and the checks before it starts."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, cast
 
 from wwwserve.agents.evaluation.metrics import METRICS, RELATIVE
-from wwwserve.agents.training.resume import kind_of_market, resume_path, with_stored_settings
+from wwwserve.agents.training.resume import resume_path, with_stored_settings
 from wwwserve.agents.training.settings import Agents, Learner, MappoLearner, QuoteSearch, Tracking
 from wwwserve.conf import read_yaml
+from wwwserve.conf.command_line import market_of
+from wwwserve.conf.market_choice import kind_of_market
+from wwwserve.conf.unused import Unused
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.config_files import Simulation, scenario
 from wwwserve.market.market_config import Range
@@ -77,6 +80,36 @@ class RunConfig(Simulation):
         for name in (*self.mixture, *((self.quote_search and self.quote_search.mixture) or ())):
             if (got_s := scenario(name).horizon_s) != self.env.horizon_s:
                 raise ValueError(f"mixture needs the horizon_s of env, {self.env.horizon_s:g}, got {got_s:g} in {name}; change one")
+
+    def unused_settings(self) -> Iterator[Unused]:
+        yield from super().unused_settings()
+        agents = self.agents
+        if not isinstance(agents, Learner):
+            yield ("mixture", "output", "quote_search"), f"with agents={agents.name}, which does not learn; use agents=ppo"
+            return
+        if self.curve_seeds and not self.market.elastic:
+            yield ("curve_seeds",), "where GPUs are free, since only elastic markets have a learning curve; use market=open"
+        if self.market.quote_peers and agents.most_losses:
+            yield ("agents.most_losses",), "in a market with quotes; set market.most_losses"
+        if self.quote_search and not self.quote_search.share:
+            search = tuple(f"quote_search.{name}" for name in ("pairs", "sigma", "learning_rate", "mixture"))
+            yield search, "while the quote function is not learned; set quote_search.share above 0"
+        elif not self.market.quote_peers:
+            yield ("quote_search",), "without quotes; use market=quotes or market=open"
+        imitation = getattr(agents, "imitation", None)
+        if imitation and agents.warm_start:
+            yield ("agents.imitation",), "beside agents.warm_start; remove one of the two"
+        elif imitation and not imitation.applies_in(self.market):
+            cloning = tuple(f"agents.imitation.{name}" for name in ("teachers", "episodes", "epochs", "noise"))
+            yield cloning, "while imitation is off; set agents.imitation.enabled=true"
+        if getattr(agents, "balance_scenarios", False) and not self.mixture:
+            yield ("agents.balance_scenarios",), "with one scenario; name others in mixture"
+        league = getattr(agents, "league", None)
+        if league and not league.snapshots:
+            yield (
+                ("agents.league.self_play_prob", "agents.league.snapshot_every"),
+                "without past selves; raise agents.league.snapshots",
+            )
 
     def _measures(self, metric: str) -> bool:
         if metric in {"gpu_cost", "engine_starts"}:
@@ -164,6 +197,12 @@ class RunConfig(Simulation):
         start = self.agents.warm_start if isinstance(self.agents, Learner) else None
         start = (self.quote_search and self.quote_search.start) or start
         return QuoteFunction(load(start).quote.weights) if start else QuoteFunction()
+
+
+def announce_market(run: RunConfig, overrides: Sequence[str], *, is_resumed: bool) -> None:
+    """Say which market the command line of `train` or `tune` has selected, and why."""
+    stored = kind_of_market(asdict(run.market)) if is_resumed else None
+    warn_once(str(market_of("config", overrides, has_fleet=run.env.front_door is not None, stored=stored)))
 
 
 def keep_shipped_policy(run: RunConfig) -> RunConfig:

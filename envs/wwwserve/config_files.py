@@ -1,13 +1,15 @@
 """Reads scenarios, terms and profiles from conf/, and makes environments of them."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import asdict, dataclass, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from wwwserve.conf import COMMAND_LINE, YAML, ConfigError, load, names, validate, with_value
 from wwwserve.conf.roofline import is_description
+from wwwserve.conf.unused import Unused
 from wwwserve.envs.scenario import Scenario, check
+from wwwserve.envs.unused_settings import unused_settings
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.profile import EngineProfile
 
@@ -33,6 +35,10 @@ class Simulation:
         """All serving profiles of conf/serving, and the files that the scenario names, in the market's engine model."""
         read = profiles() | profiles(self.env.profile_names)
         return {name: profile.for_engine_model(self.market.engine_model) for name, profile in read.items()}
+
+    def unused_settings(self) -> Iterator[Unused]:
+        """List the settings that have no effect beside the others; `configure` warns if one of them is set."""
+        return unused_settings(self.env, self.market)
 
     def batch(self, **arguments: Any) -> "BatchedMarket":
         """Make networks of this market; see BatchedMarket."""

@@ -194,11 +194,13 @@ from pettingzoo.utils.env import AECEnv, ParallelEnv
 from pettingzoo.utils.wrappers import OrderEnforcingWrapper
 
 from wwwserve.conf.files import scenario_for
+from wwwserve.conf.unused import warn_of_unused
 from wwwserve.envs import config_files
 from wwwserve.envs.batch import PART_NAMES, BatchedMarket
 from wwwserve.envs.render import FRAMES_PER_S, MODES, Renderer
 from wwwserve.envs.scenario import FrontDoor, RewardFunction, Scenario
 from wwwserve.envs.spaces import FlatLevels, Levels, flat_levels, flat_masks, noop_where_masked, observation_box
+from wwwserve.envs.unused_settings import unused_settings
 from wwwserve.market.action import LEVELS
 from wwwserve.market.market_config import MarketConfig
 
@@ -268,6 +270,7 @@ class MarketView:
             chosen = replace(chosen, front_door=FrontDoor())
         if settings := _as_overrides(chosen, providers, reward) | dict(overrides or {}):
             chosen, terms = config_files.with_overrides(chosen, terms, settings)
+        warn_of_unused({"env": scenario, "market": market} | settings, unused_settings(chosen, terms))
         if decision_interval_s is not None:
             try:
                 chosen = replace(chosen, decision_interval_s=decision_interval_s)

@@ -18,12 +18,15 @@ from live_bridge.config import EngineSettings, defaults, load_profile, load_term
 from live_bridge.engine.adapters import ADAPTERS
 from live_bridge.engine.driver import SLEEP_ADVICE
 from live_bridge.http.client import HttpClient
+from live_bridge.redaction import without_secrets
 from live_bridge.tools.local_cluster import NodeProcess, node, reserve_ports
 from live_bridge.tools.scenario import Episode, simulate
 from live_bridge.training_terms import Training, training_of
 from wwwserve.agents.policies.registry import FOLDER, ROOT, folder_of, sets_prices
 from wwwserve.conf import ConfigError, parse_value, validate, with_value
 from wwwserve.conf.files import parse_yaml
+from wwwserve.conf.market_choice import choose_market, kind_of_market
+from wwwserve.conf.validation import warn_once
 from wwwserve.former_names import grown_from
 from wwwserve.market.action import TIER_NAMES
 
@@ -182,30 +185,39 @@ def read(args: argparse.Namespace, policies: Sequence[str] = ()) -> ClusterConfi
     )
 
 
+def given_settings(args: argparse.Namespace) -> dict[str, str]:
+    return dict(word.partition("=")[::2] for word in args.settings)
+
+
+def _policy_to_follow(policies: Sequence[str], urls: Sequence[str]) -> tuple[dict[str, str], Training | None]:
+    """Return the markets that the policies ask for, in order of precedence, and the training of the first if it is followed."""
+    trainings = {policy: training for policy in policies if (training := _training_to_follow(policy))}
+    markets = {policy: kind_of_market(training.market) for policy, training in trainings.items()}
+    markets = markets or dict.fromkeys(filter(sets_prices, policies), "open")
+    rules = {policy: "elastic" for policy in policies if policy.partition(":")[0] == "merit_order"}
+    releases = next(iter(markets.values()), None) in {"open", "elastic"}
+    if releases and (sleepless := [url for url in urls if not can_sleep(url)]):
+        sys.stderr.write(
+            f"warning: the policy releases engines, but {without_secrets(sleepless[0])} has no sleep mode, so this run "
+            f"does NOT use the policy's market and scenario; {SLEEP_ADVICE}, or give commands with --engines\n"
+        )
+        return rules, None
+    return markets | rules, next(iter(trainings.values()), None)
+
+
 def _market_and_scenario(args: argparse.Namespace, policies: Sequence[str]) -> tuple[list[str], dict[str, dict[str, Any]], bool]:
     """Return the overrides that choose them, the groups that come from a card instead, and whether the market is elastic."""
-    given = dict(word.partition("=")[::2] for word in args.settings)
-    training = next(filter(None, map(_training_to_follow, policies)), None)
-    is_open = not training and any(map(sets_prices, policies))
-    releases = training.is_elastic if training else is_open
-    if releases and (sleepless := [url for url in _list(args.urls) if not can_sleep(url)]):
-        sys.stderr.write(
-            f"warning: the policy releases engines, but {sleepless[0]} has no sleep mode, so this run does NOT use "
-            f"the policy's market and scenario; {SLEEP_ADVICE}, or give commands with --engines\n"
-        )
-        training = None
-        is_open = False
+    given = given_settings(args)
+    cards, training = _policy_to_follow(policies, _list(args.urls))
+    market = choose_market("compare", explicit=given.get("market"), cards=cards)
+    is_elastic = bool(load_terms(market.name).elastic)
+    if policies:
+        warn_once(str(market))
     words, trained = [], {}
-    if "market" in given:
-        is_elastic = bool(load_terms(given["market"]).elastic)
-    elif training:
-        trained["market"], is_elastic = training.market, training.is_elastic
-    elif is_open:
-        is_elastic = True
-        words.append("market=open")
-    else:
-        is_elastic = any(name.partition(":")[0] == "merit_order" for name in policies)
-        words += ["market=elastic"] if is_elastic else []
+    if market.source == "card" and training:
+        trained["market"] = training.market
+    elif market.source == "card":
+        words.append(f"market={market.name}")
     if "market.elastic" in given:
         is_elastic = bool(parse_value("market.elastic", given["market.elastic"]))
     if training and not args.scenario and "env" not in given:

@@ -31,6 +31,8 @@ from live_bridge.tools.local_cluster import LocalCluster, NodeProcess, NodeState
 from live_bridge.tools.metric_diff import rewards
 from live_bridge.tools.scenario import FAILED, FINISHED, Episode, FunctionReward, RequestSpec
 from wwwserve.conf import ConfigError
+from wwwserve.conf.market_choice import choose_market
+from wwwserve.conf.validation import warn_once
 from wwwserve.former_names import grown_from
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
@@ -38,6 +40,7 @@ from wwwserve.market.autoscaler.state import NO_LIMITS
 
 GENERAL_POLICY = "ppo_general"
 """The default policy where options choose a scenario, a market or real engines."""
+POLICY_BY_MARKET = {"open": OPEN_POLICY, "elastic": PROVIDER_POLICY}
 LOOK_S = 2.0
 """Wall-clock time between two tables."""
 GPU_STYLES = {"serving": "green", "released": "dim", "down": "bold red"}
@@ -74,11 +77,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Run a market; return 1 when a node has ended unexpectedly."""
-    has_chosen = args.scenario or args.engine != "fake" or any(word.startswith(("env=", "market=")) for word in args.settings)
-    default = GENERAL_POLICY if has_chosen and "market=open" not in args.settings else OPEN_POLICY
-    if "market=elastic" in args.settings:
-        default = PROVIDER_POLICY
-    policy, *more = staging.policies(default if args.policy is None else args.policy)
+    policy, *more = staging.policies(_default_policy(args) if args.policy is None else args.policy)
     if more:
         raise ConfigError(f"command line: --policy must be one, got {1 + len(more)}")
     if not args.duration >= 0.0:
@@ -92,6 +91,16 @@ def run(args: argparse.Namespace) -> int:
         config = config._replace(time_scale=max(config.time_scale / 2.0, 1.0))
     with nullcontext(args.data_dir) if args.data_dir else scratch_folder() as folder:
         return run_loop(_up(config, episode, policy, folder, args.duration, console))
+
+
+def _default_policy(args: argparse.Namespace) -> str:
+    given = staging.given_settings(args)
+    command = "up --scenario" if args.scenario or args.engine != "fake" or "env" in given else "up"
+    market = choose_market(command, explicit=given.get("market"), settings=given)
+    policy = POLICY_BY_MARKET.get(market.name, GENERAL_POLICY)
+    if market.source == "settings":
+        warn_once(f"policy: using {policy}, {market.reason}")
+    return policy
 
 
 def with_default_target(config: ClusterConfig, episode: Episode) -> ClusterConfig:

@@ -19,7 +19,9 @@ from numpy.typing import NDArray
 from live_bridge.errors import UserError
 from live_bridge.training_terms import RewardWeights
 from wwwserve.conf import import_named
+from wwwserve.conf.validation import warn_once
 from wwwserve.former_names import grown_from
+from wwwserve.reward_parts import RewardParts
 
 FORMAT = 2
 UNFINISHED, FINISHED, FAILED = 0, 1, 2
@@ -119,7 +121,7 @@ class FunctionReward(RewardWeights):
         step = {name: np.array([values], np.float64) / steps for name, values in parts.items()}
         everyone = np.ones_like(step["attained"], bool)
         function = import_named("env.reward.function", self.function)
-        return steps * np.asarray(function(step | {"present": everyone, "online": everyone}), np.float64).ravel()
+        return steps * np.asarray(function(RewardParts(step, {"present": everyone, "online": everyone})), np.float64).ravel()
 
 
 def _reward(values: Mapping[str, Any]) -> RewardWeights:
@@ -171,6 +173,9 @@ def simulate(words: Sequence[str], *, compiled: bool = False) -> Episode:
         done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
         if done.returncode != 0:
             raise EpisodeError(done.stderr.strip() or f"{' '.join(command)} ended with status {done.returncode}")
+        for line in done.stderr.splitlines():
+            if line.startswith(("env.", "market.")):  # warnings about settings
+                warn_once(line)
         return load(file)
 
 

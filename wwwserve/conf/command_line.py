@@ -8,6 +8,8 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from wwwserve.conf import FOLDER, Layers, names, parse_value, read_yaml
+from wwwserve.conf.market_choice import MarketChoice, choose_market
+from wwwserve.conf.unused import warn_of_unused
 
 T = TypeVar("T")
 FIRST = {
@@ -33,11 +35,25 @@ def read_settings(kind: type[T], overrides: Sequence[str], config: str) -> T:
     values = read_yaml(FOLDER / f"{config}.yaml")
     groups = _groups(values.pop("defaults"))
     layers = Layers(values, f"conf/{config}.yaml")
-    for group, name in groups.items():
-        layers.add_group(group, given.pop(group, name))
-    for key, text in given.items():
-        layers.override(key, parse_value(key, text), merges=True)
-    return layers.check(kind)
+    files = {group: given.pop(group, name) for group, name in groups.items()}
+    for group, name in files.items():
+        layers.add_group(group, name)
+    parsed = {key: parse_value(key, text) for key, text in given.items()}
+    for key, value in parsed.items():
+        layers.override(key, value, merges=True)
+    settings = layers.check(kind)
+    if hasattr(settings, "unused_settings"):
+        warn_of_unused(files | parsed, settings.unused_settings())
+    return settings
+
+
+def market_of(config: str, overrides: Sequence[str], *, has_fleet: bool = False, **sources: Any) -> MarketChoice:
+    """Choose the market of the command that reads conf/CONFIG.yaml; `sources` are arguments of `choose_market`."""
+    given = dict(override.lstrip("+~").partition("=")[::2] for override in overrides)
+    given["env.front_door"] = str(int(has_fleet))
+    default = _groups(read_yaml(FOLDER / f"{config}.yaml")["defaults"]).get("market")
+    command = {"config": "train", "record_episode": "record"}.get(config, config)
+    return choose_market(command, explicit=given.get("market"), settings=given, default=default, **sources)
 
 
 def _groups(defaults: list[Any]) -> dict[str, str]:

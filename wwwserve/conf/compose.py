@@ -17,10 +17,12 @@ from omegaconf import DictConfig, OmegaConf
 from omegaconf.errors import OmegaConfBaseException
 
 from wwwserve.conf import COMMAND_LINE, FOLDER, YAML, ConfigError, Layers, load, suggest
+from wwwserve.conf.command_line import market_of
 from wwwserve.conf.command_line import parser as parser  # noqa: PLC0414 - programs import it from here
 from wwwserve.conf.files import find_file, parse_yaml, scenario_for, source_of
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.search_path import register_subfolders
+from wwwserve.conf.unused import warn_of_unused
 from wwwserve.conf.validation import warn_once
 
 T = TypeVar("T")
@@ -43,19 +45,6 @@ def _goal(values: DictConfig) -> int:
     if not _is_elastic(values):
         return 2
     return 0 if OmegaConf.select(values, "agents.peer_weight") in (0, "0", "0.0") else 1
-
-
-def _needs_fixed_prices(values: DictConfig, overrides: Sequence[str]) -> bool:
-    """Whether a command leaves the market at its default, the open one, but has a fleet or terms that suit only fixed prices."""
-    keys = set(map(key_of, overrides))
-    if keys & {"market", "market.payment"} or not OmegaConf.select(values, "market.payment"):
-        return False
-    has_fleet = OmegaConf.select(values, "env.front_door") is not None
-    has_quotes = OmegaConf.select(values, "market.quote_peers") not in (0, "0")
-    sets_terms = any(key.startswith(("market.price_", "market.elastic", "market.observation_version")) for key in keys)
-    if sets_terms or not has_quotes:
-        warn_once("market: using market=elastic, since the terms given assume fixed prices; add market=open to keep asks")
-    return has_fleet or sets_terms or not has_quotes
 
 
 def configure(kind: type[T], overrides: Sequence[str] = (), config: str = "config") -> T:
@@ -105,12 +94,16 @@ def checked(kind: type[T], values: DictConfig, hydra_config: Any, config: str = 
     hydra_config   Hydra's own part of it, which knows where the values come from
     errors         ConfigError
     """
+    overrides = hydra_config.overrides.task
     try:
-        if _needs_fixed_prices(values, hydra_config.overrides.task):
-            return configure(kind, ["market=elastic", *hydra_config.overrides.task], config)
+        if config in {"config", "tune"}:
+            market = market_of("config", overrides, has_fleet=OmegaConf.select(values, "env.front_door") is not None)
+            if market.source == "settings":
+                warn_once(str(market))
+                return configure(kind, [f"market={market.name}", *overrides], config)
         chosen = hydra_config.runtime.choices.get("env")
         if (meant := scenario_for(chosen, _is_elastic(values))) != chosen:
-            others = [word for word in hydra_config.overrides.task if not word.startswith("env=")]
+            others = [word for word in overrides if not word.startswith("env=")]
             settings = _compose(kind, [f"env={meant}", f"env.name={chosen}", *others], config)
             warn_once(f"env={chosen}: using conf/env/{meant}.yaml, the default scenario of an elastic market")
             return settings
@@ -120,10 +113,13 @@ def checked(kind: type[T], values: DictConfig, hydra_config: Any, config: str = 
     layers = Layers(plain, f"conf/{config}.yaml")
     for group, choice in hydra_config.runtime.choices.items():
         layers.note_source(group, source_of(group, str(choice)), f"{group}.")
-    for override in hydra_config.overrides.task:
+    for override in overrides:
         if override.startswith("++"):
             layers.note_source(override[2:].partition("=")[0], COMMAND_LINE)
-    return layers.check(kind)
+    settings = layers.check(kind)
+    if hasattr(settings, "unused_settings"):
+        warn_of_unused(values_of(overrides), settings.unused_settings())
+    return settings
 
 
 def _store_file(group: str, path: str) -> None:
@@ -167,8 +163,13 @@ def key_of(override: str) -> str:
 
 def text_of(override: str) -> str:
     """Return the value of an override as it is meant, without Hydra's quotes."""
+    return str(values_of([override])[key_of(override)])
+
+
+def values_of(overrides: Sequence[str]) -> dict[str, Any]:
+    """Parse the value of each override."""
     try:
-        return str(OverridesParser.create().parse_override(readable(override)).value())
+        return {key_of(override): OverridesParser.create().parse_override(readable(override)).value() for override in overrides}
     except HydraException as error:
         raise ConfigError(f"command line: {' '.join(str(error).split())}") from None
 

@@ -1,0 +1,53 @@
+"""The settings of scenario and market that take effect only together with others."""
+
+from collections.abc import Iterator
+
+from wwwserve.conf.unused import Unused
+from wwwserve.envs.scenario import Group, Scenario
+from wwwserve.market.market_config import MarketConfig
+
+_DUELS = ("market.*judge*", "market.*slash_per_mille", "market.duel_timeout_s", "env.max_duels", "env.duel_slots")
+_VOTES = ("env.*.coalition", "env.low_effort.quality")
+_GPU_COSTS = ("env.reward.gpu_cost*", "env.*.cost_per_hour", "env.*.start_s", "env.*.releasable", "market.wait_for_start")
+_TRADE = (
+    *("market.payment", "market.*price*", "market.late_fee_per_mille", "market.escrow", "market.initial_credit"),
+    *("market.*stake*", "market.collateral", "market.unbonding_period_s", "market.duel_rate", "market.wait_for_start"),
+    *("market.*offer*", "market.quote_timeout_s", "env.reward.credit", "env.*.endowment.wealth"),
+)
+
+
+def unused_settings(env: Scenario, market: MarketConfig) -> Iterator[Unused]:
+    yield from _of_market(market)
+    if env.front_door:
+        yield _TRADE, "behind a front door, whose engines do not trade; choose a scenario without env.front_door"
+    if env.length_predictor is False or (env.length_predictor is None and market.elastic):
+        yield ("env.length_forecast_sigma",), "while forecasts come from recent answers; set env.length_predictor=true"
+    if all(len(group.workloads) == 1 for group in env.providers):
+        yield ("env.mix_s",), "where each provider has one workload; add another to env.providers.N.workloads"
+    for name in env.workloads.keys() - {name for group in env.providers for name in group.workloads}:
+        yield (f"env.workloads.{name}",), f"while no provider has this workload; add {name} to env.providers.N.workloads"
+    if env.reward.function:
+        yield ("env.reward.credit", "env.reward.token_cost"), "on the rewards of env.reward.function; apply the weight there"
+    for index, group in enumerate(env.providers):
+        yield from _of_group(f"env.providers.{index}", group)
+
+
+def _of_market(market: MarketConfig) -> Iterator[Unused]:
+    if market.payment in {"asks", "cost_plus", "second_price"}:
+        yield ("market.price_*",), f"on payments under market.payment={market.payment}; use market.payment=flat or market=elastic"
+    if not market.payment:
+        yield ("market.miss_price",), "with fixed prices; use market=open"
+    if not market.duel_rate:
+        yield _DUELS + _VOTES, "without duels; set market.duel_rate above 0"
+    if not market.elastic:
+        yield _GPU_COSTS, "where engines are free and always run; use market=open"
+    if not market.quote_peers:
+        yield ("market.quote_timeout_s", "env.*.understatement"), "without quotes; use market=quotes or market=open"
+
+
+def _of_group(key: str, group: Group) -> Iterator[Unused]:
+    if group.availability.mtbf_s is None:
+        yield (f"{key}.availability.mttr_s",), f"without crashes; set {key}.availability.mtbf_s"
+    if group.demand.trace:
+        generated = tuple(f"{key}.demand.{name}" for name in ("schedule", "shift_s", "interarrival_cv", "burst"))
+        yield generated, f"on the arrivals of a trace; remove it, or set {key}.demand.trace=null"
