@@ -1,0 +1,97 @@
+"""What the ledger records for each way in which a bought request ends."""
+
+import random
+from collections import Counter
+
+import pytest
+
+from live_bridge.ledger.wallet import RENEWED
+from tests.live_bridge.trade.traders import BUYER, SELLER, traders
+
+SETTLEMENTS = {  # of 40 prompt and 5 output tokens: micro-credits, tokens, whether it has a receipt, and the ledger's reason
+    "complete": [(12_000, 5, True, "")],
+    "late": [(12_000, 5, True, "late")],
+    "escrow expired": [(12_000, 5, True, "hold_expired"), (12_000, 5, False, "")],
+    "rejected": [(0, 0, False, "")],
+    "engine error": [(0, 0, False, "")],
+    "hang-up before a whole answer": [(4_000, 1, False, "")],
+    "stream": [(12_000, 5, True, "")],
+    "hang-up at the end": [(12_000, 5, False, "")],
+    "hang-up in mid-stream": [(12_000, 5, False, "")],
+    "failure in mid-stream": [(12_000, 5, False, "")],
+    "hang-up before the first token": [(0, 0, False, "")],
+}
+STREAMED = [*SETTLEMENTS][6:]
+
+
+async def offer(pair, ending, prompt=40):
+    body = {"prompt": [1] * prompt, "max_tokens": 100, "stream": ending in STREAMED}
+    job = await pair.offer("/v1/completions", body, has_deadline=ending == "late")
+    assert pair.is_accepted, job.replies
+    return job
+
+
+async def settlements(pair):
+    entries = [(terms, entry) for kind, terms, entry in await pair.entries() if kind == "settle"]
+    return [(terms["amount_micro"], terms["tokens"], bool(terms.get("delivery")), entry.reason) for terms, entry in entries]
+
+
+async def restart_buyer(pair):
+    pair.start_buyer()
+    await pair.client.buyer.settle_left_over()
+
+
+@pytest.mark.promise("M6")
+@pytest.mark.parametrize("ending", SETTLEMENTS)
+async def test_the_ledger_entries_of_each_ending(ending):
+    async with traders() as pair:
+        job = await offer(pair, ending)
+        await pair.end(ending, await pair.send(job), pair.engine, 40, 5)
+        await pair.finish(job)
+        assert await settlements(pair) == SETTLEMENTS[ending]
+
+
+@pytest.mark.parametrize(("is_answered", "amount_micro"), [(False, 0), (True, 12_000)])
+async def test_the_ledger_entries_after_a_crash_of_the_buyer(is_answered, amount_micro):
+    async with traders() as pair:
+        job = await offer(pair, "complete")
+        pair.is_buyer_dead = True
+        if is_answered:
+            await pair.end("complete", await pair.send(job), pair.engine, 40, 5)
+        await restart_buyer(pair)
+        assert await settlements(pair) == [(amount_micro, 1, False, "")]
+
+
+@pytest.mark.parametrize("seed", range(3))
+async def test_random_endings_repeats_and_crashes_conserve_credit_and_both_sides_agree(seed):
+    rng = random.Random(seed)
+    async with traders({"trade.budget_per_day": 1000}) as pair:
+        billed_micro = 0
+        for _ in range(20):
+            running = []
+            for ending in rng.choices([*SETTLEMENTS, "never sent"], k=rng.randint(1, 3)):
+                prompt = rng.randint(1, 300)
+                job = await offer(pair, ending, prompt)
+                running.append((job, ending, None if ending == "never sent" else await pair.send(job), pair.engine, prompt))
+                if ending != "never sent" and rng.random() < 0.5:
+                    assert [(await pair.deliver(*message)).status for message in pair.messages[-2:]] == [400, 409]
+            for job, ending, execution, engine, prompt in rng.sample(running, len(running)):
+                pair.is_buyer_dead |= rng.random() < 0.2  # its payments are lost from here on
+                if execution:
+                    await pair.end(ending, execution, engine, prompt, rng.randint(1, 100))
+                for _ in range(rng.randint(1, 2)):
+                    await pair.finish(job)
+                    pair.server.forget(job.id)
+                billed_micro += job.billed_micro
+                assert round(pair.sellers_books.turnover.earned * 1e6) == billed_micro, ending
+            if pair.is_buyer_dead:
+                await restart_buyer(pair)
+                await pair.client.buyer.settle_left_over()
+
+        accounts, entries = await pair.ledger.accounts(), await pair.entries()
+        assert sum(accounts[BUYER.id]) + sum(accounts[SELLER.id]) == 2 * pair.ledger.genesis.endowment_micro
+        assert accounts[BUYER.id].escrow_micro == 0 and not pair.books.unsettled()
+        settled = [(terms, entry.reason) for kind, terms, entry in entries if kind == "settle" and entry.accepted]
+        assert set(Counter(terms["hold_id"].removesuffix(RENEWED) for terms, _ in settled).values()) == {1}
+        assert sum(terms["amount_micro"] for terms, reason in settled if reason != "late") == billed_micro
+        assert pair.books.spent_today_micro() == billed_micro > 0
