@@ -233,6 +233,10 @@ _LONGEST_MARK = 12
 _TAILS: WeakKeyDictionary[Any, bytes] = WeakKeyDictionary()
 
 
+def _starts_engine(self: Any) -> bool:
+    return bool(self.order) and any(purchase.starts_engine for purchase in self.order.purchases.values())
+
+
 def _restart_count(self: Any) -> None:
     self.tokens, _TAILS[self] = 0, b"\n"
 
@@ -270,6 +274,7 @@ FORMER: dict[str, dict[str, Any]] = {
         "TOKEN_MARKS": _TOKEN_MARKS,
         "RESPONSES_MARKS": _RESPONSES_MARKS,
         "LONGEST_MARK": _LONGEST_MARK,
+        "InFlightRequest.starts_engine": property(_starts_engine),
         "InFlightRequest.count_tokens": _count_tokens,
         "InFlightRequest.restart_count": _restart_count,
     },
@@ -291,6 +296,8 @@ FORMER: dict[str, dict[str, Any]] = {
     "live_bridge.observability.metrics": {"TIERS": "wwwserve.market.action:TIER_NAMES"},
     "live_bridge.peers.delegation_client": {"DelegationClient.__init__": _delegation_client},
     "live_bridge.peers.delegation_server": {
+        **{name: f"live_bridge.trade.sale:{name}" for name in ("HOLD_LEFT_S", "NEVER_US", "UsedEscrows")},
+        "Reservation": namedtuple("Reservation", "origin offer purpose price_micro timer"),  # noqa: PYI024
         "DelegationServer.__init__": _delegation_server,
         "DelegationServer.opened": _opened,
         "DelegationServer.draining": _DRAINING,

@@ -54,7 +54,7 @@ from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
 from live_bridge.scheduler.user_quote import load_payment_rule, register
 from live_bridge.trade.accountant import SAVE_S, Accountant
 from live_bridge.trade.books import Books
-from wwwserve.conf import ConfigError, suggest
+from wwwserve.conf import ConfigError
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.market_config import PAYMENT_RULES
 from wwwserve.market.observation import FLEET_VERSION
@@ -295,6 +295,7 @@ class Node:
         self.delegation_client = self._classes.delegation_client(
             node, self._peer_client, wallet, audits, self._books, self.engine_client
         )
+        self._cleanup.callback(self.delegation_client.tokenizers.close)
         self._accountant = Accountant(node, self.fleet, self.delegation_client.buyer)
         self._cleanup.push_async_callback(self._accountant.save)
         self.node_status.show_trade(self._accountant.report)
@@ -371,6 +372,7 @@ class Node:
             (AGAIN_S, self._reconnect),
             (PAGE_S * self.clock.time_scale, self._publish_status),
             (MODELS_S * self.clock.time_scale, self._read_models),
+            (MODELS_S * self.clock.time_scale, self._warn_of_unused_limits),
             (DAY_S * self.clock.time_scale, self._prune_logs),
             (self.settings.tick_s, self._reload_on_signal),  # it runs forever, and is restarted after an error
         ]
@@ -382,8 +384,8 @@ class Node:
         interval_s = self.settings.decision_interval_s
         phase_s = self.clock.phase_s(interval_s) if self.runner.terms.elastic else 0.0  # all decide together, as in training
         parts.append(asyncio.create_task(every(self.runner, interval_s, self.periodic.decide, self._failed, phase_s)))
-        self.spawn(self.delegation_client.buyer.settle_left_over())
-        self._warn_of_unknown_models()
+        self.spawn(self.delegation_client.buyer.recover_open_escrows())
+        await self._warn_of_unused_limits()
         self.ready = True
         self.router.report_ready(self.address)
         self.event_log.flush()
@@ -417,12 +419,12 @@ class Node:
             self.history.event(f"not reloaded: {error}")
             LOG.warning("not reloaded", extra={"reason": str(error)})
             return
+        self.delegation_client.buyer.limits = self.delegation_server.seller.limits = fresh.trade
         of_engines = await self.fleet.reload(fresh, self._read_models)
         self.policy_runner.take(policy)
         self._use_quote_function()
         self.judge_server.configure(fresh.duels)
-        self.delegation_client.buyer.limits = self.delegation_server.seller.limits = fresh.trade
-        self._warn_of_unknown_models()
+        await self._warn_of_unused_limits()
         logging.getLogger("live_bridge").setLevel(LEVELS[fresh.log.level])
         waiting = ", ".join(dict.fromkeys(filter(None, [*needs_restart(self.settings, fresh).split(", "), *of_engines])))
         self.metrics.reload("success")
@@ -431,13 +433,8 @@ class Node:
         self.history.event(f"reloaded: policy {name}" + (f"; restart the node to apply {waiting}" if waiting else ""))
         LOG.info("reloaded", extra={"policy": name, "needs_new_start": waiting})
 
-    def _warn_of_unknown_models(self) -> None:
-        limits, own = self.delegation_server.seller.limits, self.models.own
-        for price in (*limits.price, *limits.min_price):
-            if own and price.model is not None and price.model not in own:
-                LOG.warning(
-                    "trade: the price of %r is unused, since no engine serves it; %s", price.model, suggest(price.model, own)
-                )
+    async def _warn_of_unused_limits(self) -> None:
+        self._accountant.warn_of_unused_limits(self.models.own)
 
     async def _execute(self, command: object) -> str:
         """Execute a command of the operator."""

@@ -4,6 +4,7 @@ Engines report a failure behind a status of 200 by an event with `error`, and vL
 the status nor the number of events says what a client has received.
 """
 
+import json
 import re
 import time
 from http import HTTPStatus
@@ -201,7 +202,7 @@ class AnswerEvents:
         if is_amid and not self._closing and event.find(b'"usage"') < 0:  # nothing to read or to change, as usual
             self._job.tokens += not self._used
             return event
-        content: Any = parse_json_or_none(_content(event)) if len(event) <= _PARSED_BYTES else None
+        content: Any = parse_json_or_none(_content(event)) if len(event) <= _PARSED_BYTES else _usage_alone(event)
         choices = content.get("choices") if isinstance(content, dict) else None
         if not isinstance(choices, list):
             self._count_other(event, content if isinstance(content, dict) else {})
@@ -261,6 +262,10 @@ class AnswerEvents:
             if isinstance(message := content.get("message"), dict):
                 job.prompt_tokens = _prompt_tokens(message.get("usage"))
                 job.reported_cached = _cached_tokens(message.get("usage"))
+        elif kind == "message-end" and isinstance(delta := content.get("delta"), dict):  # Cohere's chat
+            self._take(usage.get("billed_units") if isinstance(usage := delta.get("usage"), dict) else None, None)
+        elif "tokens_evaluated" in content:  # llama.cpp's own routes
+            self._take({"input_tokens": content["tokens_evaluated"], "output_tokens": content.get("tokens_predicted")}, None)
         elif isinstance(holder := content.get("response", content), dict) and kind != "response.in_progress":
             self._take(holder.get("usage"), None)
 
@@ -287,6 +292,15 @@ class AnswerEvents:
         return _with_content(event, orjson.loads(_content(event)) | fields) if event and fields else event
 
 
+def _usage_alone(event: bytes) -> dict[str, Any]:
+    """Read only the token counts of an event that is too long to parse, such as the last one of a long response."""
+    _, key, rest = event.rpartition(b'"usage":')
+    try:
+        return {"usage": json.JSONDecoder().raw_decode(rest[:ERROR_BYTES].decode(errors="replace").lstrip())[0]} if key else {}
+    except (ValueError, RecursionError):
+        return {}
+
+
 def _prompt_tokens(usage: Any) -> int:
     """Return the tokens of the whole prompt: Anthropic's `input_tokens` leaves out those that a cache holds or stores."""
     names = "input_tokens", "cache_creation_input_tokens", "cache_read_input_tokens"
@@ -299,8 +313,9 @@ def _cached_tokens(usage: Any) -> int | None:
 
 
 def _tokens(usage: Any, name: str, other_name: str = "") -> int | None:
-    count = usage.get(name, usage.get(other_name)) if isinstance(usage, dict) else None
-    return count if type(count) is int and 0 <= count < 10**9 else None
+    count: Any = usage.get(name, usage.get(other_name)) if isinstance(usage, dict) else None
+    is_number = isinstance(count, int | float) and not isinstance(count, bool)  # Cohere's are floats
+    return int(count) if is_number and 0 <= count < 10**9 and count == int(count) else None
 
 
 def _with_content(event: bytes, content: dict[str, Any]) -> bytes:

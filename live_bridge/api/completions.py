@@ -4,6 +4,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Awaitable
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -14,7 +15,9 @@ from live_bridge.api.request import (
     ALL_USAGE,
     FAIL,
     LOCAL,
+    NO_CREDIT,
     OTHER_TERMS,
+    OVER_BUDGET,
     OWNERS_LIMITS,
     PATHS,
     PEER,
@@ -41,6 +44,7 @@ from live_bridge.peers.delegation_client import DelegationClient
 from live_bridge.peers.fields import WEB_SEARCH
 from live_bridge.scheduler.events import ExecutorFailed, PurchaseBlocked, RequestArrived, RequestFinished
 from live_bridge.scheduler.state_machine import EXPECTED_LATE, QUEUE_FULL, TOO_LATE
+from live_bridge.trade.asks import Ask
 from wwwserve.market import payment, provider
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.deadlines import meets_token_objectives
@@ -52,6 +56,8 @@ OVERLOADED = "overloaded"
 RETRY_SHARE = 0.1
 """Maximum retries as a share of requests: unlimited retries would double the load exactly when the network is overloaded."""
 RETRY_SAVED = 10.0
+BUDGET_WAIT_S = 30.0
+"""Wall-clock seconds that a request without a deadline waits for open escrows to free the owner's budget."""
 
 
 class RetryBudget:
@@ -138,6 +144,7 @@ class CompletionsHandler:
         self._resumes = node.settings.api.resume_streams
         self._forecast = partial(forecast_output, node.runner.scheduler.node)
         self._budget = RetryBudget()
+        self._budget_queue = asyncio.Lock()
         self._conversations = Conversations()
         self._has_token_objectives = any(node.runner.scheduler.config.ttft_s + node.runner.scheduler.config.tpot_s)
         self._settings = node.settings
@@ -233,19 +240,26 @@ class CompletionsHandler:
         peers = await self._models.providers(facts)
         if not peers:
             return []
-        account, price = self._runner.scheduler.world.account[0], self._price(facts)
+        price = self._price(facts)
         if facts.needs_store:
             text = "previous_response_id, background: peers serve this model and store no response; send the whole conversation"
             error = BadRequestError(400, text)
         elif price and self._status.is_ledger_away:
             error = BadRequestError(503, f"only peers serve this model, and {_NO_LEDGER}; {_AGAIN}", "no_executor")
-        elif account.credit_micro + account.unbonding_micro < price:
+        elif self._credit_soon_micro() < price:
             error = BadRequestError(402, f"only peers serve this model, and {self._status.lack_of_credit()}", "no_credit")
         else:
             return [] if facts.model in self._models.own and self._policy_runner.name == "local_only" else peers
         if facts.model in self._models.own:
             return []
         raise error
+
+    def _credit_soon_micro(self) -> int:
+        """Return the credit that is free, or about to be: in the open market, most of an escrow comes back."""
+        account = self._runner.scheduler.world.account[0]
+        return int(
+            account.credit_micro + account.unbonding_micro + (account.escrow_micro if self._runner.terms.payment_rule else 0)
+        )
 
     def _price(self, facts: RequestInfo) -> int:
         return payment.reserve_micro(self._runner.terms, facts.prompt, facts.most, facts.tier)
@@ -317,17 +331,43 @@ class CompletionsHandler:
     async def _assignment(self, job: InFlightRequest) -> tuple[Any, ...]:
         """Wait for an executor. If no peer takes what seems too long for the own engine, that engine judges it."""
         assignment = await job.wait_for_assignment()
+        if assignment[0] == FAIL and not job.has_deadline and self._blocked_by_escrows(job):
+            assignment = await self._wait_for_budget(job, assignment)
         if assignment[0] == FAIL and job.only_at and job.own_context:
             job.only_at = ()
-            self._runner.dispatch(RequestFinished(job.id, answered=False, latency_s=0.0))
-            self._runner.dispatch(self._arrival(job, ""))
-            assignment = await job.wait_for_assignment()
+            assignment = await self._arrive_again(job)
         is_blocked = assignment[0] != PEER and job.replies and not set(OWNERS_LIMITS).isdisjoint(job.replies.values())
         if is_blocked and not job.only_at and self._runner.scheduler.providers.is_provider:
             self._runner.dispatch(PurchaseBlocked())
         if job.turn and assignment[0] in (LOCAL, PEER):
             job.cached_tokens = 0 if job.turn.host else job.turn.shared_tokens
             job.turn.host = assignment[1] if assignment[0] == PEER else ""
+        return assignment
+
+    async def _arrive_again(self, job: InFlightRequest) -> tuple[Any, ...]:
+        self._runner.dispatch(RequestFinished(job.id, answered=False, latency_s=0.0))
+        self._runner.dispatch(self._arrival(job, ""))
+        return await job.wait_for_assignment()
+
+    def _blocked_by_escrows(self, job: InFlightRequest) -> Ask | None:
+        """Return an ask that the budget allows once running purchases have settled."""
+        best = self._delegation_client.best_rejected(job)
+        if best and best.rejection == OVER_BUDGET and self._delegation_client.buyer.fits_budget_later(best.ask):
+            return best.ask
+        return None
+
+    async def _wait_for_budget(self, job: InFlightRequest, assignment: tuple[Any, ...]) -> tuple[Any, ...]:
+        """Ask the peers again when the budget has room. Waiting requests take turns, so that they do not all ask at once."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(BUDGET_WAIT_S) as limit, self._budget_queue:
+                until_s = limit.when()
+                while assignment[0] == FAIL and (ask := self._blocked_by_escrows(job)):
+                    limit.reschedule(until_s)
+                    await asyncio.sleep(0)  # lets the time limit strike
+                    await self._delegation_client.buyer.wait_for_budget(ask)
+                    limit.reschedule(None)  # an assignment must not get lost
+                    job.replies.clear()
+                    assignment = await self._arrive_again(job)
         return assignment
 
     def _may_retry(self, job: InFlightRequest) -> bool:
@@ -349,10 +389,8 @@ class CompletionsHandler:
         if refusals and refusals <= {RESTRICTED, TOO_LARGE}:
             _refuse(job, response, 400, *_permanent_refusal(job))
             return REJECTED
-        if kind == FAIL and (limit := next((limit for limit in OWNERS_LIMITS if limit in refusals), None)):
-            explained = self._delegation_client.buyer.explain(limit, job.facts.model)
-            _refuse(job, response, 402, f"only peers serve this model, and {explained}", limit)
-            return REJECTED
+        if kind == FAIL and (outcome := self._refuse_for_price(job, response)):
+            return outcome
         if OTHER_TERMS in refusals:
             text += "; a peer has another `market` than this node, or one of them has not restarted since an amendment"
         if refusals and refusals <= {RESTRICTED, TOO_LARGE, TOO_SLOW}:
@@ -373,6 +411,20 @@ class CompletionsHandler:
         else:
             _refuse(job, response, 503, text, "no_executor", [(b"retry-after", b"1")])
         return "failed"
+
+    def _refuse_for_price(self, job: InFlightRequest, response: Response) -> str:
+        """If a limit or lack of credit has forbidden an ask, tell the client and return the outcome."""
+        best = self._delegation_client.best_rejected(job)
+        if best is None or (best.rejection == NO_CREDIT and best.ask.max_micro <= self._credit_soon_micro()):
+            return ""
+        text = (
+            f"only peers serve this model, and {self._delegation_client.buyer.explain(best.rejection, job.facts.model, best.ask)}"
+        )
+        if self._blocked_by_escrows(job):
+            _refuse(job, response, 429, f"{text}; {_AGAIN}", "budget_in_escrow", retry_after(1.0))
+            return OVERLOADED
+        _refuse(job, response, 402, text, best.rejection)
+        return REJECTED
 
     def _lacks_credit(self, job: InFlightRequest) -> bool:
         scheduler = self._runner.scheduler

@@ -43,6 +43,7 @@ _PROMPT_TOKENS = re.compile(rb'"(?:prompt|input)_tokens"\s*:\s*([0-9]{1,9})\b')
 _CACHED_TOKENS = re.compile(rb'"cache_(?:creation|read)_input_tokens"\s*:\s*([0-9]{1,9})\b')
 """Anthropic's API leaves these out of `input_tokens`."""
 _CACHE_HITS = re.compile(rb'"(?:cached|cache_read_input)_tokens"\s*:\s*([0-9]{1,9})\b')
+_COUNT = re.compile(rb" ?([0-9]{1,9})\b")
 KEEP_ALIVE = b": keep-alive\n\n"
 EVENTS: Headers = [(b"content-type", b"text/event-stream; charset=utf-8"), (b"cache-control", b"no-cache")]
 _NO_SUCH_RESPONSE = b'{"input":"","max_output_tokens":1,"background":true,"previous_response_id":"resp_none"}'
@@ -566,8 +567,16 @@ def token_counts(body: bytes | bytearray) -> tuple[int, int]:
     """Return the tokens of prompt and answer, likewise."""
     start = body.rfind(b'"usage":')
     if start < 0:
-        return 0, 0
+        start = body.rfind(b'"billed_units":')  # Cohere's embeddings
+    if start < 0:
+        return _last_count(body, b'"tokens_evaluated":'), _last_count(body, b'"tokens_predicted":')  # llama.cpp's own routes
     prompt, answer = _PROMPT_TOKENS.search(body, start, start + USAGE_BYTES), USED_TOKENS.search(body, start, start + USAGE_BYTES)
     excludes_cached = prompt and prompt[0].startswith(b'"input')
     cached = sum(map(int, _CACHED_TOKENS.findall(body, start, start + USAGE_BYTES))) if excludes_cached else 0
     return int(prompt[1]) + cached if prompt else 0, int(answer[1]) if answer else 0
+
+
+def _last_count(body: bytes | bytearray, key: bytes) -> int:
+    start = body.rfind(key)
+    count = _COUNT.match(body, start + len(key)) if start >= 0 else None
+    return int(count[1]) if count else 0

@@ -8,7 +8,7 @@ import json
 import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 import orjson
 
@@ -28,6 +28,7 @@ OTHER_TERMS = "other_terms"
 """A refusal because only one of the two nodes trades in the open market."""
 OWNERS_LIMITS = OVER_BUDGET, ABOVE_MAX_PRICE, ABOVE_MISS_PRICE = "over_budget", "above_max_price", "above_miss_price"
 """Why this node refuses a peer's price."""
+NO_CREDIT = "no_credit"
 RESPONSES, EMBEDDINGS = "/v1/responses", "/v1/embeddings"
 MESSAGES = "/v1/messages"
 PATHS = {
@@ -267,7 +268,11 @@ def _is_text(message: Any) -> bool:
 
 
 def file_sizes(messages: list[Any]) -> Iterator[int]:
-    """Return the size of each file in messages, wherever it is: a tool's result and a screenshot hold files, too."""
+    return (sum(map(len, texts)) for _, texts in files_in(messages))
+
+
+def files_in(messages: list[Any]) -> Iterator[tuple[str, list[str]]]:
+    """Return field and texts of each file in messages, wherever it is: a tool's result and a screenshot hold files, too."""
     below: list[Any] = [messages]
     while below:
         one = below.pop()
@@ -277,7 +282,7 @@ def file_sizes(messages: list[Any]) -> Iterator[int]:
         for name, part in one.items():
             if (name in MEDIA and part) or (name == "data" and one.get("type") == "base64"):  # the latter is Anthropic's
                 files = part if isinstance(part, list) else [part]
-                yield from (sum(len(text) for text in _texts(file)) for file in files)
+                yield from ((name, _texts(file)) for file in files)
             elif isinstance(part, (dict, list)):
                 below.append(part)
 
@@ -361,6 +366,15 @@ def from_peer(headers: Headers) -> Headers:
     return list(found.items())
 
 
+class Costs(Protocol):
+    """What peers charge for a request; see trade/purchase.py."""
+
+    @property
+    def billed_micro(self) -> int: ...
+    @property
+    def cost(self) -> Callable[[], float] | None: ...
+
+
 @dataclass(slots=True, weakref_slot=True, eq=False, repr=False)  # its text would hold a prompt
 class InFlightRequest:
     id: str
@@ -398,11 +412,9 @@ class InFlightRequest:
     keep_alive: Callable[[], None] | None = None  # sends its receiver a comment
     engines: Sequence[int] = ()  # own ones that can execute it, by index; none = all
     engine: int = 0  # the one that the scheduler has chosen
-    starts_engine: bool = False  # the peer that has accepted it has to start one
     is_complete: bool = False  # the stream of the present execution has had its last token
     reported_cached: int | None = None  # prompt tokens that were cached, by the engine's count
-    billed_micro: int = 0  # for the executions by or for peers that have ended
-    cost: Callable[[], float] | None = None  # returns the credits that the client's answer has cost, in the open market
+    order: Costs | None = None  # once a peer is asked
 
     @classmethod
     def of(cls, job_id: str, request: Request, facts: RequestInfo, arrived_s: float) -> "InFlightRequest":
@@ -413,6 +425,15 @@ class InFlightRequest:
     def has_deadline(self) -> bool:
         """Whether a peer must answer in time to be paid: not if nobody has asked for that, and the own engine is no option."""
         return not (self.is_patient and self.only_at)
+
+    @property
+    def billed_micro(self) -> int:
+        return self.order.billed_micro if self.order else 0
+
+    @property
+    def cost(self) -> Callable[[], float] | None:
+        """While a seller of the open market answers: the function that returns the credits for the client's answer."""
+        return self.order.cost if self.order else None
 
     def assign(self, *outcome: Any) -> None:
         """Assign the request: LOCAL, PEER with its details, FAIL with a reason, or REJECT with a reason and seconds."""

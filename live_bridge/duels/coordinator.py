@@ -123,7 +123,7 @@ class DuelCoordinator:
         if receipt is None or not receipt.accepted:
             await self._wallet.settle(held, 0, 0, None)
         if self._buyer:
-            self._buyer.books.close_purchase(held.hold_id, held.amount_micro if receipt and receipt.accepted else 0)
+            self._buyer.close_escrow(held.hold_id, held.amount_micro if receipt and receipt.accepted else 0)
 
     def _sides(self, duel: str) -> tuple[Side, Side] | None:
         """Return the paid and signed answers of both executors."""

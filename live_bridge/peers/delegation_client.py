@@ -1,10 +1,10 @@
-"""Delegates requests to peers: offers them, holds the price in escrow, forwards the answer and pays for what was delivered."""
+"""Delegates requests to peers: sends offers and work, and forwards the answer. trade/purchase.py has the money."""
 
 import asyncio
 from collections.abc import Callable
 from contextlib import ExitStack
-from functools import partial
 from http import HTTPStatus
+from pathlib import Path
 from typing import Protocol
 
 import orjson
@@ -32,6 +32,7 @@ from live_bridge.api.request import (
     KEEP_BYTES,
     NO_ENGINE,
     OTHER_TERMS,
+    OVER_BUDGET,
     PATHS,
     RESTRICTED,
     ROUTES,
@@ -45,6 +46,7 @@ from live_bridge.api.request import (
 from live_bridge.context import NodeContext
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import ClientResponse
+from live_bridge.http.server import error_body
 from live_bridge.http.types import JSON, HttpError, Request
 from live_bridge.ledger.transactions import LARGEST, Side
 from live_bridge.ledger.wallet import Escrow, Wallet, escrow_proof
@@ -54,31 +56,34 @@ from live_bridge.peers.directory import LONGEST_MODEL
 from live_bridge.peers.fields import MAX_NAMES, restricted_fields
 from live_bridge.peers.framing import (
     DEADLINE,
-    TOLERANCE,
     Deadline,
     Decoder,
     Delivery,
     ErrorFrame,
     FrameError,
     Head,
-    billable_tokens,
 )
 from live_bridge.scheduler.events import AbandonPeer, Answer, Details, OfferAnswered, PeerUnresponsive, SendOffer
 from live_bridge.scheduler.state_machine import DUPLICATE_SUFFIX
-from live_bridge.trade.asks import Ask, Usage, fixed_ask, read_ask, token_price
-from live_bridge.trade.billing import Ending, checked_usage, owed_micro, reported_usage, unsigned_ending
+from live_bridge.trade.asks import Ask, charges_for_tokens, fixed_ask, read_ask
+from live_bridge.trade.billing import CANCELLED, Progress
 from live_bridge.trade.books import Books
+from live_bridge.trade.bounds import bounds_of
 from live_bridge.trade.buyer import Buyer
-from live_bridge.trade.counts import TokenMeter, prompt_digits
+from live_bridge.trade.counts import TokenMeter
+from live_bridge.trade.purchase import Order, Purchase
+from live_bridge.trade.tokenizer import Tokenizers
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.engine_model import BLOCK_TOKENS
-from wwwserve.market.market_config import MICRO
 
 MOST_EMBEDDINGS = 4 * MOST_BODY
 """A batch of embeddings is larger than any text."""
 OFFER, EXECUTE, CANCEL = "/peer/v1/offers", "/peer/v1/execute", "/peer/v1/cancel"
 MOST_ANSWER = 256 << 20
 """Maximum size of a streamed answer from a peer."""
+MAX_EVENT_BYTES = 4 << 20
+"""Maximum size of one event in it: reading an event blocks the event loop."""
+_EVENT_ENDS = b"\n\n", b"\n\r\n"
 CANCEL_S = 2.0
 GRACE_S = 5.0
 """Additional seconds of silence allowed to a peer: if its engine stalls, the peer reports that itself."""
@@ -118,8 +123,8 @@ class DelegationClient:
         self._audits = audits
         self._engine_client = engine_client
         self.buyer = Buyer(node.settings.trade, node.runner.scheduler.config.terms, books or Books(), wallet.result)
-        self._asks: dict[str, dict[str, Ask]] = {}  # by request and peer; each is used once
-        self._held: dict[str, Escrow] = {}
+        self.tokenizers = Tokenizers(Path(node.settings.data_dir) / "tokenizers")
+        self._orders: dict[str, Order] = {}  # by request
         self._away: dict[str, asyncio.Timeout] = {}
         self.delivered: dict[str, Side] = {}
         """Signed and paid answers by request id, kept while a duel may need them."""
@@ -141,21 +146,20 @@ class DelegationClient:
             in_vain.callback(self._runner.dispatch, OfferAnswered(job_id, peer, "declined"))
             answer = await self._answer(job, peer, price_micro)
             request = job_id.removesuffix(DUPLICATE_SUFFIX)  # both escrows of a duel have the same
-            ask = self.ask_of(job_id, peer) if answer == "accepted" else None
-            max_micro = ask.max_micro if ask else 0
-            held = await self.buyer.hold(peer, max_micro, "work", request) if max_micro else None
+            purchase = self._quoted(job, peer)
+            is_held = answer == "accepted" and purchase is not None and await purchase.hold(request)
             in_vain.pop_all()
         is_wanted = self._runner.jobs.get(job_id) is job  # otherwise the client has left, or the duel is over
-        if answer == "accepted" and not (is_wanted and (held or not max_micro)):
-            answer = "declined"
-            self._spawn(self._withdraw(job_id, peer))
+        if not (is_wanted and is_held):
+            if purchase:
+                purchase.settle()  # an ask binds only once
+            if answer == "accepted":
+                job.replies[peer] = purchase.rejection if purchase and purchase.rejection else "declined"
+                answer = "refused" if job.replies[peer] == OVER_BUDGET else "declined"
+                self._spawn(self._withdraw(job_id, peer))
         if is_wanted:
-            if isinstance(held, Escrow):
-                self._held[job_id] = held
             self._metrics.offer("sent", "declined" if answer in {"busy", "refused"} else answer)
             self._runner.dispatch(OfferAnswered(job_id, peer, answer))
-        elif isinstance(held, Escrow):
-            self._pay(held, 0, 0, None)
 
     async def _withdraw(self, job_id: str, peer: str) -> None:
         """Tell a peer that accepted work will not arrive, so that it frees the reservation."""
@@ -166,7 +170,8 @@ class DelegationClient:
 
     async def _answer(self, job: InFlightRequest, peer: str, price_micro: int) -> Answer:
         runner = self._runner
-        ask = self._asks.get(job.id, {}).pop(peer, None)
+        quoted = self._quoted(job, peer)
+        ask = quoted.ask if quoted else None
         if not self.may_go_to(job, peer):
             return "declined"
         if (job.path == EMBEDDINGS or job.path not in PATHS) and job.id.endswith(DUPLICATE_SUFFIX):
@@ -177,7 +182,7 @@ class DelegationClient:
             ask = fixed_ask(runner.terms, price_micro, job.facts.prompt, job.facts.most)
         elif ask:
             message["ask"] = ask.to_json()
-        if ask and self._objects(job, peer, ask):
+        if ask and not self.note_ask(job, peer, ask):
             return "refused"
         try:
             status, answer = await self._peer_client.call(peer, OFFER, message, patience_s)
@@ -187,41 +192,53 @@ class DelegationClient:
             answer = {}
         if self.note_reply(job, peer, answer, "declined"):
             return "refused"
-        job.starts_engine = answer.get("starts") is True
         if answer.get("accept") is not True:
             return "busy" if answer.get("busy") is True else "declined"
-        if self.note_ask(job, peer, ask or read_ask(answer.get("ask"))):  # a seller cannot change the ask of its quote
+        # a seller cannot change the ask of its quote
+        if purchase := self._quoted(job, peer) if ask else self.note_ask(job, peer, read_ask(answer.get("ask"))):
+            purchase.starts_engine = answer.get("starts") is True
             return "accepted"
         self._spawn(self._withdraw(job.id, peer))
         return "refused"
 
-    def _objects(self, job: InFlightRequest, peer: str, ask: Ask) -> bool:
-        """Return whether a limit of the owner forbids an ask, and record which."""
-        objection = self.buyer.objection(job.facts.model, ask, has_deadline=job.has_deadline)
-        if objection:
-            job.replies[peer] = objection
-        return bool(objection)
+    def _order(self, job: InFlightRequest) -> Order:
+        """Return the order of a request; begin one if it has none, or if a resumed stream has changed its body."""
+        if isinstance(job.order, Order) and job.order.facts is job.facts:
+            return job.order
+        job.restricted = restricted_fields(job.path, job.body)
+        bounds = bounds_of(job.path, job.body, job.facts, job.restricted, is_metered=charges_for_tokens(self._runner.terms))
+        order = job.order = Order(self.buyer, self._spawn, job.facts, bounds, job.billed_micro)
+        if self._runner.jobs.get(job.id) is job:
+            self.forget(job.id)
+            self._orders[job.id] = order
+        return order
 
-    def note_ask(self, job: InFlightRequest, peer: str, ask: Ask | None) -> bool:
-        """Keep a peer's ask for a request; return False if it has named none, or one that this node cannot accept."""
+    def _quoted(self, job: InFlightRequest, peer: str) -> Purchase | None:
+        return self._order(job).quoted(peer) if job.order else None
+
+    def note_ask(self, job: InFlightRequest, peer: str, ask: Ask | None) -> Purchase | None:
+        """Keep a peer's ask for a request; return None if it has named none, or one that this node cannot accept."""
         if ask is None:
             job.replies[peer] = OTHER_TERMS
-        elif self._runner.jobs.get(job.id) is job and not self._objects(job, peer, ask):
-            self._asks.setdefault(job.id, {})[peer] = ask
-            return True
-        return False
-
-    def _model_at(self, job: InFlightRequest, peer: str) -> str:
-        return (job.facts.model or next(iter(self._directory.models_of(peer)), ""))[:LONGEST_MODEL]
+        elif self._runner.jobs.get(job.id) is job:
+            model = (job.facts.model or next(iter(self._directory.models_of(peer)), ""))[:LONGEST_MODEL]
+            purchase = self._order(job).quote(peer, model, ask, has_deadline=job.has_deadline)
+            if not purchase.rejection:
+                return purchase
+            job.replies[peer] = purchase.rejection
+        return None
 
     def expected_price(self, job: InFlightRequest, peer: str) -> float:
         """Return the credits that a peer will probably bill, by its ask and its past counts; 0 without an ask."""
-        ask = self.ask_of(job.id, peer)
-        factor = self.buyer.overcounts.factor(self._model_at(job, peer), peer)
-        return factor * self.buyer.expected_price(ask, job.facts) if ask else 0.0
+        purchase = self._quoted(job, peer)
+        if purchase is None:
+            return 0.0
+        return self.buyer.overcounts.factor(purchase.model, peer) * self.buyer.expected_price(purchase.ask, job.facts)
 
-    def ask_of(self, job_id: str, peer: str) -> Ask | None:
-        return self._asks.get(job_id, {}).get(peer)
+    def best_rejected(self, job: InFlightRequest) -> Purchase | None:
+        """Return the ask that came closest to the owner's limits, for a request that only peers can serve."""
+        order = self._orders.get(job.id)
+        return order.best_rejected(job.replies) if order and job.only_at else None
 
     def note_reply(self, job: InFlightRequest, peer: str, reply: object, otherwise: str) -> bool:
         """Record a peer's reply to an offer or a question for a quote; return whether it refuses, so that no other is to follow."""
@@ -260,11 +277,14 @@ class DelegationClient:
         }
         if not job.has_deadline:
             message["has_deadline"] = False
+        order = self._order(job)
         if self._runner.terms.payment_rule:
-            message["pricing"] = "per_token" if self.buyer.max_rates(job.facts.model) else "any"
-            message["digits"] = prompt_digits(job)
-        if job.restricted is None:
-            job.restricted = restricted_fields(job.path, job.body)
+            account = self._runner.scheduler.world.account[0]
+            may_shorten = bool(job.only_at) and job.path in PATHS  # otherwise the own engine gives the whole answer
+            coverage = order.coverage(
+                account.credit_micro + account.escrow_micro, may_shorten=may_shorten, has_deadline=job.has_deadline
+            )
+            message |= coverage.to_json()
         if job.restricted:
             message["fields"] = sorted(job.restricted)[:MAX_NAMES]
         if self._runner.terms.quote_peers:
@@ -294,24 +314,23 @@ class DelegationClient:
     async def execute(self, job: InFlightRequest, sink: ResponseWriter, rest: tuple[object, ...]) -> str:
         """Let the peer that has accepted `job` execute it into `sink`; see EngineClient.run."""
         peer = str(rest[0])
-        held = self._held.pop(job.id, None)  # free work has no escrow
-        ask = self._asks.get(job.id, {}).pop(peer, None)
+        purchase = self._orders[job.id].purchases[peer]
+        held = purchase.escrow
         record = self._directory.get(peer)
         job.executions += 1
         job.executor = peer
         if record is None:
-            if held:
-                self._pay(held, 0, 0, None)
+            purchase.settle()
             return FAILED_BEFORE_OUTPUT
         decoder = Decoder(self._wallet.result().domain.ledger, held.hold_id if held else job.id, record.public, MOST_ANSWER)
         latest_us = self._latest_us(job, held) if held and job.has_deadline else LARGEST
         response = PeerResponse(job, sink, self._runner.clock.now, decoder, latest_us)
-        body, response.usage = _body_for_peer(job, self._stream_usage)
-        response.meter = TokenMeter(job, self._engine_client)
-        response.is_metered = bool(ask and ask.rates.output)
-        if ask and self._runner.terms.payment_rule:
-            job.cost = partial(self._cost, job, ask, response)
-        outcome = "cancelled"
+        body, response.usage = _body_for_peer(job, self._stream_usage, is_metered=purchase.ask.is_metered)
+        if purchase.ask.is_metered:
+            engine_client = self._engine_client if purchase.ask.signature else None
+            response.meter = TokenMeter(job.path, job.facts, purchase.bounds, engine_client, self.tokenizers.of(purchase.model))
+        purchase.start(response)
+        outcome = CANCELLED
         audits = self._audits if self._audits and job.keep is None and self._audits.selects(job) else None
         kept = bytearray()
         if audits:
@@ -321,8 +340,8 @@ class DelegationClient:
                 reply = await self._peer_client.stream(peer, EXECUTE, encode_work(job, held, body), *self._limits)
                 del body  # a copy, which limits.max_queue_mb does not count
                 with reply:
-                    if job.cost and reply.status == 200:
-                        await response.meter.count_prompt()
+                    if response.meter and reply.status == 200:
+                        await response.meter.count_prompt(job.body)
                     outcome = await response.run(reply)
         except TimeoutError:
             outcome = await response.cut("executor_gone", "was abandoned")
@@ -333,56 +352,21 @@ class DelegationClient:
             del self._away[job.id]
             if job.keep is kept:  # otherwise a duel keeps the answer
                 job.keep = None
-            job.cost = None
-            if held and ask:
-                self._settle(job, held, ask, response, outcome)
+            is_in_duel = outcome == SUCCESS and job.keep is not None and self._remaining_s(job) >= 0.0
+            if is_in_duel and held and response.delivery:
+                self.delivered[job.id] = Side(peer, held.hold_id, response.delivery.digest)
+            purchase.settle(outcome, is_in_duel=is_in_duel)
+            if purchase.is_disputed and held:
+                self._metrics.refused("token_dispute")
             self._status.sent(peer, job.id)
         if audits and outcome == SUCCESS:
             self._spawn(audits.check(peer, job.path, job.body, bytes(kept)))
         return outcome
 
-    def _cost(self, job: InFlightRequest, ask: Ask, response: "PeerResponse") -> float:
-        """Return the credits for an answer that is complete now."""
-        is_late = self.buyer.is_late(response.deadline, response.counted())
-        return (job.billed_micro + (0 if is_late else ask.bill_micro(response.billed_usage(ask)))) / MICRO
-
-    def _settle(self, job: InFlightRequest, held: Escrow, ask: Ask, response: "PeerResponse", outcome: str) -> None:
-        """Pay what is owed for an execution. The ledger refunds it if the answer is late."""
-        delivery = response.delivery if outcome == SUCCESS or (outcome == "cancelled" and job.is_complete) else None
-        is_sold = bool(ask.signature and response.deadline)
-        ending = Ending.COMPLETE if delivery else unsigned_ending(job, has_client_left=outcome == "cancelled", is_sold=is_sold)
-        if outcome in {FAILED_BEFORE_OUTPUT, REJECTED} or ending is Ending.NO_ANSWER:
-            self._pay(held, 0, 0, None)
-            return
-        counted, claimed, usage = response.counted(), response.claimed, response.billed_usage(ask)
-        tokens, disputed = (counted, False) if claimed is None else billable_tokens(claimed, counted)
-        if response.is_metered and (usage.prompt < job.prompt_tokens or usage.output + TOLERANCE < tokens):
-            tokens, disputed = usage.output, True
-        if disputed:
-            self._metrics.refused("token_dispute")
-        amount_micro = owed_micro(ending, ask, usage, job.facts.most)
-        if outcome == SUCCESS and delivery and job.keep is not None and self._remaining_s(job) >= 0.0:  # in a duel, and in time
-            self.delivered[job.id] = Side(held.payee, held.hold_id, delivery.digest)
-            amount_micro = held.amount_micro  # as the ledger requires of a duel
-        debt_micro = 0 if self.buyer.is_late(response.deadline, tokens) else amount_micro
-        job.billed_micro += debt_micro
-        model = self._model_at(job, held.payee)
-        if is_sold and usage.output and (estimated := token_price(ask.rates, response.estimated_usage(ask))):
-            self.buyer.overcounts.record(model, held.payee, token_price(ask.rates, usage) / estimated)
-        self.buyer.books.record_debt(held.hold_id, model, reported_usage(job, usage), debt_micro)
-        self._pay(held, amount_micro, max(tokens, 1), delivery, response.deadline)  # the ledger pays nothing for no token
-
-    def _pay(
-        self, held: Escrow, amount_micro: int, tokens: int, delivery: Delivery | None, deadline: Deadline | None = None
-    ) -> None:
-        self._spawn(self.buyer.pay(held, amount_micro, tokens, delivery, deadline))
-
     def forget(self, job_id: str) -> None:
         """Release the escrow of a request whose work was not sent."""
-        self._asks.pop(job_id, None)
-        held = self._held.pop(job_id, None)
-        if held is not None:
-            self._pay(held, 0, 0, None)
+        if order := self._orders.pop(job_id, None):
+            order.close()
 
 
 class PeerResponse:
@@ -404,23 +388,19 @@ class PeerResponse:
         self._stream: StreamWriter | None = None
         self.delivery: Delivery | None = None
         self.claimed: int | None = None  # tokens by the executor's signed receipt or error; None until it arrives
-        self.is_metered = False  # the bill depends on the tokens
-        self.meter = TokenMeter(job)
+        self.meter: TokenMeter | None = None
+        self._event = bytearray()  # that is incomplete
         job.reported_cached = None
         job.is_complete = False
+        job.prompt_tokens = 0
 
-    def billed_usage(self, ask: Ask) -> Usage:
-        output = self.counted() if self.claimed is None else min(self.counted(), self.claimed)
-        return checked_usage(self._job, ask, self.meter.answer.billed(output) if self.is_metered else output, self.meter.prompt)
-
-    def estimated_usage(self, ask: Ask) -> Usage:
-        """Return the tokens by the size of the texts, with the cached ones that the ask has promised."""
-        prompt = self._job.facts.prompt
-        return Usage(prompt, min(ask.cached_tokens, prompt), round(self.meter.text_bytes / BYTES_PER_TOKEN))
+    def progress(self) -> Progress:
+        return Progress(self._job.prompt_tokens, self._job.reported_cached, self.counted(), self._job.is_complete)
 
     def counted(self) -> int:
-        """Return the tokens counted here, limited by the size of the answer."""
-        return min(answer_tokens(self._whole) if self._stream is None else self._job.tokens, self._bytes)
+        """Return the tokens that the answer reports, limited by its size."""
+        limit = self._bytes + (self.meter.bounds.textless_tokens if self.meter else 0)
+        return min(answer_tokens(self._whole) if self._stream is None else self._job.tokens, limit)
 
     async def run(self, reply: ClientResponse) -> str:
         """Forward the answer; return SUCCESS, REJECTED, FAILED_BEFORE_OUTPUT or INTERRUPTED.
@@ -466,14 +446,34 @@ class PeerResponse:
         else:
             self._bytes += len(frame)
             if self._stream is not None:
-                if self.is_metered:
-                    await self.meter.count_answer(frame, is_streamed=True)
+                events = self._whole_events(frame)
+                if self.meter:
+                    await self.meter.count_answer(events, is_streamed=True)
                 await self._stream.write(frame)
                 return
             self._job.first_s = self._job.first_s or self._now()
             self._whole += frame
             if len(self._whole) > (MOST_BODY if ROUTES[self._job.path][1] else MOST_EMBEDDINGS):
                 raise FrameError("oversize", "is longer than this node accepts unless it is streamed")
+
+    def _whole_events(self, chunk: bytes) -> bytes:
+        """Return the events that a chunk completes.
+
+        errors   FrameError as soon as an event exceeds MAX_EVENT_BYTES
+        """
+        pending = self._event
+        if not pending and chunk.endswith(b"\n\n") and len(chunk) <= MAX_EVENT_BYTES:  # as usual
+            return chunk
+        start = max(len(pending) - 2, 0)
+        pending += chunk
+        if len(pending) > MAX_EVENT_BYTES and max(pending.find(end, 0, MAX_EVENT_BYTES) for end in _EVENT_ENDS) < 0:
+            error = FrameError("oversize", f"has an event of more than {MAX_EVENT_BYTES >> 20} MB; ask for it without `stream`")
+            self._job.error = 502, JSON, orjson.dumps(error_body(self._job.path, 502, str(error), "executor_failed"))
+            raise error
+        size = max((at + len(end) for end in _EVENT_ENDS if (at := pending.rfind(end, start)) >= 0), default=0)
+        events = bytes(pending[:size])
+        del pending[:size]
+        return events
 
     async def cut(self, code: str, reason: str) -> str:
         """Handle a failed execution; another provider may retry if no output was forwarded."""
@@ -500,7 +500,7 @@ class PeerResponse:
             return await self.cut("executor_failed", f"its engine: status {head.status}: {body[:200]!r}")
         job.prompt_tokens, job.tokens = token_counts(body)[0], self.counted()
         job.reported_cached = cached_tokens(body)
-        if self.is_metered:
+        if self.meter:
             await self.meter.count_answer(body, is_streamed=False)
         if job.cost and head.status < 400:
             headers.append((b"x-cost-credits", b"%.6f" % job.cost()))
@@ -510,9 +510,12 @@ class PeerResponse:
         return SUCCESS if head.status < 400 else REJECTED
 
 
-def _body_for_peer(job: InFlightRequest, mode: str) -> tuple[bytes, int]:
+def _body_for_peer(job: InFlightRequest, mode: str, *, is_metered: bool = False) -> tuple[bytes, int]:
     """As `ask_usage`, unless the peer would refuse the body since its size is no longer that of the offer."""
-    body, usage = ask_usage(job.body, job.facts.usage, mode)
+    usage = job.facts.usage
+    if is_metered and job.facts.choices > 1:  # the own engine would not be asked, but a bill needs the counts
+        usage = parse_request(Request("POST", job.path, "", [], job.body), 1, 0).usage
+    body, usage = ask_usage(job.body, usage, mode)
     if usage == ALL_USAGE:
         return body, usage
     prompt = parse_request(Request("POST", job.path, "", [], body), 1, 0).prompt

@@ -1,7 +1,6 @@
-"""Executes requests for peers: answers offers, verifies payment, runs the work and signs the result."""
+"""Executes requests for peers: answers offers, runs the work and signs the result. trade/sale.py has the money."""
 
 import asyncio
-import heapq
 import math
 from collections import deque
 from collections.abc import Callable
@@ -21,21 +20,21 @@ from live_bridge.encoding import parse_json_or_none
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response
 from live_bridge.http.types import Headers, Request
-from live_bridge.ledger.transactions import Hold
-from live_bridge.ledger.wallet import Wallet, verify_duel_result, verify_escrow
-from live_bridge.peers.fields import MAX_NAMES, NO_LIMIT, OTHER_ROUTE, WEB_SEARCH, restricted_fields
+from live_bridge.ledger.wallet import Wallet, verify_duel_result
+from live_bridge.peers.fields import MAX_NAMES, NO_LIMIT, OTHER_ROUTE, UNPAID_TOKENS, WEB_SEARCH, restricted_fields
 from live_bridge.peers.framing import DEADLINE, Encoder, is_header
 from live_bridge.peers.signing import SignedRequest
 from live_bridge.scheduler.events import Accept, Details, DuelFinished, OfferReceived, Price, RequestFinished, WorkReceived
-from live_bridge.trade.asks import Ask, Offer, fixed_ask
-from live_bridge.trade.billing import Ending, checked_usage, owed_micro, reported_usage, unsigned_ending
+from live_bridge.trade.asks import Ask, Coverage, Offer, charges_for_tokens, fixed_ask, read_coverage
+from live_bridge.trade.billing import CANCELLED, Progress
 from live_bridge.trade.books import Books
+from live_bridge.trade.bounds import bounds_of
+from live_bridge.trade.sale import Sale, Sales
 from live_bridge.trade.seller import Seller
 from wwwserve.market import provider
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.state import HOUR_S
 from wwwserve.market.engine_model import BLOCK_TOKENS
-from wwwserve.market.market_config import MICRO
 
 MOST_TOKENS = 10_000_000
 ENVELOPE_BYTES = 65_536
@@ -49,10 +48,6 @@ UPLOAD_BYTES_S = 1e6
 """Both are extended by the upload of the body at this rate, that of a home connection."""
 MOST_DUELS = 10_000
 """Number of recent duel results about this node's work to remember, so that each counts once."""
-HOLD_LEFT_S = 10.0
-"""Minimum remaining lifetime (market seconds) of an escrow when the work arrives, so that it does not expire unpaid."""
-NEVER_US = 10**18 - 1
-"""The deadline that an executor signs for work that has none."""
 MAX_ABANDONED_STARTS = 2
 """Starts per hour for peers that then hang up. Beyond that no peer starts an engine: a new account would evade its own limit."""
 _FORECAST_NOISE = 1.5
@@ -69,48 +64,12 @@ class _Lengths:
     answer: float = 0.0
 
 
-class Reservation(NamedTuple):
-    """A reservation for accepted work that has not arrived."""
-
-    origin: str
-    offer: Offer
-    purpose: str  # purpose of the escrow that pays for it: work or judge
-    price_micro: int
-    timer: asyncio.TimerHandle
-
-
 class PaidWork(NamedTuple):
     """Accepted work that has arrived with its payment."""
 
     offer: Offer
     hold_id: str
     held_us: int  # when the escrow was created, by the ledger
-
-
-class _Sale(NamedTuple):
-    offer: Offer
-    ask: Ask
-    hold_id: str
-
-
-class UsedEscrows:
-    """Escrows that have paid for work here; each is remembered until it expires."""
-
-    def __init__(self) -> None:
-        self._ids: set[str] = set()
-        self._ends: list[tuple[int, str]] = []
-        self._forgotten_us = -1  # the latest end of an escrow that is forgotten: the clock may step back
-
-    def add(self, hold_id: str, lapses_us: int, now_us: int) -> bool:
-        """Use an escrow as payment; return False if it was used before. Times are market microseconds of the ledger."""
-        while self._ends and self._ends[0][0] <= now_us:
-            self._forgotten_us, forgotten = heapq.heappop(self._ends)
-            self._ids.remove(forgotten)
-        if hold_id in self._ids or lapses_us <= self._forgotten_us:
-            return False
-        self._ids.add(hold_id)
-        heapq.heappush(self._ends, (lapses_us, hold_id))
-        return True
 
 
 class DelegationServer:
@@ -139,9 +98,8 @@ class DelegationServer:
         self._lengths = lru_cache(peers.max_peers)(lambda _origin: _Lengths())
         if node.settings.engine.priority_scheduling:  # the node overwrites this field
             self._allowed.add("priority")
-        self._reservations: dict[str, Reservation] = {}
-        self._asks: dict[str, Ask] = {}  # of the reservations for work
-        self._spent = UsedEscrows()
+        self._books = None if is_pool(node.runner.scheduler.config.terms) else self.seller.books
+        self._sales = Sales(node.identity.id, wallet.ledger, self._free_place)
         self._duels: dict[str, None] = {}
         self._abandoned_s: deque[float] = deque(maxlen=MAX_ABANDONED_STARTS)
 
@@ -190,8 +148,8 @@ class DelegationServer:
         is_busy = not accepted and self.is_only_here(message.sender, offer)
         flags = {"busy": is_busy, "starts": accepted and self._is_cold(offer)}
         reply: dict[str, Any] = {"accept": accepted} | {name: True for name, is_set in flags.items() if is_set}
-        if accepted and self._runner.terms.payment_rule:
-            reply["ask"] = self._asks[offer.id].to_json()
+        if self._runner.terms.payment_rule and (sale := self._sales.reserved(message.sender, offer.id)):
+            reply["ask"] = sale.ask.to_json()
         self.reply(message, response, 200, reply)
 
     def _reserve_priced(self, message: SignedRequest, offer: Offer) -> bool:
@@ -205,10 +163,9 @@ class DelegationServer:
         return ask is not None and self.reserve(message.sender, offer, "work", ask)
 
     def ask_for(self, message: SignedRequest, offer: Offer, price: Price) -> Ask:
-        body = orjson.loads(message.body)
-        is_per_token = body["pricing"] == "per_token"
-        models = [self.seller.priced_name(model, self._models.own) for model in self._models_for(offer)]
-        return self.seller.ask(message.sender, offer, models, price, is_per_token=is_per_token, digits=body.get("digits", 0))
+        models = self._models
+        contexts = {self.seller.priced_name(model, models.own): models.context(model) for model in self._models_for(offer)}
+        return self.seller.ask(message.sender, offer, read_coverage(orjson.loads(message.body)) or Coverage(), contexts, price)
 
     def _models_for(self, offer: Offer) -> list[str]:
         """Return the models that may answer."""
@@ -300,69 +257,70 @@ class DelegationServer:
         if Accept(offer.id) not in answer:
             return False
         terms = runner.terms
-        price = terms.judge_fee_micro
-        if purpose == "work":
-            if callable(ask):
-                ask = ask(next(command for command in answer if isinstance(command, Price)))
-            elif ask is None:
-                size = offer.prompt_tokens, offer.max_tokens
-                ask = fixed_ask(terms, provider.price(terms, *size, offer.tier), *size)
-            self._asks[offer.id] = ask
-            price = ask.max_micro
+        if callable(ask):
+            ask = ask(next(command for command in answer if isinstance(command, Price)))
+        elif ask is None:
+            size = offer.prompt_tokens, offer.max_tokens
+            ask = fixed_ask(terms, provider.price(terms, *size, offer.tier) if purpose == "work" else terms.judge_fee_micro, *size)
         wait_s = max(runner.clock.to_wall_seconds(RESERVATION_S), RESERVATION_WALL_S) + offer.body_bytes / UPLOAD_BYTES_S
-        timer = asyncio.get_running_loop().call_later(wait_s, self.forget, offer.id)
-        self._reservations[offer.id] = Reservation(origin, offer, purpose, price, timer)
+        self._sales.reserve(Sale(self._wallet.ledger, self._books, origin, offer, purpose, ask), wait_s)
         return True
 
     async def withdraw(self, message: SignedRequest, response: Response) -> None:
         """Cancel a reservation on request of the peer that owns it."""
         content = parse_json_or_none(message.body)
         work_id = content.get("id") if isinstance(content, dict) else None
-        reservation = self._reservations.get(work_id) if isinstance(work_id, str) else None
-        mine = reservation is not None and reservation.origin == message.sender
-        if mine and reservation is not None:
-            self.forget(reservation.offer.id)
-        self.reply(message, response, 200, {"withdrawn": mine})
+        sale = self._sales.reserved(message.sender, work_id) if isinstance(work_id, str) else None
+        if sale:
+            self.forget(sale.offer.id)
+        self.reply(message, response, 200, {"withdrawn": sale is not None})
 
     def forget(self, work_id: str) -> None:
         """Cancel the reservation of work that has not arrived."""
-        reservation = self._reservations.pop(work_id, None)
-        self._asks.pop(work_id, None)
-        if reservation is not None:
-            reservation.timer.cancel()
-            self._runner.dispatch(RequestFinished(work_id, answered=False, latency_s=0.0))
+        self._sales.cancel(work_id)
+
+    def _free_place(self, work_id: str) -> None:
+        self._runner.dispatch(RequestFinished(work_id, answered=False, latency_s=0.0))
 
     def claim(self, message: SignedRequest, response: Response, work_id: str, purpose: str, proof: object) -> PaidWork | None:
         """Match work with its reservation, and its payment with the price; on failure, send the error and return None.
 
         Unpaid work loses its reservation.
         """
-        reservation = self._reservations.get(work_id)
-        if reservation is None or (reservation.origin, reservation.purpose) != (message.sender, purpose):
-            self.refuse(message, response, 409, "not_accepted", "this work was not accepted here, or too long ago")
-            return None
-        if purpose == "work" and reservation.price_micro == 0:
-            self._reservations.pop(work_id).timer.cancel()
-            return PaidWork(reservation.offer, work_id, 0)
-        found = verify_escrow(proof, self._genesis, message.sender, self._identity.id, purpose)
-        unfit = found if isinstance(found, str) else self._unfit(*found, reservation.price_micro)
-        if isinstance(found, str) or unfit:
-            self.forget(work_id)
-            self.refuse(message, response, 402, "unpaid", unfit)
-            return None
-        reservation.timer.cancel()
-        del self._reservations[work_id]
-        hold, held_us = found
-        return PaidWork(reservation.offer, hold.hold_id, held_us)
+        sale = self._claim(message, response, work_id, purpose, proof)
+        return PaidWork(sale.offer, sale.hold_id, sale.held_us) if sale else None
 
-    def _unfit(self, hold: Hold, held_us: int, price_micro: int) -> str:
-        """Use a verified escrow to pay for one request; on failure return the reason."""
-        if hold.amount_micro != price_micro:  # a larger escrow would raise the fee for a late answer
-            return f"{hold.amount_micro} micro-credits are set aside, the price is {price_micro}"
-        lapses_us, now_us = held_us + hold.ttl_us, self._wallet.ledger.now_us()
-        if lapses_us < now_us + HOLD_LEFT_S * 1e6:
-            return f"the hold lapses in {(lapses_us - now_us) / 1e6:g} s, it must last for {HOLD_LEFT_S:g} s"
-        return "" if self._spent.add(hold.hold_id, lapses_us, now_us) else "the hold has paid for other work already"
+    def _claim(self, message: SignedRequest, response: Response, work_id: str, purpose: str, proof: object) -> Sale | None:
+        sale = self._sales.reserved(message.sender, work_id)
+        if sale is None or sale.purpose != purpose:
+            self.refuse(message, response, 409, "not_accepted", "this work was not accepted here, or too long ago")
+        elif reason := self._sales.claim(sale, proof):
+            self.refuse(message, response, 402, "unpaid", reason)
+        else:
+            return sale
+        return None
+
+    def _start(self, sale: Sale, request: Request) -> InFlightRequest:
+        """Start a sale whose work has arrived.
+
+        errors   BadRequestError if the work differs from its offer, or this node does not allow it
+        """
+        offer, fields = sale.offer, restricted_fields(request.path, request.body)
+        facts = _facts(request, offer)
+        if sale.ask.signature and NO_LIMIT in fields - offer.fields:
+            facts = f"max_tokens: {offer.max_tokens} were offered, the body sets no limit"
+        if isinstance(facts, str):
+            raise BadRequestError(400, facts, "wrong_size")
+        offered = facts._replace(prompt=offer.prompt_tokens, most=offer.max_tokens)  # as the buyer has them
+        bounds = bounds_of(request.path, request.body, offered, fields, is_metered=charges_for_tokens(self._runner.terms))
+        if refused := self._not_allowed(offer, fields | {UNPAID_TOKENS} if sale.would_be_underpaid(bounds) else fields):
+            raise BadRequestError(400, f"{', '.join(refused)}: not in peers.allowed_fields", reading.RESTRICTED)
+        if request.body.endswith(ASK_USAGE + b"}"):
+            request.body, _ = reading.ask_usage(request.body, reading.NO_USAGE, "final")
+        if sale.ask.max_output and NO_LIMIT in fields:
+            request.body = _with_output_limit(request, sale.ask.max_output, self._engine_client.adapter.kind)
+        sale.start(self._models_for(offer)[0], bounds, starts_engine=self._is_cold(offer))
+        return InFlightRequest.of(offer.id, request, facts, self._runner.clock.now())
 
     async def work(self, message: SignedRequest, response: Response) -> None:
         """Execute accepted work and send the answer in frames."""
@@ -371,40 +329,31 @@ class DelegationServer:
             self.refuse(message, response, 400, "malformed", "work has a head of id, path, headers and proof, and a body")
             return
         work_id, request, proof = content
-        paid = self.claim(message, response, work_id, "work", proof)
-        if paid is None:
+        sale = self._claim(message, response, work_id, "work", proof)
+        if sale is None:
             return
-        offer, hold_id, held_us = paid
-        ask, fields = self._asks.pop(work_id), restricted_fields(request.path, request.body)
-        facts, reason = _facts(request, offer), "wrong_size"
-        if ask.signature and NO_LIMIT in fields - offer.fields:
-            facts = f"max_tokens: {offer.max_tokens} were offered, the body sets no limit"
-        if not isinstance(facts, str) and (refused := self._not_allowed(offer, fields)):
-            facts, reason = f"{', '.join(refused)}: not in peers.allowed_fields", reading.RESTRICTED
-        if isinstance(facts, str):
-            self._runner.dispatch(RequestFinished(offer.id, answered=False, latency_s=0.0))
-            self.refuse(message, response, 400, reason, facts)
+        try:
+            job = self._start(sale, request)
+        except BadRequestError as error:
+            sale.settle()
+            self._free_place(work_id)
+            self.refuse(message, response, error.status, error.code, str(error))
             return
-        if request.body.endswith(ASK_USAGE + b"}"):
-            request.body, _ = reading.ask_usage(request.body, reading.NO_USAGE, "final")
-        job = InFlightRequest.of(offer.id, request, facts, self._runner.clock.now())
+        offer, hold_id = sale.offer, sale.hold_id
         scheduler = self._runner.scheduler
         engine = scheduler.placement.engine_of(scheduler.slots[offer.id])
         job.cached_tokens = engine.load.cached_tokens(offer.details.session, offer.details.shared_tokens)
         encoder = Encoder(self._identity, self.ledger, hold_id)
-        now_us = max(self._wallet.ledger.now_us(), held_us)  # the former lags by the delay of the network
-        until_us = now_us + round(offer.remaining_s * 1e6) if offer.has_deadline else NEVER_US
-        response.start(200, [*FRAMES, (DEADLINE, encoder.deadline(until_us, offer.forecast_tokens))])
+        response.start(200, [*FRAMES, (DEADLINE, encoder.deadline(sale.until_us, offer.forecast_tokens))])
         deliver = partial(self._deliver, hold_id) if proof else lambda _: None  # free work is not in the ledger
         sink = FrameWriter(
             response, encoder, job, self._runner.clock.now, offer.remaining_s if offer.has_deadline else math.inf, deliver
         )
-        job.keep_alive, job.starts_engine = sink.keep_alive, self._is_cold(offer)
-        job.restricted = fields
+        job.keep_alive = sink.keep_alive
         try:
-            await self.run(job, sink, message.sender, _Sale(offer, ask, hold_id))
+            await self.run(job, sink, message.sender, sale)
         except asyncio.CancelledError:
-            if job.starts_engine and not job.is_complete:
+            if sale.starts_engine and not job.is_complete:
                 self._abandoned_s.append(self._runner.clock.now())
             raise
         finally:
@@ -414,13 +363,13 @@ class DelegationServer:
                 lengths.forecast += provider.EMA_WEIGHT * (offer.forecast_tokens - lengths.forecast)
                 lengths.answer += provider.EMA_WEIGHT * (job.tokens - lengths.answer)
 
-    async def run(self, job: InFlightRequest, sink: "FrameWriter", origin: str, sale: _Sale | None = None) -> None:
+    async def run(self, job: InFlightRequest, sink: "FrameWriter", origin: str, sale: Sale | None = None) -> None:
         """Run a peer's request from the arrival of its content to its end."""
         runner = self._runner
         runner.jobs[job.id] = job
         is_only_here = sale is not None and self.is_only_here(origin, sale.offer)
         runner.dispatch(WorkReceived(job.id, bool(job.facts.model), is_only_here))
-        outcome = "cancelled"
+        outcome = CANCELLED
         try:
             kind, *rest = await job.wait_for_assignment()
             if kind == LOCAL:
@@ -434,29 +383,13 @@ class DelegationServer:
                 await sink.cut("executor_failed", 0)
         finally:
             del runner.jobs[job.id]
-            is_answered = outcome == SUCCESS or (outcome == "cancelled" and job.is_complete)
-            billed_micro = self._bill(job, sale, outcome) if sale else None
+            is_answered = outcome == SUCCESS or (outcome == CANCELLED and job.is_complete)
+            progress = Progress(job.prompt_tokens, job.reported_cached, job.tokens, job.is_complete)
+            billed_micro = sale.settle(outcome, progress) if sale else None
             latency_s = runner.clock.now() - job.arrived_s
             runner.dispatch(RequestFinished(job.id, is_answered, latency_s, job.tokens, billed_micro=billed_micro))
             if is_answered:
                 self._status.hosted(origin)
-
-    def _bill(self, job: InFlightRequest, sale: _Sale, outcome: str) -> int:
-        """Record and return what the origin owes for an execution."""
-        (offer, ask, hold_id), books = sale, self.seller.books
-        if not ask.max_micro:
-            return 0
-        ending = Ending.COMPLETE
-        if outcome != SUCCESS:
-            ending = unsigned_ending(job, has_client_left=outcome == "cancelled", is_sold=bool(ask.signature))
-        usage = checked_usage(job, ask, job.tokens)
-        is_bound = offer.has_deadline and job.tokens <= offer.forecast_tokens
-        is_late = is_bound and self._runner.clock.now() > job.arrived_s + offer.remaining_s
-        if is_late and ending is Ending.COMPLETE:
-            books.turnover.late_fees -= ask.max_micro * self._genesis.late_fee_per_mille / 1000 / MICRO
-        billed_micro = 0 if is_late else owed_micro(ending, ask, usage, offer.max_tokens)
-        books.record_sale(hold_id, self._models_for(offer)[0], reported_usage(job, usage), billed_micro)
-        return billed_micro
 
     def _deliver(self, hold_id: str, digest: str) -> None:
         self._spawn(self._wallet.deliver(hold_id, digest))
@@ -563,8 +496,7 @@ def offer_of(message: SignedRequest) -> Offer | None:
                 return None
             details = Details._make(more.get(name, 0) for name in Details._fields)
             fields = more.get("fields", [])
-            digits = more.get("digits", 0)
-            if not _is_valid(details) or not _are_names(fields) or not isinstance(digits, int) or digits < 0:
+            if not _is_valid(details) or not _are_names(fields) or read_coverage(more) is None:
                 return None
             if min(prompt, forecast, most) >= 1 and max(prompt, forecast, most) <= MOST_TOKENS and size >= 0 and -1e9 < left < 1e9:
                 rest = str(more.get("model", "")), details, frozenset(fields), more.get("has_deadline") is not False
@@ -605,6 +537,16 @@ def _facts(request: Request, offer: Offer) -> RequestInfo | str:
     if facts.most > offer.max_tokens:
         return f"max_tokens: {offer.max_tokens} were offered, the body allows {facts.most}"
     return facts._replace(tier=offer.tier, usage=ALL_USAGE)  # both sides count what the engine says at the peer's request
+
+
+def _with_output_limit(request: Request, tokens: int, engine_kind: str) -> bytes:
+    """Return the body of a request without a length limit, so that its answer ends after `tokens`."""
+    content, (name, *others) = reading.read_object(request.body), reading.ROUTES[request.path][1]
+    if request.path == "/v1/completions" and name not in content and engine_kind in ("vllm", "sglang"):
+        return request.body  # their default is 16 tokens
+    limits = {key: reading.whole_number(content.get(key)) or 0 for key in (name, *others) if key == name or key in content}
+    tokens = min([tokens, *(limit for limit in limits.values() if limit > 0)])
+    return reading.with_fields(request.body, *(b'"%b":%d' % (key.encode(), tokens) for key in limits))
 
 
 def work_of(body: bytes) -> tuple[str, Request, object] | None:

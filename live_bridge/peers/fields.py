@@ -24,6 +24,8 @@ from live_bridge.api.request import (
 NO_LIMIT = "no_max_tokens"
 OTHER_ROUTE = "other_route"
 """Names a route outside PATHS, so that nodes of release 0.3.0 decline the offer: they would refuse the work."""
+UNPAID_TOKENS = "unpaid_tokens"
+"""Names work with tokens that its buyer would not pay for."""
 WEB_SEARCH = "web_search"
 MAX_NAMES = 32
 _PLAIN = frozenset(

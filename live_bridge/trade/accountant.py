@@ -1,19 +1,47 @@
-"""Keeps a node's GPU cost in its books, and reports its trade to the status page and the dashboard."""
+"""Keeps a node's GPU cost in its books, and reports its trade and the owner's limits that have no effect."""
 
+import logging
 from collections import defaultdict
+from collections.abc import Collection, Iterator
 from dataclasses import asdict
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from live_bridge.config import TradeSettings, is_pool
 from live_bridge.context import NodeContext
 from live_bridge.engine.controller import EngineController
 from live_bridge.engine.fleet import EngineManager
 from live_bridge.trade.buyer import Buyer
+from wwwserve.conf import suggest
 from wwwserve.market.autoscaler.state import HOUR_S
 from wwwserve.market.market_config import MICRO
 
+_LOG = logging.getLogger(__name__)
 SAVE_S = 10.0
 """Wall-clock seconds of GPU cost that a crash can lose."""
+
+
+def unused_limits(
+    limits: TradeSettings, own: Collection[str], of_peers: Collection[str], *, no_trade: str = "", no_sales: str = ""
+) -> Iterator[str]:
+    """Describe each limit that cannot apply.
+
+    own, of_peers        the models of the own engines and of the peers; empty while they are unknown
+    no_trade, no_sales   why this node has none
+    """
+    if no_trade and limits.budget_per_day is not None:
+        yield f"trade.budget_per_day is unused, since {no_trade}"
+    selling = own, "engine", no_trade or no_sales, {price.model for price in (*limits.price, *limits.min_price)}
+    buying = of_peers, "peer", no_trade, {price.model for price in limits.max_price}
+    for key, (models, server, reason, priced) in {"price": selling, "min_price": selling, "max_price": buying}.items():
+        for price in getattr(limits, key):
+            if reason:
+                yield f"trade.{key} is unused, since {reason}"
+            elif models and price.model is not None and price.model not in models:
+                advice = suggest(price.model, models)
+                yield f"trade.{key}: the price of {price.model!r} is unused, since no {server} serves it; {advice}"
+            elif models and price.model is None and key != "max_price" and priced.issuperset(models):
+                yield f"trade.{key}: the entry without a model is unused, since each model has its own; remove it"
 
 
 class Accountant:
@@ -24,6 +52,7 @@ class Accountant:
         self._books = buyer.books
         self._counted_s: WeakKeyDictionary[EngineController, float] = WeakKeyDictionary()
         self._unsaved: defaultdict[str, float] = defaultdict(float)  # credits by model
+        self._unused: set[str] = set()
 
     @property
     def _credits_per_unit(self) -> float:
@@ -46,6 +75,25 @@ class Accountant:
             self._unsaved.clear()
         is_member = self._node.runner.scheduler.peers.is_member
         self._books.record_names((record.id, record.name) for record in self._node.directory.records() if is_member(record.id))
+
+    def warn_of_unused_limits(self, own_models: Collection[str]) -> None:
+        """Log each limit once when it becomes unused; models come and go."""
+        node, no_trade, no_sales = self._node, "", ""
+        if is_pool(node.runner.scheduler.config.terms):
+            no_trade = "work in a pool is free; to keep requests at home, use --policy local_only"
+        elif node.settings.is_closed_to_peers:
+            no_trade = "this node has no address for peers; set `advertise`"
+        elif node.policy_runner.name == "local_only":
+            no_sales = "the policy local_only sells nothing; choose another"
+        of_peers = sorted(
+            {model for record in node.directory.records() if record.id != node.identity.id for model in record.models}
+        )
+        texts = unused_limits(self._buyer.limits, own_models, of_peers, no_trade=no_trade, no_sales=no_sales)
+        unused = {text.partition("; ")[0]: text for text in texts}  # the advice may change with the peers
+        for key in sorted(unused.keys() - self._unused):
+            _LOG.warning("%s", unused[key])
+            node.history.event(unused[key])
+        self._unused = set(unused)
 
     def report(self) -> dict[str, Any]:
         """Return `trade` of GET /status; money is in credits."""

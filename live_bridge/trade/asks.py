@@ -31,6 +31,20 @@ class Offer(NamedTuple):
     has_deadline: bool = True
 
 
+class Coverage(NamedTuple):
+    """What the ask for an offer must cover, in the open market. Release 0.6.0 sends only the first two."""
+
+    is_per_token: bool = False  # the buyer limits its price per token, so the ask must have no fixed part
+    dense_bytes: int = 0  # of the prompt
+    max_prompt: int = 0  # the most tokens that the buyer pays for the prompt
+    choices: int = 1
+    max_micro: int = 0  # the escrow at which an answer without `max_tokens` is to end; 0 = the model's context ends it
+
+    def to_json(self) -> dict[str, Any]:
+        numbers = {"digits": self.dense_bytes, "max_prompt": self.max_prompt, "choices": self.choices, "max_micro": self.max_micro}
+        return {"pricing": "per_token" if self.is_per_token else "any"} | numbers
+
+
 class Usage(NamedTuple):
     """The tokens of a request."""
 
@@ -48,6 +62,13 @@ class Ask:
     cached_tokens: int = 0  # billed as cached, unless the engine reports its own count
     expires_s: float = 0.0  # on the seller's clock
     signature: str = ""
+    max_prompt: int = 0  # as in its Coverage
+    max_output: int = 0  # tokens at which the seller ends each choice of a request without `max_tokens`; 0 = it does not
+
+    @property
+    def is_metered(self) -> bool:
+        """Whether the bill depends on the tokens."""
+        return any(self.rates[1:])
 
     def bill_micro(self, usage: Usage, fixed_share: float = 1.0) -> int:
         price = fixed_share * self.rates.fixed + token_price(self.rates, usage)
@@ -97,6 +118,10 @@ def owners_rates(prices: list[TokenPrice], model: str) -> Rates | None:
     return Rates(0.0, price.prompt / MILLION, CACHED_SHARE * price.prompt / MILLION, price.output / MILLION)
 
 
+def charges_for_tokens(terms: Any) -> bool:
+    return bool(terms.payment_rule or terms.price_per_ktoken_micro)
+
+
 def fixed_ask(terms: Any, price_micro: int, prompt: int, max_tokens: int) -> Ask:
     """Express the price of a market without a payment rule as an ask; `price_micro` covers the longest answer."""
     each = terms.price_per_ktoken_micro / 1000 / MICRO
@@ -107,7 +132,11 @@ def _are_numbers(*values: object) -> bool:
     return all(isinstance(value, int | float) and not isinstance(value, bool) and 0 <= value <= MAX_NUMBER for value in values)
 
 
-def read_ask(value: object) -> Ask | None:
+def _are_counts(*values: object) -> bool:
+    return all(type(value) is int and 0 <= value <= MAX_NUMBER for value in values)
+
+
+def read_ask(value: Any) -> Ask | None:
     """Parse a peer's ask; None if it is malformed."""
     match value:
         case {
@@ -116,9 +145,18 @@ def read_ask(value: object) -> Ask | None:
             "cached_tokens": int(cached_tokens),
             "expires_s": expires_s,
             "signature": str(signature),
+            **more,
         } if _are_numbers(*rates, max_micro, cached_tokens, expires_s) and len(signature) <= 128:
-            return Ask(Rates(*map(float, rates)), max_micro, cached_tokens, float(expires_s), signature)
+            limits = more.get("max_prompt", 0), more.get("max_output", 0)
+            if _are_counts(*limits):
+                return Ask(Rates(*map(float, rates)), max_micro, cached_tokens, float(expires_s), signature, *limits)
     return None
+
+
+def read_coverage(offer: dict[str, Any]) -> Coverage | None:
+    """Parse that part of a peer's offer; None if it is malformed."""
+    numbers = offer.get("digits", 0), offer.get("max_prompt", 0), offer.get("choices") or 1, offer.get("max_micro", 0)
+    return Coverage(offer.get("pricing") == "per_token", *numbers) if _are_counts(*numbers) else None
 
 
 def read_posted_prices(value: Any) -> PostedPrices | None:

@@ -1,14 +1,17 @@
-"""What a buyer owes for a request, by the way in which it has ended. docs/trade.md has the table."""
+"""The bill for one execution. Buyer and seller both call `bill`, each with what it has seen. docs/trade.md has the table."""
 
 from enum import Enum, auto
+from typing import NamedTuple
 
-from live_bridge.api.request import InFlightRequest
-from live_bridge.peers.fields import NO_LIMIT
+from live_bridge.api.proxy import FAILED_BEFORE_OUTPUT, REJECTED, SUCCESS
 from live_bridge.trade.asks import Ask, Usage
-from live_bridge.trade.counts import Count, max_prompt_tokens, prompt_digits
+from live_bridge.trade.bounds import Bounds, Count
+
+CANCELLED = "cancelled"
+"""The result of an execution whose client has hung up; api/proxy.py has the others."""
 
 
-class Ending(Enum):
+class Outcome(Enum):
     COMPLETE = auto()  # with the seller's signed receipt
     UNSIGNED = auto()  # complete, but the client hung up before the receipt arrived
     PARTIAL = auto()  # the client hung up, or the seller failed, after the first token
@@ -16,46 +19,71 @@ class Ending(Enum):
     NO_ANSWER = auto()
 
 
-def owed_micro(ending: Ending, ask: Ask, usage: Usage, max_tokens: int) -> int:
-    """Return what is owed unless the answer is late. Without a receipt, the ledger never pays a whole escrow."""
-    match ending:
-        case Ending.COMPLETE:
-            return ask.bill_micro(usage)
-        case Ending.UNSIGNED:
-            owed = ask.bill_micro(usage)
-        case Ending.PARTIAL:  # not by the forecast, which a peer's short answers would lower
-            owed = ask.bill_micro(usage, fixed_share=min(usage.output / max_tokens, 1.0))
-        case Ending.ABANDONED:
-            owed = ask.bill_micro(usage) // 2
-        case Ending.NO_ANSWER:
-            owed = 0
-    return min(owed, max(ask.max_micro - 1, 0))
+class Progress(NamedTuple):
+    """How far an answer has come, by the counts of the seller's engine."""
+
+    prompt: int = 0  # 0 = not reported; `output` then counts the events of a stream
+    cached: int | None = None
+    output: int = 0
+    is_complete: bool = False  # a stream has had its last token
 
 
-def unsigned_ending(job: InFlightRequest, *, has_client_left: bool, is_sold: bool = False) -> Ending:
-    """Classify an execution that has ended without a receipt.
+class Bill(NamedTuple):
+    outcome: Outcome
+    usage: Usage  # the tokens that are billed
+    reported: Usage  # those that the client sees, for the books
+    amount_micro: int  # owed unless the answer is late
 
-    is_sold   the seller has received the work under a signed ask
+
+def bill(
+    ask: Ask, bounds: Bounds, result: str, progress: Progress, *, starts_engine: bool = False, answer: Count | None = None
+) -> Bill:
+    """Bill an execution that has ended with `result`, such as SUCCESS.
+
+    answer   the buyer's own count of the output
     """
-    if has_client_left and job.is_complete:
-        return Ending.UNSIGNED
-    if job.tokens:
-        return Ending.PARTIAL
-    has_unseen_work = job.starts_engine or (is_sold and not job.facts.stream)
-    return Ending.ABANDONED if has_client_left and has_unseen_work else Ending.NO_ANSWER
+    outcome = _outcome(result, progress, has_unseen_work=starts_engine or (bool(ask.signature) and not bounds.is_streamed))
+    usage = _checked_usage(ask, bounds, progress, answer)
+    match outcome:
+        case Outcome.COMPLETE | Outcome.UNSIGNED:
+            amount_micro = ask.bill_micro(usage)
+        case Outcome.PARTIAL:  # not by the forecast, which a peer's short answers would lower
+            amount_micro = ask.bill_micro(usage, fixed_share=min(usage.output / bounds.max_tokens, 1.0))
+        case Outcome.ABANDONED:
+            amount_micro = ask.bill_micro(usage) // 2
+        case Outcome.NO_ANSWER:
+            amount_micro = 0
+    if outcome is not Outcome.COMPLETE:  # without a receipt, the ledger never pays a whole escrow
+        amount_micro = min(amount_micro, max(ask.max_micro - 1, 0))
+    reported = Usage(progress.prompt or usage.prompt, usage.cached, max(progress.output, usage.output))
+    return Bill(outcome, usage, reported, amount_micro)
 
 
-def checked_usage(job: InFlightRequest, ask: Ask, output: int, counted: Count | None = None) -> Usage:
-    """Return the tokens to bill. The seller's count of the prompt holds up to the limit of `counted`, or else of an estimate."""
-    facts = job.facts
-    own = counted or Count(facts.prompt, max_prompt_tokens(facts.prompt, prompt_digits(job)))
-    prompt = own.billed(job.prompt_tokens) if job.prompt_tokens > 0 else own.tokens
-    if NO_LIMIT not in (job.restricted or ()):
-        output = min(output, facts.most)
-    cached = ask.cached_tokens if job.reported_cached is None else job.reported_cached
+def misses_deadline(until_us: int, covered_tokens: int, tokens: int, now_us: int) -> bool:
+    """Apply the ledger's rule to an answer that ends now: a signed deadline holds only up to the tokens that it covers."""
+    return tokens <= covered_tokens and now_us > until_us
+
+
+def _outcome(result: str, progress: Progress, *, has_unseen_work: bool) -> Outcome:
+    if result == SUCCESS:
+        return Outcome.COMPLETE
+    if result in (FAILED_BEFORE_OUTPUT, REJECTED):
+        return Outcome.NO_ANSWER
+    if result == CANCELLED and progress.is_complete:
+        return Outcome.UNSIGNED
+    if progress.output:
+        return Outcome.PARTIAL
+    return Outcome.ABANDONED if result == CANCELLED and has_unseen_work else Outcome.NO_ANSWER
+
+
+def _checked_usage(ask: Ask, bounds: Bounds, progress: Progress, answer: Count | None) -> Usage:
+    prompt = bounds.prompt.billed(progress.prompt) if progress.prompt else bounds.prompt.tokens
+    output = progress.output
+    if output and bounds.is_streamed and not progress.prompt:  # the first token has an event of its own
+        output = 1 + (output - 1) * bounds.tokens_per_event
+    if answer:
+        output = answer.billed(output)
+    if not bounds.is_unlimited:
+        output = min(output, bounds.max_tokens)
+    cached = ask.cached_tokens if progress.cached is None else progress.cached
     return Usage(prompt, min(cached, prompt), output)
-
-
-def reported_usage(job: InFlightRequest, billed: Usage) -> Usage:
-    """Return the tokens for the books: those that the client sees in `usage`, even if fewer are billed."""
-    return Usage(job.prompt_tokens or billed.prompt, billed.cached, job.tokens)

@@ -24,6 +24,11 @@ CREATE TABLE IF NOT EXISTS trades (
 CREATE TABLE IF NOT EXISTS unsettled (
     hold_id TEXT PRIMARY KEY, payee TEXT, day TEXT, held_micro INTEGER, owed_micro INTEGER
 ) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS unverified (hold_id TEXT PRIMARY KEY) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS free_trades (
+    day TEXT, model TEXT, peer TEXT, is_sale INTEGER, requests INTEGER, prompt INTEGER, cached INTEGER, output INTEGER,
+    PRIMARY KEY (day, model, peer, is_sale)
+) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS spending (day TEXT PRIMARY KEY, micro INTEGER) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS gpu_costs (day TEXT, model TEXT, credits REAL, PRIMARY KEY (day, model)) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS names (peer TEXT PRIMARY KEY, name TEXT) WITHOUT ROWID;
@@ -31,6 +36,10 @@ CREATE TABLE IF NOT EXISTS names (peer TEXT PRIMARY KEY, name TEXT) WITHOUT ROWI
 _ADD_SPENDING = "INSERT INTO spending VALUES (?, ?) ON CONFLICT (day) DO UPDATE SET micro = micro + excluded.micro"
 _ADD_GPU_COST = "INSERT INTO gpu_costs VALUES (?, ?, ?) ON CONFLICT (day, model) DO UPDATE SET credits = credits + excluded.credits"
 _ADD_TRADE = "INSERT OR IGNORE INTO trades VALUES (?, ?, ?, ?, ?)"
+_ADD_FREE_TRADE = """
+INSERT INTO free_trades VALUES (?, ?, ?, ?, 1, ?, ?, ?) ON CONFLICT (day, model, peer, is_sale) DO UPDATE SET
+requests = requests + 1, prompt = prompt + excluded.prompt, cached = cached + excluded.cached, output = output + excluded.output
+"""
 
 
 def day_of(unix_s: float) -> str:
@@ -50,7 +59,7 @@ def backup(data_dir: Path, folder: Path) -> None:
         raise UserError(f"{target}: cannot copy {source} there: {error}; repeat the backup into a new folder") from None
 
 
-class Purchase(NamedTuple):
+class OpenEscrow(NamedTuple):
     """An escrow of this node that the ledger has not settled yet."""
 
     hold_id: str
@@ -115,14 +124,22 @@ class Books:
         """Return today's payments, plus the escrows that are still open."""
         return sum(micro for (micro,) in self._db.execute("SELECT micro FROM spending WHERE day = ?", (self.today,)))
 
-    def open_purchase(self, purchase: Purchase) -> bool:
-        """Count a whole escrow as spent until it is settled; return whether that is stored."""
-        spending = _ADD_SPENDING, (purchase.day, purchase.held_micro)
-        return self._write(("INSERT INTO unsettled VALUES (?, ?, ?, ?, ?)", purchase), spending)
+    def held_today_micro(self) -> int:
+        """Return the part of that which is in open escrows."""
+        return int(self._db.execute("SELECT total(held_micro) FROM unsettled WHERE day = ?", (self.today,)).fetchone()[0])
 
-    def record_debt(self, hold_id: str, model: str, usage: Usage, owed_micro: int) -> None:
+    def open_purchase(self, escrow: OpenEscrow) -> bool:
+        """Count a whole escrow as spent until it is settled; return whether that is stored."""
+        spending = _ADD_SPENDING, (escrow.day, escrow.held_micro)
+        return self._write(("INSERT INTO unsettled VALUES (?, ?, ?, ?, ?)", escrow), spending)
+
+    def record_debt(self, hold_id: str, model: str, usage: Usage, owed_micro: int, *, is_verified: bool = True) -> None:
         debt = "UPDATE unsettled SET owed_micro = ? WHERE hold_id = ?", (owed_micro, hold_id)
-        self._write((_ADD_TRADE, (hold_id, model, *usage)), debt)
+        marks = [] if is_verified else [("INSERT OR IGNORE INTO unverified VALUES (?)", (hold_id,))]
+        self._write((_ADD_TRADE, (hold_id, model, *usage)), debt, *marks)
+
+    def is_unverified(self, hold_id: str) -> bool:
+        return self._db.execute("SELECT 1 FROM unverified WHERE hold_id = ?", (hold_id,)).fetchone() is not None
 
     def close_purchase(self, hold_id: str, paid_micro: int) -> None:
         """Return the rest of an escrow to the budget of its day."""
@@ -132,14 +149,22 @@ class Books:
             self.turnover.purchases += 1
             self.turnover.spent += paid_micro / MICRO
 
-    def unsettled(self) -> list[Purchase]:
-        return [Purchase(*row) for row in self._db.execute("SELECT * FROM unsettled")]
+    def unsettled(self) -> list[OpenEscrow]:
+        return [OpenEscrow(*row) for row in self._db.execute("SELECT * FROM unsettled")]
 
     def record_sale(self, hold_id: str, model: str, usage: Usage, billed_micro: int) -> None:
         self._write((_ADD_TRADE, (hold_id, model, *usage)))
         if billed_micro:
             self.turnover.sales += 1
             self.turnover.earned += billed_micro / MICRO
+
+    def record_free_trade(self, model: str, peer: str, usage: Usage, *, is_sale: bool) -> None:
+        """Count a request at price 0, of which the ledger has no payment."""
+        self._write((_ADD_FREE_TRADE, (self.today, model, peer, is_sale, *usage)))
+
+    def free_trades(self) -> list[tuple[str, str, str, bool, int, int, int, int]]:
+        """Return day, model, peer, whether this node sold, requests, and their Usage."""
+        return self._db.execute("SELECT * FROM free_trades").fetchall()
 
     def trade(self, hold_id: str) -> tuple[str, Usage] | None:
         """Return the model and the tokens that an escrow has paid for."""

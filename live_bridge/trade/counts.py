@@ -1,40 +1,42 @@
 """A buyer's checks of token counts: it counts what it sends and receives, and compares the sellers of a model."""
 
 import asyncio
+import json
 import re
+from collections.abc import Iterator
 from contextlib import suppress
 from statistics import median_low
-from typing import Any, NamedTuple
+from typing import Any
 
 import orjson
 
 from live_bridge.api.proxy import EngineClient
-from live_bridge.api.request import BYTES_PER_TOKEN, MAY_HAVE_MEDIA, RESPONSES, InFlightRequest, read_object
+from live_bridge.api.request import BYTES_PER_TOKEN, PATHS, RESPONSES, RequestInfo, read_object
+from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.http.types import HttpError
+from live_bridge.trade.bounds import COUNT_FACTOR, TEMPLATE_TOKENS, Bounds, Count, count_dense_bytes
+from live_bridge.trade.tokenizer import Tokenizer
 
-TEMPLATE_TOKENS = 64
-"""Allowance for a chat template, which may differ between two hosts of a model."""
-_SPECIAL_TOKENS = 16
-"""Allowance for the tokens of an answer that have no text, such as its end. Tool calls get TEMPLATE_TOKENS."""
-_COUNT_FACTOR = 2
-"""Without a tokenizer, a buyer accepts a count of up to this factor times its estimate."""
+_MARKUP_TOKENS = 4
+"""Allowance for what a template puts around each text of a request, such as a role or a message."""
 _RESPLIT_FACTOR = 1.05
 """A model may generate a text in more tokens than its tokenizer splits it into."""
 TOKENIZE_S = 2.0
 """Wall-clock limit of a count."""
-_MAX_TEXT_BYTES = 1 << 19
+_MAX_TEXT_BYTES, _MAX_PROMPT_BYTES = 1 << 19, 2 << 20
 _TEXTS_PER_TURN = 1000
 """Of the event loop: a seller can put millions into one answer."""
 _TEXT = re.compile(
-    rb'"(?:content|text|delta|reasoning|reasoning_content|thinking|refusal|arguments|partial_json)":\s*+"((?:[^"\\]++|\\.)*+)'
+    rb'"(?:content|text|delta|reasoning|reasoning_content|thinking|refusal|arguments|partial_json|tool_plan)":\s*+"((?:[^"\\]++|\\.)*+)'
     rb'|"(?:input|token_ids)":\s*+([\[{].*)',
     re.DOTALL,
 )
 """Generated text in an answer, and generated values whose end only a parser would find."""
 _WORD = re.compile(rb" [A-Za-z]{1,20}")
 """An event with this text is one token."""
-_FINISHED = re.compile(rb'"finish_reason":\s*"|^data: ?\[DONE]', re.MULTILINE)
+_FINISHED = re.compile(rb'"finish_reason":\s*"|^data: ?\[DONE]|^event: ?(?:response.(?:in)?complete|message_delta)', re.MULTILINE)
 _PROMPT_FIELDS = "model", "prompt", "messages", "add_special_tokens", "chat_template", "chat_template_kwargs"
+_TEXT_FIELDS = "prompt", "messages", "input", "system", "instructions", "texts", "query"
 _UNCOUNTED_FIELDS = "tools", "functions", "documents", "response_format", "suffix", "prompt_embeds"
 """Engines add these to a prompt in different ways."""
 _WEIGHT = 0.1
@@ -44,81 +46,88 @@ _NOISE = 0.1
 _MAX_MODELS, _MAX_SELLERS = 256, 256
 
 
-class Count(NamedTuple):
-    """A buyer's count of a prompt or an answer."""
-
-    tokens: int
-    limit: int  # the highest count of an honest seller
-
-    def billed(self, claimed: int) -> int:
-        return claimed if claimed <= self.limit else self.tokens
-
-
-def count_digits(text: bytes) -> int:
-    return len(text) - len(text.translate(None, b"0123456789"))
-
-
-def max_prompt_tokens(estimate: int, digits: int) -> int:
-    """Return the limit for a prompt that the buyer cannot tokenize. Most tokenizers give each digit a token."""
-    return min(_COUNT_FACTOR * estimate + digits, BYTES_PER_TOKEN * estimate) + TEMPLATE_TOKENS
-
-
-def prompt_digits(job: InFlightRequest) -> int:
-    """Return the digits of a request, unless its estimate is not by its size: it has token ids or files."""
-    return count_digits(job.body) if len(job.body) <= 1.1 * BYTES_PER_TOKEN * job.facts.prompt else 0
+def _texts(below: list[Any]) -> Iterator[str]:
+    while below:
+        value = below.pop()
+        if isinstance(value, str):
+            yield value
+        elif isinstance(value, list | dict):
+            below += value.values() if isinstance(value, dict) else value
 
 
 class TokenMeter:
-    """Counts what a buyer sends and receives in one execution: by its own vLLM if that runs the model, else by the text."""
+    """Counts the prompt and the answer of one execution: by the own vLLM, else by the model's tokenizer, else by their size."""
 
-    def __init__(self, job: InFlightRequest, client: EngineClient | None = None) -> None:
-        self._job = job
+    def __init__(
+        self, path: str, facts: RequestInfo, bounds: Bounds, client: EngineClient | None = None, tokenizer: Tokenizer | None = None
+    ) -> None:
+        self._path = path
+        self._facts = facts
         self._client = client
-        self.prompt: Count | None = None  # if it is exact
+        self._tokenizer = tokenizer
+        self.bounds = bounds
+        self.prompt = bounds.prompt
         self.text_bytes = 0
         self._tokens = self._limit = 0.0
-        self._empty_events = self._non_ascii = 0
+        self._empty_events = self._non_ascii = self._tool_calls = 0
         self._text: bytearray | None = None  # of an answer to be tokenized, with the escapes of JSON
-        self._is_tokenized = False
+        self._tokenized = 0
+        self._has_tools = False
 
-    async def count_prompt(self) -> None:
-        job = self._job
-        if not job.path.endswith("completions") or job.facts.choices > 1:
+    @property
+    def advice(self) -> str:
+        """Why a count may be unverified, for the owner."""
+        if self._tokenizer:
+            return "no tokenizer sees files, hidden reasoning or what a template adds; `live_bridge statement` shows the amount"
+        return "run `hf download MODEL tokenizer.json`, or put that file into DATA_DIR/tokenizers/MODEL/"
+
+    async def count_prompt(self, body: bytes) -> None:
+        """Tokenize the prompt if possible; only then is the answer tokenized, too."""
+        self._has_tools = b'"tools"' in body or b'"functions"' in body
+        if not (self._tokenizer or self._engine()):
             return
-        request = read_object(job.body)
-        is_chat = job.path.endswith("chat/completions")
-        if any(map(request.get, _UNCOUNTED_FIELDS)) or (is_chat and MAY_HAVE_MEDIA.search(job.body)):
-            return
-        if not request.get("ignore_eos"):  # such an answer may have any number of special tokens
+        is_interleaved = self._facts.stream and self._facts.choices > 1
+        if not is_interleaved:
             self._text = bytearray()
-        match request.get("prompt"):
-            case [int(), *_] as ids if not is_chat:
-                self.prompt = Count(len(ids), len(ids))
-            case _ if count := await self._tokenize({name: request[name] for name in _PROMPT_FIELDS if name in request}):
-                self.prompt = Count(count, count + (TEMPLATE_TOKENS if is_chat else 0))
+        if self.prompt.verified or self.bounds.has_unseen_prompt or len(body) > _MAX_PROMPT_BYTES:
+            return
+        request = read_object(body)
+        extras = [json.dumps(request[name], ensure_ascii=False) for name in _UNCOUNTED_FIELDS if request.get(name)]
+        is_plain = self._path.endswith("completions") and self._facts.choices == 1 and not extras
+        if is_plain and (count := await self._count_by_engine({name: request[name] for name in _PROMPT_FIELDS if name in request})):
+            limit = count + (TEMPLATE_TOKENS if self._path.endswith("chat/completions") else 0)
+            self.prompt = Count(count, limit, limit)
+            return
+        texts = [*_texts([request.get(name) for name in _TEXT_FIELDS]), *extras]
+        if count := await self._count_by_file("\n".join(texts)):
+            verified = count + _MARKUP_TOKENS * len(texts) + TEMPLATE_TOKENS
+            has_all_text = self._path in PATHS and not extras
+            limit = verified + self.bounds.template_tokens if has_all_text else max(verified, self.prompt.limit)
+            self.prompt = Count(count, limit, verified)
 
     async def count_answer(self, part: bytes, *, is_streamed: bool) -> None:
-        """Count a whole answer, or some events of one."""
-        if self._is_tokenized:  # text after the end would escape the tokenizer
+        """Count a whole answer, or some whole events of one."""
+        if self._tokenized:  # text after the end would escape the tokenizer
             return
+        if self._has_tools and not (is_streamed and b'"response":' in part):  # such an event repeats the request's tools
+            self._tool_calls += part.count(b'"name":')
         for number, match in enumerate(_TEXT.finditer(part), 1):
             if number % _TEXTS_PER_TURN == 0:
                 await asyncio.sleep(0)
-            if is_streamed and self._job.path == RESPONSES and not match[0].startswith(b'"delta"'):
+            if is_streamed and self._path == RESPONSES and not match[0].startswith(b'"delta"'):
                 continue  # its last events repeat the text
             self._add(match[1] or match[2] or b"")
-            if self._text is not None:
-                self._text += match[1] or b""
+            if match[2]:
+                self._text = None
+            elif self._text is not None:
+                self._text += match[1]
         if self.text_bytes > _MAX_TEXT_BYTES:
             self._text = None
         if self._text and (not is_streamed or _FINISHED.search(part)):
             text = read_object(b'{"prompt": "%b", "add_special_tokens": false}' % bytes(self._text))
             self._text = None
-            if count := await self._tokenize(text | {"model": self._job.facts.model}):
-                self._tokens = count
-                self._limit = _RESPLIT_FACTOR * count
-                self._non_ascii = 0
-                self._is_tokenized = True
+            by_engine = await self._count_by_engine(text | {"model": self._facts.model})
+            self._tokenized = by_engine or await self._count_by_file(text.get("prompt", ""))
 
     def _add(self, text: bytes) -> None:
         self.text_bytes += len(text)
@@ -130,24 +139,36 @@ class TokenMeter:
         else:
             estimate = len(text) / BYTES_PER_TOKEN
             self._tokens += max(estimate, 1)
-            self._limit += min(max(_COUNT_FACTOR * estimate + count_digits(text), 1), len(text))
+            self._limit += min(max(COUNT_FACTOR * estimate + count_dense_bytes(text), 1), len(text))
             self._non_ascii += len(text) - len(text.decode("ascii", "ignore"))
 
     @property
     def answer(self) -> Count:
-        """An event without text counts only as part of a character, or under `ignore_eos`, where it may be a special token."""
-        ignores_eos = self._job.facts.states_length and read_object(self._job.body).get("ignore_eos")
-        silent = self._empty_events if ignores_eos else min(self._empty_events, self._non_ascii)
-        margin = TEMPLATE_TOKENS if b'"tools"' in self._job.body else _SPECIAL_TOKENS
-        return Count(round(self._tokens) + silent, round(self._limit) + silent + margin)
+        """An event without text counts only as part of a character."""
+        markup = TEMPLATE_TOKENS * self._tool_calls
+        if self._tokenized:
+            limit = round(_RESPLIT_FACTOR * self._tokenized)
+            return Count(self._tokenized, limit + markup + self.bounds.textless_tokens, limit + TEMPLATE_TOKENS)
+        silent = min(self._empty_events, self._non_ascii)
+        return Count(round(self._tokens) + silent, round(self._limit) + silent + markup + self.bounds.textless_tokens)
 
-    async def _tokenize(self, request: dict[str, Any]) -> int:
-        """Return the count of a running vLLM with the request's model; 0 if there is none."""
-        client, model = self._client, self._job.facts.model
-        if client is None:
-            return 0
-        engine = client.engines.pick(model=model)
-        if not (model in engine.models and engine.adapter.kind == "vllm" and engine.is_in_service and engine.alive):
+    async def _count_by_file(self, text: str) -> int:
+        with suppress(TimeoutError):
+            return await asyncio.wait_for(self._tokenizer.count(text), TOKENIZE_S) if self._tokenizer else 0
+        return 0
+
+    def _engine(self) -> EngineMonitor | None:
+        """Return a running vLLM with the request's model."""
+        if self._client is None:
+            return None
+        engine = self._client.engines.pick(model=self._facts.model)
+        is_able = self._facts.model in engine.models and engine.adapter.kind == "vllm" and engine.is_in_service and engine.alive
+        return engine if is_able else None
+
+    async def _count_by_engine(self, request: dict[str, Any]) -> int:
+        """Return the count of such an engine; 0 if there is none."""
+        client, engine = self._client, self._engine()
+        if client is None or engine is None:
             return 0
         with suppress(HttpError, TimeoutError, orjson.JSONEncodeError):
             status, answer = await asyncio.wait_for(client.post("/tokenize", orjson.dumps(request), engine), TOKENIZE_S)

@@ -14,6 +14,7 @@ from live_bridge.trade.asks import (
     MAX_NUMBER,
     MILLION,
     Ask,
+    Coverage,
     Offer,
     PostedPrices,
     Usage,
@@ -21,10 +22,9 @@ from live_bridge.trade.asks import (
     owners_rates,
     per_token,
     read_ask,
-    token_price,
 )
 from live_bridge.trade.books import Books
-from live_bridge.trade.counts import max_prompt_tokens
+from live_bridge.trade.bounds import max_prompt_tokens
 from wwwserve.market import payment
 from wwwserve.market.market_config import MICRO
 from wwwserve.market.payment import Rates
@@ -61,34 +61,42 @@ class Seller:
         floor = Rates(*map(max, _FREE, *floors))
         return floor if all(fixed) else Rates(*map(max, rates, floor)), floor
 
-    def ask(self, buyer: str, offer: Offer, models: Collection[str], price: Price, *, is_per_token: bool, digits: int = 0) -> Ask:
+    def ask(self, buyer: str, offer: Offer, coverage: Coverage, contexts: Mapping[str, int], price: Price) -> Ask:
         """Sign the ask for a request. `miss_price` caps what the policy asks, unless `is_uncapped`, but never the owner's prices.
 
-        is_per_token   the buyer limits its price per token, so the ask must have no fixed part
-        digits         in the prompt, which raise its limit of tokens
+        contexts   tokens by the priced name of each model that may answer; 0 = unknown
         """
         runner, rates = self._runner, Rates(*price.rates)
         cached = min(price.cached_tokens, offer.prompt_tokens)
-        if is_per_token:
+        if coverage.is_per_token:
             rates = per_token(rates, Usage(offer.prompt_tokens, cached, min(offer.forecast_tokens, offer.max_tokens)))
-        rates, floor = self._with_owners_prices(rates, models)
-        prompt = max_prompt_tokens(offer.prompt_tokens, digits)
-        longest = max(offer.max_tokens, runner.scheduler.world.net[0].max_prompt if NO_LIMIT in offer.fields else 0)
-        floor_micro = round(token_price(floor, Usage(prompt, 0, offer.max_tokens)) * MICRO)
+        rates, uncapped = self._with_owners_prices(rates, contexts)
         if is_uncapped(rates, payment.miss_price(runner.terms), has_deadline=offer.has_deadline):
-            # the answer stays capped: a generous max_tokens would hold all of the buyer's credit
-            max_micro = round(rates.uncached * prompt * MICRO) + payment.bill_micro(runner.terms, rates, 0, 0, longest)
-        else:
-            max_micro = payment.bill_micro(runner.terms, rates, prompt, 0, longest)
-        max_micro = max(max_micro, min(floor_micro, int(MAX_NUMBER)))
-        ask = Ask(rates, max_micro, cached, runner.clock.now() + ASK_S * max(runner.clock.time_scale, 1.0))
+            uncapped = rates
+        prompt = coverage.max_prompt or max_prompt_tokens(offer.prompt_tokens, coverage.dense_bytes)
+        prompt_price = uncapped.fixed + uncapped.uncached * prompt
+        longest, max_output = offer.max_tokens, 0
+        if NO_LIMIT in offer.fields:
+            context = max(tokens or runner.scheduler.world.net[0].max_prompt for tokens in contexts.values())
+            if coverage.max_micro and uncapped.output:
+                affordable = (coverage.max_micro / MICRO - prompt_price) / uncapped.output
+                each = max(affordable, offer.max_tokens) / coverage.choices
+                if prompt + each <= context:  # engines refuse a limit that does not fit
+                    max_output = int(each)
+            longest = max((max_output or context) * coverage.choices, offer.max_tokens)
+        uncapped_micro = round(min((prompt_price + uncapped.output * longest) * MICRO, MAX_NUMBER))
+        max_micro = max(payment.bill_micro(runner.terms, rates, prompt, 0, longest), uncapped_micro)
+        expires_s = runner.clock.now() + ASK_S * max(runner.clock.time_scale, 1.0)
+        ask = Ask(rates, max_micro, cached, expires_s, max_prompt=coverage.max_prompt, max_output=max_output)
         return replace(ask, signature=self._identity.sign(_DOMAIN, self._payload(buyer, offer, ask)).hex())
 
     def _payload(self, buyer: str, offer: Offer, ask: Ask) -> bytes:
         request = offer.id, offer.model, offer.tier, offer.prompt_tokens, offer.max_tokens, int(NO_LIMIT in offer.fields)
         numbers = (float(number).hex() for number in (*ask.rates, ask.expires_s))
         incarnation = self._runner.scheduler.config.incarnation  # the clock and the redeemed asks end with the process
-        return canonical_bytes(incarnation, buyer, *request, *numbers, ask.max_micro, ask.cached_tokens)
+        return canonical_bytes(
+            incarnation, buyer, *request, *numbers, ask.max_micro, ask.cached_tokens, ask.max_prompt, ask.max_output
+        )
 
     def redeem(self, buyer: str, offer: Offer, value: object) -> Ask | None:
         """Return the ask that comes with an offer; None if it is forged, for another request, expired or used."""

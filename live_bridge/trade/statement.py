@@ -3,6 +3,8 @@
 import argparse
 import asyncio
 import csv
+import io
+import re
 import sys
 from collections import Counter, defaultdict
 from collections.abc import Sequence
@@ -18,7 +20,7 @@ from live_bridge.config import NodeSettings, node_settings
 from live_bridge.errors import UserError
 from live_bridge.factory import certificates
 from live_bridge.http.client import HttpClient
-from live_bridge.identity import load
+from live_bridge.identity import load, node_id
 from live_bridge.ledger.audit import PAGE, Pages
 from live_bridge.ledger.chain import MICROSECONDS, ChainEntry, ChainError, Genesis, from_json, read_genesis
 from live_bridge.ledger.client import PREFIX, read_json, read_view
@@ -31,37 +33,74 @@ from wwwserve.market.market_config import MICRO
 
 KEYS = ("day", "model", "peer")
 COUNTS = ("sold", "bought", "prompt_tokens", "cached_tokens", "output_tokens")
-MONEY = ("earned", "spent", "penalties", "gpu_cost", "net", "transfers")
+MONEY = ("earned", "spent", "penalties", "gpu_cost", "net", "transfers", "unverified")
+_LAST_DAY = "9999-12-31"
 
 
 class Statement:
     """Sums of COUNTS and MONEY (micro-credits) by KEYS. A request counts on the day (UTC) on which it began."""
 
-    def __init__(self, account: str, genesis: Genesis, books: Books) -> None:
+    def __init__(self, account: str, genesis: Genesis, books: Books, since: str = "", until: str = _LAST_DAY) -> None:
         self._account = account
         self._genesis = genesis
         self._books = books
+        self._since = since
+        self._until = until
         self._holds: dict[str, tuple[str, str]] = {}  # day and peer of this account's open escrows
-        self.balance_micro = genesis.endowment_micro
+        self._others_holds: set[str] = set()
+        self._expected_micro: int | None = None  # the balance by the entries read; None if it depends on earlier ones
+        self._penalty_day = ""  # of a late fee or duel whose amount the next balance will show
+        self.balance_micro = 0
         self.sums: defaultdict[tuple[str, str, str], Counter[str]] = defaultdict(Counter)
-        for day, model, cost in books.gpu_costs():
-            self.sums[day, model, ""]["gpu_cost"] += round(cost * MICRO)
 
     async def read(self, pages: Pages, view: View) -> None:
-        """Add the journal up to the head of `view`."""
-        for first in range(1, view.head.place + 1, PAGE):
-            for entry in await pages(first, min(PAGE, view.head.place + 1 - first)):
-                if entry.accepted and entry.account:
+        """Add the period's part of the journal, and as much before it as its first penalty needs."""
+        first, lead = await self._first_place(pages, view.head.place), PAGE
+        while not await self._read_from(max(first - lead, 1), pages, view):
+            if lead >= first:
+                raise ChainError("the journal settles an escrow that it lacks")
+            lead *= 8
+        self.balance_micro = sum(view.accounts[self._account])
+        for day, model, cost in self._books.gpu_costs():
+            self.sums[day, model, ""]["gpu_cost"] += round(cost * MICRO)
+        for day, model, peer, is_sale, requests, *usage in self._books.free_trades():
+            self._add_requests((day, model, peer), "sold" if is_sale else "bought", requests, Usage(*usage))
+
+    async def _first_place(self, pages: Pages, head: int) -> int:
+        """Find the period's first entry by bisection."""
+        low, high = 1, head + 1
+        while self._since and low < high:
+            middle = (low + high) // 2
+            [entry] = await pages(middle, 1)
+            if self._day(entry.at_us) < self._since:
+                low = middle + 1
+            else:
+                high = middle
+        return low
+
+    async def _read_from(self, start: int, pages: Pages, view: View) -> bool:
+        """Sum up the journal from `start`; return False if a penalty needs an earlier balance."""
+        self.sums.clear()
+        self._holds.clear()
+        self._penalty_day = ""
+        self._expected_micro = self._genesis.endowment_micro if start == 1 else None
+        for first in range(start, view.head.place + 1, PAGE):
+            entries = await pages(first, min(PAGE, view.head.place + 1 - first))
+            for entry in entries:
+                if entry.accepted:
                     self._add(entry, orjson.loads(entry.body))
-                if entry.account == self._account:
-                    self._reconcile(entry.at_us, sum(entry.after))
-        self._reconcile(view.head.at_us, sum(view.accounts[self._account]))
+                if entry.account == self._account and not self._reconcile(entry.at_us, sum(entry.after)):
+                    return False
+            open_days = [self._day(entries[-1].at_us), self._penalty_day, *(day for day, _ in self._holds.values())]
+            if min(filter(None, open_days)) > self._until:
+                return True
+        return self._reconcile(view.head.at_us, sum(view.accounts[self._account]))
 
     def _day(self, at_us: int) -> str:
         return day_of(self._genesis.founded_us / MICROSECONDS + at_us / self._genesis.speed_micro)
 
     def _add(self, entry: ChainEntry, transaction: dict[str, Any]) -> None:
-        kind, terms = transaction["kind"], transaction["terms"]
+        kind, terms = transaction["kind"], transaction.get("terms", {})
         is_payer = entry.account == self._account
         change_micro = terms.get("amount_micro", 0) * (-1 if is_payer else 1)
         if kind in {"hold", "pay"} and (is_payer or terms["payee"] == self._account):
@@ -70,29 +109,65 @@ class Statement:
                 self._holds[terms["hold_id"]] = day, peer
             else:
                 self.sums[day, "", peer]["transfers"] += change_micro
-                self.balance_micro += change_micro
-        elif kind == "settle" and terms["hold_id"] in self._holds:
-            day, peer = self._holds.pop(terms["hold_id"])
-            if change_micro and entry.reason != "late":
-                model, usage = self._books.trade(terms["hold_id"].removesuffix(RENEWED)) or ("", Usage(0, 0, terms["tokens"]))
-                sums = self.sums[day, model, peer]
-                sums.update({"bought": 1, "spent": -change_micro} if is_payer else {"sold": 1, "earned": change_micro})
-                sums.update(prompt_tokens=usage.prompt, cached_tokens=usage.cached, output_tokens=usage.output)
-                self.balance_micro += change_micro
+                self._expect(change_micro)
+        elif kind == "hold":
+            self._others_holds.add(terms["hold_id"])
+        elif kind == "settle":
+            self._settle(entry, terms, change_micro)
+        elif kind == "duel" and self._account.encode() in entry.body:
+            self._penalty_day = self._day(entry.at_us)
+        elif kind == "expire":
+            for hold_id in transaction["holds"]:
+                self._holds.pop(hold_id, None)
 
-    def _reconcile(self, at_us: int, balance_micro: int) -> None:
-        """Late fees and duels move stake by the ledger's rules, so the journal shows them only in the next balance."""
-        if balance_micro != self.balance_micro:
-            self.sums[self._day(at_us), "", ""]["penalties"] += self.balance_micro - balance_micro
-            self.balance_micro = balance_micro
+    def _settle(self, entry: ChainEntry, terms: dict[str, Any], change_micro: int) -> None:
+        is_payer, hold = entry.account == self._account, self._holds.pop(terms["hold_id"], None)
+        if entry.reason == "late":
+            if is_payer or node_id(bytes.fromhex(terms["deadline"]["public"])) == self._account:
+                self._penalty_day = self._day(entry.at_us)
+        elif hold and change_micro:
+            hold_id = terms["hold_id"].removesuffix(RENEWED)
+            model, usage = self._books.trade(hold_id) or ("", Usage(0, 0, terms["tokens"]))
+            key = hold[0], model, hold[1]
+            self._add_requests(key, "bought" if is_payer else "sold", 1, usage)
+            self.sums[key]["spent" if is_payer else "earned"] += abs(change_micro)
+            if is_payer and self._books.is_unverified(hold_id):
+                self.sums[key]["unverified"] -= change_micro
+            self._expect(change_micro)
+        elif change_micro and terms["hold_id"] not in self._others_holds:  # it began before the entries read
+            self._expected_micro = None
+        self._others_holds.discard(terms["hold_id"])
 
-    def rows(self, by: Sequence[str], since: str = "") -> list[list[str]]:
+    def _add_requests(self, key: tuple[str, str, str], column: str, count: int, usage: Usage) -> None:
+        self.sums[key].update({column: count}, prompt_tokens=usage.prompt, cached_tokens=usage.cached, output_tokens=usage.output)
+
+    def _expect(self, change_micro: int) -> None:
+        if self._expected_micro is not None:
+            self._expected_micro += change_micro
+
+    def _reconcile(self, at_us: int, balance_micro: int) -> bool:
+        """Late fees and duels show only in the next balance. Return False if the one before is needed, and unknown."""
+        if self._expected_micro is None:
+            if self._penalty_day and self._penalty_day >= self._since:
+                return False
+        elif balance_micro != self._expected_micro:
+            self.sums[self._penalty_day or self._day(at_us), "", ""]["penalties"] += self._expected_micro - balance_micro
+        self._expected_micro = balance_micro
+        self._penalty_day = ""
+        return True
+
+    def rows(self, by: Sequence[str]) -> list[list[str]]:
         """Return the cells of each group: those of `by`, COUNTS and MONEY."""
         names = self._books.names()
         groups: defaultdict[tuple[str, ...], Counter[str]] = defaultdict(Counter)
         for (day, model, peer), sums in self.sums.items():
-            labels = {"day": day, "model": model, "peer": f"{names[peer]} ({peer[:8]})" if peer in names else peer}
-            if day >= since:
+            labels = {
+                "day": day,
+                "month": day[:7],
+                "model": model,
+                "peer": f"{names[peer]} ({peer[:8]})" if peer in names else peer,
+            }
+            if self._since <= day <= self._until:
                 groups[tuple(labels[key] for key in by)].update(sums)
         rows = []
         for group, sums in sorted(groups.items()):
@@ -103,41 +178,58 @@ class Statement:
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--by", default=",".join(KEYS), metavar="KEY,KEY", help="what to group by (default: %(default)s)")
-    parser.add_argument("--since", metavar="YYYY-MM-DD", help="the first day, in UTC (default: all days)")
+    parser.add_argument(
+        "--by", default=",".join(KEYS), metavar="KEY,KEY", help="what to group by: day, month, model, peer (default: %(default)s)"
+    )
+    parser.add_argument("--since", metavar="YYYY-MM[-DD]", help="the first day or month, in UTC (default: all days)")
+    parser.add_argument("--until", metavar="YYYY-MM[-DD]", help="the last day or month, which is included")
     parser.add_argument("--csv", action="store_true", help="print CSV instead of a table")
     control.add_node_arguments(parser)
 
 
+def _parse_day(option: str, text: str, day_of_month: str) -> str:
+    """Return a bound that compares with ISO dates; a month gets `day_of_month`."""
+    try:
+        if re.fullmatch(r"\d{4}-\d\d", text):
+            return date.fromisoformat(f"{text}-01").isoformat()[:8] + day_of_month
+        return date.fromisoformat(text).isoformat()
+    except ValueError:
+        raise UserError(
+            f"command line: {option} must be a day or a month, got {text!r}; write it as 2030-12-31 or 2030-12"
+        ) from None
+
+
 def run(args: argparse.Namespace) -> int:
     by = args.by.split(",")
-    if not set(by) <= set(KEYS):
-        raise UserError(f"command line: --by must list some of {', '.join(KEYS)}, got {args.by!r}; write it as --by day,peer")
-    try:
-        since = date.fromisoformat(args.since).isoformat() if args.since else ""
-    except ValueError:
-        raise UserError(f"command line: --since must be a day, got {args.since!r}; write it as 2030-12-31") from None
+    if not set(by) <= {"month", *KEYS}:
+        raise UserError(
+            f"command line: --by must list some of month, {', '.join(KEYS)}, got {args.by!r}; write it as --by day,peer"
+        )
+    since = _parse_day("--since", args.since, "01") if args.since else ""
+    until = _parse_day("--until", args.until, "31") if args.until else _LAST_DAY
+    if until < since:
+        raise UserError(f"command line: --until must not be before --since {args.since}, got {args.until}; swap them")
     settings = node_settings(args.config, {})
     data_dir = Path(args.data_dir or settings.data_dir)
     if not (data_dir / "node.key").is_file():
         raise UserError(f"{data_dir}/node.key: does not exist; name the node's folder by --data-dir, or its settings by --config")
     with closing(Books(data_dir)) as books:
         try:
-            statement = asyncio.run(_read(settings, data_dir, books))
+            statement = asyncio.run(_read(settings, data_dir, books, since, until))
         except (OSError, ChainError) as error:
-            raise UserError(f"ledger: {error}; a statement needs the whole journal") from None
-        (_print_csv if args.csv else _print_table)(statement, by, since)
+            raise UserError(f"ledger: {error}; a statement needs the journal, including its archive") from None
+        (_print_csv if args.csv else _print_table)(statement, by)
     return 0
 
 
-async def _read(settings: NodeSettings, data_dir: Path, books: Books) -> Statement:
+async def _read(settings: NodeSettings, data_dir: Path, books: Books, since: str, until: str) -> Statement:
     """Read the journal through the running node, or else from its data folder."""
     account = load(data_dir / "node.key").id
 
     async def sum_up(genesis: Genesis, pages: Pages, view: View) -> Statement:
         if account not in view.accounts:
             raise UserError(f"ledger: has no account {account[:8]}; start the node of {data_dir}, which opens it")
-        statement = Statement(account, genesis, books)
+        statement = Statement(account, genesis, books, since, until)
         await statement.read(pages, view)
         return statement
 
@@ -166,21 +258,26 @@ async def _read(settings: NodeSettings, data_dir: Path, books: Books) -> Stateme
         return await sum_up(genesis, pages, read_view(await read_json(client, "GET", f"{url}{PREFIX}accounts", b""), genesis))
 
 
-def _print_csv(statement: Statement, by: Sequence[str], since: str) -> None:
+def _print_csv(statement: Statement, by: Sequence[str]) -> None:
     """A name that does not begin with a letter gets an apostrophe, so that no spreadsheet reads a formula or a number."""
-    writer = csv.writer(sys.stdout, lineterminator="\n", quoting=csv.QUOTE_ALL)
+    file = io.StringIO()
+    writer = csv.writer(file, lineterminator="\n", quoting=csv.QUOTE_ALL)
     writer.writerow([*by, *COUNTS, *MONEY])
-    for row in statement.rows(by, since):
+    for row in statement.rows(by):
         for column, key in enumerate(by):
-            if key != "day" and row[column] and not row[column][0].isalpha():
+            if key in ("model", "peer") and row[column] and not row[column][0].isalpha():
                 row[column] = f"'{row[column]}"
         writer.writerow(row)
+    text = file.getvalue()
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(encoding="utf-8")
+    sys.stdout.write(text if text.isascii() else f"\N{BYTE ORDER MARK}{text}")  # Excel reads UTF-8 only after that mark
 
 
-def _print_table(statement: Statement, by: Sequence[str], since: str) -> None:
+def _print_table(statement: Statement, by: Sequence[str]) -> None:
     head = [*by, *(name.removesuffix("_tokens") for name in COUNTS), *MONEY]
-    totals = [["total", *[" "] * (len(by) - 1), *row] for row in statement.rows((), since)]
-    rows = [[cell or "-" for cell in row] for row in (head, *statement.rows(by, since), *totals)]
+    totals = [["total", *[" "] * (len(by) - 1), *row] for row in statement.rows(())]
+    rows = [[cell or "-" for cell in row] for row in (head, *statement.rows(by), *totals)]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     for row in rows:
         cells = [cell.ljust(widths[column]) if column < len(by) else cell.rjust(widths[column]) for column, cell in enumerate(row)]

@@ -13,7 +13,7 @@ from live_bridge.ledger.changes import AccountChanges
 from live_bridge.ledger.client import PREFIX, read_view
 from live_bridge.ledger.store import MemoryStore
 from live_bridge.ledger.transactions import Pay, Stake, Unstake
-from live_bridge.peers.delegation_server import UsedEscrows
+from live_bridge.trade.sale import UsedEscrows
 
 from .helpers import SECOND_US, TERMS, FakeWallClock, accepted, ledger_on, opened
 from .test_api import ask, ledger_at, reached

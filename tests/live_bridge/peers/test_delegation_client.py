@@ -121,6 +121,18 @@ async def test_an_answer_in_one_piece_is_kept_up_to_its_limit(monkeypatch: pytes
         assert await response.run(Pieces(frames)) == outcome  # type: ignore[arg-type]
 
 
+@pytest.mark.promise("P22")
+@pytest.mark.parametrize(("size", "outcome"), [(92, SUCCESS), (93, FAILED_BEFORE_OUTPUT), (1000, FAILED_BEFORE_OUTPUT)])
+async def test_a_streamed_event_is_refused_as_soon_as_it_exceeds_its_limit(monkeypatch, size: int, outcome: str) -> None:
+    monkeypatch.setattr(delegation_client, "MAX_EVENT_BYTES", 100)
+    encoder = Encoder(PEER, "test", "h1")
+    frames = encoder.head(200, [(b"content-type", b"text/event-stream")])
+    frames += encoder.data(b"data: %b\n\n" % (b"a" * size) * 3) + encoder.end(3)
+    response = PeerResponse(a_job(), RecordingWriter(), lambda: 1.0, Decoder("test", "h1", PEER.public, 1 << 20), 0)
+    assert await response.run(Pieces(*(frames[at : at + 7] for at in range(0, len(frames), 7)))) == outcome
+    assert outcome == SUCCESS or response._bytes <= 107
+
+
 class FakePeerClient:
     """Peers that accept whatever they are offered, and record all other messages."""
 
@@ -345,6 +357,6 @@ async def test_both_sides_allow_for_the_upload_of_a_large_body() -> None:
     server, client = DelegationServer(node, Mock(), Mock(), Mock(own={})), DelegationClient(node, Mock(), Mock())
     job.body, job.is_patient = bytes(20_000_000), True
     assert server.reserve("ann", Offer("ann.1", PATIENT, 8, 8, 100.0, 8, len(job.body)), "work")
-    assert server._reservations["ann.1"].timer.when() - asyncio.get_running_loop().time() == pytest.approx(30.0, abs=2.0)
+    assert server._sales._reserved["ann.1"][1].when() - asyncio.get_running_loop().time() == pytest.approx(30.0, abs=2.0)
     assert client._latest_us(job, Mock(receipt=Mock(at_us=0))) == (SLO_S[job.facts.tier] + 30.0) * 1e6
     server.forget("ann.1")

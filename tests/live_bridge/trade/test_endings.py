@@ -5,6 +5,7 @@ from collections import Counter
 
 import pytest
 
+from live_bridge.api.proxy import SUCCESS
 from live_bridge.ledger.wallet import RENEWED
 from tests.live_bridge.trade.traders import BUYER, SELLER, traders
 
@@ -38,7 +39,7 @@ async def settlements(pair):
 
 async def restart_buyer(pair):
     pair.start_buyer()
-    await pair.client.buyer.settle_left_over()
+    await pair.client.buyer.recover_open_escrows()
 
 
 @pytest.mark.promise("M6")
@@ -62,6 +63,19 @@ async def test_the_ledger_entries_after_a_crash_of_the_buyer(is_answered, amount
         assert await settlements(pair) == [(amount_micro, 1, False, "")]
 
 
+async def test_an_escrow_that_arrives_after_its_request_has_ended_is_released():
+    async with traders() as pair:
+        hold = pair.wallets[0].hold
+
+        async def hold_while_client_leaves(*args):
+            pair.client.forget(*pair.node.runner.jobs)
+            return await hold(*args)
+
+        pair.wallets[0].hold = hold_while_client_leaves
+        await pair.finish(await pair.offer("/v1/completions", {"prompt": "a"}))
+        assert not pair.is_accepted and await settlements(pair) == [(0, 0, False, "")]
+
+
 @pytest.mark.parametrize("seed", range(3))
 async def test_random_endings_repeats_and_crashes_conserve_credit_and_both_sides_agree(seed):
     rng = random.Random(seed)
@@ -81,12 +95,13 @@ async def test_random_endings_repeats_and_crashes_conserve_credit_and_both_sides
                     await pair.end(ending, execution, engine, prompt, rng.randint(1, 100))
                 for _ in range(rng.randint(1, 2)):
                     await pair.finish(job)
+                    job.order.purchases[SELLER.id].settle(SUCCESS)
                     pair.server.forget(job.id)
                 billed_micro += job.billed_micro
                 assert round(pair.sellers_books.turnover.earned * 1e6) == billed_micro, ending
             if pair.is_buyer_dead:
                 await restart_buyer(pair)
-                await pair.client.buyer.settle_left_over()
+                await pair.client.buyer.recover_open_escrows()
 
         accounts, entries = await pair.ledger.accounts(), await pair.entries()
         assert sum(accounts[BUYER.id]) + sum(accounts[SELLER.id]) == 2 * pair.ledger.genesis.endowment_micro

@@ -7,7 +7,8 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from live_bridge.api.request import ABOVE_MAX_PRICE, ABOVE_MISS_PRICE, OVER_BUDGET, InFlightRequest, RequestInfo
+from live_bridge.api.proxy import INTERRUPTED, SUCCESS
+from live_bridge.api.request import ABOVE_MAX_PRICE, ABOVE_MISS_PRICE, OVER_BUDGET, RequestInfo
 from live_bridge.config import OPEN_POLICY, TokenPrice, TradeSettings, load_terms, node_settings
 from live_bridge.errors import UserError
 from live_bridge.node import Node
@@ -15,11 +16,13 @@ from live_bridge.peers.delegation_server import Offer
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.tables import NO_CAPACITY, OTHER_MODEL
 from live_bridge.scheduler.user_quote import load_payment_rule
-from live_bridge.trade.asks import Ask, Usage, read_ask
-from live_bridge.trade.billing import Ending, checked_usage, owed_micro, unsigned_ending
-from live_bridge.trade.books import Books, Purchase
+from live_bridge.trade.accountant import unused_limits
+from live_bridge.trade.asks import Ask, Coverage, Usage, read_ask
+from live_bridge.trade.billing import CANCELLED, Progress, bill
+from live_bridge.trade.books import Books, OpenEscrow
+from live_bridge.trade.bounds import bounds_of
 from live_bridge.trade.buyer import Buyer
-from live_bridge.trade.counts import Overcounts, TokenMeter, prompt_digits
+from live_bridge.trade.counts import Overcounts, TokenMeter
 from live_bridge.trade.seller import ASK_S, Seller
 from tests.live_bridge.ledger.helpers import person
 from tests.live_bridge.real_nodes import market_file
@@ -31,6 +34,7 @@ OPEN = load_terms("open")
 OFFER = Offer("ann.1", PATIENT, 100, 50, 100.0, 200, 400, "m")
 RATES = Rates(0.01, 1e-5, 1e-6, 1e-4)
 ASK = Ask(RATES, 31_000)
+FACTS = RequestInfo(100, 50, True, "m", 200, PATIENT, states_length=True)
 
 
 def seller_with(**limits):
@@ -39,11 +43,15 @@ def seller_with(**limits):
 
 
 def ask_of(seller, *, is_per_token=False):
-    return seller.ask("ann", OFFER, ["m"], on.Price(OFFER.id, [*RATES], 0), is_per_token=is_per_token)
+    return seller.ask("ann", OFFER, Coverage(is_per_token=is_per_token), {"m": 4096}, on.Price(OFFER.id, [*RATES], 0))
 
 
-def a_job(**state):
-    return InFlightRequest("ann.1", "/v1/completions", [], b"", RequestInfo(100, 50, True, "m", 200, PATIENT), 0.0, **state)
+def bounds_for(body=b"{}"):
+    return bounds_of("/v1/completions", body, FACTS, frozenset())
+
+
+def a_meter(body=b"{}", client=None):
+    return TokenMeter("/v1/completions", FACTS, bounds_for(body), client)
 
 
 def provider(terms=OPEN, cost_per_s=0.1):
@@ -65,6 +73,7 @@ def test_an_ask_is_honoured_once_for_its_buyer_and_request_until_it_expires():
         assert seller.redeem("ann", OFFER, sent | change) is None
     for change in ({"id": "ann.2"}, {"model": "large"}, {"tier": URGENT}, {"prompt_tokens": 9999}, {"max_tokens": 9999}):
         assert seller.redeem("ann", OFFER._replace(**change), sent) is None
+    assert [seller.redeem("ann", OFFER, sent | {limit: 9}) for limit in ("max_prompt", "max_output")] == [None, None]
     assert seller.redeem("ben", OFFER, sent) is None
     assert seller.redeem("ann", OFFER, sent) == ask
     assert seller.redeem("ann", OFFER, sent | {"signature": ask.signature.upper()}) is None
@@ -89,23 +98,25 @@ def test_the_owners_prices_replace_or_raise_those_of_the_policy():
 @pytest.mark.parametrize(("has_deadline", "rate", "price"), [(False, 3e-4, 30.06), (True, 3e-4, 2.0), (False, 0.1, 2.0)])
 def test_a_long_request_without_a_deadline_earns_its_rates(has_deadline, rate, price):
     offer = OFFER._replace(prompt_tokens=100_000, has_deadline=has_deadline)
-    ask = seller_with()[0].ask("ann", offer, ["m"], on.Price(offer.id, [0.01, rate, 0.0, 1e-3], 0), is_per_token=False)
+    ask = seller_with()[0].ask(
+        "ann", offer, Coverage(is_per_token=False), {"m": 4096}, on.Price(offer.id, [0.01, rate, 0.0, 1e-3], 0)
+    )
     buyer = Buyer(TradeSettings(), OPEN, Books(), Mock())
-    assert ask.expected_price(100_000, 50) == price and not buyer.objection("m", ask, has_deadline=has_deadline)
-    assert buyer.objection("m", Ask(RATES._replace(fixed=3.0), 3_000_000), has_deadline=has_deadline) == ABOVE_MISS_PRICE
+    assert ask.expected_price(100_000, 50) == price and not buyer.rejection_reason("m", ask, has_deadline=has_deadline)
+    assert buyer.rejection_reason("m", Ask(RATES._replace(fixed=3.0), 3_000_000), has_deadline=has_deadline) == ABOVE_MISS_PRICE
 
 
 @pytest.mark.parametrize(("forecast", "price"), [(100, 0.021), (1000, 0.111), (100_000, 2.0)])
 def test_a_buyer_compares_asks_for_the_whole_forecast_even_beyond_max_tokens(forecast, price):
-    request = a_job().facts._replace(forecast=forecast)
+    request = FACTS._replace(forecast=forecast)
     assert Buyer(TradeSettings(), OPEN, Books(), Mock()).expected_price(ASK, request) == price
 
 
 def test_a_fixed_part_spread_over_tokens_does_not_grow_beyond_max_tokens():
     offer = OFFER._replace(forecast_tokens=1000, max_tokens=10)
-    ask = seller_with()[0].ask("ann", offer, ["m"], on.Price(offer.id, [*RATES], 0), is_per_token=True)
+    ask = seller_with()[0].ask("ann", offer, Coverage(is_per_token=True), {"m": 4096}, on.Price(offer.id, [*RATES], 0))
     buyer = Buyer(TradeSettings(max_price=[TokenPrice(prompt=1e3, output=1e3)]), OPEN, Books(), Mock())
-    request = a_job().facts._replace(forecast=1000, most=10)
+    request = FACTS._replace(forecast=1000, most=10)
     assert buyer.expected_price(ask, request) == ask.max_micro / 1e6
 
 
@@ -142,13 +153,13 @@ def test_an_ask_per_token_has_the_same_expected_price_and_no_fixed_part():
     ],
 )
 def test_a_buyer_refuses_what_exceeds_a_limit(limits, model, ask, objection):
-    assert Buyer(TradeSettings(**limits), OPEN, Books(), Mock()).objection(model, ask) == objection
+    assert Buyer(TradeSettings(**limits), OPEN, Books(), Mock()).rejection_reason(model, ask) == objection
 
 
 def test_an_escrow_uses_the_budget_of_the_day_on_which_it_began():
     clock = Mock(return_value=86_399.0)
     books = Books(unix_s=clock)
-    books.open_purchase(Purchase("h", "ann", books.today, 500))
+    books.open_purchase(OpenEscrow("h", "ann", books.today, 500))
     assert books.spent_today_micro() == 500
     clock.return_value += 2.0
     books.close_purchase("h", 100)
@@ -158,7 +169,8 @@ def test_an_escrow_uses_the_budget_of_the_day_on_which_it_began():
 def test_a_node_with_a_budget_buys_nothing_that_it_cannot_record():
     books, wallet = Books(), Mock(new_hold_id=lambda: "h")
     books._db.execute("PRAGMA query_only = ON")
-    assert asyncio.run(Buyer(TradeSettings(budget_per_day=9), OPEN, books, lambda: wallet).hold("ann", 1, "work", "r")) is None
+    buyer = Buyer(TradeSettings(budget_per_day=9), OPEN, books, lambda: wallet)
+    assert asyncio.run(buyer.hold("ann", 1, "work", "r")) == "books_unwritable"
     wallet.hold.assert_not_called()
 
 
@@ -176,14 +188,47 @@ def test_a_node_with_a_budget_buys_nothing_that_it_cannot_record():
 )
 @pytest.mark.promise("M6")
 def test_what_is_owed_without_a_receipt(state, has_client_left, owed):
-    job = a_job(**state)
-    assert owed_micro(unsigned_ending(job, has_client_left=has_client_left), ASK, Usage(100, 0, job.tokens), 200) == owed
+    progress = Progress(output=state.get("tokens", 0), is_complete="is_complete" in state)
+    result = CANCELLED if has_client_left else INTERRUPTED
+    assert bill(ASK, bounds_for(), result, progress, starts_engine="starts_engine" in state).amount_micro == owed
 
 
 def test_no_bill_counts_more_than_max_tokens_or_exceeds_the_escrow():
-    usage = checked_usage(a_job(prompt_tokens=150), replace(ASK, cached_tokens=16), 300)
-    assert usage == Usage(150, 16, 200)
-    assert owed_micro(Ending.COMPLETE, ASK, usage, 200) == ASK.max_micro
+    due = bill(replace(ASK, cached_tokens=16), bounds_for(), SUCCESS, Progress(150, None, 300))
+    assert (due.usage, due.amount_micro) == (Usage(150, 16, 200), ASK.max_micro)
+
+
+def test_an_interrupted_stream_is_billed_by_its_stream_interval():
+    assert bill(ASK, bounds_for(b'{"stream_interval": 10}'), CANCELLED, Progress(output=4)).usage.output == 31
+
+
+def test_a_long_answer_without_a_deadline_earns_the_policys_rates():
+    offer = OFFER._replace(max_tokens=100_000, has_deadline=False)
+    ask = seller_with()[0].ask("ann", offer, Coverage(), {"m": 0}, on.Price(offer.id, [*RATES], 0))
+    assert ask.expected_price(100, 100_000) == 10.011
+
+
+@pytest.mark.parametrize("limits", [{}, {"max_price": [TokenPrice(1, 2)]}, {"budget_per_day": 1}])
+def test_a_refusal_names_the_ask(limits):
+    buyer, ask = Buyer(TradeSettings(**limits), OPEN, Books(), Mock()), Ask(Rates(0.0, 123e-6, 0.0, 456e-6), 7_890_000)
+    text = buyer.explain(buyer.rejection_reason("m", ask, has_deadline=not limits), "m", ask)
+    assert all(number in text for number in ("123", "456", "7.89")) and "00:00" not in text
+
+
+@pytest.mark.parametrize(
+    ("limits", "reasons", "key"),
+    [
+        ({"price": [TokenPrice(1, 1, "own")], "max_price": [TokenPrice(1, 1, "theirs")], "budget_per_day": 0}, {}, None),
+        ({"price": [TokenPrice(1, 1, "theirs")]}, {}, "price"),
+        ({"max_price": [TokenPrice(1, 1, "own")]}, {}, "max_price"),
+        ({"price": [TokenPrice(1, 1, "own")], "min_price": [TokenPrice(1, 1)]}, {}, "min_price"),
+        ({"min_price": [TokenPrice(1, 1)], "budget_per_day": 1}, {"no_sales": "local_only"}, "min_price"),
+        ({"budget_per_day": 0}, {"no_trade": "a pool"}, "budget_per_day"),
+    ],
+)
+def test_a_limit_that_cannot_apply_is_reported(limits, reasons, key):
+    texts = unused_limits(TradeSettings(**limits), ["own"], ["theirs"], **reasons)
+    assert [text.split()[0].rstrip(":") for text in texts] == ([f"trade.{key}"] if key else [])
 
 
 @pytest.mark.parametrize(
@@ -199,7 +244,7 @@ def test_no_bill_counts_more_than_max_tokens_or_exceeds_the_escrow():
     ids=["honest", "inflated", "padded with events", "one token per byte", "several per event", "digits"],
 )
 async def test_a_stream_is_billed_by_the_text_of_its_events(events, claimed, billed):
-    meter = TokenMeter(a_job())
+    meter = a_meter()
     for text in events:
         await meter.count_answer(b'data: {"choices": [{"text": "%b"}]}\n\n' % text.encode(), is_streamed=True)
     assert meter.answer.billed(claimed) == billed
@@ -207,10 +252,7 @@ async def test_a_stream_is_billed_by_the_text_of_its_events(events, claimed, bil
 
 @pytest.mark.parametrize(("body", "billed"), [(b"{}", 0), (b'{"ignore_eos": true}', 100)])
 async def test_empty_events_are_billed_under_ignore_eos_but_not_for_a_length_hint(body, billed):
-    job = a_job()
-    job.body = body
-    job.facts = job.facts._replace(states_length=True)
-    meter = TokenMeter(job)
+    meter = a_meter(body)
     await meter.count_answer(b'data: {"choices": [{"text": ""}]}\n\n' * 100, is_streamed=True)
     assert meter.answer.billed(100) == billed
 
@@ -218,8 +260,8 @@ async def test_empty_events_are_billed_under_ignore_eos_but_not_for_a_length_hin
 async def test_text_after_an_early_finish_reason_is_not_billed():
     client = Mock(post=AsyncMock(return_value=(200, b'{"count": 1}')))
     client.engines.pick.return_value = Mock(models=["m"], adapter=Mock(kind="vllm"))
-    meter = TokenMeter(a_job(), client)
-    await meter.count_prompt()
+    meter = a_meter(client=client)
+    await meter.count_prompt(b"{}")
     for text in (b"a", b"b" * 400):
         await meter.count_answer(b'data: {"choices": [{"text": "%b", "finish_reason": "stop"}]}\n\n' % text, is_streamed=True)
     assert meter.answer.billed(200) == 1
@@ -227,15 +269,8 @@ async def test_text_after_an_early_finish_reason_is_not_billed():
 
 async def test_counting_a_long_answer_lets_other_tasks_run():
     other = asyncio.create_task(asyncio.sleep(0))
-    await TokenMeter(a_job()).count_answer(b'"text":"",' * 5000, is_streamed=False)
+    await a_meter().count_answer(b'"text":"",' * 5000, is_streamed=False)
     assert other.done()
-
-
-def test_a_prompt_of_digits_is_paid_in_full():
-    job = a_job(prompt_tokens=400)
-    job.body = b"123," * 100
-    ask = seller_with()[0].ask("ann", OFFER, ["m"], on.Price(OFFER.id, [*RATES], 0), is_per_token=False, digits=prompt_digits(job))
-    assert ask.bill_micro(checked_usage(job, ask, 200)) == 10_000 + 400 * 10 + 200 * 100
 
 
 def test_fresh_accounts_that_undercount_do_not_make_an_honest_seller_costlier():

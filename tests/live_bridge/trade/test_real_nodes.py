@@ -150,22 +150,42 @@ async def test_a_seller_that_inflates_its_answers_loses_the_work_to_an_honest_on
 @pytest.mark.e2e
 async def test_a_budget_holds_for_concurrent_requests_and_across_crashes(tmp_path):
     async with market(tmp_path, budget_per_day=0.25) as (engine, nodes):
-        await nodes.ask(**REQUEST)
+        replies = await asyncio.gather(*(nodes.ask(**REQUEST) for _ in range(10)))
+        assert {reply[0] for reply in replies} == {200}, "without a deadline, they wait for each other's escrows"
+        assert (await nodes.ask(**REQUEST | {"max_tokens": 3000}))[0] == 402
         before, engine.script = await settled(nodes), silent
         for victim in (BUYER, SELLER):
-            asks = [asyncio.create_task(nodes.ask(**REQUEST)) for _ in range(6)]
+            asks = [asyncio.create_task(nodes.ask(service_tier="flex", **REQUEST)) for _ in range(6)]
             done = asyncio.as_completed(asks)
             for _ in range(4):
                 code, answer, _ = await next(done)
-                assert code == 402 and "trade.budget_per_day = 0.25" in answer["error"]["message"]
+                assert code == 429 and "trade.budget_per_day = 0.25" in answer["error"]["message"]
             await engine.until(lambda: engine.running == 2)
             await nodes.tell(victim, signal.SIGKILL)
             await asyncio.gather(*asks, return_exceptions=True)
             await nodes.revive(victim)
             await nodes.know_each_other()
             assert await settled(nodes) == before
-            assert (await nodes.get("/status"))["trade"]["spent_today"] == 0.0009
+            assert (await nodes.get("/status"))["trade"]["spent_today"] == 0.009
         assert (await audit_url(nodes.client, nodes.urls[BUYER])).open_holds == 0
+
+
+@pytest.mark.e2e
+@pytest.mark.parametrize("command", ["5e14302"], indirect=True)
+async def test_release_0_6_0_buys_and_sells_in_the_open_market(tmp_path, command):  # noqa: F811
+    settings = steady(defaults=["open"]) | {"trade": {"price": [{"prompt": 10, "output": 100}]}}
+    async with (
+        Engine(answers(), "new") as new,
+        Engine(answers(), "old") as old,
+        running_nodes(tmp_path, [new, old], program=command, **settings) as nodes,
+    ):
+        for at, (buyer, model) in enumerate(zip(await ids(nodes), ("old", "new"), strict=True)):
+            for max_tokens in (1000, None):
+                before = await owned(nodes)
+                assert (await nodes.ask(at, **REQUEST | {"model": model, "max_tokens": max_tokens}))[0] == 200
+                assert (await settled(nodes))[buyer] == before[buyer] - 900
+        code, answer, _ = await nodes.ask(1, model="new", include_reasoning=False)
+        assert (code, len(new.asked)) == (400, 2) and "unpaid_tokens" in answer["error"]["message"]
 
 
 @pytest.mark.e2e

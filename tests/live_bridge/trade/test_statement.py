@@ -3,6 +3,10 @@
 import asyncio
 import csv
 import math
+import random
+from contextlib import closing
+
+import pytest
 
 from live_bridge.cli import main
 from live_bridge.config import TradeSettings, load_terms
@@ -12,10 +16,13 @@ from live_bridge.ledger.local import FILE, LocalLedger
 from live_bridge.ledger.transactions import Pay, TransactionSigner
 from live_bridge.ledger.wallet import Wallet
 from live_bridge.peers.framing import Decoder, Delivery, Encoder
+from live_bridge.trade import statement
 from live_bridge.trade.asks import Usage
 from live_bridge.trade.books import Books
 from live_bridge.trade.buyer import Buyer
 from tests.live_bridge.ledger.helpers import LEDGER, NETWORK, FakeWallClock, person
+from tests.live_bridge.trade.test_endings import offer
+from tests.live_bridge.trade.traders import BUYER, SELLER, traders
 
 OPEN = load_terms("open")
 
@@ -55,7 +62,7 @@ async def test_expired_late_and_interrupted_purchases_and_a_gift(tmp_path, monke
     assert await buyer.hold(peer.id, 1_000_000, "work", "unanswered")
     buyer.books.close()
     buyer = start()
-    await buyer.settle_left_over()
+    await buyer.recover_open_escrows()
     assert buyer.books.spent_today_micro() == 340_000
     await ledger.submit(TransactionSigner(peer, ledger.domain).write(Pay(me.id, 500_000_000)))
     balances = (await ledger.accounts())[me.id]
@@ -67,6 +74,59 @@ async def test_expired_late_and_interrupted_purchases_and_a_gift(tmp_path, monke
 
     [day] = await statement_of(tmp_path, capsys, "--by", "day")
     assert day.pop("day") == "1970-01-12"
-    assert [*map(float, day.values())] == [0, 2, 60, 32, 10, 0.0, 0.34, -0.1, 2.0, -2.24, 500.0]
+    assert [*map(float, day.values())] == [0, 2, 60, 32, 10, 0.0, 0.34, -0.1, 2.0, -2.24, 500.0, 0.0]
     assert ("'=1+1", f"'@bob ({peer.id[:8]})") in [(row["model"], row["peer"]) for row in await statement_of(tmp_path, capsys)]
     assert await statement_of(tmp_path, capsys, "--since", "1970-01-13") == []
+    assert await statement_of(tmp_path, capsys, "--until", "1970-01-11") == []
+    [month] = await statement_of(tmp_path, capsys, "--by", "month", "--since", "1970-01", "--until", "1970-01")
+    assert month == {"month": "1970-01"} | day
+    with closing(Books(tmp_path)) as books:
+        books.record_names([(peer.id, "Zürich")])
+    assert (await statement_of(tmp_path, capsys, "--by", "peer"))[-1]['\ufeff"peer"'].startswith("Zürich")
+
+
+@pytest.mark.parametrize("options", [["--until", "2030-13"], ["--since", "May"], ["--since", "2030-02", "--until", "2030-01-31"]])
+def test_an_invalid_period_is_refused(options, capsys):
+    assert main(["statement", *options]) == 2
+    assert options[-1] in capsys.readouterr().err
+
+
+async def rows_of(pair, owner, *period):
+    """Return the rows by day, and the number of entries that were read for them."""
+    entries = []
+
+    async def pages(first, count):
+        page = await pair.ledger.store.journal(first, count)
+        entries.extend(page)
+        return page
+
+    sums = statement.Statement(owner.id, pair.ledger.genesis, pair.books if owner is BUYER else pair.sellers_books, *period)
+    await sums.read(pages, await pair.ledger.view())
+    return [dict(zip(("day", *statement.COUNTS, *statement.MONEY), row, strict=True)) for row in sums.rows(["day"])], len(entries)
+
+
+async def test_one_day_has_its_row_of_the_whole_statement_and_reads_little_else(monkeypatch):
+    monkeypatch.setattr(statement, "PAGE", 1)
+    async with traders() as pair:
+        for ending in random.Random(0).choices(["complete", "late", "escrow expired"], k=40):
+            pair.wall.s += 86_300 - pair.wall.s % 86_400  # the slow ones end after midnight
+            job = await offer(pair, ending)
+            await pair.end(ending, await pair.send(job), pair.engine, 40, 5)
+            await pair.finish(job)
+        for owner in (BUYER, SELLER):
+            rows, all_entries = await rows_of(pair, owner)
+            assert len(rows) > 15 and any(float(row["penalties"]) for row in rows)
+            for row in rows:
+                of_day, entries = await rows_of(pair, owner, row["day"], row["day"])
+                assert of_day == [row] and entries < all_entries / 2
+                assert row["unverified"] == row["spent"]
+
+
+@pytest.mark.parametrize("output_price", [0, 800])
+async def test_a_trade_at_price_0_is_in_both_statements(output_price):
+    async with traders({}, {"trade.price": [{"prompt": 0, "output": output_price}]}) as pair:
+        for _ in range(2):
+            assert await pair.buy("/v1/embeddings", {"input": "hello"}, {"usage": {"prompt_tokens": 3}}) == 0
+        for owner, column in ((BUYER, "bought"), (SELLER, "sold")):
+            [row], _ = await rows_of(pair, owner)
+            assert (row[column], row["prompt_tokens"]) == ("2", "6")

@@ -217,5 +217,6 @@ async def traders(buyer_settings=None, seller_settings=None):
         for wallet in pair.wallets:
             await wallet.open()
         yield pair
+        pair.client.tokenizers.close()
         pair.books.close()
         pair.sellers_books.close()

@@ -1,0 +1,196 @@
+"""A bought request from ask to payment: `Order.quote`, then `Purchase.hold`, `Purchase.start` and `Purchase.settle`."""
+
+from collections.abc import Awaitable, Callable, Mapping
+from enum import Enum, auto
+from typing import Protocol
+
+from live_bridge.api.proxy import FAILED_BEFORE_OUTPUT, SUCCESS
+from live_bridge.api.request import BYTES_PER_TOKEN, MOST_TOKENS, NO_CREDIT, OVER_BUDGET, RequestInfo
+from live_bridge.ledger.wallet import Escrow
+from live_bridge.peers.framing import TOLERANCE, Deadline, Delivery, billable_tokens
+from live_bridge.trade.asks import Ask, Coverage, Usage, token_price
+from live_bridge.trade.billing import CANCELLED, Bill, Outcome, Progress, bill
+from live_bridge.trade.bounds import Bounds
+from live_bridge.trade.buyer import Buyer
+from live_bridge.trade.counts import TokenMeter
+from wwwserve.market.market_config import MICRO
+
+Spawn = Callable[[Awaitable[object]], None]
+
+
+class PurchaseState(Enum):
+    QUOTED = auto()
+    HELD = auto()  # the seller has accepted, and the ask's maximum is in escrow
+    RUNNING = auto()
+    SETTLED = auto()
+
+
+class SellersAnswer(Protocol):
+    """What has arrived from the seller so far; see peers/delegation_client.py."""
+
+    deadline: Deadline | None
+    delivery: Delivery | None
+    claimed: int | None  # output tokens by its receipt or error
+    meter: TokenMeter | None  # if the bill depends on the tokens
+
+    def progress(self) -> Progress: ...
+
+
+class Purchase:
+    """One execution by one seller."""
+
+    def __init__(self, buyer: Buyer, spawn: Spawn, seller: str, model: str, ask: Ask, bounds: Bounds) -> None:
+        self.state = PurchaseState.QUOTED
+        self.seller = seller
+        self.model = model
+        self.ask = ask
+        self.bounds = bounds
+        self.rejection = ""  # the limit that forbids the ask
+        self.starts_engine = False
+        self.escrow: Escrow | None = None  # free work has none
+        self.is_disputed = False
+        self._buyer = buyer
+        self._spawn = spawn
+        self._answer: SellersAnswer | None = None  # while it runs
+        self._owed_micro = 0
+
+    async def hold(self, request: str) -> bool:
+        """Hold the ask's maximum in escrow; return whether the work may be sent."""
+        if self.state is PurchaseState.QUOTED and self.ask.max_micro:
+            held = await self._buyer.hold(self.seller, self.ask.max_micro, "work", request)
+            if isinstance(held, str):
+                self.rejection = held if held in (OVER_BUDGET, NO_CREDIT) else ""
+                return False
+            self.escrow = held
+        if self.state is PurchaseState.SETTLED:  # the request has ended meanwhile
+            self._release()
+            return False
+        self.state = PurchaseState.HELD
+        return True
+
+    def start(self, answer: SellersAnswer) -> None:
+        assert self.state is PurchaseState.HELD
+        self.state = PurchaseState.RUNNING
+        self._answer = answer
+
+    def cost_micro(self) -> int:
+        """Return what is owed; for a running purchase, what would be if its answer were complete now."""
+        if self._answer is None:
+            return self._owed_micro
+        due, tokens = self._bill(self._answer, SUCCESS)
+        return 0 if self._buyer.is_late(self._answer.deadline, tokens) else due.amount_micro
+
+    def settle(self, result: str = FAILED_BEFORE_OUTPUT, *, is_in_duel: bool = False) -> None:
+        """Record the bill, pay it in the background, and release the rest of the escrow. Only the first call counts."""
+        if self.state is PurchaseState.SETTLED:
+            return
+        self.state = PurchaseState.SETTLED
+        answer = self._answer
+        self._answer = None
+        if answer is None or not (answer.deadline or self.starts_engine):  # the seller has not confirmed the work
+            self._release()
+            return
+        due, tokens = self._bill(answer, result)
+        if due.outcome is Outcome.NO_ANSWER:
+            self._release()
+            return
+        buyer = self._buyer
+        amount_micro = self.ask.max_micro if is_in_duel else due.amount_micro  # as the ledger requires of a duel
+        self._owed_micro = 0 if buyer.is_late(answer.deadline, tokens) else amount_micro
+        if not amount_micro and buyer.has_statement:
+            buyer.books.record_free_trade(self.model, self.seller, due.reported, is_sale=False)
+        if self.escrow:
+            is_verified = answer.meter is None or self._review_counts(answer.meter, due.usage)
+            buyer.books.record_debt(self.escrow.hold_id, self.model, due.reported, self._owed_micro, is_verified=is_verified)
+            receipt = answer.delivery if due.outcome is Outcome.COMPLETE else None
+            tokens = max(tokens, 1)  # the ledger pays nothing for no token
+            self._spawn(buyer.pay(self.escrow, amount_micro, tokens, receipt, answer.deadline))
+
+    def _release(self) -> None:
+        if self.escrow:
+            self._spawn(self._buyer.pay(self.escrow, 0, 0, None))
+
+    def _bill(self, answer: SellersAnswer, result: str) -> tuple[Bill, int]:
+        """Return the bill and the output tokens for the ledger, and note whether the seller claims more."""
+        progress, meter = answer.progress(), answer.meter
+        if result == CANCELLED and progress.is_complete and answer.delivery:
+            result = SUCCESS
+        claimed = progress.output if answer.claimed is None else answer.claimed
+        tokens, self.is_disputed = billable_tokens(claimed, progress.output)
+        progress = progress._replace(output=min(progress.output, claimed))
+        bounds = self.bounds._replace(prompt=meter.prompt) if meter else self.bounds
+        due = bill(self.ask, bounds, result, progress, starts_engine=self.starts_engine, answer=meter.answer if meter else None)
+        if meter and (due.usage.prompt < progress.prompt or due.usage.output + TOLERANCE < tokens):
+            self.is_disputed = True
+            tokens = due.usage.output
+        return due, tokens
+
+    def _review_counts(self, meter: TokenMeter, usage: Usage) -> bool:
+        """Compare the billed tokens with those of other sellers; return whether a tokenizer confirms them, and warn if not."""
+        ask, bounds = self.ask, self.bounds
+        prompt = bounds.prompt.tokens
+        by_size = token_price(ask.rates, Usage(prompt, min(ask.cached_tokens, prompt), round(meter.text_bytes / BYTES_PER_TOKEN)))
+        if ask.signature and usage.output and by_size and not (bounds.has_unseen_prompt or bounds.has_unseen_output):
+            self._buyer.overcounts.record(self.model, self.seller, token_price(ask.rates, usage) / by_size)
+        is_verified = usage.prompt <= meter.prompt.verified and usage.output <= meter.answer.verified
+        if not is_verified:
+            self._buyer.warn_once(f"trade: pays for {self.model!r} by token counts that it cannot verify; {meter.advice}")
+        if self.is_disputed:
+            self._buyer.warn_once(f"trade: peer {self.seller[:8]} reports too many tokens; this node pays by its own count")
+        return is_verified
+
+
+class Order:
+    """The purchases for one request: several sellers may quote it, and one may take over from another that fails."""
+
+    def __init__(self, buyer: Buyer, spawn: Spawn, facts: RequestInfo, bounds: Bounds, earlier_micro: int = 0) -> None:
+        """`earlier_micro` is owed for executions that have ended."""
+        self.facts = facts
+        self.purchases: dict[str, Purchase] = {}  # the latest one from each seller
+        self._bounds = bounds
+        self._buyer = buyer
+        self._spawn = spawn
+        self._earlier_micro = earlier_micro
+
+    def coverage(self, credit_micro: int, *, may_shorten: bool, has_deadline: bool) -> Coverage:
+        """Say what an ask must cover. With `may_shorten`, an answer without `max_tokens` ends where the owner's limits do."""
+        buyer, bounds, model = self._buyer, self._bounds, self.facts.model
+        max_micro = 0
+        if may_shorten and bounds.is_unlimited:
+            max_micro = buyer.escrow_limit_micro(model, credit_micro, has_deadline=has_deadline)
+        choices = min(self.facts.choices, MOST_TOKENS)
+        return Coverage(bool(buyer.max_rates(model)), bounds.dense_bytes, bounds.prompt.limit, choices, max_micro)
+
+    def quote(self, seller: str, model: str, ask: Ask, *, has_deadline: bool) -> Purchase:
+        """Begin a purchase, and check its ask against the owner's limits. It replaces an earlier one from the same seller."""
+        if earlier := self.purchases.get(seller):
+            earlier.settle()
+            self._earlier_micro += earlier.cost_micro()
+        purchase = self.purchases[seller] = Purchase(self._buyer, self._spawn, seller, model, ask, self._bounds)
+        purchase.rejection = self._buyer.rejection_reason(self.facts.model, ask, has_deadline=has_deadline)
+        return purchase
+
+    def quoted(self, seller: str) -> Purchase | None:
+        """Return the purchase whose ask is unused and within the owner's limits."""
+        purchase = self.purchases.get(seller)
+        return purchase if purchase and purchase.state is PurchaseState.QUOTED and not purchase.rejection else None
+
+    def best_rejected(self, replies: Mapping[str, str]) -> Purchase | None:
+        """Return the lowest ask whose rejection is its seller's latest reply. One that only the budget forbids goes first."""
+        rejected = [one for one in self.purchases.values() if one.rejection == replies.get(one.seller)]
+        return min(rejected, key=lambda one: (one.rejection != OVER_BUDGET, one.ask.max_micro), default=None)
+
+    def close(self) -> None:
+        """Release the escrows of work that was not sent."""
+        for purchase in self.purchases.values():
+            if purchase.state is not PurchaseState.RUNNING:
+                purchase.settle()
+
+    @property
+    def billed_micro(self) -> int:
+        return self._earlier_micro + sum(purchase.cost_micro() for purchase in self.purchases.values())
+
+    @property
+    def cost(self) -> Callable[[], float] | None:
+        is_priced = any(one.state is PurchaseState.RUNNING and one.ask.signature for one in self.purchases.values())
+        return (lambda: self.billed_micro / MICRO) if is_priced else None

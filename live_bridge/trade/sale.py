@@ -1,0 +1,155 @@
+"""A sold request from reservation to bill: `Sales.reserve`, `Sales.claim`, then `Sale.start` and `Sale.settle`."""
+
+import asyncio
+import heapq
+from collections.abc import Callable
+from enum import Enum, auto
+
+from live_bridge.api.proxy import FAILED_BEFORE_OUTPUT
+from live_bridge.ledger.local import Ledger
+from live_bridge.ledger.wallet import verify_escrow
+from live_bridge.trade.asks import Ask, Offer
+from live_bridge.trade.billing import Outcome, Progress, bill, misses_deadline
+from live_bridge.trade.books import Books
+from live_bridge.trade.bounds import Bounds, max_prompt_tokens
+from wwwserve.market.market_config import MICRO
+
+HOLD_LEFT_S = 10.0
+"""Minimum remaining lifetime (market seconds) of an escrow when the work arrives, so that it does not expire unpaid."""
+NEVER_US = 10**18 - 1
+"""The deadline that a seller signs for work that has none."""
+
+
+class SaleState(Enum):
+    RESERVED = auto()
+    HELD = auto()  # the work has arrived with its escrow
+    RUNNING = auto()
+    SETTLED = auto()
+
+
+class Sale:
+    """One execution for one buyer, or a judge's vote."""
+
+    def __init__(self, ledger: Ledger, books: Books | None, buyer: str, offer: Offer, purpose: str, ask: Ask) -> None:
+        """A pool keeps no books. `purpose` is that of the escrow: work or judge."""
+        self.state = SaleState.RESERVED
+        self.buyer = buyer
+        self.offer = offer
+        self.purpose = purpose
+        self.ask = ask
+        self.hold_id = offer.id  # free work has no escrow
+        self.held_us = 0
+        self.until_us = NEVER_US
+        self.starts_engine = False
+        self._ledger = ledger
+        self._books = books
+        self._model = ""
+        self._bounds: Bounds | None = None  # once it runs
+        self._billed_micro = 0
+
+    def would_be_underpaid(self, bounds: Bounds) -> bool:
+        """Return whether the work has tokens that the ask does not cover. A buyer of release 0.6.0 pays for visible text only."""
+        if not (self.ask.signature and self.ask.is_metered):
+            return False
+        if self.ask.max_prompt:
+            return bounds.prompt.tokens > self.ask.max_prompt
+        return bounds.has_unseen_output or bounds.prompt.tokens > max_prompt_tokens(self.offer.prompt_tokens, 0)
+
+    def start(self, model: str, bounds: Bounds, *, starts_engine: bool) -> None:
+        """Begin the work, and with it the time until its deadline."""
+        assert self.state is SaleState.HELD
+        self.state = SaleState.RUNNING
+        self.starts_engine = starts_engine
+        self._model = model
+        self._bounds = bounds
+        if self.offer.has_deadline:
+            now_us = max(self._ledger.now_us(), self.held_us)  # the former lags by the delay of the network
+            self.until_us = now_us + round(self.offer.remaining_s * 1e6)
+
+    def settle(self, result: str = FAILED_BEFORE_OUTPUT, progress: Progress | None = None) -> int:
+        """Record and return what the buyer owes, in micro-credits. Only the first call counts."""
+        was_running = self.state is SaleState.RUNNING
+        self.state = SaleState.SETTLED
+        if not (was_running and progress and self._bounds and self._books):
+            return self._billed_micro
+        due = bill(self.ask, self._bounds, result, progress, starts_engine=self.starts_engine)
+        if not misses_deadline(self.until_us, self.offer.forecast_tokens, progress.output, self._ledger.now_us()):
+            self._billed_micro = due.amount_micro
+        elif due.outcome is Outcome.COMPLETE:
+            self._books.turnover.late_fees -= self.ask.max_micro * self._ledger.genesis.late_fee_per_mille / 1000 / MICRO
+        if self.ask.max_micro:
+            self._books.record_sale(self.hold_id, self._model, due.reported, self._billed_micro)
+        if not due.amount_micro and due.outcome is not Outcome.NO_ANSWER:
+            self._books.record_free_trade(self._model, self.buyer, due.reported, is_sale=True)
+        return self._billed_micro
+
+
+class UsedEscrows:
+    """Escrows that have paid for work here; each is remembered until it expires."""
+
+    def __init__(self) -> None:
+        self._ids: set[str] = set()
+        self._ends: list[tuple[int, str]] = []
+        self._forgotten_us = -1  # the latest end of an escrow that is forgotten: the clock may step back
+
+    def add(self, hold_id: str, lapses_us: int, now_us: int) -> bool:
+        """Use an escrow as payment; return False if it was used before. Times are market microseconds of the ledger."""
+        while self._ends and self._ends[0][0] <= now_us:
+            self._forgotten_us, forgotten = heapq.heappop(self._ends)
+            self._ids.remove(forgotten)
+        if hold_id in self._ids or lapses_us <= self._forgotten_us:
+            return False
+        self._ids.add(hold_id)
+        heapq.heappush(self._ends, (lapses_us, hold_id))
+        return True
+
+
+class Sales:
+    """The sales whose work has not arrived."""
+
+    def __init__(self, me: str, ledger: Ledger, on_cancel: Callable[[str], object]) -> None:
+        """`on_cancel` is called with the id of a reservation that ends without work."""
+        self._me = me
+        self._ledger = ledger
+        self._on_cancel = on_cancel
+        self._reserved: dict[str, tuple[Sale, asyncio.TimerHandle]] = {}
+        self._used = UsedEscrows()
+
+    def reserve(self, sale: Sale, wait_s: float) -> None:
+        self._reserved[sale.offer.id] = sale, asyncio.get_running_loop().call_later(wait_s, self.cancel, sale.offer.id)
+
+    def reserved(self, buyer: str, work_id: str) -> Sale | None:
+        sale, _ = self._reserved.get(work_id, (None, None))
+        return sale if sale and sale.buyer == buyer else None
+
+    def cancel(self, work_id: str) -> None:
+        if work_id in self._reserved:
+            self._take(work_id).settle()
+            self._on_cancel(work_id)
+
+    def claim(self, sale: Sale, proof: object) -> str:
+        """End a reservation with the proof of its escrow. If that does not pay for it, cancel it and return the reason."""
+        is_free = sale.purpose == "work" and not sale.ask.max_micro
+        if not is_free and (reason := self._use_escrow(sale, proof)):
+            self.cancel(sale.offer.id)
+            return reason
+        self._take(sale.offer.id).state = SaleState.HELD
+        return ""
+
+    def _take(self, work_id: str) -> Sale:
+        sale, timer = self._reserved.pop(work_id)
+        timer.cancel()
+        return sale
+
+    def _use_escrow(self, sale: Sale, proof: object) -> str:
+        verified = verify_escrow(proof, self._ledger.genesis, sale.buyer, self._me, sale.purpose)
+        if isinstance(verified, str):
+            return verified
+        hold, sale.held_us = verified
+        sale.hold_id = hold.hold_id
+        if hold.amount_micro != sale.ask.max_micro:  # a larger escrow would raise the fee for a late answer
+            return f"{hold.amount_micro} micro-credits are set aside, the price is {sale.ask.max_micro}"
+        lapses_us, now_us = sale.held_us + hold.ttl_us, self._ledger.now_us()
+        if lapses_us < now_us + HOLD_LEFT_S * 1e6:
+            return f"the hold lapses in {(lapses_us - now_us) / 1e6:g} s, it must last for {HOLD_LEFT_S:g} s"
+        return "" if self._used.add(hold.hold_id, lapses_us, now_us) else "the hold has paid for other work already"
