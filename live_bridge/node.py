@@ -84,10 +84,11 @@ SETTLING_S = 2.0
 class Node:
     """A live provider in the market."""
 
-    def __init__(self, settings: NodeSettings, read_settings: Callable[[], NodeSettings]) -> None:
+    def __init__(self, settings: NodeSettings, read_settings: Callable[[], NodeSettings], market_reason: str = "as set") -> None:
         """Take the settings and the function that reads them again on SIGHUP."""
         self.settings = settings
         self._read_settings = read_settings
+        self._market = {"market": settings.market, "market_reason": market_reason}
         self._data_dir = Path(settings.data_dir)
         self._stop, self._hang_up = asyncio.Event(), asyncio.Event()
         self._tasks: set[asyncio.Future[object]] = set()
@@ -389,7 +390,9 @@ class Node:
         self.ready = True
         self.router.report_ready(self.address)
         self.event_log.flush()
-        LOG.info("ready", extra={"address": self.address, "node": self.identity.id, "policy": self.policy_runner.name})
+        LOG.info(
+            "ready", extra={"address": self.address, "node": self.identity.id, "policy": self.policy_runner.name} | self._market
+        )
         await self._stop.wait()
         await self._drain(server)
         for part in parts:

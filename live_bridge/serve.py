@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from live_bridge.config import FIRST, NodeSettings, node_settings, setting_docs
+from live_bridge.config import FIRST, NodeSettings, given_keys, node_market, node_settings, setting_docs
 from live_bridge.event_loop import run_loop
 from wwwserve.conf import ConfigError, flatten, parse_value, read_yaml
 
@@ -103,7 +103,8 @@ def run(args: argparse.Namespace) -> int:
 
         run_loop(enrol(settings))
         settings = node_settings(args.config, overrides(args))  # with the network's terms
-    node = Node(settings, settings_reader(args))
+    market = node_market(settings, given_keys(args.config, overrides(args)))
+    node = Node(settings, settings_reader(args), market.reason)
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     needed = 2 * settings.limits.max_connections  # most shells allow 1,024 files, and a request takes two
     with suppress(ValueError, OSError):
