@@ -141,13 +141,13 @@ def parse_request(
         return RequestInfo(MEDIA_TOKENS, 1, False, named[1].decode(errors="replace") if named else "", 1, default_tier)
     body = read_object(request.body)
     stream = is_true(body.get("stream"))
-    prompt, limits = ROUTES[request.path]
+    limits = ROUTES[request.path][1]
     options = body["sampling_params"] if request.path in GENERATING and isinstance(body.get("sampling_params"), dict) else body
     choices = count_choices(options)
     most = min(_output_limit(options, limits, default_max_tokens) * choices, MOST_TOKENS) if limits else 1  # one step
     tier, model = _tier(body), body.get("model")
-    usage = _usage(body) if stream and request.path.endswith("completions") else ALL_USAGE
-    size = estimate_prompt([body] if "prompt_embeds" in body else body.get(prompt), request.body)
+    usage = requested_usage(request.path, body)
+    size = prompt_size(request.path, body, request.body)
     model, level = model if isinstance(model, str) else "", default_tier if tier is None else tier
     length = _hint(request) or (most if options.get("ignore_eos") else 0)
     facts = RequestInfo(
@@ -203,7 +203,9 @@ def whole_number(value: Any) -> int | None:
     return int(number) if number.is_integer() else None
 
 
-def _usage(body: dict[str, Any]) -> int:
+def requested_usage(path: str, body: dict[str, Any]) -> int:
+    if not (path.endswith("completions") and is_true(body.get("stream"))):
+        return ALL_USAGE
     options = body.get("stream_options")
     if options is None:
         return NO_USAGE
@@ -248,6 +250,11 @@ def _tier(body: dict[str, Any]) -> int | None:
     if name in TIER_NAMES:
         return TIER_NAMES.index(name)
     return 0 if name == "fast" else None  # OpenAI's other name for the most urgent tier
+
+
+def prompt_size(path: str, content: dict[str, Any], body: bytes) -> int:
+    """As `estimate_prompt`, for a parsed request to one of ROUTES."""
+    return estimate_prompt([content] if "prompt_embeds" in content else content.get(ROUTES[path][0]), body)
 
 
 def estimate_prompt(prompt: Any, body: bytes) -> int:

@@ -41,13 +41,15 @@ from live_bridge.api.request import (
     InFlightRequest,
     ask_usage,
     from_peer,
-    parse_request,
+    prompt_size,
+    read_object,
+    requested_usage,
 )
 from live_bridge.context import NodeContext
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import ClientResponse
 from live_bridge.http.server import error_body
-from live_bridge.http.types import JSON, HttpError, Request
+from live_bridge.http.types import JSON, HttpError
 from live_bridge.ledger.transactions import LARGEST, Side
 from live_bridge.ledger.wallet import Escrow, Wallet, escrow_proof
 from live_bridge.peers.client import PeerClient, PeerUnavailableError
@@ -514,11 +516,11 @@ def _body_for_peer(job: InFlightRequest, mode: str, *, is_metered: bool = False)
     """As `ask_usage`, unless the peer would refuse the body since its size is no longer that of the offer."""
     usage = job.facts.usage
     if is_metered and job.facts.choices > 1:  # the own engine would not be asked, but a bill needs the counts
-        usage = parse_request(Request("POST", job.path, "", [], job.body), 1, 0).usage
+        usage = requested_usage(job.path, read_object(job.body))
     body, usage = ask_usage(job.body, usage, mode)
     if usage == ALL_USAGE:
         return body, usage
-    prompt = parse_request(Request("POST", job.path, "", [], body), 1, 0).prompt
+    prompt = prompt_size(job.path, read_object(body), body)
     body += b" " * BYTES_PER_TOKEN * (job.facts.prompt - prompt)  # the client's white space may be gone
     return (body, usage) if prompt - job.facts.prompt <= BLOCK_TOKENS else (job.body, ALL_USAGE)
 

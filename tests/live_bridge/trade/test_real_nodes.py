@@ -111,6 +111,10 @@ async def test_each_ending_is_billed_by_its_tokens_and_the_statements_agree(tmp_
         row = (await statement_of(tmp_path / "copy", capsys, "--by", "model"))[0]
         assert (row["model"], float(row["spent"])) == ("m", (balance - first) / 1e6)
 
+        engine.script = answers()
+        await nodes.ask(stream=True, n=2, **REQUEST)
+        assert json.loads(engine.asked[-1].body)["stream_options"] == {"include_usage": True}, "several choices are counted, too"
+
 
 async def test_a_buyer_with_the_model_pays_by_its_own_tokenizer(tmp_path):
     settings = steady(defaults=["open"]) | {"last": {"trade": {"price": [{"prompt": 10, "output": 10}]}}}
