@@ -1,9 +1,9 @@
 """How many tokens an honest engine can report for a request, judged by the request alone. Buyer and seller use the same bounds."""
 
 import base64
-import json
 import string
 import struct
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -114,8 +114,17 @@ def bounds_of(path: str, body: bytes, facts: RequestInfo, fields: frozenset[str]
         has_unseen_prompt=bool(unseen),
         has_unseen_output=has_unseen_output,
         textless_tokens=textless_tokens,
-        tokens_per_event=max(whole_number(request.get("stream_interval", 1)) or 1, 1),
+        tokens_per_event=min(max(whole_number(request.get("stream_interval", 1)) or 1, 1), facts.most),
     )
+
+
+def texts_in(below: list[Any]) -> Iterator[str]:
+    while below:
+        value = below.pop()
+        if isinstance(value, str):
+            yield value
+        elif isinstance(value, list | dict):
+            below += value.values() if isinstance(value, dict) else value
 
 
 def _first(request: dict[str, Any], names: tuple[str, ...]) -> Any:
@@ -140,8 +149,8 @@ def _repeated_query(request: dict[str, Any]) -> list[Count]:
     repeats = _batch_size(documents, object) - 1
     if not query or not repeats or _batch_size(query, str, dict) > 1:
         return []
-    text = json.dumps(query, ensure_ascii=False).encode(errors="replace")
-    estimate = len(text) // BYTES_PER_TOKEN
+    text = "".join(texts_in([query])).encode(errors="replace")
+    estimate = max(len(text) // BYTES_PER_TOKEN, _batch_size(query, int))  # the latter for token ids
     return [Count(repeats * estimate, repeats * max_prompt_tokens(estimate, count_dense_bytes(text)))]
 
 
@@ -186,8 +195,7 @@ def _hides_reasoning(request: dict[str, Any]) -> bool:
 
 def _textless_tokens(request: dict[str, Any]) -> int:
     """Return the allowance of one choice: special tokens, a stop string, and the markup of tool calls."""
-    stops = _first(request, ("stop", "stop_sequences")) or ""
-    tokens = max(len(str(stop)) for stop in (stops if isinstance(stops, list) else [stops]))
+    tokens = max(map(len, texts_in([_first(request, ("stop", "stop_sequences"))])), default=0)
     if not _first(request, ("tools", "functions")):
         return tokens + _SPECIAL_TOKENS
     return tokens + (_DROPPED_CALL_TOKENS if request.get("parallel_tool_calls") is False else TEMPLATE_TOKENS)

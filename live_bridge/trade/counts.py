@@ -3,7 +3,6 @@
 import asyncio
 import json
 import re
-from collections.abc import Iterator
 from contextlib import suppress
 from statistics import median_low
 from typing import Any
@@ -14,7 +13,7 @@ from live_bridge.api.proxy import EngineClient
 from live_bridge.api.request import BYTES_PER_TOKEN, PATHS, RESPONSES, RequestInfo, read_object
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.http.types import HttpError
-from live_bridge.trade.bounds import COUNT_FACTOR, TEMPLATE_TOKENS, Bounds, Count, count_dense_bytes
+from live_bridge.trade.bounds import COUNT_FACTOR, TEMPLATE_TOKENS, Bounds, Count, count_dense_bytes, texts_in
 from live_bridge.trade.tokenizer import Tokenizer
 
 _MARKUP_TOKENS = 4
@@ -46,15 +45,6 @@ _NOISE = 0.1
 _MAX_MODELS, _MAX_SELLERS = 256, 256
 
 
-def _texts(below: list[Any]) -> Iterator[str]:
-    while below:
-        value = below.pop()
-        if isinstance(value, str):
-            yield value
-        elif isinstance(value, list | dict):
-            below += value.values() if isinstance(value, dict) else value
-
-
 class TokenMeter:
     """Counts the prompt and the answer of one execution: by the own vLLM, else by the model's tokenizer, else by their size."""
 
@@ -78,7 +68,7 @@ class TokenMeter:
     def advice(self) -> str:
         """Why a count may be unverified, for the owner."""
         if self._tokenizer:
-            return "no tokenizer sees files, hidden reasoning or what a template adds; `live_bridge statement` shows the amount"
+            return "its tokenizer cannot confirm some requests, as with images or hidden reasoning; see `live_bridge statement`"
         return "run `hf download MODEL tokenizer.json`, or put that file into DATA_DIR/tokenizers/MODEL/"
 
     async def count_prompt(self, body: bytes) -> None:
@@ -92,13 +82,16 @@ class TokenMeter:
         if self.prompt.verified or self.bounds.has_unseen_prompt or len(body) > _MAX_PROMPT_BYTES:
             return
         request = read_object(body)
-        extras = [json.dumps(request[name], ensure_ascii=False) for name in _UNCOUNTED_FIELDS if request.get(name)]
+        try:
+            extras = [json.dumps(request[name], ensure_ascii=False) for name in _UNCOUNTED_FIELDS if request.get(name)]
+        except RecursionError:
+            return
         is_plain = self._path.endswith("completions") and self._facts.choices == 1 and not extras
         if is_plain and (count := await self._count_by_engine({name: request[name] for name in _PROMPT_FIELDS if name in request})):
             limit = count + (TEMPLATE_TOKENS if self._path.endswith("chat/completions") else 0)
             self.prompt = Count(count, limit, limit)
             return
-        texts = [*_texts([request.get(name) for name in _TEXT_FIELDS]), *extras]
+        texts = [*texts_in([request.get(name) for name in _TEXT_FIELDS]), *extras]
         if count := await self._count_by_file("\n".join(texts)):
             verified = count + _MARKUP_TOKENS * len(texts) + TEMPLATE_TOKENS
             has_all_text = self._path in PATHS and not extras

@@ -202,6 +202,17 @@ def test_an_interrupted_stream_is_billed_by_its_stream_interval():
     assert bill(ASK, bounds_for(b'{"stream_interval": 10}'), CANCELLED, Progress(output=4)).usage.output == 31
 
 
+@pytest.mark.parametrize(
+    "value", [b"[" * 1020 + b"]" * 1020, b"1e300", b'"\\ud800"', b'{"url": "data:,/9j/"}', b"null"], ids=range(5)
+)
+def test_absurd_values_give_finite_bounds(value):
+    names = b"query stop stream_interval prompt messages image_url tools include_reasoning".split()
+    bounds = bounds_for(
+        b'{"documents": [1, 2], "input": [{"image_url": %b}]%b}' % (value, b"".join(b',"%b":%b' % (name, value) for name in names))
+    )
+    assert max(bounds.prompt.limit, bounds.textless_tokens, bounds.tokens_per_event) < 100_000
+
+
 def test_a_long_answer_without_a_deadline_earns_the_policys_rates():
     offer = OFFER._replace(max_tokens=100_000, has_deadline=False)
     ask = seller_with()[0].ask("ann", offer, Coverage(), {"m": 0}, on.Price(offer.id, [*RATES], 0))
