@@ -8,8 +8,8 @@ from live_bridge.errors import without_invites
 
 WITHHELD = "[withheld]"
 _NAME = r"(?:(?<![a-z])(?<!per.)token|(?:api|access|secret|private)[-_]?key|passw(?:or)?d|secret|credentials?)"
-_VALUE = r"""(?:"[^"]+"|'[^']+'|\[[^\]]+\]|[^\s'",\]}]+)"""
-_FLAG = rf"--[\w-]{{0,64}}{_NAME}"
+_VALUE = r"""(?:"[^"]+"|'[^']+'|\[[^\[\]]+\]|[^\s'",\]}]+)"""
+_FLAG = rf"(?<![\w-])--[\w-]{{0,64}}{_NAME}"
 _SEPARATOR = r"""(?:['"]?,\s*|\s+)"""
 _SECRETS = [
     re.compile(pattern, re.IGNORECASE)

@@ -15,7 +15,7 @@ from wwwserve.conf import FOLDER, ConfigError, read_yaml
 from wwwserve.conf.command_line import market_of
 from wwwserve.conf.compose import configure, values_of
 from wwwserve.conf.unused import Unused
-from wwwserve.conf.validation import NONE
+from wwwserve.conf.validation import NONE, warn_once
 from wwwserve.envs import memory, tables
 from wwwserve.envs.config_files import Simulation
 from wwwserve.market.action import LEVELS
@@ -64,7 +64,7 @@ def configure_for_policies(kind: type[Chosen], overrides: Sequence[str], config:
     cards = {name: "open" for name in names if isinstance(name, str) and name != NONE and sets_prices(name)}
     market = market_of(config, overrides, cards=cards)
     settings = configure(kind, overrides if market.source == "explicit" else [f"market={market.name}", *overrides], config)
-    print(market)
+    warn_once(str(market))
     return settings
 
 

@@ -342,7 +342,7 @@ def main(arguments: Sequence[str]) -> int:
     except ConfigError as error:
         print(error, file=sys.stderr)
         return 2
-    print(market_of("record_episode", given.overrides))
+    print(market_of("record_episode", given.overrides), file=sys.stderr)
     content = record_episode(setup, policies) | {"source": source()._asdict()}
     path = Path(settings.out) if settings.out else new_folder(f"runs/{settings.env.name}/record_episode") / "episode.json"
     write_whole(path, (json.dumps(content, allow_nan=False) + "\n").encode())
