@@ -497,7 +497,9 @@ def _values(table: list[Row], labels: list[str], separator: str) -> np.ndarray:
     except ValueError:
         readings = []
     if separator != "," or not readings:
-        readings = [np.array([[_number(cell, mark) for cell in row] for row in cells]) for mark in ".,"]
+        readings = [np.array([[parse_number(cell, mark) for cell in row] for row in cells]) for mark in ".,"]
+    elif (readings[0][:, 1:] != np.trunc(readings[0][:, 1:])).any():  # 1.150 tokens may be 1150
+        readings.append(np.array([[parse_number(cell, ",") for cell in row] for row in cells]))
     fits = [values for values in readings if not np.isnan(values).any()]
     fits = [values for values in fits if (values[:, 1:] == np.trunc(values[:, 1:])).all()] or fits  # tokens are whole
     if len(fits) == 2 and (fits[0] != fits[1]).any():
@@ -515,7 +517,7 @@ def _values(table: list[Row], labels: list[str], separator: str) -> np.ndarray:
     return values
 
 
-def _number(cell: str, mark: str) -> float:
+def parse_number(cell: str, mark: str) -> float:
     """Read a number with this decimal mark and, perhaps, separated thousands; NaN: it is none."""
     thousands = rf"[{'.,'.replace(mark, '')}\s'\u2019]"
     if re.fullmatch(rf"(\d+|[1-9]\d{{0,2}}({thousands}\d{{3}})+)([{mark}]\d+)?([eE][+-]?\d+)?", cell):

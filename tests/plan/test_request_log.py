@@ -175,3 +175,48 @@ def test_results_of_a_load_generator_and_arrays_are_logs_too(tmp_path):
 def test_a_bad_log_is_refused_with_its_place(tmp_path, text, cause):
     with pytest.raises(ConfigError, match=f"log: .*{cause}"):
         read(tmp_path, text)
+
+
+def with_column(name, cells, separator=",", output=200):
+    text = io.StringIO()
+    rows = ([second, 2000, output, cell] for second, cell in enumerate(cells))
+    csv.writer(text, delimiter=separator).writerows([[*HEAD.split(","), name], *rows])
+    return text.getvalue()
+
+
+@pytest.mark.parametrize("separator", ",;")
+@pytest.mark.parametrize(
+    ("name", "cells"),
+    [
+        ("duration_ms", ["14,900", "14.900", "14 900", "14\u202f900", "14'900", "14.900,0", "14,900.0", "14900 ms", "14.9 s"]),
+        ("Latency (seconds)", ["14,900", "14.900", "14,9", "1.49E+01"]),
+        ("latency", ["14.9s", "14,900 ms", "0:00:14,9", "00:14.900", "0m14.9s"]),
+    ],
+)
+def test_latencies_are_read_as_spreadsheets_write_them(tmp_path, name, cells, separator):
+    for cell in cells:
+        history = read(tmp_path, with_column(name, [cell] * 3, separator))
+        assert history.requests["latency_s"] == pytest.approx([14.9] * 3), cell
+        assert not history.warnings and not history.defects
+
+
+def test_an_ambiguous_latency_is_refused_unless_a_later_row_decides(tmp_path):
+    with pytest.raises(ConfigError, match="row 2: duration_ms can be 1.5 s or 0.0015 s, got '1,500'"):
+        read(tmp_path, with_column("duration_ms", ["1,500"] * 3, output=1))
+    history = read(tmp_path, with_column("duration_ms", ["1,500", "1,500", "1,500.0"], output=1))
+    assert history.requests["latency_s"].tolist() == [1.5] * 3
+
+
+@pytest.mark.parametrize(
+    ("name", "cell"), [("latency_s", "#VALUE!"), ("latency_s", "90000"), ("latency", "15"), ("endTime", "noon")]
+)
+def test_unusable_latencies_rule_out_a_recommendation(tmp_path, name, cell):
+    [defect] = read(tmp_path, with_column(name, ["", cell, cell])).defects
+    assert f"2 values of {name} cannot be used, such as {cell!r} in row 3" in defect
+
+
+@pytest.mark.parametrize("tokens", ['"1,024"', "1.024", "1 024"])
+def test_token_counts_with_separated_thousands_are_whole(tmp_path, tokens):
+    rows = (f"{second},{tokens},10,{tokens}" for second in range(4))
+    requests = read(tmp_path, "\n".join([f"{HEAD},cached_tokens", *rows])).requests
+    assert requests[["prompt_tokens", "shared_tokens"]].tolist()[1:] == [(1024, 1024)] * 3

@@ -20,6 +20,7 @@ from wwwserve.agents.progress import progress_bar
 from wwwserve.conf import ConfigError
 from wwwserve.envs import load_generators, trace_dates, trace_json, trace_sessions, traces
 from wwwserve.envs.traces import Row, TraceFormat
+from wwwserve.plan import log_numbers
 from wwwserve.plan.history import MAX_TOKENS, MINUTE_S, REQUEST, History, Requests, choose_model, in_order
 
 _BLOCK = 16_384
@@ -36,8 +37,14 @@ _CACHED_IN_JSON = re.compile(rf"""(?:{"|".join(_CACHED_COLUMNS)})["']: ?([1-9]\d
 _ISO_IN_UTC = re.compile(r"^(\d{4}-\d\d-\d\d[T ][\d:.]{5,18})(?:Z|\+00|\+00:00)?$", re.MULTILINE)
 _UNIT_S = {"s": 1.0, "ms": 1e-3, "us": 1e-6, "ns": 1e-9, "days": 86_400.0}
 _MOMENTS = {"latency_s": ("endTime", "end_time", "ended_at"), "ttft_s": ("completionStartTime", "completion_start_time")}
-_DURATIONS = {"latency_s": ("latency", "e2e", "duration", "request_duration"), "ttft_s": ("ttft",)}
-"""Columns, which end in _s or _ms."""
+_DURATIONS = {
+    "latency_s": ("latency", "e2e", "duration", "request_duration", "e2e_latency", "request_latency", "response_time"),
+    "ttft_s": ("ttft", "time_to_first_token"),
+}
+"""Columns, whose names or cells end in a unit."""
+_PLAUSIBLE_S = {"latency_s": (0.002, 0.5), "ttft_s": (0.02, 10.0)}
+"""Ranges of the median latency per output token, and of the median TTFT. Only one of 14.9 and 14,900 can lie in each."""
+_NO_VALUE = re.compile(r"(0+([.,]0+)?|-1?|null|none|nan?|nat|#?n/a|\\n)?", re.IGNORECASE)
 _MAX_LATENCY_S = 36_000.0
 _MAX_SILENCE_S = 600.0
 """An engine that answers nothing for longer, while the others have plenty to do, counts as stopped."""
@@ -55,6 +62,11 @@ class _Log:
         self.served_names: set[str] = set()  # of the model, behind a gateway's alias
         self.identities: list[np.ndarray] = []  # of each block's requests, if they have ids
         self._engines = {"": 0}
+        self._marks: dict[int, str] = {}  # the decimal mark of each column, once it is known
+        self.notes: list[str] = []
+        self._unread = Counter[int]()  # cells by column
+        self._first_unread: dict[int, str] = {}
+        self._latency_column: int | None = None
 
     @property
     def arrival_column(self) -> int:
@@ -117,7 +129,7 @@ class _Log:
             values = np.column_stack([seconds, *(np.array(cells, float) for cells in lengths)])
         except ValueError:
             return None
-        return values if ((values >= (0.0, 1.0, 1.0)) & (values < 1e12)).all() else None
+        return values if ((values >= (0.0, 1.0, 1.0)) & (values < 1e12)).all() and not (values[:, 1:] % 1.0).any() else None
 
     def parse(self, rows: list[Row]) -> Requests:
         """Read selected rows. AmbiguousError: further rows may decide how."""
@@ -147,7 +159,9 @@ class _Log:
         tokens = np.full(len(rows), -1.0)
         for index, name in enumerate(map(traces.plain_name, self._header)):
             if name.endswith(("shared_tokens", *_CACHED_COLUMNS)):
-                tokens = np.fmax(tokens, _numbers(self._cells(rows, index)))
+                counts = log_numbers.counts(self._cells(rows, index))
+                self._note_unread(rows, index, np.isnan(counts))
+                tokens = np.fmax(tokens, counts)
             elif name == "metadata":
                 matches = map(_CACHED_IN_JSON.search, self._cells(rows, index))
                 tokens = np.fmax(tokens, [float(match[1]) if match else -1.0 for match in matches])
@@ -157,23 +171,77 @@ class _Log:
         """Read dates, or numbers in the unit of the arrivals; NaN where a cell is neither."""
         cells = self._cells(rows, index)
         if not self._has_dates:
-            return np.asarray(_numbers(cells) * _UNIT_S[self._form.time_unit or "s"])
+            return self._numbers(rows, index, _UNIT_S[self._form.time_unit or "s"])
         with suppress(ValueError):
             return _iso_seconds(cells)
         moments = (trace_dates.parse(cell, self._form.date_order or "month_first") for cell in cells)
         return np.array([moment.timestamp() if moment else math.nan for moment in moments])
 
+    def _numbers(
+        self, rows: list[Row], index: int, unit_s: float, plausible: Callable[[np.ndarray], bool] | None = None
+    ) -> np.ndarray:
+        """Read a column in seconds. If 14,900 can be two numbers, earlier rows decide, or else which of them is plausible."""
+        cells = self._cells(rows, index)
+        readings = log_numbers.readings(cells, unit_s)
+        if len(readings) == 1:
+            [self._marks[index]] = readings
+        if index in self._marks:
+            return readings[self._marks[index]]
+        if np.array_equal(readings["."], readings[","], equal_nan=True):
+            return readings["."]
+        at = int(np.argmax(np.nan_to_num(readings["."]) != np.nan_to_num(readings[","])))
+        usual = ["."] if self._separator != ";" and "," not in cells[at] else []
+        marks = [mark for mark in readings if plausible and plausible(readings[mark])] or usual
+        marks = usual if len(marks) > 1 else marks
+        if not marks:
+            raise traces.AmbiguousError(
+                f"row {rows[at][0]}: {self._header[index]} can be {readings['.'][at]:g} s or {readings[','][at]:g} s, "
+                f"got {cells[at]!r}; save it with decimal points, without thousands separators, and with commas between the columns"
+            )
+        [self._marks[index]] = marks
+        if marks != usual:
+            self.notes.append(f"In {self._header[index]}, {cells[at]!r} is read as {readings[marks[0]][at]:g} s.")
+        return readings[marks[0]]
+
+    def _note_unread(self, rows: list[Row], index: int, is_unread: np.ndarray) -> None:
+        unread = list(itertools.compress(rows, is_unread))
+        for (number, _), cell in zip(unread, self._cells(unread, index), strict=True):
+            if not _NO_VALUE.fullmatch(cell):
+                self._unread[index] += 1
+                self._first_unread.setdefault(index, f"{cell[:40]!r} in row {number}")
+
+    def unread_cells(self, requests: int) -> tuple[list[str], list[str]]:
+        """Return warnings and defects. Without its latencies, a log would hide that the twin is too fast."""
+        warnings: list[str] = []
+        defects: list[str] = []
+        for index, count in self._unread.items():
+            is_defect = index == self._latency_column and count > _MAX_UNCOUNTED_SHARE * requests
+            (defects if is_defect else warnings).append(
+                f"{count:,} values of {self._header[index]} cannot be used, such as {self._first_unread[index]}. "
+                "Write plain numbers, end the name of a duration in its unit (_s or _ms), or remove the column."
+            )
+        return warnings, defects
+
     def _read_latencies(self, rows: list[Row], requests: Requests) -> None:
         moments_s = cache(partial(self._moments_s, rows))
 
-        def read(field: str) -> np.ndarray:
-            for unit in ("s", "ms"):
-                if (index := self.column(*(f"{name}_{unit}" for name in _DURATIONS[field]))) is not None:
-                    return _numbers(self._cells(rows, index)) * _UNIT_S[unit]
-            index = self.column(*_MOMENTS[field])
-            return np.full(len(rows), math.nan) if index is None else moments_s(index) - moments_s(self.arrival_column)
+        def read(field: str, tokens: np.ndarray | float) -> tuple[int | None, np.ndarray]:
+            def is_plausible(seconds: np.ndarray) -> bool:
+                return bool(_PLAUSIBLE_S[field][0] <= np.nanmedian(seconds / tokens) <= _PLAUSIBLE_S[field][1])
 
-        latency_s, ttft_s = read("latency_s"), read("ttft_s")
+            for unit, unit_s in log_numbers.SECONDS.items():
+                if (index := self.column(*(f"{name}_{unit}" for name in _DURATIONS[field]))) is not None:
+                    return index, self._numbers(rows, index, unit_s, is_plausible)
+            if (index := self.column(*_MOMENTS[field])) is not None:
+                return index, moments_s(index) - moments_s(self.arrival_column)
+            index = self.column(*_DURATIONS[field])
+            return index, np.full(len(rows), math.nan) if index is None else self._numbers(rows, index, math.nan, is_plausible)
+
+        self._latency_column, latency_s = read("latency_s", requests["output_tokens"])
+        ttft_column, ttft_s = read("ttft_s", 1.0)
+        for index, seconds in (self._latency_column, latency_s), (ttft_column, ttft_s):
+            if index is not None:
+                self._note_unread(rows, index, ~((seconds >= 0.0) & (seconds < _MAX_LATENCY_S)))
         requests["latency_s"] = np.where((latency_s > 0.0) & (latency_s < _MAX_LATENCY_S), latency_s, math.nan)
         is_stream = (ttft_s > 0.0) & (ttft_s < 0.99 * requests["latency_s"])  # otherwise LiteLLM repeats the end
         requests["ttft_s"] = np.where(is_stream, ttft_s, 0.0)
@@ -185,16 +253,6 @@ def _iso_seconds(cells: list[str]) -> np.ndarray:
     if len(moments) != len(cells):
         raise ValueError("not all cells are ISO dates in UTC")
     return np.array(moments, "datetime64[us]").astype(np.int64) / 1e6
-
-
-def _numbers(cells: list[str]) -> np.ndarray:
-    def number(cell: str) -> float:
-        try:
-            return float(cell.replace(",", "."))
-        except ValueError:
-            return math.nan
-
-    return np.fromiter(map(number, cells), float)
 
 
 def _requests(values: np.ndarray) -> Requests:
@@ -295,6 +353,10 @@ def _read_table(path: str, text: TextIO, form: TraceFormat, model: str | None) -
         raise ConfigError(f"{path}: has no request that an engine has answered: {' '.join(notes)} Export the token counts, too")
     notes.insert(0, f"Arrivals are read from {header[log.arrival_column]}, as {log.time_unit}.")
     warnings, defects = _missing_load(log.left_out, len(requests))
+    unread_warnings, unread_defects = log.unread_cells(len(requests))
+    notes += log.notes
+    warnings += unread_warnings
+    defects += unread_defects
     served_names = {_GATEWAY_PREFIX.sub("", name) for name in log.served_names}
     if len(served_names) > 1:
         served = ", ".join(map(repr, sorted(log.served_names)[:10]))
