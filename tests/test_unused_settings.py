@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from live_bridge.tools.scenario import simulate
-from wwwserve import RunConfig, configure, market_v4
+from wwwserve import MarketVecEnv, MarketVectorEnv, RunConfig, Simulation, configure, market_v4, scenario, terms
 from wwwserve.conf.validation import warn_once
 
 
@@ -48,3 +48,14 @@ def test_the_files_and_overrides_of_an_environment_are_reported(reported, tmp_pa
 def test_a_local_market_repeats_the_warnings_of_its_simulator(reported) -> None:
     simulate(["env=tiny", "market=open", "market.price_flex=2", "policies=[]"])
     assert reported() == {"market.price_flex"}
+
+
+def test_every_interface_reports_an_unknown_option_of_reset() -> None:
+    batch = Simulation(env=scenario("tiny"), market=terms("open")).batch()
+    with pytest.warns(UserWarning, match="the option 'providers' of reset has no effect") as caught:
+        for env in market_v4.parallel_env("tiny"), market_v4.env("tiny"), MarketVectorEnv(batch):
+            env.reset(seed=0, options={"providers": 2, "options": 1})
+        sb3 = MarketVecEnv(batch)
+        sb3.set_options({"providers": 2})
+        sb3.reset()
+    assert len(caught) == 4

@@ -96,7 +96,7 @@ The episode is truncated for all agents at the scenario's horizon, and never ter
   because evaluations use them.
 * `reset()` starts the next episode of the current seed, or of a random seed if none was given.
 * `reset(seed=s, options={"episode": i})` starts episode i of `wwwserve evaluate first_seed=s`, counting from 0. Repeated calls of
-  `reset()` do not reach these episodes.
+  `reset()` do not reach these episodes. Other options have no effect, and emit a warning.
 
 A copy of a seeded environment plays the same episodes as the original, and warns if you reset it without a seed. SuperSuit's
 `concat_vec_envs_v1` makes such copies, so call `reset(seed=s)` on the vector environment (for Stable-Baselines3, on its `venv`).
@@ -138,8 +138,8 @@ After `import wwwserve`, `pettingzoo.make("parallel", "wwwserve/market-v4")` mak
 
 `reward`: weights, such as `{"gpu_cost": 50}`, or a function of the parts, such as
 `lambda parts: parts["attained"] - 3 * parts["missed"]`. Each part is an array of shape (1, agents). The boolean parts `present`
-and `online` mark the agents that take part in the episode, and those that were online when the step began. `team_share` still
-applies
+and `online` mark the agents that take part in the episode, and those that were online when the step began. A loop over the
+parts skips these two. `team_share` still applies
 
 `overrides`: any other settings, by their keys in `train.py`, such as `{"env.engine_jitter": 0, "market.duel_rate": 0.2}`
 
@@ -194,7 +194,7 @@ from pettingzoo.utils.env import AECEnv, ParallelEnv
 from pettingzoo.utils.wrappers import OrderEnforcingWrapper
 
 from wwwserve.conf.files import scenario_for
-from wwwserve.conf.unused import warn_of_unused
+from wwwserve.conf.unused import warn_of_unknown_options, warn_of_unused
 from wwwserve.envs import config_files
 from wwwserve.envs.batch import PART_NAMES, BatchedMarket
 from wwwserve.envs.render import FRAMES_PER_S, MODES, Renderer
@@ -356,6 +356,7 @@ class MarketView:
 
         options   `episode` of the seed's evaluation; `batch`, which `wwwserve.play` has prepared to play it
         """
+        warn_of_unknown_options("wwwserve/market", options, ("episode", "batch"))
         episode, lent = (options or {}).get("episode", 0), (options or {}).get("batch")
         if seed is not None and seed < 0:
             raise ValueError(f"wwwserve/market: seed must be >= 0, got {seed}")

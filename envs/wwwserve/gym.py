@@ -7,6 +7,7 @@ from gymnasium.vector import AutoresetMode, VectorEnv
 from gymnasium.vector.utils import batch_space
 from numpy.typing import NDArray
 
+from wwwserve.conf.unused import warn_of_unknown_options
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.render import FRAMES_PER_S, MODES, Renderer
 from wwwserve.envs.spaces import Levels, noop_where_masked, observation_box
@@ -52,6 +53,7 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
             raise ValueError(
                 "MarketVectorEnv: options reset_mask is for autoreset mode DISABLED; here episodes reset automatically"
             )
+        warn_of_unknown_options("MarketVectorEnv", options)
         super().reset(seed=seed)
         self.batch.reset(seed)
         nobody = np.zeros(self.num_envs, bool)

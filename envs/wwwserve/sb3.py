@@ -12,6 +12,7 @@ from numpy.typing import NDArray
 from stable_baselines3.common.monitor import Monitor
 from stable_baselines3.common.vec_env import VecEnv
 
+from wwwserve.conf.unused import warn_of_unknown_options
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.render import Renderer
 from wwwserve.envs.spaces import noop_where_masked, observation_box
@@ -50,6 +51,7 @@ class MarketVecEnv(VecEnv):
 
     def reset(self) -> NDArray[np.float32]:
         """Start the first episodes of the seed given to `seed`; without one the batch's first episodes, later its next ones."""
+        warn_of_unknown_options("MarketVecEnv", {name for options in self._options for name in options})
         if self._seed is not None or not self._fresh:
             self.batch.reset(self._seed)
         self._seed, self._fresh = None, False

@@ -1,6 +1,7 @@
 """Warns of settings that a user has set, and that other settings leave without effect."""
 
-from collections.abc import Iterable, Iterator, Mapping
+import warnings
+from collections.abc import Container, Iterable, Iterator, Mapping
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any
@@ -38,3 +39,11 @@ def _leaves(key: str, value: Any) -> Iterator[str]:
             yield from _leaves(f"{key}.{name}", inner)
     elif value is not None:
         yield key
+
+
+def warn_of_unknown_options(place: str, options: Iterable[str] | None, known: Container[str] = ()) -> None:
+    """Warn of options of `reset`. PettingZoo's API tests pass one called "options", so that one is exempt."""
+    for name in options or ():
+        if name not in known and name != "options":
+            advice = "settings are fixed when an environment is made, so make a new one"
+            warnings.warn(f"{place}: the option {name!r} of reset has no effect; {advice}", stacklevel=3)
