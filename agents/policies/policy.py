@@ -126,11 +126,7 @@ class LoadedPolicy:
 
     def install(self, market: "BatchedMarket") -> None:
         """Prepare a batch for an episode of this policy: who controls each provider, and how it quotes."""
-        if self.observation_version == FLEET_VERSION and market.observations.shape[-1] != SIZE_BY_VERSION[FLEET_VERSION]:
-            raise PolicyError(
-                f"{self.name}: needs a front door with a target; make the batch with dispatch='front_door', "
-                "and leave env.front_door.miss_worth_s at null"
-            )
+        self._check_front_door(market)
         parties = self._parties()
         for name, card in {getattr(one, "name", self.name): getattr(one, "card", None) for one in parties}.items():
             if card and (other := task_difference(card, market.scenario.name, low_effort=market.scenario.low_effort is not None)):
@@ -147,10 +143,23 @@ class LoadedPolicy:
         for party in parties:
             if other := market_difference(getattr(party, "card", {}), market.terms):
                 print(f"{getattr(party, 'name', self.name)}: {other}", file=sys.stderr)
+        self.attach(market)
+
+    def attach(self, market: "BatchedMarket") -> None:
+        """Give autoscalers the market whose engines they read."""
+        self._check_front_door(market)
+        for party in self._parties():
             if hasattr(party, "attach"):
                 if not market.terms.elastic:
                     raise PolicyError(f"{self.name}: an autoscaler needs market.elastic = 1, got 0; use market=elastic")
                 party.attach(market)
+
+    def _check_front_door(self, market: "BatchedMarket") -> None:
+        if self.observation_version == FLEET_VERSION and market.observations.shape[-1] != SIZE_BY_VERSION[FLEET_VERSION]:
+            raise PolicyError(
+                f"{self.name}: needs a front door with a target; use env=fleets, or make the batch with dispatch='front_door', "
+                "and leave env.front_door.miss_worth_s at null"
+            )
 
     def seek(self, networks: int, decisions: int) -> None:
         """Let a single network get the random draws that it gets in a batch: behind `networks` others, after `decisions`."""

@@ -26,6 +26,8 @@ class _Demonstration(NamedTuple):
 def _demonstrate(name: str, market: BatchedMarket, episodes: int, noise: float, seed: int) -> _Demonstration:
     teacher, explorer, random = load(name, seed=seed), UniformPolicy(seed), np.random.default_rng(seed)
     teacher.adapt(market.terms)
+    teacher.attach(market)
+    teacher.player.reset(market.scenario.decision_interval_s)
     market.reset(seed)
     reward, rows, seen, chosen = 0.0, market.rewards.size, [], []
     for _ in range(episodes * market.steps_per_episode):

@@ -5,16 +5,17 @@ opponents of a network are of one kind. The learner masks their transitions out 
 """
 
 import copy
-from typing import Any, Protocol
+from typing import Any, Protocol, cast
 
 import numpy as np
 import torch
 from numpy.typing import NDArray
 from torch import Tensor, nn
 
-from wwwserve.agents.policies.policy import load
+from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.training.levels import sample_action
 from wwwserve.agents.training.settings import LeagueSettings
+from wwwserve.conf.validation import warn_once
 from wwwserve.market.observation import AT
 
 NOBODY = -1
@@ -55,6 +56,11 @@ class League:
                 opponent.adapt(terms)
             elif hasattr(opponent.policy, "lacks_market"):
                 opponent.policy.lacks_market = False  # a user's own market has no quotes
+            if scenario := getattr(market, "scenario", None):
+                opponent.attach(cast(Any, market))
+                opponent.player.reset(scenario.decision_interval_s)
+            if opponent.quote.function or any(opponent.quote.weights):
+                warn_once(f"agents.league.pool: the quote function of {opponent.name} has no effect; opponents use the learner's")
         self.snapshots: list[nn.Module] = []
         self.own = torch.ones(market.networks, market.providers, dtype=torch.bool)  # providers that the learner controls
         self.playing: NDArray[np.int64] = np.full(market.networks, NOBODY)  # opponents: index into named, then snapshots
@@ -118,8 +124,7 @@ class League:
         for member in np.unique(self.playing[self.playing != NOBODY]).tolist():
             rows = ~self.own & torch.from_numpy(self.playing == member)[:, None]
             if member < len(self.named):
-                levels = self.named[member].player_for(seen.shape[-1]).act(seen[rows].numpy(), masks[rows].numpy())
-                actions[rows] = torch.from_numpy(levels)
+                actions[rows] = _act(self.named[member], seen, masks, rows)
             else:
                 snapshot = self.snapshots[member - len(self.named)]
                 actions[rows] = sample_action(snapshot(seen[rows]), masks[rows], self.random)
@@ -140,3 +145,10 @@ class League:
         self.snapshots = [copy.deepcopy(self.actor) for _ in state_dict["snapshots"]]
         for snapshot, weights in zip(self.snapshots, state_dict["snapshots"], strict=True):
             snapshot.load_state_dict(weights)
+
+
+def _act(opponent: LoadedPolicy, seen: Tensor, masks: Tensor, rows: Tensor) -> Tensor:
+    """Return the levels of `rows`. An autoscaler decides for all providers at once, so it is asked about all."""
+    asked = torch.ones_like(rows) if hasattr(opponent.policy, "attach") else rows
+    levels = opponent.player_for(seen.shape[-1]).act(seen[asked].numpy(), masks[asked].numpy())
+    return torch.from_numpy(levels)[rows[asked]]

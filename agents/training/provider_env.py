@@ -45,6 +45,8 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
         if found.dispatch != "market" and not (found.dispatch == "front_door" and self.market.batch.scenario.front_door):
             raise PolicyError(f"wwwserve/provider: others={self.others} controls all providers, and none is left to learn")
         found.adapt(self.market.batch.terms)
+        if self.market.batch.terms.elastic:
+            found.attach(self.market.batch)
         return found
 
     def reset(

@@ -10,10 +10,13 @@ import torch
 from fake_batch import FakeBatch
 from learners import LEAGUE, MAPPO, ROWS, Notes, train
 
+from wwwserve import ProviderEnv, Simulation, load, scenario, terms
 from wwwserve.agents.policies.rules import specialist
+from wwwserve.agents.training.imitation import imitate
 from wwwserve.agents.training.league import NOBODY, League
 from wwwserve.agents.training.loop import TrainingLoop, read_checkpoint, restore
 from wwwserve.agents.training.mappo import Actor, Batches, MappoAlgorithm
+from wwwserve.agents.training.settings import Imitation
 from wwwserve.market.action import MASK_SIZE
 from wwwserve.market.observation import AT, OBSERVATION_SIZE
 
@@ -168,3 +171,23 @@ def test_the_reward_that_is_logged_is_the_learners_own(tmp_path: Path) -> None:
     taken = np.stack(batch.taken)
     assert (taken == 0).all(axis=-1).any(axis=2).all()  # an opponent in each network
     assert 0.1 < notes.rows[0][1]["train/reward_mean"] < 0.3
+
+
+@pytest.mark.parametrize("name", ["pricing_rule", "merit_order", "tuned_autoscaler"])
+def test_an_autoscaler_can_be_opponent_teacher_and_rival(name: str) -> None:
+    batch = Simulation(env=scenario("tiny"), market=terms("open")).batch(networks=2)
+    actor, alone = Actor((4,), inputs=batch.observation_size), load(name)
+    made = League(replace(ALWAYS, pool=(name,)), batch, actor, torch.Generator().manual_seed(0))
+    made.start()
+    alone.install(batch)
+    alone.player.reset(batch.scenario.decision_interval_s)
+    for _ in range(batch.steps_per_episode):
+        expected = alone.player_in(batch).act(np.concatenate(batch.observations), np.concatenate(batch.masks)).reshape(2, -1, 4)
+        actions = torch.full(expected.shape, -1)
+        made.overrule(torch.from_numpy(batch.observations), torch.from_numpy(batch.masks).bool(), actions)
+        assert (actions.numpy() == np.where(made.own[..., None], -1, expected)).all()
+        batch.step(expected)
+    assert imitate(Imitation((name,), 1, 1, 0.1), actor, [batch], 0) == [name]
+    env = ProviderEnv("tiny", market="open", others=name)
+    env.reset(seed=0)
+    assert env.step(np.array([4, 1, 4, 2]))[0] in env.observation_space
