@@ -26,10 +26,12 @@ from sb3_contrib.common.maskable.policies import MaskableActorCriticPolicy
 from sb3_contrib.common.recurrent.policies import RecurrentActorCriticPolicy
 from stable_baselines3.common.base_class import BaseAlgorithm
 from stable_baselines3.common.policies import ActorCriticPolicy
+from stable_baselines3.common.torch_layers import MlpExtractor
 from stable_baselines3.common.vec_env import VecNormalize
 
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.git_info import Source
+from wwwserve.agents.policies.export_check import log_prob_gap, next_logits, real_observations
 from wwwserve.agents.policies.fleet_rules import CEILING
 from wwwserve.agents.policies.policy import (
     INPUT,
@@ -52,6 +54,8 @@ from wwwserve.market.quotes import WEIGHT_NAMES
 
 TOLERANCE = 1e-5
 """Largest difference between a logit of torch and of ONNX, relative to the largest logit if that exceeds 1."""
+LOG_PROB_TOLERANCE = 1e-4
+"""The same for the log-probability of an action, which sums the errors of all heads."""
 CHECKED_ROWS = 10_000
 _SERVABLE = 'train in an environment with mask="info" and actions="levels", and without wrappers that change observations'
 
@@ -77,6 +81,21 @@ class Origin:
     quote_weights: Sequence[float] = ()  # learned for the quote function, in the order of WEIGHT_NAMES
 
 
+class _OwnHiddenLayers(torch.nn.Module):
+    def __init__(self, extractor: MlpExtractor) -> None:
+        super().__init__()
+        self.extractor = extractor
+
+    def forward(self, features: torch.Tensor) -> torch.Tensor:
+        return self.extractor.forward_actor(features)
+
+
+def _hidden_layers(policy: SB3Policy) -> torch.nn.Module:
+    """SB3's own layers are taken as they are, since a warm start finds their weights by name."""
+    extractor = policy.mlp_extractor
+    return extractor.policy_net if type(extractor) is MlpExtractor else _OwnHiddenLayers(extractor)
+
+
 class Actor(torch.nn.Module):
     """The part of an actor-critic policy that a provider needs: observation -> logits of all heads."""
 
@@ -84,7 +103,7 @@ class Actor(torch.nn.Module):
         super().__init__()
         self.observation_size = flatdim(policy.observation_space)
         self.features = policy.pi_features_extractor
-        self.hidden = policy.mlp_extractor.policy_net
+        self.hidden = _hidden_layers(policy)
         self.heads = policy.action_net
 
     def forward(self, observation: torch.Tensor) -> torch.Tensor:
@@ -99,7 +118,7 @@ class _RecurrentActor(torch.nn.Module):
     def __init__(self, policy: RecurrentActorCriticPolicy) -> None:
         super().__init__()
         lstm, self.observation_size = policy.lstm_actor, flatdim(policy.observation_space)
-        self.features, self.hidden, self.heads = policy.pi_features_extractor, policy.mlp_extractor.policy_net, policy.action_net
+        self.features, self.hidden, self.heads = policy.pi_features_extractor, _hidden_layers(policy), policy.action_net
         self.units, self.memory_size = lstm.hidden_size, 2 * lstm.num_layers * lstm.hidden_size
         self.cells = torch.nn.ModuleList()
         for layer in range(lstm.num_layers):
@@ -194,34 +213,55 @@ def export(
     decision_interval_s  of the training, without an origin; a node that asks more often then releases no more GPUs
     vec_normalize  of the training, whose statistics of observations become part of the network; None = the model's, if it has one
     returns  folder
-    errors   PolicyError for a policy of another layout, weights that are not finite, or an ONNX file that computes anything else
+    errors   PolicyError for a policy of another layout, weights that are not finite, or an ONNX file that acts differently
+             on observations from the simulator
     """
     target = Path(folder)
     if not 0.0 < decision_interval_s < math.inf:
         raise PolicyError(f"{target.name}: decision_interval_s must be above 0 and finite, got {decision_interval_s}")
     steps = policy.num_timesteps if isinstance(policy, BaseAlgorithm) else 0
     origin = origin or Origin({"decision_interval_s": decision_interval_s}, {}, Source(None, dirty=False), steps, 0.0, None, "", {})
-    actor = actor_of(policy.policy if isinstance(policy, BaseAlgorithm) else policy, target.name)
+    trained = policy.policy if isinstance(policy, BaseAlgorithm) else policy
+    actor = actor_of(trained, target.name)
     _check_logits(actor, target.name)
     vec_normalize = vec_normalize or _vec_normalize_of(policy, target.name)
     if vec_normalize is not None and vec_normalize.norm_obs:
         actor = _NormalizedActor(actor, vec_normalize, target.name).eval()
-    content = to_onnx(actor)
+    try:
+        content = to_onnx(actor)
+    except torch.onnx.OnnxExporterError as error:
+        cause = str(error.__cause__ or error).strip().partition("\n")[0]
+        advice = "use only operations of torch, and torch.where in place of an `if` on a tensor"
+        raise PolicyError(f"{target.name}: the network cannot be translated to ONNX ({cause}); {advice}") from error
     target.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=f".{target.name}.", dir=target.parent) as outer:
         staging = Path(outer) / target.name
         staging.mkdir()
         (staging / POLICY_FILE).write_bytes(content)
         (staging / CARD_FILE).write_text(_card(target.name, origin, hashlib.sha256(content).hexdigest(), actor), encoding="utf-8")
-        found = gap(OnnxPolicy(staging), actor)
-        if not found <= TOLERANCE:
-            raise PolicyError(f"{target.name}: ONNX and torch must agree to {TOLERANCE:g}, got {found:g}; report this network")
+        _check_agreement(OnnxPolicy(staging), actor, trained, vec_normalize)
         if target.exists():
             for name in (POLICY_FILE, CARD_FILE):  # between the two, the card's checksum keeps the policy from being loaded
                 os.replace(staging / name, target / name)
         else:
             os.rename(staging, target)
     return target
+
+
+def _check_agreement(
+    exported: OnnxPolicy, actor: torch.nn.Module, trained: torch.nn.Module, statistics: VecNormalize | None
+) -> None:
+    for error in gap(exported, actor), _logit_gap(exported, actor, real_observations(exported.observation_version)):
+        if not error <= TOLERANCE:
+            advice = "the network must be deterministic, and finite for all entries in [0, 1]"
+            raise PolicyError(f"{exported.name}: ONNX and torch must agree to {TOLERANCE:g}, got {error:g}; {advice}")
+    error = log_prob_gap(exported, trained, statistics) if isinstance(trained, SB3Policy) else 0.0
+    if not error <= LOG_PROB_TOLERANCE:
+        raise PolicyError(
+            f"{exported.name}: the export must act as {type(trained).__name__} does, but their log-probabilities differ by "
+            f"{error:.2g}; compute the logits only in the features extractor, mlp_extractor.forward_actor and action_net, "
+            "or export a torch module that maps observations to logits"
+        )
 
 
 def _vec_normalize_of(policy: torch.nn.Module | BaseAlgorithm, name: str) -> VecNormalize | None:
@@ -370,13 +410,15 @@ def _dump(card: Mapping[str, Any]) -> str:
 def gap(policy: OnnxPolicy, actor: torch.nn.Module) -> float:
     """Find the largest difference of a logit from torch's, on random observations, as TOLERANCE measures it."""
     rows = np.random.default_rng(0).random((CHECKED_ROWS, SIZE_BY_VERSION[policy.observation_version])).astype(np.float32)
+    return _logit_gap(policy, actor, np.array(np.split(rows, 4)))
+
+
+def _logit_gap(policy: OnnxPolicy, actor: torch.nn.Module, steps: np.ndarray) -> float:
     expected, largest = ActorPolicy(actor, 0), []
     policy.reset(math.inf)
-    for step in np.split(rows, 4):  # in sequence, so that a memory counts
-        logits = expected.step(step)
-        largest.append(np.abs(policy.logits(step) - logits).max() / max(1.0, np.abs(logits).max()))
-        if policy.memory:
-            policy.memory.advance()
+    for step in steps:  # in sequence, so that a memory counts
+        logits = expected.step(step.copy())
+        largest.append(np.abs(next_logits(policy, step) - logits).max() / max(1.0, np.abs(logits).max()))
     return float(np.max(largest))
 
 
@@ -407,6 +449,11 @@ def put_start(settings: Learner, hidden: torch.nn.Module, heads: torch.nn.Module
         weights[name] = torch.cat([weights[name], torch.zeros(new_logits, *weights[name].shape[1:])])
     if {name: weight.shape for name, weight in weights.items()} != {name: own.shape for name, own in actor.state_dict().items()}:
         sizes = [len(weights[name]) for name in sorted(weights) if name.startswith("hidden.") and name.endswith(".bias")]
+        if sizes == list(settings.hidden):
+            raise PolicyError(
+                f"agents.warm_start: {policy.name} has other inputs than this learner, or a policy class of its own; "
+                "use the env, market and agents.observation of its card, or start from another policy"
+            )
         raise PolicyError(
             f"agents.warm_start: {policy.name} has hidden layers {sizes}, and agents.hidden is {list(settings.hidden)}; "
             f"write agents.hidden={str(sizes).replace(' ', '')}, or start from another policy"

@@ -1,6 +1,7 @@
 """Trains one policy for all providers with Stable-Baselines3's PPO or sb3-contrib's MaskablePPO and RecurrentPPO."""
 
 import sys
+import tempfile
 from collections.abc import Callable, Generator
 from functools import partial
 from pathlib import Path
@@ -23,7 +24,7 @@ from stable_baselines3.common.torch_layers import BaseFeaturesExtractor
 from stable_baselines3.common.utils import explained_variance
 from stable_baselines3.common.vec_env import VecEnv, VecEnvWrapper
 
-from wwwserve.agents.policies.export import Actor, put_start
+from wwwserve.agents.policies.export import Actor, export, put_start
 from wwwserve.agents.training.advantages import refined
 from wwwserve.agents.training.imitation import imitate
 from wwwserve.agents.training.levels import LevelsDistribution
@@ -33,6 +34,7 @@ from wwwserve.agents.training.tanh import Tanh
 from wwwserve.agents.training.tracker import Tracker
 from wwwserve.agents.training.view import View
 from wwwserve.agents.training.whitening import whitened
+from wwwserve.conf import ConfigError, import_named
 from wwwserve.market.observation import AT
 
 Model = PPO | MaskablePPO | RecurrentPPO
@@ -61,6 +63,9 @@ def learn(
     """
     model = build(vec_env, settings, seed)
     policy = model.policy
+    if settings.policy_class:
+        with tempfile.TemporaryDirectory() as scratch:  # refuse a class that cannot be exported before it is trained
+            export(policy, Path(scratch, "agents.policy_class"))
     parts = {"policy": policy, "optimizer": policy.optimizer}
     if resumed:
         restore(resumed, parts)
@@ -109,10 +114,10 @@ def build(vec_env: VecEnv, settings: SB3Learner, seed: int) -> Model:
     network = {"net_arch": list(settings.hidden), "activation_fn": Tanh, **_features(settings.observation)}
     kind: Any
     if isinstance(settings, RecurrentLearner):
-        kind, network["lstm_hidden_size"] = partial(RecurrentPPO, "MlpLstmPolicy"), settings.lstm_size
+        kind, network["lstm_hidden_size"] = partial(RecurrentPPO, _policy_class(RecurrentPPO, settings)), settings.lstm_size
     else:
         kind, rollouts = (MaskablePPO, PresentMaskedRollouts) if masked else (PPO, PresentRollouts)
-        kind = partial(kind, "MlpPolicy", rollout_buffer_class=rollouts, rollout_buffer_kwargs=layout)
+        kind = partial(kind, _policy_class(kind, settings), rollout_buffer_class=rollouts, rollout_buffer_kwargs=layout)
     rewards = ScaledRewards(vec_env, settings.reward_scale, settings.gamma)
     model: Model = kind(
         rewards,
@@ -137,9 +142,19 @@ def build(vec_env: VecEnv, settings: SB3Learner, seed: int) -> Model:
         )
     else:
         rewards.policy = model.policy
-    model.policy.action_dist = LevelsDistribution(get_action_dim(model.action_space))
+    if not settings.policy_class:  # which may have a distribution of its own
+        model.policy.action_dist = LevelsDistribution(get_action_dim(model.action_space))
     model.set_logger(Logger(folder=None, output_formats=[]))  # SB3's own would make a folder in the temporary directory
     return model
+
+
+def _policy_class(algorithm: type[Model], settings: SB3Learner) -> Any:
+    base = algorithm.policy_aliases["MlpLstmPolicy" if algorithm is RecurrentPPO else "MlpPolicy"]
+    own = import_named("agents.policy_class", settings.policy_class) if settings.policy_class else base
+    if not (isinstance(own, type) and issubclass(own, base)):
+        rule = f"must be a subclass of {base.__module__}.{base.__name__} for agents={settings.name}"
+        raise ConfigError(f"agents.policy_class: {rule}, got {settings.policy_class}; derive it from that class")
+    return own
 
 
 def _features(view: str | None) -> dict[str, Any]:

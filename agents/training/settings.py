@@ -100,6 +100,12 @@ class SB3Learner(Learner):
     vf_coef: Annotated[float, Range(0, 100, "")]
     imitation: Imitation | None = field(default=None, kw_only=True)
     balance_scenarios: bool = field(default=False, kw_only=True)
+    policy_class: str | None = field(default=None, kw_only=True)  # package.module:Class
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if self.policy_class and self.warm_start:
+            raise ValueError(f"warm_start must be null beside policy_class, got {self.warm_start}; continue a run with resume=")
 
 
 @dataclass(frozen=True)

@@ -3,7 +3,9 @@
 import torch
 
 from wwwserve.conf import ConfigError, import_named
-from wwwserve.market.observation import OBSERVATION_SIZE
+from wwwserve.market.observation import OBSERVATION_SIZE, SIZE_BY_VERSION
+
+_SETTING_BY_VERSION = {3: "market=elastic", 2: "market=quotes", 5: "market=open", 4: "env=fleets"}
 
 
 class View(torch.nn.Module):
@@ -16,15 +18,27 @@ class View(torch.nn.Module):
         """
         super().__init__()
         self.function = import_named("agents.observation", name)
-        try:
-            found = self.function(torch.zeros(3, inputs))
-        except (LookupError, RuntimeError, TypeError, ValueError) as error:
-            found = error
-        if not isinstance(found, torch.Tensor) or found.ndim != 2 or len(found) != 3 or not found.is_floating_point():
+        result = self._try(inputs)
+        if isinstance(result, str):
             wanted = f"must turn a tensor of shape (n, {inputs}) into one of shape (n, any)"
-            got = tuple(found.shape) if isinstance(found, torch.Tensor) else repr(found)
-            raise ConfigError(f"agents.observation: {name} {wanted}, got {got} for n = 3")
-        self.size = found.shape[1]
+            raise ConfigError(f"agents.observation: {name} {wanted}, got {result} for n = 3{self._advice()}")
+        self.size = result
+
+    def _try(self, inputs: int) -> int | str:
+        """Return the size of the function's output, or a description of what it gave instead."""
+        try:
+            output = self.function(torch.zeros(3, inputs))
+        except (AssertionError, LookupError, RuntimeError, TypeError, ValueError) as error:
+            return repr(error)
+        if not isinstance(output, torch.Tensor):
+            return repr(output)
+        return output.shape[1] if output.ndim == 2 and len(output) == 3 and output.is_floating_point() else str(tuple(output.shape))
+
+    def _advice(self) -> str:
+        for version, setting in _SETTING_BY_VERSION.items():
+            if isinstance(self._try(SIZE_BY_VERSION[version]), int):
+                return f"; it takes {SIZE_BY_VERSION[version]} entries, so add {setting}"
+        return ""
 
     def forward(self, observations: torch.Tensor) -> torch.Tensor:
         """See the class; with further dimensions in front, they stay."""

@@ -49,8 +49,8 @@ class _Whitening:
     @torch.no_grad()
     def before_step(self, *_: object) -> None:
         weight, bias = self.weight, self.bias
-        assert weight.grad is not None and bias.grad is not None
-        weight.grad = (weight.grad - bias.grad.outer(self.mean)) @ self.matrix
+        if weight.grad is not None and bias.grad is not None:  # a layer may be frozen or unused
+            weight.grad = (weight.grad - bias.grad.outer(self.mean)) @ self.matrix
         self.before.copy_(weight)
 
     @torch.no_grad()

@@ -35,4 +35,5 @@ hidden: [64, 64]             # units of each hidden layer, for policy and value 
 torch_threads: 1             # more threads are slower on a busy machine
 checkpoint_every: 1_000_000  # agent-steps between checkpoints
 observation: null            # my_module:view, what the network sees of an observation; docs/training.md
+policy_class: null           # my_module:MyPolicy, a subclass of the algorithm's policy; null = its MlpPolicy
 time_limit_s: null           # stop after this many seconds of learning; null = no limit

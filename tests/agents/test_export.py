@@ -14,6 +14,7 @@ import yaml
 from gymnasium.spaces import Box, MultiDiscrete
 from sb3_contrib import MaskablePPO, RecurrentPPO
 from stable_baselines3 import PPO
+from stable_baselines3.common.policies import ActorCriticPolicy
 from stable_baselines3.common.vec_env import DummyVecEnv, VecNormalize
 
 from wwwserve.agents.git_info import Source
@@ -217,3 +218,16 @@ def test_a_loaded_model_without_its_statistics_is_refused(tmp_path) -> None:
         export(PPO.load(tmp_path / "model"), tmp_path / "loaded")
     with pytest.raises(PolicyError, match=r"vec_normalize must be for observations of shape \(73,\)"):
         export(PPO.load(tmp_path / "model"), tmp_path / "loaded", vec_normalize=VecNormalize(DummyVecEnv([lambda: Still(9)])))
+
+
+class IdleBonus(ActorCriticPolicy):
+    """Changes its logits outside the exported layers, and only for entries of exactly 0, which random rows lack."""
+
+    def forward(self, obs: torch.Tensor, deterministic: bool = False) -> Any:
+        return super().forward(obs + (obs == 0.0), deterministic)
+
+
+def test_a_policy_that_acts_differently_on_real_observations_is_refused(tmp_path: Path) -> None:
+    with pytest.raises(PolicyError, match="x: the export must act as IdleBonus does"):
+        export(PPO(IdleBonus, Still(), seed=0, device="cpu"), tmp_path / "x")
+    assert list(tmp_path.iterdir()) == []

@@ -6,10 +6,13 @@ import numpy as np
 import pytest
 import torch
 import yaml
+from stable_baselines3.common.policies import ActorCriticPolicy
+from stable_baselines3.common.torch_layers import MlpExtractor
 
 from wwwserve.agents.evaluation.episodes import run_seeds
 from wwwserve.agents.evaluation.results import ResultsTable, show
 from wwwserve.agents.policies.policy import load
+from wwwserve.agents.training.loop import read_checkpoint
 from wwwserve.agents.training.run import RunConfig, train
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
@@ -34,6 +37,21 @@ def first_two(observation: torch.Tensor) -> torch.Tensor:
 
 def flat(observation: torch.Tensor) -> torch.Tensor:
     return observation.sum()
+
+
+def of_95_entries(observation: torch.Tensor) -> torch.Tensor:
+    return observation * torch.ones(95)
+
+
+class SkipLayers(MlpExtractor):
+    def forward_actor(self, features: torch.Tensor) -> torch.Tensor:
+        return features + self.policy_net(features)
+
+
+class SkipPolicy(ActorCriticPolicy):
+    def _build_mlp_extractor(self) -> None:
+        self.mlp_extractor = SkipLayers(self.features_dim, [self.features_dim], self.activation_fn, "cpu")
+        self.unused = torch.nn.Linear(1, 1)
 
 
 def tiny(function: str) -> Scenario:
@@ -85,8 +103,29 @@ def test_a_policy_carries_its_view_with_it(learner: str, tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize(
-    ("view", "said"), [("flat", r"got \(\) for n = 3"), ("attained", "got IndexError"), ("nothing", "name package.module:name")]
+    ("view", "said"),
+    [
+        ("flat", r"got \(\) for n = 3"),
+        ("attained", "got IndexError"),
+        ("of_95_entries", "add market=elastic"),
+        ("nothing", "name package.module:name"),
+    ],
 )
 def test_a_view_that_cannot_be_used_is_refused(view: str, said: str, tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=rf"agents.observation: .*{said}"):
         train(configure(RunConfig, [*QUICK, f"agents.observation={__name__}:{view}"]), tmp_path)
+
+
+@pytest.mark.e2e
+def test_a_policy_class_is_trained_and_exported_with_its_skip_connection(tmp_path: Path) -> None:
+    settings = [*QUICK, "curve_seeds=0", f"agents.policy_class={__name__}:SkipPolicy"]
+    exported = load(train(configure(RunConfig, settings), tmp_path).policy).policy
+    weights, rows = read_checkpoint(tmp_path).states["policy"], torch.rand(4, SIZE_BY_VERSION[5])
+
+    def layer(name: str, inputs: torch.Tensor) -> torch.Tensor:
+        return inputs @ weights[f"{name}.weight"].T + weights[f"{name}.bias"]
+
+    expected = layer("action_net", rows + layer("mlp_extractor.policy_net.0", rows).tanh())
+    np.testing.assert_allclose(exported.logits(rows.numpy()), expected, atol=1e-5)
+    with pytest.raises(ConfigError, match="agents.policy_class: must be a subclass of .*MaskableActorCriticPolicy"):
+        train(configure(RunConfig, [*settings, "agents=maskable_ppo"]), tmp_path / "masked")
