@@ -11,7 +11,7 @@ defaults:
 seed: 0                     # of networks, weights and exploration; the same seed gives the same run
 name: null                  # of the run and the policy; null = AGENTS_ENV, such as ppo_tiny
 resume: null                # checkpoint or run folder to continue from
-output: null                # folder for exported policies; null = the run's own folder; output=policies_trained ships what was learned
+output: null                # folder that gets a copy of the exported policy; output=policies_trained ships what was learned
 eval_seeds: 64              # episodes of the evaluation, the same for the trained policy and every baseline; published results have more
 eval_first_seed: 4_000_000  # seed of those episodes, which training must not use
 curve_seeds: 16             # fixed episodes of the learning curve in an elastic market; 0 = no curve

@@ -1,16 +1,21 @@
 """The command line does what it says and refuses every error by name; a run from Python trains, exports and evaluates."""
 
+import json
 import os
 import re
+import shlex
 import signal
 import subprocess
 import sys
 from pathlib import Path
+from urllib.request import Request, urlopen
 
 import pytest
 import torch
 import yaml
 
+from live_bridge.config import load_terms
+from tests.serve import serve
 from wwwserve.agents.policies.registry import ELASTIC_KINDS, KINDS
 from wwwserve.agents.training import cli
 from wwwserve.agents.training import run as program
@@ -223,7 +228,8 @@ def test_the_default_command_trains_offline_and_leaves_no_stray_files(tmp_path: 
     assert {path.name for path in folder.iterdir()} >= {"checkpoint.pt", "config.yaml", "report.png", "evaluation.json"}
     assert re.match(r"agent_steps,curve/welfare,.*,train/reward_mean,.*\n0,", (folder / "metrics.csv").read_text())
     policy = folder.relative_to(tmp_path) / "ppo_wwwserve"
-    assert done.stdout.endswith(f"live_bridge up --policy {policy}\ncheck it: live_bridge compare --policies {policy},always_on\n")
+    assert f"live_bridge up --policy {policy}\ncheck it: live_bridge compare --policies {policy},always_on\n" in done.stdout
+    assert done.stdout.endswith(f"live_bridge serve --policy {policy} --data-dir {policy.parent}/node --engine fake market=open\n")
     assert (folder / "curves.png").read_bytes().startswith(b"\x89PNG")
     assert {path.name for path in (folder / "ppo_wwwserve").iterdir()} == {"policy.onnx", "card.yaml"}
     card = yaml.safe_load((folder / "ppo_wwwserve" / "card.yaml").read_text())
@@ -298,3 +304,23 @@ def test_a_default_name_replaces_no_shipped_policy_of_another_market(overrides, 
     monkeypatch.setattr(program, "learn_export_evaluate", lambda run, *_: run.title)
     settings = configure(program.RunConfig, [f"output={ROOT / 'policies_trained'}", "tracking=none", *TINY, *overrides])
     assert program.train(settings, tmp_path) == name
+
+
+def test_runs_with_one_output_lose_no_policy(tmp_path: Path) -> None:
+    shared = [f"output={tmp_path / 'shared'}", "name=mine", "curve_seeds=0"]
+    first = weights(run(tmp_path / "first", *shared))
+    second = weights(run(tmp_path / "second", *shared, "seed=1"))
+    kept = [file.read_bytes() for file in sorted(tmp_path.rglob("policy.onnx"))]
+    assert first != second and kept == [first, second, first, second]  # of each run, the replaced one, and the output
+
+
+def test_the_printed_command_serves_the_policy_on_its_own_terms(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    run(tmp_path, "market.miss_price=3", "curve_seeds=0")
+    command = shlex.split(capsys.readouterr().out.rpartition("serve it: ")[2])
+    assert load_terms(command[-1].removeprefix("market=")).miss_price == 3
+    body = json.dumps({"messages": [{"role": "user", "content": "Hello"}], "max_tokens": 4}).encode()
+    with (
+        serve(sys.executable, "-m", *command, folder=tmp_path) as url,
+        urlopen(Request(f"{url}/v1/chat/completions", body, {"content-type": "application/json"})) as reply,
+    ):
+        assert json.load(reply)["usage"]["completion_tokens"] == 4

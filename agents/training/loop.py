@@ -116,7 +116,7 @@ class TrainingLoop:
     """The iterations of one run, counted: a context manager around learning.
 
     parts     of the learner, to be kept in checkpoints
-    folder    of the run; the latest checkpoint lies in it
+    folder    of the run; it gets checkpoint_STEPS.pt each time, and the latest as checkpoint.pt
     resumed   checkpoint that the run goes on from
     on_save   called with agent-steps and seconds of learning at each checkpoint
     on_update called likewise before the first iteration, and after each
@@ -188,7 +188,8 @@ class TrainingLoop:
 
     def _save(self) -> None:
         states = {name: part.state_dict() for name, part in self._parts.items()}
-        write_checkpoint(self._path, Checkpoint(self.steps, self.wall_s, self._tracker.id, states))
+        for path in self._path, self._path.with_stem(f"checkpoint_{self.steps}"):
+            write_checkpoint(path, Checkpoint(self.steps, self.wall_s, self._tracker.id, states))
         self._saved_at = self.steps
         self._on_save(self.steps, self.wall_s)
 

@@ -21,10 +21,14 @@ import yaml
 
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.evaluation import metrics
+from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, folder_of
 from wwwserve.agents.signals import interrupt_on_sigterm
 from wwwserve.agents.training.run_config import RunConfig, check_fits, keep_shipped_policy
 from wwwserve.agents.training.settings import Fixed, Learner, MappoLearner
+from wwwserve.conf import names
 from wwwserve.conf.run_folder import new_folder
+from wwwserve.conf.validation import warn_once
+from wwwserve.envs import config_files
 from wwwserve.former_names import restore
 from wwwserve.market.quote_function import QuoteFunction
 
@@ -82,6 +86,8 @@ def train(
     folder = folder or new_folder(f"runs/{run.title}", f"_s{run.seed}")
     folder.mkdir(parents=True, exist_ok=True)
     if not resumed:  # else an earlier run there left what this one continues
+        if (folder / "checkpoint.pt").exists():
+            warn_once(f"{folder}: replacing the run in this folder; to keep it, stop now and choose another folder, or add resume=")
         (folder / METRICS).unlink(missing_ok=True)
     tracker = _open_tracker(run, folder, resumed.tracker_id if resumed else None)
     if watch:
@@ -103,7 +109,6 @@ def learn_export_evaluate(
 ) -> Result:
     """The whole run: make the environment, learn, export, evaluate."""
     from wwwserve.agents.policies.policy import load, load_trained
-    from wwwserve.agents.policies.registry import folder_of
     from wwwserve.agents.training.baselines import evaluating_baselines
 
     write_whole(folder / "config.yaml", yaml.safe_dump(asdict(run), sort_keys=False).encode())
@@ -115,9 +120,12 @@ def learn_export_evaluate(
         batch = run.training_batch(seed, os.cpu_count() or 1)
         with evaluating_baselines(run) as evaluate:
             trained, quote = _learn(run, run.agents, batch, tracker, seed=seed, folder=folder, resumed=resumed)
-            policy = export(trained.policy, Path(run.output or folder) / run.title, _origin(run, trained, quote, tracker, command))
+            policy = export(trained.policy, folder / run.title, _origin(run, trained, quote, tracker, command))
             subject = load_trained(policy, sample_seed=run.eval_first_seed)  # as `wwwserve evaluate` draws
             evaluation = evaluate(subject)
+        add_scores(policy, evaluation.card_scores())
+        if run.output:
+            policy = _copy_policy(policy, Path(run.output, run.title))
         steps, wall_s = trained.steps, trained.wall_s
     else:
         if isinstance(run.agents, Fixed):
@@ -130,23 +138,56 @@ def learn_export_evaluate(
     result = Result(run.title, folder, policy, steps, wall_s, subject.name, evaluation, run.scored_metric)
     _report(run, result, tracker)
     if policy:
-        add_scores(policy, evaluation.card_scores())
         metadata = {"env": run.env.name, "agent_steps": steps, "scores": evaluation.card_scores()}
         tracker.artifact(policy, f"policy-{run.title}", metadata, steps)
         print(f"policy: {policy}")
         if (other := folder_of(run.title)) and other.resolve() != policy.resolve():
             print(f"select it by this path: the name {run.title} alone means {other}")
-        print(_next_commands(run, policy))
+        print(_next_commands(run, policy, folder))
     return result
 
 
-def _next_commands(run: RunConfig, policy: Path) -> str:
-    """Return the commands that serve a policy, and that check it against the simulator."""
-    folder = shlex.quote(os.path.relpath(policy) if policy.resolve().is_relative_to(Path.cwd()) else str(policy))
-    if run.env.front_door:
-        return f"serve it: live_bridge serve --config node.yaml --policy {folder}"
-    baseline = "always_on" if run.market.elastic else "paper"
-    return f"serve it: live_bridge up --policy {folder}\ncheck it: live_bridge compare --policies {folder},{baseline}"
+def _copy_policy(policy: Path, target: Path) -> Path:
+    """Copy a policy out of its run's folder, which also keeps the policy that this replaces."""
+    if target.resolve() == policy.resolve():
+        return target
+    if (target / POLICY_FILE).exists():
+        backup = new_folder(str(policy.parent / "replaced")) / target.name
+        _copy_policy(target, backup)
+        print(f"output: replacing {target}; the former policy is now in {backup}")
+    for name in POLICY_FILE, CARD_FILE:
+        if (policy / name).exists():
+            write_whole(target / name, (policy / name).read_bytes())
+    return target
+
+
+def _next_commands(run: RunConfig, policy: Path, folder: Path) -> str:
+    """Return the commands that check a policy against the simulator, and that serve it on the terms of its training."""
+    path = _as_argument(policy)
+    data_dir = _as_argument(folder / "node")  # the ledger in the default one may have other terms
+    serve = f"serve it: live_bridge serve --policy {path} --data-dir {data_dir} --engine fake"
+    if door := run.env.front_door:
+        goal = f"miss_worth_s={door.miss_worth_s:g}" if door.miss_worth_s else f"target_attainment={door.target:g}"
+        return f"{serve} --engine fake engine.release=sleep capacity.{goal} market={_market_argument(run, folder)}"
+    release = " engine.release=sleep" if run.market.elastic and not run.market.payment else ""
+    return (
+        f"watch it: live_bridge up --policy {path}\n"
+        f"check it: live_bridge compare --policies {path},{'always_on' if run.market.elastic else 'paper'}\n"
+        f"{serve}{release} market={_market_argument(run, folder)}"
+    )
+
+
+def _market_argument(run: RunConfig, folder: Path) -> str:
+    """Name the terms of a run. Those that no shipped market has are written to its folder."""
+    for name in names("market"):
+        if config_files.terms(name) == run.market:
+            return name
+    write_whole(folder / "market.yaml", yaml.safe_dump(asdict(run.market), sort_keys=False).encode())
+    return _as_argument(folder / "market.yaml")
+
+
+def _as_argument(path: Path) -> str:
+    return shlex.quote(os.path.relpath(path) if path.resolve().is_relative_to(Path.cwd()) else str(path))
 
 
 def _learn(

@@ -8,7 +8,7 @@ import json
 import shlex
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import redirect_stdout
+from contextlib import redirect_stdout, suppress
 from dataclasses import asdict, dataclass, fields
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -23,7 +23,6 @@ from wwwserve.agents.training.settings import Learner
 from wwwserve.conf import ConfigError, read_yaml
 from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import configure, key_of
-from wwwserve.conf.validation import warn_once
 from wwwserve.market.market_config import Range
 from wwwserve.packages import install_command
 
@@ -148,19 +147,31 @@ def _earlier_search(overrides: Sequence[str]) -> Path | None:
     if _folder_of(search).exists():
         return None
     named = [key_of(override) for override in overrides if not _is_of_search(override)]
-    others = sorted(Path(search.folder).glob(f"{search.title}.*/{STUDY_FILE}"))
-    for trial in filter(None, (_first_trial(study.parent) for study in others)):
+    others = sorted(study.parent for study in Path(search.folder).glob(f"{search.title}.*/{STUDY_FILE}"))
+    for trial in filter(None, map(_first_trial, others)):
         stored = read_yaml(trial / "config.yaml")
         if any(OmegaConf.select(OmegaConf.create(stored), key, default=...) is ... for key in named):
             continue
-        former = search
-        if "sweep_metric" not in stored and "market" not in named:  # up to 0.5.0, whose default market this was
-            former = configure(Search, ["market=elastic", *overrides], "tune")
-        if _folder_of(former, stored) == trial.parent:
-            return trial.parent
+        defaults = [override for override in _former_defaults(stored) if key_of(override) not in named]
+        with suppress(ConfigError):  # they may not suit this command
+            if _folder_of(configure(Search, [*defaults, *overrides], "tune") if defaults else search, stored) == trial.parent:
+                return trial.parent
     if others:
-        warn_once(f"starting a new search, since those in {search.folder} have other settings; to continue one, add resume=FOLDER")
+        choices = "".join(f"\n  {shlex.quote(f'resume={other}')}" for other in others)
+        print(f"starting a new search; to continue an earlier one with its own settings, add one of:{choices}", file=sys.stderr)
     return None
+
+
+def _former_defaults(stored: Mapping[str, Any]) -> list[str]:
+    """Return the defaults of the release that stored these settings, where they differ from today's."""
+    if "sweep_metric" in stored:  # since 0.6.0
+        return []
+    market = stored["market"]
+    if "elastic" not in market:  # up to 0.3.0
+        return ["market=quotes" if "quote_peers" in market else "market=wwwserve"]
+    if "front_door" in stored["env"] or not market["elastic"]:
+        return ["market=elastic"]
+    return ["market=elastic", "agents.peer_weight=0.6"]  # 0.4.0
 
 
 def _with_settings_of(folder: Path, overrides: Sequence[str]) -> list[str]:

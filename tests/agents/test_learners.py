@@ -9,7 +9,6 @@ from fake_batch import FakeBatch
 from learners import NETWORKS, PROVIDERS, ROLLOUT, ROWS, SETTINGS, Notes, same, train, weights
 
 from wwwserve.agents.evaluation.metrics import TRAINING_METRICS
-from wwwserve.agents.training import loop as training_loop
 from wwwserve.agents.training.loop import CheckpointError, LearningError, read_checkpoint
 
 every_learner = pytest.mark.parametrize("name", SETTINGS)
@@ -76,11 +75,10 @@ def test_a_checkpoint_of_another_learner_or_size_is_refused(tmp_path: Path) -> N
 
 
 @both_kinds
-def test_checkpoints_come_as_often_as_asked_and_at_the_end(tmp_path: Path, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    steps: list[int] = []
-    monkeypatch.setattr(training_loop, "write_checkpoint", lambda _path, stored: steps.append(stored.steps))
+def test_checkpoints_come_as_often_as_asked_and_all_are_kept(name: str, tmp_path: Path) -> None:
     train(tmp_path, name, steps=5 * ROWS, checkpoint_every=2 * ROWS)
-    assert steps == [2 * ROWS, 4 * ROWS, 5 * ROWS]
+    numbered = {f"checkpoint_{count * ROWS}.pt": count * ROWS for count in (2, 4, 5)}
+    assert {file.name: read_checkpoint(file).steps for file in tmp_path.iterdir()} == numbered | {"checkpoint.pt": 5 * ROWS}
 
 
 @both_kinds

@@ -81,6 +81,21 @@ def test_a_search_of_0_5_0_continues_with_its_settings(tmp_path: Path, monkeypat
 
 
 @pytest.mark.e2e
+@pytest.mark.parametrize(("commit", "payment", "peer_weight"), [("067561d", None, 0.6), ("5e14302", "asks", 0)])
+def test_the_default_search_of_a_release_continues(tmp_path, monkeypatch, capsys, commit, payment, peer_weight) -> None:
+    monkeypatch.chdir(tmp_path)
+    with tarfile.open(Path(__file__).parents[1] / "released" / commit / "tune.tar.gz") as archive:
+        archive.extractall(filter="data")
+    (folder,) = Path("runs/tune").iterdir()
+    runs = FakeRuns()
+    monkeypatch.setattr(tune, "train", runs)
+    assert tune.main(["trials=2"]) == 0
+    assert [(run.market.payment, run.agents.peer_weight) for run in runs.asked] == [(payment, peer_weight)]
+    assert tune.main(["trials=1", "seed=1"]) == 0
+    assert f"resume={folder}" in capsys.readouterr().err, "a search with other settings names the earlier one"
+
+
+@pytest.mark.e2e
 def test_a_poor_trial_is_pruned(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     search(monkeypatch, tmp_path, FakeRuns(), "trials=7", "prune_from=0.5")
     import optuna
