@@ -46,7 +46,7 @@ help: ## this list
 	@echo "make TARGET [ENV=$(ENV)] [AGENTS=$(AGENTS)] [ARGS='KEY=VALUE ...'] [PYTHON=python3.12] [VENV=$(VENV)]"
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-13s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-train: $(VENV)/.run ## train, evaluate against every baseline, export to runs/: python train.py env=ENV agents=AGENTS ARGS
+train: $(VENV)/.live ## train, evaluate against every baseline, export to runs/: python train.py env=ENV agents=AGENTS ARGS
 	$(RUN) train.py env=$(ENV) agents=$(AGENTS) $(ARGS)
 
 evaluate: $(VENV)/.run ## run policies on the same seeds: wwwserve evaluate env=ENV ARGS
