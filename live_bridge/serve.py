@@ -75,8 +75,8 @@ def settings_reader(args: argparse.Namespace) -> Callable[[], NodeSettings]:
     """Return a function that reads the settings again. It refuses a file that has lost its content, as after a failed write."""
 
     def content() -> tuple[bool, bool]:
-        keys = {key for key, value in flatten(read_yaml(args.config) if args.config else {}) if value}
-        return bool(keys), bool(keys & {"engines", "engine.url", "engine.kind", "engine.launch_model"})
+        values = dict(flatten(read_yaml(args.config) if args.config else {}))
+        return bool(values), any(map(values.get, ("engines", "engine.url", "engine.kind", "engine.launch_model")))
 
     had_settings, had_engines = content()
 

@@ -47,6 +47,7 @@ INTERNAL_SINCE_0_5_0 = (
     *(f"live_bridge.scheduler.engines.OwnEngine.{name}:" for name in ("avoid_until_s", "is_on_demand")),
     *(f"live_bridge.engine.controller.EngineController.{name}:" for name in ("last_start", "last_stop", "listed_s", "running_s")),
     *("live_bridge.engine.fleet.Fleet:", "live_bridge.config.PROVIDER_LIMITS:"),
+    "live_bridge.api.request.InFlightRequest.__init__: Parameter was removed: [positional or keyword] starts_engine:",
 )
 """Prefixes of changed names that were new in 0.4.0 or 0.5.0, and not in their docs/api.md."""
 Sources = dict[str, str]

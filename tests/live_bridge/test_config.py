@@ -1,5 +1,6 @@
 """Settings of a node: defaults, a file, the command line, in this order; every error is named with place, key, rule and value."""
 
+import argparse
 import re
 from pathlib import Path
 from typing import Any
@@ -9,6 +10,7 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
+from live_bridge import serve
 from live_bridge.config import (
     AT_ONCE,
     NodeSettings,
@@ -290,3 +292,13 @@ def test_a_mapping_as_an_override_keeps_the_other_settings_of_its_group() -> Non
 def test_a_wrong_target_is_refused_with_the_fix(capacity, error):
     with pytest.raises(ConfigError, match=error):
         settings(capacity=capacity)
+
+
+@pytest.mark.parametrize(("limit", "budget"), [("budget_per_day: 0", 0), ("budget_per_day: null", None), ("max_price: []", None)])
+def test_a_file_whose_only_value_is_zero_or_empty_is_reloaded(tmp_path, limit, budget):
+    file, parser = tmp_path / "node.yaml", argparse.ArgumentParser()
+    serve.add_arguments(parser)
+    file.write_text("trade: {budget_per_day: 100}")
+    read_settings = serve.settings_reader(parser.parse_args(["--config", str(file)]))
+    file.write_text(f"trade: {{{limit}}}")
+    assert read_settings().trade.budget_per_day == budget
