@@ -1,4 +1,4 @@
-"""Profiles from descriptions: the sizes of models, the hub, and scenarios and nodes that name one."""
+"""Profiles from descriptions: speed, memory, and scenarios and nodes that name one."""
 
 import json
 
@@ -7,22 +7,9 @@ import yaml
 
 from benchmarks.plan.latency import LLAMA_8B, quantised_errors
 from live_bridge.config import load_profile, node_settings
-from tests.plan.test_prometheus import answering
+from tests.test_model_sizes import LLAMA_70B, QWEN_27B, QWEN_30B, config
 from wwwserve.conf import ConfigError
-from wwwserve.conf.model_shape import read_shape
 from wwwserve.envs.config_files import Simulation, scenario, terms, with_overrides
-
-
-def config(*sizes, **more):
-    return dict(zip(LLAMA_8B, sizes, strict=True)) | more
-
-
-LLAMA_70B = config(80, 8192, 28672, 64, 8, 128256)
-QWEN_30B = config(48, 2048, 6144, 32, 4, 151936, head_dim=128, num_experts=128, num_experts_per_tok=8, moe_intermediate_size=768)
-MIXTRAL = config(32, 4096, 14336, 32, 8, 32000, num_local_experts=8, num_experts_per_tok=2)
-DEEPSEEK = config(61, 7168, 18432, 128, 128, 129280, n_routed_experts=256, n_shared_experts=1, num_experts_per_tok=8)
-DEEPSEEK |= {"moe_intermediate_size": 2048, "first_k_dense_replace": 3, "kv_lora_rank": 512, "q_lora_rank": 1536}
-DEEPSEEK |= {"qk_rope_head_dim": 64, "qk_nope_head_dim": 128, "v_head_dim": 128}
 
 
 @pytest.fixture
@@ -34,25 +21,40 @@ def model(tmp_path):
     return write
 
 
+def test_a_lone_request_reads_few_experts_and_a_large_batch_all(model):
+    sparse, dense = load_profile(f"a100-80gb:{model(QWEN_30B)}"), load_profile("a100_qwen3_32b")
+    assert sparse.weight_read_s + sparse.sequence_s == pytest.approx(0.0096, rel=0.2) and sparse.token_s < dense.token_s / 5
+    assert sparse.weight_read_s + 128 * sparse.sequence_s == pytest.approx(dense.weight_read_s, rel=0.15)
+    assert load_profile(f"a100-80gb:{model(QWEN_30B)}:batch=128").weight_read_s == pytest.approx(dense.weight_read_s, rel=0.15)
+    assert 16 * sparse.kv_blocks * 96 * 1024 < 80e9 - 61e9
+
+
+QWEN_235B = QWEN_30B | config(94, 4096, 12288, 64, 4, 151936, moe_intermediate_size=1536)
+
+
 @pytest.mark.parametrize(
-    ("values", "billions", "active", "kv_kib"),
+    ("values", "options", "logged", "is_nearly_full"),
     [
-        ({"text_config": LLAMA_70B}, 70.6, 70.6, 320),
-        (QWEN_30B, 30.5, 3.3, 96),
-        (MIXTRAL, 46.7, 12.9, 128),
-        (DEEPSEEK, 671, 37, 68.6),
+        (LLAMA_8B, "gpu_memory_utilization=0.95", 476_016, False),
+        (LLAMA_8B, "gpu_memory_utilization=0.95:kv_cache_dtype=fp8_e4m3:max_num_seqs=1024", 952_032, False),
+        (QWEN_235B, "gpu_memory_utilization=0.9:tp=4:quantization=fp8", 178_880, True),
     ],
 )
-def test_sizes_are_the_published_ones(model, values, billions, active, kv_kib):
-    shape = read_shape(model(values))
-    counts = [(weights + 2 * shape.embedding_weights) / 1e9 for weights in (shape.weights, shape.active_weights)]
-    assert (*counts, shape.kv_heads * shape.kv_values / 512) == pytest.approx((billions, active, kv_kib), rel=0.02)
+def test_the_kv_cache_matches_published_logs(model, values, options, logged, is_nearly_full):
+    profile = load_profile(f"h100:{model(values)}:{options}")
+    print(f"\n{options}: {16 * profile.kv_blocks / logged - 1:+.0%}")
+    assert 16 * profile.kv_blocks == pytest.approx(logged, rel=profile.error if is_nearly_full else 0.03)
+    assert ("kv_tokens" in profile.source) == is_nearly_full
 
 
-def test_experts_are_all_read_and_stored_but_few_compute(model):
-    sparse, dense = load_profile(f"h100:{model(QWEN_30B)}"), load_profile("h100_qwen3_32b")
-    assert sparse.weight_read_s == pytest.approx(dense.weight_read_s, rel=0.15) and sparse.token_s < dense.token_s / 5
-    assert 16 * sparse.kv_blocks * 96 * 1024 < 80e9 - 61e9
+def test_recurrent_states_share_the_memory_with_the_kv_cache(model):
+    profile = load_profile(f"h100:{model(QWEN_27B)}")
+    assert 15e9 < profile.max_num_seqs * 154e6 + 16 * profile.kv_blocks * 64 * 1024 < 78e9 - 54e9
+
+
+def test_an_unknown_size_gets_a_warning(model, caplog):
+    profile = load_profile(f"h100:{model(LLAMA_8B | {'compress_ratios': [4], 'rope_theta': 1e4})}")
+    assert "ignores 'compress_ratios' in" in caplog.text and "compress_ratios" in profile.source
 
 
 def test_more_gpus_and_smaller_weights_are_faster_and_leave_more_cache(model):
@@ -87,18 +89,6 @@ def test_quantised_models_are_within_a_quarter_of_published_runs(tmp_path):
 def test_an_unclear_description_is_not_guessed(model, description, changes, cause):
     with pytest.raises(ConfigError, match=cause):
         load_profile(description.format(model(LLAMA_70B | changes)))
-
-
-def test_a_gated_model_is_downloaded_once_with_the_token(tmp_path, monkeypatch):
-    for name, value in {"XDG_CACHE_HOME": str(tmp_path), "HF_TOKEN": "", "HF_HUB_OFFLINE": ""}.items():
-        monkeypatch.setenv(name, value)
-    with answering(200, json.dumps(LLAMA_8B).encode(), "Bearer token") as address:
-        monkeypatch.setenv("HF_ENDPOINT", f"http://{address}")
-        with pytest.raises(ConfigError, match="HF_TOKEN"):
-            read_shape("org/model")
-        monkeypatch.setenv("HF_TOKEN", "token")
-        assert read_shape("org/model").layers == 32
-    assert read_shape("org/model").layers == 32
 
 
 def test_nodes_and_scenarios_take_the_same_description(tmp_path, model):

@@ -9,6 +9,7 @@ import yaml
 
 from benchmarks.plan import latency
 from live_bridge.config import node_settings
+from tests.test_model_sizes import QWEN_30B, write_model
 from wwwserve.agents.policies.policy import load
 from wwwserve.cli import main
 from wwwserve.envs.config_files import Simulation, scenario, terms
@@ -113,6 +114,7 @@ def test_a_recommendation_holds_at_an_early_peak_with_more_load(tmp_path):
     ("rate", "latency_s", "known", "cause"),
     [
         (0.3, 50.0, {}, "The twin is off"),
+        (0.3, 0.5, {}, "more than a fit may correct"),
         (0.3, np.nan, {"defects": ["Rows are missing."]}, "Rows are missing"),
         (0.3, np.nan, {"running": np.ones(22)}, "what ran cost 818"),
         (11.0, np.nan, {}, "with 20 % more load"),
@@ -213,7 +215,14 @@ def test_a_fit_finds_the_speed_of_the_engines_that_ran_unless_it_is_implausible(
         assert getattr(fit.fleet.engines[0].profile, cost) == pytest.approx(
             expected * getattr(own.engines[0].profile, cost), rel=0.1
         )
-    assert fit.is_too_slow == (slowdown != expected)
+    assert fit.is_too_slow == fit.has_hit_bound == (slowdown != expected)
+
+
+def test_experts_are_timed_at_the_load_of_the_history(tmp_path):
+    own = fleet.from_flags([f"a100-80gb:{write_model(tmp_path, QWEN_30B)}"])
+    fits = (Fitter(tmp_path, History("a test", None, requests_at(rate))).fit(own) for rate in (0.05, 8.0))
+    light, heavy = (fit.fleet.engines[0].profile for fit in fits)
+    assert light.weight_read_s < 0.01 and heavy.weight_read_s > 0.035 and heavy.sequence_s < light.sequence_s / 10
 
 
 def test_keda_gets_its_threshold_and_a_quoted_model(tmp_path):

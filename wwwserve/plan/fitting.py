@@ -2,6 +2,7 @@
 
 import heapq
 import math
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -10,6 +11,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from live_bridge.engine import speed
+from wwwserve.conf import ConfigError, roofline
 from wwwserve.market.engine_model import BLOCK_TOKENS
 from wwwserve.market.profile import EngineProfile
 from wwwserve.plan.candidates import all_on, balanced
@@ -21,6 +23,8 @@ Array = NDArray[np.float64]
 TOLERATED_ERROR = 0.25
 _MIN_FACTOR, _MAX_FACTOR = 2 / 3, 3.0
 """On a profile's costs. A larger gap means a wrong description, and speed at light load proves little about capacity."""
+_ERROR_AT_BOUND = 0.1
+"""Remaining error beyond which a bound counts as having stopped a fit."""
 _MAX_GATEWAY_S = 1.0
 _MIN_LATENCIES, _WINDOW_REQUESTS = 20, 2000
 _WINDOW_S, _MAX_WINDOW_S = 600.0, 6 * 3600.0
@@ -32,6 +36,7 @@ class Fit:
     fleet: Fleet
     factor: float = 1.0  # the twin's typical latency after the fit, over that before; 1 = not fitted
     latencies_s: dict[str, tuple[float, float]] = field(default_factory=dict)  # by statistic: in the twin, and recorded
+    has_hit_bound: bool = False  # the recorded latencies ask for a larger change than a fit may make
 
     @property
     def is_too_fast(self) -> bool:
@@ -182,6 +187,7 @@ class Fitter:
 
     def fit(self, described: Fleet) -> Fit:
         """A fit that does not explain the later half is dropped, unless only the description errs on the unsafe side."""
+        described = _with_experts_at_peak(described, self._history)
         before = self.check(described)
         if not self._earlier or all(engine.is_learned for engine in described.engines):
             return before
@@ -189,10 +195,46 @@ class Fitter:
         if self._history.smooth is None and len({engine.hardware for engine in fleet.engines}) == 1:
             fleet = self._with_fitted_costs(self._scaled(fleet, described))
         after = self.check(self._scaled(fleet, described))
+        has_hit_bound = _has_hit_bound(after, described)
         if after.is_too_fast or (after.is_too_slow and not before.is_too_fast):
-            return before
+            return replace(before, has_hit_bound=has_hit_bound)
         statistic = next(iter(after.latencies_s))
-        return replace(after, factor=after.latencies_s[statistic][0] / before.latencies_s[statistic][0])
+        factor = after.latencies_s[statistic][0] / before.latencies_s[statistic][0]
+        return replace(after, factor=factor, has_hit_bound=has_hit_bound)
+
+
+def _with_experts_at_peak(fleet: Fleet, history: History) -> Fleet:
+    """Time described experts at the batch size of the busiest minute. Every other size overstates its cost, so take the fastest."""
+    requests = history.requests
+    minutes = (requests["arrival_s"] / MINUTE_S).astype(int)
+    peak = requests[minutes == np.bincount(minutes, requests["output_tokens"]).argmax()]
+    outputs = peak["output_tokens"].astype(float)
+    work = {
+        "sequence_s": outputs.sum(),
+        "kv_read_s": outputs @ (peak["prompt_tokens"] + outputs / 2.0),
+        "prefill_fixed_s": len(peak),
+        "token_s": (peak["prompt_tokens"] - peak["shared_tokens"]).sum(),
+    }
+
+    def iterations(costs: dict[str, float]) -> float:
+        spare_s = MINUTE_S * len(fleet.engines) - sum(costs[name] * amount for name, amount in work.items())
+        return float(spare_s / costs["weight_read_s"])
+
+    best: dict[str, dict[str, Any]] = {}
+    for hardware in filter(roofline.is_description, {engine.hardware for engine in fleet.engines}):
+        with suppress(ConfigError):  # a node's folder may name a model that only its own host has
+            best[hardware] = max(roofline.costs_by_batch(hardware), key=iterations, default={})
+    engines = [
+        one if one.is_learned else replace(one, profile=replace(one.profile, **best.get(one.hardware, {}))) for one in fleet.engines
+    ]
+    return replace(fleet, engines=engines)
+
+
+def _has_hit_bound(fit: Fit, described: Fleet) -> bool:
+    twin, real = next(iter(fit.latencies_s.values()))
+    bound = _MIN_FACTOR if twin > real else _MAX_FACTOR
+    fitted, given = (fleet.engines[0].profile.weight_read_s for fleet in (fit.fleet, described))
+    return abs(twin / real - 1.0) > _ERROR_AT_BOUND and math.isclose(fitted, bound * given, rel_tol=0.05)
 
 
 def _within_limits(fleet: Fleet, described: Fleet) -> Fleet:

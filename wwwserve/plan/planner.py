@@ -15,6 +15,7 @@ from wwwserve.plan.stress import Check, StressTest, cheapest_that_holds
 from wwwserve.plan.twin import MONTH_S
 
 HEADROOM = 0.2
+_PROFILE_ADVICE = "Check the model, the GPUs and their number, or measure a profile with `live_bridge calibrate`"
 _MIN_SAVING = 0.02
 """Share of the cost below which a change of autoscaler is not worth it."""
 
@@ -66,14 +67,18 @@ def recorded_cost(history: History, fleet: Fleet) -> float | None:
 
 
 def _defects(plan: Plan) -> list[str]:
-    if not plan.fit.is_too_fast:
+    if plan.fit.is_too_fast:
+        cause = f"it is more than {100.0 * TOLERATED_ERROR:g} % faster than your engines were, and no fit explains that"
+    elif plan.fit.has_hit_bound:
+        cause = "your engines' speed differs from their profile by more than a fit may correct"
+    else:
         return plan.history.defects
-    cause = f"it is more than {100.0 * TOLERATED_ERROR:g} % faster than your engines were, and no fit explains that"
-    advice = "Check the model, the GPUs and their number, or measure a profile with `live_bridge calibrate`"
-    return [*plan.history.defects, f"The twin is off: {cause}. {advice}."]
+    return [*plan.history.defects, f"The twin is off: {cause}. {_PROFILE_ADVICE}."]
 
 
 def _without_headroom(plan: Plan, failed: Check | None) -> Plan:
+    if plan.fit.is_too_slow:
+        return replace(plan, refusal=f"The twin misses the target, but it is slower than your engines were. {_PROFILE_ADVICE}.")
     assert failed is not None
     cause = f"Even with all engines on, only {percent(failed.attainment)} of the requests meet their objectives"
     return replace(plan, refusal=f"{cause} {failed.condition}. Add engines, relax the objectives, or lower --headroom.")
@@ -115,6 +120,8 @@ def make_plan(
     if defects := _defects(plan):
         return replace(plan, refusal=" ".join(defects))
     if comparison.always_on.attainment < fleet.target:
+        if fit.is_too_slow:
+            return _without_headroom(plan, None)
         cause = f"even with all engines on, only {percent(comparison.always_on.attainment)} of the requests meet their objectives"
         raise ConfigError(f"the target is {100.0 * fleet.target:g} %, but {cause}; add GPUs, relax --slo-s, or lower --target")
     test = StressTest(scratch, history, fleet, headroom, growth)

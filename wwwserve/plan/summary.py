@@ -48,7 +48,7 @@ def twin_check(fit: Fit) -> str:
     text = f"Latency in the later half of the history: {pairs}."
     if fit.factor != 1.0:
         text += f" A fit to the earlier half has changed the twin's by {100.0 * (fit.factor - 1.0):+.0f} %."
-    if fit.is_too_slow and not fit.is_too_fast:
+    if fit.is_too_slow and not (fit.is_too_fast or fit.has_hit_bound):
         return f"warning: {text} The twin is too slow, so the plan overstates the need; `live_bridge calibrate` measures a profile."
     return text
 

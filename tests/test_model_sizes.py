@@ -1,0 +1,158 @@
+"""The sizes of models: by their configs, by their checkpoints, and from a stand-in hub."""
+
+import json
+import threading
+from functools import partial
+from http.server import HTTPServer, SimpleHTTPRequestHandler
+
+import pytest
+
+from benchmarks.plan.latency import LLAMA_8B
+from wwwserve.conf import ConfigError, checkpoint
+from wwwserve.conf.model_shape import read_shape
+from wwwserve.conf.quantization import Quantization
+
+
+def config(*sizes, **more):
+    return dict(zip(LLAMA_8B, sizes, strict=True)) | more
+
+
+def nvfp4(*ignored):
+    return {"quantization_config": {"quant_algo": "NVFP4", "ignore": [f"model.language_model.layers.*.{one}*" for one in ignored]}}
+
+
+VISION = {"vision_config": {"depth": 27, "hidden_size": 1152}}
+LLAMA_70B = config(80, 8192, 28672, 64, 8, 128256)
+QWEN_30B = config(48, 2048, 6144, 32, 4, 151936, head_dim=128, num_experts=128, num_experts_per_tok=8, moe_intermediate_size=768)
+MIXTRAL = config(32, 4096, 14336, 32, 8, 32000, num_local_experts=8, num_experts_per_tok=2)
+DEEPSEEK = config(61, 7168, 18432, 128, 128, 129280, n_routed_experts=256, n_shared_experts=1, num_experts_per_tok=8)
+DEEPSEEK |= {"moe_intermediate_size": 2048, "first_k_dense_replace": 3, "kv_lora_rank": 512, "q_lora_rank": 1536}
+DEEPSEEK |= {"qk_rope_head_dim": 64, "qk_nope_head_dim": 128, "v_head_dim": 128}
+QWEN_27B = config(64, 5120, 17408, 24, 4, 248320, head_dim=256, full_attention_interval=4, attn_output_gate=True)
+QWEN_27B |= {"linear_num_key_heads": 16, "linear_num_value_heads": 48, "linear_key_head_dim": 128, "linear_value_head_dim": 128}
+QWEN_27B |= {"mamba_ssm_dtype": "float32"}
+NEMOTRON = config(52, 2688, 1856, 32, 2, 131072, model_type="nemotron_h", head_dim=128, n_routed_experts=128, num_experts_per_tok=6)
+NEMOTRON |= {"hybrid_override_pattern": "ME" * 23 + "*" * 6, "moe_shared_expert_intermediate_size": 3712}
+NEMOTRON |= {"mamba_num_heads": 64, "mamba_head_dim": 64, "ssm_state_size": 128, "n_groups": 8}
+GEMMA_4 = VISION | {"model_type": "gemma4_text", "head_dim": 256, "global_head_dim": 512}
+GEMMA_4 |= {"layer_types": (["sliding_attention"] * 5 + ["full_attention"]) * 10}
+GEMMA_31B = GEMMA_4 | config(60, 5376, 21504, 32, 16, 262144, num_global_key_value_heads=4)
+GEMMA_26B = GEMMA_4 | config(30, 2816, 2112, 16, 8, 262144, num_global_key_value_heads=2, enable_moe_block=True)
+GEMMA_26B |= {"num_experts": 128, "top_k_experts": 8, "moe_intermediate_size": 704}
+GPT_OSS = config(24, 2880, 2880, 64, 8, 201088, head_dim=64, num_local_experts=32, num_experts_per_tok=4)
+GPT_OSS |= {"quantization_config": {"quant_method": "mxfp4", "modules_to_not_convert": ["model.layers.*.self_attn"]}}
+PUBLISHED_GB = {
+    "Llama-3.1-8B": (LLAMA_8B, 16.10),
+    "Qwen3-30B-A3B": (QWEN_30B, 61.06),
+    "Gemma-4-26B-A4B": (GEMMA_26B, 51.64),
+    "Qwen3.8-27B": (QWEN_27B | VISION, 55.56),
+    "Llama-3.1-8B, FP8": (LLAMA_8B | {"quantization_config": {"quant_method": "fp8"}}, 9.12),
+    "Gemma-4-31B-IT-NVFP4": (GEMMA_31B | nvfp4("self_attn"), 32.67),
+    "Gemma-4-26B-A4B-NVFP4": (GEMMA_26B | nvfp4("self_attn", "mlp"), 18.83),
+    "gpt-oss-20b": (GPT_OSS, 13.76),
+}
+INDEX = "model.safetensors.index.json"
+
+
+def write_model(folder, values, files=()):
+    """A safetensors file is given as {tensor: (dtype, bytes)}, and gets only its header."""
+    folder.mkdir(parents=True, exist_ok=True)
+    for name, content in {"config.json": values, **dict(files)}.items():
+        data = json.dumps(content).encode()
+        if name.endswith(".safetensors"):
+            header = {key: {"dtype": dtype, "shape": [1], "data_offsets": [0, size]} for key, (dtype, size) in content.items()}
+            data = json.dumps(header).encode()
+            data = len(data).to_bytes(8, "little") + data
+        (folder / name).write_bytes(data)
+    return str(folder)
+
+
+@pytest.mark.parametrize("name", PUBLISHED_GB)
+def test_weight_bytes_are_within_5_percent_of_published_sizes(tmp_path, name):
+    values, published = PUBLISHED_GB[name]
+    shape = read_shape(write_model(tmp_path, values))
+    print(f"\n{name}: {shape.total_bytes / 1e9:.1f} GB, {shape.total_bytes / 1e9 / published - 1:+.1%}")
+    assert shape.total_bytes / 1e9 == pytest.approx(published, rel=0.05) and not shape.warnings
+
+
+@pytest.mark.parametrize(
+    ("values", "billions", "active", "kv_kib"),
+    [
+        ({"text_config": LLAMA_70B}, 70.6, 70.6, 320),
+        (QWEN_30B, 30.5, 3.3, 96),
+        (MIXTRAL, 46.7, 12.9, 128),
+        (DEEPSEEK, 671, 37, 68.6),
+        (QWEN_27B, 27, 27, 64),
+        (NEMOTRON, 31.6, 3.6, 6),
+    ],
+)
+def test_parameters_and_cache_are_the_published_ones(tmp_path, values, billions, active, kv_kib):
+    shape = read_shape(write_model(tmp_path, values))
+    model = shape.architecture
+    counts = shape.total_bytes / 2e9, (shape.active_weights + 2 * model.vocabulary * model.hidden_size) / 1e9
+    assert (*counts, sum(heads * size for heads, size in model.kv) / 512) == pytest.approx((billions, active, kv_kib), rel=0.02)
+
+
+@pytest.mark.parametrize(
+    ("settings", "expected"),
+    [
+        ({"ignore": ["re:.*feed_forward.*"]}, "none"),
+        ({"exclude_modules": ["language_model.model.layers.1.mlp"]}, "none"),
+        ({"modules_to_not_convert": ["gate", "model.layers.11.mlp", "mtp.layers.1*", "vision_tower.layers.1.mlp"]}, "fp8"),
+        ({"quantized_layers": {"model.layers.1.mlp.gate_proj": {"quant_algo": "NVFP4"}}}, "fp4"),
+        ({"config_groups": {"a": {"weights": {"num_bits": 4}, "targets": ["re:.*self_attn"]}}}, "none"),
+    ],
+)
+def test_each_module_has_its_own_format(settings, expected):
+    assert Quantization({"quantization_config": {"quant_algo": "FP8"} | settings}).format_of("layers.1.mlp.gate_proj") == expected
+
+
+def test_quantisation_can_be_in_a_separate_file(tmp_path):
+    files = {"hf_quant_config.json": {"quantization": {"quant_algo": "FP8", "kv_cache_quant_algo": "FP8"}}}
+    shape = read_shape(write_model(tmp_path, LLAMA_8B, files))
+    assert shape.quantization == "fp8" and shape.has_fp8_cache
+
+
+def test_headers_override_the_index_which_overrides_the_config(tmp_path):
+    files = {
+        INDEX: {"metadata": {"total_size": 9e9}, "weight_map": {"a": "a.safetensors", "b": "b.safetensors"}},
+        "a.safetensors": {"model.layers.0.w": ("U8", 1000), "model.embed_tokens.weight": ("F32", 400)},
+        "b.safetensors": dict.fromkeys(["mtp.layers.0.w", "model.layers.32.w", "lm_head.weight"], ("BF16", 50)),
+        "model.safetensors": {"model.layers.0.stale": ("BF16", 7)},
+    }
+    model = write_model(tmp_path, LLAMA_8B | {"tie_word_embeddings": True}, files)
+    assert read_shape(model).total_bytes == 1200
+    (tmp_path / "b.safetensors").write_text("a pointer of Git LFS")
+    assert read_shape(model).total_bytes == 9e9 and "0.60x" in read_shape(model).warnings[0]
+    assert read_shape(model, "fp8").total_bytes == pytest.approx(8.03e9, rel=0.01)
+
+
+class GatedHub(SimpleHTTPRequestHandler):
+    def do_GET(self):
+        if self.headers["Authorization"] == "Bearer token":
+            super().do_GET()
+        else:
+            self.send_error(401)
+
+
+def test_a_gated_model_is_read_once_with_the_token(tmp_path, monkeypatch):
+    write_model(tmp_path / "org/model/resolve/main", LLAMA_8B, {"model.safetensors": {"model.layers.0.w": ("BF16", 1000)}})
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    monkeypatch.setenv("HF_TOKEN", "wrong")
+    with HTTPServer(("127.0.0.1", 0), partial(GatedHub, directory=tmp_path)) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        url = f"http://127.0.0.1:{server.server_port}"
+        constants = {"ENDPOINT": url, "HUGGINGFACE_CO_URL_TEMPLATE": url + "/{repo_id}/resolve/{revision}/{filename}"}
+        for name, value in (constants | {"HF_HUB_OFFLINE": False, "HF_HUB_DISABLE_TELEMETRY": True}).items():
+            monkeypatch.setattr(f"huggingface_hub.constants.{name}", value)
+        with pytest.raises(ConfigError, match="HF_TOKEN"):
+            read_shape("org/model")
+        monkeypatch.setenv("HF_TOKEN", "token")
+        assert read_shape("org/model").total_bytes == 1000
+        server.shutdown()
+    checkpoint._from_cache_or_hub.cache_clear()
+    assert read_shape("org/model").total_bytes == 1000
+    with pytest.raises(ConfigError, match="does not answer"):
+        read_shape("org/other")
+    write_model(tmp_path / "wwwserve_models/org/other", LLAMA_8B)  # as release 0.6.0 kept it
+    assert read_shape("org/other").source == "config.json"
