@@ -4,7 +4,8 @@ import argparse
 import asyncio
 import sys
 from collections.abc import Awaitable, Callable
-from functools import partial
+from contextlib import suppress
+from functools import cache, partial
 from itertools import product
 from pathlib import Path
 from typing import Any
@@ -81,16 +82,23 @@ def node_url(settings: NodeSettings) -> str:
     return f"http://{settings.listen}".replace("//0.0.0.0", "//127.0.0.1").replace("//[::]", "//[::1]")
 
 
-def _before_launch(engine: EngineSettings) -> str:
-    """Check the installation of vLLM, and the memory of the GPUs that it will take."""
-    if engine.launch_model is None:
-        return "the node will start it"
-    host = hardware.detect(engine.python)
-    host.check_build()
-    args = [*map(str, engine.launch_args)]
-    placement = host.place(0, 1, hardware.gpus_per_engine(args)) if host.gpus else hardware.Placement([], [])
-    host.check_memory(engine.launch_model, args, placement)
-    return f"the node will start it, with vLLM {host.version} on {placement.label if host.gpus else host.platform}"
+def _check_sharing(host: hardware.Hardware, gpu: hardware.Gpu, engines: list[EngineSettings]) -> None:
+    """Refuse launched engines that may run on this GPU at once, and together need more than its memory."""
+    labels = []
+    shares: dict[object, float] = {}
+    for engine in engines:
+        args = [*map(str, engine.launch_args)]
+        with suppress(UserError):  # that engine's own check reports it
+            if engine.launch_model and gpu in host.default_placement(args).gpus:
+                labels.append(engine.label)
+                group = engine.identity if engine.gpu is None else engine.gpu  # its engines take turns
+                shares[group] = max(shares.get(group, 0.0), hardware.memory_share(args))
+    if len(shares) > 1 and (total := sum(shares.values())) >= 1.0:
+        raise UserError(
+            f"the engines {', '.join(labels)} would take {total:.0%} of {gpu.label}; give each a card "
+            "with `launch_args: [--device-ids, N]`, lower --gpu-memory-utilization, or let them take turns with the same `gpu`, "
+            "which is only a name and selects no card"
+        )
 
 
 class Doctor:
@@ -101,6 +109,7 @@ class Doctor:
         self._address_policy = AddressPolicy(settings.peers.allowed_networks, MOST_CLOCKS + len(settings.join), LOOK_UP_S)
         self._status: dict[str, Any] | None = None  # of the running node
         self._ledger_url = settings.ledger.url
+        self._detect = cache(hardware.detect)
 
     async def node(self) -> str:
         """Find the running node."""
@@ -132,8 +141,21 @@ class Doctor:
         if report.get("state", "serving") not in ("serving", "down"):
             return f"is {report['state']}"
         if settings.engine.can_restart and self._status is None:
-            return await asyncio.to_thread(_before_launch, settings.engine)
+            return await asyncio.to_thread(self._before_launch, settings.engine)
         return await self._engine_at(settings)
+
+    def _before_launch(self, engine: EngineSettings) -> str:
+        """Check the installation of vLLM, and the memory of the GPUs that it will take."""
+        if engine.launch_model is None:
+            return "the node will start it"
+        host = self._detect(engine.python)
+        host.check_build()
+        args = [*map(str, engine.launch_args)]
+        placement = host.default_placement(args)
+        for gpu in placement.gpus:
+            _check_sharing(host, gpu, [one.engine for one in self._settings.per_engine()])
+        host.check_memory(engine.launch_model, args, placement)
+        return f"the node will start it, with vLLM {host.version} on {placement.label if host.gpus else host.platform}"
 
     async def aliases(self) -> str:
         """Compare the aliases with the models that the engines list, or listed when they last ran."""

@@ -1,6 +1,7 @@
 """The devices that an installation of vLLM can use, and the share of them that each engine gets."""
 
 import json
+import math
 import os
 import shutil
 import subprocess
@@ -11,10 +12,13 @@ from itertools import pairwise
 from pathlib import Path
 
 from live_bridge.errors import UserError
+from wwwserve.conf import ConfigError
+from wwwserve.conf.checkpoint import read_checkpoint
+from wwwserve.conf.roofline import MEMORY_UTILIZATION
 
 INSTALL = "`pip install 'wwwserve[vllm]'` installs vLLM for NVIDIA GPUs, and `make vllm` the build for this host"
 MEMORY_SHARE = 0.9
-"""Of a GPU, for all engines on it; vLLM's default is 0.9 or 0.92, depending on its version."""
+"""Of a GPU, for all engines that share it."""
 CPU_ENVIRONMENT = {
     "TORCHDYNAMO_DISABLE": "1",
     "VLLM_CPU_KVCACHE_SPACE": "1",
@@ -30,13 +34,19 @@ import json, torch, vllm
 from vllm.platforms import current_platform as platform
 kind = "rocm" if platform.is_rocm() else platform.device_type
 count = torch.cuda.device_count() if kind != "cpu" and torch.cuda.is_available() else 0
-print("\\nhardware:", json.dumps([vllm.__version__, kind, [torch.cuda.get_device_name(index) for index in range(count)]]))
+def describe(index):
+    try:
+        card = torch.cuda.get_device_properties(index)
+        return card.name, f"GPU-{card.uuid}", card.total_memory / 2**30
+    except (AttributeError, RuntimeError):
+        return torch.cuda.get_device_name(index), "", 0.0
+print("\\nhardware:", json.dumps([vllm.__version__, kind, [describe(index) for index in range(count)]]))
 """
-_WEIGH = """
-import sys, huggingface_hub as hub
-files = hub.model_info(sys.argv[1], files_metadata=True, timeout=10).siblings
-print(sum(file.size for file in files if file.rfilename.startswith("model") and file.rfilename.endswith(".safetensors")))
-"""
+_MAY_SHRINK_WEIGHTS = (
+    *("--quantization", "-q", "--cpu-offload", "--offload", "--language-model-only"),
+    *("--revision", "--load-format", "--hf-overrides", "--config"),
+)
+_SUFFIXES = {"k": 1e3, "m": 1e6, "g": 1e9, "K": 2**10, "M": 2**20, "G": 2**30}
 
 
 @dataclass(frozen=True)
@@ -45,6 +55,12 @@ class Gpu:
     name: str
     total_gib: float = 0.0  # 0 = unknown
     free_gib: float = 0.0
+    uuid: str = ""
+    index: str = ""  # in nvidia-smi, which counts by PCI bus, whereas CUDA counts the fastest card first
+
+    @property
+    def label(self) -> str:
+        return f"GPU {self.index or self.id} ({self.name})"
 
 
 @dataclass(frozen=True)
@@ -83,8 +99,17 @@ class Hardware:
         gpus = self.gpus[group * gpus_each : (group + 1) * gpus_each]
         sharers = len(range(group, count, groups))
         variables = [f"{name}={','.join(gpu.id for gpu in gpus)}" for name in _visibility_variables(self.platform)]
+        if all(gpu.index for gpu in gpus) and any(gpu.id.isdecimal() and gpu.id != gpu.index for gpu in gpus):
+            # vLLM looks up a card's properties by the numbers of nvidia-smi
+            variables = ["CUDA_DEVICE_ORDER=PCI_BUS_ID", f"CUDA_VISIBLE_DEVICES={','.join(gpu.index for gpu in gpus)}"]
         args = ["--gpu-memory-utilization", f"{MEMORY_SHARE / sharers:.3f}"] if sharers > 1 else []
         return Placement(["env", *variables], args, gpus, sharers)
+
+    def default_placement(self, args: Sequence[str]) -> Placement:
+        """Return the GPUs that vLLM takes if it sees them all."""
+        if not self.gpus:
+            return Placement([], [])
+        return replace(self, gpus=select_devices(self.gpus, args)).place(0, 1, gpus_per_engine(args))
 
     def check_build(self) -> None:
         """Refuse vLLM for CPUs on a host with GPUs, unless the user has hidden them."""
@@ -97,27 +122,30 @@ class Hardware:
         """Refuse a model whose folder is missing, or for which the GPUs are occupied or too small."""
         if model.startswith(("/", ".")) and not Path(model).exists():
             raise UserError(f"{model}: does not exist; name the folder of a model, or a model of the Hugging Face Hub")
-        share = option([*placement.args, *args], "--gpu-memory-utilization") or MEMORY_SHARE
+        share = memory_share([*placement.args, *args])
         for gpu in placement.gpus:
             if gpu.free_gib < (needed_gib := share * placement.sharers * gpu.total_gib):
                 raise UserError(
-                    f"GPU {gpu.id} ({gpu.name}): vLLM needs {needed_gib:.1f} GiB of GPU memory, but {gpu.free_gib:.1f} are free; "
+                    f"{gpu.label}: vLLM needs {needed_gib:.1f} GiB of GPU memory, but {gpu.free_gib:.1f} are free; "
                     "end the processes that `nvidia-smi` lists, set CUDA_VISIBLE_DEVICES, or lower --gpu-memory-utilization"
                 )
-        room_gib = share * sum(gpu.total_gib for gpu in placement.gpus)
-        may_shrink = any(arg.startswith(("--quantization", "-q", "--dtype", "--cpu-offload")) for arg in args)
-        if room_gib and not may_shrink and (weights_gib := self.weights_gib(model)) > room_gib:
+        if option(args, "--kv-cache-memory-bytes", "--kv-cache-memory"):  # vLLM then does not keep to its share
+            share = 1.0 / placement.sharers
+        room_gib = share * len(placement.gpus) * min((gpu.total_gib for gpu in placement.gpus), default=0.0)
+        may_shrink = any(arg.replace("_", "-").startswith(_MAY_SHRINK_WEIGHTS) for arg in args)
+        if room_gib and not may_shrink and (weights_gib := _weight_bytes(model) / 2**30) > room_gib:
             raise UserError(
                 f"{model}: its weights need {weights_gib:.1f} GiB, but an engine on {placement.label} has {room_gib:.1f}; "
                 "choose a smaller model, or use more GPUs"
             )
 
-    def weights_gib(self, model: str) -> float:
-        """Return the size of a model's weights, in its folder or on the Hub; 0 = unknown."""
-        if Path(model).exists():
-            return sum(file.stat().st_size for file in Path(model).glob("model*.safetensors")) / 2**30
-        size = _run(self.python, "-c", _WEIGH, model).stdout.strip()
-        return int(size) / 2**30 if size.isdecimal() else 0.0
+
+def _weight_bytes(model: str) -> float:
+    """Return 0 if the checkpoint does not say: an estimate must not prevent a launch."""
+    with suppress(ConfigError):
+        if total_bytes := read_checkpoint(model).total_bytes:
+            return total_bytes
+    return sum(file.stat().st_size for file in Path(model).glob("model*.safetensors"))
 
 
 def detect(python: str) -> Hardware:
@@ -132,19 +160,22 @@ def detect(python: str) -> Hardware:
     if not answer:
         reason = done.stderr.strip().rpartition("\n")[2]
         raise UserError(f"{python}: cannot import vLLM ({reason}); {INSTALL}")
-    version, platform, names = json.loads(answer.splitlines()[0])
-    if platform in ("", "cuda", "rocm") and not names:
+    version, platform, cards = json.loads(answer.splitlines()[0])
+    if platform in ("", "cuda", "rocm") and not cards:
         raise UserError(
             f"{python}: has vLLM {version} for GPUs, but finds none; check CUDA_VISIBLE_DEVICES, and that the driver is new enough "
             "for its build of torch. Without a GPU, install vllm-cpu"
         )
     visible = next(filter(None, map(os.environ.get, _visibility_variables(platform))), "")
-    ids = visible.replace(" ", "").split(",") if visible else map(str, range(len(names)))
+    ids = visible.replace(" ", "").split(",") if visible else map(str, range(len(cards)))
     listed = nvidia_gpus()
-    gpus = (
-        replace(listed[key], id=key) if key in listed and listed[key].name == name else Gpu(key, name)
-        for key, name in zip(ids, names, strict=False)
-    )
+    gpus = []
+    for key, (name, uuid, total_gib) in zip(ids, cards, strict=False):
+        card = listed.get(uuid or key)
+        if card and card.name == name:
+            gpus.append(replace(card, id=key, total_gib=total_gib or card.total_gib))
+        else:  # a MIG slice or an AMD card, whose free memory is unknown
+            gpus.append(Gpu(key, name, total_gib, total_gib, uuid))
     return Hardware(python, version, platform, tuple(gpus))
 
 
@@ -156,24 +187,49 @@ def nvidia_gpus() -> dict[str, Gpu]:
         for line in _run("nvidia-smi", query, "--format=csv,noheader,nounits").stdout.splitlines():
             with suppress(ValueError):  # an error message, or a GPU without memory of its own
                 index, uuid, name, total_mib, free_mib = line.split(", ")
-                gpus[index] = gpus[uuid] = Gpu(index, name, float(total_mib) / 1024, float(free_mib) / 1024)
+                gpus[index] = gpus[uuid] = Gpu(index, name, float(total_mib) / 1024, float(free_mib) / 1024, uuid, index)
     return gpus
 
 
-def option(args: Sequence[object], *names: str) -> float | None:
-    """Return the last value of a numeric option of vLLM; None if it is missing, or not a plain number."""
+def _option_text(args: Sequence[object], *names: str) -> str:
     parts = [part for arg in args for part in str(arg).split("=", 1)]
     values = [value for name, value in pairwise(parts) if name.replace("_", "-") in names]
-    with suppress(IndexError, ValueError):
-        return float(values[-1])
+    return values[-1] if values else ""
+
+
+def option(args: Sequence[object], *names: str) -> float | None:
+    """Return the last value of a numeric option of vLLM, such as 0.5 or 8K; None if it is missing, or -1 or `auto`."""
+    text = _option_text(args, *names)
+    with suppress(ValueError):
+        value = float(text[:-1]) * _SUFFIXES[text[-1]] if text[-1:] in _SUFFIXES else float(text)
+        return value if 0.0 <= value < math.inf else None
     return None
 
 
+def memory_share(args: Sequence[object]) -> float:
+    return option(args, "--gpu-memory-utilization") or MEMORY_UTILIZATION
+
+
 def gpus_per_engine(args: Sequence[object]) -> int:
-    count = 1
-    for kind in ("tensor", "pipeline", "data"):
-        count *= int(option(args, f"--{kind}-parallel-size", f"-{kind[0]}p") or 1)
-    return count
+    count = option(args, "--data-parallel-size-local", "-dpl") or option(args, "--data-parallel-size", "-dp") or 1.0
+    for kind, short in {"tensor": "-tp", "pipeline": "-pp", "prefill-context": "-pcp"}.items():
+        count *= option(args, f"--{kind}-parallel-size", short) or 1.0
+    return max(int(count), 1)
+
+
+def select_devices(visible: tuple[Gpu, ...], args: Sequence[str]) -> tuple[Gpu, ...]:
+    """Apply --device-ids, which holds UUIDs, or positions among the GPUs that an engine sees. Raises UserError."""
+    text = _option_text(args, "--device-ids")
+    if not text or not visible:
+        return visible
+    known = {key: gpu for position, gpu in enumerate(visible) for key in (str(position), gpu.uuid) if key}
+    ids = text.replace(" ", "").split(",")
+    if len(known.keys() & ids) < len(ids):
+        raise UserError(
+            f"--device-ids must name distinct GPUs that the engine sees, 0 to {len(visible) - 1}, got {text!r}; "
+            "correct it, or choose the GPUs with CUDA_VISIBLE_DEVICES instead"
+        )
+    return tuple(known[key] for key in ids)
 
 
 def _on_core(number: int) -> Placement:

@@ -132,6 +132,7 @@ def prepare(config: ClusterConfig, episode: Episode) -> ClusterConfig:
                 "GPU at once take each other's memory; lower --nodes, add --kv-cache-memory-bytes to node.engine.launch_args, "
                 "or describe them with --engines"
             )
+        hardware.select_devices(placement.gpus, args)
         host.check_memory(config.launch_model, args, placement)
         share = [] if hardware.option(args, "--gpu-memory-utilization") else placement.args
         placed.append({"kind": engine.kind, "url": engine.url, "launch_command": [*placement.prefix, *launch_args(engine), *share]})

@@ -10,26 +10,27 @@ from pathlib import Path
 from typing import Any
 
 from live_bridge.clock import Clock
-from live_bridge.config import load_profile
 from live_bridge.engine.process import EngineProcess, command
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.redaction import without_secrets
 from live_bridge.tools.calibration.probe import HttpProbe
-from live_bridge.tools.hardware import Gpu, Hardware, Placement, gpus_per_engine, option
+from live_bridge.tools.hardware import Gpu, Hardware, Placement, gpus_per_engine, option, select_devices
 from live_bridge.tools.local_cluster import reserve_ports
 from live_bridge.tools.real_engines import POLL_S, Server, settings_of
-from wwwserve.conf import names
+from wwwserve.conf.roofline import GPUS
 
 CONTEXT = 2048
 """Tokens of a prompt and its answer."""
 SERVING_ARGS = (
     *("--served-model-name", "m"),  # any engine may execute a request
-    *("--max-model-len", str(CONTEXT), "--max-num-seqs", "64", "--max-num-batched-tokens", "2048"),
+    *("--max-model-len", str(CONTEXT), "--max-num-seqs", "64"),
     *("--stream-interval", "4", "--scheduling-policy", "priority"),
 )
 CORE_COST_PER_HOUR = 0.05
 """Dollars; an assumption."""
+_PARTIAL_GPU = re.compile(r"\b(MIG|GRID|Laptop)\b|-\d+[ABCQ]$")
+"""Names of slices, virtual GPUs and mobile chips, which contain the name of a whole card."""
 TIMEOUT_S = 3600
 """Of a start, which may download the model, and of a stop, which may wait for a start on the same GPU."""
 
@@ -82,6 +83,7 @@ def to_launch(host: Hardware, models: Sequence[str], count: int | None, args: Se
     for number, port in enumerate(reserve_ports(count)):
         model = models[number % len(models)]
         placement = host.place(number, count, gpus_each)
+        select_devices(placement.gpus, args)
         host.check_memory(model, args, placement)
         url = f"http://127.0.0.1:{port}"
         all_args = [*SERVING_ARGS, *placement.args, *args]
@@ -106,14 +108,21 @@ def to_launch(host: Hardware, models: Sequence[str], count: int | None, args: Se
 
 
 def usual_cost(placement: Placement) -> float | None:
-    """Return the dollars per hour of an engine's hardware, by conf/serving; None for a GPU that is not there."""
+    """Return the dollars per hour of an engine's hardware; None if a GPU has no known price."""
     if not placement.gpus:
         return CORE_COST_PER_HOUR
-    for profile in names("serving"):
-        card = r"\s?".join(profile.partition("_")[0])  # rtx4090 is "NVIDIA GeForce RTX 4090"
-        if all(re.search(rf"\b{card}\b", gpu.name, re.IGNORECASE) for gpu in placement.gpus):
-            return load_profile(profile).cost_per_hour * len(placement.gpus) / placement.sharers
-    return None
+    costs = [_card_cost(gpu.name) for gpu in placement.gpus]
+    return sum(costs) / placement.sharers if all(costs) else None
+
+
+def _card_cost(name: str) -> float:
+    if _PARTIAL_GPU.search(name):
+        return 0.0
+    for card in sorted(GPUS, key=len, reverse=True):  # h100-pcie before h100
+        words = (r"\s?".join(word) for word in card.split("-"))  # rtx4090 is "NVIDIA GeForce RTX 4090"
+        if all(re.search(rf"\b{word}\b", name, re.IGNORECASE) for word in words):
+            return GPUS[card].cost_per_hour
+    return 0.0
 
 
 def _switch_file(folder: Path, number: int) -> Path:

@@ -34,7 +34,6 @@ def install(folder, monkeypatch, gpus, platform="cuda", free_mib=81000):
         folder / "nvidia-smi": f"#!/bin/sh\n{listing}\n",
         folder / "venv/pyvenv.cfg": "",
         folder / "venv/bin/python": f'#!/bin/sh\nPYTHONPATH={site}:{ROOT} exec {sys.executable} "$@"\n',
-        site / "huggingface_hub.py": "",
         site / "torch.py": f"{namespace}cuda = S({cuda})",
         site / "vllm/__init__.py": "__version__ = '0.32.0'",
         site

@@ -18,7 +18,7 @@ from live_bridge.tools.calibration import sweep
 from live_bridge.tools.check import demand, engines, report
 from live_bridge.tools.check.steps import Experiment, Steps
 from live_bridge.tools.check.summary import Summary
-from live_bridge.tools.hardware import Gpu, Placement
+from live_bridge.tools.hardware import Gpu, Hardware, Placement
 from live_bridge.tools.metric_diff import numbers
 from tests.live_bridge.engine.virtual_clock import in_virtual_time
 from tests.live_bridge.forked_nodes import ForkedCluster
@@ -71,10 +71,19 @@ def test_a_mistake_is_reported_before_a_launch(tmp_path, monkeypatch, capsys, ar
         ("NVIDIA A100-SXM4-80GB", 2.74),
         ("NVIDIA GeForce RTX 4090", 1.12),
         ("NVIDIA RTX A1000", None),
+        ("NVIDIA A100-SXM4-40GB", 2.0),
+        ("NVIDIA H100 80GB HBM3 MIG 1g.10gb", None),
+        ("NVIDIA L40S-12Q", None),
     ],
 )
 def test_a_gpu_has_its_rental_price(name, cost):
     assert engines.usual_cost(Placement([], [], (Gpu("0", name),))) == cost
+
+
+@pytest.mark.parametrize(("length", "context"), [("-1", 2048), ("auto", 2048), ("1K", 1024), ("1.5k", 1500)])
+def test_a_launch_follows_the_syntax_and_token_budget_of_vllm(tmp_path, length, context):
+    [engine] = engines.to_launch(Hardware(sys.executable, "0", "cpu", ()), ["m"], 1, ["--max-model-len", length], tmp_path)
+    assert engine.context == context and "--max-num-batched-tokens" not in engine.command
 
 
 @pytest.mark.parametrize("profile", ["l4_qwen3_8b", pytest.param("h100_qwen3_8b", marks=pytest.mark.slow)])

@@ -9,9 +9,10 @@ import pytest
 
 from live_bridge import cli
 from live_bridge.clock import Clock
+from live_bridge.config import node_settings
 from live_bridge.engine.fake.server import FakeEngineServer
 from live_bridge.errors import UserError
-from live_bridge.tools import hardware, real_engines
+from live_bridge.tools import doctor, hardware, real_engines
 from live_bridge.tools.compare_simulator import simulate_until_due
 from live_bridge.tools.load_generator import LoadGenerator, Target
 from live_bridge.tools.local_cluster import reserve_ports
@@ -50,8 +51,9 @@ def test_each_launched_engine_gets_its_own_visible_gpus(tmp_path, monkeypatch, p
     [
         ({"gpus": 1}, "[]", "1 GPUs for 2 engines"),
         ({"gpus": 0}, "[]", "for GPUs, but finds none"),
-        ({"gpus": 2, "free_mib": 10240}, "[]", "needs 72.0 GiB of GPU memory, but 10.0 are free"),
+        ({"gpus": 2, "free_mib": 10240}, "[]", "needs 73.6 GiB of GPU memory, but 10.0 are free"),
         ({"gpus": 2}, "[--max_model_len=8]", "context length is 8"),
+        ({"gpus": 2}, "[--device-ids, 1]", "--device-ids must name"),
     ],
 )
 def test_a_launch_that_would_fail_is_refused(tmp_path, monkeypatch, host, args, text):
@@ -71,6 +73,37 @@ async def test_doctor_finds_a_cpu_build_on_a_gpu_host(tmp_path, monkeypatch, cap
     settings = {"engine.launch_model": "m", "engine.python": gpu_host.install(tmp_path, monkeypatch, 1, "cpu")}
     settings |= {"listen": f"127.0.0.1:{reserve_ports(1)[0]}", "data_dir": str(tmp_path), "policy": "paper"}
     assert "has vLLM for CPUs, but this host has GPUs" in (await lines_of(settings, capsys))["engine"]
+
+
+def test_cards_that_cuda_counts_in_another_order_are_matched_by_uuid(tmp_path, monkeypatch):
+    python = gpu_host.install(tmp_path, monkeypatch, 2, free_mib=1024)
+    with next(tmp_path.rglob("torch.py")).open("a") as torch:
+        torch.write(f"\ncuda.get_device_properties = lambda i: S(name={gpu_host.CARD!r}, uuid=1 - i, total_memory=2**36)")
+    host = hardware.detect(python)
+    assert host.place(0, 2).prefix == ["env", "CUDA_DEVICE_ORDER=PCI_BUS_ID", "CUDA_VISIBLE_DEVICES=1"]
+    with pytest.raises(UserError, match="GPU 1 .* 1.0 are free"):
+        host.check_memory("m", [], host.place(0, 2))
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "text"),
+    [
+        ({"gpu": 0}, {"gpu": 1}, "184% of GPU 0"),
+        ({"launch_args": ["--device-ids=1"]}, {"launch_args": ["--device-ids=GPU-1"]}, "184% of GPU 1"),
+        ({}, {"launch_args": ["--device-ids", 1]}, "will start it"),
+        ({"gpu": 0}, {"gpu": 0}, "will start it"),
+        ({}, {"launch_args": ["--gpu-memory-utilization", 0.05]}, "will start it"),
+    ],
+)
+async def test_doctor_finds_engines_that_would_overfill_one_gpu(tmp_path, monkeypatch, capsys, first, second, text):
+    own, *ports = reserve_ports(3)
+    engines = [
+        {"url": f"http://127.0.0.1:{port}", "launch_model": "m"} | one for port, one in zip(ports, (first, second), strict=True)
+    ]
+    settings = {"engines": engines, "engine.python": gpu_host.install(tmp_path, monkeypatch, 2), "engine.release": "stop"}
+    settings |= {"listen": f"127.0.0.1:{own}", "data_dir": str(tmp_path), "policy": "paper"}
+    assert await doctor.examine(node_settings(None, settings)) == int("GPU" in text)
+    assert text in capsys.readouterr().out
 
 
 @pytest.mark.e2e
