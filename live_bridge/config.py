@@ -17,6 +17,7 @@ from wwwserve.conf import COMMAND_LINE, FOLDER, ConfigError, Layers, flatten, lo
 from wwwserve.conf import parse_value as parse_value  # noqa: PLC0414 - programs import it from here
 from wwwserve.conf.market_choice import MarketChoice, choose_market, kind_of_market
 from wwwserve.market.action import TIER_NAMES
+from wwwserve.market.admission import admission_mode
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
 from wwwserve.market.autoscaler.state import NO_LIMITS
 from wwwserve.market.market_config import MarketConfig, Positive, Range, Seconds
@@ -299,6 +300,8 @@ class LimitSettings:
     max_queue_mb: Some = 1024
     reject_late: bool | None = None
     wait_for_start: bool | None = None
+    admission: bool | None = None
+    reject_set_back: bool = False
 
 
 @dataclass(frozen=True)
@@ -479,6 +482,14 @@ class NodeSettings:
         for tier, key in product(TIER_NAMES, ("ttft_s", "tpot_s")):
             if (got := getattr(getattr(self, key), tier)) and got > (getattr(self.slo_s, tier) or 0.0):
                 raise ValueError(f"{key}.{tier} must be at most slo_s.{tier}, which must be set, got {got:g}; both are in seconds")
+        if self.limits.reject_set_back and not self.admission:
+            raise ValueError("limits.reject_set_back must be false without admission control, got true; set limits.admission=true")
+
+    @property
+    def admission(self) -> int:
+        """As in market/admission.py."""
+        has_objectives = any(getattr(one, tier) for one in (self.ttft_s, self.tpot_s) for tier in TIER_NAMES)
+        return admission_mode(self.limits.admission, has_token_objectives=has_objectives, rejects=self.limits.reject_set_back)
 
     @property
     def offered_tiers(self) -> list[str]:

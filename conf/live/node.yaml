@@ -13,7 +13,7 @@ slo_s:                                        # latency targets by service tier
   default: null                               # s, likewise
   flex: 300                                   # s, likewise; urgent tiers are served first
 ttft_s:                                       # objectives for the time to the first token by service tier
-  priority: null                              # s to a stream's first token, for routing and metrics; null = no objective
+  priority: null                              # s to a stream's first token, for admission, routing and metrics; null = no objective
   default: null                               # s, likewise
   flex: null                                  # s, likewise
 tpot_s:                                       # objectives for the time per output token by service tier
@@ -114,6 +114,8 @@ limits:
   max_waiting: 30000                          # requests of a tier and more urgent ones that wait for an engine; null = reject none, not even late ones
   reject_late: null                           # slo_s is a deadline also for requests that name no tier; null = if you set service_tier or its slo_s
   wait_for_start: null                        # such a request has no deadline while an engine for it is released or starting; null = unless you set reject_late
+  admission: null                             # keep batches fast enough, and set back requests that can no longer be in time; null = if ttft_s or tpot_s is set
+  reject_set_back: false                      # answer such a request with 429 instead of serving it from spare capacity
   shutdown_grace_s: 27                        # s (wall clock) for unfinished answers after SIGTERM; the node ends 3 s later at the latest
 tls:
   cert_file: null                             # PEM file of the certificate; null = plain HTTP

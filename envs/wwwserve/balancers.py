@@ -30,7 +30,7 @@ def _is_healthy(world: SimTables, origin: int, host: int) -> bool:
 
 
 @jit
-def _in_flight(world: SimTables, host: int) -> int:
+def in_flight(world: SimTables, host: int) -> int:
     running: int = provider.up_to(world.node[host].tier_running, TIERS - 1)
     return running + world.node[host].queued + world.driver[host].inbound
 
@@ -62,7 +62,7 @@ def _draw(world: SimTables, origin: int, other: int) -> int:
 def _power_of_two(world: SimTables, origin: int) -> int:
     one = _draw(world, origin, NONE)
     other = _draw(world, origin, one)
-    return other if other != NONE and _in_flight(world, other) < _in_flight(world, one) else one
+    return other if other != NONE and in_flight(world, other) < in_flight(world, one) else one
 
 
 @jit
@@ -72,7 +72,7 @@ def _least_requests(world: SimTables, origin: int, pool: int) -> int:
     best, fewest = NONE, math.inf
     for host in range(first, first + world.setting[0].providers):
         if _is_healthy(world, origin, host) and (pool == NONE or world.driver[host].pool == pool):
-            load = _in_flight(world, host) + next_uniform(world, origin, MARKET)
+            load = in_flight(world, host) + next_uniform(world, origin, MARKET)
             if load < fewest:
                 best, fewest = host, load
     return best
@@ -88,7 +88,7 @@ def _pack(world: SimTables, origin: int, request: Request) -> int:
         if _is_healthy(world, origin, host) and node.token_cost * node.lot < cheapest:
             engine_model.advance(engine, profile, world.request, request.arrival_s)
             done_s = provider.local_completion(node, engine, profile, request.prompt_tokens, request.forecast_tokens, request.tier)
-            if done_s < _PACKED_TIME * (request.deadline_s - request.arrival_s) and _in_flight(world, host) < _PACKED * node.places:
+            if done_s < _PACKED_TIME * (request.deadline_s - request.arrival_s) and in_flight(world, host) < _PACKED * node.places:
                 best, cheapest = host, node.token_cost * node.lot
     return best
 
@@ -100,7 +100,7 @@ def _follows_cache(world: SimTables, origin: int, request: Request) -> bool:
     fewest, most = math.inf, 0
     for host in range(first, first + world.setting[0].providers):
         if _is_healthy(world, origin, host):
-            fewest, most = min(fewest, _in_flight(world, host)), max(most, _in_flight(world, host))
+            fewest, most = min(fewest, in_flight(world, host)), max(most, in_flight(world, host))
     is_uneven = most - fewest > _IMBALANCE_REQUESTS and most > _IMBALANCE_RATIO * fewest
     return not is_uneven and request.shared_tokens > _MATCHED_SHARE * request.prompt_tokens
 

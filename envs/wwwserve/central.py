@@ -1,9 +1,9 @@
 """Central schedulers, which read the true state of all providers: greedy heuristics to compare with, not upper bounds."""
 
-from wwwserve.envs.balancers import balance, is_candidate
+from wwwserve.envs.balancers import balance, in_flight, is_candidate
 from wwwserve.envs.sessions import remember_host
 from wwwserve.envs.state import CENTRAL, OMNISCIENT, PAPER_CENTRAL, SimTables
-from wwwserve.market import deadlines, engine_model, protocol, provider
+from wwwserve.market import admission, deadlines, engine_model, protocol, provider
 from wwwserve.market.action import TIERS
 from wwwserve.market.jit import jit
 from wwwserve.market.queues import REMOTE, delay_s, send
@@ -130,7 +130,7 @@ def _least_losses(w: SimTables, g: int, r: int, now: float) -> int:
 
 
 @jit
-def schedule(w, g, r, now):
+def schedule(w: SimTables, g: int, r: int, now: float) -> None:
     """Place request r of provider g by the configured central scheduler."""
     dispatch = w.setting[0].dispatch
     if dispatch == PAPER_CENTRAL:
@@ -141,6 +141,9 @@ def schedule(w, g, r, now):
         q = _by_tier(w, g, r, now)
     else:
         q = balance(w, g, w.request[r])
+        if 0 < w.setting[0].max_in_flight <= in_flight(w, q):
+            admission.give_up(w, g, r, now)
+            return
     remember_host(w, w.request[r], q)
     if q == g:
         protocol.enqueue(w, g, r, now, 1)

@@ -161,6 +161,17 @@ def _set_demand(w, g, spec):
 
 
 @jit
+def _set_limits(world: SimTables, index: int, spec: ProviderSpec) -> None:
+    node, setting = world.node[index], world.setting[0]
+    node.admission = setting.admission
+    for choice in range(spec.class_first, spec.class_first + spec.class_count):
+        kind = world.kind[world.choice[choice]]
+        if kind.ttft_s + kind.tpot_s > 0.0:
+            node.admission = setting.admission_with_objectives
+            node.tier_tpot_s[kind.tier] = kind.tpot_s * (1.0 - world.net[node.network].strictness)
+
+
+@jit
 def _open_provider(w: SimTables, n: int, g: int) -> None:
     """Reset provider g of network n: profile, demand, account, engine and availability."""
     terms = w.terms[0]
@@ -192,6 +203,7 @@ def _open_provider(w: SimTables, n: int, g: int) -> None:
     node.review_next_s = terms.redispatch_interval_s * next_uniform(w, g, SETUP)
     node.online = 1 if spec.join_s <= 0.0 and g - node.first < w.net[n].present else 0
     _set_rent(w, g, spec, w.rent[chosen])
+    _set_limits(w, g, spec)
     if spec.model_count > 0:
         node.model = _pick(w, g, spec.model_first, spec.model_count)
     node.named_model = spec.named_model or node.model

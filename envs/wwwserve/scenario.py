@@ -241,6 +241,14 @@ class FrontDoor:
 
 
 @dataclass(frozen=True)
+class OwnerLimits:
+    """The limits of each provider's owner, as a node has them. Load balancers and central schedulers play without."""
+
+    admission: bool | None = None  # admission control; null = if a workload has ttft_s or tpot_s
+    reject_set_back: bool = False  # a request that can no longer be in time fails, instead of waiting for spare capacity
+
+
+@dataclass(frozen=True)
 class Draw:
     """Each episode draws one fleet: one group of `providers`, up to `count` engines of one or two of its profiles, one start time.
 
@@ -278,6 +286,8 @@ class Scenario:
     superseded_by: str | None = None  # the scenario that an elastic market plays in its place by default; null = no warning
     front_door: FrontDoor | None = None
     draw: Draw | None = None
+    limits: OwnerLimits | None = None
+    max_in_flight: Count | None = None  # a load balancer rejects requests beyond this many per engine
 
     @property
     def steps(self) -> int:

@@ -78,6 +78,9 @@ class SimConfig(Limits):
     min_attainment: float
     all_on_s: float
     max_starts_per_hour: int
+    admission: int  # as in market/admission.py
+    admission_with_objectives: int  # likewise, for a provider whose users have ttft_s or tpot_s
+    max_in_flight: int  # 0 = no limit
     drawn_groups: int  # > 0: each episode draws one of the first rows of `spec`, as in scenario.Draw
     slack: Annotated[list[float], 2]
 

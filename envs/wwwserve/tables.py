@@ -2,6 +2,7 @@
 
 import math
 from dataclasses import asdict
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -9,10 +10,11 @@ import numpy as np
 from wwwserve.envs import lengths, traces
 from wwwserve.envs.curves import drawn_curves
 from wwwserve.envs.fleets import goodput_rps
-from wwwserve.envs.scenario import UNITS, Burst, Draw, FrontDoor, Group, LowEffort, Scenario, WorkloadClass
+from wwwserve.envs.scenario import UNITS, Burst, Draw, FrontDoor, Group, LowEffort, OwnerLimits, Scenario, WorkloadClass
 from wwwserve.envs.state import PROVIDER_SPEC, QUANTILE, RENT, SIM_CONFIG, STATE, TRACE, WORKLOAD_CLASS
 from wwwserve.market import provider
 from wwwserve.market.action import TIER_NAMES
+from wwwserve.market.admission import admission_mode
 from wwwserve.market.autoscaler.state import NO_LIMITS
 from wwwserve.market.jit import COMPILED, allocate_records, copy_into, to_array
 from wwwserve.market.market_config import DISPATCHES, MICRO, TERMS, MarketConfig, to_record
@@ -179,6 +181,12 @@ def _front_door_values(front_door: FrontDoor | None) -> dict[str, Any]:
     return values | {"target_attainment": front_door.target if front_door else 0.0, "miss_worth_s": values["miss_worth_s"] or 5.0}
 
 
+def _limits_values(scenario: Scenario, dispatch: str) -> dict[str, Any]:
+    limits = scenario.limits if scenario.limits and dispatch in ("market", "front_door") else OwnerLimits(admission=False)
+    mode = partial(admission_mode, limits.admission, rejects=limits.reject_set_back)
+    return {"admission": mode(has_token_objectives=False), "admission_with_objectives": mode(has_token_objectives=True)}
+
+
 def _wave_values(scenario: Scenario) -> dict[str, Any]:
     wave = scenario.wave
     curves, points = _wave_shapes(scenario).shape
@@ -215,6 +223,8 @@ def _setting(
         "latency": latency_weight(scenario, terms),
         **_wave_values(scenario),
         **_front_door_values(front_door_of(scenario, dispatch)),
+        **_limits_values(scenario, dispatch),
+        "max_in_flight": scenario.max_in_flight or 0,
         "drawn_groups": len(scenario.providers) if scenario.draw else 0,
         "slack": (scenario.draw or Draw()).slack,
         "engine_jitter": float(scenario.engine_jitter),

@@ -6,7 +6,7 @@ from wwwserve.envs.requests import complete_request, fail_request
 from wwwserve.envs.sessions import remember_host
 from wwwserve.envs.state import SimRequest, SimTables
 from wwwserve.market import duel as duels
-from wwwserve.market import engine_model, ledger, payment, protocol, provider, quotes
+from wwwserve.market import engine_model, ledger, pacing, payment, protocol, provider, quotes
 from wwwserve.market.jit import jit
 from wwwserve.market.protocol import (
     ACCEPTED,
@@ -264,10 +264,12 @@ def run_engine(w, g, now):
 
 
 @jit
-def _hand_out(w, g, r):
+def _hand_out(w: SimTables, g: int, r: int) -> None:
     request = w.request[r]
     w.node[g].tier_running[request.tier] -= 1
     done_s = request.finish_s + w.profile[g].http_overhead_s
+    if w.node[g].admission and request.origin == g:
+        pacing.record_answer(w.node[g], w.engine[g], w.profile[g], request, request.output_tokens, done_s)
     if request.origin == g and request.kind == USER:
         complete_request(w, r, g, done_s, request.first_token_s + w.profile[g].http_overhead_s)
         if w.setting[0].front_door == 1:

@@ -10,7 +10,16 @@ from typing import Any
 
 from live_bridge.api.auth import ApiKey, TokenBucket, retry_after
 from live_bridge.api.models import ModelCatalog
-from live_bridge.api.proxy import FAILED_BEFORE_OUTPUT, INTERRUPTED, REJECTED, SUCCESS, ClientWriter, EngineClient, ResponseWriter
+from live_bridge.api.proxy import (
+    BUSY,
+    FAILED_BEFORE_OUTPUT,
+    INTERRUPTED,
+    REJECTED,
+    SUCCESS,
+    ClientWriter,
+    EngineClient,
+    ResponseWriter,
+)
 from live_bridge.api.request import (
     ALL_USAGE,
     FAIL,
@@ -42,7 +51,7 @@ from live_bridge.observability.metrics import KEPT, Usage
 from live_bridge.observability.status import FAILURES
 from live_bridge.peers.delegation_client import DelegationClient
 from live_bridge.peers.fields import WEB_SEARCH
-from live_bridge.scheduler.events import ExecutorFailed, PurchaseBlocked, RequestArrived, RequestFinished
+from live_bridge.scheduler.events import EngineBusy, ExecutorFailed, PurchaseBlocked, RequestArrived, RequestFinished
 from live_bridge.scheduler.state_machine import EXPECTED_LATE, QUEUE_FULL, TOO_LATE
 from live_bridge.trade.asks import Ask
 from wwwserve.market import payment, provider
@@ -314,6 +323,9 @@ class CompletionsHandler:
                 return await stream.give_up()
             else:
                 return self._send_failure(job, response, kind, rest)
+            if outcome == BUSY:
+                self._runner.dispatch(EngineBusy(job.id))
+                continue
             refused = job.executions == executions  # nobody works on it: to ask another adds no load
             if stream is not None and stream.began and outcome != SUCCESS:
                 if job.duplicate is not None or not (refused or self._may_retry(job)) or not stream.resume():
@@ -460,7 +472,15 @@ class CompletionsHandler:
             LOG.info("the execution has failed", extra={"request": job.id, "outcome": outcome, "reason": job.failure})
         is_slow = self._has_token_objectives and self._is_slow(job, ttft_s, latency_s)
         runner.dispatch(
-            RequestFinished(job.id, outcome == SUCCESS, latency_s, job.tokens, is_slow or outcome in FAILURES, job.billed_micro)
+            RequestFinished(
+                job.id,
+                outcome == SUCCESS,
+                latency_s,
+                job.tokens,
+                is_slow or outcome in FAILURES,
+                job.billed_micro,
+                job.prompt_tokens,
+            )
         )
         if job.answered_s and job.answerer != job.id:  # the client received the duplicate's answer
             outcome, latency_s = SUCCESS, job.answered_s - job.arrived_s

@@ -29,6 +29,10 @@ FAILED_BEFORE_OUTPUT = "failed_before_output"
 """The execution failed before any output: another provider may retry."""
 INTERRUPTED = "interrupted"
 """The execution failed midway, and the client received an error."""
+BUSY = "busy"
+"""The engine has refused the request because its queue is full. Nothing was executed, and the request waits again."""
+_BUSY_TEXT = b"try again later or on a different instance"
+"""In vLLM's 503 for --max-num-queued-reqs and --max-num-queued-tokens."""
 MOST_BODY = 64 << 20
 """Maximum size of a page of the engine, and of text that a peer sends in one piece."""
 PAGE_S = 3.0
@@ -80,6 +84,7 @@ class ClientWriter:
     """A client's connection as seen by one execution of its request: the execution that starts first answers the client."""
 
     _tokens_seen = -1  # at the last call of `keep_alive_if_silent`
+    _prefix = b""  # of the next write: `vllm bench serve` strips the blank line that ends a comment, and would lose the answer
 
     def __init__(self, response: Response, job: InFlightRequest, me: str, now: Now, user: InFlightRequest | None = None) -> None:
         """Take the connection.
@@ -100,7 +105,8 @@ class ClientWriter:
 
     def direct_response(self) -> Response | None:
         """Return the client's response, if this execution answers it and a write need not wait."""
-        return self._response if self._user.answerer == self._job.id and self._response.is_writable() else None
+        is_direct = self._user.answerer == self._job.id and not self._prefix
+        return self._response if is_direct and self._response.is_writable() else None
 
     def _is_first(self) -> bool:
         user = self._user
@@ -134,6 +140,9 @@ class ClientWriter:
 
     async def write(self, chunk: bytes) -> None:
         if self._user.answerer == self._job.id:
+            if chunk and self._prefix:
+                chunk = self._prefix + chunk
+                self._prefix = b""
             await self._response.write(chunk)
 
     async def end(self) -> None:
@@ -175,6 +184,7 @@ class ClientWriter:
             if not response.started:  # another executor may still take over
                 response.start(200, [pair for pair in self._headers(EVENTS) if pair[0] != b"x-served-by"])
             response.write_now(KEEP_ALIVE)
+            self._prefix = KEEP_ALIVE
 
 
 class _FirstBytes:
@@ -514,12 +524,8 @@ async def forward(reply: ClientResponse, job: InFlightRequest, sink: ResponseWri
             job.failure = f"engine: {error}"
             return await stream.cut(error)
         status, body = error.status, error.body
-    is_refused = status == 401  # the node's own key: the engine never gets those of clients
-    if status >= 500 or is_refused:
-        job.failure = f"engine: status {status}: {body[:200]!r}"
-        if not is_refused:
-            job.error = answer
-        return FAILED_BEFORE_OUTPUT
+    if status >= 500 or status == 401:
+        return _note_failure(job, status, body, answer)
     job.first_s = job.first_s or now()
     job.prompt_tokens, job.tokens = token_counts(body)
     if job.sink is None:  # a peer pays for it
@@ -528,6 +534,19 @@ async def forward(reply: ClientResponse, job: InFlightRequest, sink: ResponseWri
         job.keep += body
     await sink.whole(*answer)
     return SUCCESS if status < 400 else REJECTED
+
+
+def _note_failure(job: InFlightRequest, status: int, body: bytes, answer: tuple[int, Headers, bytes]) -> str:
+    """Return the outcome of an engine's error that is not the client's fault."""
+    if status == 503 and _BUSY_TEXT in body and (job.facts.choices == 1 or job.refusals < _MOST_REFUSALS):
+        if job.facts.choices > 1:  # it may have more choices than the engine ever takes
+            job.refusals += 1
+        job.executions -= 1
+        return BUSY
+    job.failure = f"engine: status {status}: {body[:200]!r}"
+    if status != 401:  # that is about the node's own key: the engine never gets those of clients
+        job.error = answer
+    return FAILED_BEFORE_OUTPUT
 
 
 def as_sent(error: AnswerError, status: int, headers: Headers) -> tuple[int, Headers, bytes]:

@@ -62,6 +62,7 @@ class EngineManager:
         self._bill = Bill()
         self._drawn_markup = random.uniform(0.0, LOT_SPREAD)  # noqa: S311 - no secret
         self._target_note: str | None = None
+        self._unattainable: set[tuple[str, str]] = set()  # engines and objectives that have had their warning
         for command in (on.StartEngine, on.ReleaseEngine):
             node.runner.register(command, self._wake)
         node.runner.register(on.AllStarted, lambda started: self._tell(f"all engines start: {started.reason}"))
@@ -140,6 +141,7 @@ class EngineManager:
             floor_headroom=FLOOR_HEADROOM,
             is_provider=bool(capacity.miss_cost),
             protects_users=bool(target or capacity.target_attainment),
+            admission=self._node.settings.admission,
         )
         self._runner.dispatch(limits)
 
@@ -258,6 +260,7 @@ class EngineManager:
             engine.count()
         self.describe()
         self._check_target()
+        self._check_objectives()
         self._state_file.save(self.engines)
         for engine in [engine for engine in self.engines if engine.settings.can_restart]:
             await engine.driver.tidy()
@@ -276,6 +279,19 @@ class EngineManager:
         if note != self._target_note:
             self._tell(note or "capacity.target_attainment is no longer out of reach", logging.WARNING if note else logging.INFO)
         self._target_note = note
+
+    def _check_objectives(self) -> None:
+        config = self._runner.scheduler.config
+        for engine in self.engines:
+            label = engine.settings.label
+            for key, objective_s, least_s in engine.provider.unattainable_objectives(config.ttft_s, config.tpot_s):
+                if (label, key) not in self._unattainable:
+                    self._unattainable.add((label, key))
+                    self._tell(
+                        f"{key} is {objective_s:g}, but engine {label} needs {least_s:.3g} s for a typical request even when idle, "
+                        "so admission control ignores this objective; raise it, or use a faster engine",
+                        logging.WARNING,
+                    )
 
     async def _discover(self, model: str) -> list[str]:
         """See EnginePool.discover."""
@@ -353,6 +369,8 @@ def _report(engine: EngineController) -> dict[str, Any]:
         "gpu": engine.settings.gpu,
         "running": load.running,
         "waiting": load.waiting + provider.node.queued,
+        "set_back": provider.node.set_backs,
+        "set_back_waiting": provider.node.yielding,
         "kv_usage": 0.0 if provider.load.is_down else min(load.blocks_used / provider.load.profile.kv_blocks, 1.0),
         "requests": engine.monitor.requests,
         "starts": engine.starts,

@@ -14,6 +14,7 @@ from live_bridge.engine.speed import COSTS, Served, fit
 from live_bridge.scheduler.events import EngineMeasured
 from live_bridge.scheduler.runner import SchedulerRunner
 from wwwserve.conf import ConfigError
+from wwwserve.market.pacing import prompt_scale
 from wwwserve.market.profile import MAX_BATCH, EngineProfile
 
 LOG = logging.getLogger(__name__)
@@ -68,8 +69,9 @@ class ProfileLearner:
         if not ended or ended[-1].end_s <= self._fitted_s or (len(ended) >= SETTLED and is_recent):
             return
         self._fitted_s = now
+        scale = prompt_scale(self._runner.scheduler.engines[engine.index].node)
         running = [
-            Served(one.start_s, now, job.facts.prompt, job.tokens, False, 0.0, job.cached_tokens)
+            Served(one.start_s, now, round(scale * job.facts.prompt), job.tokens, False, 0.0, job.cached_tokens)
             for job, one in engine.executions.items()
         ]
         since_s = ended[0].end_s if len(ended) == ended.maxlen else -math.inf

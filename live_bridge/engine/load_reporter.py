@@ -58,7 +58,9 @@ class LoadReporter:
         now, record, profile = self._runner.clock.now(), self._provider.load.record, self._provider.load.profile
         if self._is_guess and self.monitor.adapter.load_path is None:
             self._room, load = _MOST_ROOM, adapters.EngineLoad(record.running, 0, None, None, now)
-        self._waited_s = min(self._waited_s, now) if self._provider.node.queued else math.inf
+        node = self._provider.node
+        lacks_room = node.queued and not node.busy_at and (record.waiting or not node.admission)
+        self._waited_s = min(self._waited_s, now) if lacks_room else math.inf
         if load is None:
             return
         if load.max_num_seqs and load.max_num_seqs != profile.max_num_seqs and not self._has_limit:

@@ -54,6 +54,8 @@ ENGINE_STATES = ("serving", "draining", "stopping", "released", "starting", "pau
 _OF_ENGINES = (
     (GaugeMetricFamily, "requests_running", "running", "Requests that an engine runs."),
     (GaugeMetricFamily, "requests_waiting", "waiting", "Requests that wait in or for an engine."),
+    (CounterMetricFamily, "requests_set_back", "set_back", "Requests that admission control has set back."),
+    (GaugeMetricFamily, "set_back_waiting", "set_back_waiting", "Those of them that still wait for spare capacity."),
     (GaugeMetricFamily, "kv_cache_usage_ratio", "kv_usage", "Used share of an engine's KV cache."),
     (CounterMetricFamily, "requests", "requests", "Requests that were sent to an engine."),
     (

@@ -341,6 +341,7 @@ class NodeStatus:
             "executed_for_others": self._for_others,
             "in_flight": self._runner.scheduler.own_requests(),
             "queued": self._runner.scheduler.waiting(),
+            "set_back": self._runner.scheduler.set_backs(),
         }
 
     def _ended_as(self, result: str) -> int:

@@ -41,6 +41,7 @@ class Autoscaler:
         gpus = ["", *(engine.gpu for engine in engines)]
         for engine in engines:
             engine.node.gpu = gpus.index(engine.gpu)
+            engine.node.admission = self.limits.admission
             engine.write_flags()
         models = (model for engine in engines for model in engine.models)
         self.all = FleetState(

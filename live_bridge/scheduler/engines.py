@@ -11,8 +11,8 @@ from copy import copy
 from typing import Any
 
 from live_bridge.scheduler.tables import SELF, EngineLoadEstimate
-from wwwserve.market import capacity, membership, payment, pricing, protocol, provider, quotes
-from wwwserve.market.action import TIERS
+from wwwserve.market import capacity, membership, pacing, payment, pricing, protocol, provider, quotes
+from wwwserve.market.action import TIER_NAMES, TIERS
 from wwwserve.market.autoscaler import placement, reasons
 from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s, prefill_s
 from wwwserve.market.jit import allocate_records
@@ -92,6 +92,16 @@ class OwnEngine:
         used = [limit_s if demand > _NO_DEMAND_TPS else 0.0 for limit_s, demand in zip(slo_s, node.slow_demand, strict=True)]
         node.tier_slo_s[:] = used if any(used) else [limit_s if limit_s == max(slo_s) else 0.0 for limit_s in slo_s]
         node.slo_s = min(filter(None, node.tier_slo_s))
+
+    def unattainable_objectives(self, ttft_s: Sequence[float], tpot_s: Sequence[float]) -> Iterator[tuple[str, float, float]]:
+        """Yield the key and value of each objective that it misses when idle, and the time that it needs, once it has answered."""
+        node, profile = self.node, self.load.profile
+        for tier, name in enumerate(TIER_NAMES if node.paced_answers else ()):
+            step_s = pacing.idle_step_s(node, profile, node.shape_prompt[tier])
+            first_s = step_s + pacing.stall_s(node, profile, node.shape_prompt[tier], node.shape_shared[tier])
+            for key, objective_s, least_s in (("ttft_s", ttft_s[tier], first_s), ("tpot_s", tpot_s[tier], step_s)):
+                if 0.0 < objective_s <= least_s:
+                    yield f"{key}.{name}", objective_s, least_s
 
     def quote(self, record: Any, now: float) -> tuple[float, float]:
         return placement.bid(self.world, SELF, record, bool(self.load.running), now)
@@ -180,6 +190,7 @@ class OwnEngines:
         node = engine.node
         provider.reset_provider(node, first.node.slo_s)
         node.tier_slo_s[:], node.first_stream, node.lot = first.node.tier_slo_s, index * RNG_STREAMS, 1.0 + index * TIE_BREAK
+        node.tier_tpot_s[:] = first.node.tier_tpot_s
         node.paper_rules, node.online = 1, first.node.online
         provider.estimate_capacity(node, world.profile[SELF])
         protocol.before_tick(world, SELF, 0.0, 0.0)

@@ -158,6 +158,18 @@ class EngineFailed:
 
 
 @dataclass(slots=True)
+class EngineBusy:
+    """An engine has refused a request because its own queue is full. The request waits in the node again."""
+
+    request: str
+
+
+@dataclass(slots=True)
+class AdmissionDue:
+    """The time of `AdmitLater` has come."""
+
+
+@dataclass(slots=True)
 class RequestFinished:
     """A request has ended, here or at a peer: answered, failed, cancelled or never started."""
 
@@ -167,6 +179,7 @@ class RequestFinished:
     tokens: int = 0  # of the answer; 0 = unknown
     is_missed: bool = False  # it has failed, or missed an objective for its tokens
     billed_micro: int | None = None  # for delegated work; None = the market's fixed price
+    prompt_tokens: int = 0  # as the engine has counted them; 0 = unknown
 
 
 @dataclass(slots=True)
@@ -289,6 +302,7 @@ class LimitsConfigured:
     floor_headroom: float = 0.0
     is_provider: bool = False  # as in FleetState
     protects_users: bool = False  # it declines peers' work that would make its own users late
+    admission: int = 0  # as in market/admission.py
 
 
 @dataclass(slots=True)
@@ -391,7 +405,7 @@ Event = (
     RequestArrived | OfferReceived | WorkReceived | OfferAnswered | ExecutorFailed | RequestFinished
     | EngineLoad | EngineSize | EngineMeasured | MetricsStale | EngineDown | EngineUp | Tick
     | EngineFailed | EngineAdded | EngineConfigured | EngineStarting | EngineStarted | EnginePaused | LimitsConfigured
-    | EngineStopped | EngineOverdue | PaymentRuleLoaded | PurchaseBlocked
+    | EngineStopped | EngineOverdue | PaymentRuleLoaded | PurchaseBlocked | EngineBusy | AdmissionDue
     | PolicyQueried | PolicyDecided | FallbackActive | QuoteRequested | QuotesReceived | QuoteFunctionLoaded
     | GossipRound | PeersUpdated | PeersHeard | PeerUnresponsive | PeerLeaving | PeerEvicted
     | BalancesUpdated | VoteReceived | DuelFinished | Message
@@ -411,6 +425,13 @@ class RunOnEngine:
 
     request: str
     engine: int
+
+
+@dataclass(slots=True)
+class AdmitLater:
+    """Send `AdmissionDue` after this time."""
+
+    delay_s: float
 
 
 @dataclass(slots=True)
@@ -572,7 +593,7 @@ class Ignored:
 Command = (
     RunLocally | Fail | Reject | SendOffer | AskQuotes | Quote | Price | SendWork | Accept | Decline | AbandonPeer
     | StartDuel | CancelDuplicate | RequestVote | SettleDuel | CancelDuel
-    | RunOnEngine | StartEngine | ReleaseEngine | AllStarted
+    | RunOnEngine | StartEngine | ReleaseEngine | AllStarted | AdmitLater
     | MoveStake | SendGossip | PeerLost | Ignored | Message
 )  # fmt: skip
 

@@ -1,15 +1,16 @@
 """Which of a node's engines holds each request, as engines fill up, start, fail and are released."""
 
 from collections.abc import Iterable, Sequence
+from copy import copy
 
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.autoscaler import Autoscaler
 from live_bridge.scheduler.engines import TIE_BREAK, OwnEngine, OwnEngines
 from live_bridge.scheduler.tables import SELF
-from wwwserve.market import engine_model, protocol, provider
+from wwwserve.market import admission, engine_model, pacing, protocol, provider
 from wwwserve.market.autoscaler import decide, placement, reasons
 from wwwserve.market.profile import EngineProfile
-from wwwserve.market.queues import NONE, send
+from wwwserve.market.queues import NONE, push_front, send
 
 
 class Placement:
@@ -30,6 +31,10 @@ class Placement:
                 load.read(running, waiting, kv_usage)
                 protocol.admit_to_engine(engine.world, SELF, now)
                 return []
+            case on.AdmissionDue():
+                for one in self.engines:
+                    protocol.admit_to_engine(one.world, SELF, now)
+                return []
             case on.MetricsStale():
                 load.read(0, 0, 0.0)
                 protocol.admit_to_engine(engine.world, SELF, now)
@@ -38,8 +43,10 @@ class Placement:
                 load.profile.kv_blocks, engine.context_tokens = kv_blocks, context_tokens
                 self.world.net[0].max_prompt = max(one.context_tokens for one in self.engines)
             case on.EngineMeasured(values):
+                former = copy(load.profile)
                 for name, value in values.items():
                     setattr(load.profile, name, value)
+                pacing.rebase(node, load.record, former, load.profile)
             case on.EngineConfigured():
                 self._configure(engine, event)
                 if not event.is_releasable:
@@ -154,6 +161,15 @@ class Placement:
         engine.node.tier_running[record.tier] += 1
         engine_model.expect_start(engine.load.record, engine.load.profile, record)
         send(self.world, 0, now, protocol.START, r, SELF)
+
+    def requeue(self, r: int, now: float) -> None:
+        """Put a request that its busy engine has refused back at the front of the queue, from where others may take it."""
+        engine = self.engine_of(r)
+        admission.record_busy(engine.node)
+        pacing.record_refusal(engine.node, engine.load.profile, self.world.request[r])
+        push_front(engine.world, SELF, r)
+        for other in self.engines:
+            self._steal(other, now)
 
     def stand_ins(self, r: int, now: float) -> list[OwnEngine]:
         """Return the other engines that serve and can execute a request."""

@@ -1,5 +1,6 @@
 """Connects events to the state machine: logs each event with its commands, then executes them."""
 
+import asyncio
 from collections.abc import Callable
 from typing import Any, TypeVar, get_args
 
@@ -44,6 +45,7 @@ class SchedulerRunner:
         self.register(on.Accept, lambda _: None)  # the task that has dispatched the offer answers it
         self.register(on.Decline, lambda _: None)
         self.register(on.Price, lambda _: None)
+        self.register(on.AdmitLater, self._admit_later)
 
     def register(self, kind: type[C], handler: Callable[[C], None]) -> None:
         """Let `handler` execute the commands of a kind. It must return at once, and spawn what takes time."""
@@ -83,6 +85,13 @@ class SchedulerRunner:
             except Exception as error:  # noqa: BLE001 - every error is reported
                 self._failed(error)
         return commands
+
+    def _admit_later(self, command: on.AdmitLater) -> None:
+        def admit() -> None:
+            if self.jobs:  # otherwise the node may have shut down
+                self.dispatch(on.AdmissionDue())
+
+        asyncio.get_running_loop().call_later(self.clock.to_wall_seconds(command.delay_s), admit)
 
     def _run_on(self, request: str, engine: int) -> None:
         job = self.jobs.get(request)

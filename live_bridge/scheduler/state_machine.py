@@ -18,7 +18,7 @@ from live_bridge.scheduler.placement import Placement
 from live_bridge.scheduler.tables import OWN_MODEL, SELF, EngineLoadEstimate, FairQueue, PeerTable, dequeue, drop_late, push_fairly
 from live_bridge.scheduler.user_quote import NamedQuote
 from wwwserve.former_names import grown_from
-from wwwserve.market import capacity, forecast, membership, payment, power, protocol, provider, quotes, selection
+from wwwserve.market import admission, capacity, forecast, membership, pacing, payment, power, protocol, provider, quotes, selection
 from wwwserve.market.action import LEVELS, TIERS
 from wwwserve.market.autoscaler import decide, demand, reasons
 from wwwserve.market.duel import ABSTAIN, DUEL, FOR_A, FOR_B, PENDING
@@ -66,6 +66,7 @@ QUEUE_FULL = "too many requests are waiting"
 """The reason when a request arrives while `max_waiting` others wait."""
 EXPECTED_LATE = "the node is overloaded, and would answer after the deadline"
 """The reason when a waiting request is forecast to miss its deadline."""
+SET_BACK = "the node is overloaded, and the request can no longer meet its objectives (limits.reject_set_back is true)"
 QUEUE_FULL_RETRY_S = 1.0
 DOWN_PATIENCE_S = 5.0
 """Market seconds that requests wait for an engine that does not answer, or for a peer that can be asked."""
@@ -128,6 +129,7 @@ class Scheduler:
         self.peers = PeerTable(w, config.me, config.terms)
         provider.reset_provider(self.node, min(slo_s for slo_s in config.slo_s if slo_s > 0.0))
         self.node.tier_slo_s[:] = config.slo_s
+        self.node.tier_tpot_s[:] = config.tpot_s
         provider.estimate_capacity(self.node, w.profile[SELF])
         network[0].free_head = NONE
         network[0].max_prompt = BLOCK_TOKENS * config.profile.kv_blocks
@@ -179,6 +181,9 @@ class Scheduler:
                 out += self._reroute(request, now, refused=refused)
             case on.EngineFailed(request, avoid_s):
                 self._take_over(self.slots[request], avoid_s, now)
+            case on.EngineBusy(request):
+                self._remove(self.slots[request])
+                self.placement.requeue(self.slots[request], now)
             case on.EngineAdded(index, profile):
                 self.placement.add_engine(index, EngineProfile(**profile), self.slots.values())
             case on.LimitsConfigured():
@@ -297,6 +302,10 @@ class Scheduler:
         queued = sum(engine.node.queued for engine in self.engines)
         return int(queued + sum(self.world.request[r].state == OFFERED for r in self._only_at))
 
+    def set_backs(self) -> int:
+        """Return the number of requests that admission control has set back so far."""
+        return sum(engine.node.set_backs for engine in self.engines)
+
     def price(self, r: int) -> int:
         """Return the credit needed to delegate a request (micro-credits). It covers the longest answer, whatever the forecast."""
         record = self.world.request[r]
@@ -320,7 +329,7 @@ class Scheduler:
         tier, size = event.tier, (event.prompt_tokens, event.forecast_tokens)
         r = self._open(event.request, SELF, tier, size, now, self.config.slo_s[tier])
         record = self.world.request[r]
-        self._limits[r] = event.max_tokens
+        self._limits[r] = record.max_tokens = event.max_tokens
         record.ttft_slo_s, record.tpot_slo_s = self.config.ttft_s[tier], self.config.tpot_s[tier]
         if event.session:
             record.session, record.warm_host = event.session, self.peers.index.get(event.warm_host or self.config.me, NONE)
@@ -366,6 +375,7 @@ class Scheduler:
         elsewhere = self.node.delegated_out
         for engine in self.engines:
             elsewhere += sum(engine.node.tier_running) + sum(engine.node.tier_queued[tier + 1 :])
+            elsewhere += sum(engine.node.tier_set_back[tier + 1 :]) if engine.node.yielding else 0
         return self.config.max_waiting is not None and len(self.slots) - elsewhere > self.config.max_waiting
 
     def _reject(self, r: int) -> on.Command:
@@ -376,7 +386,7 @@ class Scheduler:
     def _queued(self, r: int, now: float) -> list[on.Command]:
         """Handle that an own request may have joined the queue: order its tier fairly, and reject the last one if too many wait."""
         record = self.world.request[r]
-        if record.state != QUEUED:
+        if record.state != QUEUED or record.set_back:
             return []
         tags, engine = self._shares[record.tier].tags, self.placement.engine_of(r)
         if r in tags and tags[r] >= self._shares[record.tier].highest and r == engine.node.queue_tail[record.tier]:
@@ -396,7 +406,8 @@ class Scheduler:
         """Order requests fairly that a review has put before all of their tier, since there was no peer to offer them to."""
         request = self.world.request
         for share in self._shares:
-            moved = [r for r in share.tags if request[r].state == QUEUED and request[r].offered_s == now]
+            moved = [r for r in share.tags if request[r].offered_s == now and request[r].state == QUEUED]
+            moved = [r for r in moved if not request[r].set_back]
             for r in moved:
                 self._remove(r)
             for r in moved:
@@ -584,7 +595,7 @@ class Scheduler:
         is_own = record.origin == SELF and record.kind == USER
         is_paid = answered and latency_s <= record.deadline_s - record.arrival_s  # the price of a late answer is refunded
         if answered and tokens:
-            self._record_length(r, tokens, is_own=is_own)
+            self._record_answer(r, event, now, is_own=is_own)
         if r in self._shares[record.tier].tags:
             used = tokens or (int(record.generated) if record.state == RUNNING else 0)  # the latter is an estimate
             self._shares[record.tier].end(r, record.prompt_tokens + used if record.state in {RUNNING, REMOTE} else 0)
@@ -615,8 +626,13 @@ class Scheduler:
         self._close(r)
         return out + self.placement.settle(now) if engine.gpu and not engine.has_work else out
 
-    def _record_length(self, r: int, tokens: int, *, is_own: bool) -> None:
-        tier = self.world.request[r].tier
+    def _record_answer(self, r: int, event: on.RequestFinished, now: float, *, is_own: bool) -> None:
+        record = self.world.request[r]
+        tier, tokens = record.tier, event.tokens
+        if self.node.admission and is_own and record.state == RUNNING:  # a peer could read slowly, to throttle the engine
+            engine = self.placement.engine_of(r)
+            pacing.record_prompt(engine.node, record.prompt_tokens, event.prompt_tokens or record.prompt_tokens)
+            pacing.record_answer(engine.node, engine.load.record, engine.load.profile, record, tokens, now)
         mean = self._answer_tokens[tier]
         self._answer_tokens[tier] += (provider.EMA_WEIGHT if mean else 1.0) * (tokens - mean)
         if is_own:  # a peer can report any length
@@ -688,7 +704,7 @@ class Scheduler:
         """Return whether the engine has a place for a request and would answer in time, whatever levels the policy has chosen."""
         engine, record = self.placement.engine_of(r), self.world.request[r]
         node = engine.node
-        fits = provider.has_place(node, engine.load.record, 1.0)
+        fits = provider.has_place(node, engine.load.record, 1.0) and quotes.admits_peer(engine.world, SELF, record, now)
         alone_s = provider.forecast_alone(engine.world.profile[SELF], record.prompt_tokens, record.forecast_tokens)
         alone_s += node.start_s if node.power >= provider.RELEASED else 0.0
         return node.online == 1 and not engine.load.is_down and fits and (alone_s <= record.deadline_s - now or not has_deadline)
@@ -718,6 +734,7 @@ class Scheduler:
         for engine in self.engines:
             engine.load.progress(span_s, counted)
             provider.tick(engine.node, span_s)
+            admission.relax_busy_limit(engine.node)
         changes = [protocol.before_tick(engine.world, SELF, now, span_s) for engine in self.engines if node.online == 1]
         if any(changes) and (change := max(changes)):  # one account: the largest stake that an engine wants
             out.append(on.MoveStake(change))
@@ -849,17 +866,22 @@ class Scheduler:
         out: list[on.Command] = []
         while w.net[0].events > 0 and w.event[0].time_s <= now:
             message = w.event[0]
-            kind, r, peer = message.kind, message.request, message.peer
+            kind, r, peer, content = message.kind, message.request, message.peer, message.content
             pop_message(w, 0)  # overwrites `message`: read its fields above
             if kind == protocol.START:
                 engine = self.placement.engine_of(r)
                 engine.load.started(r)
-                self._shares[w.request[r].tier].start(r)
+                self._shares[w.request[r].tier].start(r, engine.node.queue_head if engine.node.admission else NONE)
                 if w.request[r].session and len(self.engines) > 1:
                     self.providers.remember(w.request[r].session, engine)
                 out.append(on.RunOnEngine(self._ids[r], engine.index) if engine.index else on.RunLocally(self._ids[r]))
             elif kind == protocol.GIVE_UP:
-                out.append(on.Fail(self._ids[r], TOO_LATE))
+                is_rejected = w.request[r].set_back and self.node.admission == admission.REJECT
+                out.append(
+                    on.Reject(self._ids[r], SET_BACK, QUEUE_FULL_RETRY_S) if is_rejected else on.Fail(self._ids[r], TOO_LATE)
+                )
+            elif kind == protocol.WAKE:
+                out.append(on.AdmitLater(content))
             elif kind == protocol.ASK_QUOTES:
                 out.append(on.AskQuotes(self._ids[r], [ids[index] for index in w.request[r].bidder[: w.request[r].bidders]]))
             elif kind == protocol.OFFER:

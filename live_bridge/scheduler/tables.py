@@ -13,7 +13,7 @@ from wwwserve.market.jit import allocate_records
 from wwwserve.market.ledger import ACCOUNT
 from wwwserve.market.market_config import MarketConfig, to_record
 from wwwserve.market.membership import MEMBER
-from wwwserve.market.queues import NONE, QUEUED, RETURNING, count_queued, drop_queue, push_queue
+from wwwserve.market.queues import NONE, QUEUED, RETURNING, count_queued, drop_queue, last_before, push_queue
 from wwwserve.market.quotes import REPUTATION
 from wwwserve.market.tables import World
 
@@ -316,10 +316,13 @@ class FairQueue:
         self._used[key] = self.tags[r] + tokens
         self._expected[r] = key, tokens
 
-    def start(self, r: int) -> None:
-        """Record that a request is served: a key that has been idle gets no credit for that time."""
+    def start(self, r: int, passed: int = NONE) -> None:
+        """Record that a request is served: a key that has been idle gets no credit for that time.
+
+        passed   the head of the queue, if requests may start out of turn; the virtual time does not go beyond its tag
+        """
         if r in self.tags:
-            self._now = max(self._now, self.tags[r])
+            self._now = max(self._now, min(self.tags[r], self.tags.get(passed, math.inf)))
 
     def end(self, r: int, tokens: int) -> None:
         """Charge the key for the tokens that a request has used."""
@@ -339,10 +342,12 @@ def dequeue(w: Any, r: int) -> None:
 def push_fairly(w: Any, r: int, tags: dict[int, float]) -> None:
     """Put a request into the queue before the first one of its tier that has a higher tag."""
     node, record = w.node[SELF], w.request[r]
-    previous, following = NONE, node.queue_head
-    while following != NONE and w.request[following].tier <= record.tier and tags.get(following, 0.0) <= tags[r]:
+    previous = last_before(node, record.tier, 0) if node.admission else NONE  # the event logs of earlier releases must replay
+    following = node.queue_head if previous == NONE else w.request[previous].next
+    last = last_before(node, record.tier, 1)
+    while previous != last and tags.get(following, 0.0) <= tags[r]:
         previous, following = following, w.request[following].next
-    if following == NONE or w.request[following].tier > record.tier:
+    if previous == last:
         push_queue(w, SELF, r)
         return
     node.queue_head = linked_list.insert(w.request, node.queue_head, previous, r)
@@ -365,6 +370,10 @@ def drop_late(w: Any, answer_tokens: list[float], now: float, only: int, patient
     previous, r = NONE, node.queue_head
     while r != NONE:
         record, late_s = w.request[r], 0.0
+        if record.set_back:  # these wait until their deadline
+            previous = node.set_back_tail[record.tier]
+            r = w.request[previous].next
+            continue
         following, size = record.next, (record.prompt_tokens, min(record.forecast_tokens, answer_tokens[record.tier]))
         has_awaited_start = w.terms[0].wait_for_start and record.arrival_s < node.ready_s
         if record.origin == SELF and only in {NONE, r} and r not in patient and not has_awaited_start:

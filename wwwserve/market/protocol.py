@@ -17,11 +17,13 @@ messages into HTTP. A handler for provider g changes the records of g, and of th
 from collections.abc import MutableSequence
 
 from wwwserve.market import (
+    admission,
     capacity,
     deadlines,
     engine_model,
     ledger,
     membership,
+    pacing,
     payment,
     power,
     pricing,
@@ -38,15 +40,15 @@ from wwwserve.market.observation import OBSERVATION_SIZE, write_capacity, write_
 from wwwserve.market.queues import (
     ASK_QUOTES,
     DUPLICATE,
-    GIVE_UP,
     MARKET,
+    NEVER,
     NONE,
     OFFER,
     OFFERED,
-    RETURNING,
     RUNNING,
     START,
     USER,
+    WAKE,
     Request,
     delay_s,
     drop_queue,
@@ -61,10 +63,11 @@ from wwwserve.market.queues import (
 # the remaining handlers and kinds of messages, which callers find here too
 from wwwserve.market.duel_protocol import cancel_duel, duel_timeout, is_open, vote_received  # noqa: F401
 from wwwserve.market.gossip import aggregate_peers, begin_gossip, end_gossip, is_lost, write_heartbeat  # noqa: F401
-from wwwserve.market.queues import ACCEPTED, DECLINED, DISPATCH, DUEL_TIMEOUT, OFFER_TIMEOUT, QUOTES, RESULT, SPARE  # noqa: F401
+from wwwserve.market.queues import ACCEPTED, DECLINED, DISPATCH, DUEL_TIMEOUT, GIVE_UP, OFFER_TIMEOUT, QUOTES, RESULT, SPARE  # noqa: F401
 
 STANDSTILL_S = 1e9
 """Iteration time of a missing engine, so large that no forecast expects a request to finish."""
+TIMER_RESOLUTION_S = 0.01
 REVIEWED = 32
 """Most waiting requests that one review considers, from the head of the queue."""
 
@@ -80,40 +83,54 @@ def remove_engine(profile):
 
 
 @jit
-def _is_hopeless(w: quotes.Tables, g: int, request: Request, now: float) -> bool:
-    """Whether a waiting user request has passed its deadline, in a market that drops such requests."""
-    node = w.node[g]
-    if w.terms[0].wait_for_start == 1 and (node.power >= provider.RELEASED or request.arrival_s < node.ready_s):
-        return False
-    return w.terms[0].give_up == 1 and request.deadline_s < now and request.kind == USER and request.origin == g
+def _start(w: quotes.Tables, g: int, r: int, now: float) -> None:
+    node, engine, profile, request = w.node[g], w.engine[g], w.profile[g], w.request[r]
+    request.state = RUNNING
+    node.tier_running[request.tier] += 1
+    if node.admission:
+        pacing.record_start(node, engine, profile, request, now)
+    if engine.observed == 1:
+        engine_model.expect_start(engine, profile, request)
+        send(w, node.network, now, START, r, g)
+    else:
+        engine_model.enqueue(engine, w.request, r, now)
 
 
 @jit
-def admit_to_engine(w, g, now):
-    """Submit requests to the engine of provider g that would start almost at once, and schedule the next check."""
-    node = w.node[g]
-    engine = w.engine[g]
-    profile = w.profile[g]
-    engine_model.advance(engine, profile, w.request, now)
+def _start_waiting(w: quotes.Tables, g: int, now: float) -> float:
+    """Start waiting requests; returns when admission control lets the next one in, or NEVER if that takes an event."""
+    node, engine, profile = w.node[g], w.engine[g], w.profile[g]
     while node.queue_head != NONE:
-        r = node.queue_head
-        if _is_hopeless(w, g, w.request[r], now):
-            drop_queue(w, g, r, NONE)
-            w.request[r].state = RETURNING
-            send(w, node.network, now, GIVE_UP, r, g)
+        r, previous = admission.choose(w, g, now) if node.admission else (node.queue_head, NONE)
+        if admission.is_hopeless(w, g, w.request[r], now):
+            drop_queue(w, g, r, previous)
+            admission.give_up(w, g, r, now)
             continue
         if not provider.can_admit(node, engine, profile, w.terms[0].max_engine_queue, w.request[r].placed):
             break
-        drop_queue(w, g, r, NONE)
-        w.request[r].state = RUNNING
-        node.tier_running[w.request[r].tier] += 1
-        if engine.observed == 1:
-            engine_model.expect_start(engine, profile, w.request[r])
-            send(w, node.network, now, START, r, g)
-        else:
-            engine_model.enqueue(engine, w.request, r, now)
+        if node.admission:
+            pacing.update(node, engine, profile, now)
+            wait_s = admission.delay_s(w, g, w.request[r], now)
+            if wait_s > TIMER_RESOLUTION_S:
+                return now + wait_s
+        drop_queue(w, g, r, previous)
+        _start(w, g, r, now)
+    return NEVER
+
+
+@jit
+def admit_to_engine(w: quotes.Tables, g: int, now: float) -> None:
+    """Submit requests to the engine of provider g that would start almost at once, and schedule the next check."""
+    node, engine, profile = w.node[g], w.engine[g], w.profile[g]
+    engine_model.advance(engine, profile, w.request, now)
+    if node.admission:
+        admission.review(w, g, now)
+    next_s = _start_waiting(w, g, now)
     if engine.observed == 0:
-        node.engine_next_s = engine_model.schedule_next(engine, profile, w.request, now)
+        node.engine_next_s = min(engine_model.schedule_next(engine, profile, w.request, now), next_s)
+    elif next_s < NEVER and not now + TIMER_RESOLUTION_S < node.engine_next_s < next_s + TIMER_RESOLUTION_S:  # no timer is set
+        node.engine_next_s = next_s
+        send(w, node.network, now, WAKE, NONE, g, next_s - now)
 
 
 @jit
@@ -126,10 +143,11 @@ def _lacks_model(node: provider.Provider) -> bool:
 def enqueue(w: quotes.Tables, g: int, r: int, now: float, placed: int) -> None:
     """Queue request r at provider g; `placed`: 1 when it has decided to run it locally. One for another model fails."""
     if w.request[r].origin == g and _lacks_model(w.node[g]):
-        w.request[r].state = RETURNING
-        send(w, w.node[g].network, now, GIVE_UP, r, g)
+        admission.give_up(w, g, r, now)
         return
     w.request[r].placed = placed
+    if w.node[g].admission:
+        admission.assess(w, g, w.request[r])
     push_queue(w, g, r)
     admit_to_engine(w, g, now)
 
@@ -376,7 +394,7 @@ def answer_received(w, g, r, now):
 
 
 @jit
-def consider_offer(w, g, r, now):
+def consider_offer(w: quotes.Tables, g: int, r: int, now: float) -> bool:
     """Handle a peer's offer of request r at provider g; returns whether provider g accepts it."""
     node = w.node[g]
     engine = w.engine[g]
@@ -393,6 +411,7 @@ def consider_offer(w, g, r, now):
     taken = profile.max_num_seqs > 0 and provider.should_accept(
         node, engine, engine_model.kv_cache_usage(engine, profile), alone_s, request.deadline_s - now, request.tier, u
     )
+    taken = taken and quotes.admits_peer(w, g, request, now)
     most = w.terms[0].most_losses
     if taken and most > 0.0 and deadlines.expected_losses(w, g, request, 0.0, now, 0) > most:
         taken = False

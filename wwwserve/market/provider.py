@@ -111,7 +111,30 @@ class Trade:
     sellers: Annotated[list[int], TIERS]  # peers that host each tier
 
 
-class Provider(Participation, Capacity, InFleet, Trade):
+class Admission:
+    """The part of a provider's record that admission.py and pacing.py keep; all zero without admission control."""
+
+    admission: int  # OFF, WAIT or REJECT
+    yielding: int  # requests among `queued` that are set back; `tier_queued` and its tokens leave them out
+    tier_set_back: Annotated[list[int], TIERS]
+    set_back_tail: Annotated[list[int], TIERS]  # the last of them, where there is one
+    set_backs: int  # requests set back so far
+    reviewed_s: float
+    tier_tpot_s: Annotated[list[float], TIERS]  # objective of its own users; 0 = none
+    tier_speed: Annotated[list[float], TIERS]  # tokens per s at which their long answers end within `slo_s`
+    tier_queued_stall_s: Annotated[list[float], TIERS]
+    backlog_s: float  # of prefills, at `paced_s`
+    paced_s: float
+    prefill_share: float  # of the engine's time that the pace leaves for prefills
+    prefilled: float  # all prefills so far, in the time of a prompt token
+    estimated_prompt: float  # mean tokens of recent prompts; 0 = the estimates are exact
+    counted_prompt: float  # the same, as a real engine has counted them
+    pace_error: float  # logarithm of measured time over the profile's
+    paced_answers: int  # in that average
+    busy_at: int  # a real engine has refused to hold this many requests; 0 = it has not
+
+
+class Provider(Participation, Capacity, InFleet, Trade, Admission):
     network: int  # to which it belongs
     first: int  # index of that network's first provider
     region: int
@@ -315,7 +338,7 @@ def should_accept(node, engine, kv_use, alone_s, remaining_s, tier, u_accept):
 
 
 @jit
-def can_admit(node, engine, profile, backlog, placed):
+def can_admit(node: Provider, engine: Engine, profile: EngineProfile, backlog: int, placed: int) -> bool:
     """Whether the head of the queue may enter the engine: there is an engine, and the request would start almost at once.
 
     placed   whether the provider decided to run it locally; undecided requests start only below the usage target
@@ -323,6 +346,7 @@ def can_admit(node, engine, profile, backlog, placed):
     return (
         engine.waiting < backlog
         and profile.max_num_seqs > 0
+        and (node.busy_at == 0 or up_to(node.tier_running, TIERS - 1) + 1 < node.busy_at)
         and (node.power == SERVING or node.power == DRAINING)
         and (placed == 1 or kv_cache_usage(engine, profile) < node.usage_target)
     )

@@ -40,6 +40,8 @@ offer_timeout_s, an answer or a vote. To oneself: a duel's time is over; an obse
 given up."""
 ASK_QUOTES, QUOTES = 9, 10
 """To the bidders of a request: what would it cost? To its origin: all have answered, or quote_timeout_s is over."""
+WAKE = 11
+"""To oneself: an observed engine can take the next request after the seconds in the content."""
 
 
 def extend_dtype(dtype: np.dtype, **more: Any) -> np.dtype:
@@ -109,6 +111,15 @@ class Request(EngineRequest):
     agreed: float  # ask of the peer that got the last offer
     surplus: float  # credits by which that peer is cheaper than the next best choice
     max_tokens: Int32  # of its answer
+    # only under admission control
+    set_back: Int8  # 1: it can no longer be in time
+    start_by_s: float  # when it is set back; after that, when it stops yielding
+    stall_s: float  # time of its prefill
+    work_s: float  # and of all its work
+    admitted_s: float
+    first_batch: Int32  # requests in the engine then; 0 = not recorded
+    first_kv_tokens: Int32
+    prefilled: float  # `Provider.prefilled` then
 
 
 REQUEST_STATE = dtype_of(Request)
@@ -143,7 +154,7 @@ def delay_s(w, g, peer):
 
 
 @jit
-def alloc_request(w, n, keep):
+def alloc_request(w: Any, n: int, keep: int) -> int:
     """Take a request slot of network n, or NONE when no more than `keep` are free."""
     net = w.net[n]
     r = NONE
@@ -154,7 +165,8 @@ def alloc_request(w, n, keep):
         w.request[r].duel = NONE
         w.request[r].held_micro = 0
         w.request[r].tier = 0
-        w.request[r].waited = 0
+        w.request[r].waited = w.request[r].set_back = w.request[r].first_batch = 0
+        w.request[r].stall_s = 0.0
         w.request[r].bidders = 0
         w.request[r].session = w.request[r].shared_tokens = 0
         w.request[r].ttft_slo_s = w.request[r].tpot_slo_s = 0.0
@@ -243,22 +255,34 @@ def pop_message(w, n):
 
 
 @jit
-def count_queued(node, request, sign):
+def count_queued(node: Any, request: Request, sign: int) -> None:
     """Add a request to the forecast tokens that wait at a provider (1), or subtract it (-1)."""
     node.queued += sign
+    if request.set_back == 1:
+        node.yielding += sign
+        node.tier_set_back[request.tier] += sign
+        return
     node.tier_queued[request.tier] += sign
     node.tier_queued_prompt[request.tier] += sign * request.prompt_tokens
     node.tier_queued_output[request.tier] += sign * request.forecast_tokens
+    node.tier_queued_stall_s[request.tier] += sign * request.stall_s
 
 
 @jit
-def _insert(w, g, r, before):
-    """Put request r into the queue of provider g behind the last one of tiers 0 .. `before` - 1."""
-    node = w.node[g]
+def last_before(node: Any, tier: int, set_back: int) -> int:
+    """The request in front of a lane of the queue, or NONE. Each tier has a lane, followed by one for those set back (1)."""
     previous = NONE
-    for tier in range(before):
-        if node.queue_tail[tier] != NONE:
-            previous = node.queue_tail[tier]
+    for earlier in range(tier + set_back):
+        if node.queue_tail[earlier] != NONE:
+            previous = node.queue_tail[earlier]
+        if earlier < tier and node.tier_set_back[earlier] > 0:
+            previous = node.set_back_tail[earlier]
+    return previous
+
+
+@jit
+def _insert(w: Any, g: int, r: int, previous: int) -> None:
+    node = w.node[g]
     node.queue_head = linked_list.insert(w.request, node.queue_head, previous, r)
     w.request[r].state = QUEUED
     w.request[r].waited = 1
@@ -266,24 +290,30 @@ def _insert(w, g, r, before):
 
 
 @jit
-def push_queue(w, g, r):
-    """Put a request into the queue of provider g, behind all of its tier."""
-    tier = w.request[r].tier
-    _insert(w, g, r, tier + 1)
-    w.node[g].queue_tail[tier] = r
+def push_queue(w: Any, g: int, r: int) -> None:
+    """Put a request into the queue of provider g, behind all of its lane."""
+    node, tier = w.node[g], w.request[r].tier
+    if w.request[r].set_back == 1:
+        _insert(w, g, r, last_before(node, tier + 1, 0))
+        node.set_back_tail[tier] = r
+    else:
+        _insert(w, g, r, last_before(node, tier, 1))
+        node.queue_tail[tier] = r
 
 
 @jit
-def push_front(w, g, r):
-    """Put a request that has waited before back into the queue of provider g, before all of its tier."""
-    tier = w.request[r].tier
-    _insert(w, g, r, tier)
-    if w.node[g].queue_tail[tier] == NONE:
-        w.node[g].queue_tail[tier] = r
+def push_front(w: Any, g: int, r: int) -> None:
+    """Put a request that has waited before back into the queue of provider g, before all of its lane."""
+    node, request = w.node[g], w.request[r]
+    is_empty = node.tier_set_back[request.tier] == 0 if request.set_back == 1 else node.queue_tail[request.tier] == NONE
+    if is_empty:
+        push_queue(w, g, r)
+    else:
+        _insert(w, g, r, last_before(node, request.tier, request.set_back))
 
 
 @jit
-def drop_queue(w, g, r, previous):
+def drop_queue(w: Any, g: int, r: int, previous: int) -> None:
     """Take request r out of the queue of provider g; `previous` stands before it, NONE when r is the head."""
     node = w.node[g]
     request = w.request[r]
@@ -291,15 +321,18 @@ def drop_queue(w, g, r, previous):
     if node.queue_tail[request.tier] == r:
         same_tier = previous != NONE and w.request[previous].tier == request.tier
         node.queue_tail[request.tier] = previous if same_tier else NONE
+    elif request.set_back == 1 and node.set_back_tail[request.tier] == r:
+        node.set_back_tail[request.tier] = previous
     count_queued(node, request, -1)
 
 
 @jit
-def empty_queue(node):
+def empty_queue(node: Any) -> None:
     node.queue_head = NONE
-    node.queued = 0
+    node.queued = node.yielding = 0
     for tier in range(TIERS):
         node.queue_tail[tier] = NONE
-        node.tier_queued[tier] = 0
+        node.tier_queued[tier] = node.tier_set_back[tier] = 0
         node.tier_queued_prompt[tier] = 0
         node.tier_queued_output[tier] = 0
+        node.tier_queued_stall_s[tier] = 0.0

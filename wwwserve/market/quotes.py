@@ -8,7 +8,7 @@ import math
 from collections.abc import Sequence
 from typing import Annotated, NamedTuple, Protocol
 
-from wwwserve.market import deadlines, engine_model, payment, provider
+from wwwserve.market import deadlines, engine_model, pacing, payment, provider
 from wwwserve.market.action import TIERS
 from wwwserve.market.decoding import BLOCK_TOKENS, Engine
 from wwwserve.market.duel import Duel
@@ -159,7 +159,9 @@ def forecast(world: Tables, host: int, request: Request, cached: int) -> tuple[f
     if engine.prefilling != NONE:
         other = world.request[engine.prefilling]
         first_s += engine_model.prefill_s(profile, other.prompt_tokens - other.prefill_left, other.prefill_left)
-    batch = min(engine.running + engine.waiting + node.queued + 1.0, max(profile.max_num_seqs, 1.0))
+    if node.admission:
+        first_s = max(first_s, pacing.wait_s(node, profile, request, max(node.paced_s, request.arrival_s, request.offered_s)))
+    batch = min(engine.running + engine.waiting + node.queued - node.yielding + 1.0, max(profile.max_num_seqs, 1.0))
     tokens = engine.kv_tokens + engine.waiting_prompt + request.prompt_tokens + 0.5 * request.forecast_tokens
     if node.queued > 0:
         tokens += provider.up_to(node.tier_queued_prompt, request.tier) + 0.5 * provider.up_to(
@@ -224,7 +226,7 @@ def _harm(world: Tables, host: int, request: Request, stall_s: float, now: float
     node, engine, profile = world.node[host], world.engine[host], world.profile[host]
     if engine.running == 0:
         return 0.0, 0.0
-    held = float(engine.running + engine.waiting + node.queued)
+    held = float(engine.running + engine.waiting + node.queued - node.yielding)
     step_s = engine_model.decode_s(profile, held, engine.kv_tokens)
     if abs(now - node.surveyed_s) > _SURVEY_S or abs(step_s - node.surveyed_step_s) > _SURVEY_DRIFT * step_s:
         _survey_batch(world, host, step_s, now)
@@ -397,17 +399,30 @@ def _is_serving(world: Tables, host: int) -> bool:
 
 
 @jit
-def _has_room(world: Tables, host: int, request: Request) -> bool:
+def admits_peer(world: Tables, host: int, request: Request, now: float) -> bool:
+    """Whether admission control has room for a peer's request. Own users who were set back come before new conversations."""
+    node = world.node[host]
+    if not node.admission:
+        return True
+    if provider.up_to(node.tier_set_back, request.tier) > 0 and warm_host(request) != host:
+        return False
+    engine_model.advance(world.engine[host], world.profile[host], world.request, now)
+    return pacing.has_room_for_peer(node, world.engine[host], world.profile[host], request, now)
+
+
+@jit
+def _has_room(world: Tables, host: int, request: Request, now: float) -> bool:
     node = world.node[host]
     if node.online == 0 or not _is_serving(world, host) or node.hosts[request.tier] == 0:
         return False
-    return node.queued <= node.commit * node.places * (_WARM_QUEUE if warm_host(request) == host else 1.0)
+    longest_queue = node.commit * node.places * (_WARM_QUEUE if warm_host(request) == host else 1.0)
+    return node.queued - node.yielding <= longest_queue and admits_peer(world, host, request, now)
 
 
 @jit
 def quote(world: Tables, host: int, request: Request, now: float) -> float:
     """What a peer's request would cost at `host`, without its price, or NO_QUOTE if it would decline it. Reserves nothing."""
-    if not _has_room(world, host, request):
+    if not _has_room(world, host, request, now):
         return NO_QUOTE
     return _quote_for(world, host, request, features_of(world, host, request, now), now)
 
@@ -439,7 +454,7 @@ def ask_for(world: Tables, host: int, request: Request, features: QuoteFeatures)
 @jit
 def bid(world: Tables, host: int, request: Request, now: float) -> tuple[float, float]:
     """The quote of a host with its price included, and its ask in credits; without a payment rule, `quote` and 0."""
-    if not _has_room(world, host, request):
+    if not _has_room(world, host, request, now):
         return NO_QUOTE, 0.0
     features = features_of(world, host, request, now)
     ask, surcharge = ask_for(world, host, request, features)

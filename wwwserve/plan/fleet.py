@@ -76,6 +76,13 @@ class Fleet:
         return FrontDoor(**{key: capacity[key] for key in _LIMITS if capacity.get(key) is not None})
 
     @property
+    def admission_limits(self) -> dict[str, bool]:
+        """The node's admission control, as a scenario's `limits`."""
+        limits = self.settings.get("limits", {})
+        has_objectives = any(one.ttft_s or one.tpot_s for one in self.objectives.values())
+        return {"admission": limits.get("admission", has_objectives), "reject_set_back": limits.get("reject_set_back", False)}
+
+    @property
     def target(self) -> float:
         return self.front_door.target
 

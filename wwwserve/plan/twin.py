@@ -131,6 +131,7 @@ def write_scenario(folder: Path, fleet: Fleet, requests: Requests, span_s: float
         "engine_jitter": engine_jitter,
         "duel_slots": 8,
         "front_door": asdict(fleet.front_door),
+        "limits": fleet.admission_limits,
         "workloads": _workloads(fleet, requests, tiers),
         "providers": _groups(fleet, requests, tiers, folder),
     }

@@ -1,0 +1,186 @@
+"""A node's scheduler in front of a modelled engine, in virtual time."""
+
+import heapq
+import itertools
+import random
+from functools import partial
+
+import pytest
+
+from live_bridge.config import load_profile, load_terms
+from live_bridge.scheduler import events as on
+from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
+from wwwserve.market import engine_model
+from wwwserve.market.admission import OFF, REJECT, WAIT
+from wwwserve.market.jit import allocate_records
+from wwwserve.market.profile import to_record
+from wwwserve.plan.fleet import slowed
+
+PROFILE = load_profile("a100_qwen3_8b")
+CAPACITY = 9.5  # requests per s
+PRIORITY, FLEX = 0, 2
+
+
+class Node:
+    def __init__(self, mode=WAIT, *, slo_s=300.0, ttft_s=4.0, tpot_s=0.1, believed=1.0, estimate=1.0, cap=10_000):
+        objectives = (ttft_s,) * 3, (tpot_s,) * 3
+        config = SchedulerConfig("me", load_terms("quotes"), slowed(PROFILE, believed), (slo_s,) * 3, 1, 1, 30_000, *objectives)
+        self.scheduler = Scheduler(config)
+        self.estimate, self.cap = estimate, cap
+        self.engine = allocate_records(engine_model.ENGINE, 1)[0]
+        self.profile = to_record(PROFILE)[0]
+        engine_model.reset_engine(self.engine, 0.0)
+        self.now, self.engine_next_s = 0.0, engine_model.NEVER
+        self.requests, self.arrivals, self.timers, self.refused = [], [], [], []
+        self.running, self.order, self.random = {}, itertools.count(), random.Random(0)
+        self.busy = 0
+        self.tell(on.LimitsConfigured(1, 0.8, 300.0, 6, False, admission=mode))
+        self.tell(on.PolicyDecided(4, 1, 4))
+        self.tick()
+
+    def at(self, time_s, work):
+        heapq.heappush(self.timers, (time_s, next(self.order), work))
+
+    def send(self, rate, span_s, *, tier=FLEX, is_patient=True, client=""):
+        first, time_s = len(self.requests), self.now
+        for index in range(first, first + int(rate * span_s)):
+            [request] = allocate_records(engine_model.REQUEST, 1)
+            request.prompt_tokens, request.output_tokens = self.random.randint(500, 1500), self.random.randint(100, 300)
+            request.finish_s = engine_model.NEVER
+            time_s += self.random.expovariate(rate)
+            self.requests.append(request)
+            self.arrivals.append(time_s)
+            prompt = int(self.estimate * request.prompt_tokens)
+            self.at(time_s, partial(self.tell, on.RequestArrived(str(index), tier, prompt, 200, [], client, is_patient)))
+        return range(first, len(self.requests))
+
+    def tell(self, event):
+        commands = self.scheduler.handle(event, self.now)
+        for command in commands:
+            match command:
+                case on.RunLocally(request):
+                    self.at(self.now, partial(self.start, int(request)))
+                case on.AdmitLater(delay_s):
+                    self.at(self.now + delay_s, partial(self.tell, on.AdmissionDue()))
+                case on.Reject(request) | on.Fail(request):
+                    self.refused.append(command)
+                    self.tell(on.RequestFinished(request, False, 0.0))
+        return commands
+
+    def start(self, index):
+        if len(self.running) >= self.cap:
+            self.busy += 1
+            self.tell(on.EngineBusy(str(index)))
+            return
+        self.running[index] = self.now
+        engine_model.advance(self.engine, self.profile, self.requests, self.now)
+        engine_model.enqueue(self.engine, self.requests, index, self.now)
+        self.run_engine()
+
+    def finish(self, index):
+        del self.running[index]
+        request, latency_s = self.requests[index], self.now - self.arrivals[index]
+        self.tell(on.RequestFinished(str(index), True, latency_s, request.output_tokens, prompt_tokens=request.prompt_tokens))
+
+    def run_engine(self):
+        engine_model.advance(self.engine, self.profile, self.requests, self.now)
+        while (index := engine_model.pop_finished(self.engine, self.requests, self.now)) != engine_model.NONE:
+            self.finish(index)
+        self.engine_next_s = engine_model.schedule_next(self.engine, self.profile, self.requests, self.now)
+
+    def generated(self, index):
+        request = self.requests[index]
+        return self.engine.iteration - request.joined if request.first_token_s < self.now else 0
+
+    def tick(self):
+        self.tell(on.Tick(1.0, {str(index): self.generated(index) for index in self.running}))
+        self.at(self.now + 1.0, self.tick)
+
+    def play(self, until_s=200.0):
+        while (now := min(self.engine_next_s, self.timers[0][0])) < until_s:
+            self.now = now
+            work = self.run_engine if now < self.timers[0][0] else heapq.heappop(self.timers)[2]
+            work()
+        return self
+
+    def ttfts_s(self, indices):
+        answered = (index for index in indices if self.requests[index].finish_s <= self.now)
+        return {index: self.requests[index].first_token_s - self.arrivals[index] for index in answered}
+
+    def in_time(self, indices):
+        prompt = (self.requests[index] for index, ttft_s in self.ttfts_s(indices).items() if ttft_s <= 4.0)
+        return sum(one.finish_s - one.first_token_s <= 0.1 * (one.output_tokens - 1) for one in prompt)
+
+
+def test_without_admission_control_an_overload_makes_most_requests_late():
+    node = Node(OFF)
+    sent = node.send(14, 60)
+    assert node.play().in_time(sent) < 0.4 * len(sent)
+
+
+@pytest.mark.parametrize("beliefs", [{}, {"estimate": 0.4}, {"believed": 0.7}, {"believed": 2.0}], ids=str)
+def test_only_the_excess_is_late_and_all_are_answered(beliefs):
+    node = Node(**beliefs)
+    sent = node.send(14, 60)
+    assert node.play().in_time(sent) > 0.9 * 60 * CAPACITY
+    assert len(node.ttfts_s(sent)) == len(sent)
+    assert node.scheduler.set_backs() > 0 == node.scheduler.node.yielding
+
+
+def test_nothing_is_set_back_below_capacity():
+    node = Node()
+    sent = node.send(8, 30)
+    assert node.play().in_time(sent) == len(sent)
+    assert node.scheduler.set_backs() == 0
+
+
+def test_a_request_without_a_deadline_yields_for_at_most_its_slo():
+    node = Node(slo_s=30.0)
+    sent = node.send(14, 80)
+    assert 25.0 < max(node.play().ttfts_s(sent).values()) < 33.0
+    assert not node.refused
+
+
+@pytest.mark.parametrize(("mode", "ending"), [(WAIT, on.Fail), (REJECT, on.Reject)])
+def test_a_request_that_is_set_back_ends_at_its_deadline_or_is_rejected_on_request(mode, ending):
+    node = Node(mode, slo_s=30.0)
+    node.send(20, 50, is_patient=False)
+    assert {type(one) for one in node.play().refused} == {ending}
+    assert not node.scheduler.slots
+
+
+@pytest.mark.parametrize("favoured", [{"tier": PRIORITY, "client": "flood"}, {"client": "modest"}], ids=str)
+def test_urgent_tiers_and_modest_api_keys_stay_in_time(favoured):
+    node = Node()
+    node.send(18, 30, client="flood")
+    sent = node.send(2, 30, **favoured)
+    assert node.play().in_time(sent) == len(sent)
+
+
+def test_an_overloaded_seller_declines_until_its_own_users_are_served():
+    node = Node()
+    node.send(20, 20)
+    offer = on.OfferReceived("theirs", "peer", FLEX, 1000, 200, 300.0, False, is_only_here=True)
+    assert on.Decline("theirs") in node.play(19.0).tell(offer)
+    assert on.Accept("theirs") in node.play().tell(offer)
+
+
+@pytest.mark.parametrize("key", ["ttft_s", "tpot_s"])
+def test_an_unattainable_objective_is_reported_and_does_not_throttle(key):
+    ends_s = []
+    for mode in (OFF, REJECT):
+        node = Node(mode, **{"ttft_s": 0.0, "tpot_s": 0.0, key: 0.005})
+        node.send(14, 20)
+        ends_s.append(max(one.finish_s for one in node.play().requests))
+    assert ends_s[1] < 1.03 * ends_s[0]
+    config = node.scheduler.config
+    assert f"{key}.flex" in [name for name, *_ in node.scheduler.engines[0].unattainable_objectives(config.ttft_s, config.tpot_s)]
+
+
+@pytest.mark.parametrize("mode", [OFF, WAIT])
+def test_requests_wait_for_a_busy_engine_without_flooding_it(mode):
+    node = Node(mode, cap=20)
+    sent = node.send(14, 20)
+    assert len(node.play().ttfts_s(sent)) == len(sent)
+    assert 0 < node.busy < len(sent) / 2
+    assert node.scheduler.node.busy_at == 0
