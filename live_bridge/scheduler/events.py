@@ -310,7 +310,7 @@ class Tick:
     """Time has passed."""
 
     span_s: float
-    generated: dict[str, int]  # tokens of streamed answers, by request
+    generated: dict[str, int]  # tokens of streamed answers, by request; under admission control also 0 before the first
 
 
 @dataclass(slots=True)

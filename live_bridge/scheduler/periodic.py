@@ -81,6 +81,9 @@ class PeriodicTasks:
         self._counted = counted
         self.look(talking=talking)
         span_s, self._ticked_s = now - self._ticked_s, now
+        if runner.scheduler.node.admission:
+            executing = (job for monitor in self._engines.monitors for job in monitor.executions)
+            counted = counted | {job.id: 0 for job in executing if job.facts.stream and not job.first_s}
         runner.dispatch(Tick(span_s, counted))
 
     def look(self, *, talking: Container[int] | bool = False) -> None:

@@ -4,6 +4,7 @@ import math
 import operator
 import string
 from collections.abc import Container, Sequence
+from itertools import takewhile
 from typing import Any
 
 from wwwserve.market import linked_list, membership, prefix_cache
@@ -13,7 +14,7 @@ from wwwserve.market.jit import allocate_records
 from wwwserve.market.ledger import ACCOUNT
 from wwwserve.market.market_config import MarketConfig, to_record
 from wwwserve.market.membership import MEMBER
-from wwwserve.market.queues import NONE, QUEUED, RETURNING, count_queued, drop_queue, last_before, push_queue
+from wwwserve.market.queues import NONE, QUEUED, RETURNING, Request, count_queued, drop_queue, last_before, push_queue
 from wwwserve.market.quotes import REPUTATION
 from wwwserve.market.tables import World
 
@@ -118,6 +119,11 @@ class EngineLoadEstimate:
             longest = max(overrun * request.forecast_tokens - 1.0, 0.0)
             request.generated = generated.get(r, min(request.generated + tokens, longest))
         self.refresh()
+
+    def unread(self, generated: dict[int, int]) -> list[Request]:
+        """Return the streams without a token that were sent after the last one with a token: their prefills are still to come."""
+        latest = takewhile(lambda r: not generated.get(r), reversed(self.running))
+        return [self._world.request[r] for r in latest if r in generated]
 
     def refresh(self) -> None:
         """Recompute the record from all requests in flight."""

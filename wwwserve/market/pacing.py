@@ -162,6 +162,14 @@ def record_refusal(node: Provider, profile: EngineProfile, request: Request) -> 
     node.backlog_s -= request.stall_s
 
 
+def record_unread(node: Provider, requests: list[Request], now: float) -> None:
+    """Let prompts that a real engine has not yet read count as backlog, whatever was estimated, while their TTFT is at stake."""
+    unread_s = sum(request.stall_s for request in requests if now < request.admitted_s + request.ttft_slo_s)
+    if unread_s > backlog_s(node, now):
+        node.backlog_s = unread_s
+        node.paced_s = now
+
+
 @jit
 def _correct(node: Provider, change: float) -> None:
     node.pace_error = min(max(node.pace_error + change, _ERROR_RANGE[0]), _ERROR_RANGE[1])
