@@ -9,7 +9,7 @@ from pathlib import Path
 
 import orjson
 
-from live_bridge.errors import without_invites
+from live_bridge.redaction import without_secrets
 
 LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 WITHHELD = "[withheld]"
@@ -23,12 +23,11 @@ _OWN = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "task
 _KEYS = re.compile(
     r"(?i)(\bbearer\s+|\bsk-|\bauthorization['\"]?\s*[:=]\s*['\"]?|api[-_]?key['\"]?\s*[:=]\s*['\"]?)[^\s'\",;)}\]]{4,}"
 )
-_PASSWORDS = re.compile(r"(://[^\s:/@]*:)[^\s@/]+@")
 
 
 def redact(text: str) -> str:
     """Remove keys and passwords from a text, and cut it to LONGEST_TEXT characters."""
-    clean = _PASSWORDS.sub(rf"\1{WITHHELD}@", _KEYS.sub(rf"\1{WITHHELD}", without_invites(text)))
+    clean = _KEYS.sub(rf"\1{WITHHELD}", without_secrets(text))
     return clean if len(clean) <= LONGEST_TEXT else f"{clean[:LONGEST_TEXT]} [{len(clean) - LONGEST_TEXT} characters more]"
 
 

@@ -102,6 +102,7 @@ def test_a_field_that_could_hold_content_or_a_key_is_withheld(name):
         f"bearer  {KEY}",
         f'{{"api_key": "{KEY}"}}',
         f"api-key={KEY}; more",
+        f"vllm serve m --hf-token {KEY}",
         f"postgres://node:{KEY}@10.0.0.4:5432/market",
     ],
 )
