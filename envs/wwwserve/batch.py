@@ -36,6 +36,7 @@ from wwwserve.market.protocol import SPARE
 from wwwserve.market.quote_function import QuoteError, QuoteFunction, UserFunction, checked_call, compile_function
 from wwwserve.market.quotes import QuoteFeatures
 from wwwserve.market.rng import derive_key
+from wwwserve.reward_parts import RewardParts
 
 COUNTERS = ("offers_made", "offers_accepted", "offers_received", "offers_declined", "duels_won", "duels_lost")
 PART_NAMES = ("attained", "missed", "wealth", "energy")
@@ -308,7 +309,7 @@ class BatchedMarket:
         if self.terms.elastic:
             self.dollars.ravel()[:] = self.world.dollars
         if callable(self._reward_function):
-            self._reward_by(self._reward_function, self.named_parts() | presence)
+            self._reward_by(self._reward_function, RewardParts(self.named_parts(), presence))
         elif self.latency_weight:
             self.latency_penalties.ravel()[:] = self.world.latency_penalty
 

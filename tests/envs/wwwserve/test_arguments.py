@@ -48,6 +48,16 @@ def test_a_reward_function_sees_who_took_part_in_the_step_that_ends_an_episode(p
     assert batch.rewards.sum(axis=1).tolist() == present != batch.present().tolist()
 
 
+def test_a_loop_over_the_parts_of_a_reward_skips_the_masks():
+    def reward(parts):
+        assert list(parts) == ["attained", "missed", "wealth", "energy", "dollars", "latency"]
+        assert "online" in parts and parts.get("present") is parts["present"]
+        return sum(parts.values())
+
+    batch = market_v2.parallel_env(reward=reward).batch
+    batch.step(highest_levels(batch))
+
+
 def test_terms_change_only_by_a_new_batch_which_can_continue_the_episodes():
     old = market_v2.parallel_env().batch
     old.step(highest_levels(old))
