@@ -5,6 +5,7 @@ defaults:
   - agents: ppo
   - tracking: wandb
   - _self_
+  - preset: null  # a whole training by name, such as provider
   - override hydra/job_logging: none  # no train.log beside the results; what matters is printed and tracked
   - override hydra/hydra_logging: none
 

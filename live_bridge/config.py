@@ -178,6 +178,7 @@ class CapacitySettings:
     target_attainment: float | None = None
     miss_cost: Annotated[float, Range(1e-18, 1e18, "in the currency of cost_per_hour")] | None = None
     markup: Annotated[float, Range(0.0, 1.0, "")] | None = None
+    headroom: Annotated[float, Range(0.1, 100.0, "ratio")] | None = None
 
     def __post_init__(self) -> None:
         target = self.target_attainment
@@ -189,6 +190,8 @@ class CapacitySettings:
                 f"target_attainment must be left out where miss_worth_s is set, got {target:g} and {self.miss_worth_s:g}; "
                 "remove miss_worth_s to keep the target"
             )
+        if self.headroom and not self.target:
+            raise ValueError(f"headroom needs a target, got {self.headroom:g}; set target_attainment, or leave it out")
         if self.miss_cost is not None and self.miss_worth_s:
             raise ValueError(f"miss_cost must be left out where miss_worth_s is set, got {self.miss_cost:g}; keep one of them")
 
@@ -596,7 +599,7 @@ def default_miss_cost(terms: MarketConfig) -> float:
 def _capacity_of(settings: NodeSettings, terms: MarketConfig, chosen: Container[str]) -> CapacitySettings:
     """Give a provider of an elastic market the cost of a miss that its policy was trained with, and a target.
 
-    One engine has no other limits by default, as in training, unless the operator has named a target.
+    Its only engine may be released, unless the operator has named a target. Without any target, it has no other limits either.
     """
     capacity = settings.capacity
     if terms.elastic and not (capacity.miss_worth_s or capacity.miss_cost):
@@ -607,7 +610,8 @@ def _capacity_of(settings: NodeSettings, terms: MarketConfig, chosen: Container[
             capacity = replace(capacity, miss_cost=default_miss_cost(terms), target_attainment=capacity.target)
     if not capacity.miss_cost or settings.capacity.target_attainment or len(settings.per_engine()) > 1:
         return capacity
-    return replace(capacity, **{key: value for key, value in NO_LIMITS.items() if f"capacity.{key}" not in chosen})
+    lifted: dict[str, Any] = {"min_running": 0} if capacity.target else NO_LIMITS
+    return replace(capacity, **{key: value for key, value in lifted.items() if f"capacity.{key}" not in chosen})
 
 
 SAFE = {"dispatch_interval_s": 0.0, "escrow": 1, "duellists_judge": 0, "min_judges": 1}

@@ -12,6 +12,19 @@ max_duels: null             # the same for duel_slots; further duels are skipped
 length_predictor: null      # true: forecasts are true lengths with an error; false: recent answers; null = false in an elastic market
 length_forecast_sigma: 0.5  # sigma of that predictor's log error; null = forecasts are max_tokens
 engine_jitter: 0.1          # engine coefficients vary by +- this an episode: the gap between simulator and hardware
+engine_slowdown: 1          # true time of an iteration over what providers believe: 1.3 = 30 % slower than their profiles
+engine_slowdown_spread: 1   # each episode draws that up to this factor off
+max_in_flight: null         # requests per engine beyond which a load balancer rejects, like vLLM's --max-num-queued-reqs
+limits:                     # of each provider's owner, as on a node; docs/limits.md
+  target_attainment: null   # share of requests in time; 0.99 is a trading node's default; null = none, and none of the next six
+  headroom: 1.1             # goodput that the market keeps running, over its forecast demand
+  min_running: 0            # 1 = the engine is never released
+  min_attainment: 0.8       # share of the last 50 requests in time, below which the engine starts
+  all_on_s: 300             # s for which it then stays on
+  max_starts_per_hour: 6    # after that many it is not released again
+  learn_profile: true       # providers learn their engine's true speed
+  admission: null           # admission control; null = under a target, if a workload has ttft_s or tpot_s
+  reject_set_back: false    # a request that can no longer be in time fails, instead of waiting for spare capacity
 reward:
   slo_met: 1                # of an own request attained
   slo_missed: 1             # of an own request missed; losing one costs 2, hosting one earns 1: nobody sells out its own users

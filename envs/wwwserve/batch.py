@@ -95,6 +95,8 @@ class BatchedMarket:
         front_door = tables.front_door_of(scenario, dispatch)
         if front_door and not terms.elastic:
             raise ConfigError("market.elastic: must be 1 for a front door and its policies, got 0; use market=elastic")
+        if scenario.limits.target_attainment and not terms.elastic:
+            raise ConfigError("market.elastic: must be 1 for env.limits.target_attainment, got 0; use market=open")
         terms = terms.without_payment() if front_door else terms
         self._payment_rule = own_payment_rule(terms)
         self._made_of: dict[str, Any] = {"scenario": scenario, "terms": terms, "profiles": profiles, "networks": networks}

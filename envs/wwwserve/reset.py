@@ -3,6 +3,7 @@
 from wwwserve.envs import fleets
 from wwwserve.envs.balancers import assign_pools
 from wwwserve.envs.front_door import open_front_door
+from wwwserve.envs.limits import set_limits
 from wwwserve.envs.membership import empty_engine, next_churn_s
 from wwwserve.envs.scenario import OF_CAPACITY, OF_GOODPUT
 from wwwserve.envs.state import PROVIDER_SIM, ProviderSpec, Rent, SimTables
@@ -18,6 +19,8 @@ from wwwserve.market.quotes import REPUTATION
 from wwwserve.market.rng import uniform
 from wwwserve.market.tables import clear_fields, copy_record
 
+_SLOWDOWN_DRAW = 16
+"""In an episode's stream, after the draws of fleets.py."""
 LINKED_SLOTS = 256
 """Request slots that are free from the start. Without duels, arrivals add the others, so that unused ones take no memory."""
 
@@ -161,17 +164,6 @@ def _set_demand(w, g, spec):
 
 
 @jit
-def _set_limits(world: SimTables, index: int, spec: ProviderSpec) -> None:
-    node, setting = world.node[index], world.setting[0]
-    node.admission = setting.admission
-    for choice in range(spec.class_first, spec.class_first + spec.class_count):
-        kind = world.kind[world.choice[choice]]
-        if kind.ttft_s + kind.tpot_s > 0.0:
-            node.admission = setting.admission_with_objectives
-            node.tier_tpot_s[kind.tier] = kind.tpot_s * (1.0 - world.net[node.network].strictness)
-
-
-@jit
 def _open_provider(w: SimTables, n: int, g: int) -> None:
     """Reset provider g of network n: profile, demand, account, engine and availability."""
     terms = w.terms[0]
@@ -203,7 +195,9 @@ def _open_provider(w: SimTables, n: int, g: int) -> None:
     node.review_next_s = terms.redispatch_interval_s * next_uniform(w, g, SETUP)
     node.online = 1 if spec.join_s <= 0.0 and g - node.first < w.net[n].present else 0
     _set_rent(w, g, spec, w.rent[chosen])
-    _set_limits(w, g, spec)
+    set_limits(w, g, spec)
+    spread = w.setting[0].engine_slowdown_spread ** (2.0 * uniform(w.net[n].key, EPISODE, _SLOWDOWN_DRAW) - 1.0)
+    w.engine[g].slowdown = w.setting[0].engine_slowdown * spread - 1.0
     if spec.model_count > 0:
         node.model = _pick(w, g, spec.model_first, spec.model_count)
     node.named_model = spec.named_model or node.model

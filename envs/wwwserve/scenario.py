@@ -13,6 +13,7 @@ from wwwserve.conf.validation import warn_once
 from wwwserve.envs import lengths, traces
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.demand import FLOOR_HEADROOM, TARGET_ATTAINMENT
+from wwwserve.market.autoscaler.reserve import HEADROOM
 from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s, estimate_completion_after_s
 from wwwserve.market.market_config import MarketConfig, Range
 from wwwserve.market.profile import EngineProfile, HourlyCost, StartTime
@@ -244,8 +245,23 @@ class FrontDoor:
 class OwnerLimits:
     """The limits of each provider's owner, as a node has them. Load balancers and central schedulers play without."""
 
-    admission: bool | None = None  # admission control; null = if a workload has ttft_s or tpot_s
+    target_attainment: Annotated[float, Range(0.01, 1.0, "share")] | None = None  # null = none, and none of the next six
+    headroom: Annotated[float, Range(0.1, 100.0, "ratio")] = HEADROOM  # goodput that the market keeps, over its forecast demand
+    min_running: Annotated[int, Range(0, 1, "engines")] = 0
+    min_attainment: Share = FrontDoor.min_attainment
+    all_on_s: Time = FrontDoor.all_on_s
+    max_starts_per_hour: Count = FrontDoor.max_starts_per_hour
+    learn_profile: bool = True  # providers learn their engine's true speed
+    admission: bool | None = None  # admission control; null = under a target, if a workload has ttft_s or tpot_s
     reject_set_back: bool = False  # a request that can no longer be in time fails, instead of waiting for spare capacity
+
+    def __post_init__(self) -> None:
+        for key, value in vars(self).items():
+            has_effect = self.target_attainment or key in ("admission", "reject_set_back")
+            rule = f"needs a target, got {value}; set target_attainment, for example to {TARGET_ATTAINMENT}"
+            require(bool(has_effect) or value == getattr(OwnerLimits, key), f"{key} {rule}")
+        rule = "must be false unless admission is true, got true; set admission to true"
+        require(bool(self.admission) or not self.reject_set_back, f"reject_set_back {rule}")
 
 
 @dataclass(frozen=True)
@@ -286,7 +302,9 @@ class Scenario:
     superseded_by: str | None = None  # the scenario that an elastic market plays in its place by default; null = no warning
     front_door: FrontDoor | None = None
     draw: Draw | None = None
-    limits: OwnerLimits | None = None
+    limits: OwnerLimits = OwnerLimits()
+    engine_slowdown: Annotated[float, Range(0.1, 10.0, "ratio")] = 1.0  # true time of an iteration, over what providers believe
+    engine_slowdown_spread: Annotated[float, Range(1.0, 10.0, "ratio")] = 1.0  # each episode draws it up to this factor off
     max_in_flight: Count | None = None  # a load balancer rejects requests beyond this many per engine
 
     @property
@@ -342,6 +360,9 @@ class Scenario:
         require(
             not (self.front_door and self.model_names), "front_door must be null where providers have models; remove one of the two"
         )
+        target = self.limits.target_attainment
+        rule = f"must be null behind a front door, got {target}; set front_door.target_attainment instead"
+        require(not (self.front_door and target), f"limits.target_attainment {rule}")
         shares = self.pool_shares
         require(shares is None or abs(sum(shares.values()) - 1.0) < 1e-6, f"pool_shares must add up to 1, got {shares}")
         fewest = self.min_providers or 1

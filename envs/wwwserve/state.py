@@ -70,7 +70,7 @@ class SimConfig(Limits):
     low_quality: float  # by which a judge finds them worse
     trace_sessions: int  # highest number of a session in the traces
     pool_shares: Annotated[list[float], TIERS]  # of the engines, for the load balancer with one pool per tier
-    front_door: int  # 1: a network is one node; the next seven are as in scenario.FrontDoor
+    front_door: int  # 1: a network is one node; the next seven are as in scenario.FrontDoor, or else in OwnerLimits
     target_attainment: float  # 0 = none
     miss_worth_s: float
     floor_headroom: float
@@ -80,6 +80,9 @@ class SimConfig(Limits):
     max_starts_per_hour: int
     admission: int  # as in market/admission.py
     admission_with_objectives: int  # likewise, for a provider whose users have ttft_s or tpot_s
+    learn_profile: int
+    engine_slowdown: float  # this and the next as in the scenario
+    engine_slowdown_spread: float
     max_in_flight: int  # 0 = no limit
     drawn_groups: int  # > 0: each episode draws one of the first rows of `spec`, as in scenario.Draw
     slack: Annotated[list[float], 2]
@@ -223,6 +226,7 @@ class Driver:
     dollars_mark: float
     always_on_dollars: float  # that it would have spent without a release
     starts_mark: int
+    recent_misses: int  # see autoscaler.state.Outcomes
     avoidable_misses: int  # since the last step
     sales: int  # peers' requests that it was paid for in this episode
     revenue_micro: int  # for them

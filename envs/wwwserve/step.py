@@ -119,7 +119,7 @@ def _run_until(w, n, until):
 
 
 @jit
-def _before_tick(w, g, now):
+def _before_tick(w: SimTables, g: int, now: float) -> None:
     """Update the rules, the engine's state and the stake of provider g before a tick, and pay for its engine, if it is online."""
     account = w.account[g]
     ledger.release_unbonded(account, now)
@@ -127,6 +127,8 @@ def _before_tick(w, g, now):
         return
     node, driver, tick_s = w.node[g], w.driver[g], w.setting[0].tick_s
     was_starting = node.power == provider.STARTING
+    if node.target > 0.0:
+        decide.keep_reserve(front_door.fleet_of(w, node.network, range(g, g + 1)), g, now)
     if node.releasable == 1:
         power.update(node, w.engine[g], now)
     change = protocol.before_tick(w, g, now, tick_s)
@@ -190,7 +192,9 @@ def _apply_actions(world: SimTables, network: int, actions: Any, now: float) -> 
 
 
 @jit
-def step_network(w, n, actions, observations, masks, rewards, parts, truncated, final):
+def step_network(
+    w: SimTables, n: int, actions: Any, observations: Any, masks: Any, rewards: Any, parts: Any, truncated: Any, final: Any
+) -> None:
     """Advance network n by one control step; a network at its end is reset when the setting says so.
 
     actions       (networks * providers, heads) int64 levels
@@ -219,7 +223,7 @@ def step_network(w, n, actions, observations, masks, rewards, parts, truncated, 
             front_door.tick(w, n, (tick + 1) * setting.tick_s)
     until = (first_tick + setting.ticks) * setting.tick_s
     write_rewards(w, n, until, rewards, parts)
-    if setting.target_attainment > 0.0:
+    if setting.front_door == 1 and setting.target_attainment > 0.0:
         front_door.write_rewards(w, n, rewards)
     net.step += 1
     truncated[n] = net.step >= net.end_step

@@ -182,9 +182,16 @@ def _front_door_values(front_door: FrontDoor | None) -> dict[str, Any]:
 
 
 def _limits_values(scenario: Scenario, dispatch: str) -> dict[str, Any]:
-    limits = scenario.limits if scenario.limits and dispatch in ("market", "front_door") else OwnerLimits(admission=False)
+    limits = scenario.limits if dispatch in ("market", "front_door") else OwnerLimits()
+    has_target = limits.target_attainment is not None
     mode = partial(admission_mode, limits.admission, rejects=limits.reject_set_back)
-    return {"admission": mode(has_token_objectives=False), "admission_with_objectives": mode(has_token_objectives=True)}
+    values = (
+        asdict(limits) | {"floor_headroom": limits.headroom} if has_target and dispatch == "market" else {"learn_profile": False}
+    )
+    return values | {
+        "admission": mode(has_token_objectives=False),
+        "admission_with_objectives": mode(has_token_objectives=has_target),
+    }
 
 
 def _wave_values(scenario: Scenario) -> dict[str, Any]:
@@ -224,6 +231,8 @@ def _setting(
         **_wave_values(scenario),
         **_front_door_values(front_door_of(scenario, dispatch)),
         **_limits_values(scenario, dispatch),
+        "engine_slowdown": scenario.engine_slowdown,
+        "engine_slowdown_spread": scenario.engine_slowdown_spread,
         "max_in_flight": scenario.max_in_flight or 0,
         "drawn_groups": len(scenario.providers) if scenario.draw else 0,
         "slack": (scenario.draw or Draw()).slack,

@@ -1,6 +1,6 @@
 """Delivers messages between providers, collects finished requests from engines, and settles payments."""
 
-from wwwserve.envs import front_door
+from wwwserve.envs import front_door, limits
 from wwwserve.envs.membership import mark_lost
 from wwwserve.envs.requests import complete_request, fail_request
 from wwwserve.envs.sessions import remember_host
@@ -71,6 +71,7 @@ def _deliver_to_origin(world: SimTables, kind: int, index: int, peer: int, now: 
     origin = world.request[index].origin
     if kind == GIVE_UP or (kind == QUOTES and world.node[origin].online == 0):
         fail_request(world, index)
+        limits.record_end(world, origin, True, now)
         if world.setting[0].front_door == 1:
             front_door.record_end(world, world.request[index], now)
     elif kind == ASK_QUOTES:
@@ -208,6 +209,7 @@ def _deliver_result(w: SimTables, g: int, r: int, executor: int, now: float) -> 
             user = w.duel[request.duel].request if in_duel and w.node[g].online == 1 else NONE
         if user != NONE:
             complete_request(w, user, executor, now, first_token_s, request.careless != WRONG)
+            limits.record_end(w, g, w.request[user].missed == 1, now)
         if in_duel:
             _note_effort(w.duel[request.duel], request)
         protocol.answer_received(w, g, r, now)
@@ -268,10 +270,12 @@ def _hand_out(w: SimTables, g: int, r: int) -> None:
     request = w.request[r]
     w.node[g].tier_running[request.tier] -= 1
     done_s = request.finish_s + w.profile[g].http_overhead_s
+    limits.learn_speed(w, g)
     if w.node[g].admission and request.origin == g:
         pacing.record_answer(w.node[g], w.engine[g], w.profile[g], request, request.output_tokens, done_s)
     if request.origin == g and request.kind == USER:
         complete_request(w, r, g, done_s, request.first_token_s + w.profile[g].http_overhead_s)
+        limits.record_end(w, g, request.missed == 1, request.finish_s)
         if w.setting[0].front_door == 1:
             w.node[g].experience += 1.0
             front_door.record_end(w, request, request.finish_s)

@@ -28,7 +28,9 @@ from live_bridge.http.server import HttpServer
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.periodic import every
 from wwwserve.conf import suggest
+from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.demand import FLOOR_HEADROOM
+from wwwserve.market.autoscaler.reserve import HEADROOM
 from wwwserve.market.autoscaler.state import HOUR_S
 from wwwserve.market.capacity import LOT_SPREAD
 from wwwserve.market.queues import NONE
@@ -138,10 +140,14 @@ class EngineManager:
             max_starts_per_hour=capacity.max_starts_per_hour,
             is_dry_run=capacity.dry_run,
             target_attainment=target,
-            floor_headroom=FLOOR_HEADROOM,
+            floor_headroom=capacity.headroom or FLOOR_HEADROOM,
             is_provider=bool(capacity.miss_cost),
             protects_users=bool(target or capacity.target_attainment),
             admission=self._node.settings.admission,
+            reserve_target=capacity.target if capacity.miss_cost and settings.policy != "local_only" else 0.0,
+            reserve_headroom=capacity.headroom or HEADROOM,
+            own_tiers=[TIER_NAMES.index(settings.service_tier)] if settings.limits.reject_late else [],
+            wakes_for_peers=True,
         )
         self._runner.dispatch(limits)
 

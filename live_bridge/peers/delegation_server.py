@@ -12,7 +12,7 @@ import orjson
 
 from live_bridge.api import request as reading
 from live_bridge.api.models import ModelCatalog
-from live_bridge.api.proxy import ASK_USAGE, EVENTS, FAILED_BEFORE_OUTPUT, KEEP_ALIVE, SUCCESS, EngineClient, is_streamed
+from live_bridge.api.proxy import ASK_USAGE, BUSY, EVENTS, FAILED_BEFORE_OUTPUT, KEEP_ALIVE, SUCCESS, EngineClient, is_streamed
 from live_bridge.api.request import ALL_USAGE, LOCAL, BadRequestError, InFlightRequest, RequestInfo
 from live_bridge.config import is_pool
 from live_bridge.context import NodeContext
@@ -24,7 +24,16 @@ from live_bridge.ledger.wallet import Wallet, verify_duel_result
 from live_bridge.peers.fields import MAX_NAMES, NO_LIMIT, OTHER_ROUTE, UNPAID_TOKENS, WEB_SEARCH, restricted_fields
 from live_bridge.peers.framing import DEADLINE, Encoder, is_header
 from live_bridge.peers.signing import SignedRequest
-from live_bridge.scheduler.events import Accept, Details, DuelFinished, OfferReceived, Price, RequestFinished, WorkReceived
+from live_bridge.scheduler.events import (
+    Accept,
+    Details,
+    DuelFinished,
+    EngineBusy,
+    OfferReceived,
+    Price,
+    RequestFinished,
+    WorkReceived,
+)
 from live_bridge.trade.asks import Ask, Coverage, Offer, charges_for_tokens, fixed_ask, read_coverage
 from live_bridge.trade.billing import CANCELLED, Progress
 from live_bridge.trade.books import Books
@@ -363,6 +372,17 @@ class DelegationServer:
                 lengths.forecast += provider.EMA_WEIGHT * (offer.forecast_tokens - lengths.forecast)
                 lengths.answer += provider.EMA_WEIGHT * (job.tokens - lengths.answer)
 
+    async def _execute(self, job: InFlightRequest, sink: "FrameWriter") -> str:
+        while True:
+            kind, *rest = await job.wait_for_assignment()
+            if kind != LOCAL:
+                job.failure = str(rest[0])
+                return FAILED_BEFORE_OUTPUT
+            outcome = await self._engine_client.run(job, sink, self._runner.clock.now)
+            if outcome != BUSY:
+                return outcome
+            self._runner.dispatch(EngineBusy(job.id))
+
     async def run(self, job: InFlightRequest, sink: "FrameWriter", origin: str, sale: Sale | None = None) -> None:
         """Run a peer's request from the arrival of its content to its end."""
         runner = self._runner
@@ -371,12 +391,7 @@ class DelegationServer:
         runner.dispatch(WorkReceived(job.id, bool(job.facts.model), is_only_here))
         outcome = CANCELLED
         try:
-            kind, *rest = await job.wait_for_assignment()
-            if kind == LOCAL:
-                outcome = await self._engine_client.run(job, sink, runner.clock.now)
-            else:
-                job.failure = str(rest[0])
-                outcome = FAILED_BEFORE_OUTPUT
+            outcome = await self._execute(job, sink)
             if outcome == FAILED_BEFORE_OUTPUT and job.error is not None:
                 await sink.whole(*job.error)
             elif outcome == FAILED_BEFORE_OUTPUT:

@@ -9,7 +9,7 @@ from live_bridge.scheduler import events as on
 from live_bridge.scheduler.engines import OwnEngine
 from live_bridge.scheduler.tables import SELF
 from wwwserve.market import capacity, payment, power, protocol
-from wwwserve.market.autoscaler import decide, demand, reasons, state
+from wwwserve.market.autoscaler import decide, demand, reasons, reserve, state
 from wwwserve.market.autoscaler.state import NO_LIMITS, FleetState
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.membership import Member
@@ -56,6 +56,11 @@ class Autoscaler:
             limits=self.limits,
             is_provider=self.limits.is_provider,
         )
+        for node in self.all.node:  # gossip does not tell the models of one node apart
+            node.target = self.limits.reserve_target if len(self.all.replicas) <= 1 and not node.on_demand else 0.0
+            node.headroom = self.limits.reserve_headroom
+            if not node.target:
+                node.in_reserve = node.must_start = 0
         unused, self.fleets = self.fleets, []
         for members in self._groups() if self.limits.target_attainment else ():
             kept = next((one for one in unused if not members.isdisjoint(one.members)), None)
@@ -112,6 +117,8 @@ class Autoscaler:
 
     def record_end(self, able: Sequence[OwnEngine], arrival_s: float, now: float, *, missed: bool) -> list[on.Command]:
         """Record the end of an own request. Under a target it counts only if a fleet can execute it: others are beyond its help."""
+        for engine in able if self.limits.reserve_target else ():
+            reserve.record_outcome(engine.node, missed)
         if fleet := self.fleet_of(able):
             demand.record_outcome(fleet.demand, self.limits, arrival_s, missed)
         elif self.limits.target_attainment:
@@ -124,6 +131,7 @@ class Autoscaler:
         for engine in self._engines:
             if engine.idle_s and engine.node.power != RELEASED:
                 self._release_if_idle(engine, now)
+            self._keep_reserve(engine, now)
         if self.limits.is_provider:
             self._begin_episode(span_s, now)
             self.fleets = [fleet._replace(limits=self._limits_in_force(fleet, now)) for fleet in self.fleets]
@@ -133,11 +141,21 @@ class Autoscaler:
             fleet.demand.peers_share = demand.peers_share(fleet, self.sellers(now))
             decide.keep_target(fleet, span_s, now)
 
+    def _keep_reserve(self, engine: OwnEngine, now: float) -> None:
+        if engine.node.target and engine.node.online and not engine.is_paused:
+            decide.keep_reserve(self.fleet_of([engine]) or self.all, engine.index, now)
+
+    def wake(self, engine: OwnEngine, now: float) -> None:
+        """Start a released engine for a peer's next requests. Offers are free, so this pauses if no work follows."""
+        if engine.node.power == RELEASED and not engine.gpu and now >= engine.next_wake_s:
+            engine.next_wake_s = now + engine.node.start_s + reserve.IDLE_S
+            self.propose(engine, reasons.SOUGHT, now)
+
     def _limits_in_force(self, fleet: FleetState, now: float) -> on.LimitsConfigured:
-        """One engine with default limits in the open market meets those of the training, and its target only watches for misses."""
+        """Replay the default node of release 0.6.0, whose target only watched for misses while several peers traded."""
         engine, *others = self._engines
         is_default = not others and engine.world.terms[0].payment_rule and self.limits == replace(self.limits, **NO_LIMITS)
-        if is_default and demand.trusts_market(fleet.demand, engine.node, now):
+        if is_default and not self.limits.reserve_target and demand.trusts_market(fleet.demand, engine.node, now):
             return replace(self.limits, target_attainment=0.0)
         return self.limits
 
@@ -159,9 +177,10 @@ class Autoscaler:
 
     @property
     def _is_left_to_policy(self) -> bool:
-        """Whether the node is a provider as in training, whose engine starts for waiting requests and then drains."""
+        """Whether the node is one provider as in the simulator, for which a waiting request does not commit the engine at once."""
         fleet = self.fleet_of(self._engines) or self.all
-        return fleet.is_provider and not fleet.limits.target_attainment and len(self._engines) == 1
+        is_simulated = not fleet.limits.target_attainment or fleet.node[0].target > 0.0
+        return fleet.is_provider and is_simulated and len(self._engines) == 1
 
     @property
     def awaits_demand(self) -> bool:
@@ -191,7 +210,8 @@ class Autoscaler:
         elif before == RELEASED:
             if node.withdrawn and is_needed and not self._is_left_to_policy:
                 self.propose(engine, reasons.WAITING, now)
-            if not node.withdrawn or is_needed or self.limits.is_dry_run:
+            self._keep_reserve(engine, now)
+            if not node.withdrawn or (is_needed and not node.target) or self.limits.is_dry_run:
                 power.begin_start(node, ready_s=math.inf, now=now)
         elif self.limits.is_dry_run:
             node.power = STARTING if now < node.ready_s else SERVING

@@ -14,7 +14,7 @@ from live_bridge.scheduler.tables import SELF, EngineLoadEstimate
 from wwwserve.market import capacity, membership, pacing, payment, pricing, protocol, provider, quotes
 from wwwserve.market.action import TIER_NAMES, TIERS
 from wwwserve.market.autoscaler import placement, reasons
-from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s, prefill_s
+from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.profile import to_record as profile_record
@@ -38,6 +38,7 @@ class OwnEngine:
     gpu = ""
     max_turn_s = 0.0
     keeps_minimum = True
+    next_wake_s = 0.0  # see Autoscaler.wake
     used_s = 0.0  # when it last had a request
     cost_per_s = 0.0  # as configured; under a target, that of `node` follows the worth of a miss
     market_cost_per_s = 0.0  # as in EngineConfigured
@@ -106,17 +107,18 @@ class OwnEngine:
     def quote(self, record: Any, now: float) -> tuple[float, float]:
         return placement.bid(self.world, SELF, record, bool(self.load.running), now)
 
-    def crowds_out(self, record: Any, slo_s: Sequence[float], sellers: Sequence[membership.Member]) -> bool:
-        """Return whether one more of a peer's requests would make the batch too slow for own users whom no seller would serve."""
-        node, load, profile = self.node, self.load.record, self.load.profile
-        if not node.delegated_in:
-            return False
-        added = load.waiting + node.queued + 1
-        step_s = decode_s(profile, load.running + added, load.kv_tokens + added * record.prompt_tokens)
-        step_s += (node.delegated_in + 1) * prefill_s(profile, 0, record.prompt_tokens) / record.forecast_tokens
-        used = (tier for tier in range(TIERS) if node.tier_rate[tier] > pricing.IDLE_RATE)
-        unserved = (tier for tier in used if not any(row.hosts[tier] for row in sellers))
-        return any(node.shape_output[tier] * step_s > capacity.BUDGET * slo_s[tier] for tier in unserved)
+    def crowds_out(
+        self, record: Any, slo_s: Sequence[float], sellers: Sequence[membership.Member], tiers: Sequence[int] = ()
+    ) -> bool:
+        """Return whether a peer's request would leave no room for own users, present or in `tiers`, whom no seller would serve."""
+        node, profile = self.node, self.load.profile
+        for tier in range(TIERS):
+            output = node.shape_output[tier] or (node.tier_output[tier] if tier in tiers else 0.0)
+            is_expected = tier in tiers and output * decode_s(profile, 1, 1) < capacity.BUDGET * slo_s[tier]
+            is_unserved = (is_expected or node.tier_rate[tier] > pricing.IDLE_RATE) and not any(row.hosts[tier] for row in sellers)
+            if is_unserved and capacity.would_violate_own_slo(node, self.load.record, profile, record, output, slo_s[tier]):
+                return True
+        return False
 
     @contextmanager
     def at_market_cost(self) -> Iterator[None]:

@@ -303,6 +303,10 @@ class LimitsConfigured:
     is_provider: bool = False  # as in FleetState
     protects_users: bool = False  # it declines peers' work that would make its own users late
     admission: int = 0  # as in market/admission.py
+    reserve_target: float = 0.0  # of a provider that keeps the market's reserve, also if it never releases; 0 = it does not
+    reserve_headroom: float = 0.0
+    own_tiers: Sequence[int] | None = None  # protected even before their first request; None = as up to release 0.6.0
+    wakes_for_peers: bool = False  # for offers whose deadline a start would miss
 
 
 @dataclass(slots=True)

@@ -444,7 +444,7 @@ class Scheduler:
         w, record, quoted = self.world, self.world.request[r], self._quoted.get(r, {})
         costs = {
             index: quotes.believed_cost(w.reputation[index], quoted[index], record.bidder_offers[slot], now)
-            + self._in_misses(record.ask[slot])
+            + quotes.price_weight(self.node) * self._in_misses(record.ask[slot])
             for slot, index in enumerate(record.bidder[: record.bidders])
             if index in quoted and index in candidates and w.row[index].status == membership.ALIVE
         }
@@ -658,7 +658,7 @@ class Scheduler:
         out: list[on.Command] = []
         if cost < quotes.NO_QUOTE and self.config.terms.payment:
             rates, cached, charged = engine.price(self.world.request[r], now)
-            cost = max(cost - charged, 0.0)  # the buyer adds the price
+            cost = max(cost - quotes.price_weight(engine.node) * charged, 0.0)  # the buyer adds the price
             out.append(on.Price(asked.request, [*rates], cached))
         self._close(r)
         return [*out, on.Quote(asked.request, cost if cost < quotes.NO_QUOTE else None)]
@@ -680,14 +680,13 @@ class Scheduler:
         taken = may_vote if offer.is_vote else protocol.consider_offer(w, SELF, r, now)
         if not taken and offer.is_only_here and self._has_room(r, now, has_deadline=offer.has_deadline):
             taken, node.offers_declined = True, node.offers_declined - 1
-        if taken and self.guard.limits.protects_users and not offer.is_vote:
-            sellers = [] if offer.is_only_here or origin == NONE else self.guard.sellers(now)
-            others = [row for row in sellers if row is not w.row[origin]]
-            if engine.crowds_out(w.request[r], self.config.slo_s, others):
-                taken = False
-                node.offers_declined += 1
+        if taken and self._crowds_out(r, offer, now):
+            taken = False
+            node.offers_declined += 1
         if not taken:
             self._close(r)
+            if offer.is_only_here and self.guard.limits.wakes_for_peers:
+                self.guard.wake(engine, now)
             return [on.Decline(offer.request)]
         record = w.request[r]
         out: list[on.Command] = []
@@ -699,6 +698,17 @@ class Scheduler:
         protocol.take_work(w, SELF, r)
         count_queued(node, record, 1)
         return [*out, on.Accept(offer.request)]
+
+    def _crowds_out(self, r: int, offer: on.OfferReceived, now: float) -> bool:
+        """Protect the own users where `quotes.admits_peer` cannot: without a reserve, or against a peer that lacks the model."""
+        limits, engine, record = self.guard.limits, self.placement.engine_of(r), self.world.request[r]
+        if not limits.protects_users or offer.is_vote or (engine.node.target and not offer.is_only_here):
+            return False
+        sellers = [] if offer.is_only_here or record.origin == NONE else self.guard.sellers(now)
+        others = [row for row in sellers if row is not self.world.row[record.origin]]
+        answered = (tier for tier in range(TIERS) if self.node.tier_answers[tier])
+        tiers = [] if limits.own_tiers is None else [*limits.own_tiers, *answered]
+        return engine.crowds_out(record, self.config.slo_s, others, tiers)
 
     def _has_room(self, r: int, now: float, *, has_deadline: bool) -> bool:
         """Return whether the engine has a place for a request and would answer in time, whatever levels the policy has chosen."""
@@ -716,6 +726,7 @@ class Scheduler:
         engine = self.placement.engine_of(r)
         record = self.world.request[r]
         count_queued(engine.node, record, -1)
+        engine.next_wake_s = 0.0
         if event.is_only_here or not self.providers.is_provider:  # a provider's policy decides what to run for other sales
             self.guard.record_arrival([engine], record)
         self._note_model(is_named=event.names_model)

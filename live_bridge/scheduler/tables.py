@@ -325,10 +325,10 @@ class FairQueue:
     def start(self, r: int, passed: int = NONE) -> None:
         """Record that a request is served: a key that has been idle gets no credit for that time.
 
-        passed   the head of the queue, if requests may start out of turn; the virtual time does not go beyond its tag
+        passed   the head of the queue, if requests may start out of turn; the virtual time stays before its tag
         """
         if r in self.tags:
-            self._now = max(self._now, min(self.tags[r], self.tags.get(passed, math.inf)))
+            self._now = max(self._now, min(self.tags[r], self.tags.get(passed, math.inf) - 1.0))
 
     def end(self, r: int, tokens: int) -> None:
         """Charge the key for the tokens that a request has used."""

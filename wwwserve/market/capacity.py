@@ -6,7 +6,7 @@ A load of 1 means the same for chats and for long answers: goodput counts prefil
 from collections.abc import Sequence
 
 from wwwserve.market.action import TIERS
-from wwwserve.market.decoding import BLOCK_TOKENS
+from wwwserve.market.decoding import BLOCK_TOKENS, Engine
 from wwwserve.market.engine_model import decode_s, prefill_s
 from wwwserve.market.jit import jit
 from wwwserve.market.membership import ALIVE, Member, serves
@@ -61,6 +61,23 @@ def goodput_tps(profile: EngineProfile, prompt: float, shared: float, output: fl
     own_prefill_s = prefill_s(profile, shared, max(prompt - shared, 1.0))
     batch = largest_batch(profile, prompt, own_prefill_s, output, budget_s)
     return float(batch * output / (batch * own_prefill_s + output * decode_s(profile, batch, batch * size)))
+
+
+@jit
+def has_users(node: Provider, tier: int) -> bool:
+    """Whether the owner's users have ever used a tier: they may come back after any pause."""
+    return node.tier_answers[tier] > 0 or node.tier_rate[tier] > 0.0
+
+
+@jit
+def would_violate_own_slo(
+    node: Provider, engine: Engine, profile: EngineProfile, request: Request, output: float, slo_s: float
+) -> bool:
+    """Whether one more of the peers' requests would make the batch too slow for an own answer of `output` tokens."""
+    added = engine.waiting + node.queued - node.yielding + 1
+    step_s: float = decode_s(profile, engine.running + added, engine.kv_tokens + added * request.prompt_tokens)
+    step_s += (node.delegated_in + 1) * prefill_s(profile, 0.0, request.prompt_tokens) / max(request.forecast_tokens, 1)
+    return node.delegated_in > 0 and output * step_s > BUDGET * slo_s
 
 
 @jit

@@ -32,6 +32,7 @@ class Engine(prefix_cache.PrefixCache):
     remaining_tokens: int  # forecast output tokens still to come from decoding requests
     executed_tokens: int  # tokens computed so far, prefill and decode
     observed: int  # 1: this record estimates a real engine; its clock is NEVER, so that no rule advances it
+    slowdown: float  # share by which its iterations take longer than its profile says; no forecast may read it
     prefilling: int  # request whose prefill is under way, or NONE
     waiting: int  # requests handed to the engine, not yet admitted
     waiting_head: int

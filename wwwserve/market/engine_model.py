@@ -130,6 +130,13 @@ def _stretch_s(first: float, growth: float, steps: int) -> float:
 
 
 @jit
+def _next_decodes(engine: Engine, profile: EngineProfile) -> tuple[float, float]:
+    """`first` and `growth` of the iterations from now on."""
+    first = decode_s(profile, engine.running, engine.kv_tokens + engine.running)
+    return (1.0 + engine.slowdown) * first, (1.0 + engine.slowdown) * 0.5 * profile.kv_read_s * engine.running
+
+
+@jit
 def _steps_before(first, growth, span):
     """How many decode iterations start before `span` (s) from now, and how long they take (s); span > 0.
 
@@ -247,7 +254,7 @@ def iterate(engine: Engine, profile: EngineProfile, requests: Sequence[EngineReq
     engine.kv_tokens += decodes
     engine.remaining_tokens -= decodes
     engine.executed_tokens += decodes + prefill
-    engine.clock_s += _iteration_s(profile, decodes, engine.kv_tokens, prefill, attention)
+    engine.clock_s += (1.0 + engine.slowdown) * _iteration_s(profile, decodes, engine.kv_tokens, prefill, attention)
     engine.iteration += 1
     finish_due(engine, requests)
     while first_joining != NONE:
@@ -282,15 +289,14 @@ def advance(engine: Engine, profile: EngineProfile, requests: Sequence[EngineReq
 
 
 @jit
-def _catch_up(engine, profile, requests, until):
+def _catch_up(engine: Engine, profile: EngineProfile, requests: Sequence[EngineRequest], until: float) -> None:
     """The slow path of `advance`, kept apart so that the check can be inlined."""
     while engine.clock_s < until and not is_idle(engine):
         steps = _only_decodes(engine, profile, requests)
         if steps == 0:
             iterate(engine, profile, requests)
             continue
-        first = decode_s(profile, engine.running, engine.kv_tokens + engine.running)
-        growth = 0.5 * profile.kv_read_s * engine.running
+        first, growth = _next_decodes(engine, profile)
         stretch = _stretch_s(first, growth, steps)
         if engine.clock_s + stretch > until:
             fewer, shorter = _steps_before(first, growth, until - engine.clock_s)
@@ -313,8 +319,8 @@ def schedule_next(engine: Engine, profile: EngineProfile, requests: Sequence[Eng
         return NEVER
     steps = _only_decodes(engine, profile, requests)
     if steps > 0:
-        first = decode_s(profile, engine.running, engine.kv_tokens + engine.running)
-        return engine.clock_s + _stretch_s(first, 0.5 * profile.kv_read_s * engine.running, steps)
+        first, growth = _next_decodes(engine, profile)
+        return engine.clock_s + _stretch_s(first, growth, steps)
     if engine.clock_s <= now:
         iterate(engine, profile, requests)
     return engine.clock_s

@@ -7,8 +7,9 @@ as the batch grows, and stop before it is too large. Finished requests correct t
 import math
 
 from wwwserve.market.action import TIERS
+from wwwserve.market.capacity import has_users
 from wwwserve.market.decoding import Engine
-from wwwserve.market.engine_model import decode_s, prefill_s
+from wwwserve.market.engine_model import blocks_for, decode_s, prefill_s
 from wwwserve.market.jit import jit
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.provider import EMA_WEIGHT, Provider, up_to
@@ -137,7 +138,11 @@ def has_room_for_peer(node: Provider, engine: Engine, profile: EngineProfile, re
     """Whether a peer's request would soon start, and leave the batch fast enough for all, itself included."""
     queued = up_to(node.tier_queued, request.tier)
     step = step_s(node, engine, profile, queued + 1, up_to(node.tier_queued_prompt, request.tier) + request.prompt_tokens)
-    if engine.running + queued > 0 and step > min(pace_s(node, profile, request.tier), request.tpot_slo_s or math.inf):
+    pace = min(pace_s(node, profile, request.tier), request.tpot_slo_s or math.inf)
+    for tier in range(TIERS):
+        if node.sellers[tier] == 0 and has_users(node, tier):  # nobody else would serve them
+            pace = min(pace, pace_s(node, profile, tier))
+    if engine.running + queued > 0 and step > pace:
         return False
     due_s = request.arrival_s + request.ttft_slo_s if request.ttft_slo_s > 0.0 else request.deadline_s
     return wait_s(node, profile, request, now) <= 0.5 * max(due_s - now, 0.0)
@@ -149,7 +154,9 @@ def has_room_for_peer(node: Provider, engine: Engine, profile: EngineProfile, re
 @jit
 def record_start(node: Provider, engine: Engine, profile: EngineProfile, request: Request, now: float) -> None:
     request.admitted_s = now
-    request.first_batch = engine.running + 1
+    blocks = engine.blocks_used + blocks_for(engine.waiting_prompt + request.prompt_tokens)
+    has_room = blocks <= profile.kv_blocks and engine.running + engine.waiting < profile.max_num_seqs
+    request.first_batch = engine.running + 1 if has_room else 0  # a wait for room says nothing about speed
     request.first_kv_tokens = engine.kv_tokens + request.prompt_tokens
     request.prefilled = node.prefilled
     node.prefilled += request.stall_s / _prompt_token_s(node, profile)

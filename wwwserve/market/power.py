@@ -27,6 +27,8 @@ def begin_start(node: Provider, ready_s: float, now: float) -> None:
 def update(node: Provider, engine: Engine, now: float) -> None:
     """Move the engine to its next state. A request that no peer took starts it, even if it is withdrawn."""
     has_work = node.queued + up_to(node.tier_running, TIERS - 1) + node.delegated_in > 0
+    if node.target > 0.0 and node.power == RELEASED:  # `keep_reserve` decides whether waiting requests are worth a start
+        has_work = False
     if node.withdrawn == 1 and not has_work:
         node.power = RELEASED
         engine.cache_entries = engine.cache_blocks = engine.peak_blocks = 0

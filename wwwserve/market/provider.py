@@ -134,7 +134,28 @@ class Admission:
     busy_at: int  # a real engine has refused to hold this many requests; 0 = it has not
 
 
-class Provider(Participation, Capacity, InFleet, Trade, Admission):
+class Reserve:
+    """The part of a provider's record that autoscaler/reserve.py keeps; all zero unless it trades under a target."""
+
+    target: float  # for attainment
+    headroom: float
+    in_reserve: int  # 1: it may neither release its engine nor stop selling
+    must_host: Annotated[list[int], TIERS]  # 1: while it is in the reserve
+    must_start: int
+    caution: float  # doublings of the reserve, after misses of its own users
+    reserve_s: float  # time of the latest survey
+    market_age_s: float  # for which the market has had demand; 0 = it is idle
+    market_idle_s: float  # since the demand last rose
+    latest_tps: float  # demand of all
+    fast_tps: float  # and two averages of it
+    slow_tps: float
+    peak_needed_tps: float  # recent peak of the reserve
+    gap_s: float  # for which the engines that serve or start have fallen short of it
+    released_seen: int  # engines of the market that are withdrawn
+    settled_s: float  # when that number changed
+
+
+class Provider(Participation, Capacity, InFleet, Trade, Admission, Reserve):
     network: int  # to which it belongs
     first: int  # index of that network's first provider
     region: int
@@ -398,13 +419,16 @@ def tick(node, span_s):
 
 
 @jit
-def fill_heartbeat(row, node, engine, profile, now, step):
+def fill_heartbeat(row: Member, node: Provider, engine: Engine, profile: EngineProfile, now: float, step: int) -> None:
     """Write the row that a provider publishes about itself, and increase its version by `step`."""
     row.version += step
     row.status = 0
     row.changed_s = now
     row.heartbeat_s = now
     row.wait_s = local_queue_delay(node, engine, profile, 0)
+    if node.target > 0.0 and node.power == STARTING:  # peers count a start by its end, and none that is overdue
+        left_s = node.started_s[(node.starts - 1) % REMEMBERED_STARTS] + node.start_s - now
+        row.wait_s = max(left_s, 1.0) if left_s > -0.25 * node.start_s else 0.0
     row.usage = kv_cache_usage(engine, profile)
     row.free_places = max(min(node.commit, 1.0) * node.places - node.delegated_in, 0.0)
     row.capacity_tps = node.capacity_tps

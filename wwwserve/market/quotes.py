@@ -8,7 +8,7 @@ import math
 from collections.abc import Sequence
 from typing import Annotated, NamedTuple, Protocol
 
-from wwwserve.market import deadlines, engine_model, pacing, payment, provider
+from wwwserve.market import capacity, deadlines, engine_model, pacing, payment, provider
 from wwwserve.market.action import TIERS
 from wwwserve.market.decoding import BLOCK_TOKENS, Engine
 from wwwserve.market.duel import Duel
@@ -390,6 +390,8 @@ def own_cost(world: Tables, origin: int, request: Request, now: float) -> float:
 @jit
 def _own_cost_for(world: Tables, origin: int, request: Request, features: QuoteFeatures) -> float:
     markup = _NEUTRAL_FORWARD / max(world.node[origin].forward_above[request.tier], 0.1) - 1.0
+    if world.node[origin].target > 0.0:  # the discount also applies to the misses
+        markup = max(markup, -0.1)
     return cost_of(world, origin, features, markup)
 
 
@@ -400,14 +402,21 @@ def _is_serving(world: Tables, host: int) -> bool:
 
 @jit
 def admits_peer(world: Tables, host: int, request: Request, now: float) -> bool:
-    """Whether admission control has room for a peer's request. Own users who were set back come before new conversations."""
-    node = world.node[host]
-    if not node.admission:
+    """Whether the owner's limits leave room for a peer's request. Own users who were set back come before new conversations."""
+    node, engine, profile = world.node[host], world.engine[host], world.profile[host]
+    if not node.admission and node.target == 0.0:
         return True
-    if provider.up_to(node.tier_set_back, request.tier) > 0 and warm_host(request) != host:
-        return False
-    engine_model.advance(world.engine[host], world.profile[host], world.request, now)
-    return pacing.has_room_for_peer(node, world.engine[host], world.profile[host], request, now)
+    engine_model.advance(engine, profile, world.request, now)
+    if node.admission:
+        has_backlog = provider.up_to(node.tier_set_back, request.tier) > 0 and warm_host(request) != host
+        return not has_backlog and pacing.has_room_for_peer(node, engine, profile, request, now)
+    for tier in range(TIERS):
+        is_only_host = node.sellers[tier] == 0 and node.tier_slo_s[tier] > 0.0 and capacity.has_users(node, tier)
+        if is_only_host and capacity.would_violate_own_slo(
+            node, engine, profile, request, node.shape_output[tier], node.tier_slo_s[tier]
+        ):
+            return False
+    return True
 
 
 @jit
@@ -458,7 +467,15 @@ def bid(world: Tables, host: int, request: Request, now: float) -> tuple[float, 
         return NO_QUOTE, 0.0
     features = features_of(world, host, request, now)
     ask, surcharge = ask_for(world, host, request, features)
+    congestion = ask / max(payment.miss_price(world.terms[0]), 1e-9) - surcharge
+    surcharge += (1.0 - price_weight(world.node[host])) * congestion  # so that it counts in full where prices count less
     return _quote_for(world, host, request, features, now) + surcharge, ask
+
+
+@jit
+def price_weight(node: provider.Provider) -> float:
+    """What a price counts for a buyer. At full weight, it would risk one miss in ten to save a tenth of `miss_price`."""
+    return min(20.0 * (1.0 - node.target), 1.0) if node.target > 0.0 else 1.0
 
 
 @jit
@@ -467,7 +484,8 @@ def own_bid(world: Tables, origin: int, request: Request, now: float) -> float:
     if not _is_serving(world, origin) or not serves(world.node[origin].model, world.node[origin].named_model):
         return NO_QUOTE
     features = features_of(world, origin, request, now)
-    return _own_cost_for(world, origin, request, features) + ask_for(world, origin, request, features)[1]
+    surcharge = ask_for(world, origin, request, features)[1]
+    return _own_cost_for(world, origin, request, features) + price_weight(world.node[origin]) * surcharge
 
 
 @jit

@@ -4,12 +4,12 @@ import math
 from collections.abc import MutableSequence, Sequence
 
 from wwwserve.market import pricing
-from wwwserve.market.action import LEVELS
-from wwwserve.market.autoscaler import demand, reasons, state
+from wwwserve.market.action import ALL_TIERS, LEVELS, TIERS
+from wwwserve.market.autoscaler import demand, reasons, reserve, state
 from wwwserve.market.autoscaler.state import HOUR_S, FleetState, Limits, Outcomes
 from wwwserve.market.jit import jit
 from wwwserve.market.power import RELEASE, START
-from wwwserve.market.provider import RELEASED, STARTING, Provider
+from wwwserve.market.provider import RELEASED, STARTING, Provider, up_to
 from wwwserve.market.queues import NONE
 
 KEEP_S = 60.0
@@ -18,6 +18,8 @@ WITHOUT_PEERS_S = 600.0
 """Time for which an engine is kept after peers have failed to take its users' requests."""
 _MIN_WITHOUT_PEERS_S = 120.0
 """Among any number of peers, which may be fresh accounts."""
+_PATIENCE_S = 15.0
+"""Time for which a provider under a target offers a request again before it starts its engine for it."""
 JUDGED = 50
 """Latest requests by which attainment is compared with `min_attainment`."""
 _EXCHANGE_SAVING = 0.15
@@ -48,6 +50,8 @@ def verdict(fleet: FleetState, index: int, proposal: int, now: float) -> int:
         return proposal if proposal == reasons.IDLE else reasons.UNCHANGED
     if node.withdrawn == 0 and not demand.keeps_floor(fleet, index):
         return reasons.FLOOR
+    if node.withdrawn == 0 and node.in_reserve == 1:
+        return reasons.RESERVE
     if node.lacks_sellers == 1:
         return reasons.NO_SELLER
     # 5. ceiling
@@ -84,7 +88,9 @@ def _hold_s(fleet: FleetState, node: Provider, reason: int) -> float:
         return HOUR_S
     if reason == reasons.PURCHASE_BLOCKED:
         return WITHOUT_PEERS_S
-    if fleet.is_provider and reason in (reasons.WAITING, reasons.FLOOR):  # the more peers, the sooner one fills a gap
+    if (
+        fleet.is_provider and node.target == 0.0 and reason in (reasons.WAITING, reasons.FLOOR)
+    ):  # the more peers, the sooner one fills a gap
         peers = node.peers_alive + node.peers_withdrawn - (len(fleet.members) - 1)
         return max(WITHOUT_PEERS_S / max(peers, 1), _MIN_WITHOUT_PEERS_S)
     return node.start_s if reason == reasons.MODELS_UNKNOWN else node.start_s + KEEP_S
@@ -198,6 +204,23 @@ def keep_target(fleet: FleetState, span_s: float, now: float) -> None:
 
 
 @jit
+def keep_reserve(fleet: FleetState, index: int, now: float) -> None:
+    """Start a provider's engine if the market needs it, or if no peer takes its users' requests. One in the reserve sells."""
+    node = fleet.node[index]
+    if node.withdrawn == 1 and node.must_start == 1:
+        decide(fleet, index, reasons.RESERVE, now)
+    elif node.withdrawn == 1 and node.queue_head != NONE:
+        head = fleet.request[node.queue_head]
+        has_no_alternative = node.power == RELEASED and (node.peers_alive == 0 or head.origin != index)
+        if has_no_alternative or now - head.arrival_s >= _PATIENCE_S:
+            decide(fleet, index, reasons.WAITING, now)
+    if node.in_reserve == 1 and node.paper_rules == 0:
+        hosts_nothing = up_to(node.hosts, TIERS - 1) == 0
+        for tier in range(TIERS):
+            node.hosts[tier] = 1 if hosts_nothing else max(node.hosts[tier], node.must_host[tier])
+
+
+@jit
 def _exchange(fleet: FleetState, now: float) -> None:
     """Start a cheaper engine in place of the only committed one. It then stands first, and the other is spare."""
     only = NONE
@@ -218,7 +241,7 @@ def _exchange(fleet: FleetState, now: float) -> None:
 def lacks_sellers(node: Provider, can_pay: bool) -> bool:
     """Whether no peer of the open market would serve an engine's users. A released one waits while any peer runs or starts."""
     sellers = pricing.fewest_sellers(node)
-    if node.online == 0 or sellers == math.inf:
+    if node.online == 0 or node.target > 0.0 or sellers == math.inf:
         return False
     return not can_pay or (sellers == 0 and (node.withdrawn == 0 or node.peers_markup == 0.0))
 
@@ -261,6 +284,10 @@ def level_in_force(node: Provider, level: int) -> int:
 def write_mask(mask: MutableSequence[int], fleet: FleetState, index: int, now: float) -> None:
     """Forbid a release that `decide` would refuse, and all but the start of a released engine that has to run."""
     node = fleet.node[index]
+    if node.online == 1 and node.target > 0.0:
+        mask[LEVELS] = 1 - mask[LEVELS + 1]  # it may not refuse to buy
+        for level in range(ALL_TIERS):
+            mask[level] = int(reserve.may_accept(node, level))
     if node.online == 0 or node.releasable == 0:
         return
     reason = verdict(fleet, index, reasons.POLICY_RELEASE, now)

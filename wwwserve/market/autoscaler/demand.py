@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from wwwserve.market import capacity, pricing
 from wwwserve.market.action import TIERS
-from wwwserve.market.autoscaler import state
+from wwwserve.market.autoscaler import reserve, state
 from wwwserve.market.autoscaler.state import HOUR_S, MINUTES, RECENT_MINUTES, FleetDemand, FleetState, Limits
 from wwwserve.market.decoding import BLOCK_TOKENS
 from wwwserve.market.engine_model import decode_s, prefill_s
@@ -240,6 +240,8 @@ def floor(fleet: FleetState) -> float:
     demand = fleet.demand
     if fleet.limits.target_attainment == 0.0 or not is_in_use(demand):
         return 0.0
+    if len(fleet.members) == 1 and fleet.node[0].target > 0.0:  # the market's reserve is its floor
+        return 0.0
     needed = fleet.limits.floor_headroom * margin(demand, fleet.limits) * demand.recent_peak
     return math.inf if demand.is_unreachable == 1 else needed - demand.peers_share
 
@@ -249,6 +251,8 @@ def is_needless(fleet: FleetState, node: Provider) -> bool:
     """Under a target, no policy starts an engine without demand. A provider's has seen no idle market, and keeps none either."""
     if fleet.limits.target_attainment == 0.0:
         return False
+    if node.target > 0.0:
+        return reserve.is_idle(node)
     if fleet.is_provider and up_to(node.market_demand, TIERS - 1) > NO_DEMAND_TPS:
         return False
     if node.withdrawn == 1:
