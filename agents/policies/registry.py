@@ -180,7 +180,7 @@ def read_card(folder: Path) -> dict[str, Any]:
     if not path.is_file():
         raise PolicyError(f"{path}: does not exist; a policy is a folder with {POLICY_FILE} and {CARD_FILE}, from wwwserve train")
     try:
-        card = parse_yaml(path.read_text(encoding="utf-8"), str(path))
+        card = parse_yaml(path.read_bytes(), str(path))
     except ConfigError as error:
         raise PolicyError(str(error)) from None
     except (yaml.YAMLError, UnicodeDecodeError) as error:

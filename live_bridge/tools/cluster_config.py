@@ -26,6 +26,7 @@ from wwwserve.agents.policies.registry import FOLDER, ROOT, folder_of, sets_pric
 from wwwserve.conf import ConfigError, parse_value, validate, with_value
 from wwwserve.conf.files import parse_yaml
 from wwwserve.conf.market_choice import choose_market, kind_of_market
+from wwwserve.conf.paths import resolve_paths
 from wwwserve.conf.validation import warn_once
 from wwwserve.former_names import grown_from
 from wwwserve.market.action import TIER_NAMES
@@ -253,15 +254,15 @@ def _training_to_follow(policy: str) -> Training | None:
 def _read_engines(file: Path) -> tuple[dict[str, Any], ...]:
     """Read the file of --engines; each entry gets its kind and its cost."""
     try:
-        entries = parse_yaml(file.read_text(encoding="utf-8"), str(file))
-    except (OSError, UnicodeDecodeError, yaml.YAMLError) as error:
+        entries = parse_yaml(file.read_bytes(), str(file))
+    except (OSError, yaml.YAMLError) as error:
         raise ConfigError(f"command line: --engines {file} cannot be read: {error}") from None
     if not isinstance(entries, list) or not entries:
         raise ConfigError(
             f"{file}: must be a list with one entry per node, such as `- {{url: URL, profile: FILE}}`, got {entries!r}"
         )
     engines = []
-    for number, entry in enumerate(entries):
+    for number, entry in enumerate(resolve_paths(entries, file)):
         place = f"{file}: entry {number}"
         if not isinstance(entry, dict) or "profile" not in entry:
             raise ConfigError(f"{place} must be a mapping with profile, got {entry!r}; `live_bridge calibrate` measures one")

@@ -218,6 +218,12 @@ def test_a_fit_finds_the_speed_of_the_engines_that_ran_unless_it_is_implausible(
     assert fit.is_too_slow == fit.has_hit_bound == (slowdown != expected)
 
 
+@pytest.mark.parametrize(("option", "blocks"), [("", 200), (":kv_tokens=1600", 100)])
+def test_a_reported_cache_replaces_only_an_estimate(tmp_path, option, blocks):
+    own = fleet.from_flags([f"2xh100:{write_model(tmp_path, QWEN_30B)}{option}"]).with_reported_cache(3200)
+    assert {engine.profile.kv_blocks for engine in own.engines} == {blocks}
+
+
 def test_experts_are_timed_at_the_load_of_the_history(tmp_path):
     own = fleet.from_flags([f"a100-80gb:{write_model(tmp_path, QWEN_30B)}"])
     fits = (Fitter(tmp_path, History("a test", None, requests_at(rate))).fit(own) for rate in (0.05, 8.0))

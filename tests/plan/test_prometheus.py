@@ -36,6 +36,8 @@ def test_rates_and_lengths_survive_pages_a_counter_reset_and_gaps(tmp_path, monk
     for cluster, pod, end_s in (("prod", "a", 3000), ("prod", "b", 1500), ("staging", "c", 3000)):
         labels = f'model_name="m",cluster="{cluster}",pod="{pod}"'
         lines += [f"kserve_{line}" for line in samples(requests, np.arange(0.0, end_s, 20.0), zero_s, labels)]
+        info = f'kserve_vllm:cache_config_info{{cluster="{cluster}",pod="{pod}",kv_cache_size_tokens="{end_s}"}}'
+        lines += [f"{info} 1 {1e3 * (zero_s + time_s):.0f}\n" for time_s in range(0, end_s, 20)]
     with serving(tmp_path, lines) as url:
         history = prometheus.read(url, MODEL, 1.0, prefix="vllm:")
         prod = prometheus.read(url, None, 1.0, labels={"cluster": "prod"}, headers={"x-scope-orgid": "team"})
@@ -47,6 +49,7 @@ def test_rates_and_lengths_survive_pages_a_counter_reset_and_gaps(tmp_path, monk
             with pytest.raises(ConfigError, match=cause):
                 prometheus.read(url, model, 1.0, prefix="vllm:")
     assert (len(prod.requests), len(both.requests), prod.running.mean()) == pytest.approx((4500, 7500, 1.5), rel=0.05)
+    assert (prod.kv_tokens, history.kv_tokens) == (3000, None)
     assert prod.series.of("up") == 'kserve_vllm:up{cluster="prod",model_name="m"}' and prod.series.tenant == "team"
     assert history.span_s == pytest.approx(5000.0, abs=200.0) and [note.split()[-1] for note in history.notes[:2]] == [
         "interpolated.",

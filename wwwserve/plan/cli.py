@@ -22,7 +22,7 @@ from wwwserve.envs.batch import announce_compilation
 from wwwserve.envs.traces import TraceFormat
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.plan import deployment, example, fleet, prometheus, report, request_log, summary
-from wwwserve.plan.fitting import Fit, Fitter
+from wwwserve.plan.fitting import Fitter
 from wwwserve.plan.fleet import Fleet
 from wwwserve.plan.history import History, Part, divide, in_tier
 from wwwserve.plan.planner import HEADROOM, Plan, make_plan
@@ -236,12 +236,16 @@ def run(args: argparse.Namespace) -> None:
     if args.what_if:
         history.requests["latency_s"] = np.nan
         history = replace(history, running=None)
+        if history.smooth is not None:
+            history.smooth["latency_s"] = np.nan
+    elif history.kv_tokens:
+        own = own.with_reported_cache(history.kv_tokens)
     folder = _output_folder(args.output, args.config)
     _say(*(f"{name:<10} {value}" for name, value in summary.understood(history, own)), "")
     announce_compilation()
     with tempfile.TemporaryDirectory(dir=folder) as scratch, warnings.catch_warnings():
         warnings.filterwarnings("ignore", ".*table of .* requests is full")  # in a fleet that is tried and far too small
-        fit = Fit(own) if args.what_if else Fitter(Path(scratch), history).fit(own)
+        fit = Fitter(Path(scratch), history).fit(own)
         _say(summary.twin_check(fit), "")
         train = partial(_train, folder, history, fit.fleet, args.train) if args.train else None
         plan = make_plan(Path(scratch), history, fit, parts, args.headroom, args.current_cost, train)

@@ -114,6 +114,15 @@ class Fleet:
         ]
         return replace(self, engines=engines + described[len(engines) :], notes=[])
 
+    def with_reported_cache(self, kv_tokens: int) -> "Fleet":
+        """Replace the estimate of a description that all engines share."""
+        hardware, *others = {engine.hardware for engine in self.engines}
+        if others or not roofline.is_description(hardware) or roofline.parse(hardware)[2].kv_tokens:
+            return self
+        reported = read_profile(f"{hardware}:kv_tokens={kv_tokens}")
+        changes: dict[str, Any] = {"kv_blocks": reported.kv_blocks, "source": f"{reported.source}; the engines report their cache"}
+        return replace(self, engines=[replace(one, profile=replace(one.profile, **changes)) for one in self.engines])
+
     def with_settings(self, settings: dict[str, Any]) -> "Fleet":
         return replace(self, settings=merge(self.settings, settings))
 

@@ -65,6 +65,7 @@ class History:
     series: Series | None = None  # if the source is Prometheus
     warnings: list[str] = field(default_factory=list)
     defects: list[str] = field(default_factory=list)  # each rules out a recommendation
+    kv_tokens: int | None = None  # of the smallest KV cache that the engines have reported
 
     @property
     def span_s(self) -> float:

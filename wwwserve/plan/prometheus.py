@@ -105,6 +105,14 @@ class _Counters:
         counts = self.server.series(f"count(sum without (finished_reason) ({scraped}))", self.ends)
         return counts.get("", np.full(len(self.ends), math.nan))
 
+    def kv_tokens(self) -> int | None:
+        """Return the smallest KV cache of the latest engines. Its metric names no model, so they are matched by instance."""
+        labels = {label: value for label, value in self.series.labels.items() if label != "model_name"}
+        info = replace(self.series, labels=labels).of("cache_config_info")
+        query = f"{info} and on (instance, pod) {self.series.of(_REQUESTS)}"
+        sizes = self.server.series(query, self.ends[-_PERIOD:], "kv_cache_size_tokens")
+        return min((int(size) for size in sizes if size.isdecimal()), default=None)
+
     def ratio(self, numerator: str, denominator: str) -> Array:
         above, below = (self.increases(name).get("", np.zeros(len(self.ends))) for name in (numerator, denominator))
         return np.asarray(above / np.where(below > 0.0, below, math.nan))
@@ -244,7 +252,9 @@ def read(
     model = series.labels["model_name"]
     tenant = next((value for name, value in (headers or {}).items() if name.lower() == "x-scope-orgid"), "")
     series = replace(series, tenant=tenant)
-    return History("Prometheus", model, in_order(requests), notes, in_order(smooth), running, series=series)
+    return History(
+        "Prometheus", model, in_order(requests), notes, in_order(smooth), running, series=series, kv_tokens=counters.kv_tokens()
+    )
 
 
 def _share_prompts(requests: Requests, hit_share: float) -> None:

@@ -171,3 +171,9 @@ def test_a_short_trial_is_watched_until_requests_are_due():
 def test_another_market_for_lack_of_sleep_mode_is_announced(policy, capsys):
     config = config_of([policy], "--engine", "vllm", "--urls", f"http://127.0.0.1:{reserve_ports(1)[0]}")
     assert not config.is_elastic and "has no sleep mode" in capsys.readouterr().err
+
+
+def test_a_file_of_engines_may_be_utf_16_and_name_files_beside_it(tmp_path):
+    (tmp_path / "own.yaml").write_text("defaults: [l4_qwen3_8b]")
+    (tmp_path / "engines.yaml").write_text("- {kind: fake, profile: own.yaml}", encoding="utf-16")
+    assert config_of([], "--engines", str(tmp_path / "engines.yaml")).engines[0]["profile"] == str(tmp_path / "own.yaml")
