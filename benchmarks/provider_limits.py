@@ -1,4 +1,4 @@
-"""What a default node's target changes in a market, whose policies are trained without one.
+"""A market of default nodes against the simulator, both with the owner's limits and without.
 
 The schedulers of live nodes trade in virtual time, with modelled engines and without a network: messages take no time,
 and no credit changes hands.
@@ -25,7 +25,6 @@ from live_bridge.tools.scenario import Episode
 from wwwserve.agents.evaluation import statistics
 from wwwserve.conf import validate
 from wwwserve.market import engine_model, ledger, membership, payment
-from wwwserve.market.autoscaler.demand import FLOOR_HEADROOM, TARGET_ATTAINMENT
 from wwwserve.market.autoscaler.state import HOUR_S, NO_LIMITS
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.market_config import MICRO, MarketConfig
@@ -39,7 +38,7 @@ FIRST_SEED = 100
 class VirtualNode:
     """A scheduler with its policy and engine. Requests are named by their index in the demand."""
 
-    def __init__(self, market: "VirtualMarket", index: int, policy: str, target: float) -> None:
+    def __init__(self, market: "VirtualMarket", index: int, policy: str) -> None:
         episode = market.episode
         spec = episode.places[index]
         self.market = market
@@ -56,8 +55,19 @@ class VirtualNode:
         engine_model.reset_engine(self.engine, 0.0)
         self.engine_next_s = engine_model.NEVER
         cost_per_s = self.profile.cost_per_hour / (HOUR_S * episode.reward.miss_cost)
-        limits = {"target_attainment": target * spec.releasable, "floor_headroom": FLOOR_HEADROOM, **NO_LIMITS}
-        self.tell(on.LimitsConfigured(**limits, is_dry_run=False, is_provider=True, protects_users=target > 0.0))
+        limits = getattr(spec, "limits", {}) or NO_LIMITS | {"target_attainment": 0.0, "headroom": 0.0}
+        target = limits["target_attainment"]
+        self.tell(
+            on.LimitsConfigured(
+                **{key: limits[key] for key in NO_LIMITS},
+                is_dry_run=False,
+                target_attainment=target * spec.releasable,
+                is_provider=True,
+                protects_users=target > 0.0,
+                reserve_target=target,
+                reserve_headroom=limits["headroom"],
+            )
+        )
         rent = cost_per_s, spec.releasable, self.profile.start_s
         self.tell(on.EngineConfigured(0, *rent, ["m"], lot=1.0 + (spec.markup or 0.0), market_cost_per_s=cost_per_s))
 
@@ -140,7 +150,7 @@ class VirtualNode:
 
 
 class VirtualMarket:
-    def __init__(self, episode: Episode, policy: str, target: float) -> None:
+    def __init__(self, episode: Episode, policy: str) -> None:
         self.episode = episode
         self.terms = validate(MarketConfig, episode.terms, "the episode")
         self.now = self.dollars = 0.0
@@ -149,7 +159,7 @@ class VirtualMarket:
         self.requests = allocate_records(engine_model.REQUEST, len(episode.demand))
         self._timers: list[tuple[float, int, Callable[[], object]]] = []
         self._order = itertools.count()
-        self.nodes = {str(index): VirtualNode(self, index, policy, target) for index in range(len(episode.places))}
+        self.nodes = {str(index): VirtualNode(self, index, policy) for index in range(len(episode.places))}
         for index, (spec, request) in enumerate(zip(episode.demand, self.requests, strict=True)):
             request.prompt_tokens = spec.prompt_tokens
             request.output_tokens = spec.output_tokens
@@ -207,11 +217,14 @@ def simulate(policy: str, *options: str) -> Episode:
 
 
 def measure(policy: str, seed: int) -> list[list[float]]:
-    """Return attainment and GPU cost in the simulator, on nodes without a target, and on default nodes."""
-    episode = simulate(policy, f"--seed={seed}")
-    [replays] = episode.played.values()
-    simulated = [float(np.mean([numbers(run, episode)[name] for run in replays])) for name in ("slo_attainment", "gpu_cost")]
-    return [simulated, *([*VirtualMarket(episode, policy, target).play()] for target in (0.0, TARGET_ATTAINMENT))]
+    """Return attainment and GPU cost in the simulator and on nodes, first without limits and then with the default ones."""
+    scores = []
+    for settings in (["env.limits.target_attainment=null"], []):
+        episode = simulate(policy, f"--seed={seed}", *settings)
+        [replays] = episode.played.values()
+        scores.append([float(np.mean([numbers(run, episode)[name] for run in replays])) for name in ("slo_attainment", "gpu_cost")])
+        scores.append([*VirtualMarket(episode, policy).play()])
+    return scores
 
 
 def main() -> None:
@@ -220,8 +233,13 @@ def main() -> None:
     args = parser.parse_args()
     seeds = range(FIRST_SEED, FIRST_SEED + (4 if args.quick else 16))
     with ProcessPoolExecutor() as pool:
-        simulated, unlimited, default = np.stack([*pool.map(partial(measure, args.policy), seeds)], axis=-1)
-    scores = {"simulator": simulated, "nodes without a target": unlimited, "default nodes": default}
+        trained, unlimited, simulated, default = np.stack([*pool.map(partial(measure, args.policy), seeds)], axis=-1)
+    scores = {
+        "simulator without a target": trained,
+        "nodes without a target": unlimited,
+        "simulator": simulated,
+        "default nodes": default,
+    }
     rows = [
         [name, *(statistics.cell(statistics.estimate(values, statistics.mean), ".3f") for values in metrics)]
         for name, metrics in (scores | {"default nodes minus simulator": default - simulated}).items()

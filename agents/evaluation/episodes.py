@@ -102,6 +102,8 @@ def check_size(simulation: Simulation, key: str, seeds: int, policies: int) -> N
 
 
 def make_batch(simulation: Simulation, policy: "LoadedPolicy", seed: int, chunk: range, *, record: bool) -> "BatchedMarket":
+    if (env := simulation.env.for_policy(policy.name)) is not simulation.env:
+        simulation = Simulation(env=env, market=simulation.market)
     return simulation.batch(
         networks=len(chunk),
         first_network=chunk.start,

@@ -23,7 +23,7 @@ from wwwserve.conf.command_line import market_of, parser, read_settings
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.unused import Unused
 from wwwserve.envs.config_files import profiles as load_profiles
-from wwwserve.envs.scenario import Scenario, check
+from wwwserve.envs.scenario import Group, Scenario, check
 from wwwserve.envs.unused_settings import unused_settings
 from wwwserve.market.jit import to_array
 from wwwserve.market.market_config import MICRO, MarketConfig, Range, put
@@ -129,7 +129,7 @@ def play(setup: EpisodeSetup, policy: "LoadedPolicy", *, replays: int) -> dict[s
     """
     from wwwserve.market.action import FIXED_PRICE, LEVELS
 
-    batch = _make_networks(setup, policy.dispatch, replays)
+    batch = _make_networks(replace(setup, scenario=setup.scenario.for_policy(policy.name)), policy.dispatch, replays)
     batch.set_controller(policy.controller)
     batch.set_quote(policy.quote)
     policy.adapt(batch.terms)
@@ -243,9 +243,21 @@ def _places(batch: "BatchedMarket", setup: EpisodeSetup) -> list[dict[str, Any]]
                 "markup": float(nodes[p]["lot"]) - 1.0 if setup.terms.elastic else None,
                 "model": models[nodes[p]["model"]],
                 "named_model": models[nodes[p]["named_model"]],
+                "limits": _limits(setup.scenario, group),
             }
         )
     return out
+
+
+def _limits(scenario: Scenario, group: Group) -> dict[str, Any]:
+    """List the limits in force, with the objectives that admission control keeps."""
+    limits = scenario.limits
+    if not (limits.target_attainment or limits.admission):
+        return {}
+    values = asdict(limits) if limits.target_attainment else {"admission": True, "reject_set_back": limits.reject_set_back}
+    for kind in (scenario.workloads[name] for name in group.workloads):
+        values |= {f"{key}.{kind.service_tier}": getattr(kind, key) for key in ("ttft_s", "tpot_s") if getattr(kind, key)}
+    return values
 
 
 def _is_of(values: Mapping[str, Any], profile: EngineProfile) -> bool:

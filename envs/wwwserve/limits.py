@@ -1,6 +1,7 @@
 """Gives each simulated provider the limits of a trading node (scenario.OwnerLimits)."""
 
 import math
+from typing import Any
 
 from wwwserve.envs.front_door import fleet_of
 from wwwserve.envs.state import ProviderSpec, SimTables
@@ -37,7 +38,8 @@ def record_end(world: SimTables, origin: int, missed: bool, now: float) -> None:
 @jit
 def learn_speed(world: SimTables, index: int) -> None:
     """After an answer, move a provider's profile towards its engine, whose true speed stays the same."""
-    engine, profile = world.engine[index], world.profile[index]
+    engine = world.engine[index]
+    profile: Any = world.profile[index]  # a record, unlike its frozen class
     if world.setting[0].learn_profile == 0 or abs(engine.slowdown) < 1e-3:
         return
     factor = math.pow(1.0 + engine.slowdown, 1.0 / _LEARNING_ANSWERS)

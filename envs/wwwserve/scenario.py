@@ -260,8 +260,9 @@ class OwnerLimits:
             has_effect = self.target_attainment or key in ("admission", "reject_set_back")
             rule = f"needs a target, got {value}; set target_attainment, for example to {TARGET_ATTAINMENT}"
             require(bool(has_effect) or value == getattr(OwnerLimits, key), f"{key} {rule}")
-        rule = "must be false unless admission is true, got true; set admission to true"
-        require(bool(self.admission) or not self.reject_set_back, f"reject_set_back {rule}")
+        may_admit = self.admission or (self.admission is None and self.target_attainment is not None)
+        rule = "must be false without admission control, got true; set admission to true"
+        require(may_admit or not self.reject_set_back, f"reject_set_back {rule}")
 
 
 @dataclass(frozen=True)
@@ -332,6 +333,15 @@ class Scenario:
     def model_names(self) -> list[str]:
         """The named models that its providers may serve."""
         return sorted({name for group in self.providers for name in group.models or ()})
+
+    def for_policy(self, name: str) -> "Scenario":
+        """A target would make `local_only` trade, so it plays without, as on a node."""
+        limits = self.limits
+        if name != "local_only" or not limits.target_attainment:
+            return self
+        has_objectives = any(kind.ttft_s or kind.tpot_s for kind in self.workloads.values())
+        admission = has_objectives if limits.admission is None else limits.admission
+        return replace(self, limits=OwnerLimits(admission=admission, reject_set_back=limits.reject_set_back))
 
     def each_group(self) -> "list[Scenario]":
         """Split a scenario that draws its fleets into the largest fleet of each group, at the peak of its wave."""

@@ -69,7 +69,7 @@ class ProfileLearner:
         if not ended or ended[-1].end_s <= self._fitted_s or (len(ended) >= SETTLED and is_recent):
             return
         self._fitted_s = now
-        scale = prompt_scale(self._runner.scheduler.engines[engine.index].node)
+        scale = prompt_scale(self._runner.scheduler.engines[engine.index].node) if engine.executions else 1.0
         running = [
             Served(one.start_s, now, round(scale * job.facts.prompt), job.tokens, False, 0.0, job.cached_tokens)
             for job, one in engine.executions.items()

@@ -40,6 +40,7 @@ class Job(Protocol):
     facts: Any
     sink: Any
     tokens: int
+    first_s: float
     cached_tokens: int
     engine: int
     is_answered: bool

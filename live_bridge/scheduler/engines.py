@@ -11,7 +11,7 @@ from copy import copy
 from typing import Any
 
 from live_bridge.scheduler.tables import SELF, EngineLoadEstimate
-from wwwserve.market import capacity, membership, pacing, payment, pricing, protocol, provider, quotes
+from wwwserve.market import admission, capacity, membership, pacing, payment, pricing, protocol, provider, quotes
 from wwwserve.market.action import TIER_NAMES, TIERS
 from wwwserve.market.autoscaler import placement, reasons
 from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s
@@ -82,6 +82,14 @@ class OwnEngine:
         self.node.down = int(is_down)
         self.load.set_down(is_down)
         self.write_flags()
+
+    def tick(self, span_s: float, generated: dict[int, int], now: float) -> None:
+        """Advance the estimates; `generated` has the tokens of streams by request slot."""
+        self.load.progress(span_s, generated)
+        provider.tick(self.node, span_s)
+        admission.relax_busy_limit(self.node)
+        if self.node.admission:
+            pacing.record_unread(self.node, self.load.unread(generated), now)
 
     def readiness(self, now: float) -> int:
         """Return 0 for an engine that serves, and more the worse a place it is for a request."""

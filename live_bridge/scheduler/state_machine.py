@@ -743,10 +743,7 @@ class Scheduler:
         counted = {self.slots[request]: count for request, count in generated.items() if request in self.slots}
         out: list[on.Command] = []
         for engine in self.engines:
-            engine.load.progress(span_s, counted)
-            provider.tick(engine.node, span_s)
-            admission.relax_busy_limit(engine.node)
-            pacing.record_unread(engine.node, engine.load.unread(counted), now)
+            engine.tick(span_s, counted, now)
         changes = [protocol.before_tick(engine.world, SELF, now, span_s) for engine in self.engines if node.online == 1]
         if any(changes) and (change := max(changes)):  # one account: the largest stake that an engine wants
             out.append(on.MoveStake(change))

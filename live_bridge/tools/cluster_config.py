@@ -20,16 +20,18 @@ from live_bridge.engine.driver import SLEEP_ADVICE
 from live_bridge.http.client import HttpClient
 from live_bridge.redaction import without_secrets
 from live_bridge.tools.local_cluster import NodeProcess, node, reserve_ports
-from live_bridge.tools.scenario import Episode, simulate
+from live_bridge.tools.scenario import Episode, ProviderSpec, simulate
 from live_bridge.training_terms import Training, training_of
 from wwwserve.agents.policies.registry import FOLDER, ROOT, folder_of, sets_prices
-from wwwserve.conf import ConfigError, parse_value, validate, with_value
+from wwwserve.conf import ConfigError, load, parse_value, validate, with_value
 from wwwserve.conf.files import parse_yaml
 from wwwserve.conf.market_choice import choose_market, kind_of_market
 from wwwserve.conf.paths import resolve_paths
 from wwwserve.conf.validation import warn_once
 from wwwserve.former_names import grown_from
 from wwwserve.market.action import TIER_NAMES
+from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
+from wwwserve.market.autoscaler.state import NO_LIMITS
 
 FAKE_TIME_SCALE = 20.0
 """Default market seconds per wall-clock second with fake engines."""
@@ -50,6 +52,13 @@ BESIDE = {"VLLM_ENABLE_V1_MULTIPROCESSING": "0"}
 (vllm/platforms/cpu.py). A node and the engine that it starts have one thread each."""
 OF_ENGINES = {"profiles": "profile", "costs_per_hour": "cost_per_hour"}
 """Settings of `wwwserve record`, and those of an entry of --engines that they list."""
+OF_LIMITS = {
+    **{key: f"capacity.{key}" for key in ("target_attainment", "headroom", *NO_LIMITS)},
+    "learn_profile": "engine.learn_profile",
+    "admission": "limits.admission",
+    "reject_set_back": "limits.reject_set_back",
+}
+"""The keys of a scenario's `limits`, and the same settings of a node."""
 SCHEDULERS = ("central", "omniscient", "paper_central")
 
 
@@ -180,10 +189,17 @@ def read(args: argparse.Namespace, policies: Sequence[str] = ()) -> ClusterConfi
     if engines:
         words += [f"{key}={json.dumps([one[name] for one in engines])}" for key, name in OF_ENGINES.items()]
     words += [word for word in args.settings if word not in mine]
+    words += _without_slowdown(args) if fake and not engines else []
     overrides = {key: parse_value(NODE_WORD + key, value) for key, _, value in pairs}
     return ClusterConfig(
         kind, time_scale, nodes, urls, args.launch_model, overrides, tuple(words), engines, tuple(trained.items()), is_elastic
     )
+
+
+def _without_slowdown(args: argparse.Namespace) -> list[str]:
+    if "env.engine_slowdown" in given_settings(args):
+        warn_once("env.engine_slowdown: has no effect with fake engines, which keep their profile; launch others with --engines")
+    return ["env.engine_slowdown=1", "env.engine_slowdown_spread=1"]
 
 
 def given_settings(args: argparse.Namespace) -> dict[str, str]:
@@ -225,7 +241,23 @@ def _market_and_scenario(args: argparse.Namespace, policies: Sequence[str]) -> t
         trained["env"] = with_value(training.env, "reward", training.env.get("reward", {}) | {"gpu_cost_spread": 1.0})
     else:
         words.append(f"env={args.scenario or (ELASTIC_SCENARIO if is_elastic else SCENARIO)}")
+    if is_elastic and (load_terms(market.name).payment or (training and training.is_selfish)):
+        env = trained.get("env") or load("env", given.get("env") or args.scenario or ELASTIC_SCENARIO)[0]
+        words += _limits_of_serve(env, given)
     return words, trained, is_elastic
+
+
+def _limits_of_serve(env: dict[str, Any], given: dict[str, str]) -> list[str]:
+    """Return the overrides that give simulated providers the limits of the nodes, by default those of `serve`."""
+    limits = {key: given[NODE_WORD + setting] for key, setting in OF_LIMITS.items() if NODE_WORD + setting in given}
+    has_other_goal = {"node.capacity.miss_worth_s", "node.capacity.miss_cost"} & given.keys() and "target_attainment" not in limits
+    if env.get("front_door") or has_other_goal or given.get("env.limits.target_attainment") == "null":
+        return []
+    if "target_attainment" in limits:
+        limits.setdefault("min_running", "1")
+    elif not (env.get("limits") or {}).get("target_attainment"):
+        limits["target_attainment"] = str(TARGET_ATTAINMENT)
+    return [f"env.limits.{key}={value}" for key, value in limits.items() if f"env.limits.{key}" not in given]
 
 
 def can_sleep(url: str) -> bool:
@@ -332,10 +364,19 @@ def write_node_configs(stage: ClusterConfig, episode: Episode, policy: str, fold
                 values["capacity"] = {"miss_cost": episode.reward.miss_cost, "markup": spec.markup}
             release = engine.get("release", _release(engine)) if spec.releasable else "never"
             values["engine"] = {"cost_per_hour": spec.profile["cost_per_hour"]} | values["engine"] | {"release": release}
-        for key, value in stage.overrides.items():
+        for key, value in (_limits_of(spec, episode) | stage.overrides).items():
             values = with_value(values, key, value)
         out.append(node(f"node-{i}", node_folder, ports[i], values, BESIDE if stage.launch_model else {}))
     return out
+
+
+def _limits_of(spec: ProviderSpec, episode: Episode) -> dict[str, Any]:
+    """Return the settings that give a node the limits of its simulated provider."""
+    limits = getattr(spec, "limits", {})
+    settings = {OF_LIMITS.get(key, key): value for key, value in limits.items()}
+    if "target_attainment" in limits:
+        settings |= {"capacity.miss_cost": episode.reward.miss_cost, "capacity.markup": spec.markup}
+    return settings
 
 
 def _release(engine: dict[str, Any]) -> str:

@@ -238,7 +238,7 @@ async def play(
     folder   for config files, data folders and logs of the nodes
     errors   ClusterError when a node does not start, or ends before the run does
     """
-    as_simulated = stage._replace(overrides={"limits.max_waiting": None, "engine.learn_profile": False} | stage.overrides)
+    as_simulated = stage._replace(overrides={"limits.max_waiting": None} | stage.overrides)
     members = staging.write_node_configs(as_simulated, episode, policy, folder)
     urls = [member.url for member in members]
     async with HttpClient() as client:

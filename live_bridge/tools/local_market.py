@@ -35,8 +35,6 @@ from wwwserve.conf.market_choice import choose_market
 from wwwserve.conf.validation import warn_once
 from wwwserve.former_names import grown_from
 from wwwserve.market.action import TIER_NAMES
-from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
-from wwwserve.market.autoscaler.state import NO_LIMITS
 
 GENERAL_POLICY = "ppo_general"
 """The default policy where options choose a scenario, a market or real engines."""
@@ -86,7 +84,7 @@ def run(args: argparse.Namespace) -> int:
     console = Console(width=None if Console().is_terminal else WIDTH)
     with console.status("drawing the demand ..."):
         episode = config.simulate([])
-    config = with_default_target(real_engines.prepare(config, episode), episode)
+    config = real_engines.prepare(config, episode)
     if args.time_scale is None and config.is_elastic:  # unlike `compare`, it cannot start again if the host falls behind
         config = config._replace(time_scale=max(config.time_scale / 2.0, 1.0))
     with nullcontext(args.data_dir) if args.data_dir else scratch_folder() as folder:
@@ -101,14 +99,6 @@ def _default_policy(args: argparse.Namespace) -> str:
     if market.source == "settings":
         warn_once(f"policy: using {policy}, {market.reason}")
     return policy
-
-
-def with_default_target(config: ClusterConfig, episode: Episode) -> ClusterConfig:
-    """Give nodes of the open market the limits that `serve` would, unless the command line sets any."""
-    if not episode.terms.get("payment") or any(key.startswith("capacity") for key in config.overrides):
-        return config
-    capacity = NO_LIMITS | {"miss_cost": episode.reward.miss_cost, "target_attainment": TARGET_ATTAINMENT}
-    return config._replace(overrides=config.overrides | {f"capacity.{key}": value for key, value in capacity.items()})
 
 
 async def _up(config: ClusterConfig, episode: Episode, policy: str, folder: Path, duration_s: float, console: Console) -> int:

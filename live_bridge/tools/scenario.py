@@ -70,19 +70,19 @@ class ProviderSpec(NamedTuple):
 
 
 class NamedProviderSpec(ProviderSpec):
-    """A provider of a scenario with named models."""
+    """A provider of a scenario with named models, or with limits."""
 
-    model: str | None  # that it serves
-    named_model: str | None  # that its users' requests name
+    model: str | None = None  # that it serves
+    named_model: str | None = None  # that its users' requests name
+    limits: dict[str, Any]  # those of the scenario that are in force; under admission control also ttft_s.TIER and tpot_s.TIER
 
 
 def _provider(values: Mapping[str, Any]) -> ProviderSpec:
-    fields = {name: values[name] for name in ProviderSpec._fields if name in values}
-    if not values.get("named_model"):
-        return ProviderSpec(**fields)
-    spec = NamedProviderSpec(**fields)
-    spec.model = values["model"] and quote(values["model"], safe="")  # a fake engine's model is the name of a file
-    spec.named_model = quote(values["named_model"], safe="")
+    spec = NamedProviderSpec(**{name: values[name] for name in ProviderSpec._fields if name in values})
+    spec.limits = values.get("limits", {})
+    if values.get("named_model"):
+        spec.model = values["model"] and quote(values["model"], safe="")  # a fake engine's model is the name of a file
+        spec.named_model = quote(values["named_model"], safe="")
     return spec
 
 

@@ -147,13 +147,13 @@ def read_ask(value: Any) -> Ask | None:
             "signature": str(signature),
             **more,
         } if _are_numbers(*rates, max_micro, cached_tokens, expires_s) and len(signature) <= 128:
-            limits = more.get("max_prompt", 0), more.get("max_output", 0)
+            limits: tuple[Any, Any] = more.get("max_prompt", 0), more.get("max_output", 0)
             if _are_counts(*limits):
                 return Ask(Rates(*map(float, rates)), max_micro, cached_tokens, float(expires_s), signature, *limits)
     return None
 
 
-def read_coverage(offer: dict[str, Any]) -> Coverage | None:
+def read_coverage(offer: dict[Any, Any]) -> Coverage | None:
     """Parse that part of a peer's offer; None if it is malformed."""
     numbers = offer.get("digits", 0), offer.get("max_prompt", 0), offer.get("choices") or 1, offer.get("max_micro", 0)
     return Coverage(offer.get("pricing") == "per_token", *numbers) if _are_counts(*numbers) else None

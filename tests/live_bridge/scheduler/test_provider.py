@@ -131,10 +131,10 @@ def test_the_policy_sees_what_peers_publish_of_their_engines(withdrawn, token_co
     assert observation[AT.cost_rank] == cost_rank and (observation[AT.peers_withdrawn] > 0.0) == bool(withdrawn)
 
 
-def test_a_trained_provider_gets_the_cost_of_a_miss_from_its_card_and_no_limits_but_a_target():
+def test_a_trained_provider_gets_the_cost_of_a_miss_from_its_card_and_may_release_its_only_engine():
     capacity = node_settings(None, TRAINED | {"capacity.max_starts_per_hour": 3}).capacity
     assert (capacity.miss_cost, capacity.target) == (2 / 400, 0.99)
-    assert (capacity.min_running, capacity.min_attainment, capacity.max_starts_per_hour) == (0, 0.0, 3)
+    assert (capacity.min_running, capacity.min_attainment, capacity.max_starts_per_hour) == (0, 0.8, 3)
 
 
 @pytest.mark.parametrize("change", [{"market": "quotes"}, {"policy": "ppo_fleet_v2"}, {"policy": "ppo_elastic"}])
@@ -146,7 +146,7 @@ def test_other_nodes_keep_their_target(change):
 @pytest.mark.parametrize(
     ("change", "target", "min_attainment"),
     [
-        ({}, 0.99, 0.0),
+        ({}, 0.99, 0.8),
         ({"capacity.target_attainment": 0.9}, 0.9, 0.8),
         ({"engines": ["http://a:1", "http://b:1"]}, 0.99, 0.8),
         ({"capacity.miss_cost": 0.01}, 0.0, 0.0),

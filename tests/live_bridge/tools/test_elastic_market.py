@@ -11,7 +11,7 @@ import yaml
 
 from live_bridge import cli
 from live_bridge.config import node_settings
-from live_bridge.tools import cluster_config, local_market, metric_diff, scenario
+from live_bridge.tools import cluster_config, metric_diff, scenario
 from tests.live_bridge.tools.test_local_cluster import ROOT
 from wwwserve.agents.evaluation import record_episode
 from wwwserve.agents.policies.policy import load
@@ -65,11 +65,16 @@ def test_nodes_get_the_prices_and_the_reward_of_the_card(tmp_path):
     assert {(node.capacity.miss_cost, node.capacity.target, node.engine.release) for node in nodes} == {(0.02, 0.0, "sleep")}
 
 
-def test_up_gives_nodes_of_the_open_market_the_limits_of_serve(tmp_path):
-    config = config_of(["ppo_provider"], *SHORT)
+@pytest.mark.parametrize("given", [{}, {"capacity.target_attainment": 0.9, "capacity.max_starts_per_hour": 2}], ids=str)
+def test_nodes_and_simulated_providers_of_the_open_market_have_the_limits_of_serve(tmp_path, given):
+    config = config_of(["ppo_provider"], *SHORT, *(f"node.{key}={value}" for key, value in given.items()))
     episode = config.simulate([])
-    node, *_ = nodes_of(local_market.with_default_target(config, episode), episode, tmp_path)
-    assert node.capacity == node_settings(None, {"market": "open", "engine.kind": "fake", "engine.release": "sleep"}).capacity
+    node, *_ = nodes_of(config, episode, tmp_path)
+    served = node_settings(None, {"market": "open", "engine.kind": "fake", "engine.release": "sleep"} | given).capacity
+    for key in ("target_attainment", "min_attainment", "all_on_s", "max_starts_per_hour"):
+        assert getattr(node.capacity, key) == episode.places[0].limits[key] == getattr(served, key)
+    assert node.capacity.min_running == episode.places[0].limits["min_running"] == (1 if given else 0)
+    assert node.capacity.miss_cost == served.miss_cost and node.engine.learn_profile
 
 
 def test_a_goal_on_the_command_line_replaces_the_cost_of_a_miss(tmp_path):
