@@ -350,6 +350,7 @@ class Scheduler:
         if event.client:
             # not what the client expects: a low number would get it more than its share
             self._shares[tier].arrive(r, event.client, size[0] + (self._answer_tokens[tier] or size[1]))
+            record.key_requests = self._shares[tier].open_requests[event.client]
         largest = self.world.net[0].max_prompt  # a client can ask for more than the KV cache holds; averages must not follow
         if self.guard.fleets:
             self.guard.record_arrival(self.providers.able(event.engines), record)
@@ -880,7 +881,7 @@ class Scheduler:
             if kind == protocol.START:
                 engine = self.placement.engine_of(r)
                 engine.load.started(r)
-                self._shares[w.request[r].tier].start(r, engine.node.queue_head if engine.node.admission else NONE)
+                self._shares[w.request[r].tier].start(r)
                 if w.request[r].session and len(self.engines) > 1:
                     self.providers.remember(w.request[r].session, engine)
                 out.append(on.RunOnEngine(self._ids[r], engine.index) if engine.index else on.RunLocally(self._ids[r]))

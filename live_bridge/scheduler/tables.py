@@ -3,7 +3,9 @@
 import math
 import operator
 import string
+from collections import Counter
 from collections.abc import Container, Sequence
+from functools import cached_property
 from itertools import takewhile
 from typing import Any
 
@@ -315,25 +317,29 @@ class FairQueue:
         self._used: dict[str, float] = {}  # virtual time at which a key has used all that it has asked for
         self._expected: dict[int, tuple[str, float]] = {}  # key and expected tokens, by request slot
 
+    @cached_property
+    def open_requests(self) -> dict[str, int]:
+        """By key. It is derived once, since the state in earlier event logs lacks it."""
+        return dict(Counter(key for key, _ in self._expected.values()))
+
     def arrive(self, r: int, key: str, tokens: float) -> None:
         """Tag request `r` of a key, which is expected to use `tokens`."""
         self.tags[r] = max(self._now, self._used.get(key, 0.0))
         self.highest = max(self.highest, self.tags[r]) if len(self.tags) > 1 else self.tags[r]
         self._used[key] = self.tags[r] + tokens
+        self.open_requests[key] = self.open_requests.get(key, 0) + 1
         self._expected[r] = key, tokens
 
-    def start(self, r: int, passed: int = NONE) -> None:
-        """Record that a request is served: a key that has been idle gets no credit for that time.
-
-        passed   the head of the queue, if requests may start out of turn; the virtual time stays before its tag
-        """
+    def start(self, r: int) -> None:
+        """Record that a request is served: a key that has been idle gets no credit for that time."""
         if r in self.tags:
-            self._now = max(self._now, min(self.tags[r], self.tags.get(passed, math.inf) - 1.0))
+            self._now = max(self._now, self.tags[r])
 
     def end(self, r: int, tokens: int) -> None:
         """Charge the key for the tokens that a request has used."""
         if r in self.tags:
             del self.tags[r]
+            self.open_requests[self._expected[r][0]] -= 1
             key, expected = self._expected.pop(r)
             self._used[key] += tokens - expected
 

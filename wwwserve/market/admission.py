@@ -127,6 +127,7 @@ def choose(world: Tables, host: int, now: float) -> tuple[int, int]:
     """The next request of the most urgent tier that waits, and the one before it in the queue.
 
     Once that tier falls behind, not all of it will be in time. Most is if those with much slack and little work go first.
+    The more requests an API key has open, the more its work counts.
     """
     node = world.node[host]
     index = node.queue_head
@@ -142,7 +143,7 @@ def choose(world: Tables, host: int, now: float) -> tuple[int, int]:
     previous = NONE
     for _ in range(_COMPARED):
         request = world.request[index]
-        score = min(_slack_left(request, now), _AMPLE_SLACK) / request.work_s
+        score = min(_slack_left(request, now), _AMPLE_SLACK) / (request.work_s * max(request.key_requests, 1))
         if score > highest:
             best, before_best, highest = index, previous, score
         if index == node.queue_tail[tier]:

@@ -162,7 +162,7 @@ PRICE_TABLE = (
     Feature("own_demand_value", "value of the own demand at the peers' markup, likewise", "1", 1),
     Feature("own_demand_risk", "cost of missing all own requests, likewise; 0 under a target, which guards them", "1", 10),
     Feature("own_demand_share", "share of the own demand in that of all"),
-    Feature("sellers", "fewest peers that host a tier with own demand; 1 without own demand", "peers", 2),
+    Feature("sellers", "fewest peers that host a tier with own demand; 1 without own demand, or under a target", "peers", 2),
     Feature("runway", "time of the running engine that the free credit is worth", "s", 600),
 )
 FLEET_VERSION = 4
@@ -360,11 +360,12 @@ def write_prices(out: MutableSequence[float], node: Provider, credit_micro: int,
     out[PRICE_AT.expected_margin] = _squash(value_at_full_load * node.market_load, 1.0)
     out[PRICE_AT.own_demand_value] = _squash(value_at_full_load * own_load, 1.0)
     out[PRICE_AT.own_demand_risk] = _squash(node.rate_slow * miss_price_micro, 10.0 * cost_micro_per_s)
-    if node.target > 0.0:
-        out[PRICE_AT.own_demand_risk] = 0.0
     out[PRICE_AT.own_demand_share] = min(own_tps / (up_to(node.market_demand, TIERS - 1) + 1.0), 1.0)
     out[PRICE_AT.sellers] = 1.0 - 2.0 / (2.0 + pricing.fewest_sellers(node))
     out[PRICE_AT.runway] = _squash(float(credit_micro), 600.0 * cost_micro_per_s)
+    if node.target > 0.0:  # the limits guard the own users, so the policy need not
+        out[PRICE_AT.own_demand_risk] = 0.0
+        out[PRICE_AT.sellers] = 1.0
 
 
 @jit

@@ -116,6 +116,7 @@ class Request(EngineRequest):
     start_by_s: float  # when it is set back; after that, when it stops yielding
     stall_s: float  # time of its prefill
     work_s: float  # and of all its work
+    key_requests: Int32  # open requests of its API key when it arrived; 0 = it has none
     admitted_s: float
     first_batch: Int32  # requests in the engine then; 0 = not recorded
     first_kv_tokens: Int32
@@ -165,7 +166,7 @@ def alloc_request(w: Any, n: int, keep: int) -> int:
         w.request[r].duel = NONE
         w.request[r].held_micro = 0
         w.request[r].tier = 0
-        w.request[r].waited = w.request[r].set_back = w.request[r].first_batch = 0
+        w.request[r].waited = w.request[r].set_back = w.request[r].first_batch = w.request[r].key_requests = 0
         w.request[r].stall_s = 0.0
         w.request[r].bidders = 0
         w.request[r].session = w.request[r].shared_tokens = 0

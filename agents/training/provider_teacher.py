@@ -1,0 +1,47 @@
+"""The teacher from which `ppo_provider_v2` starts: `ppo_provider`, with its decisions to release corrected by two rules."""
+
+from dataclasses import dataclass
+
+import numpy as np
+from numpy.typing import NDArray
+
+from wwwserve.agents.policies.policy import load
+from wwwserve.agents.policies.rules import unsquash, within_mask
+from wwwserve.market.action import LEVELS
+from wwwserve.market.capacity import TREND_S
+from wwwserve.market.market_config import OPEN_VERSION
+from wwwserve.market.observation import AT
+from wwwserve.market.power import RELEASE, START
+
+ACCEPT, COMMIT = 0, 2
+
+
+@dataclass
+class ProviderTeacher:
+    """Under a target it releases whenever it may. Without one, it keeps a reserve of its own where starts are slow."""
+
+    slow_start_s: float = 100.0
+    max_load: float = 0.7  # of the cheaper peers, at the end of a start
+    all_on_start_s: float = 1200.0  # a share of the start time over this of all engines always runs
+    observation_version = OPEN_VERSION
+
+    def __post_init__(self) -> None:
+        self._policy = load("ppo_provider", seed=0).policy
+
+    def reset(self, decision_interval_s: float) -> None:
+        self._policy.reset(decision_interval_s)
+
+    def act(self, observation: np.ndarray, mask: np.ndarray) -> NDArray[np.int64]:
+        levels = np.array(self._policy.act(observation, mask))
+        has_target = (observation[:, AT.own_demand_risk] == 0.0) & (observation[:, AT.load_slow] > 0.0)
+        levels[has_target & (mask[:, COMMIT * LEVELS + RELEASE] == 1), COMMIT] = RELEASE
+        levels[~has_target & self._is_needed(observation), COMMIT] = START
+        return within_mask(levels, mask)
+
+    def _is_needed(self, observation: np.ndarray) -> NDArray[np.bool_]:
+        start_s = unsquash(observation[:, AT.start_time], 60.0)
+        cheaper_load = unsquash(np.maximum(observation[:, AT.load_cheaper], observation[:, AT.slow_load_cheaper]), 0.7)
+        growth = np.clip(unsquash(observation[:, AT.trend], 1.0), 1.0, 2.0) ** (start_s / TREND_S)
+        max_load = np.where(observation[:, AT.committed] > 0.0, 0.7 * self.max_load, self.max_load)
+        is_in_reserve = (cheaper_load * growth > max_load) | (observation[:, AT.cost_rank] < start_s / self.all_on_start_s)
+        return np.asarray((start_s > self.slow_start_s) & (is_in_reserve | (observation[:, AT.starting] > 0.0)))
