@@ -7,6 +7,7 @@ import numpy as np
 import torch
 
 from wwwserve.agents.policies.policy import UniformPolicy, load
+from wwwserve.agents.training.levels import IMPOSSIBLE
 from wwwserve.agents.training.settings import Imitation
 from wwwserve.agents.training.whitening import whitened
 from wwwserve.envs.batch import BatchedMarket
@@ -21,6 +22,7 @@ class _Demonstration(NamedTuple):
     reward: float  # of all providers
     observations: torch.Tensor
     levels: torch.Tensor
+    masks: torch.Tensor
 
 
 def _demonstrate(name: str, market: BatchedMarket, episodes: int, noise: float, seed: int) -> _Demonstration:
@@ -29,15 +31,16 @@ def _demonstrate(name: str, market: BatchedMarket, episodes: int, noise: float, 
     teacher.attach(market)
     teacher.player.reset(market.scenario.decision_interval_s)
     market.reset(seed)
-    reward, rows, seen, chosen = 0.0, market.rewards.size, [], []
+    reward, rows, seen, chosen, allowed = 0.0, market.rewards.size, [], [], []
     for _ in range(episodes * market.steps_per_episode):
         observations, masks = market.observations.reshape(rows, -1), market.masks.reshape(rows, -1)
         levels, online = teacher.player_in(market).act(observations, masks), observations[:, AT.online] > 0.0
         seen.append(observations[online])
         chosen.append(levels[online])
+        allowed.append(masks[online] != 0)
         market.step(np.where(random.random(levels.shape) < noise, explorer.act(observations, masks), levels))
         reward += market.rewards.sum()
-    return _Demonstration(reward, torch.from_numpy(np.concatenate(seen)), torch.from_numpy(np.concatenate(chosen)))
+    return _Demonstration(reward, *(torch.from_numpy(np.concatenate(parts)) for parts in (seen, chosen, allowed)))
 
 
 def imitate(settings: Imitation, actor: torch.nn.Module, markets: Sequence[BatchedMarket], seed: int) -> list[str]:
@@ -51,16 +54,18 @@ def imitate(settings: Imitation, actor: torch.nn.Module, markets: Sequence[Batch
     teachers = [best_in(market) for market in markets]
     shown = [_demonstrate(*pair, settings.episodes, settings.noise, seed) for pair in zip(teachers, markets, strict=True)]
     inputs, targets = torch.cat([one.observations for one in shown]), torch.cat([one.levels for one in shown])
+    masks = torch.cat([one.masks for one in shown])
+    smoothing = 0.0 if settings.masked else settings.noise
     updates = 1 + settings.epochs * len(inputs) // _MINIBATCH
     optimizer = torch.optim.Adam(actor.parameters(), _LEARNING_RATE)
     with whitened(actor, optimizer, enabled=True):
         for update in range(updates):
             part = torch.randint(len(inputs), (_MINIBATCH,))
             logits = actor(inputs[part]).reshape(-1, LEVELS)
+            if settings.masked:
+                logits = logits.masked_fill(~masks[part].reshape(-1, LEVELS), IMPOSSIBLE)
             optimizer.zero_grad()
-            torch.autograd.backward(
-                torch.nn.functional.cross_entropy(logits, targets[part].flatten(), label_smoothing=settings.noise)
-            )
+            torch.autograd.backward(torch.nn.functional.cross_entropy(logits, targets[part].flatten(), label_smoothing=smoothing))
             optimizer.param_groups[0]["lr"] = _LEARNING_RATE * (1.0 - update / updates)
             optimizer.step()
     return teachers

@@ -1,4 +1,4 @@
-"""The teacher from which `ppo_provider_v2` starts: `ppo_provider`, with its decisions to release corrected by two rules."""
+"""The teacher from which `ppo_provider_v2` starts: `ppo_provider`, corrected by two rules."""
 
 from dataclasses import dataclass
 
@@ -13,7 +13,7 @@ from wwwserve.market.market_config import OPEN_VERSION
 from wwwserve.market.observation import AT
 from wwwserve.market.power import RELEASE, START
 
-ACCEPT, COMMIT = 0, 2
+COMMIT, PRICE = 2, 3
 
 
 @dataclass
@@ -23,6 +23,7 @@ class ProviderTeacher:
     slow_start_s: float = 100.0
     max_load: float = 0.7  # of the cheaper peers, at the end of a start
     all_on_start_s: float = 1200.0  # a share of the start time over this of all engines always runs
+    max_price: int = 1  # level: high asks make buyers without a target risk misses
     observation_version = OPEN_VERSION
 
     def __post_init__(self) -> None:
@@ -35,7 +36,9 @@ class ProviderTeacher:
         levels = np.array(self._policy.act(observation, mask))
         has_target = (observation[:, AT.own_demand_risk] == 0.0) & (observation[:, AT.load_slow] > 0.0)
         levels[has_target & (mask[:, COMMIT * LEVELS + RELEASE] == 1), COMMIT] = RELEASE
-        levels[~has_target & self._is_needed(observation), COMMIT] = START
+        is_exposed = ~has_target & (unsquash(observation[:, AT.start_time], 60.0) > self.slow_start_s)
+        levels[is_exposed & self._is_needed(observation), COMMIT] = START
+        levels[is_exposed, PRICE] = np.minimum(levels[is_exposed, PRICE], self.max_price)
         return within_mask(levels, mask)
 
     def _is_needed(self, observation: np.ndarray) -> NDArray[np.bool_]:
@@ -44,4 +47,4 @@ class ProviderTeacher:
         growth = np.clip(unsquash(observation[:, AT.trend], 1.0), 1.0, 2.0) ** (start_s / TREND_S)
         max_load = np.where(observation[:, AT.committed] > 0.0, 0.7 * self.max_load, self.max_load)
         is_in_reserve = (cheaper_load * growth > max_load) | (observation[:, AT.cost_rank] < start_s / self.all_on_start_s)
-        return np.asarray((start_s > self.slow_start_s) & (is_in_reserve | (observation[:, AT.starting] > 0.0)))
+        return np.asarray(is_in_reserve | (observation[:, AT.starting] > 0.0))

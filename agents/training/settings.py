@@ -78,6 +78,7 @@ class Imitation:
     epochs: Annotated[int, Range(1, 10_000, "")]
     noise: Share
     enabled: bool | None = None  # null = in a market with quotes that is not elastic
+    masked: bool = False
 
     def applies_in(self, terms: MarketConfig) -> bool:
         return bool(terms.quote_peers and not terms.elastic) if self.enabled is None else self.enabled

@@ -9,6 +9,7 @@ imitation:                   # without warm_start, begin as a clone; null = untr
   episodes: 1                # of each network
   epochs: 20                 # passes over the demonstrations
   noise: 0.15                # share of random levels, in them and in the clone, which still has to explore
+  masked: false              # true: the clone learns only the choice among allowed levels, and gets no noise
 networks: ${elastic:64,32}  # markets simulated side by side
 copies: null                 # networks that meet the same users: what one gains above the others is its own doing; null = 4, or fewer where 4 does not divide networks
 steps: ${goal:3_000_000,7_000_000,2_000_000}  # agent-steps in total (networks x providers x decisions), those of absent providers included

@@ -10,15 +10,21 @@ mixture: [drawn-short, drawn-short-limits, drawn-long, drawn-long-limits, drawn-
 curve_seeds: 0
 eval_seeds: 16
 agents:
-  warm_start: ppo_provider
-  hidden: [96, 96]
+  imitation:
+    enabled: true
+    teachers: [wwwserve.agents.training.provider_teacher:ProviderTeacher]
+    episodes: 4
+    epochs: 10
+    noise: 0.005
+    masked: true
+  hidden: [128, 128]
   networks: 32
-  steps: 20_000_000
+  steps: 6_000_000
   rollout: 40
   minibatch: 8192
-  learning_rate: 0.001
+  learning_rate: 0.0003
   gamma: 0.98        # 17 minutes: a start may take 10
-  gae_lambda: 0.95
-  ent_coef: 0.001
+  gae_lambda: 1
+  ent_coef: 0
   balance_scenarios: true
-  checkpoint_every: 4_000_000
+  checkpoint_every: 2_000_000

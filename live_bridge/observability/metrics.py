@@ -141,7 +141,7 @@ class _Engines(Collector):
         for kind, name, key, meaning in _OF_ENGINES:
             family = kind(f"wwwserve_engine_{name}", meaning, labels=("engine",))
             for engine in engines:
-                family.add_metric((engine["name"],), engine[key])
+                family.add_metric((engine["name"],), engine.get(key, 0))
             families.append(family)
         spent = CounterMetricFamily("wwwserve_engine_cost", "Cost of all engines by cost_per_hour.", cost.get("spent", 0.0))
         always_on = CounterMetricFamily("wwwserve_engine_always_on_cost", "The same without releases.", cost.get("always_on", 0.0))
