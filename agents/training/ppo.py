@@ -74,7 +74,7 @@ def learn(
         put_start(settings, policy.mlp_extractor.policy_net, policy.action_net, policy.pi_features_extractor)
     elif settings.imitation and (batch := getattr(vec_env, "batch", None)) and settings.imitation.applies_in(batch.terms):
         teachers = imitate(settings.imitation, Actor(policy), getattr(batch, "batches", [batch]), seed)
-        print(f"{settings.name}: starts as a clone of {', '.join(teachers)}", file=sys.stderr)
+        print(f"{settings.name}: starts as a clone of {', '.join(dict.fromkeys(teachers))}", file=sys.stderr)
     iterations = TrainingLoop(
         settings,
         tracker,

@@ -145,6 +145,7 @@ def _deliver_offer(w: SimTables, n: int, r: int, g: int, now: float) -> None:
         if ledger.hold(w.account[origin], cost, w.terms[0].escrow):
             request.held_micro = cost
             request.executor = g
+            request.set_back = 0
             remember_host(w, request, g)
             protocol.take_work(w, g, r)
             if w.driver[g].careless == 1:

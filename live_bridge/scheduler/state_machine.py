@@ -697,6 +697,8 @@ class Scheduler:
         record.state = RESERVED
         self._income[r] = w.terms[0].judge_fee_micro if offer.is_vote else self.price(r)
         protocol.take_work(w, SELF, r)
+        if node.admission:
+            admission.assess(w, SELF, record)
         count_queued(node, record, 1)
         return [*out, on.Accept(offer.request)]
 

@@ -1,7 +1,7 @@
 """Admission control: which waiting request enters the engine next, and when.
 
 A request that can no longer be in time is *set back*: it waits behind the others of its tier, and runs on spare capacity.
-It yields until its `slo_s` is over. Then it is given up if that is a deadline, and otherwise goes first.
+It yields until its `slo_s` is over. Then it is given up if that is a deadline, and otherwise gets a share of the starts.
 source   SCORPIO (arXiv 2505.23022) limits the batch by TPOT; Niyama (arXiv 2503.22562) sets requests back
 """
 
@@ -20,6 +20,8 @@ _REVIEW_S = 0.25
 _IN_ORDER = 0.75
 """Requests start in the order of the queue while its head has this share of its slack left."""
 _AMPLE_SLACK = 0.5
+_OVERDUE_TURN = 10
+"""Requests that have yielded for their whole `slo_s` get one in this many starts. More would make the others late, too."""
 _COMPARED = 256
 """Most requests among which the next is chosen."""
 _SPARE_USAGE = 0.8
@@ -80,7 +82,7 @@ def _set_back(world: Tables, host: int, index: int, now: float) -> None:
     node.set_backs += 1
     request.set_back = 1
     request.start_by_s = request.deadline_s
-    if node.admission == REJECT and request.origin == host:
+    if node.admission == REJECT and request.origin == host and node.power < RELEASED:
         give_up(world, host, index, now)
     else:
         push_queue(world, host, index)
@@ -118,8 +120,8 @@ def _slack_left(request: Request, now: float) -> float:
 
 @jit
 def _is_overdue(world: Tables, host: int, request: Request, now: float) -> bool:
-    """Whether a request has yielded for its whole `slo_s`, not counting the wait for the engine's start."""
-    return request.set_back == 1 and now > request.start_by_s + max(world.node[host].ready_s - request.arrival_s, 0.0)
+    """Whether a request has yielded for its whole `slo_s`, and it is the turn of such requests."""
+    return request.set_back == 1 and now > request.start_by_s and world.node[host].timely_starts + 1 >= _OVERDUE_TURN
 
 
 @jit
@@ -127,7 +129,7 @@ def choose(world: Tables, host: int, now: float) -> tuple[int, int]:
     """The next request of the most urgent tier that waits, and the one before it in the queue.
 
     Once that tier falls behind, not all of it will be in time. Most is if those with much slack and little work go first.
-    The more requests an API key has open, the more its work counts.
+    Own users come before peers, and the more requests an API key has open, the more its work counts.
     """
     node = world.node[host]
     index = node.queue_head
@@ -137,13 +139,14 @@ def choose(world: Tables, host: int, now: float) -> tuple[int, int]:
         oldest = _following(world, host, previous)
         if oldest == index or _is_overdue(world, host, world.request[oldest], now):
             return oldest, previous
-    if _slack_left(world.request[index], now) >= _IN_ORDER:
+    if world.request[index].origin == host and _slack_left(world.request[index], now) >= _IN_ORDER:
         return index, NONE
-    best, before_best, highest = index, NONE, -math.inf
+    best, before_best, highest = index, NONE, (False, -math.inf)
     previous = NONE
     for _ in range(_COMPARED):
         request = world.request[index]
-        score = min(_slack_left(request, now), _AMPLE_SLACK) / (request.work_s * max(request.key_requests, 1))
+        work_s = request.work_s * max(request.key_requests, 1)
+        score = request.origin == host, min(_slack_left(request, now), _AMPLE_SLACK) / work_s
         if score > highest:
             best, before_best, highest = index, previous, score
         if index == node.queue_tail[tier]:
@@ -156,12 +159,13 @@ def choose(world: Tables, host: int, now: float) -> tuple[int, int]:
 def delay_s(world: Tables, host: int, request: Request, now: float) -> float:
     """How long the chosen request still has to wait: 0 to start it, and infinite until another one ends."""
     node, engine, profile = world.node[host], world.engine[host], world.profile[host]
-    if up_to(node.tier_running, TIERS - 1) == 0 or _is_overdue(world, host, request, now):
+    if up_to(node.tier_running, TIERS - 1) == 0:
         return 0.0
-    if pacing.step_s(node, engine, profile, 1, request.prompt_tokens) > pacing.pace_s(node, profile, request.tier):
+    alone_s = pacing.idle_step_s(node, profile, request.prompt_tokens)
+    if alone_s < pacing.pace_s(node, profile, request.tier) < pacing.step_s(node, engine, profile, 1, request.prompt_tokens):
         return math.inf
     burst_s = pacing.burst_s(node, profile, request)
-    if request.set_back == 1:
+    if request.set_back == 1 and not _is_overdue(world, host, request, now):
         usage = (engine.blocks_used + engine_model.blocks_for(request.prompt_tokens)) / profile.kv_blocks
         if engine.waiting > 0 or max(usage, engine.running / profile.max_num_seqs) > _SPARE_USAGE:
             return math.inf

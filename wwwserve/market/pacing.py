@@ -21,6 +21,9 @@ _LONG_ANSWER = 3.0
 """Multiple of its forecast up to which an answer should end within `slo_s`."""
 _BURST_TOKENS, _MAX_BURST_S, _BURST_OF_TTFT = 4.0, 1.0, 0.25
 """Prefills may run ahead by the time of this many tokens, within these limits."""
+_MAX_GROWTH = 300.0
+"""Tokens by which an answer is expected to grow at most: a peer can state any forecast."""
+_MAX_PROMPT_SCALE = 4.0
 _CORRECTED_BY = 30
 """Answers in the moving average of the profile's error."""
 _MAX_CHANGE = 0.05
@@ -75,7 +78,8 @@ def work_s(node: Provider, profile: EngineProfile, request: Request) -> float:
 @jit
 def step_s(node: Provider, engine: Engine, profile: EngineProfile, added: int, added_tokens: float) -> float:
     """The time of an iteration without prefills, once these requests have joined and the answers have grown a little."""
-    tokens = engine.kv_tokens + engine.waiting_prompt + added_tokens + 0.25 * max(engine.remaining_tokens, 0)
+    growth = min(0.25 * max(engine.remaining_tokens, 0), _MAX_GROWTH * engine.running)
+    tokens = engine.kv_tokens + engine.waiting_prompt + added_tokens + growth
     return _decode_s(node, profile, float(engine.running + engine.waiting + added), tokens)
 
 
@@ -153,6 +157,7 @@ def has_room_for_peer(node: Provider, engine: Engine, profile: EngineProfile, re
 
 @jit
 def record_start(node: Provider, engine: Engine, profile: EngineProfile, request: Request, now: float) -> None:
+    node.timely_starts = 0 if request.set_back == 1 else node.timely_starts + 1
     request.admitted_s = now
     blocks = engine.blocks_used + blocks_for(engine.waiting_prompt + request.prompt_tokens)
     has_room = blocks <= profile.kv_blocks and engine.running + engine.waiting < profile.max_num_seqs
@@ -197,7 +202,7 @@ def record_answer(node: Provider, engine: Engine, profile: EngineProfile, reques
 
 def record_prompt(node: Provider, estimated: int, counted: int) -> None:
     node.estimated_prompt += (estimated - node.estimated_prompt) / (node.paced_answers + 1)
-    node.counted_prompt += (counted - node.counted_prompt) / (node.paced_answers + 1)
+    node.counted_prompt += (min(counted, _MAX_PROMPT_SCALE * estimated) - node.counted_prompt) / (node.paced_answers + 1)
 
 
 def rebase(node: Provider, engine: Engine, former: EngineProfile, profile: EngineProfile) -> None:

@@ -119,6 +119,7 @@ class Admission:
     tier_set_back: Annotated[list[int], TIERS]
     set_back_tail: Annotated[list[int], TIERS]  # the last of them, where there is one
     set_backs: int  # requests set back so far
+    timely_starts: int  # since one of those last started
     reviewed_s: float
     tier_tpot_s: Annotated[list[float], TIERS]  # objective of its own users; 0 = none
     tier_speed: Annotated[list[float], TIERS]  # tokens per s at which their long answers end within `slo_s`

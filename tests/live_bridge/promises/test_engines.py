@@ -23,7 +23,9 @@ from tests.live_bridge.real_nodes import (
     origin_and_executor,
     running_nodes,
     silent,
+    status,
     steady,
+    stream,
     whole,
 )
 from tests.live_bridge.streams import events_of
@@ -241,3 +243,30 @@ async def test_embeddings_of_the_own_engine_may_be_large(tmp_path: Path) -> None
         url = f"{nodes.urls[0]}/v1/embeddings"
         with await nodes.client.request("POST", url, [], b'{"input":["x"]}') as reply:
             assert await reply.body(len(body)) == body
+
+
+@pytest.mark.parametrize("at", [0, 1], ids=["bought", "own"])
+async def test_a_full_queue_of_vllm_means_busy_and_not_failed(tmp_path: Path, at: int) -> None:
+    text = "The engine is currently busy and cannot accept new requests. Please try again later or on a different instance."
+    refusal = {"message": text, "code": 503}
+    scripts = iter([status(503, json.dumps({"error": refusal}).encode()), sent(event(error=refusal))] * 2 + [stream()])
+
+    async def in_turn(request: Request, response: Response) -> None:
+        await next(scripts)(request, response)
+
+    async with origin_and_executor(tmp_path) as (_, engine, nodes):
+        engine.script = in_turn
+        code, body, _ = await nodes.ask(at, stream=True)
+        assert code == 200 and b"error" not in body and len(engine.asked) == 5
+        assert await nodes.metric('wwwserve_retries_total{after="local"}', 1) == 0
+
+
+async def test_an_answer_after_a_comment_survives_a_client_that_strips_each_chunk(tmp_path: Path) -> None:
+    go = asyncio.Event()
+    async with Engine(stream(hold=go)) as engine, running_nodes(tmp_path, [engine], api={"max_silence_s": 0.1}) as nodes:
+        chunks = []
+        with await nodes.client.request("POST", f"{nodes.urls[0]}/v1/completions", JSON, b'{"prompt":"a","stream":true}') as reply:
+            async for chunk in reply:
+                chunks.append(chunk.strip())
+                go.set()
+    assert chunks[0].startswith(b":") and b"".join(chunks).partition(b"data:")[0].endswith(b"\n\n")

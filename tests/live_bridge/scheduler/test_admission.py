@@ -134,11 +134,26 @@ def test_nothing_is_set_back_below_capacity():
     assert node.scheduler.set_backs() == 0
 
 
-def test_a_request_without_a_deadline_yields_for_at_most_its_slo():
-    node = Node(slo_s=30.0)
-    sent = node.send(14, 80)
-    assert 25.0 < max(node.play().ttfts_s(sent).values()) < 33.0
-    assert not node.refused
+def test_a_request_that_has_yielded_for_its_slo_gets_a_turn_and_the_others_stay_in_time():
+    node = Node(slo_s=40.0)
+    sent = node.send(14, 100)
+    late_s = [ttft_s for ttft_s in node.play(90.0).ttfts_s(sent).values() if ttft_s > 5.0]
+    assert len(late_s) > 20 and 40.0 < late_s[0] < 43.0
+    assert node.play().in_time(sent[-14 * 30 :]) > 0.85 * 30 * CAPACITY
+    assert len(node.ttfts_s(sent)) == len(sent)
+
+
+def test_own_users_pass_the_batch_of_a_peer():
+    node = Node()
+    for index, request in enumerate(allocate_records(engine_model.REQUEST, 120)):
+        request.prompt_tokens, request.output_tokens = 2000, 200
+        node.requests.append(request)
+        node.arrivals.append(0.0)
+        node.tell(on.OfferReceived(str(index), "peer", FLEX, 2000, 200, 300.0, False, is_only_here=True))
+        node.tell(on.WorkReceived(str(index)))
+    assert node.scheduler.node.delegated_in > 50
+    sent = node.send(4, 20)
+    assert node.play().in_time(sent) >= 0.95 * len(sent)
 
 
 @pytest.mark.parametrize(("mode", "ending"), [(WAIT, on.Fail), (REJECT, on.Reject)])

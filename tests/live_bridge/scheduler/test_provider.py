@@ -189,3 +189,19 @@ def test_other_terms_than_those_of_the_card_are_named_with_the_way_out(change, a
 async def test_the_doctor_names_other_terms():
     settings = replace(node_settings(None, TRAINED), market="quotes")
     assert "which had elastic 1 (here 0)" in await doctor.Doctor(settings, None).policy()
+
+
+@pytest.mark.parametrize(
+    ("own_tiers", "has_had_users", "is_full"), [([], False, True), ([URGENT], False, False), ([], True, False)]
+)
+def test_a_seller_keeps_room_for_its_users_before_their_first_request_and_after_a_pause(own_tiers, has_had_users, is_full):
+    node = scheduler(terms=load_terms("elastic"), slo_s=(100.0, 0.0, 200.0))
+    node.handle(on.LimitsConfigured(1, 0.0, 0.0, 6, is_dry_run=False, protects_users=True, own_tiers=own_tiers), 0.0)
+    if has_had_users:
+        node.handle(on.RequestArrived("own", URGENT, 100, 1000), 0.0)
+        node.handle(on.RequestFinished("own", True, 1.0, 1000), 1.0)
+    for now in (3600.0, 7200.0):
+        node.handle(on.Tick(3600.0, {}), now)
+    for number in range(4):
+        node.handle(on.OfferReceived(f"ann.{number}", "ann", PATIENT, 4000, 50, 200.0, is_vote=False, is_only_here=True), now)
+    assert node.node.delegated_in == (4 if is_full else 1)

@@ -1,0 +1,128 @@
+"""Scores policies against always on in 15 drawn markets, under a trading node's limits."""
+
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from matplotlib.figure import Figure
+from numpy.typing import NDArray
+
+from benchmarks.fleets.__main__ import read_scenarios
+from benchmarks.measure import command_line, report, show
+from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, run_seeds
+from wwwserve.agents.evaluation.plots import BLUE, INK, RED, draw_figure
+from wwwserve.agents.evaluation.statistics import cell, estimate, mean
+from wwwserve.agents.policies.policy import load
+from wwwserve.agents.policies.rules import specialist_with_quotes, within_mask
+from wwwserve.conf import ConfigError, parse_value
+from wwwserve.envs.config_files import Simulation, terms, with_overrides
+from wwwserve.envs.scenario import Scenario
+from wwwserve.market.action import LEVELS
+from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
+from wwwserve.market.observation import OBSERVATION_SIZE
+from wwwserve.market.power import RELEASE
+from wwwserve.market.provider import SERVING
+
+SCENARIOS = Path(__file__).parent / "drawn"
+POLICIES = "ppo_provider_v2,ppo_provider,benchmarks.markets.limits:Eager,tuned_autoscaler,pricing_rule,random"
+FIRST_SEED = 2_000_000
+TARGET = "env.limits.target_attainment"
+
+
+class Eager:
+    """Routes like `always_on`, but releases whenever it may: it shows what the limits do alone."""
+
+    observation_version = 3
+
+    def reset(self, decision_interval_s: float) -> None:
+        pass
+
+    def act(self, observation: np.ndarray, mask: np.ndarray) -> NDArray[np.int64]:
+        levels = specialist_with_quotes(observation[:, :OBSERVATION_SIZE])
+        levels[mask[:, 2 * LEVELS + RELEASE] == 1, 2] = RELEASE
+        return within_mask(levels, mask)
+
+
+def simulation_of(env: Scenario, settings: dict[str, Any]) -> Simulation:
+    env, market = with_overrides(env, terms("open"), {TARGET: TARGET_ATTAINMENT} | settings)
+    return Simulation(env=env, market=market)
+
+
+def score(simulation: Simulation, policies: list[str], episodes: int) -> NDArray[np.float64]:
+    """Return points of attainment lost, GPU cost, and welfare gained per 100 requests: (policies, 3, episodes)."""
+
+    def play(name: str) -> Any:
+        [result] = run_seeds(simulation, load(name, seed=FIRST_SEED), episodes, FIRST_SEED).played.values()
+        return result.metrics
+
+    baseline = play("always_on")
+    rows = []
+    for metrics in map(play, policies):
+        lost = 100.0 * (baseline["slo_attainment"] - metrics["slo_attainment"])
+        rows.append([lost, metrics["gpu_cost"], 100.0 * (metrics["welfare"] - baseline["welfare"]) / baseline["requests"].mean()])
+    return np.array(rows)
+
+
+def table_row(name: str, scores: NDArray[np.float64]) -> list[str]:
+    """Sum up the (markets, 3, episodes) scores of one policy. Intervals are over episodes."""
+    lost = scores[:, 0].mean(axis=1)
+    means = [cell(estimate(values, mean), form) for values, form in zip(scores.mean(axis=0), (".2f", ".3f", "+.1f"), strict=True)]
+    return [name, f"{(lost <= 1.0).sum()}, {(lost <= 2.0).sum()} of {len(lost)}", f"{lost.max():.1f}", *means]
+
+
+def timeline(simulation: Simulation, name: str) -> NDArray[np.float64]:
+    """Return requests per s, serving engines and misses per s after each decision of one episode: (3, decisions)."""
+    policy = load(name, seed=FIRST_SEED)
+    market = make_batch(simulation, policy, FIRST_SEED, range(1), record=False)
+    steps = []
+
+    def record() -> None:
+        steps.append(
+            [market.totals()["arrived"][0], (market.engines()["power"] == SERVING).sum(), market.named_parts()["missed"].sum()]
+        )
+
+    play_episodes(market, policy, record)
+    arrived, serving, missed = np.transpose(steps)
+    interval_s = simulation.env.decision_interval_s
+    return np.array([np.diff(arrived, prepend=0) / interval_s, serving, missed / interval_s])
+
+
+def paint(env: Scenario, policy: str, figure: Figure) -> None:
+    before = timeline(simulation_of(env, {TARGET: None}), "ppo_provider")
+    after = timeline(simulation_of(env, {}), policy)
+    minutes = np.arange(1, env.steps + 1) * env.decision_interval_s / 60.0
+    demand, engines, misses = figure.subplots(3, 1, sharex=True)
+    demand.plot(minutes, before[0], color=INK)
+    for values, color, label in ((before, BLUE, "ppo_provider without limits"), (after, RED, f"{policy} with limits")):
+        engines.step(minutes, values[1], color=color)
+        misses.plot(minutes, values[2], color=color, label=label)
+    demand.set(title=env.name, ylabel="requests/s")
+    engines.set(ylabel="serving engines", ylim=(0, None))
+    misses.set(ylabel="misses/s", xlabel="minute")
+    misses.legend(frameon=False, fontsize=8)
+
+
+def main() -> None:
+    parser = command_line("markets.limits", __doc__, "2 episodes instead of 8")
+    parser.add_argument("settings", nargs="*", metavar="KEY=VALUE", help=f"such as env.engine_slowdown=1.3 or {TARGET}=null")
+    parser.add_argument("--markets", default=str(SCENARIOS), help="another folder or file of scenarios")
+    parser.add_argument("--policies", default=POLICIES, help="default: %(default)s")
+    parser.add_argument("--plot", type=Path, help="PNG file for one episode of the first market and policy")
+    args = parser.parse_args()
+    policies = args.policies.split(",")
+    try:
+        settings = {key: parse_value(key, value) for key, _, value in (word.partition("=") for word in args.settings)}
+        scenarios = [*read_scenarios([args.markets]).values()]
+        scores = np.stack([score(simulation_of(env, settings), policies, 2 if args.quick else 8) for env in scenarios], axis=1)
+    except ConfigError as error:
+        parser.exit(2, f"{error}\n")
+    columns = "", "within 1, 2 points", "worst", "points lost", "GPU cost", "welfare per 100 requests"
+    show("against always on, with 95% intervals", columns, [*map(table_row, policies, scores)])
+    if args.plot:
+        draw_figure(args.plot, partial(paint, scenarios[0], policies[0]), (7.5, 5.0))
+    report("limits", dict(zip(policies, scores.mean(axis=3).round(3).tolist(), strict=True)), args.json)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,92 @@
+"""Simulated providers with a node's limits."""
+
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from benchmarks import overload
+from benchmarks.markets.limits import SCENARIOS, TARGET, simulation_of
+from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, run_seeds
+from wwwserve.agents.policies.policy import load, mix_policies
+from wwwserve.conf import ConfigError
+from wwwserve.envs.config_files import scenario, terms
+from wwwserve.market.provider import RELEASED, SERVING, STARTING
+
+EAGER = "benchmarks.markets.limits:Eager"
+
+
+def market(name, **settings):
+    [file] = SCENARIOS.glob(f"{name}*")
+    return simulation_of(scenario(str(file)), settings)
+
+
+def means(simulation, policy):
+    [result] = run_seeds(simulation, load(policy) if isinstance(policy, str) else policy, 2, 7).played.values()
+    return {name: values.mean() for name, values in result.metrics.items()}
+
+
+@pytest.mark.parametrize("policy", [EAGER, "random", "constant:0-0-0-4"])
+@pytest.mark.parametrize("name", ["02-reasoning", "10-chat", "14-agents"])
+def test_the_target_holds_under_any_policy(name, policy):
+    limited = means(market(name), policy)
+    assert limited["slo_attainment"] > means(market(name), "always_on")["slo_attainment"] - 0.03
+    assert limited["gpu_cost"] < (1.0 if policy == "random" else 0.9)
+
+
+def test_somebody_always_sells_and_no_start_is_aborted():
+    policy = load("random")
+    batch = make_batch(market("02-reasoning"), policy, 0, range(2), record=False)
+    states, sellers = [], []
+
+    def record():
+        states.append(batch.engines()["power"])
+        sellers.append((states[-1] == SERVING) & batch.world.node["hosts"][:, 1].reshape(2, -1))
+
+    play_episodes(batch, policy, record)
+    before, after = np.array(states[:-1]), np.array(states[1:])
+    assert (before == STARTING).any() and not ((before == STARTING) & (after == RELEASED)).any()
+    assert np.any(sellers, axis=2).all()
+
+
+def test_misses_enlarge_the_reserve_of_providers_that_overrate_their_engines():
+    slow = {"env.engine_slowdown": 1.6, "env.limits.learn_profile": False}
+    assert means(market("10-chat", **slow), EAGER)["gpu_cost"] > means(market("10-chat"), EAGER)["gpu_cost"] + 0.03
+
+
+def test_a_provider_learns_the_speed_of_its_engine():
+    policy = load("always_on")
+    batch = make_batch(market("12-reasoning", **{"env.engine_slowdown": 1.3}), policy, 0, range(1), record=False)
+    believed = batch.world.profile["token_s"].copy()
+    play_episodes(batch, policy)
+    assert batch.world.profile["token_s"] == pytest.approx(1.3 * believed, rel=0.03)
+
+
+def test_high_prices_cost_only_buyers_without_a_target_their_attainment():
+    one_cheap_seller = mix_policies(load("constant:4-2-4-4"), {0: load("constant:4-2-4-0")}, providers=3)
+
+    def attainment(**settings):
+        return means(market("00-chat", **{"env.limits.admission": False}, **settings), one_cheap_seller)["slo_attainment"]
+
+    assert attainment() > 0.99 > attainment(**{TARGET: None})
+
+
+def test_a_target_does_not_make_local_only_trade():
+    assert means(market("12-reasoning"), "local_only")["delegated_share"] == 0.0
+
+
+def test_limits_that_cannot_apply_are_refused():
+    with pytest.raises(ConfigError, match="headroom needs a target"):
+        market("10-chat", **{TARGET: None, "env.limits.headroom": 2})
+    with pytest.raises(ConfigError, match="market.elastic"):
+        replace(market("10-chat"), market=terms("quotes")).batch()
+
+
+@pytest.mark.parametrize("name", ["chats", "summaries", "changing lengths"])
+def test_admission_control_beats_a_cap_in_an_overload_and_recovers(name):
+    def play(policy, settings):
+        return overload.play(overload.TRAFFIC[name], 2.0, policy, settings, seed=7, episodes=2)
+
+    node = play("always_on", {"front_door": {}, "limits": {"admission": True}})
+    assert node["goodput"] > play("least_requests", {"max_in_flight": 64})["goodput"] > 0.4 * node["offered"]
+    assert node["afterwards"] > 0.97
