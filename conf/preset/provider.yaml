@@ -13,18 +13,17 @@ agents:
   imitation:
     enabled: true
     teachers: [wwwserve.agents.training.provider_teacher:ProviderTeacher]
-    episodes: 4
-    epochs: 10
+    episodes: 3
+    epochs: 14
     noise: 0.005
     masked: true
   hidden: [128, 128]
   networks: 32
-  steps: 6_000_000
+  steps: 3_000_000
   rollout: 40
   minibatch: 8192
-  learning_rate: 0.0003
+  learning_rate: 0.00015  # at twice the rate and steps, selfish updates lost welfare with chats and costly GPUs
   gamma: 0.98        # 17 minutes: a start may take 10
   gae_lambda: 1
   ent_coef: 0
   balance_scenarios: true
-  checkpoint_every: 2_000_000
