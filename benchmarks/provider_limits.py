@@ -229,7 +229,7 @@ def measure(policy: str, seed: int) -> list[list[float]]:
 
 def main() -> None:
     parser = command_line("provider_limits", __doc__, "4 episodes instead of 16")
-    parser.add_argument("--policy", default="ppo_provider", help="default: %(default)s")
+    parser.add_argument("--policy", default="ppo_provider_v2", help="default: %(default)s")
     args = parser.parse_args()
     seeds = range(FIRST_SEED, FIRST_SEED + (4 if args.quick else 16))
     with ProcessPoolExecutor() as pool:

@@ -43,7 +43,7 @@ ELASTIC_POLICY, ELASTIC_INTERVAL_S = "ppo_fleet", 20.0
 """The default policy in place of TARGET_POLICY with `capacity.miss_worth_s`; the decision interval of both."""
 PROVIDER_POLICY = "ppo_selfish"
 """The default policy with `capacity.miss_cost` in a market with fixed prices."""
-OPEN_POLICY = "ppo_provider"
+OPEN_POLICY = "ppo_provider_v2"
 """The default policy of a provider in the open market, and of `live_bridge up`."""
 if TYPE_CHECKING:  # these types follow tables, which a type checker cannot read
     EngineKind = str

@@ -257,6 +257,9 @@ _UNUSED: dict[str, tuple[object, ...]] = {
     **dict.fromkeys(("payment", "model", "models", "policy_class"), (None,)),
     "miss_price": (2,),
     "wait_for_start": (0,),
+    **dict.fromkeys(("engine_slowdown", "engine_slowdown_spread"), (1,)),
+    "max_in_flight": (None,),
+    "masked": (False,),
 }
 
 

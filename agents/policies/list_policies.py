@@ -18,6 +18,7 @@ from wwwserve.agents.policies.registry import CARD_FILE, FOLDER, PolicyError, re
 
 METRIC = "slo_attainment"
 PURPOSES = {
+    "ppo_provider_v2": "a node that trades, with or without its owner's limits",
     "ppo_provider": "a market of providers that compete and set prices",
     "ppo_fleet_v2": "one operator's fleet, whose engines can be released",
     "ppo_general": "engines that always run",

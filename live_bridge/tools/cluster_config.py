@@ -188,18 +188,19 @@ def read(args: argparse.Namespace, policies: Sequence[str] = ()) -> ClusterConfi
     words += [f"profiles=[{','.join(_list(args.profiles))}]"] if args.profiles else []
     if engines:
         words += [f"{key}={json.dumps([one[name] for one in engines])}" for key, name in OF_ENGINES.items()]
-    words += [word for word in args.settings if word not in mine]
-    words += _without_slowdown(args) if fake and not engines else []
+    others = [word for word in args.settings if word not in mine]
+    words += _without_slowdown(others) if fake and not engines else others
     overrides = {key: parse_value(NODE_WORD + key, value) for key, _, value in pairs}
     return ClusterConfig(
         kind, time_scale, nodes, urls, args.launch_model, overrides, tuple(words), engines, tuple(trained.items()), is_elastic
     )
 
 
-def _without_slowdown(args: argparse.Namespace) -> list[str]:
-    if "env.engine_slowdown" in given_settings(args):
+def _without_slowdown(words: list[str]) -> list[str]:
+    kept = [word for word in words if not word.startswith("env.engine_slowdown")]
+    if kept != words:
         warn_once("env.engine_slowdown: has no effect with fake engines, which keep their profile; launch others with --engines")
-    return ["env.engine_slowdown=1", "env.engine_slowdown_spread=1"]
+    return ["env.engine_slowdown=1", "env.engine_slowdown_spread=1", *kept]
 
 
 def given_settings(args: argparse.Namespace) -> dict[str, str]:

@@ -58,7 +58,7 @@ def market_of(config: str, overrides: Sequence[str], *, has_fleet: bool = False,
 
 def _groups(defaults: list[Any]) -> dict[str, str]:
     """Return the default choice of each group in a `defaults` list."""
-    return {group: name for entry in defaults if isinstance(entry, dict) for group, name in entry.items()}
+    return {group: name for entry in defaults if isinstance(entry, dict) for group, name in entry.items() if name}
 
 
 class _Parser(argparse.ArgumentParser):

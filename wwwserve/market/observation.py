@@ -351,6 +351,7 @@ def write_prices(out: MutableSequence[float], node: Provider, credit_micro: int,
         demand_tps = node.tier_rate[tier] * node.tier_output[tier]
         own_tps += demand_tps
         own_load += demand_tps / (node.goodput_tps[tier] + 1e-3)
+    is_guarded = node.target > 0.0  # the limits guard the own users, so the policy need not
     value_at_full_load = node.peers_markup * node.cost_advantage
     out[PRICE_AT.markup] = _squash(node.markup, 2.0)
     out[PRICE_AT.peers_markup] = _squash(node.peers_markup, 2.0)
@@ -359,13 +360,10 @@ def write_prices(out: MutableSequence[float], node: Provider, credit_micro: int,
     out[PRICE_AT.purchases] = _squash(node.spend_rate, cost_micro_per_s)
     out[PRICE_AT.expected_margin] = _squash(value_at_full_load * node.market_load, 1.0)
     out[PRICE_AT.own_demand_value] = _squash(value_at_full_load * own_load, 1.0)
-    out[PRICE_AT.own_demand_risk] = _squash(node.rate_slow * miss_price_micro, 10.0 * cost_micro_per_s)
+    out[PRICE_AT.own_demand_risk] = 0.0 if is_guarded else _squash(node.rate_slow * miss_price_micro, 10.0 * cost_micro_per_s)
     out[PRICE_AT.own_demand_share] = min(own_tps / (up_to(node.market_demand, TIERS - 1) + 1.0), 1.0)
-    out[PRICE_AT.sellers] = 1.0 - 2.0 / (2.0 + pricing.fewest_sellers(node))
+    out[PRICE_AT.sellers] = 1.0 if is_guarded else 1.0 - 2.0 / (2.0 + pricing.fewest_sellers(node))
     out[PRICE_AT.runway] = _squash(float(credit_micro), 600.0 * cost_micro_per_s)
-    if node.target > 0.0:  # the limits guard the own users, so the policy need not
-        out[PRICE_AT.own_demand_risk] = 0.0
-        out[PRICE_AT.sellers] = 1.0
 
 
 @jit

@@ -66,10 +66,12 @@ class Watch:
     def sight(self, state: dict[str, np.ndarray]) -> None:
         seen, masks = self.batch.observations, self.batch.masks
         assert np.isfinite(seen).all() and (seen >= 0.0).all() and (seen <= 1.0).all()
-        assert np.isin(masks, (0, 1)).all() and masks[..., [0, 5]].all()
+        assert np.isin(masks, (0, 1)).all() and masks.reshape(-1, 5).any(axis=1).all()
         offline = state["node"]["online"].reshape(self.shape) == 0
         releasable = state["node"]["releasable"].reshape(self.shape) == 1
-        assert (masks[..., 10] == (offline | releasable | (not self.batch.terms.elastic))).all()
+        if not self.batch.scenario.limits.target_attainment:
+            assert masks[..., [0, 5]].all()
+            assert (masks[..., 10] == (offline | releasable | (not self.batch.terms.elastic))).all()
         assert (seen[..., ONLINE] == ~offline).all()
         assert (masks[offline].sum(axis=1) == 3).all()
         assert np.isfinite(self.batch.rewards).all() and np.isfinite(self.batch.reward_parts).all()

@@ -24,8 +24,8 @@ from tests.envs.small_market import PROFILES, market, who
 from tests.market.rows import TERMS
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.scenario import Demand, FrontDoor, WorkloadClass
+from wwwserve.market import admission, duel_protocol, engine_model, ledger, membership, protocol, queues
 from wwwserve.market import duel as duels
-from wwwserve.market import engine_model, ledger, membership, protocol, queues
 from wwwserve.market.action import LEVELS
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.observation import AT
@@ -73,7 +73,8 @@ class Decisions:
             self._note((world, number[g]), "accept" if taken else "decline", w.request[r])
             return taken
 
-        patch.setattr(protocol, "send", noted_send)
+        for module in (protocol, duel_protocol, admission):
+            patch.setattr(module, "send", noted_send)
         patch.setattr(engine_model, "enqueue", noted_enqueue)
         patch.setattr(protocol, "consider_offer", noted_consider)
 

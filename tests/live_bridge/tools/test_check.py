@@ -99,7 +99,8 @@ def test_answers_fit_the_context():
 
 @pytest.mark.parametrize("waits", [0, 1])
 def test_requests_fail_during_a_start_unless_the_market_waits_for_it(tmp_path, waits):
-    config = experiment(tmp_path, load=0.05, settings=[f"market.wait_for_start={waits}"]).cluster(["l4_qwen3_8b"] * 2, 0, tmp_path)
+    settings = [f"market.wait_for_start={waits}", "env.limits.target_attainment=null"]
+    config = experiment(tmp_path, load=0.05, settings=settings).cluster(["l4_qwen3_8b"] * 2, 0, tmp_path)
     episode = config.simulate(["constant:4-2-0"])
     [[result]] = episode.played.values()
     assert sum(result.costs.starts) > 0 and (numbers(result, episode)["failed_share"] == 0.0) == waits
