@@ -146,7 +146,7 @@ class Reserve:
     caution: float  # doublings of the reserve, after misses of its own users
     reserve_s: float  # time of the latest survey
     market_age_s: float  # for which the market has had demand; 0 = it is idle
-    market_idle_s: float  # since the demand last rose
+    market_idle_s: float  # since the demand last showed a request
     latest_tps: float  # demand of all
     fast_tps: float  # and two averages of it
     slow_tps: float

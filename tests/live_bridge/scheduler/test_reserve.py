@@ -22,11 +22,11 @@ class Node:
         if on.StartEngine(0) in self.scheduler.handle(event, self.now):
             self.tell(on.EngineStarted(0))
 
-    def runs_after(self, seconds, demand=200.0, growth=0.001, hosts=(1, 1, 1), usage=0.1, wait_s=0.0, cost=1e-9):
+    def runs_after(self, seconds, demand=200.0, growth=0.0, hosts=(1, 1, 1), usage=0.1, wait_s=0.0, cost=1e-9):
         for elapsed in range(0, seconds, 5):
             self.now += 5.0
             row = news("ann", 10 + int(self.now), wait_s=wait_s, hosts=hosts)
-            row[4], row[-1] = usage, (0.0, 0.0, demand and demand + growth * elapsed)
+            row[4], row[-1] = usage, (0.0, 0.0, demand + growth * elapsed)
             self.tell(on.PeersUpdated([[*row, 0, cost, (1000.0,) * 3, 2.0, OWN_MODEL, OWN_MODEL]]))
             for event in (on.GossipRound(), on.Tick(5.0, {}), on.PolicyQueried(0, OPEN_VERSION), on.PolicyDecided(4, 2, 0, (), 2)):
                 self.tell(event)
@@ -69,6 +69,10 @@ def test_misses_outrank_what_the_peer_publishes():
         node.tell(on.RequestArrived("r", PATIENT, 100, 1))
         node.tell(on.RequestFinished("r", False, 1.0, is_missed=True))
     assert node.runs_after(10)
+
+
+def test_perfectly_steady_demand_is_not_taken_for_an_idle_market():
+    assert Node().runs_after(900, demand=900.0)
 
 
 def test_demand_wakes_a_market_that_has_gone_to_sleep():

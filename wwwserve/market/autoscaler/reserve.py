@@ -53,7 +53,8 @@ def record_outcome(node: Provider, missed: bool) -> None:
 @jit
 def _average_demand(node: Provider, span_s: float) -> None:
     demand_tps = up_to(node.market_demand, TIERS - 1)
-    node.market_idle_s = 0.0 if demand_tps > node.latest_tps else node.market_idle_s + span_s
+    has_arrivals = demand_tps > node.latest_tps or demand_tps > max(0.9 * node.fast_tps, 0.01)  # it rises, or it is steady
+    node.market_idle_s = 0.0 if has_arrivals else node.market_idle_s + span_s
     node.latest_tps = demand_tps
     node.market_age_s = node.market_age_s + span_s if demand_tps > 0.0 and not is_idle(node) else 0.0
     age_s = max(node.market_age_s - _FAST_S, span_s, 1e-9)  # the published averages begin at 0
