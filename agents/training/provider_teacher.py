@@ -20,7 +20,7 @@ COMMIT, PRICE = 2, 3
 class ProviderTeacher:
     """Under a target it releases whenever it may. Without one, it keeps a reserve of its own where starts are slow."""
 
-    slow_start_s: float = 125.0
+    slow_start_s: float = 100.0
     max_load: float = 0.7  # of the cheaper peers, at the end of a start
     all_on_start_s: float = 1200.0  # a share of the start time over this of all engines always runs
     max_price: int = 1  # level: high asks make buyers without a target risk misses
