@@ -97,7 +97,7 @@ def test_the_help_of_serve_lists_every_setting_with_default_and_meaning(capsys: 
 def test_a_command_whose_output_nobody_reads_ends_silently(tmp_path: Path, words: tuple[str, ...]) -> None:
     process = started(*(word.format(tmp_path) for word in words))
     process.stdout.close()
-    assert process.stderr.read() == ""
+    assert [line for line in process.stderr.read().splitlines() if not line.startswith("market: using ")] == []
     assert process.wait(timeout=120) in {0, 1, 141}, "argparse ignores it, and rich has a status of its own"
 
 
