@@ -27,7 +27,6 @@ from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import Learner
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
-from wwwserve.envs.scenario import OwnerLimits
 from wwwserve.former_names import without_unused
 from wwwserve.market.market_config import Range
 
@@ -64,7 +63,7 @@ def settings_digest(simulation: Simulation, episodes: int, entrant: object) -> s
 def simulation_inputs(simulation: Simulation) -> list[Any]:
     """List what results in a market depend on; max_requests and max_duels stand for the slots."""
     env = {key: value for key, value in asdict(simulation.env).items() if key not in {"request_slots", "duel_slots", "pool_shares"}}
-    if simulation.env.limits == OwnerLimits():  # as in releases without them
+    if simulation.env.limits.is_default:  # as in releases without them
         del env["limits"]
     return [env, asdict(simulation.market), *input_digests(simulation)]
 

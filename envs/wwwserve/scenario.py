@@ -264,6 +264,10 @@ class OwnerLimits:
         rule = "must be false without admission control, got true; set admission to true"
         require(may_admit or not self.reject_set_back, f"reject_set_back {rule}")
 
+    @property
+    def is_default(self) -> bool:
+        return self == OwnerLimits()
+
 
 @dataclass(frozen=True)
 class Draw:
