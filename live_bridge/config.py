@@ -90,6 +90,8 @@ class EngineSettings:
     gpu: str | int | None = None
     max_turn_s: Positive = 30.0
     aliases: list[str] = field(default_factory=list)
+    paced_slowdown: Annotated[float, Range(0.01, 100.0, "ratio")] = 1.0
+    paced_noise: Annotated[float, Range(0.0, 10.0, "ratio")] = 0.0
 
     def check(self, prefix: str) -> "EngineSettings":
         """Refuse settings of one engine that contradict each other. Those that several share need not be complete."""
@@ -105,6 +107,7 @@ class EngineSettings:
         ways = [key for key in ("launch_model", "launch_command", "start_command") if getattr(self, key)]
         if len(ways) > 1:
             raise ValueError(f"{ways[1]} must be left out, since {ways[0]} starts the engine; keep one of them")
+        self._check_paced(ways)
         if self.stop_command and not self.start_command:
             raise ValueError("stop_command needs a start_command, or the engine would stay stopped; set both, or neither")
         if self.release == "stop" and not (self.is_launched or self.stop_command):
@@ -122,6 +125,12 @@ class EngineSettings:
                 advice = "write a list of arguments, such as [docker, start, vllm]: no shell splits them"
                 raise ValueError(f"{key} must begin with a program that exists, got {str(args[0])!r}; {advice}")
 
+    def _check_paced(self, ways: list[str]) -> None:
+        if self.kind == "paced" and ways:
+            raise ValueError(f"{ways[0]} must be left out, since the node launches a paced engine itself; or set `kind: vllm`")
+        if self.kind != "paced" and (self.paced_slowdown != 1.0 or self.paced_noise):
+            raise ValueError(f"kind must be paced with paced_slowdown or paced_noise, got {self.kind}; or leave them out")
+
     @property
     def is_fake(self) -> bool:
         """Whether it runs inside the node, or is launched as `live_bridge fake-engine`."""
@@ -130,7 +139,7 @@ class EngineSettings:
     @property
     def is_launched(self) -> bool:
         """Whether the engine is a child process of the node."""
-        return self.launch_model is not None or bool(self.launch_command)
+        return self.kind == "paced" or self.launch_model is not None or bool(self.launch_command)
 
     @property
     def can_restart(self) -> bool:
@@ -151,6 +160,8 @@ class EngineSettings:
     @property
     def invocation(self) -> list[str]:
         """What starts the engine. When this changes, the engine restarts."""
+        if self.kind == "paced":
+            return [*map(str, (self.python, self.url, self.paced_slowdown, self.paced_noise, *self.launch_args))]
         model = [self.python, self.launch_model, self.url, *self.launch_args] if self.launch_model else []
         return [*map(str, (*model, *self.launch_command, *self.start_command))]
 
@@ -658,6 +669,7 @@ def engine_profile(settings: EngineSettings) -> EngineProfile:
 RELOADED_OF_ENGINE = (
     *("url", "name", "cost_per_hour", "aliases", "launch_model", "launch_args", "python", *_COMMANDS, "release"),
     *("start_timeout_s", "stop_timeout_s", "silence_timeout_s", "release_after_idle_s", "gpu", "max_turn_s"),
+    *("paced_slowdown", "paced_noise"),
 )
 AT_ONCE = (
     "policy",

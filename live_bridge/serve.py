@@ -24,6 +24,7 @@ OPTIONS = {
     "--launch-model": "engine.launch_model",
 }
 """Command-line options for the most common settings."""
+FIRST_PACED_PORT = 8000
 COLLECT = (20_000, 20, 20)
 """Allocations between two runs of the cyclic garbage collector: requests in flight are not garbage."""
 
@@ -31,7 +32,10 @@ COLLECT = (20_000, 20, 20)
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--config", type=Path, metavar="FILE", help="YAML file of settings that differ from conf/live/node.yaml")
     parser.add_argument(
-        "--engine", metavar="URL", action="append", help="an engine's URL, or `fake` for one without a GPU; may be repeated"
+        "--engine",
+        metavar="URL",
+        action="append",
+        help="an engine's URL, or `fake` or `paced` for one without a GPU; may be repeated",
     )
     parser.add_argument(
         "--join", metavar="TOKEN|URL", action="append", help="an invite, or the URL of a node; URLs may be repeated"
@@ -58,8 +62,11 @@ def overrides(args: argparse.Namespace) -> dict[str, Any]:
     if args.join:
         out["join"] = args.join
     named = [args.engine] if isinstance(args.engine, str) else args.engine or []
-    engines = [{"kind": "fake"} if engine == "fake" else {"url": engine} for engine in named]
+    engines = [{"kind" if engine in ("fake", "paced") else "url": engine} for engine in named]
     if len(engines) > 1:
+        for number, engine in enumerate(engines):
+            if engine.get("kind") == "paced":
+                engine["url"] = f"http://127.0.0.1:{FIRST_PACED_PORT + number}"
         out["engines"] = engines
     elif engines:
         out |= {f"engine.{key}": value for key, value in engines[0].items()}

@@ -26,8 +26,8 @@ tick_s: 1                                     # s between updates of stake, wait
 time_scale: 1                                 # market seconds per wall-clock second; other than 1 only with fake engines, which need the same --time-scale if launched
 engines: []                                   # several engines: URLs, or mappings with url and what differs from the settings under `engine`
 engine:
-  kind: auto                                  # vllm | sglang | llamacpp | openai | fake; auto = ask the engine
-  url: http://127.0.0.1:8000                  # URL of the engine; a fake one is started inside the node
+  kind: auto                                  # vllm | sglang | llamacpp | openai | fake | paced; auto = ask the engine
+  url: http://127.0.0.1:8000                  # URL of the engine; a fake one is started inside the node, and a paced one is launched there
   name: null                                  # in metrics and commands; null = HOST:PORT
   replicas: []                                # URLs of further engines with the same settings: a short way to write `engines`
   aliases: []                                 # further names under which the node offers the engine's model
@@ -45,8 +45,8 @@ engine:
   max_num_seqs: null                          # requests that each engine runs at once; null = vLLM's default for the card in the profile's name, or as measured
   max_num_batched_tokens: null                # tokens that a step of the engine may compute; null = likewise
   launch_model: null                          # model for which the node starts vLLM itself
-  launch_args: []                             # further arguments of vLLM, with launch_model
-  python: python                              # Python interpreter that has vLLM, for launch_model
+  launch_args: []                             # further arguments of vLLM, with launch_model or a paced engine
+  python: python                              # Python interpreter that has vLLM, for launch_model or a paced engine
   launch_command: []                          # arguments of any server that the node runs as its child, such as [llama-server, -m, model.gguf]
   start_command: []                           # arguments of a command that starts the engine, such as [docker, start, vllm]; it may stay in the foreground
   stop_command: []                            # and of one that stops it
@@ -58,6 +58,8 @@ engine:
   gpu: null                                   # any name; engines with the same one never run at once, and take turns as requests arrive
   max_turn_s: 30                              # s for which the engine admits requests while others wait for its gpu
   fake_seed: 0                                # seed for the lengths of a fake engine's answers
+  paced_slowdown: 1                           # time of a paced engine's step over that of its profile: 1.3 = 30 % slower
+  paced_noise: 0                              # standard deviation of that time over its mean
 capacity:
   target_attainment: null                     # share of requests that meet their objectives, for which the node runs the cheapest engines; null = 0.99
   miss_worth_s: null                          # s of an average engine's time that one missed objective is worth, instead of a target and its floor

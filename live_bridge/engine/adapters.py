@@ -196,6 +196,12 @@ def detect_adapter(metrics: bytes, models: bytes) -> Adapter:
     return ADAPTERS["openai"]
 
 
+class Paced(Vllm):
+    """Real vLLM with the executor in engine/paced, which the node launches."""
+
+    kind = "paced"
+
+
 class Fake(Vllm):
     """The engine in engine/fake, which has vLLM's pages and exactly the limits of its profile."""
 

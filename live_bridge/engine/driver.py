@@ -108,7 +108,7 @@ class EngineDriver:
             raise UserError("cannot be launched; the node's log says why") from error
         await monitor.poll()
         if monitor.serves:
-            key = "launch_command" if engine.launch_command else "launch_model"
+            key = "launch_command" if engine.launch_command else "launch_model" if engine.launch_model else "kind"
             raise UserError(f"engine.url: an engine answers at {engine.url} already; stop it, or use it without engine.{key}")
         try:
             await process.start()

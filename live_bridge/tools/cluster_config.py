@@ -78,7 +78,7 @@ class ClusterConfig(NamedTuple):
     @property
     def ready_s(self) -> float:
         """Startup timeout of a node in wall-clock s."""
-        return LAUNCH_READY_S if self.launch_model or self.engines else READY_S
+        return LAUNCH_READY_S if self.launch_model or self.engines or self.engine == "paced" else READY_S
 
     @property
     def streams(self) -> bool:
@@ -116,7 +116,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--engine",
         default="fake",
         choices=ADAPTERS,
-        help="default: fake, which needs no GPU",
+        help="default: fake; neither it nor paced (real vLLM at the pace of a profile) needs a GPU",
     )
     parser.add_argument(
         "--time-scale",
@@ -163,10 +163,11 @@ def read(args: argparse.Namespace, policies: Sequence[str] = ()) -> ClusterConfi
     errors = []
     if engines and (urls or args.launch_model or args.profiles or args.engine != "fake"):
         errors.append(("--engines", "describes the engines; leave out --engine, --urls, --launch-model and --profiles"))
-    if not fake and not engines and bool(urls) == bool(args.launch_model):
+    is_built_in = kind in ("fake", "paced")
+    if not is_built_in and not engines and bool(urls) == bool(args.launch_model):
         errors.append(("--engine", f"{args.engine} needs --urls of engines that run, or --launch-model MODEL, and not both"))
-    if fake and (urls or args.launch_model):
-        errors.append(("--engine", "fake starts its engines itself; leave out --urls and --launch-model"))
+    if is_built_in and (urls or args.launch_model):
+        errors.append(("--engine", f"{kind} starts its engines itself; leave out --urls and --launch-model"))
     if not fake and time_scale != 1.0:
         errors.append(("--time-scale", f"must be 1 with a real engine, got {time_scale:g}"))
     if not time_scale > 0.0:
@@ -199,7 +200,7 @@ def read(args: argparse.Namespace, policies: Sequence[str] = ()) -> ClusterConfi
 def _without_slowdown(words: list[str]) -> list[str]:
     kept = [word for word in words if not word.startswith("env.engine_slowdown")]
     if kept != words:
-        warn_once("env.engine_slowdown: has no effect with fake engines, which keep their profile; launch others with --engines")
+        warn_once("env.engine_slowdown: has no effect with fake engines, which keep their profile; use --engine paced")
     return ["env.engine_slowdown=1", "env.engine_slowdown_spread=1", *kept]
 
 
@@ -387,7 +388,7 @@ def _release(engine: dict[str, Any]) -> str:
     """
     if engine["kind"] == "fake":
         return "sleep"
-    if not any(engine.get(key) for key in ("launch_model", "launch_command", "stop_command", "release")):
+    if engine["kind"] != "paced" and not any(map(engine.get, ("launch_model", "launch_command", "stop_command", "release"))):
         raise ConfigError(
             f"command line: an elastic market releases engines, but a node cannot stop {engine.get('url')}; "
             "use --launch-model, or --engines FILE with a launch_command for each, or set market=quotes"
@@ -400,7 +401,7 @@ def engine_of(config: ClusterConfig, i: int) -> dict[str, Any]:
         return config.engines[i]
     if config.urls:
         return {"kind": config.engine, "url": config.urls[i]} | ({"release": "sleep"} if config.is_elastic else {})
-    if config.launch_model:
+    if config.launch_model or config.engine == "paced":
         [port] = reserve_ports(1)
         return {"kind": config.engine, "url": f"http://127.0.0.1:{port}", "launch_model": config.launch_model}
     return {"kind": config.engine}

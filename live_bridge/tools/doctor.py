@@ -18,6 +18,7 @@ from live_bridge.engine.driver import COMMAND_LOGS, SLEEP_ADVICE
 from live_bridge.engine.learner import FILE, learns, saved
 from live_bridge.engine.log_files import last_lines
 from live_bridge.engine.pool import EnginePool
+from live_bridge.engine.process import check_paced
 from live_bridge.engine.state_file import StateFile
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
@@ -146,6 +147,8 @@ class Doctor:
 
     def _before_launch(self, engine: EngineSettings) -> str:
         """Check the installation of vLLM, and the memory of the GPUs that it will take."""
+        if engine.kind == "paced":
+            return f"the node will start paced vLLM {check_paced(engine.python)}"
         if engine.launch_model is None:
             return "the node will start it"
         host = self._detect(engine.python)

@@ -23,6 +23,8 @@ EASY, HARD = 0.7, 0.9
 """Loads (as a share of the busiest engine's capacity) at which the bounds change."""
 NODE_S, FAKE_ENGINE_S = 0.01, 0.01
 """Overhead in wall-clock s that a node may add to the first token, including the fake engine's timers."""
+REAL_ENGINE_S = 0.04
+"""Likewise for a real engine, whose API server and core share a host with other processes: about two steps."""
 SIGMAS = 2.0
 """Standard deviations that contain about 95 % of samples."""
 WINDOW_SHARE = 0.25
@@ -127,7 +129,7 @@ def floor_s(time_scale: float, *, fake: bool) -> float:
 
     time_scale   market seconds per wall-clock second
     """
-    return time_scale * (NODE_S + (FAKE_ENGINE_S if fake else 0.0))
+    return time_scale * (NODE_S + (FAKE_ENGINE_S if fake else REAL_ENGINE_S))
 
 
 def bounds_of(episode: Episode) -> tuple[Tolerance, ...]:

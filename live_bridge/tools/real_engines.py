@@ -11,7 +11,7 @@ from live_bridge.clock import Clock
 from live_bridge.config import NodeSettings, node_settings
 from live_bridge.engine.driver import SLEEP_ADVICE, EngineDriver
 from live_bridge.engine.monitor import monitor_of
-from live_bridge.engine.process import launch_args
+from live_bridge.engine.process import check_paced, launch_args
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.ledger.client import read_json
@@ -117,6 +117,8 @@ def prepare(config: ClusterConfig, episode: Episode) -> ClusterConfig:
         _check_context(hardware.option([*engine.launch_command, *engine.launch_args], "--max-model-len"), episode)
         if engine.release == "sleep" and not (engine.can_restart or engine.is_fake):
             check_sleep_mode(engine.url)
+    for python in {engine.python for engine in engines if engine.kind == "paced"}:
+        check_paced(python)
     if not config.launch_model:
         return config
     host = hardware.detect(engines[0].python)

@@ -45,7 +45,8 @@ def headline(episode: Episode, stage: ClusterConfig) -> str:
     """Return a description of the episode."""
     users = f"{len(episode.demand)} requests to {len(episode.places)} providers in {episode.arrivals_until_s:g} s"
     pace = f"{stage.time_scale:g}x real time" if stage.time_scale != 1.0 else "in real time"
-    return f"{episode.scenario}, seed {episode.seed}: {users}, watched for {episode.horizon_s:g} s; {stage.engine} engines, {pace}"
+    kind = "paced vLLM" if stage.engine == "paced" else stage.engine
+    return f"{episode.scenario}, seed {episode.seed}: {users}, watched for {episode.horizon_s:g} s; {kind} engines, {pace}"
 
 
 def comparison(found: Comparison) -> Table:

@@ -155,7 +155,8 @@ class TokenMeter:
         if self._client is None:
             return None
         engine = self._client.engines.pick(model=self._facts.model)
-        is_able = self._facts.model in engine.models and engine.adapter.kind == "vllm" and engine.is_in_service and engine.alive
+        is_vllm = engine.adapter.kind in ("vllm", "paced")
+        is_able = self._facts.model in engine.models and is_vllm and engine.is_in_service and engine.alive
         return engine if is_able else None
 
     async def _count_by_engine(self, request: dict[str, Any]) -> int:

@@ -50,6 +50,7 @@ __all__ = [
     "expect_start",
     "is_idle",
     "iterate",
+    "iteration_s",
     "kv_cache_usage",
     "pop_finished",
     "prefill_s",
@@ -206,7 +207,7 @@ def _admit(engine: Engine, profile: EngineProfile, requests: Sequence[EngineRequ
 
 
 @jit
-def _iteration_s(profile, decodes, kv_tokens, prefill, attention):
+def iteration_s(profile, decodes, kv_tokens, prefill, attention):
     """Duration (s) of one iteration of any kind."""
     bound = max(profile.weight_read_s, profile.compute_fixed_s + profile.token_s * (prefill + decodes))
     extra = profile.prefill_fixed_s if prefill > 0 else 0.0
@@ -254,7 +255,7 @@ def iterate(engine: Engine, profile: EngineProfile, requests: Sequence[EngineReq
     engine.kv_tokens += decodes
     engine.remaining_tokens -= decodes
     engine.executed_tokens += decodes + prefill
-    engine.clock_s += (1.0 + engine.slowdown) * _iteration_s(profile, decodes, engine.kv_tokens, prefill, attention)
+    engine.clock_s += (1.0 + engine.slowdown) * iteration_s(profile, decodes, engine.kv_tokens, prefill, attention)
     engine.iteration += 1
     finish_due(engine, requests)
     while first_joining != NONE:
@@ -377,7 +378,7 @@ def estimate_completion_after_s(profile, wait_s, running, kv_tokens, ahead, ahea
     capacity = float(BLOCK_TOKENS * profile.kv_blocks)
     chunks = max(math.ceil(prompt / profile.max_num_batched_tokens), 1)
     attention = 0.5 * prompt * prompt / chunks
-    prefill = chunks * _iteration_s(profile, others, min(float(kv_tokens), capacity), prompt / chunks, attention)
+    prefill = chunks * iteration_s(profile, others, min(float(kv_tokens), capacity), prompt / chunks, attention)
     held = min(kv_tokens + ahead_prompt + 0.5 * ahead_output + prompt + 0.5 * output, capacity)
     return wait_s + prefill + max(output - 1.0, 0.0) * decode_s(profile, others + 1.0, held) + profile.http_overhead_s
 

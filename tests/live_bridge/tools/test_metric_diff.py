@@ -99,7 +99,7 @@ def test_above_the_highest_load_times_are_shown_and_capacity_is_judged() -> None
 def test_a_fast_clock_has_a_floor_under_short_times() -> None:
     assert line(compared(result(DEMAND)), "ttft_s_mean").bound == pytest.approx(0.05)
     floor = floor_s(20.0, fake=True)
-    assert floor == pytest.approx(0.4) and floor_s(1.0, fake=False) == pytest.approx(0.01)
+    assert floor == pytest.approx(0.4) and floor_s(1.0, fake=False) == pytest.approx(0.05)
     found = compared(result(DEMAND), floor=floor)
     mean = line(found, "ttft_s_mean").simulated
     assert mean is not None and line(found, "ttft_s_mean").bound == pytest.approx(0.05 + 0.4 / mean)
