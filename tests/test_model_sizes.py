@@ -8,49 +8,19 @@ from http.server import HTTPServer, SimpleHTTPRequestHandler
 import pytest
 
 from benchmarks.plan.latency import LLAMA_8B
+from benchmarks.plan.models import PUBLISHED_GB, QWEN_27B, QWEN_30B, config, shape_of
 from wwwserve.conf import ConfigError, checkpoint
 from wwwserve.conf.model_shape import read_shape
 from wwwserve.conf.quantization import Quantization
 
-
-def config(*sizes, **more):
-    return dict(zip(LLAMA_8B, sizes, strict=True)) | more
-
-
-def nvfp4(*ignored):
-    return {"quantization_config": {"quant_algo": "NVFP4", "ignore": [f"model.language_model.layers.*.{one}*" for one in ignored]}}
-
-
-VISION = {"vision_config": {"depth": 27, "hidden_size": 1152}}
 LLAMA_70B = config(80, 8192, 28672, 64, 8, 128256)
-QWEN_30B = config(48, 2048, 6144, 32, 4, 151936, head_dim=128, num_experts=128, num_experts_per_tok=8, moe_intermediate_size=768)
 MIXTRAL = config(32, 4096, 14336, 32, 8, 32000, num_local_experts=8, num_experts_per_tok=2)
 DEEPSEEK = config(61, 7168, 18432, 128, 128, 129280, n_routed_experts=256, n_shared_experts=1, num_experts_per_tok=8)
 DEEPSEEK |= {"moe_intermediate_size": 2048, "first_k_dense_replace": 3, "kv_lora_rank": 512, "q_lora_rank": 1536}
 DEEPSEEK |= {"qk_rope_head_dim": 64, "qk_nope_head_dim": 128, "v_head_dim": 128}
-QWEN_27B = config(64, 5120, 17408, 24, 4, 248320, head_dim=256, full_attention_interval=4, attn_output_gate=True)
-QWEN_27B |= {"linear_num_key_heads": 16, "linear_num_value_heads": 48, "linear_key_head_dim": 128, "linear_value_head_dim": 128}
-QWEN_27B |= {"mamba_ssm_dtype": "float32"}
 NEMOTRON = config(52, 2688, 1856, 32, 2, 131072, model_type="nemotron_h", head_dim=128, n_routed_experts=128, num_experts_per_tok=6)
 NEMOTRON |= {"hybrid_override_pattern": "ME" * 23 + "*" * 6, "moe_shared_expert_intermediate_size": 3712}
 NEMOTRON |= {"mamba_num_heads": 64, "mamba_head_dim": 64, "ssm_state_size": 128, "n_groups": 8}
-GEMMA_4 = VISION | {"model_type": "gemma4_text", "head_dim": 256, "global_head_dim": 512}
-GEMMA_4 |= {"layer_types": (["sliding_attention"] * 5 + ["full_attention"]) * 10}
-GEMMA_31B = GEMMA_4 | config(60, 5376, 21504, 32, 16, 262144, num_global_key_value_heads=4)
-GEMMA_26B = GEMMA_4 | config(30, 2816, 2112, 16, 8, 262144, num_global_key_value_heads=2, enable_moe_block=True)
-GEMMA_26B |= {"num_experts": 128, "top_k_experts": 8, "moe_intermediate_size": 704}
-GPT_OSS = config(24, 2880, 2880, 64, 8, 201088, head_dim=64, num_local_experts=32, num_experts_per_tok=4)
-GPT_OSS |= {"quantization_config": {"quant_method": "mxfp4", "modules_to_not_convert": ["model.layers.*.self_attn"]}}
-PUBLISHED_GB = {
-    "Llama-3.1-8B": (LLAMA_8B, 16.10),
-    "Qwen3-30B-A3B": (QWEN_30B, 61.06),
-    "Gemma-4-26B-A4B": (GEMMA_26B, 51.64),
-    "Qwen3.8-27B": (QWEN_27B | VISION, 55.56),
-    "Llama-3.1-8B, FP8": (LLAMA_8B | {"quantization_config": {"quant_method": "fp8"}}, 9.12),
-    "Gemma-4-31B-IT-NVFP4": (GEMMA_31B | nvfp4("self_attn"), 32.67),
-    "Gemma-4-26B-A4B-NVFP4": (GEMMA_26B | nvfp4("self_attn", "mlp"), 18.83),
-    "gpt-oss-20b": (GPT_OSS, 13.76),
-}
 INDEX = "model.safetensors.index.json"
 
 
@@ -68,10 +38,9 @@ def write_model(folder, values, files=()):
 
 
 @pytest.mark.parametrize("name", PUBLISHED_GB)
-def test_weight_bytes_are_within_5_percent_of_published_sizes(tmp_path, name):
+def test_weight_bytes_are_within_5_percent_of_published_sizes(name):
     values, published = PUBLISHED_GB[name]
-    shape = read_shape(write_model(tmp_path, values))
-    print(f"\n{name}: {shape.total_bytes / 1e9:.1f} GB, {shape.total_bytes / 1e9 / published - 1:+.1%}")
+    shape = shape_of(values)
     assert shape.total_bytes / 1e9 == pytest.approx(published, rel=0.05) and not shape.warnings
 
 
