@@ -6,12 +6,16 @@ import subprocess
 import sys
 from collections.abc import Callable, Mapping
 from dataclasses import fields
+from functools import partial
 from pathlib import Path
 
+from docs.scenario_keys import scenario_tables
+from live_bridge.cli import JOBS
 from live_bridge.tools.generate_docs import TABLES as NODE_TABLES
 from live_bridge.tools.generate_docs import table
 from wwwserve import conf
 from wwwserve.agents.evaluation.metrics import METRICS, TRAINING_METRICS
+from wwwserve.cli import COMMANDS
 from wwwserve.envs.config_files import terms
 from wwwserve.envs.generate_docs import page as environment_page
 from wwwserve.market.market_config import MarketConfig
@@ -19,6 +23,38 @@ from wwwserve.market.market_config import MarketConfig
 DOCS = Path(__file__).parent
 PAPER_TERMS = ("paper_", "central_", "dispatch_interval_s", "escrow", "duellists_judge", "min_judges")
 """Prefixes of the terms that only the paper's experiments change."""
+COMMAND_GUIDES = {
+    "train": "training.md",
+    "evaluate": "metrics.md#protocol",
+    "plan": "plan.md",
+    "crossplay": "policies.md#cross-play",
+    "benchmark": "leaderboard.md",
+    "policies": "policies.md",
+    "record": "policies.md#record-an-episode",
+    "tune": "training.md#hyperparameter-search",
+    "serve": "live.md",
+    "pause": "engines.md#take-a-gpu-back",
+    "resume": "engines.md#take-a-gpu-back",
+    "invite": "live.md#connect-machines",
+    "members": "live.md#members",
+    "doctor": "monitoring.md",
+    "up": "calibration.md#run-it-in-a-live-market",
+    "compare": "calibration.md#compare-with-the-simulator",
+    "check": "calibration.md#check-it-on-gpus",
+    "calibrate": "calibration.md#calibrate-an-engine",
+    "replay": "monitoring.md#event-log",
+    "ledger": "live.md#credit-and-the-ledger",
+    "keys": "http_api.md#api-keys-and-limits",
+    "usage": "http_api.md#api-keys-and-limits",
+    "statement": "trade.md#statement",
+    "fake-engine": "engines.md#supported-engines",
+}
+
+
+def commands_table(program: str) -> str:
+    commands = COMMANDS if program == "wwwserve" else JOBS
+    rows = [(f"[`{program} {name}`]({COMMAND_GUIDES[name]})", commands[name].meaning) for name in commands]
+    return table(("command", "purpose"), rows)
 
 
 def metrics_table() -> str:
@@ -40,6 +76,8 @@ def terms_table() -> str:
 
 
 TABLES: dict[str, Mapping[str, Callable[[], str]]] = {
+    "commands.md": {program: partial(commands_table, program) for program in ("wwwserve", "live_bridge")},
+    "scenario_reference.md": {"keys": scenario_tables},
     "metrics.md": {"metrics": metrics_table},
     "market.md": {"terms": terms_table},
     "node_reference.md": NODE_TABLES,

@@ -18,7 +18,7 @@ COMMANDS = {
     "evaluate": Command("wwwserve.agents.evaluation.evaluate", "evaluate policies on the same seeds of a scenario"),
     "plan": Command("wwwserve.plan.cli", "replay your fleet's traffic, and get the cheapest policy that meets your target"),
     "crossplay": Command("wwwserve.agents.evaluation.crossplay", "play different policies in one market"),
-    "benchmark": Command("wwwserve.agents.benchmark.run", "score learners and policies on six tasks"),
+    "benchmark": Command("wwwserve.agents.benchmark.run", "score learners and policies on a benchmark's tasks"),
     "policies": Command("wwwserve.agents.policies.list_policies", "list the shipped policies, or verify them"),
     "record": Command("wwwserve.agents.evaluation.record_episode", "write all decisions of an episode to a file"),
     "tune": Command("wwwserve.agents.training.tune", "search a learner's hyperparameters"),
@@ -29,7 +29,7 @@ USAGE = """usage: wwwserve COMMAND [...]; `wwwserve COMMAND --help` shows exampl
 
 examples:
   wwwserve train env=wwwserve agents=ppo
-  wwwserve evaluate "policies=[ppo_elastic,tuned_autoscaler]" seeds=50
+  wwwserve evaluate "policies=[ppo_provider,tuned_autoscaler]" seeds=50
   wwwserve plan --example
 """
 
