@@ -3,7 +3,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help train evaluate suite results up test test-nodes test-rest test-e2e test-slow test-live test-adapters test-newest gpu-proof vllm llama ollama prometheus clients coding-agents adapters compile lint format docs site lock clean
+.PHONY: help dev train evaluate suite results up test test-nodes test-rest test-e2e test-slow test-live test-adapters test-newest gpu-proof vllm llama ollama prometheus clients coding-agents adapters compile lint format docs site lock clean
 
 VENV ?= .venv
 VLLM_VENV ?= .venv-vllm
@@ -61,6 +61,8 @@ results: $(VENV)/.run ## write the tables and pictures of the results from bench
 up: $(VENV)/.live ## a market on this machine: live_bridge up ARGS
 	$(VENV)/bin/live_bridge up $(ARGS)
 
+dev: $(VENV)/.dev ## install what the tests need
+
 test: ## lint, types and the tests that are marked neither slow nor e2e; ARGS go to pytest
 	$(MAKE) -j 2 lint compile
 	$(MAKE) -j 2 --output-sync test-nodes test-rest
@@ -74,7 +76,7 @@ test-rest: $(VENV)/.dev
 test-e2e: compile clients $(if $(shell command -v micromamba),prometheus) ## the page in a browser, other people's clients, examples, whole commands, trainings, earlier releases, crashes; ARGS go to pytest
 	$(RUN) $(PYTEST) 3 -m "$(USUAL) and e2e" --dist loadgroup $(ARGS)
 
-test-slow: $(VENV)/.dev ## the tests that take more than 20 s; ARGS go to pytest
+test-slow: $(VENV)/.dev ## the tests that take more than 20 s, or repeat others; ARGS go to pytest
 	$(RUN) -m pytest -m slow $(ARGS)
 
 test-live: $(VENV)/.dev clients $(if $(shell command -v npm),coding-agents) ## real engines and coding agents; without `make vllm llama ollama` they skip and say why; ARGS go to pytest
@@ -149,7 +151,7 @@ define make_venv
 endef
 
 # the builds share their files, so one replaces the other
-$(VLLM_VENV)/.vllm-%: constraints/vllm.txt | $(VENV)/.dev
+$(VLLM_VENV)/.vllm-%: constraints/vllm.txt | $(VENV)/.uv
 	$(if $(VLLM_$*),,$(error no build of vLLM for $* is pinned; install one as vLLM's documentation says and give its Python as --python, or set VLLM_DEVICE=cpu))
 	$(make_venv)
 	rm -f $(@D)/.vllm*
@@ -157,7 +159,7 @@ $(VLLM_VENV)/.vllm-%: constraints/vllm.txt | $(VENV)/.dev
 	$(VENV)/bin/uv pip install --python $(@D)/bin/python --compile-bytecode $(VLLM_$*)
 	@touch $@
 
-$(CLIENTS_VENV)/.clients: Makefile | $(VENV)/.dev
+$(CLIENTS_VENV)/.clients: Makefile | $(VENV)/.uv
 	$(make_venv)
 	$(VENV)/bin/uv pip install --python $(@D)/bin/python --compile-bytecode $(WHEELS) anthropic gguf langchain-openai llm openai-agents
 	@touch $@
@@ -170,13 +172,16 @@ $(RAY_VENV)/.adapter: PINS := constraints/ray.txt
 $(RAY_VENV)/.adapter: WANTED := -e .[ray]
 $(TORCHRL_VENV)/.adapter: PINS := constraints/torchrl.txt
 $(TORCHRL_VENV)/.adapter: WANTED := -e .[torchrl]
+$(VENV)/.uv: WANTED := uv
 $(VENV)/.run: WANTED := -e .
 $(VENV)/.live: WANTED := -e .[live]
 $(VENV)/.dev: WANTED := -e .[dev]
 $(RAY_VENV)/.adapter: constraints/ray.txt
 $(TORCHRL_VENV)/.adapter: constraints/torchrl.txt
-$(VENV)/.run $(VENV)/.live $(VENV)/.dev: $(PINS)
-$(VENV)/.run $(VENV)/.live $(VENV)/.dev $(RAY_VENV)/.adapter $(TORCHRL_VENV)/.adapter: pyproject.toml
+# uv comes first, so that `make -j` can fill the other environments while pip fills this one
+$(VENV)/.dev: | $(VENV)/.uv
+$(VENV)/.uv $(VENV)/.run $(VENV)/.live $(VENV)/.dev: $(PINS)
+$(VENV)/.uv $(VENV)/.run $(VENV)/.live $(VENV)/.dev $(RAY_VENV)/.adapter $(TORCHRL_VENV)/.adapter: pyproject.toml
 	$(make_venv)
 	@echo "make: installing $(WANTED) into $(@D); the first time this takes some minutes"
 	$(PIP_INSTALL) $(WANTED)

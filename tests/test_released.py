@@ -113,7 +113,7 @@ def test_the_event_log_of_0_2_0_replays(second: None) -> None:
     assert "103 events" in replayed and "the same commands" in replayed
 
 
-@pytest.mark.parametrize("folder", ["node", "backup"])
+@pytest.mark.parametrize("folder", ["node", pytest.param("backup", marks=pytest.mark.slow)])
 def test_a_node_starts_on_the_ledger_and_the_policy_of_0_2_0(second: None, folder: str) -> None:
     audit = live_bridge("ledger", "audit", f"{folder}/ledger.sqlite")
     assert all(fact in audit for fact in ("46 entries", "2040.000000 credits", "5971a49f"))
@@ -123,6 +123,7 @@ def test_a_node_starts_on_the_ledger_and_the_policy_of_0_2_0(second: None, folde
     assert "paper" not in status["actions"]
 
 
+@pytest.mark.slow
 def test_a_run_of_0_2_0_continues_and_its_policy_plays(second: None) -> None:
     assert evaluate.main(["env=tiny", "policies=[run/kept]", "seeds=2"]) == 0
     steps: list[int] = []
@@ -197,7 +198,7 @@ def test_the_policies_of_0_3_0_play(third: None) -> None:
     assert evaluate.main(["env=tiny", "policies=[run/kept,./remembers,./ppo_general]", "seeds=2"]) == 0
 
 
-@pytest.mark.parametrize("policy", ["run/kept", "./remembers"])
+@pytest.mark.parametrize("policy", [pytest.param("run/kept", marks=pytest.mark.slow), "./remembers"])
 def test_a_policy_of_0_3_0_serves_a_node(third: None, policy: str) -> None:
     with fake_node(f"--policy={policy}") as url:
         while not (status := json.load(urlopen(f"{url}/status")))["actions"]:
@@ -301,7 +302,7 @@ def test_the_shipped_policies_of_0_4_0_keep_their_scores(fourth: None) -> None:
         assert summary["slo_attainment"][0] > 0.97 and summary["gpu_cost"][0] < 0.6
 
 
-@pytest.mark.parametrize("policy", [[], ["--policy=run/kept"]], ids=["default", "exported"])
+@pytest.mark.parametrize("policy", [pytest.param([], marks=pytest.mark.slow), ["--policy=run/kept"]], ids=["default", "exported"])
 def test_the_fleet_of_0_4_0_restarts_with_its_paused_engine(fourth: None, monkeypatch: pytest.MonkeyPatch, policy) -> None:
     monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}")  # for launch_command
     ports = reserve_ports(2)
@@ -368,6 +369,7 @@ def test_a_shipped_policy_of_0_5_0_keeps_its_scores(fifth: None, policy: str, en
     assert played["summary"]["slo_attainment"][0] > attainment and played["summary"]["gpu_cost"][0] < gpu_cost
 
 
+@pytest.mark.slow
 def test_a_run_of_0_5_0_continues(fifth: None) -> None:
     steps: list[int] = []
     train(configure(RunConfig, resumed(["resume=run", "agents.steps=9000"])), watch=lambda _, step: steps.append(step))

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.e2e
 ROOT = Path(__file__).parents[3]
 
 
-@pytest.fixture(scope="module", params=["2a9b608", "6e62315", "067561d", "8ddb45e"])
+@pytest.fixture(scope="module", params=["2a9b608", "6e62315", pytest.param("067561d", marks=pytest.mark.slow), "8ddb45e"])
 def command(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> tuple[str, ...]:
     """Start a node of the released version."""
     rules = "market" if request.param == "2a9b608" else "wwwserve"

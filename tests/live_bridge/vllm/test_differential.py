@@ -205,7 +205,7 @@ def test_a_client_gets_the_same_text_each_way(vllm: list[str], client: str) -> N
     assert len(lines) >= 6 and lines == lines[: len(lines) // 3] * 3
 
 
-@pytest.mark.parametrize("kind", ["auto", "vllm"])
+@pytest.mark.parametrize("kind", ["auto", pytest.param("vllm", marks=pytest.mark.slow)])
 def test_chats_are_alike_behind_vllm_router(vllm: list[str], tmp_path: Path, kind: str) -> None:
     with servers.server("vllm-router", vllm[0]) as router, three_ways(router.url, tmp_path, kind) as urls:
         for name in CHATS if kind == "vllm" else CHATS[:2]:

@@ -71,6 +71,7 @@ class Crowd:
                 await asyncio.sleep(0.1)
 
 
+@pytest.mark.slow
 async def test_users_get_whole_answers_while_an_engine_freezes_dies_and_returns(tmp_path: Path) -> None:
     reason = servers.reason_to_skip()
     if reason is not None:
