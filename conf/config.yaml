@@ -15,6 +15,7 @@ resume: null                # checkpoint or run folder to continue from
 output: null                # folder that gets a copy of the exported policy; output=policies_trained ships what was learned
 eval_seeds: 64              # episodes of the evaluation, the same for the trained policy and every baseline; published results have more
 eval_first_seed: 4_000_000  # seed of those episodes, which training must not use
+table_episodes: 0           # of those, episodes to write as steps.csv and requests.csv, and to log to W&B
 curve_seeds: 16             # fixed episodes of the learning curve in an elastic market; 0 = no curve
 sweep_metric: null          # metric that tune and sweepers optimise; null = welfare where GPUs cost money, else slo_attainment
 mixture: []                 # further scenarios to train on beside env, by name or file; with agents=ppo, maskable_ppo or recurrent_ppo

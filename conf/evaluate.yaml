@@ -9,3 +9,4 @@ seeds: 20                                                   # episodes of each p
 first_seed: 4_000_000                                       # of the episodes; training uses small seeds
 output: null                                                # folder for evaluation.json, marl_eval.json and report.png; null = runs/ENV/evaluate/TIME
 gif: null                                                   # FILE.gif, for pictures of the first episode under the first policy
+table_episodes: 0                                           # episodes of each policy to write as steps.csv and requests.csv

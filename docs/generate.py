@@ -71,7 +71,9 @@ def terms_table() -> str:
         if field.name.startswith(PAPER_TERMS):
             continue
         value = getattr(market, field.name)
-        rows.append((f"`{field.name}`", value if isinstance(value, str) else f"{value:g}", units[field.name].strip()))
+        rows.append(
+            (f"`{field.name}`", f"{value:g}" if isinstance(value, int | float) else value or "null", units[field.name].strip())
+        )
     return table(("term", "value", "unit"), rows)
 
 

@@ -22,7 +22,15 @@ from wwwserve.market.jit import allocate_records
 from wwwserve.market.quotes import QUOTER, REPUTATION
 
 F = TypeVar("F", bound=Callable[..., Any])
-NEWER_TERMS = {"elastic": 0, "observation_version": 2, "payment": None, "miss_price": 2.0, "wait_for_start": 0}
+NEWER_TERMS = {
+    "elastic": 0,
+    "observation_version": 2,
+    "payment": None,
+    "miss_price": 2.0,
+    "wait_for_start": 0,
+    "price_levels": None,
+    "markup_s": 70.0,
+}
 """Terms that nodes of earlier releases would refuse as unknown; a roster leaves them out while they have these defaults."""
 
 

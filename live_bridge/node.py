@@ -187,7 +187,9 @@ class Node:
             max_waiting=settings.limits.max_waiting,
         )
         settings.trade.check(config.terms)
-        self.dashboard.set_labels(has_quotes=config.terms.quote_peers > 0, may_release=settings.may_release)
+        self.dashboard.set_labels(
+            has_quotes=config.terms.quote_peers > 0, may_release=settings.may_release, markups=config.terms.markups
+        )
         scheduler, seed = Scheduler(config), config.key & 0x7FFF_FFFF
         policy_runner = self.policy_runner = PolicyRunner(settings.policy, settings.decision_interval_s, seed)
         self._cleanup.callback(policy_runner.close)
@@ -412,6 +414,7 @@ class Node:
             fresh = await asyncio.to_thread(self._read_settings)
             fresh.trade.check(self.runner.scheduler.config.terms)
             policy = await self.policy_runner.read_in_time(fresh.policy)
+            policy.adapt(self.runner.scheduler.config.terms)
             for one in fresh.per_engine():  # files that an engine needs
                 engine_profile(one.engine)
                 factory.engine_key(one)

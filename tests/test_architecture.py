@@ -21,8 +21,10 @@ DEPENDENCIES: dict[str, set[str]] = {
 }
 """Which package may import which."""
 PROGRAMS = {
+    "wwwserve.agents.evaluation.episode_tables": {"envs"},
     "wwwserve.agents.evaluation.episodes": {"envs"},
     "wwwserve.agents.evaluation.evaluate": {"envs"},
+    "wwwserve.agents.evaluation.metrics": {"envs"},  # for the type checker only
     "wwwserve.agents.evaluation.play": {"envs"},
     "wwwserve.agents.evaluation.record_episode": {"envs"},
     "wwwserve.agents.policies.autoscalers": {"envs"},  # for the type checker only
@@ -43,7 +45,7 @@ SERVING = {"wwwserve.agents.policies.registry", "wwwserve.agents.policies.policy
 COMPILING = {"wwwserve.market.numba_pipeline", "wwwserve.market.numba_types", "wwwserve.market.quote_function"}
 """Modules that compile rules and quote functions, and the only ones that import numba."""
 PURE = set("collections dataclasses enum functools math operator typing numpy wwwserve".split())
-CACHE_FOLDER = set("hashlib numba os pathlib tempfile".split())
+CACHE_FOLDER = set("hashlib numba os pathlib re tempfile".split())
 """What market/jit.py needs to find the folder for compiled code: the one exception to the rule that market/ is pure."""
 NAMED = re.findall(
     r"`((?:wwwserve|envs|live_bridge|agents|tests)/[\w/]+\.py)(?::(\w+))?`", (ROOT / "docs" / "architecture.md").read_text("utf-8")

@@ -258,7 +258,8 @@ _UNUSED: dict[str, tuple[object, ...]] = {
     "miss_price": (2,),
     "wait_for_start": (0,),
     **dict.fromkeys(("engine_slowdown", "engine_slowdown_spread"), (1,)),
-    "max_in_flight": (None,),
+    **dict.fromkeys(("max_in_flight", "buyers", "price_levels"), (None,)),
+    "markup_s": (70,),
     "masked": (False,),
 }
 

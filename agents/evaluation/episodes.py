@@ -14,11 +14,12 @@ from wwwserve.agents.policies.registry import sets_prices
 from wwwserve.conf import FOLDER, ConfigError, read_yaml
 from wwwserve.conf.command_line import market_of
 from wwwserve.conf.compose import configure, values_of
+from wwwserve.conf.market_choice import MarketChoice
 from wwwserve.conf.unused import Unused
 from wwwserve.conf.validation import NONE, warn_once
 from wwwserve.envs import memory, tables
 from wwwserve.envs.config_files import Simulation
-from wwwserve.market.action import LEVELS
+from wwwserve.market.action import head_sizes
 from wwwserve.market.market_config import Range
 
 if TYPE_CHECKING:  # policies and environments are slow to import, and wait until the settings are checked
@@ -28,6 +29,7 @@ if TYPE_CHECKING:  # policies and environments are slow to import, and wait unti
 Chosen = TypeVar("Chosen", bound=Simulation)
 WEALTH_SAMPLES = 150
 _SETTINGS_OF_POLICY = {"paper": "market.paper_*", "paper_central": "market.central_usage_target", "tier_pools": "env.pool_shares"}
+_TABLE_ROW_BYTES = 1000
 _CHUNK_PROVIDERS, _CHUNK_REQUESTS = 8192, 8_000_000
 """Most that are simulated at once. They do not depend on the machine, because a policy's random draws depend on the chunks."""
 
@@ -41,6 +43,11 @@ class Settings(Simulation):
     first_seed: Annotated[int, Range(0, 2**31, "")]
     output: str | None
     gif: str | None
+    table_episodes: Annotated[int, Range(0, 100_000, "episodes")] = 0
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        check_tables(self, self.table_episodes, "seeds", self.seeds, len(self.policy_names))
 
     def unused_settings(self) -> Iterator[Unused]:
         yield from super().unused_settings()
@@ -64,6 +71,9 @@ def configure_for_policies(kind: type[Chosen], overrides: Sequence[str], config:
     cards = {name: "open" for name in names if isinstance(name, str) and name != NONE and sets_prices(name)}
     market = market_of(config, overrides, cards=cards)
     settings = configure(kind, overrides if market.source == "explicit" else [f"market={market.name}", *overrides], config)
+    if settings.env.buyers and market.source == "default":
+        market = MarketChoice("open", "settings", "since env.buyers is set")
+        settings = configure(kind, ["market=open", *overrides], config)
     warn_once(str(market))
     return settings
 
@@ -99,6 +109,16 @@ def check_size(simulation: Simulation, key: str, seeds: int, policies: int) -> N
     if chunk * (each + network) > memory.limit_bytes():
         memory.require(key, seeds, each + network)
     memory.require(key, seeds, each, chunk * network)
+
+
+def check_tables(simulation: Simulation, episodes: int, key: str, seeds: int, policies: int) -> None:
+    """Refuse tables of more episodes than the `seeds` of the setting `key`, or than fit in memory."""
+    if episodes > seeds:
+        raise ValueError(f"table_episodes must be <= {key} = {seeds}, got {episodes}; raise {key}")
+    if episodes:
+        env = simulation.env
+        rows = tables.mean_requests(env, simulation.profiles) + env.steps * env.population
+        memory.require("table_episodes", episodes, policies * rows * _TABLE_ROW_BYTES)
 
 
 def make_batch(simulation: Simulation, policy: "LoadedPolicy", seed: int, chunk: range, *, record: bool) -> "BatchedMarket":
@@ -182,7 +202,7 @@ class Trajectory:
 def play_episodes(market: "BatchedMarket", policy: "LoadedPolicy", on_step: Callable[[], None] | None = None) -> Trajectory:
     """Run a policy for all providers of all networks for one episode."""
     policy.install(market)
-    shape = (market.networks, market.providers, market.masks.shape[-1] // LEVELS)
+    shape = (market.networks, market.providers, len(head_sizes(market.masks.shape[-1])))
     trajectory = Trajectory(
         np.zeros(shape[:2]), [0.0], [np.array(market.accounts()["wealth"])], np.zeros((*shape[:2], 2)), np.zeros(shape[:2])
     )
@@ -222,9 +242,12 @@ def _measure(
     horizon, accounts, counters = market.scenario.horizon_s, market.accounts(), market.counters()
     engines = market.engines() if getattr(getattr(market, "terms", None), "elastic", 0) else {}
     trade = market.trade() if getattr(getattr(market, "terms", None), "payment", None) else {}
+    if getattr(market.scenario, "buyers", None):
+        trade["profit"] = market.profits()
     found: list[dict[str, float]] = []
     curves, latencies, each, times = [], [], [], []
-    for n, mine in enumerate(np.split(outcomes, np.searchsorted(outcomes["network"], range(1, market.networks)))):
+    for n, requests in enumerate(np.split(outcomes, np.searchsorted(outcomes["network"], range(1, market.networks)))):
+        mine = metrics.placed(requests, horizon)
         each.append(metrics.measure_providers(mine, market.providers, horizon_s=horizon))
         times.append(metrics.latency_over_time(mine, horizon))
         counts = {name: values[n] for name, values in counters.items()}
@@ -242,6 +265,10 @@ def _measure(
         if trade:
             rewards = trajectory.rewards[n, : market.present()[n]]
             found[-1] |= metrics.measure_trade({name: values[n] for name, values in trade.items()}, rewards)
+        if "profit" in trade:
+            found[-1] |= metrics.measure_buyers(
+                requests, market.scenario, profits=trade["profit"][n], welfare=economy["unshaped_welfare"]
+            )
         curves.append(metrics.attainment_curve(mine, thresholds, horizon, relative=relative))
         latencies.append(metrics.latencies(mine, horizon))
     card = getattr(policy.policy, "card", None)

@@ -16,6 +16,7 @@ import numpy as np
 
 from wwwserve import former_names
 from wwwserve.agents.atomic_io import write_results, write_whole
+from wwwserve.agents.evaluation.episode_tables import record_tables, write_tables
 from wwwserve.agents.evaluation.episodes import (
     Settings,
     check_size,
@@ -158,6 +159,8 @@ def _run(settings: Settings) -> None:
     folder = Path(settings.output) if settings.output else new_folder(f"runs/{settings.env.name}/evaluate")
     for path in write(evaluation, folder, config=asdict(settings), source=source()._asdict()):
         print(f"wrote {path}")
+    if settings.table_episodes:
+        write_tables(record_tables(settings, policies, settings.table_episodes, settings.first_seed), folder)
     if settings.gif:
         record_gif(settings, load(settings.policy_names[0], seed=settings.first_seed), settings.first_seed, Path(settings.gif))
         print(f"wrote {settings.gif}")

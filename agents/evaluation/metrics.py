@@ -5,12 +5,15 @@ Code, W&B, reports and docs use the names defined here. A missing value is `nan`
 
 import math
 from collections.abc import Mapping
-from typing import Literal, NamedTuple
+from typing import TYPE_CHECKING, Literal, NamedTuple
 
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
 from wwwserve.market.deadlines import meets_token_objectives
+
+if TYPE_CHECKING:
+    from wwwserve.envs.scenario import Scenario
 
 Array = NDArray[np.float64]
 Direction = Literal["higher", "lower", "neither"]
@@ -68,9 +71,15 @@ METRICS: dict[str, Metric] = {
         "share", "dollars spent on engines, over those of running all that are online; elastic markets only", "lower"
     ),
     "engine_starts": Metric("starts", "starts of engines after a release; elastic markets only", "lower"),
-    "price": Metric("credits", "mean payment for a request that a peer answered in time; open market only", "neither"),
+    "price": Metric("credits", "mean payment for a request that was sold and answered in time; open market only", "neither"),
     "worst_provider_reward": Metric("reward", "lowest reward of a provider that took part; open market only", "higher"),
     "best_provider_reward": Metric("reward", "highest such reward", "higher"),
+    "profit": Metric(
+        "reward", "credits earned by all providers, less their costs; with paying users only, as are the next three", "higher"
+    ),
+    "consumer_surplus": Metric("credits", "value of the answers to paying users, less payments and the cost of waiting", "higher"),
+    "demand_served": Metric("share", "due requests of paying users that were bought and met their objectives", "higher"),
+    "total_surplus": Metric("reward", "`unshaped_welfare` plus consumer surplus at the weight of a credit", "higher"),
     "duels": Metric("duels", "duels that were settled with a winner", "neither"),
     "gini_wealth": Metric("0..1", "Gini coefficient of wealth (credit and stake) at the end; 0 = all equal", "neither"),
     "welfare": Metric("reward", "sum of all providers' rewards over the episode, without the latency term", "higher"),
@@ -82,6 +91,7 @@ METRICS: dict[str, Metric] = {
 """Metrics of an episode, in the order in which tables show them."""
 RELATIVE = ("price_of_anarchy", "score")
 """Those that a policy has only beside others."""
+BUYER_METRICS = ("profit", "consumer_surplus", "demand_served", "total_surplus")
 
 TRAINING_METRICS: dict[str, Metric] = {
     "agent_steps": Metric("steps", "decisions of all providers so far: the x axis of every training curve", "neither"),
@@ -124,7 +134,7 @@ def measure(outcomes: np.ndarray, *, horizon_s: float) -> dict[str, float]:
         raise ValueError(_nothing_due(len(outcomes), horizon_s))
     rows = outcomes.compress(inside)
     answered = rows["status"] == FINISHED
-    attained = _attained(rows)
+    attained = met_objectives(rows)
     age = horizon_s - rows["arrival_s"]
     latency = np.where(answered, rows["latency_s"], age)
     ttft = np.where(np.isfinite(rows["ttft_s"]), rows["ttft_s"], age)
@@ -189,6 +199,32 @@ def measure_trade(trade: Mapping[str, ArrayLike], rewards: Array) -> dict[str, f
     }
 
 
+def measure_buyers(outcomes: np.ndarray, scenario: "Scenario", *, profits: Array, welfare: float) -> dict[str, float]:
+    """Measure who gains from the paying users of one network's episode; a user waits until its answer or its deadline."""
+    if scenario.buyers is None:
+        return {}
+    rows = outcomes.compress(outcomes["buyer"] == 1)
+    served, inside = met_objectives(rows), due(rows["arrival_s"], rows["slo_s"], scenario.horizon_s)
+    waited_s = np.minimum(rows["latency_s"], rows["slo_s"])[(rows["seller"] >= 0) & (inside | served)]
+    surplus = _total(rows["value"][served]) - _total(rows["price"]) - scenario.buyers.latency_cost * _total(waited_s)
+    return {
+        "profit": _total(profits),
+        "consumer_surplus": surplus,
+        "demand_served": float(served[inside].mean()) if inside.any() else math.nan,
+        "total_surplus": welfare + scenario.reward.credit * surplus,
+    }
+
+
+def placed(outcomes: np.ndarray, horizon_s: float) -> np.ndarray:
+    """Drop the requests of paying users who left, and count the others at their seller. If none would be due, all stay."""
+    if "buyer" not in (outcomes.dtype.names or ()) or not outcomes["buyer"].any():
+        return outcomes
+    rows = outcomes.compress((outcomes["buyer"] == 0) | (outcomes["seller"] >= 0))
+    rows["origin"] = np.where(rows["buyer"] == 1, rows["seller"], rows["origin"])
+    longest_s = np.maximum(rows["slo_s"], np.minimum(THRESHOLDS[1] * rows["slo_s"], 0.9 * horizon_s))
+    return rows if due(rows["arrival_s"], longest_s, horizon_s).any() else outcomes
+
+
 def measure_providers(outcomes: np.ndarray, providers: int, *, horizon_s: float) -> dict[str, Array]:
     """Measure how the users of each provider were served, and how many answers it gave.
 
@@ -198,7 +234,7 @@ def measure_providers(outcomes: np.ndarray, providers: int, *, horizon_s: float)
     inside = due(outcomes["arrival_s"], outcomes["slo_s"], horizon_s)
     rows = outcomes.compress(inside)
     answered = rows["status"] == FINISHED
-    attained = _attained(rows)
+    attained = met_objectives(rows)
     latency = np.where(answered, rows["latency_s"], horizon_s - rows["arrival_s"])
     count = np.bincount(rows["origin"], minlength=providers).astype(np.float64)
     known = np.where(count > 0, count, math.nan)
@@ -272,7 +308,7 @@ def _is_prompt(rows: np.ndarray) -> NDArray[np.bool_]:
     return met
 
 
-def _attained(rows: np.ndarray) -> NDArray[np.bool_]:
+def met_objectives(rows: np.ndarray) -> NDArray[np.bool_]:
     return np.asarray(_is_prompt(rows) & (rows["latency_s"] <= rows["slo_s"]))
 
 

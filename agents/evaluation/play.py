@@ -46,8 +46,9 @@ class Episode:
             for table in (batch.counters(), batch.engines() if batch.terms.elastic else {})
         )
         trade = {name: values[0] for name, values in batch.trade().items()}
+        outcomes, horizon_s = batch.outcomes(), batch.scenario.horizon_s
         return (
-            metrics.measure(batch.outcomes(), horizon_s=batch.scenario.horizon_s)
+            metrics.measure(metrics.placed(outcomes, horizon_s), horizon_s=horizon_s)
             | metrics.measure_market(
                 wealth=batch.accounts()["wealth"][0],
                 rewards=self._rewards,
@@ -56,6 +57,9 @@ class Episode:
             )
             | metrics.measure_engines(engines)
             | (metrics.measure_trade(trade, self._rewards[: batch.present()[0]]) if batch.terms.payment else {})
+            | metrics.measure_buyers(
+                outcomes, batch.scenario, profits=batch.profits()[0], welfare=float(self._unshaped_rewards.sum())
+            )
         )
 
 

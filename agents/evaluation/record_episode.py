@@ -22,6 +22,7 @@ from wwwserve.conf import ConfigError
 from wwwserve.conf.command_line import market_of, parser, read_settings
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.unused import Unused
+from wwwserve.conf.validation import warn_once
 from wwwserve.envs.config_files import profiles as load_profiles
 from wwwserve.envs.scenario import Group, Scenario, check
 from wwwserve.envs.unused_settings import unused_settings
@@ -99,6 +100,9 @@ def record_episode(setup: EpisodeSetup, policies: "Sequence[LoadedPolicy]") -> d
     """
     from wwwserve.agents.policies.policy import load
 
+    if setup.scenario.buyers:
+        warn_once("env.buyers: nodes have no paying users, so these requests come from each provider's own users")
+        setup = replace(setup, scenario=replace(setup.scenario, buyers=None))
     first = play(setup, load("local_only"), replays=1) if not policies else None
     played = {policy.name: play(setup, policy, replays=setup.replays) for policy in policies}
     lead = first or next(iter(played.values()))
@@ -127,7 +131,7 @@ def play(setup: EpisodeSetup, policy: "LoadedPolicy", *, replays: int) -> dict[s
 
     returns  demand, providers, delay_s, reward, controller, dispatch and replays
     """
-    from wwwserve.market.action import FIXED_PRICE, LEVELS
+    from wwwserve.market.action import head_sizes, middle_price
 
     batch = _make_networks(replace(setup, scenario=setup.scenario.for_policy(policy.name)), policy.dispatch, replays)
     batch.set_controller(policy.controller)
@@ -136,7 +140,7 @@ def play(setup: EpisodeSetup, policy: "LoadedPolicy", *, replays: int) -> dict[s
     places, apart = _places(batch, setup), setup.scenario.delay_s
     heads = len(batch.action_names)
     rows, shape = replays * batch.providers, (replays, batch.providers, heads)
-    chosen = np.zeros((replays, heads, LEVELS), np.int64)
+    chosen = np.zeros((replays, heads, max(head_sizes(batch.masks.shape[-1]))), np.int64)
     player = policy.player_in(batch)
     player.reset(setup.scenario.decision_interval_s)
     costs = [{name: _value(profile, name) for name in COSTS} for profile in batch.world.profile]
@@ -145,10 +149,10 @@ def play(setup: EpisodeSetup, policy: "LoadedPolicy", *, replays: int) -> dict[s
             _set_pace(batch, costs, setup.pace[step], step * setup.scenario.decision_interval_s)
         actions = player.act(batch.observations.reshape(rows, -1), batch.masks.reshape(rows, -1)).reshape(shape)
         if step == 0 and setup.warm_up and setup.terms.elastic:
-            warm_up = np.array((*WARM_UP_ACTION, FIXED_PRICE)[:heads])
+            warm_up = np.array((*WARM_UP_ACTION, middle_price(len(batch.terms.markups)))[:heads])
             actions = within_mask(warm_up, batch.masks.reshape(rows, -1) != 0).reshape(shape)
         batch.step(actions)
-        for level in range(LEVELS):
+        for level in range(chosen.shape[2]):
             chosen[:, :, level] += (actions == level).sum(axis=1)
     outcomes, accounts, counters = batch.outcomes(), batch.accounts(), batch.counters()
     if setup.terms.payment:

@@ -40,6 +40,7 @@ SHOWN = (
     "unfinished_share",
     "welfare",
 )
+_BUYER_COLUMNS = {"price": ".3f", "demand_served": ".3f", "consumer_surplus": ",.0f", "profit": ",.0f"}
 
 SWEPT = ("slo_attainment", "latency_s_mean", "welfare")
 """Metrics of a run in the table of a sweep."""
@@ -90,6 +91,10 @@ class Evaluation:
         return any("price" in one.metrics for one in self.played.values())
 
     @property
+    def has_buyers(self) -> bool:
+        return any("profit" in one.metrics for one in self.played.values())
+
+    @property
     def is_shaped(self) -> bool:
         """Whether a reward function has changed the welfare."""
         return any(
@@ -99,7 +104,8 @@ class Evaluation:
 
     @property
     def shown_metrics(self) -> tuple[str, ...]:
-        return (*SHOWN, "unshaped_welfare") if self.is_shaped else SHOWN
+        shown = (*SHOWN, *_BUYER_COLUMNS) if self.has_buyers else SHOWN
+        return (*shown, "unshaped_welfare") if self.is_shaped else shown
 
     def estimate(self, policy: str, metric: str) -> Estimate | None:
         """Give the interquartile mean over seeds and its 95 % interval; None when a seed has no value.
@@ -225,7 +231,12 @@ def _elastic_table(evaluation: Evaluation) -> Table:
     shown = Table(title=title, caption="gpu_cost: share of always on. Differences are paired, with 95 % intervals.")
     shown.add_column("policy", overflow="fold", max_width=20)
     formats = {"slo_attainment": ".3f", "gpu_cost": ".2f", "latency_s_mean": ".1f", "welfare": ",.0f"}
-    for header in ("attainment", "gpu_cost", "latency (s)", "welfare"):
+    headers = ["attainment", "gpu_cost", "latency (s)", "welfare"]
+    if evaluation.has_buyers:
+        formats = _BUYER_COLUMNS | {"welfare": ",.0f"}
+        headers = [name.replace("_", "\n") for name in formats]
+        shown.caption = "welfare: of the providers. Differences are paired, with 95 % intervals."
+    for header in headers:
         shown.add_column(header, justify="right")
     if evaluation.is_shaped:
         formats["unshaped_welfare"] = ",.0f"

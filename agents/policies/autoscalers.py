@@ -181,10 +181,11 @@ class PricingRule(MeritOrder):
     elasticity: float = 1.9  # of the markup to the load
     least: float = 0.91  # the cheapest engines, which always run
     session_factor: float = 2.8  # on the load where prompts are shared: goodput ignores the memory that their caches need
+    markups = tuple[float, ...](PRICE_LEVELS)  # of the market; no field, since it is not tuned
     observation_version = OPEN_VERSION
 
     def act(self, observation: Array, mask: Array) -> NDArray[np.int64]:
-        return with_assumed_prices(super().act, observation, mask)
+        return with_assumed_prices(super().act, observation, mask, len(self.markups))
 
     def runs(self, observation: Array) -> Array:
         peers = unsquash(observation[:, AT.peers_alive], 8.0) + unsquash(observation[:, AT.peers_withdrawn], 4.0)
@@ -195,7 +196,7 @@ class PricingRule(MeritOrder):
     def routing(self, observation: Array) -> NDArray[np.int64]:
         load = np.maximum(unsquash(observation[:, [AT.load_with]], 0.7), 1e-3)
         wanted = self.markup * (load / 0.5) ** self.elasticity
-        price = np.abs(np.log(wanted / np.array(PRICE_LEVELS))).argmin(axis=1)
+        price = np.abs(np.log(wanted / np.array(self.markups))).argmin(axis=1)
         return np.column_stack([super().routing(observation), price])
 
 

@@ -45,11 +45,20 @@ from wwwserve.agents.policies.policy import (
     decide_switches,
     draw_stride,
 )
-from wwwserve.agents.policies.registry import CARD_FILE, CARD_VERSION, POLICY_FILE, PolicyError, action_levels, folder_of
+from wwwserve.agents.policies.registry import (
+    CARD_FILE,
+    CARD_VERSION,
+    POLICY_FILE,
+    PolicyError,
+    action_levels,
+    folder_of,
+    markups_of,
+    require_markups,
+)
 from wwwserve.agents.training.settings import Learner
-from wwwserve.market.action import ACTION_NVEC, ACTION_VERSION, LEVELS, MASK_SIZE, OPEN_MASK_SIZE
+from wwwserve.market.action import ACTION_NVEC, ACTION_VERSION, MASK_SIZE, PRICE_LEVELS
 from wwwserve.market.market_config import OPEN_VERSION
-from wwwserve.market.observation import FLEET_VERSION, NAMES_BY_VERSION, OBSERVATION_SIZE, SIZE_BY_VERSION, action_names
+from wwwserve.market.observation import FLEET_VERSION, NAMES_BY_VERSION, OBSERVATION_SIZE, SIZE_BY_VERSION, action_names, mask_size
 from wwwserve.market.quotes import WEIGHT_NAMES
 
 TOLERANCE = 1e-5
@@ -201,6 +210,7 @@ def export(
     *,
     decision_interval_s: float = 20.0,
     vec_normalize: VecNormalize | None = None,
+    price_levels: Sequence[float] | None = None,
 ) -> Path:
     """Write policy.onnx and card.yaml into a temporary folder, check them, and only then put them under `folder`.
 
@@ -212,6 +222,7 @@ def export(
     origin   the record of a run of train.py; other trainers leave it out
     decision_interval_s  of the training, without an origin; a node that asks more often then releases no more GPUs
     vec_normalize  of the training, whose statistics of observations become part of the network; None = the model's, if it has one
+    price_levels   `market.price_levels` of the training, each with a logit; None = the origin's, or else the default five
     returns  folder
     errors   PolicyError for a policy of another layout, weights that are not finite, or an ONNX file that acts differently
              on observations from the simulator
@@ -223,7 +234,8 @@ def export(
     origin = origin or Origin({"decision_interval_s": decision_interval_s}, {}, Source(None, dirty=False), steps, 0.0, None, "", {})
     trained = policy.policy if isinstance(policy, BaseAlgorithm) else policy
     actor = actor_of(trained, target.name)
-    _check_logits(actor, target.name)
+    markups = _markups(target.name, price_levels, origin)
+    _check_logits(actor, target.name, len(markups))
     vec_normalize = vec_normalize or _vec_normalize_of(policy, target.name)
     if vec_normalize is not None and vec_normalize.norm_obs:
         actor = _NormalizedActor(actor, vec_normalize, target.name).eval()
@@ -238,7 +250,8 @@ def export(
         staging = Path(outer) / target.name
         staging.mkdir()
         (staging / POLICY_FILE).write_bytes(content)
-        (staging / CARD_FILE).write_text(_card(target.name, origin, hashlib.sha256(content).hexdigest(), actor), encoding="utf-8")
+        card = _card(target.name, origin, hashlib.sha256(content).hexdigest(), actor, markups)
+        (staging / CARD_FILE).write_text(card, encoding="utf-8")
         _check_agreement(OnnxPolicy(staging), actor, trained, vec_normalize)
         if target.exists():
             for name in (POLICY_FILE, CARD_FILE):  # between the two, the card's checksum keeps the policy from being loaded
@@ -246,6 +259,15 @@ def export(
         else:
             os.rename(staging, target)
     return target
+
+
+def _markups(name: str, price_levels: Sequence[float] | None, origin: Origin) -> list[float]:
+    market = origin.config.get("market")
+    if price_levels is None and isinstance(market, Mapping):
+        price_levels = market.get("price_levels")
+    markups: list[float] = plain(PRICE_LEVELS if price_levels is None else price_levels)
+    require_markups(f"{name}: price_levels", markups)
+    return markups
 
 
 def _check_agreement(
@@ -351,26 +373,31 @@ def _check_layout(policy: SB3Policy, name: str) -> None:
     spaces = policy.observation_space, policy.action_space
     fits = isinstance(spaces[0], Box) and spaces[0].shape in [(size,) for size in SIZE_BY_VERSION.values()]
     heads = len(action_names(flatdim(spaces[0])))
-    if not fits or not isinstance(spaces[1], MultiDiscrete) or tuple(spaces[1].nvec) != (LEVELS,) * heads:
+    if (
+        not fits
+        or not isinstance(spaces[1], MultiDiscrete)
+        or spaces[1].shape != (heads,)
+        or tuple(spaces[1].nvec[:3]) != ACTION_NVEC
+    ):
         expected = f"Box({SIZE_BY_VERSION[3]},) or Box({OBSERVATION_SIZE},) to MultiDiscrete({list(ACTION_NVEC)})"
         expected += f", or Box({SIZE_BY_VERSION[OPEN_VERSION]},) to four such heads"
         raise PolicyError(f"{name}: the policy must map {expected}, got {spaces[0]} to {spaces[1]}; {_SERVABLE}")
 
 
-def _check_logits(actor: torch.nn.Module, name: str) -> None:
+def _check_logits(actor: torch.nn.Module, name: str, prices: int) -> None:
     rule = (
         f"{name}: the actor must map observations (n, {SIZE_BY_VERSION[3]}) or (n, {OBSERVATION_SIZE}) to logits (n, {MASK_SIZE})"
-        f", or (n, {SIZE_BY_VERSION[OPEN_VERSION]}) to (n, {OPEN_MASK_SIZE})"
+        f", or (n, {SIZE_BY_VERSION[OPEN_VERSION]}) to (n, {MASK_SIZE + prices}) for {prices} price_levels"
     )
     try:
         logits = ActorPolicy(actor, 0).step(np.zeros((2, SIZE_BY_VERSION[version_of(actor)]), np.float32))
     except (RuntimeError, IndexError, TypeError, AttributeError) as error:
         raise PolicyError(f"{rule}, got {error!r}; {_SERVABLE}") from error
-    if logits.shape != (2, OPEN_MASK_SIZE if version_of(actor) == OPEN_VERSION else MASK_SIZE):
+    if logits.shape != (2, mask_size(SIZE_BY_VERSION[version_of(actor)], prices)):
         raise PolicyError(f"{rule}, got {logits.shape} for n = 2; {_SERVABLE}")
 
 
-def _card(name: str, origin: Origin, digest: str, actor: torch.nn.Module) -> str:
+def _card(name: str, origin: Origin, digest: str, actor: torch.nn.Module, markups: Sequence[float]) -> str:
     """Write the card of a policy as YAML."""
     memory_size, version = getattr(actor, "memory_size", 0), version_of(actor)
     interval = {"interval_s": _interval_s(origin.config)} if version > 2 else {}
@@ -388,7 +415,7 @@ def _card(name: str, origin: Origin, digest: str, actor: torch.nn.Module) -> str
             "seeds": plain(origin.seeds),
             "scores": plain(origin.scores),
             "observation": {"version": version, "names": list(NAMES_BY_VERSION[version]), **normalized},
-            "action": {"version": ACTION_VERSION, "levels": plain(action_levels(version)), **interval},
+            "action": {"version": ACTION_VERSION, "levels": plain(action_levels(version, markups)), **interval},
             **({"ceiling": vars(CEILING)} if version == FLEET_VERSION else {}),
             **({"memory": {"size": memory_size, "interval_s": _interval_s(origin.config)}} if memory_size else {}),
             **({"quote_weights": dict(zip(WEIGHT_NAMES, origin.quote_weights, strict=True))} if any(origin.quote_weights) else {}),
@@ -442,7 +469,7 @@ def put_start(settings: Learner, hidden: torch.nn.Module, heads: torch.nn.Module
     added = max(own.shape[1] - SIZE_BY_VERSION[policy.observation_version], 0) if own.shape[1] in SIZE_BY_VERSION.values() else 0
     if first in weights:
         weights[first] = torch.nn.functional.pad(weights[first], (0, added))  # an older policy ignores the newer entries
-    new_logits = len(actor.state_dict()["heads.bias"]) - LEVELS * len(policy.card["action"]["levels"])
+    new_logits = len(actor.state_dict()["heads.bias"]) - MASK_SIZE - len(markups_of(policy.card))
     if new_logits < 0:
         raise PolicyError(f"agents.warm_start: {policy.name} sets prices, and this market has none; use market=open")
     for name in weights.keys() & {"heads.weight", "heads.bias"}:  # a new price head draws all levels alike

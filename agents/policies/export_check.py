@@ -12,7 +12,7 @@ from stable_baselines3.common.vec_env import VecNormalize
 
 from wwwserve.agents.policies.policy import OnnxPolicy, UniformPolicy
 from wwwserve.envs.config_files import Simulation, scenario, terms
-from wwwserve.market.action import LEVELS
+from wwwserve.market.action import head_sizes
 from wwwserve.market.observation import AT
 
 _SIMULATIONS = {2: ("wwwserve", "quotes"), 3: ("waves", "elastic"), 4: ("fleets", "elastic"), 5: ("waves", "open")}
@@ -56,7 +56,9 @@ def log_prob_gap(exported: OnnxPolicy, trained: BasePolicy, vec_normalize: VecNo
             actions, expected = _rollout(trained, torch.tensor(normalized, device=trained.device))
     finally:
         trained.set_training_mode(was_training)
-    log_probs = logits.reshape(*actions.shape, LEVELS).log_softmax(-1).gather(-1, actions[..., None]).sum((-2, -1))
+    heads = torch.split(logits, list(head_sizes(logits.shape[-1])), -1)
+    chosen = [head.log_softmax(-1).gather(-1, actions[..., [index]]) for index, head in enumerate(heads)]
+    log_probs = torch.cat(chosen, -1).sum(-1)
     return float((log_probs - expected).abs().max() / logits.abs().max().clamp(min=1.0))
 
 

@@ -20,7 +20,7 @@ from numpy.typing import NDArray
 os.environ.setdefault("ORT_DISABLE_TELEMETRY", "1")  # onnxruntime sends usage data to its maker by default
 import onnxruntime
 
-from wwwserve.agents.policies.autoscalers import AUTOSCALERS, Autoscaler, TunedAutoscaler
+from wwwserve.agents.policies.autoscalers import AUTOSCALERS, Autoscaler, PricingRule, TunedAutoscaler
 from wwwserve.agents.policies.fleet_rules import CEILING, FloorOnly, TargetRule, has_load, is_surplus, switch
 from wwwserve.agents.policies.price_head import at_fixed_markup, has_prices, with_assumed_prices
 from wwwserve.agents.policies.registry import (
@@ -31,9 +31,11 @@ from wwwserve.agents.policies.registry import (
     Controller,
     Dispatch,
     PolicyError,
+    check_markups,
     entry_of,
     find,
     market_difference,
+    markups_of,
     read_card,
     split_quote,
     task_difference,
@@ -41,7 +43,15 @@ from wwwserve.agents.policies.registry import (
 from wwwserve.agents.policies.rules import RULES, specialist, specialist_with_quotes, within_mask
 from wwwserve.conf import ConfigError, import_named, validate
 from wwwserve.conf.validation import warn_once
-from wwwserve.market.action import ACTION_NVEC, FIXED_PRICE, LEVELS, NOOP, OPEN_ACTION_NAMES, OPEN_MASK_SIZE, PRICE_LEVELS
+from wwwserve.market.action import (
+    ACTION_NVEC,
+    LEVELS,
+    MASK_SIZE,
+    NOOP,
+    OPEN_ACTION_NAMES,
+    by_head,
+    head_sizes,
+)
 from wwwserve.market.market_config import OPEN_VERSION, MarketConfig
 from wwwserve.market.observation import AT, FLEET_VERSION, NAMES_BY_VERSION, OBSERVATION_SIZE, SIZE_BY_VERSION, action_names
 from wwwserve.market.power import RELEASE, START
@@ -72,7 +82,7 @@ class Policy(Protocol):
 
     One that releases GPUs has the attribute `observation_version = 3`. Others get version 2, and their commit level 0 becomes 1.
     With `observation_version = 4`, it plays behind a front door with a target for attainment. With 5, it sets prices in the
-    open market: its mask has 5 more entries, and its action a fourth level.
+    open market: its mask has one more entry per level of price, and its action a fourth level.
     """
 
     def reset(self, decision_interval_s: float) -> None:
@@ -168,8 +178,12 @@ class LoadedPolicy:
                 party.seek(networks, decisions)
 
     def adapt(self, terms: MarketConfig) -> None:
-        """Tell the policy in which market it plays: `specialist` has another tuning where there are quotes."""
+        """Tell the policy in which market it plays: `specialist` has another tuning where there are quotes.
+
+        errors   PolicyError if the market lacks the policy's levels of price
+        """
         for policy in self._parties():
+            _adapt_prices(policy, terms)
             if isinstance(policy, OnnxPolicy | RulePolicy):
                 policy.lacks_market = False
             if isinstance(policy, RulePolicy) and policy.rule in {specialist, specialist_with_quotes}:
@@ -177,11 +191,25 @@ class LoadedPolicy:
             is_built_in = isinstance(policy, ConstantPolicy | Autoscaler)
             if terms.payment and not is_built_in and not _sets_prices(policy):
                 name = getattr(policy, "name", self.name)
-                warn_once(f"{name}: has no price head, so it plays at a fixed markup of {PRICE_LEVELS[FIXED_PRICE]:g}")
+                warn_once(f"{name}: has no price head, so it plays at a fixed markup of {terms.fixed_markup:g}")
 
     def _parties(self) -> list[Policy]:
         default = self.policy.default.policy if isinstance(self.policy, MixedPolicy) else self.policy
         return [default, *(one.policy for one in self.overrides.values())]
+
+
+def _adapt_prices(policy: Policy, terms: MarketConfig) -> None:
+    if isinstance(policy, OnnxPolicy):
+        check_markups(policy.name, policy.card, terms)
+    elif isinstance(policy, PricingRule):
+        policy.markups = terms.markups
+    elif isinstance(policy, ConstantPolicy):
+        _check_price_level(policy.name, policy.levels, len(terms.markups))
+
+
+def _check_price_level(name: str, levels: Sequence[int], count: int) -> None:
+    if len(levels) > HEADS and levels[HEADS] >= count:
+        raise PolicyError(f"{name}: the level of price must be in [0, {count - 1}], got {levels[HEADS]}; see market.price_levels")
 
 
 def _sets_prices(policy: Policy) -> bool:
@@ -255,8 +283,8 @@ class ConstantPolicy:
 
         errors  PolicyError for levels that do not exist
         """
-        whole = all(isinstance(level, int | np.integer) and 0 <= level < LEVELS for level in levels)
-        if len(levels) not in (HEADS, HEADS + 1) or not whole:
+        whole = all(isinstance(level, int | np.integer) and level >= 0 for level in levels)
+        if len(levels) not in (HEADS, HEADS + 1) or not whole or max(levels[:HEADS]) >= LEVELS:
             raise PolicyError(
                 f"{name}: levels must be {HEADS} integers in [0, {LEVELS - 1}] (accept, forward, commit), got {list(levels)}; "
                 "a fourth may set the price"
@@ -275,6 +303,7 @@ class ConstantPolicy:
 
     def _act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
         allowed = _allowed(mask, len(observation), _heads_of(observation))
+        _check_price_level(self.name, self.levels[: allowed.shape[1]], mask.shape[1] - MASK_SIZE)
         return within_mask(np.asarray(self.wanted(observation))[..., : allowed.shape[1]], allowed)
 
     def wanted(self, observation: np.ndarray) -> Actions:
@@ -453,7 +482,7 @@ class OnnxPolicy:
         """Compute the logits of all heads.
 
         observation  (n, OBSERVATION_SIZE) float32, finite
-        returns      (n, 5 * heads) float32: those of accept, forward, commit and, in version 5, price
+        returns      (n, levels of all heads) float32: those of accept, forward, commit and, in version 5, price
         errors       PolicyError for another shape, or for values that are not finite, going in or coming out
         """
         rows = np.ascontiguousarray(observation, np.float32)
@@ -486,7 +515,7 @@ class OnnxPolicy:
             observation[:, [AT.committed, AT.powered]] = 1.0
             mask[:, 2 * LEVELS + RELEASE] = observation[:, AT.online] == 0.0
         if self.observation_version == OPEN_VERSION:
-            return with_assumed_prices(self._act, observation, mask)
+            return with_assumed_prices(self._act, observation, mask, len(markups_of(self.card)))
         return self._act(observation, mask)
 
     def _act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
@@ -517,12 +546,12 @@ def decide_switches(logits: np.ndarray, observation: np.ndarray, mask: np.ndarra
 
 
 def choose_levels(logits: np.ndarray, mask: np.ndarray, seed: Sequence[int] | None, skipped_rows: int = 0) -> Actions:
-    """Draw possible levels from logits, (n, 5 * heads) -> (n, heads); without a seed, take the most probable ones."""
-    heads = len(OPEN_ACTION_NAMES) if logits.shape[-1] == OPEN_MASK_SIZE else HEADS
-    score = logits.reshape(-1, heads, LEVELS)
-    shape = (skipped_rows + len(score), heads, LEVELS)
+    """Draw possible levels from logits, (n, levels of all heads) -> (n, heads); without a seed, take the most probable ones."""
+    score = by_head(logits.reshape(-1, logits.shape[-1]))
+    allowed = _allowed(mask, len(score), score.shape[1], logits.shape[-1])
+    shape = (skipped_rows + len(score), *score.shape[1:])
     noise = 0.0 if seed is None else np.random.default_rng(seed).gumbel(size=shape)[skipped_rows:]
-    return _best(score + noise, _allowed(mask, len(score), heads))  # the top score after Gumbel noise is a draw of the softmax
+    return _best(score + noise, allowed)  # the top score after Gumbel noise is a draw of the softmax
 
 
 class PartlyFixedPolicy(OnnxPolicy):
@@ -530,13 +559,15 @@ class PartlyFixedPolicy(OnnxPolicy):
 
     def __init__(self, folder: str | Path, levels: Sequence[int], *, sample_seed: int | None = 0) -> None:
         """Take a level for each head, -1 for the policy's own; the rest and the errors as in OnnxPolicy."""
-        heads = len(action_names(len(read_card(Path(folder))["observation"]["names"])))
+        prices = len(markups_of(read_card(Path(folder))))
+        heads = len(head_sizes(MASK_SIZE + prices))
         if len(levels) > heads:
             raise PolicyError(f"{folder}: has {heads} heads, got {len(levels)} levels to hold; leave out the last")
-        self._held_logits = np.zeros((heads, LEVELS), np.float32)
+        _check_price_level(str(folder), levels, prices)
+        self._held_logits = np.zeros(MASK_SIZE + prices, np.float32)
         for head, level in enumerate(levels):
             if level >= 0:
-                self._held_logits[head, level] = CERTAIN
+                self._held_logits[head * LEVELS + level] = CERTAIN
         super().__init__(folder, sample_seed=sample_seed)
 
     def logits(self, observation: np.ndarray) -> NDArray[np.float32]:
@@ -698,7 +729,7 @@ def _open(path: Path, card: Mapping[str, Any], content: bytes) -> Any:
     inputs = SIZE_BY_VERSION[card["observation"]["version"]]
     for kind, nodes, name, width, memory in (
         ("input", session.get_inputs(), INPUT, inputs, MEMORY_INPUT),
-        ("output", session.get_outputs(), OUTPUT, LEVELS * len(action_names(inputs)), MEMORY_OUTPUT),
+        ("output", session.get_outputs(), OUTPUT, MASK_SIZE + len(markups_of(card)), MEMORY_OUTPUT),
     ):
         shapes = [(node.name, node.type, node.shape[1:], isinstance(node.shape[0], int)) for node in nodes]
         widths = {name: width} | ({memory: card["memory"]["size"]} if "memory" in card else {})
@@ -713,13 +744,14 @@ def _heads_of(observation: np.ndarray) -> int:
     return len(action_names(np.shape(observation)[-1]))
 
 
-def _allowed(mask: np.ndarray, count: int, heads: int) -> NDArray[np.bool_]:
-    """Check an action mask: (n, 5 * heads) -> (n, heads, 5) bool; every head must have a possible level."""
-    if np.shape(mask) != (count, heads * LEVELS):
-        raise PolicyError(
-            f"mask must have shape ({count}, {heads * LEVELS}), as many rows as the observation, got {np.shape(mask)}"
-        )
-    allowed: NDArray[np.bool_] = np.asarray(mask != 0).reshape(count, heads, LEVELS)
+def _allowed(mask: np.ndarray, count: int, heads: int, width: int | None = None) -> NDArray[np.bool_]:
+    """Check an action mask and split it by head, each of which must have a possible level; `width` None: any number of prices."""
+    if width is None:
+        has_price_head = heads > HEADS and np.ndim(mask) == 2 and np.shape(mask)[1] > MASK_SIZE
+        width = np.shape(mask)[1] if has_price_head else heads * LEVELS
+    if np.shape(mask) != (count, width):
+        raise PolicyError(f"mask must have shape ({count}, {width}), as many rows as the observation, got {np.shape(mask)}")
+    allowed = by_head(np.asarray(mask != 0))
     if not allowed.any(axis=2).all():
         row, head = np.argwhere(~allowed.any(axis=2))[0]
         raise PolicyError(f"mask must leave a level of {OPEN_ACTION_NAMES[head]} possible, got none in row {row}")

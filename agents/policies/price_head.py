@@ -5,7 +5,7 @@ from collections.abc import Callable
 import numpy as np
 from numpy.typing import NDArray
 
-from wwwserve.market.action import ACTION_NAMES, FIXED_PRICE, LEVELS, MASK_SIZE
+from wwwserve.market.action import ACTION_NAMES, LEVELS, MASK_SIZE, middle_price
 from wwwserve.market.market_config import OPEN_VERSION
 from wwwserve.market.observation import PRICE_AT, SIZE_BY_VERSION
 
@@ -23,13 +23,13 @@ def at_fixed_markup(act: Act, observation: np.ndarray, mask: np.ndarray) -> NDAr
     levels = act(np.ascontiguousarray(observation[:, : SIZE_BY_VERSION[3]]), mask[:, :MASK_SIZE])
     if np.shape(levels) != (len(observation), len(ACTION_NAMES)):  # the market refuses it
         return levels
-    return np.pad(levels, ((0, 0), (0, 1)), constant_values=FIXED_PRICE)
+    return np.pad(levels, ((0, 0), (0, 1)), constant_values=middle_price(mask.shape[1] - MASK_SIZE))
 
 
-def with_assumed_prices(act: Act, observation: np.ndarray, mask: np.ndarray) -> NDArray[np.int64]:
+def with_assumed_prices(act: Act, observation: np.ndarray, mask: np.ndarray, price_count: int = LEVELS) -> NDArray[np.int64]:
     """Ask a policy with four heads; where prices are fixed, show it middling ones and ample credit, and drop its price."""
     if np.shape(observation)[1:] != (SIZE_BY_VERSION[3],):
         return act(observation, mask)
     padded = np.pad(observation, ((0, 0), (0, len(PRICE_AT))), constant_values=0.5)
     padded[:, PRICE_AT.runway] = 1.0
-    return act(padded, np.pad(mask, ((0, 0), (0, LEVELS)), constant_values=1))[:, :-1]
+    return act(padded, np.pad(mask, ((0, 0), (0, price_count)), constant_values=1))[:, :-1]

@@ -6,7 +6,7 @@ A policy is built in, a constant action, a folder on disk with a network and its
 import difflib
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Literal, NamedTuple
 
@@ -15,15 +15,22 @@ import yaml
 from wwwserve.conf import ConfigError
 from wwwserve.conf.files import parse_yaml
 from wwwserve.conf.validation import warn_once
-from wwwserve.market.action import ACCEPT_LEVELS, ACTION_VERSION, COMMIT_LEVELS, FORWARD_LEVELS, LEVELS, PRICE_LEVELS
-from wwwserve.market.market_config import DISPATCHES, OPEN_VERSION, Dispatch, MarketConfig
+from wwwserve.market.action import (
+    ACCEPT_LEVELS,
+    ACTION_VERSION,
+    COMMIT_LEVELS,
+    FORWARD_LEVELS,
+    LEVELS,
+    PRICE_LEVELS,
+)
+from wwwserve.market.market_config import DISPATCHES, OPEN_VERSION, Dispatch, MarketConfig, check_price_levels
 from wwwserve.market.observation import NAMES_BY_VERSION
 from wwwserve.market.quotes import WEIGHT_NAMES
 
 FOLDER = "policies_trained"
 """Of the shipped policies, in ROOT."""
 ROOT = Path(__file__).resolve().parents[2]
-HELD = re.compile(rf":((?:[0-{LEVELS - 1}x]-){{2,3}}[0-{LEVELS - 1}x])$")
+HELD = re.compile(rf":((?:[0-{LEVELS - 1}x]-){{2}}[0-{LEVELS - 1}x](?:-(?:x|\d+))?)$")
 """Behind the name of a trained policy: levels that are held fixed, such as ppo_wwwserve:x-x-4; what the others are worth shows."""
 CLASS = re.compile(r"[A-Za-z_][\w.]*:[A-Za-z_]\w*")
 """A policy outside this project: package.module:Class."""
@@ -144,7 +151,7 @@ def _levels(text: str) -> tuple[int, ...]:
     """Read constant:ACCEPT,FORWARD,COMMIT, or with dashes, which lists of names leave whole."""
     parts = text.removeprefix("constant:").replace("-", ",").split(",")
     whole = text.startswith("constant:") and len(parts) in (3, 4) and all(part.strip().isdecimal() for part in parts)
-    if not whole or any(int(part) >= LEVELS for part in parts):
+    if not whole or any(int(part) >= LEVELS for part in parts[:3]):
         raise PolicyError(
             f"policies: {text} must be constant:ACCEPT-FORWARD-COMMIT with levels in [0, {LEVELS - 1}], such as constant:3-2-2"
         )
@@ -166,9 +173,9 @@ def sets_prices(name: str) -> bool:
     return name.partition(":")[0] in OPEN_KINDS or len(named.levels or ()) > len(ACTION_LEVELS)
 
 
-def action_levels(observation_version: int) -> dict[str, Any]:
+def action_levels(observation_version: int, markups: Sequence[float] = PRICE_LEVELS) -> dict[str, Any]:
     """The values of each head's levels, as a card lists them."""
-    return ACTION_LEVELS | {"price": PRICE_LEVELS} if observation_version == OPEN_VERSION else ACTION_LEVELS
+    return ACTION_LEVELS | {"price": markups} if observation_version == OPEN_VERSION else ACTION_LEVELS
 
 
 def read_card(folder: Path) -> dict[str, Any]:
@@ -195,8 +202,10 @@ def read_card(folder: Path) -> dict[str, Any]:
         raise PolicyError(f"{path}: observation.version is {version}, this build needs 2, 3, 4 or 5; {way_out}")
     _expect(path, card, "observation.names", list(NAMES_BY_VERSION[version]), way_out)
     _expect(path, card, "action.version", ACTION_VERSION, way_out)
-    for head, levels in action_levels(version).items():
+    for head, levels in ACTION_LEVELS.items():
         _expect(path, card, f"action.levels.{head}", list(levels), way_out)
+    if version == OPEN_VERSION:
+        require_markups(f"{path}: action.levels.price", entry_of(path, card, "action.levels.price"))
     if "memory" in card:
         size, interval_s = (entry_of(path, card, f"memory.{key}") for key in ("size", "interval_s"))
         if not (isinstance(size, int) and 0 < size <= 65_536 and isinstance(interval_s, int | float) and 0 <= interval_s <= 1e7):
@@ -206,6 +215,28 @@ def read_card(folder: Path) -> dict[str, Any]:
         if name not in WEIGHT_NAMES or not isinstance(weight, int | float) or not -20 <= weight <= 20:
             raise PolicyError(f"{path}: quote_weights must map WEIGHT_NAMES to [-20, 20], got {name}: {weight}; {way_out}")
     return dict(card)
+
+
+def require_markups(key: str, levels: object) -> None:
+    try:
+        check_price_levels(key, levels)
+    except ValueError as error:
+        raise PolicyError(str(error)) from None
+
+
+def markups_of(card: Mapping[str, Any]) -> tuple[float, ...]:
+    """The levels of a trained policy's price head; empty if it has none."""
+    return tuple(card["action"]["levels"].get("price", ()))
+
+
+def check_markups(name: str, card: Mapping[str, Any], terms: MarketConfig) -> None:
+    """Refuse a market in which a policy's levels of price would mean other markups than in its training."""
+    if terms.payment and markups_of(card) not in ((), terms.markups):
+        trained, here = (",".join(map(str, levels)) for levels in (markups_of(card), terms.markups))
+        raise PolicyError(
+            f"{name}: was trained with market.price_levels=[{trained}], and this market has [{here}]; "
+            "use the market of its training, or train it for this one"
+        )
 
 
 def task_difference(card: Mapping[str, Any], scenario: str, *, low_effort: bool) -> str | None:

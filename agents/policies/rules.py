@@ -5,7 +5,7 @@ from collections.abc import Callable
 import numpy as np
 from numpy.typing import NDArray
 
-from wwwserve.market.action import ALL_TIERS, COMMIT_LEVELS, LEVELS, TIERS
+from wwwserve.market.action import ALL_TIERS, COMMIT_LEVELS, TIERS, by_head
 from wwwserve.market.observation import AT, TIER_ENTRIES
 
 PATIENT = TIERS - 1
@@ -19,7 +19,7 @@ def unsquash(entry: NDArray[np.float32], half: float) -> NDArray[np.float32]:
 
 def within_mask(levels: NDArray[np.int64], mask: NDArray[np.bool_]) -> NDArray[np.int64]:
     """Replace each level that the mask forbids by the lowest allowed one; levels are (n, heads) or (heads,)."""
-    allowed = mask.reshape(len(mask), np.shape(levels)[-1], LEVELS)
+    allowed = by_head(mask) if mask.ndim == 2 else mask
     is_allowed = allowed[np.arange(len(mask))[:, None], np.arange(allowed.shape[1]), levels]
     return np.where(is_allowed, levels, allowed.argmax(axis=2))
 

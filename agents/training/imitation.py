@@ -11,7 +11,7 @@ from wwwserve.agents.training.levels import IMPOSSIBLE
 from wwwserve.agents.training.settings import Imitation
 from wwwserve.agents.training.whitening import whitened
 from wwwserve.envs.batch import BatchedMarket
-from wwwserve.market.action import LEVELS
+from wwwserve.market.action import head_sizes
 from wwwserve.market.observation import AT
 
 _MINIBATCH = 512
@@ -43,6 +43,11 @@ def _demonstrate(name: str, market: BatchedMarket, episodes: int, noise: float, 
     return _Demonstration(reward, *(torch.from_numpy(np.concatenate(parts)) for parts in (seen, chosen, allowed)))
 
 
+def _cross_entropy(logits: torch.Tensor, levels: torch.Tensor, smoothing: float) -> torch.Tensor:
+    heads = zip(torch.split(logits, list(head_sizes(logits.shape[1])), 1), levels.T, strict=True)
+    return torch.stack([torch.nn.functional.cross_entropy(*head, label_smoothing=smoothing) for head in heads]).mean()
+
+
 def imitate(settings: Imitation, actor: torch.nn.Module, markets: Sequence[BatchedMarket], seed: int) -> list[str]:
     """Fit an actor, in each market, to the teacher that earns most there; returns these teachers. Reset the markets afterwards."""
 
@@ -61,11 +66,11 @@ def imitate(settings: Imitation, actor: torch.nn.Module, markets: Sequence[Batch
     with whitened(actor, optimizer, enabled=True):
         for update in range(updates):
             part = torch.randint(len(inputs), (_MINIBATCH,))
-            logits = actor(inputs[part]).reshape(-1, LEVELS)
+            logits = actor(inputs[part])
             if settings.masked:
-                logits = logits.masked_fill(~masks[part].reshape(-1, LEVELS), IMPOSSIBLE)
+                logits = logits.masked_fill(~masks[part], IMPOSSIBLE)
             optimizer.zero_grad()
-            torch.autograd.backward(torch.nn.functional.cross_entropy(logits, targets[part].flatten(), label_smoothing=smoothing))
+            torch.autograd.backward(_cross_entropy(logits, targets[part], smoothing))
             optimizer.param_groups[0]["lr"] = _LEARNING_RATE * (1.0 - update / updates)
             optimizer.step()
     return teachers

@@ -1,12 +1,13 @@
-"""The chances of an agent's levels, computed together: categorical distributions of the same size."""
+"""The chances of an agent's levels, computed together: categorical distributions, padded to one size."""
 
 from typing import Any, Self
 
 import torch
 from stable_baselines3.common.distributions import MultiCategoricalDistribution
 from torch import Tensor
+from torch.nn.functional import pad
 
-from wwwserve.market.action import ACTION_NVEC, LEVELS
+from wwwserve.market.action import ACTION_NVEC, LEVELS, head_sizes
 
 HEADS = len(ACTION_NVEC)
 IMPOSSIBLE = -1e9
@@ -30,7 +31,11 @@ def sample_action(logits: Tensor, masks: Tensor | None = None, random: torch.Gen
 
 def _heads(logits: Tensor, masks: Tensor | None) -> Tensor:
     logits = logits if masks is None else logits.masked_fill(~masks, IMPOSSIBLE)
-    return logits.reshape(*logits.shape[:-1], logits.shape[-1] // LEVELS, LEVELS)
+    sizes = head_sizes(logits.shape[-1])
+    if sizes[-1] == LEVELS:
+        return logits.reshape(*logits.shape[:-1], len(sizes), LEVELS)
+    heads = torch.split(logits, list(sizes), -1)
+    return torch.stack([pad(head, (0, max(sizes) - head.shape[-1]), value=IMPOSSIBLE) for head in heads], -2)
 
 
 def chosen(chances: Tensor, actions: Tensor) -> Tensor:

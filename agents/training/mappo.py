@@ -26,8 +26,7 @@ from wwwserve.agents.training.tanh import Tanh
 from wwwserve.agents.training.tracker import Tracker
 from wwwserve.agents.training.view import View
 from wwwserve.agents.training.whitening import whitened
-from wwwserve.market.action import LEVELS
-from wwwserve.market.observation import AT, OBSERVATION_SIZE, action_names
+from wwwserve.market.observation import AT, OBSERVATION_SIZE, mask_size
 
 SLOWEST = 0.05
 """Least weight of an iteration's returns in the running scale of values."""
@@ -44,13 +43,15 @@ def layers(sizes: Sequence[int]) -> nn.Sequential:
 class Actor(nn.Module):
     """One provider's observation -> logits of all heads; its layers are named as those of an exported policy."""
 
-    def __init__(self, hidden: Sequence[int], view: str | None = None, inputs: int = OBSERVATION_SIZE) -> None:
+    def __init__(
+        self, hidden: Sequence[int], view: str | None = None, inputs: int = OBSERVATION_SIZE, logits: int | None = None
+    ) -> None:
         super().__init__()
         self.observation_size = inputs
         self.view = View(view, inputs) if view else nn.Identity()
         sizes = [self.view.size if isinstance(self.view, View) else inputs, *hidden]
         self.hidden = layers(sizes)
-        self.heads = nn.Linear(sizes[-1], LEVELS * len(action_names(inputs)))
+        self.heads = nn.Linear(sizes[-1], logits or mask_size(inputs))
 
     def forward(self, observations: Tensor) -> Tensor:
         """(n, OBSERVATION_SIZE) -> (n, MASK_SIZE)."""
@@ -210,7 +211,8 @@ class MappoAlgorithm:
         self.market, self.settings = market, settings
         self.random = torch.Generator().manual_seed(seed)
         inputs = market.observations.shape[-1]
-        self.actor, self.critic = Actor(settings.hidden, settings.observation, inputs), Critic(settings.critic_hidden, inputs)
+        self.actor = Actor(settings.hidden, settings.observation, inputs, market.masks.shape[-1])
+        self.critic = Critic(settings.critic_hidden, inputs)
         start_small(self.actor, self.actor.heads, 0.01, self.random)
         start_small(self.critic, self.critic.value, 1.0, self.random)
         self.actor_adam = torch.optim.Adam(self.actor.parameters(), eps=1e-5)

@@ -15,7 +15,7 @@ from wwwserve.agents.policies.policy import Policy
 from wwwserve.agents.progress import progress_bar
 from wwwserve.agents.training.settings import QuoteSearch
 from wwwserve.envs.batch import BatchedMarket
-from wwwserve.market.action import LEVELS
+from wwwserve.market.action import head_sizes
 from wwwserve.market.quote_function import QuoteFunction
 
 _DECAY = 0.02
@@ -50,7 +50,7 @@ def _returns(market: BatchedMarket, levels: Policy) -> NDArray[np.float64]:
     market.reset()
     levels.reset(market.scenario.decision_interval_s)
     total, rows, twins = np.zeros(market.networks), market.rewards.size // 2, (levels, copy.deepcopy(levels))
-    heads = market.masks.shape[-1] // LEVELS
+    heads = len(head_sizes(market.masks.shape[-1]))
     actions = np.zeros((*market.rewards.shape, heads), np.int64)
     for _ in range(market.steps_per_episode):
         for side, twin in enumerate(twins):

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Any
@@ -21,10 +22,11 @@ import yaml
 
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.evaluation import metrics
+from wwwserve.agents.evaluation.episode_tables import MAX_LOGGED_ROWS, record_tables, row_count, rows_of, write_tables
 from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, folder_of
 from wwwserve.agents.signals import interrupt_on_sigterm
 from wwwserve.agents.training.run_config import RunConfig, check_fits, keep_shipped_policy
-from wwwserve.agents.training.settings import Fixed, Learner, MappoLearner
+from wwwserve.agents.training.settings import Fixed, Learner, MappoLearner, Wandb
 from wwwserve.conf import names
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.validation import warn_once
@@ -35,6 +37,7 @@ from wwwserve.market.quote_function import QuoteFunction
 if TYPE_CHECKING:
     from wwwserve.agents.evaluation.results import Evaluation
     from wwwserve.agents.policies.export import Origin
+    from wwwserve.agents.policies.policy import LoadedPolicy
     from wwwserve.agents.training.loop import Checkpoint, Trained
     from wwwserve.agents.training.tracker import Tracker
     from wwwserve.envs.batch import BatchedMarket
@@ -137,6 +140,8 @@ def learn_export_evaluate(
 
     result = Result(run.title, folder, policy, steps, wall_s, subject.name, evaluation, run.scored_metric)
     _report(run, result, tracker)
+    if run.table_episodes:
+        _report_tables(run, subject, result, tracker)
     if policy:
         metadata = {"env": run.env.name, "agent_steps": steps, "scores": evaluation.card_scores()}
         tracker.artifact(policy, f"policy-{run.title}", metadata, steps)
@@ -280,6 +285,17 @@ def _report(run: RunConfig, result: Result, tracker: "Tracker") -> None:
     if evaluation.has_prices:
         tracker.table("eval/providers", *evaluation.provider_rows(result.subject), steps)
     tracker.picture("eval/report", folder / "report.png", steps)
+
+
+def _report_tables(run: RunConfig, subject: "LoadedPolicy", result: Result, tracker: "Tracker") -> None:
+    tables = record_tables(run, [subject], run.table_episodes, run.eval_first_seed)
+    write_tables(tables, result.folder)
+    if not isinstance(run.tracking, Wandb):
+        return
+    for name, table in tables.items():
+        tracker.table(f"eval/{name}", list(table), list(islice(rows_of(table), MAX_LOGGED_ROWS)), result.agent_steps)
+        if row_count(table) > MAX_LOGGED_ROWS:
+            print(f"W&B: eval/{name} has the first {MAX_LOGGED_ROWS:,} of the {row_count(table):,} rows of {name}.csv")
 
 
 @contextmanager

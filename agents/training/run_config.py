@@ -6,7 +6,9 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, cast
 
-from wwwserve.agents.evaluation.metrics import METRICS, RELATIVE
+from wwwserve.agents.evaluation.episodes import check_tables
+from wwwserve.agents.evaluation.metrics import BUYER_METRICS, METRICS, RELATIVE
+from wwwserve.agents.policies.registry import ELASTIC_KINDS, FLEET_KINDS, KINDS, OPEN_KINDS, check_markups, folder_of, read_card
 from wwwserve.agents.training.resume import resume_path, with_stored_settings
 from wwwserve.agents.training.settings import Agents, Learner, MappoLearner, QuoteSearch, Tracking
 from wwwserve.conf import read_yaml
@@ -46,6 +48,7 @@ class RunConfig(Simulation):
     quote_search: QuoteSearch | None = None
     curve_seeds: Annotated[int, Range(0, 100_000, "seeds")] = 0
     sweep_metric: str | None = None
+    table_episodes: Annotated[int, Range(0, 100_000, "episodes")] = 0
 
     @staticmethod
     def complete_overrides(overrides: Sequence[str]) -> Sequence[str]:
@@ -64,6 +67,7 @@ class RunConfig(Simulation):
             raise ValueError(
                 f"sweep_metric must be a metric of this run, got {self.sweep_metric}; choose from {', '.join(metrics)}"
             )
+        check_tables(self, self.table_episodes, "eval_seeds", self.eval_seeds, 1)
         function = self.env.reward.function
         if function and not isinstance(function, str):
             raise ValueError(f"env.reward.function must be package.module:name, which a run can record, got {function!r}")
@@ -114,6 +118,8 @@ class RunConfig(Simulation):
     def _measures(self, metric: str) -> bool:
         if metric in {"gpu_cost", "engine_starts"}:
             return bool(self.market.elastic)
+        if metric in BUYER_METRICS:
+            return self.env.buyers is not None
         return self.env.has_sessions if metric == "cache_hit_rate" else metric not in RELATIVE
 
     @property
@@ -129,10 +135,12 @@ class RunConfig(Simulation):
     @property
     def baselines(self) -> list[str]:
         """The policies that the run is compared with."""
-        from wwwserve.agents.policies.registry import ELASTIC_KINDS, FLEET_KINDS, KINDS, OPEN_KINDS
-
         if self.env.front_door and self.env.front_door.target:
             return [*FLEET_KINDS, *FLEET_BASELINES]
+        if self.env.buyers:  # they choose for themselves, so no load balancer has a say
+            count = len(self.market.markups)
+            levels = sorted({round(quarter * (count - 1) / 4) for quarter in range(5)})
+            return [*OPEN_KINDS, *(f"constant:4-1-4-{level}" for level in levels), "random"]
         for_sessions = ("cache_aware", "sticky")  # without sessions both equal least_requests
         names = [*ELASTIC_KINDS, *ELASTIC_BASELINES, "cache_aware"] if self.market.elastic else KINDS
         names = [*OPEN_KINDS, *names] if self.market.payment else names
@@ -156,6 +164,8 @@ class RunConfig(Simulation):
         from wwwserve.envs.mixture import Mixture
 
         assert isinstance(self.agents, Learner)
+        if self.agents.warm_start and (folder := folder_of(self.agents.warm_start)):
+            check_markups(f"agents.warm_start: {folder.name}", read_card(folder), self.market)
         announce_compilation()
         batches = self._batches(
             networks=self.agents.networks, seed=seed, stagger=True, copies=self.agents.same_demand, threads=threads

@@ -22,13 +22,13 @@ from wwwserve.conf.validation import warn_once
 from wwwserve.envs import memory, tables
 from wwwserve.envs.scenario import Scenario, check, warn_if_superseded
 from wwwserve.envs.state import NETWORK_SIM, REQUEST_LOG, REWARD_TERMS, STATE, World, allocate
-from wwwserve.envs.step import PARTS, first_illegal_action, reset_networks, step_networks
+from wwwserve.envs.step import PARTS, first_illegal_action, replace_masked, reset_networks, step_networks
 from wwwserve.former_names import upgrade_state
-from wwwserve.market.action import ACTION_NAMES, FIXED_PRICE, LEVELS, PRICE_LEVELS
+from wwwserve.market.action import ACTION_NAMES, by_head
 from wwwserve.market.jit import COMPILED, copy_into, is_cached, to_array
 from wwwserve.market.jit import compiled as compile_rule
 from wwwserve.market.market_config import MICRO, PAYMENT_RULES, MarketConfig, put
-from wwwserve.market.observation import FLEET_VERSION, SIZE_BY_VERSION, action_names
+from wwwserve.market.observation import FLEET_VERSION, SIZE_BY_VERSION, action_names, mask_size
 from wwwserve.market.payment import Sale
 from wwwserve.market.prefix_cache import MAX_ENTRIES
 from wwwserve.market.profile import EngineProfile
@@ -98,6 +98,8 @@ class BatchedMarket:
         if scenario.limits.target_attainment and not terms.elastic:
             raise ConfigError("market.elastic: must be 1 for env.limits.target_attainment, got 0; use market=open")
         terms = terms.without_payment() if front_door else terms
+        if scenario.buyers and not terms.payment:
+            raise ConfigError("market.payment: must be set for env.buyers, got null; use market=open, and no policy of a fleet")
         self._payment_rule = own_payment_rule(terms)
         self._made_of: dict[str, Any] = {"scenario": scenario, "terms": terms, "profiles": profiles, "networks": networks}
         self._made_of |= {
@@ -120,6 +122,7 @@ class BatchedMarket:
         self._allocate(scenario)
         rules: list[Any] = [reset_networks, step_networks, first_illegal_action]
         self._reset_networks, self._step_networks, self._first_illegal_action = map(compile_rule, rules) if compiled else rules
+        self._replace_masked = compile_rule(replace_masked) if compiled else replace_masked
         function = scenario.reward.function
         self._reward_function = (
             import_named("env.reward.function", function) if function and isinstance(function, str) else function
@@ -200,7 +203,7 @@ class BatchedMarket:
         shape = (self.networks, self.providers)
         self._observations = np.zeros((everyone, self.observation_size), np.float32)
         self._final = np.zeros((everyone, self.observation_size), np.float32)
-        self._masks = np.zeros((everyone, LEVELS * len(self.action_names)), np.int8)
+        self._masks = np.zeros((everyone, mask_size(self.observation_size, len(self.terms.markups))), np.int8)
         self._rewards = np.zeros(everyone)
         self._parts = np.zeros((everyone, PARTS))
         self.observations: NDArray[np.float32] = self._observations.reshape(*shape, self.observation_size)
@@ -282,8 +285,18 @@ class BatchedMarket:
             want = (self.networks, self.providers, len(self.action_names))
             raise ValueError(f"actions must be integers of shape {want}, got {actions.dtype} of shape {actions.shape}")
         if heads < len(self.action_names):
-            warn_once(f"actions: have no level of price, so providers ask a fixed markup of {PRICE_LEVELS[FIXED_PRICE]:g}")
+            warn_once(f"actions: have no level of price, so providers ask a fixed markup of {self.terms.fixed_markup:g}")
         return np.ascontiguousarray(actions, np.int64).reshape(self._rewards.size, -1)
+
+    def replace_masked(self, actions: NDArray[np.int64]) -> NDArray[np.bool_]:
+        """Replace masked levels by the lowest allowed ones, in place; returns which rows have changed.
+
+        actions   (networks * providers, heads)
+        """
+        assert actions.shape == (len(self._masks), len(self.action_names))
+        replaced = np.empty(len(actions), np.bool_)
+        self._replace_masked(self._masks, actions, replaced)
+        return replaced
 
     def step(self, actions: NDArray[np.int64]) -> None:
         """Advance all networks by one control step.
@@ -347,7 +360,7 @@ class BatchedMarket:
         who = f"network {row // self.providers}, provider {row % self.providers}"
         for head, name in enumerate(self.action_names):
             level = int(action[head])
-            allowed = np.flatnonzero(self._masks[row, head * LEVELS : (head + 1) * LEVELS]).tolist()
+            allowed = np.flatnonzero(by_head(self._masks[row])[head]).tolist()
             if level not in allowed:
                 return f"{who}: {name} must be one of the levels {allowed} that its action mask allows now, got {level}"
         raise AssertionError(f"{who}: action {action} is legal")
@@ -394,6 +407,10 @@ class BatchedMarket:
             "sales": self._per_provider("driver", "sales"),
             "revenue": self._per_provider("driver", "revenue_micro") / MICRO,
         }
+
+    def profits(self) -> NDArray[np.float64]:
+        """Each provider's rewards for credits, tokens and its GPU since the reset, (networks, providers)."""
+        return self._per_provider("driver", "profit")
 
     @property
     def reward_terms(self) -> NDArray[Any]:

@@ -30,7 +30,7 @@ An agent does not route single requests. It sets four levels, which apply to eve
 | head    | 0       | 1        | 2       | 3    | 4      | meaning                                                               |
 |---------|---------|----------|---------|------|--------|-----------------------------------------------------------------------|
 | accept  | none    | priority | default | flex | all    | accept peers' requests of this tier                                   |
-| forward | never   | 1        | 0.7     | 0.4  | always | offer a request that would need more than this share of its time left |
+| forward | never   | 1        | 0.7     | 0.4  | always | how readily own requests are delegated to the peer that quotes lowest |
 | commit  | release | 20 %     | 40 %    | 70 % | 100 %  | accept requests while less than this share of the places is in use    |
 | price   | 0.6     | 1.1      | 2       | 3.6  | 6.5    | markup on the cost of a request                                       |
 
@@ -39,12 +39,13 @@ A *tier* is a request's urgency: priority, default or flex. A *place* is the roo
 * **Accept.** An agent that accepts a single tier also offers its own requests of the other tiers to peers, unless forward is
   *never*. A level whose tier has no demand accepts all tiers.
 * **Forward.** Each request goes to the provider that quotes the lowest sum of price, expected misses and latency. A higher forward
-  level raises the agent's cost of keeping a request, so it delegates more. With a released GPU, *never* counts as level 1.
+  level raises the agent's cost of keeping a request, so it delegates more. The level's value is a share of the time left: a
+  request stays without quotes only if it needs less than half of that. With a released GPU, *never* counts as level 1.
 * **Commit.** The lower the level, the faster the agent's quotes rise with its load. Level 0 releases the GPU: the provider offers
   its requests to peers, finishes its running work, and then stops paying. The engine starts again at level 4, or when no peer
   takes one of the provider's requests.
 * **Price.** The agent's markup moves a quarter of the way to this level in 20 s. It asks that markup times the request's cost,
-  plus the congestion that the request causes. See docs/prices.md.
+  plus the congestion that the request causes. See docs/prices.md, and docs/pricing_game.md for other levels and paying users.
 
 All agents act at once. In the AEC API they act in turn, and the market advances after the last one. With `actions="flat"`, an
 action is the number 125 * accept + 25 * forward + 5 * commit + price.
@@ -184,6 +185,7 @@ import secrets
 import warnings
 from collections.abc import Mapping
 from dataclasses import replace
+from functools import cached_property
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -196,12 +198,12 @@ from pettingzoo.utils.wrappers import OrderEnforcingWrapper
 from wwwserve.conf.files import scenario_for
 from wwwserve.conf.unused import warn_of_unknown_options, warn_of_unused
 from wwwserve.envs import config_files
-from wwwserve.envs.batch import PART_NAMES, BatchedMarket
+from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.render import FRAMES_PER_S, MODES, Renderer
 from wwwserve.envs.scenario import FrontDoor, RewardFunction, Scenario
-from wwwserve.envs.spaces import FlatLevels, Levels, flat_levels, flat_masks, noop_where_masked, observation_box
+from wwwserve.envs.spaces import FlatLevels, Levels, flat_levels, flat_masks, observation_box
 from wwwserve.envs.unused_settings import unused_settings
-from wwwserve.market.action import LEVELS
+from wwwserve.market.action import LEVELS, head_sizes
 from wwwserve.market.market_config import MarketConfig
 
 Thing = TypeVar("Thing")
@@ -298,14 +300,22 @@ class MarketView:
     def _heads(self) -> int:
         return len(self.batch.action_names)
 
+    @cached_property
+    def _sizes(self) -> tuple[int, ...]:
+        return head_sizes(self.batch.masks.shape[-1])
+
+    @property
+    def _flat_levels(self) -> NDArray[np.int64]:
+        return flat_levels(self._heads, self._sizes[-1])
+
     def _make_spaces(self) -> None:
         self.action_spaces: dict[str, Space[Any]] = {}
         self.observation_spaces: dict[str, Space[Any]] = {}
         for agent in self.possible_agents:
             seen: Space[Any] = observation_box(self.batch.observation_size)
-            mask = Box(0, 1, (LEVELS**self._heads if self._flat else LEVELS * self._heads,), np.int8)
+            mask = Box(0, 1, (len(self._flat_levels) if self._flat else sum(self._sizes),), np.int8)
             self.observation_spaces[agent] = Dict({"observation": seen, "action_mask": mask}) if self._dict else seen
-            self.action_spaces[agent] = FlatLevels(LEVELS**self._heads) if self._flat else Levels(self._heads)
+            self.action_spaces[agent] = FlatLevels(len(self._flat_levels)) if self._flat else Levels(self._heads, self._sizes[-1])
         self.state_space = Box(0.0, 1.0, (self.batch.observations.size,), np.float32)
 
     def observation_space(self, agent: str) -> Space[Any]:
@@ -317,13 +327,13 @@ class MarketView:
         return self.action_spaces[agent]
 
     def action_masks(self) -> NDArray[np.bool_]:
-        """Masks of all providers now, (providers, 5 * heads) or, for flat actions, (providers, 5 ** heads): True = possible."""
+        """Masks of all providers now, (providers, levels of all heads) or (providers, flat actions): True = possible."""
         return self._masks().astype(bool)
 
     def actions_of(self, levels: ArrayLike) -> dict[str, Any]:
         """Turn a policy's levels, (providers, heads), into an action of each agent's action space."""
         rows = np.asarray(levels)
-        actions = np.ravel_multi_index(tuple(rows.T), (LEVELS,) * self._heads) if self._flat else rows
+        actions = np.ravel_multi_index(tuple(rows.T), self._sizes) if self._flat else rows
         return dict(zip(self.possible_agents, actions, strict=True))
 
     def state(self) -> NDArray[np.float32]:
@@ -381,8 +391,9 @@ class MarketView:
 
     def _advance(self, levels: NDArray[np.int64]) -> bool:
         """Advance by one control step; returns True when the episode ends. levels: (providers, heads)."""
-        taken = levels if self._strict else noop_where_masked(levels, self.batch.masks[0])
-        self._invalid = (taken != levels).any(axis=1).tolist()
+        taken = levels.astype(np.int64)
+        if not self._strict:
+            self._invalid = self.batch.replace_masked(taken).tolist()
         self.batch.step(taken)
         self.cycles += 1
         if self._renderer is not None:
@@ -407,7 +418,8 @@ class MarketView:
         """Say of each agent the parts of its reward, whether its action was invalid, and its mask if no observation holds it."""
         rows = zip(self.possible_agents, self.batch.reward_parts[0].tolist(), self._invalid, strict=True)
         infos: dict[str, dict[str, Any]] = {
-            agent: {**dict(zip(PART_NAMES, parts, strict=True)), "invalid_action": invalid} for agent, parts, invalid in rows
+            agent: {"attained": attained, "missed": missed, "wealth": wealth, "energy": energy, "invalid_action": invalid}
+            for agent, (attained, missed, wealth, energy), invalid in rows
         }
         if self.batch.latency_weight:
             for info, latency in zip(infos.values(), self.batch.latencies[0].tolist(), strict=True):
@@ -431,9 +443,9 @@ class MarketView:
             raise ValueError(self._say_unreadable(actions))
         if not self._flat:
             return found
-        if found.min() < 0 or found.max() >= LEVELS**self._heads:
+        if found.min() < 0 or found.max() >= len(self._flat_levels):
             raise ValueError(self._say_unreadable(actions))
-        return np.take(flat_levels(self._heads), found, axis=0)
+        return np.take(self._flat_levels, found, axis=0)
 
     def _say_unreadable(self, actions: list[Any]) -> str:
         """Write the error for the first agent whose action cannot be read."""
@@ -444,9 +456,10 @@ class MarketView:
 
     def _say_action(self, action: Any) -> str:
         if self._flat:
-            return f"action must be one integer in [0, {LEVELS**self._heads}), got {action!r}"
+            return f"action must be one integer in [0, {len(self._flat_levels)}), got {action!r}"
         heads = ", ".join(self.batch.action_names)
-        return f"action must be {self._heads} integers ({heads}), each in [0, {LEVELS}), got {action!r}"
+        price = "" if self._sizes[-1] == LEVELS else f" but price in [0, {self._sizes[-1]})"
+        return f"action must be {self._heads} integers ({heads}), each in [0, {LEVELS}){price}, got {action!r}"
 
 
 class MarketParallelEnv(MarketView, ParallelEnv[str, Any, Any]):  # type: ignore[misc]  # PettingZoo ships no types
@@ -561,10 +574,10 @@ class MarketAECEnv(MarketView, AECEnv[str, Any, Any]):  # type: ignore[misc]  # 
         levels: list[int] = self._unflatten(agent, int(found)) if self._flat else found.tolist()
         allowed = self._allowed[self._turn]
         for head, level in enumerate(levels):
-            if not 0 <= level < LEVELS:
+            if not 0 <= level < self._sizes[head]:
                 raise ValueError(f"{agent}: {self._say_action(action)}")
             if self._strict and not allowed[head * LEVELS + level]:
-                possible = [k for k in range(LEVELS) if allowed[head * LEVELS + k]]
+                possible = [k for k in range(self._sizes[head]) if allowed[head * LEVELS + k]]
                 name = self.batch.action_names[head]
                 raise ValueError(
                     f"{agent}: {name} must be one of the levels {possible} that its action mask allows now, got {level}"
@@ -572,9 +585,9 @@ class MarketAECEnv(MarketView, AECEnv[str, Any, Any]):  # type: ignore[misc]  # 
         return levels
 
     def _unflatten(self, agent: str, number: int) -> list[int]:
-        if not 0 <= number < LEVELS**self._heads:
+        if not 0 <= number < len(self._flat_levels):
             raise ValueError(f"{agent}: {self._say_action(number)}")
-        levels: list[int] = flat_levels(self._heads)[number].tolist()
+        levels: list[int] = self._flat_levels[number].tolist()
         return levels
 
     def save(self) -> dict[str, NDArray[Any]]:

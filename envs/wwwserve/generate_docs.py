@@ -23,7 +23,7 @@ In `fleet-v0` (observation version 4), the entries from `{FLEET_TABLE[0].name}` 
 """
 MEANINGS = (
     ("accept", "accept peers' requests of this tier"),
-    ("forward", "offer a request that would need more than this share of its time left"),
+    ("forward", "how readily own requests are delegated to the peer that quotes lowest"),
     ("commit", "accept requests while less than this share of the places is in use"),
     ("price", "markup on the cost of a request"),
 )

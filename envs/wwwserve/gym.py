@@ -11,7 +11,7 @@ from wwwserve.conf.unused import warn_of_unknown_options
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.render import FRAMES_PER_S, MODES, Renderer
 from wwwserve.envs.spaces import Levels, noop_where_masked, observation_box
-from wwwserve.market.action import LEVELS
+from wwwserve.market.action import head_sizes
 
 INVALID_ACTION = ("noop", "raise")
 
@@ -39,7 +39,8 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
         self.metadata = {"autoreset_mode": AutoresetMode.SAME_STEP, "render_modes": list(MODES), "render_fps": FRAMES_PER_S}
         self.num_envs = batch.networks * batch.providers
         self.single_observation_space = observation_box(batch.observations.shape[-1])
-        self.single_action_space = Levels(batch.masks.shape[-1] // LEVELS)
+        sizes = head_sizes(batch.masks.shape[-1])
+        self.single_action_space = Levels(len(sizes), sizes[-1])
         self.observation_space = batch_space(self.single_observation_space, self.num_envs)
         self.action_space = batch_space(self.single_action_space, self.num_envs)
         self._renderer = Renderer(batch, render_mode) if render_mode is not None else None
@@ -104,7 +105,7 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
         return infos
 
     def action_masks(self) -> NDArray[np.bool_]:
-        """Masks of all sub-environments now, (n, 5 * heads): True = possible."""
+        """Masks of all sub-environments now, (n, levels of all heads): True = possible."""
         return self._masks.astype(bool)
 
     def render(self) -> Any:

@@ -1,10 +1,12 @@
 """Outcomes of users' requests: answered, missed or failed. Each request is counted once and has one row in the log."""
 
+from wwwserve.envs.state import SimRequest, SimTables
 from wwwserve.envs.workload import forecaster
 from wwwserve.market.action import TIERS
 from wwwserve.market.deadlines import meets_token_objectives
 from wwwserve.market.forecast import record_answer
 from wwwserve.market.jit import jit
+from wwwserve.market.market_config import MICRO
 from wwwserve.market.queues import HONEST, NEVER, NONE, free_request
 
 
@@ -77,15 +79,28 @@ def _write_row(row, n, p, request, slo_s):
     row.tier = request.tier
     row.ttft_slo_s = request.ttft_slo_s
     row.tpot_slo_s = request.tpot_slo_s
+    row.session = request.session
+    row.shared_tokens = request.shared_tokens
+    row.seller = NONE
+    row.buyer = request.buyer
+    row.price = row.value = 0.0
 
 
 @jit
 def _mark_missed(w, g, request):
-    """Count a request of provider g as missed, once."""
-    if request.missed == 0:
-        request.missed = 1
+    """Count a request of provider g as missed, once. Providers are rewarded only for their own users."""
+    if request.missed == 0 and request.buyer == 0:
         w.driver[g].missed += 1
         w.latency[g] += 1.0
+    request.missed = 1
+
+
+@jit
+def record_sale(world: SimTables, request: SimRequest, seller: int, paid_micro: int) -> None:
+    world.driver[seller].sales += 1
+    world.driver[seller].revenue_micro += paid_micro
+    if request.log_row != NONE:
+        world.log[request.log_row].price = paid_micro / MICRO
 
 
 @jit
@@ -112,11 +127,11 @@ def complete_request(w, r, executor, answered_s, first_token_s, is_right=True):
         _drop_due(w, g, r)
     ttft_s = first_token_s - request.arrival_s
     is_prompt = meets_token_objectives(ttft_s, latency, request.output_tokens, request.ttft_slo_s, request.tpot_slo_s)
-    if is_right and is_prompt and latency <= request.deadline_s - request.arrival_s:
+    if not (is_right and is_prompt and latency <= request.deadline_s - request.arrival_s):
+        _mark_missed(w, g, request)
+    elif request.buyer == 0:
         w.driver[g].attained += 1
         w.latency[g] += latency / (request.deadline_s - request.arrival_s)
-    else:
-        _mark_missed(w, g, request)
     net = w.net[w.node[g].network]
     net.answered += 1 if is_right else 0
     net.failed += 0 if is_right else 1
@@ -127,7 +142,7 @@ def complete_request(w, r, executor, answered_s, first_token_s, is_right=True):
             row.latency_s = latency
             row.ttft_s = ttft_s
         row.status = 1 if is_right else 2
-        row.delegated = 1 if executor != g else 0
+        row.delegated = 1 if executor != g and request.buyer == 0 else 0
 
 
 @jit

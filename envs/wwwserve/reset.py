@@ -10,7 +10,7 @@ from wwwserve.envs.state import PROVIDER_SIM, ProviderSpec, Rent, SimTables
 from wwwserve.envs.wave import draw_wave
 from wwwserve.envs.workload import next_arrival_s, set_wake, switch_burst
 from wwwserve.market import ledger, membership, power, protocol, provider
-from wwwserve.market.action import TIERS
+from wwwserve.market.action import TIERS, middle_price
 from wwwserve.market.capacity import LOT_SPREAD
 from wwwserve.market.engine_model import BLOCK_TOKENS
 from wwwserve.market.jit import jit
@@ -178,6 +178,7 @@ def _open_provider(w: SimTables, n: int, g: int) -> None:
         node.draws[stream] = 0
     chosen = _set_profile(w, g, spec)
     provider.reset_provider(node, 1.0)
+    node.markup = terms.level_markup[middle_price(terms.price_count)]
     _set_demand(w, g, spec)
     node.region = _pick(w, g, spec.region_first, spec.region_count)
     empty_engine(w, g, 0.0)

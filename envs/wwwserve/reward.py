@@ -51,6 +51,7 @@ def write_rewards(world: SimTables, network: int, now: float, rewards: MutableSe
         terms.latency = -setting.latency * world.latency[index]
         terms.gpu = -world.net[network].gpu_cost * world.dollars[index]
         rewards[index] = terms.attained + terms.missed + terms.wealth + terms.energy + terms.gpu
+        world.driver[index].profit += terms.wealth + terms.energy + terms.gpu
         world.latency_penalty[index] = -terms.latency  # kept apart, since welfare leaves it out
     if setting.team_share > 0.0:
         _share_with_team(rewards, first, last, setting.team_share)

@@ -16,7 +16,7 @@ from wwwserve.conf.unused import warn_of_unknown_options
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.render import Renderer
 from wwwserve.envs.spaces import noop_where_masked, observation_box
-from wwwserve.market.action import LEVELS
+from wwwserve.market.action import head_sizes
 
 METHODS = ("action_masks", "render")
 
@@ -40,14 +40,14 @@ class MarketVecEnv(VecEnv):
         self.batch, self.render_mode = batch, render_mode
         self._renderer = Renderer(batch, render_mode) if render_mode is not None else None
         slots = batch.networks * batch.providers
-        heads = batch.masks.shape[-1] // LEVELS
-        super().__init__(slots, observation_box(batch.observations.shape[-1]), MultiDiscrete([LEVELS] * heads))
+        sizes = head_sizes(batch.masks.shape[-1])
+        super().__init__(slots, observation_box(batch.observations.shape[-1]), MultiDiscrete(list(sizes)))
         self._seed: int | None = None
         self._fresh = True
         self._is_staggered: bool = getattr(batch, "stagger", False)
         self._returns = np.zeros(slots)
         self._lengths = np.zeros(slots, np.int64)
-        self._actions = np.zeros((slots, heads), np.int64)
+        self._actions = np.zeros((slots, len(sizes)), np.int64)
 
     def reset(self) -> NDArray[np.float32]:
         """Start the first episodes of the seed given to `seed`; without one the batch's first episodes, later its next ones."""
@@ -103,7 +103,7 @@ class MarketVecEnv(VecEnv):
         self._lengths[dones] = 0
 
     def action_masks(self) -> NDArray[np.bool_]:
-        """Masks of all slots now, (slots, 5 * heads): True = possible."""
+        """Masks of all slots now, (slots, levels of all heads): True = possible."""
         return self._masks.astype(bool)
 
     def seed(self, seed: int | None = None) -> Sequence[int | None]:

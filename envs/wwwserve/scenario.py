@@ -15,7 +15,7 @@ from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.demand import FLOOR_HEADROOM, TARGET_ATTAINMENT
 from wwwserve.market.autoscaler.reserve import HEADROOM
 from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s, estimate_completion_after_s
-from wwwserve.market.market_config import MarketConfig, Range
+from wwwserve.market.market_config import Credits, MarketConfig, Range
 from wwwserve.market.profile import EngineProfile, HourlyCost, StartTime
 
 Time = Annotated[float, Range(0.0, 1e7, "s")]
@@ -51,14 +51,14 @@ def require(holds: bool, rule: str) -> None:
 class Reward:
     """Weights of the parts of a provider's reward."""
 
-    slo_met: Weight  # of an own request attained
-    slo_missed: Weight  # of an own request missed
-    credit: Weight  # of a credit of own wealth
-    token_cost: Weight  # of a token executed
-    team_share: Share  # 0 = selfish, 1 = one team
+    slo_met: Weight  # reward for an own request in time
+    slo_missed: Weight  # penalty for an own request that misses
+    credit: Weight  # reward per credit gained
+    token_cost: Weight  # penalty per token executed
+    team_share: Share  # weight of the providers' mean reward; 0 = selfish, 1 = one team
     function: _Function | None = None  # package.module:name, or a callable; replaces the weights, but not team_share
-    latency: Weight | None = None  # of an own request's latency over its objective; null = the market's latency_cost of a miss
-    gpu_cost: Weight = 400.0  # of a dollar spent on the own engine, in an elastic market
+    latency: Weight | None = None  # penalty for a latency as long as the objective; null = latency_cost x the cost of a miss
+    gpu_cost: Weight = 400.0  # penalty per dollar spent on the own engine
     gpu_cost_spread: Annotated[float, Range(1.0, 100.0, "ratio")] = 1.0  # each episode draws that weight up to this factor off
 
 
@@ -66,11 +66,11 @@ class Reward:
 class Sessions:
     """Conversations: each arrival starts one, and each further turn extends the prompt before it."""
 
-    turns: Annotated[float, Range(1.0, 10_000.0, "turns")]  # mean of a geometric distribution
+    turns: Annotated[float, Range(1.0, 10_000.0, "turns")]  # mean number of turns, geometrically distributed
     pause_s: Span  # median time from one turn's arrival to the next
-    pause_sigma: Annotated[float, Range(0.0, 3.0, "sigma")]  # of its logarithm
+    pause_sigma: Annotated[float, Range(0.0, 3.0, "sigma")]  # standard deviation of its logarithm
     new_tokens: Count  # median growth of the prompt per turn, the last answer included
-    new_tokens_sigma: Annotated[float, Range(0.0, 3.0, "sigma")]
+    new_tokens_sigma: Annotated[float, Range(0.0, 3.0, "sigma")]  # standard deviation of its logarithm
     max_context: Annotated[int, Range(2, 100_000_000, "tokens")]  # a session ends before its prompt and max_tokens exceed this
 
 
@@ -79,8 +79,8 @@ class WorkloadClass:
     """A class of requests: their lengths and their service-level objective."""
 
     lengths: str  # a table of envs/wwwserve/lengths
-    slo_s: Span
-    max_tokens: Count
+    slo_s: Span  # objective for the time to the last token
+    max_tokens: Count  # longest answer
     service_tier: Literal[TIER_NAMES]  # type: ignore[valid-type]  # urgent work is served before patient work
     ttft_s: Span | None = None  # objective for the time to the first token
     tpot_s: Span | None = None  # objective for the mean time per further token
@@ -105,7 +105,7 @@ class Burst:
 class Demand:
     """Arrival process of a provider's requests."""
 
-    unit: Literal[UNITS]  # type: ignore[valid-type]  # of the own engine with a full batch; goodput counts prefill and slo_s, too
+    unit: Literal[UNITS]  # type: ignore[valid-type]  # of rates; capacity is a full batch, goodput also counts prefill and slo_s
     schedule: list[tuple[Time, Rate, Rate]] = field(default_factory=list)  # until s, lowest and highest rate; one is drawn between
     shift_s: Time = 0.0  # each provider begins the schedule at a random time up to this
     interarrival_cv: Annotated[float, Range(0.05, 20.0, "ratio")] = 1.0  # coefficient of variation of gaps; 1 = Poisson
@@ -113,7 +113,7 @@ class Demand:
     trace: str | None = None  # file of arrival_s, prompt_tokens, output_tokens (docs/traces.md); instead of schedule and lengths
     sessions: bool = False  # read conversations from the trace
     trace_format: traces.TraceFormat | None = None  # its columns, time unit and hash block size; null = inferred
-    model: str | None = None  # that the requests name; null = their provider's own, or any if it has no name
+    model: str | None = None  # model that the requests name; null = their provider's own, or any if it has no name
 
     def __post_init__(self) -> None:
         if self.trace is not None:
@@ -133,8 +133,8 @@ class Wave:
     """A factor on the generated demand of all providers; each episode draws one value from each range."""
 
     level: tuple[Rate, Rate]  # mean factor
-    depth: tuple[Share, Share]  # of its swing around the mean
-    period_s: tuple[Span, Span]
+    depth: tuple[Share, Share]  # swing around the mean, as a share of it
+    period_s: tuple[Span, Span]  # length of one wave
     curves: list[list[Rate]] | None = (
         None  # rates at equal intervals of a period, one drawn per episode; null = a sine of any phase
     )
@@ -163,8 +163,8 @@ class Wave:
 class Availability:
     """When a provider is online."""
 
-    join_s: Time = 0.0
-    leave_s: Time | None = None
+    join_s: Time = 0.0  # time at which it joins
+    leave_s: Time | None = None  # time at which it leaves; null = never
     mtbf_s: Span | None = None  # mean time until a crash
     mttr_s: Span = 120.0  # mean time until it restarts
 
@@ -190,14 +190,14 @@ class Endowment:
 class Group:
     """Similar providers; each draws a profile, a region and its demand at the start of each episode."""
 
-    count: Annotated[int, Range(1, 4096, "providers")]
+    count: Annotated[int, Range(1, 4096, "providers")]  # number of providers
     profiles: list[str]  # names in conf/serving, files by `live_bridge calibrate`, or GPU:MODEL (docs/serving.md)
-    regions: list[str]
-    workloads: list[str]  # the first one defines the size of a load
+    regions: list[str]  # names in delay_s
+    workloads: list[str]  # names in workloads; the first one defines capacity
     demand: Demand
     availability: Availability = Availability()
     endowment: Endowment = Endowment()
-    cost_per_hour: HourlyCost | None = None  # null = that of the profile
+    cost_per_hour: HourlyCost | None = None  # cost of a running engine; null = that of the profile
     start_s: tuple[StartTime, StartTime] | None = None  # each provider draws its start time between these; null = the profile's
     releasable: Share = 1.0  # probability that a provider's engine can be released
     models: list[str] | None = None  # names, of which each provider draws the one that it serves; null = no name
@@ -214,9 +214,23 @@ class Group:
 class LowEffort:
     """What providers can do to others' requests without being seen: `accept` then says how they answer, too."""
 
-    tokens: Share  # of an answer's tokens that it takes
-    right: Share  # of such answers; a wrong one counts as missed
-    quality: Annotated[float, Range(0.0, 1000.0, "quality")]  # by which a judge finds them worse
+    tokens: Share  # length of such an answer, as a share of an honest one
+    right: Share  # share of such answers that are right; a wrong one counts as missed
+    quality: Annotated[float, Range(0.0, 1000.0, "quality")]  # log-odds by which a judge finds them worse
+
+
+@dataclass(frozen=True)
+class Buyers:
+    """Paying users without a GPU. Each buys from the provider that offers the highest expected surplus, or leaves."""
+
+    value: tuple[Credits, Credits]  # of an answer in time; each request draws it between these
+    share: Annotated[float, Range(0.001, 1.0, "share")] = 1.0  # of all requests; the others come from the providers' own users
+    differentiation: Credits = 0.0  # scale of a user's random taste for each provider and for leaving; 0 = perfect substitutes
+    latency_cost: Annotated[float, Range(0.0, 1e6, "credits/s")] = 0.0  # of waiting for the whole answer
+
+    def __post_init__(self) -> None:
+        low, high = self.value
+        require(low <= high, f"value must have low <= high, got {low:g} > {high:g}")
 
 
 @dataclass(frozen=True)
@@ -226,10 +240,10 @@ class FrontDoor:
     target_attainment: Annotated[float, Range(0.01, 1.0, "share")] | None = None  # null = 0.99, unless miss_worth_s is set
     miss_worth_s: Span | None = None  # s of an average engine that a miss is worth, in place of a target and its floor
     floor_headroom: Annotated[float, Range(0.0, 100.0, "ratio")] = FLOOR_HEADROOM  # goodput that runs, over the recent peak load
-    min_running: Annotated[int, Range(0, 1000, "engines")] = 1
-    min_attainment: Share = 0.8  # of the last 50 requests, below which all engines start
-    all_on_s: Time = 300.0  # for which they then stay on
-    max_starts_per_hour: Count = 6  # of each engine; after that many it is not released again
+    min_running: Annotated[int, Range(0, 1000, "engines")] = 1  # engines that are never released
+    min_attainment: Share = 0.8  # share of the last 50 requests in time, below which all engines start
+    all_on_s: Time = 300.0  # time for which they then stay on
+    max_starts_per_hour: Count = 6  # after that many starts, an engine is not released again
 
     def __post_init__(self) -> None:
         rule = f"must be null where miss_worth_s is set, got {self.target_attainment}; remove one of the two"
@@ -283,7 +297,7 @@ class Draw:
 class Scenario:
     """One conf/env file."""
 
-    name: str
+    name: str  # names the folders of runs
     horizon_s: Span  # length of an episode
     arrivals_until_s: Span  # no request arrives after this
     decision_interval_s: Span  # time between two decisions
@@ -301,7 +315,7 @@ class Scenario:
     low_effort: LowEffort | None = None
     request_slots: _Slots | None = None  # least size of a table that is sized by the demand, unless max_requests differs
     duel_slots: Count | None = None  # likewise, for max_duels
-    pool_shares: dict[Literal[TIER_NAMES], Share] | None = None  # type: ignore[valid-type]  # of the engines, for `tier_pools`
+    pool_shares: dict[Literal[TIER_NAMES], Share] | None = None  # type: ignore[valid-type]  # engines by tier in `tier_pools`
     wave: Wave | None = None
     length_predictor: bool | None = None  # forecasts are true lengths with an error, which no node has; null = unless elastic
     superseded_by: str | None = None  # the scenario that an elastic market plays in its place by default; null = no warning
@@ -311,6 +325,7 @@ class Scenario:
     engine_slowdown: Annotated[float, Range(0.1, 10.0, "ratio")] = 1.0  # true time of an iteration, over what providers believe
     engine_slowdown_spread: Annotated[float, Range(1.0, 10.0, "ratio")] = 1.0  # each episode draws it up to this factor off
     max_in_flight: Count | None = None  # a load balancer rejects requests beyond this many per engine
+    buyers: Buyers | None = None  # paying users, who choose a provider by its price or leave
 
     @property
     def steps(self) -> int:
@@ -374,6 +389,9 @@ class Scenario:
         require(
             not (self.front_door and self.model_names), "front_door must be null where providers have models; remove one of the two"
         )
+        allows_buyers = not (self.front_door or self.low_effort or any(group.demand.model for group in self.providers))
+        rule = "must be null where front_door, low_effort or a demand's model is set; remove one of the two"
+        require(allows_buyers or not self.buyers, f"buyers {rule}")
         target = self.limits.target_attainment
         rule = f"must be null behind a front door, got {target}; set front_door.target_attainment instead"
         require(not (self.front_door and target), f"limits.target_attainment {rule}")

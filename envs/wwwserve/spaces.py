@@ -7,17 +7,21 @@ import numpy as np
 from gymnasium.spaces import Box, Discrete, MultiDiscrete
 from numpy.typing import NDArray
 
-from wwwserve.market.action import ACTION_NVEC, LEVELS
+from wwwserve.market.action import ACTION_NVEC, LEVELS, by_head, head_sizes
 from wwwserve.market.observation import OBSERVATION_SIZE
 
 HEADS = len(ACTION_NVEC)
 FLAT_SIZE = LEVELS**HEADS
 
 
+def _sizes(heads: int, last: int) -> tuple[int, ...]:
+    return (*[LEVELS] * (heads - 1), last)
+
+
 @functools.cache
-def flat_levels(heads: int) -> NDArray[np.int64]:
-    """The levels that each flat action stands for, (5 ** heads, heads): its digits in base 5."""
-    return np.stack(np.unravel_index(np.arange(LEVELS**heads), (LEVELS,) * heads), axis=1).astype(np.int64)
+def flat_levels(heads: int, last: int = LEVELS) -> NDArray[np.int64]:
+    """The levels that each flat action stands for, (actions, heads); the last head has `last` levels."""
+    return np.array(list(np.ndindex(_sizes(heads, last))), np.int64)
 
 
 FLAT_LEVELS = flat_levels(HEADS)
@@ -29,10 +33,10 @@ def observation_box(size: int = OBSERVATION_SIZE) -> Box:
 
 
 class Levels(MultiDiscrete[np.int64]):
-    """MultiDiscrete with 5 levels per head, whose `sample` takes the mask as it stands in an observation: all heads in a row."""
+    """MultiDiscrete whose `sample` takes the mask as it stands in an observation: all heads in a row."""
 
-    def __init__(self, heads: int = HEADS) -> None:
-        super().__init__([LEVELS] * heads)
+    def __init__(self, heads: int = HEADS, last: int = LEVELS) -> None:
+        super().__init__(list(_sizes(heads, last)))
 
     def sample(self, mask: Any = None, probability: Any = None) -> NDArray[np.int64]:
         """Draw levels; a mask or probabilities may be one row, or a tuple with a row for each head."""
@@ -54,30 +58,35 @@ def _as_int8(mask: Any) -> Any:
 
 
 def _per_head(row: Any) -> Any:
-    return tuple(row.reshape(-1, LEVELS)) if isinstance(row, np.ndarray) else row
+    return tuple(_split(row.ravel())) if isinstance(row, np.ndarray) else row
+
+
+def _split(masks: NDArray[Any]) -> list[NDArray[Any]]:
+    return [masks[..., head * LEVELS : head * LEVELS + size] for head, size in enumerate(head_sizes(masks.shape[-1]))]
 
 
 def flat_masks(masks: NDArray[np.int8]) -> NDArray[np.int8]:
-    """Turn masks of heads, (n, 5 * heads), into masks of flat actions, (n, 5 ** heads)."""
-    product, *others = np.split(masks, masks.shape[-1] // LEVELS, axis=-1)
+    """Turn masks of heads, (n, sum of their sizes), into masks of flat actions, (n, product of their sizes)."""
+    product, *others = _split(masks)
     for head in others:
         product = (product[..., :, None] & head[..., None, :]).reshape(*masks.shape[:-1], -1)
     return product
 
 
 @functools.cache
-def _places(rows: int, heads: int) -> NDArray[np.int64]:
+def _places(rows: int, heads: int, width: int) -> NDArray[np.int64]:
     """Where level 0 of each head stands in `rows` masks one after another, (rows, heads)."""
-    return LEVELS * np.arange(rows * heads).reshape(rows, heads)
+    return width * np.arange(rows)[:, None] + LEVELS * np.arange(heads)
 
 
 def noop_where_masked(levels: NDArray[np.int64], masks: NDArray[np.int8]) -> NDArray[np.int64]:
     """Replace masked levels by the lowest allowed one, which does least; `step` refuses levels out of range, which stay.
 
     levels   (rows, heads)
-    masks    (rows, 5 * heads)
+    masks    (rows, levels of all heads)
     """
     levels = np.ascontiguousarray(levels, np.int64)
-    allowed = masks.reshape(-1).take(_places(*levels.shape) + levels, mode="clip")
-    outside = levels.view(np.uint64) >= LEVELS  # as unsigned integers, negative levels are large ones
-    return np.where(outside | (allowed == 1), levels, masks.reshape(len(levels), -1, LEVELS).argmax(axis=2))
+    masks = masks.reshape(len(levels), -1)
+    allowed = masks.reshape(-1).take(_places(*levels.shape, masks.shape[1]) + levels, mode="clip")
+    outside = (levels < 0) | (levels >= head_sizes(masks.shape[1]))
+    return np.where(outside | (allowed == 1), levels, by_head(masks).argmax(axis=2))

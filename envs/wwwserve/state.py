@@ -86,6 +86,10 @@ class SimConfig(Limits):
     max_in_flight: int  # 0 = no limit
     drawn_groups: int  # > 0: each episode draws one of the first rows of `spec`, as in scenario.Draw
     slack: Annotated[list[float], 2]
+    buyer_share: float  # 0 = no paying users; this and the next three as in scenario.Buyers
+    buyer_value: Annotated[list[float], 2]
+    buyer_differentiation: float
+    buyer_latency_cost: float
 
 
 SIM_CONFIG = dtype_of(SimConfig)
@@ -228,8 +232,9 @@ class Driver:
     starts_mark: int
     recent_misses: int  # see autoscaler.state.Outcomes
     avoidable_misses: int  # since the last step
-    sales: int  # peers' requests that it was paid for in this episode
+    sales: int  # requests that it was paid for in this episode
     revenue_micro: int  # for them
+    profit: float  # its rewards for credits, tokens and the GPU in this episode
 
 
 PROVIDER_SIM = dtype_of(Driver)
@@ -265,9 +270,10 @@ class SimRequest(Request):
     due_previous: Int32
     due_next: Int32
     log_row: Int32
-    moved: Int32  # behind a front door, `origin` is the engine that holds it; this much less is the provider of its user
+    moved: Int32  # a front door or a paying user moves `origin` to the engine that holds it, by this much
     answered: Int8
     missed: Int8  # already counted as a miss
+    buyer: Int8  # 1: of a paying user
     bill_micro: int  # for an answer in time, under a payment rule
 
 
@@ -290,6 +296,12 @@ class Outcome:
     tier: int
     ttft_slo_s: float  # 0 = no such objective
     tpot_slo_s: float
+    session: int  # 0 = none
+    shared_tokens: int  # of its prompt, with the session's turn before
+    seller: int  # the peer that answered it, or the choice of a paying user; -1 = none
+    price: float  # credits paid to the seller
+    buyer: int  # 1: of a paying user, who has left if there is no seller
+    value: float  # credits that the seller's answer is worth to that user; without a seller, the most that any is worth
 
 
 REQUEST_LOG = dtype_of(Outcome)
@@ -325,6 +337,7 @@ class SimTables(Tables, Protocol):
     length: Sequence[Quantile]
     wave: Sequence[float]
     choice: Sequence[int]
+    log: Sequence[Outcome]
     fleet: Sequence[FleetDemand]
     empty_fleet: Sequence[FleetDemand]
     reward_terms: Sequence[RewardTerms]

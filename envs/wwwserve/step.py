@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from wwwserve.envs import front_door
+from wwwserve.envs import buyers, front_door
 from wwwserve.envs.central import schedule
 from wwwserve.envs.membership import gossip_round, join_or_crash, reclaim_lost
 from wwwserve.envs.requests import expire_deadlines, fail_request, open_request
@@ -13,7 +13,7 @@ from wwwserve.envs.state import MARKET_DISPATCH, SimTables
 from wwwserve.envs.transport import deliver, run_engine
 from wwwserve.envs.workload import draw_request, next_arrival_s, set_wake
 from wwwserve.market import capacity, ledger, power, protocol, provider
-from wwwserve.market.action import FIXED_PRICE, LEVELS
+from wwwserve.market.action import LEVELS, MASK_SIZE
 from wwwserve.market.autoscaler import decide
 from wwwserve.market.jit import jit
 from wwwserve.market.queues import NONE, USER, alloc_request, pop_message
@@ -40,11 +40,15 @@ def _on_arrival(w: SimTables, g: int, session: int, now: float) -> None:
     request.session = session
     draw_request(w, g, request, now)
     recall_host(w, request)
-    provider.record_arrival(w.node[g], request.prompt_tokens, request.forecast_tokens, request.tier)
+    request.buyer = 1 if buyers.is_buyer(w, g) else 0
+    if request.buyer == 0:
+        provider.record_arrival(w.node[g], request.prompt_tokens, request.forecast_tokens, request.tier)
     open_request(w, g, r, now)
     if net.free == 0:
         # The last slot stays free: a request that would take it is refused, which counts as a failure.
         fail_request(w, r)
+    elif request.buyer == 1:
+        buyers.shop(w, r, now)
     elif w.setting[0].front_door == 1:
         front_door.receive(w, g, r, now)
     elif w.setting[0].dispatch == MARKET_DISPATCH:
@@ -185,7 +189,7 @@ def _apply_actions(world: SimTables, network: int, actions: Any, now: float) -> 
         if setting.front_door == 0:
             alone = front_door.fleet_of(world, network, range(index, index + 1))
             decide.decide(alone, index, decide.proposal_of(actions[index, 2]), now)
-            price = actions[index, 3] if actions.shape[1] > 3 else FIXED_PRICE
+            price = actions[index, 3] if actions.shape[1] > 3 else NONE
             protocol.apply_action(world, index, accept, actions[index, 1], actions[index, 2], now, price)
     if setting.front_door == 1:
         front_door.apply_actions(world, network, actions, now)
@@ -199,7 +203,7 @@ def step_network(
 
     actions       (networks * providers, heads) int64 levels
     observations  (networks * providers, OBSERVATION_SIZE) float32, written
-    masks         (networks * providers, 5 * heads) int8, written
+    masks         (networks * providers, levels of all heads) int8, written
     rewards       (networks * providers,) float64, written
     parts         (networks * providers, 4) float64, written
     truncated     (networks,) bool, written
@@ -250,11 +254,31 @@ def reset_networks(w, first, last, observations, masks):
 
 
 @jit
+def _level_exists(masks: Any, head: int, level: int) -> bool:
+    count: int = LEVELS if head * LEVELS < MASK_SIZE else masks.shape[1] - MASK_SIZE
+    return 0 <= level < count
+
+
+@jit
+def replace_masked(masks: Any, actions: Any, replaced: Any) -> None:
+    """Do what `spaces.noop_where_masked` does in place, and write for each row whether it has changed."""
+    for row in range(actions.shape[0]):
+        replaced[row] = False
+        for head in range(actions.shape[1]):
+            if _level_exists(masks, head, actions[row, head]) and masks[row, head * LEVELS + actions[row, head]] == 0:
+                level = 0
+                while _level_exists(masks, head, level) and masks[row, head * LEVELS + level] == 0:
+                    level += 1
+                actions[row, head] = level
+                replaced[row] = True
+
+
+@jit
 def first_illegal_action(masks: Any, actions: Any) -> int:
     """Index of the first row whose action is out of range or masked, -1 when there is none."""
     for g in range(actions.shape[0]):
         for head in range(actions.shape[1]):
             level = actions[g, head]
-            if level < 0 or level >= LEVELS or masks[g, head * LEVELS + level] == 0:
+            if not _level_exists(masks, head, level) or masks[g, head * LEVELS + level] == 0:
                 return g
     return -1

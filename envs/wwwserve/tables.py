@@ -10,7 +10,7 @@ import numpy as np
 from wwwserve.envs import lengths, traces
 from wwwserve.envs.curves import drawn_curves
 from wwwserve.envs.fleets import goodput_rps
-from wwwserve.envs.scenario import UNITS, Burst, Draw, FrontDoor, Group, LowEffort, OwnerLimits, Scenario, WorkloadClass
+from wwwserve.envs.scenario import UNITS, Burst, Buyers, Draw, FrontDoor, Group, LowEffort, OwnerLimits, Scenario, WorkloadClass
 from wwwserve.envs.state import PROVIDER_SPEC, QUANTILE, RENT, SIM_CONFIG, STATE, TRACE, WORKLOAD_CLASS
 from wwwserve.market import provider
 from wwwserve.market.action import TIER_NAMES
@@ -213,6 +213,7 @@ def _setting(
     row = {
         "low_effort": int(scenario.low_effort is not None),
         **{f"low_{name}": float(value) for name, value in asdict(low).items()},
+        **{f"buyer_{name}": value for name, value in asdict(scenario.buyers or Buyers((0.0, 0.0), share=0.0)).items()},
         "networks": networks,
         "providers": scenario.population,
         **sizes,

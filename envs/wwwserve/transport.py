@@ -1,8 +1,8 @@
 """Delivers messages between providers, collects finished requests from engines, and settles payments."""
 
-from wwwserve.envs import front_door, limits
+from wwwserve.envs import buyers, front_door, limits
 from wwwserve.envs.membership import mark_lost
-from wwwserve.envs.requests import complete_request, fail_request
+from wwwserve.envs.requests import complete_request, fail_request, record_sale
 from wwwserve.envs.sessions import remember_host
 from wwwserve.envs.state import SimRequest, SimTables
 from wwwserve.market import duel as duels
@@ -181,8 +181,7 @@ def _pay(world: SimTables, request: SimRequest, executor: int) -> None:
     world.node[request.origin].spend_micro += paid
     world.node[executor].income_micro += paid
     if request.kind == USER:
-        world.driver[executor].sales += 1
-        world.driver[executor].revenue_micro += paid
+        record_sale(world, request, executor, paid)
 
 
 @jit
@@ -191,6 +190,8 @@ def _deliver_result(w: SimTables, g: int, r: int, executor: int, now: float) -> 
     request = w.request[r]
     terms = w.terms[0]
     n = w.node[g].network
+    if request.kind == USER and request.log_row != NONE:
+        w.log[request.log_row].seller = executor - w.node[g].first
     if now <= request.deadline_s or request.kind == JUDGE:
         _pay(w, request, executor)
     else:
@@ -276,6 +277,8 @@ def _hand_out(w: SimTables, g: int, r: int) -> None:
         pacing.record_answer(w.node[g], w.engine[g], w.profile[g], request, request.output_tokens, done_s)
     if request.origin == g and request.kind == USER:
         complete_request(w, r, g, done_s, request.first_token_s + w.profile[g].http_overhead_s)
+        if request.buyer == 1 and request.missed == 0:
+            buyers.pay(w, request)
         limits.record_end(w, g, request.missed == 1, request.finish_s)
         if w.setting[0].front_door == 1:
             w.node[g].experience += 1.0

@@ -4,15 +4,18 @@ from collections.abc import Iterator
 
 from wwwserve.conf.unused import Unused
 from wwwserve.envs.scenario import Group, Scenario
+from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.market_config import MarketConfig
 
 _DUELS = ("market.*judge*", "market.*slash_per_mille", "market.duel_timeout_s", "env.max_duels", "env.duel_slots")
 _VOTES = ("env.*.coalition", "env.low_effort.quality")
 _GPU_COSTS = ("env.reward.gpu_cost*", "env.*.cost_per_hour", "env.*.start_s", "env.*.releasable", "market.wait_for_start")
+_LIST_PRICES = tuple(f"market.price_{name}" for name in (*TIER_NAMES, "per_ktoken"))
+_MARKUPS = ("market.price_levels", "market.markup_s")
 _TRADE = (
     *("market.payment", "market.*price*", "market.late_fee_per_mille", "market.escrow", "market.initial_credit"),
     *("market.*stake*", "market.collateral", "market.unbonding_period_s", "market.duel_rate", "market.wait_for_start"),
-    *("market.*offer*", "market.quote_timeout_s", "env.reward.credit", "env.*.endowment.wealth"),
+    *("market.*offer*", "market.quote_timeout_s", "env.reward.credit", "env.*.endowment.wealth", "market.markup_s"),
 )
 
 
@@ -34,9 +37,11 @@ def unused_settings(env: Scenario, market: MarketConfig) -> Iterator[Unused]:
 
 def _of_market(market: MarketConfig) -> Iterator[Unused]:
     if market.payment in {"asks", "cost_plus", "second_price"}:
-        yield ("market.price_*",), f"on payments under market.payment={market.payment}; use market.payment=flat or market=elastic"
+        yield _LIST_PRICES, f"on payments under market.payment={market.payment}; use market.payment=flat or market=elastic"
+    if market.payment in {"flat", "per_token", "cost_plus"}:
+        yield _MARKUPS, f"on payments under market.payment={market.payment}; use market.payment=asks"
     if not market.payment:
-        yield ("market.miss_price",), "with fixed prices; use market=open"
+        yield ("market.miss_price", *_MARKUPS), "with fixed prices; use market=open"
     if not market.duel_rate:
         yield _DUELS + _VOTES, "without duels; set market.duel_rate above 0"
     if not market.elastic:

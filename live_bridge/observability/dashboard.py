@@ -5,7 +5,7 @@ import base64
 import hashlib
 import re
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from importlib import resources
 from typing import Any
 
@@ -14,6 +14,7 @@ import orjson
 from live_bridge.http.server import Response, send_error
 from live_bridge.http.types import Headers, Request
 from live_bridge.observability.labels import label_tables
+from wwwserve.market.action import PRICE_LEVELS
 
 PAGE_PATH = "/"
 EVENTS_PATH = "/dashboard/events"
@@ -83,8 +84,8 @@ class DashboardStream:
             (b"referrer-policy", b"no-referrer"),
         ]
 
-    def set_labels(self, *, has_quotes: bool, may_release: bool = False) -> None:
-        labels = label_tables(has_quotes=has_quotes, may_release=may_release)
+    def set_labels(self, *, has_quotes: bool, may_release: bool = False, markups: Sequence[float] = PRICE_LEVELS) -> None:
+        labels = label_tables(has_quotes=has_quotes, may_release=may_release, markups=markups)
         self._words = b"retry: 2000\nevent: words\ndata: %b\n\n" % orjson.dumps(labels)
 
     def publish(self, snapshot: dict[str, Any]) -> None:

@@ -24,7 +24,7 @@ FULLEST = 0.9999
 """Limit for inverting a normalised feature: a value of 1 would stand for infinity."""
 
 
-def label_tables(*, has_quotes: bool = False, may_release: bool = False) -> dict[str, Any]:
+def label_tables(*, has_quotes: bool = False, may_release: bool = False, markups: Sequence[float] = PRICE_LEVELS) -> dict[str, Any]:
     """Build the labels that the dashboard receives once: of each level of an action, and of each observation feature by name."""
     commit = [_commit_by_quotes(level) if has_quotes else _commit(level) for level in COMMIT_LEVELS]
     if may_release:
@@ -35,7 +35,7 @@ def label_tables(*, has_quotes: bool = False, may_release: bool = False) -> dict
         "forward": [_forward_by_quotes(level) if has_quotes else _forward(level) for level in FORWARD_LEVELS],
         "commit": commit,
         "price": [
-            {"short": f"{level:g}x", "long": f"Moves its price towards {level:g}x the cost at full load."} for level in PRICE_LEVELS
+            {"short": f"{level:g}x", "long": f"Moves its price towards {level:g}x the cost at full load."} for level in markups
         ],
         "entries": {entry.name: {"meaning": entry.meaning, "unit": entry.unit, "half": entry.half} for entry in OBSERVATION_TABLE},
     }

@@ -22,7 +22,7 @@ from live_bridge.training_terms import training_in
 from wwwserve.agents.policies.policy import ORT_ERRORS, LoadedPolicy, Policy, load
 from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, PolicyError, folder_of, task_difference
 from wwwserve.former_names import grown_from
-from wwwserve.market.action import LEVELS, MASK_SIZE
+from wwwserve.market.action import LEVELS, MASK_SIZE, head_sizes
 
 LOG = logging.getLogger(__name__)
 LOAD_S = 10.0
@@ -191,8 +191,9 @@ def ask(policy: Policy, observation: np.ndarray, mask: np.ndarray, *, _log_level
         LOG.log(_log_level, "the policy has failed; the paper's rules apply until it works again", exc_info=True)
         text = str(error)
         return PolicyDecision(None, "not_finite" if "finite" in text else "wrong_shape" if "shape" in text else "error")
-    heads = mask.shape[-1] // LEVELS
-    if levels.shape != (len(mask), heads) or levels.dtype.kind != "i" or not ((levels >= 0) & (levels < LEVELS)).all():
+    sizes = head_sizes(mask.shape[-1])
+    heads = len(sizes)
+    if levels.shape != (len(mask), heads) or levels.dtype.kind != "i" or not ((levels >= 0) & (levels < sizes)).all():
         return PolicyDecision(None, "wrong_shape")
     if not np.take_along_axis(mask, levels + LEVELS * np.arange(heads), axis=1).all():
         return PolicyDecision(None, "masked_action")

@@ -28,7 +28,7 @@ from wwwserve.market.ledger import ACCOUNT
 from wwwserve.market.market_config import OPEN_VERSION, MarketConfig
 from wwwserve.market.market_config import to_record as terms_record
 from wwwserve.market.membership import MEMBER
-from wwwserve.market.observation import FLEET_VERSION, SIZE_BY_VERSION, action_names, write_fleet, write_fleet_mask
+from wwwserve.market.observation import FLEET_VERSION, SIZE_BY_VERSION, mask_size, write_fleet, write_fleet_mask
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.profile import to_record as profile_record
 from wwwserve.market.provider import PROVIDER
@@ -128,6 +128,7 @@ class Scheduler:
         self.placement = Placement(self.providers, self.guard)
         self.peers = PeerTable(w, config.me, config.terms)
         provider.reset_provider(self.node, min(slo_s for slo_s in config.slo_s if slo_s > 0.0))
+        self.node.markup = config.terms.fixed_markup
         self.node.tier_slo_s[:] = config.slo_s
         self.node.tier_tpot_s[:] = config.tpot_s
         provider.estimate_capacity(self.node, w.profile[SELF])
@@ -784,10 +785,10 @@ class Scheduler:
             protocol.before_tick(engine.world, SELF, now, 0.0)
 
     def observe(self, now: float, version: int = 2) -> tuple[np.ndarray, np.ndarray]:
-        """Return the policy's input: observations (engines, size of their version) float32, masks (engines, 5 * heads) int8."""
+        """Return the policy's input: observations (engines, size of their version) float32, masks (engines, levels) int8."""
         size = SIZE_BY_VERSION[version]
         seen = [[0.0] * size for _ in self.engines]
-        masks = [[0] * LEVELS * len(action_names(size)) for _ in self.engines]
+        masks = [[0] * mask_size(size, len(self.config.terms.markups)) for _ in self.engines]
         worlds = [self.world] if self.providers.is_single else self.providers.survey(now)
         for own in self.guard.fleets:
             demand.rank(own)

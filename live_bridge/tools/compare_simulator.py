@@ -315,7 +315,8 @@ def run_result(
         for ask, result in zip(episode.demand, results, strict=True)
     ]
     ends = ([result.latency_s for result in results], [result.ttft_s for result in results], [result.status for result in results])
-    levels = np.sum([state.levels(then.actions) for then, state in zip(before, after, strict=True)], axis=0)
+    prices = len(episode.terms.get("price_levels") or ()) if episode.terms.get("payment") else 0
+    levels = np.sum([state.levels(then.actions, prices) for then, state in zip(before, after, strict=True)], axis=0)
     actions = levels if levels.any() else None
     counters = {
         name: [state.counters[name] - then.counters[name] for then, state in zip(before, after, strict=True)]

@@ -312,10 +312,10 @@ class NodeState(NamedTuple):
     dollars: float = 0.0  # spent on engines since the start of the node
     always_on_dollars: float = 0.0
 
-    def levels(self, before: Mapping[str, int]) -> NDArray[np.int64]:
+    def levels(self, before: Mapping[str, int], prices: int = 0) -> NDArray[np.int64]:
         """Return decisions by head and level since `before`, without those by the paper's rules."""
         heads = len(OPEN_ACTION_NAMES if "sales" in self.counters else ACTION_NVEC)
-        found = np.zeros((heads, max(ACTION_NVEC)), np.int64)
+        found = np.zeros((heads, max(*ACTION_NVEC, prices)), np.int64)
         for action, count in self.actions.items():
             if action != RULES:
                 for head, level in enumerate(action.split("-")):

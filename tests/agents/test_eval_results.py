@@ -12,7 +12,7 @@ from rich.console import Console
 from stand_ins import SmallMarket
 
 from wwwserve.agents.evaluation.evaluate import evaluate
-from wwwserve.agents.evaluation.metrics import METRICS, PROTOCOL_VERSION, RELATIVE
+from wwwserve.agents.evaluation.metrics import BUYER_METRICS, METRICS, PROTOCOL_VERSION, RELATIVE
 from wwwserve.agents.evaluation.results import SHOWN, Evaluation, ResultsTable, marl_eval, to_json
 from wwwserve.agents.policies.export import add_scores
 from wwwserve.agents.policies.policy import load
@@ -32,7 +32,13 @@ def test_the_json_has_every_metric_of_every_policy_and_seed(evaluation: Evaluati
     assert set(found["metrics"]) == set(METRICS)
     for policy in found["policies"].values():
         assert set(policy["summary"]) == set(METRICS)
-        assert set(policy["per_seed"]) == set(METRICS) - {*RELATIVE, "price", "worst_provider_reward", "best_provider_reward"}
+        assert set(policy["per_seed"]) == set(METRICS) - {
+            *RELATIVE,
+            *BUYER_METRICS,
+            "price",
+            "worst_provider_reward",
+            "best_provider_reward",
+        }
         assert all(len(values) == 5 for values in policy["per_seed"].values())
         assert len(policy["curve"]) == len(found["thresholds"]["values"])
         assert all(len(values) == 3 for values in policy["per_provider"].values())

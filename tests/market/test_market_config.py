@@ -12,7 +12,7 @@ from wwwserve.conf import ConfigError, validate
 from wwwserve.market.market_config import MICRO, MarketConfig, Range, to_record
 from wwwserve.market.market_config import TERMS as LAYOUT
 
-NUMBERS = [field for field in fields(MarketConfig) if field.name != "payment"]
+NUMBERS = [field for field in fields(MarketConfig) if field.name not in ("payment", "price_levels")]
 RANGES = {field.name: get_args(field.type) for field in NUMBERS}
 
 

@@ -5,7 +5,8 @@ from pathlib import Path
 import numba
 import pytest
 
-from wwwserve.market.jit import compiled
+from wwwserve.envs import step
+from wwwserve.market.jit import _with_imports, compiled
 
 
 def double(value: int) -> int:
@@ -22,3 +23,10 @@ def test_a_damaged_cache_is_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyP
     assert compiled.__wrapped__(double)(2) == 4
     again = compiled.__wrapped__(double)
     assert again(3) == 6 and again.stats.cache_hits
+
+
+def test_the_cache_key_covers_the_simulators_rules_and_no_wrapper() -> None:
+    source = Path(step.__file__)
+    keyed = {path.stem for path in _with_imports(source)}
+    assert keyed >= {"state", "scenario", *(path.stem for path in source.parent.glob("*.py") if "@jit" in path.read_text())}
+    assert not keyed & {"env", "gym", "sb3", "batch", "spaces", "render", "config_files"}

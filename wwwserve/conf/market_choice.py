@@ -59,6 +59,8 @@ def choose_market(
     if "market.payment" in settings:
         if command in {"evaluate", "crossplay"}:
             return MarketChoice("open", "settings", "since market.payment is set")
+    elif "market.price_levels" in settings and command in {"evaluate", "crossplay"}:
+        return MarketChoice("open", "settings", "since market.price_levels is set")
     elif default == "open":
         for key, value in settings.items():
             if _needs_fixed_prices(command, key, value):
@@ -74,7 +76,7 @@ def _needs_fixed_prices(command: str, key: str, value: str) -> bool:
         return is_zero
     if key == "env.front_door":
         return not is_zero
-    return key.startswith(_FIXED_PRICE_TERMS)
+    return key.startswith(_FIXED_PRICE_TERMS) and key != "market.price_levels"
 
 
 def kind_of_market(terms: Mapping[str, Any]) -> str:

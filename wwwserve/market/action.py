@@ -10,6 +10,8 @@ A provider that hosts a single tier has specialised: it offers its own work of t
 
 from typing import Annotated
 
+import numpy as np
+
 from wwwserve.market.jit import fields_of, jit, record_dtype
 
 TIER_NAMES = ("priority", "default", "flex")
@@ -34,11 +36,37 @@ MASK_SIZE = sum(ACTION_NVEC)
 NOOP = (0, 0, 0)
 """Host nothing, never forward: the only action of a provider that is offline."""
 PRICE_LEVELS = (0.6, 1.1, 2.0, 3.6, 6.5)
-"""Markups on the cost of a request at full goodput."""
+"""Markups on the cost of a request at full goodput, unless a market sets its own."""
+MAX_PRICE_LEVELS = 64
+MARKUP_S = 70.0
+"""Default time constant with which the markup follows the level of price: a quarter of the way in 20 s."""
 FIXED_PRICE = 2
-"""The level of price at the start, of an offline provider, and of a policy with three heads."""
+"""The level of price at the start, of an offline provider, and of a policy with three heads: the middle one."""
 OPEN_ACTION_NAMES = (*ACTION_NAMES, "price")
 OPEN_MASK_SIZE = MASK_SIZE + LEVELS
+
+
+def head_sizes(width: int) -> tuple[int, ...]:
+    """The number of levels of each head in a mask or logits of this width."""
+    return (*ACTION_NVEC, width - MASK_SIZE) if width > MASK_SIZE else ACTION_NVEC
+
+
+def by_head(rows: np.ndarray) -> np.ndarray:
+    """Split masks or logits, (..., width), into (..., heads, most levels); shorter heads are padded with zeros."""
+    sizes = head_sizes(rows.shape[-1])
+    shape = (*rows.shape[:-1], len(sizes), max(sizes))
+    if sizes[-1] == LEVELS:
+        return rows.reshape(shape)
+    heads = np.zeros(shape, rows.dtype)
+    for head, size in enumerate(sizes):
+        heads[..., head, :size] = rows[..., head * LEVELS : head * LEVELS + size]
+    return heads
+
+
+@jit
+def middle_price(count: int) -> int:
+    """FIXED_PRICE in a market with `count` levels of price."""
+    return count // 2
 
 
 class Participation:

@@ -63,8 +63,10 @@ def survey_capacity(world: Tables, index: int, now: float) -> None:
     node, providers = world.node[index], world.setting[0].providers
     capacity.estimate(node, world.profile[index])
     capacity.survey(node, world.row, index * providers, providers, index - node.first, now)
-    if world.terms[0].payment_rule:
-        pricing.survey(node, world.row, index * providers, providers, index - node.first)
+    terms = world.terms[0]
+    if terms.payment_rule:
+        markup_range = terms.level_markup[0], terms.level_markup[terms.price_count - 1]
+        pricing.survey(node, world.row, index * providers, providers, index - node.first, markup_range)
     if node.target > 0.0:
         price_micro = payment.reserve_micro(world.terms[0], int(node.mean_prompt), int(node.mean_forecast), 1)
         can_pay = world.account[index].credit_micro >= price_micro

@@ -8,6 +8,7 @@ State is records with named fields: a list of small objects for plain rules, a s
 import functools
 import hashlib
 import os
+import re
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
@@ -28,16 +29,26 @@ Int32 = Annotated[int, INT32]
 Int8 = Annotated[int, INT8]
 CACHE_LINE_BYTES = 64
 """Bytes of a cache line: tables begin on one."""
+_IMPORT = re.compile(r"^(?:from|import) (?!wwwserve\.market)[^(\n]*(?:\([^)]*\))?", re.MULTILINE)
 F = TypeVar("F", bound=Callable[..., Any])
 
 
+def _with_imports(source: Path) -> list[Path]:
+    """List a file, and the files beside it that it imports, directly or not."""
+    siblings = {path.stem: path for path in source.parent.glob("*.py")}
+    files = [siblings.pop(source.stem)] if source.stem in siblings else []
+    for path in files:
+        names = re.findall(r"\w+", " ".join(_IMPORT.findall(path.read_text("utf-8"))))
+        files += [siblings.pop(name) for name in names if name in siblings]
+    return files
+
+
 @functools.cache
-def _digest(*folders: Path) -> str:
-    """Name the state of all rule files: numba's own cache does not notice an edit in another file."""
+def _digest(market: Path, source: Path | None = None) -> str:
+    """Name the state of all files that the rules in `source` can read: numba's own cache does not notice an edit in another."""
     digest = hashlib.sha256()
-    for folder in sorted(set(folders)):
-        for path in sorted(folder.rglob("*.py")):
-            digest.update(path.relative_to(folder).as_posix().encode() + b"\0" + path.read_bytes())
+    for path in sorted(market.rglob("*.py")) + (_with_imports(source) if source else []):
+        digest.update(path.name.encode() + b"\0" + path.read_bytes())
     return digest.hexdigest()[:16]
 
 
@@ -45,7 +56,7 @@ def _cache_folder(source: Path) -> str:
     root = os.environ.get("NUMBA_CACHE_DIR") or os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache")
     if not os.access(root if Path(root).is_dir() else str(Path.home()), os.W_OK):
         root = tempfile.gettempdir()
-    return str(Path(root) / "wwwserve_rules" / _digest(Path(__file__).parent, source.parent))
+    return str(Path(root) / "wwwserve_rules" / _digest(Path(__file__).parent, source))
 
 
 RULES: list[Callable[..., Any]] = []

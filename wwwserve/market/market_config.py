@@ -5,7 +5,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, fields, replace
 from typing import Annotated, Any, Literal, NamedTuple, get_args
 
-from wwwserve.market.action import TIER_NAMES, TIERS
+from wwwserve.market.action import MARKUP_S, MAX_PRICE_LEVELS, PRICE_LEVELS, TIER_NAMES, TIERS, middle_price
 from wwwserve.market.jit import allocate_records, record_dtype
 
 MAX_QUOTES = 6
@@ -40,6 +40,17 @@ Positive = Annotated[float, Range(1e-6, 1e9, "s")]
 Credits = Annotated[float, Range(0.0, 1e9, "credits")]
 PerMille = Annotated[int, Range(0, 1000, "thousandths")]
 Switch = Annotated[int, Range(0, 1, "1 = yes")]
+
+
+def check_price_levels(key: str, levels: object) -> None:
+    """Raise ValueError unless these can be the markups of a price head."""
+    if not (
+        isinstance(levels, list | tuple)
+        and 2 <= len(levels) <= MAX_PRICE_LEVELS
+        and all(isinstance(level, int | float) and 0.001 <= level <= 1000.0 for level in levels)
+        and list(levels) == sorted(set(levels))
+    ):
+        raise ValueError(f"{key} must be 2 to {MAX_PRICE_LEVELS} rising markups in [0.001, 1000], such as [1,1.5,2], got {levels}")
 
 
 @dataclass(frozen=True)
@@ -92,8 +103,22 @@ class MarketConfig:
     payment: str | None = None  # payment rule of the open market, by name or as package.module:function; null = fixed prices
     miss_price: Credits = 2.0  # what a miss costs a buyer, and the most that it pays under a payment rule
     wait_for_start: Switch = 0  # a request that has waited for its engine's start is answered late instead of dropped
+    price_levels: list[float] | None = None  # rising markups of the price head; null = PRICE_LEVELS
+    markup_s: Seconds = MARKUP_S  # time constant with which a markup follows its level; 0 = at once
+
+    @property
+    def markups(self) -> tuple[float, ...]:
+        """The markup of each level of price."""
+        return tuple(self.price_levels or PRICE_LEVELS)
+
+    @property
+    def fixed_markup(self) -> float:
+        """The markup at the start, and of a policy without a price head."""
+        return self.markups[middle_price(len(self.markups))]
 
     def __post_init__(self) -> None:
+        if self.price_levels is not None:
+            check_price_levels("price_levels", self.price_levels)
         if self.elastic and self.observation_version < 3:
             raise ValueError("observation_version must be 3 where elastic = 1, got 2; policies of version 2 play in it unchanged")
         if self.payment is not None:
@@ -123,6 +148,7 @@ class MarketConfig:
 
 
 _MONEY = {field.name for field in fields(MarketConfig) if field.type == Credits}
+_NOT_NUMBERS = ("payment", "price_levels")
 _PRICES = [f"price_{tier}" for tier in TIER_NAMES]
 assert _MONEY.issuperset(_PRICES), f"market/market_config.py: each service tier needs its price in MarketConfig: {_PRICES}"
 
@@ -132,7 +158,7 @@ def _field_kinds() -> dict[str, type]:
     for field in fields(MarketConfig):
         if field.name in _MONEY:
             kinds[f"{field.name}_micro"] = int
-        elif field.name != "payment":
+        elif field.name not in _NOT_NUMBERS:
             kinds[field.name] = get_args(field.type)[0]
     return kinds
 
@@ -148,9 +174,19 @@ class Terms(MarketConfig):
     price_per_ktoken_micro: int
     tier_price_micro: list[int]
     payment_rule: int  # 0 = none, then those of PAYMENT_RULES, then a user's function
+    price_count: int
+    level_markup: list[float]  # the first `price_count` are used
 
 
-TERMS = record_dtype(**_field_kinds(), tier_price_micro=(int, TIERS), suspect_s=float, gone_s=float, payment_rule=int)
+TERMS = record_dtype(
+    **_field_kinds(),
+    tier_price_micro=(int, TIERS),
+    suspect_s=float,
+    gone_s=float,
+    payment_rule=int,
+    price_count=int,
+    level_markup=(float, MAX_PRICE_LEVELS),
+)
 
 
 def to_record(terms: MarketConfig, providers: int) -> Any:
@@ -165,10 +201,12 @@ def to_record(terms: MarketConfig, providers: int) -> Any:
         value = getattr(terms, field.name)
         if field.name in _MONEY:
             values[f"{field.name}_micro"] = round(value * MICRO)
-        elif field.name != "payment":
+        elif field.name not in _NOT_NUMBERS:
             values[field.name] = value
     values["payment_rule"] = (None, *PAYMENT_RULES, terms.payment).index(terms.payment)
     values["tier_price_micro"] = [values[f"{name}_micro"] for name in _PRICES]
+    values["price_count"] = len(terms.markups)
+    values["level_markup"] = [*terms.markups, *[0.0] * (MAX_PRICE_LEVELS - len(terms.markups))]
     spread_s = terms.gossip_s * math.log2(providers + 1)
     values["suspect_s"] = terms.suspect_rounds * spread_s
     values["gone_s"] = terms.gone_rounds * spread_s

@@ -11,7 +11,7 @@ from collections.abc import MutableSequence
 from typing import Any, NamedTuple
 
 from wwwserve.market import pricing
-from wwwserve.market.action import ACTION_NAMES, ALL_TIERS, LEVELS, OPEN_ACTION_NAMES, TIER_NAMES, TIERS
+from wwwserve.market.action import ACTION_NAMES, ALL_TIERS, LEVELS, MASK_SIZE, OPEN_ACTION_NAMES, TIER_NAMES, TIERS
 from wwwserve.market.autoscaler import demand as fleets
 from wwwserve.market.autoscaler import state
 from wwwserve.market.capacity import load
@@ -187,6 +187,11 @@ TIER_ENTRIES = len(_of_tier(""))
 def action_names(observation_size: int) -> tuple[str, ...]:
     """The heads of the action that answers an observation."""
     return OPEN_ACTION_NAMES if observation_size == SIZE_BY_VERSION[OPEN_VERSION] else ACTION_NAMES
+
+
+def mask_size(observation_size: int, price_count: int = LEVELS) -> int:
+    """The entries of the mask that comes with an observation."""
+    return MASK_SIZE + price_count if observation_size == SIZE_BY_VERSION[OPEN_VERSION] else MASK_SIZE
 
 
 @jit

@@ -4,13 +4,11 @@ import math
 from collections.abc import Sequence
 
 from wwwserve.market import capacity
-from wwwserve.market.action import ALL_TIERS, LEVELS, PRICE_LEVELS, TIERS
+from wwwserve.market.action import ALL_TIERS, MARKUP_S, PRICE_LEVELS, TIERS
 from wwwserve.market.jit import jit
 from wwwserve.market.membership import ALIVE, Member, serves
 from wwwserve.market.provider import Provider, up_to
 
-MARKUP_S = 70.0
-"""Time constant with which the markup follows the level of price: a quarter of the way in 20 s."""
 MAX_COST_ADVANTAGE = 5.0
 """Gossiped costs are not verified, so they move a provider's asks by at most this factor."""
 IDLE_RATE = 1e-4
@@ -20,10 +18,15 @@ _MAX_LOAD = 100.0
 
 
 @jit
-def move_markup(node: Provider, level: int, now: float) -> None:
+def move_markup(
+    node: Provider, level: int, now: float, markups: Sequence[float] = PRICE_LEVELS, markup_s: float = MARKUP_S
+) -> None:
     """Move the markup towards a level of price, by the time since the last decision."""
-    share = 1.0 - math.exp(-max(now - node.decision_s, 0.0) / MARKUP_S)
-    node.markup *= math.pow(PRICE_LEVELS[level] / node.markup, share)
+    if markup_s == 0.0:
+        node.markup = markups[level]
+        return
+    share = 1.0 - math.exp(-max(now - node.decision_s, 0.0) / markup_s)
+    node.markup *= math.pow(markups[level] / node.markup, share)
 
 
 @jit
@@ -35,7 +38,14 @@ def effective_accept(node: Provider, level: int) -> int:
 
 
 @jit
-def survey(node: Provider, rows: Sequence[Member], first_row: int, providers: int, self_index: int) -> None:
+def survey(
+    node: Provider,
+    rows: Sequence[Member],
+    first_row: int,
+    providers: int,
+    self_index: int,
+    markup_range: tuple[float, float] = (PRICE_LEVELS[0], PRICE_LEVELS[-1]),
+) -> None:
     """Average the costs and markups of the model's committed hosts by their capacity, after `capacity.survey`."""
     own_cost = node.token_cost * node.lot
     costs = own_cost * node.capacity_tps
@@ -51,7 +61,7 @@ def survey(node: Provider, rows: Sequence[Member], first_row: int, providers: in
         if row.token_cost > 0.0:
             costs += row.token_cost * row.capacity_tps
             total_tps += row.capacity_tps
-        markups += min(max(row.markup, PRICE_LEVELS[0]), PRICE_LEVELS[LEVELS - 1]) * row.capacity_tps
+        markups += min(max(row.markup, markup_range[0]), markup_range[1]) * row.capacity_tps
         selling_tps += row.capacity_tps
         for tier in range(TIERS):
             node.sellers[tier] += row.hosts[tier]

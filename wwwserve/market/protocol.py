@@ -31,7 +31,15 @@ from wwwserve.market import (
     quotes,
     selection,
 )
-from wwwserve.market.action import FIXED_PRICE, LEVELS, MASK_SIZE, NO_LIMIT, apply_levels, apply_paper_rules, write_mask
+from wwwserve.market.action import (
+    LEVELS,
+    MASK_SIZE,
+    NO_LIMIT,
+    apply_levels,
+    apply_paper_rules,
+    middle_price,
+    write_mask,
+)
 from wwwserve.market.autoscaler.decide import lacks_sellers
 from wwwserve.market.duel_protocol import begin_duel, count_answer
 from wwwserve.market.gossip import draw_peer, peer_row, survey_capacity
@@ -435,11 +443,12 @@ def take_work(w, g, r):
 
 
 @jit
-def apply_action(w: quotes.Tables, g: int, accept: int, forward: int, commit: int, now: float, price: int = FIXED_PRICE) -> None:
+def apply_action(w: quotes.Tables, g: int, accept: int, forward: int, commit: int, now: float, price: int = NONE) -> None:
     """Put a decision of provider g in force until the next one, after the autoscaler has decided whether its engine runs."""
-    node = w.node[g]
-    if w.terms[0].payment_rule:
-        pricing.move_markup(node, price, now)
+    node, terms = w.node[g], w.terms[0]
+    if terms.payment_rule:
+        level = middle_price(terms.price_count) if price == NONE else price
+        pricing.move_markup(node, level, now, terms.level_markup, terms.markup_s)
         accept = pricing.effective_accept(node, accept)
         if node.withdrawn == 1:
             forward = max(forward, 1)  # otherwise its next request would start the engine again
@@ -561,5 +570,6 @@ def observe(w: quotes.Tables, g: int, now: float, observation: MutableSequence[f
     if len(mask) > MASK_SIZE:
         write_prices(observation, node, account.credit_micro, w.terms[0].miss_price_micro)
         node.lacks_sellers = int(lacks_sellers(node, can_pay=account.credit_micro >= reserve))
-        for level in range(LEVELS):
-            mask[MASK_SIZE + level] = 1 if level == FIXED_PRICE else node.online
+        prices = len(mask) - MASK_SIZE
+        for level in range(prices):
+            mask[MASK_SIZE + level] = 1 if level == middle_price(prices) else node.online

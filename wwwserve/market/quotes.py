@@ -350,15 +350,19 @@ def _latency_factor(features: QuoteFeatures, weights: Sequence[float]) -> float:
 
 
 @jit
+def _factor(weight: float) -> float:
+    return math.exp(weight) if weight else 1.0
+
+
+@jit
 def weighted_cost(features: QuoteFeatures, weights: Sequence[float]) -> float:
     """The built-in quote function: misses plus latency. Weights, in the order of WEIGHT_NAMES, scale latency by its context."""
-    factor = 1.0
+    has_context = False  # most policies have none
     for index in range(_CONTEXT, _WEIGHTS):
-        if weights[index]:  # most policies have none
-            factor = _latency_factor(features, weights)
-            break
-    misses = math.exp(weights[_MISS]) * features.miss_chance + math.exp(weights[_OTHER_MISSES]) * features.other_misses
-    latency_s = features.completion_s + math.exp(weights[_DELAY]) * features.added_delay_s
+        has_context |= weights[index] != 0.0
+    factor = _latency_factor(features, weights) if has_context else 1.0
+    misses = _factor(weights[_MISS]) * features.miss_chance + _factor(weights[_OTHER_MISSES]) * features.other_misses
+    latency_s = features.completion_s + _factor(weights[_DELAY]) * features.added_delay_s
     return (misses + factor * features.cost_per_s * latency_s) * (1.0 - _AFFINITY * features.is_warm)
 
 
@@ -420,7 +424,7 @@ def admits_peer(world: Tables, host: int, request: Request, now: float) -> bool:
 
 
 @jit
-def _has_room(world: Tables, host: int, request: Request, now: float) -> bool:
+def has_room(world: Tables, host: int, request: Request, now: float) -> bool:
     node = world.node[host]
     if node.online == 0 or not _is_serving(world, host) or node.hosts[request.tier] == 0:
         return False
@@ -431,7 +435,7 @@ def _has_room(world: Tables, host: int, request: Request, now: float) -> bool:
 @jit
 def quote(world: Tables, host: int, request: Request, now: float) -> float:
     """What a peer's request would cost at `host`, without its price, or NO_QUOTE if it would decline it. Reserves nothing."""
-    if not _has_room(world, host, request, now):
+    if not has_room(world, host, request, now):
         return NO_QUOTE
     return _quote_for(world, host, request, features_of(world, host, request, now), now)
 
@@ -439,7 +443,9 @@ def quote(world: Tables, host: int, request: Request, now: float) -> float:
 @jit
 def _quote_for(world: Tables, host: int, request: Request, features: QuoteFeatures, now: float) -> float:
     admitted = 1.0 - world.quoter[host].understatement
-    late_chance = 1.0 - deadlines.chance_in_time(features.completion_s, max(request.deadline_s - now, 0.1))
+    late_chance = features.miss_chance
+    if request.ttft_slo_s + request.tpot_slo_s > 0.0:
+        late_chance = 1.0 - deadlines.chance_in_time(features.completion_s, max(request.deadline_s - now, 0.1))
     if 0.0 < world.terms[0].most_losses < admitted * (late_chance + features.other_misses):
         return NO_QUOTE
     return admitted * cost_of(world, host, features, 0.0)
@@ -463,7 +469,7 @@ def ask_for(world: Tables, host: int, request: Request, features: QuoteFeatures)
 @jit
 def bid(world: Tables, host: int, request: Request, now: float) -> tuple[float, float]:
     """The quote of a host with its price included, and its ask in credits; without a payment rule, `quote` and 0."""
-    if not _has_room(world, host, request, now):
+    if not has_room(world, host, request, now):
         return NO_QUOTE, 0.0
     features = features_of(world, host, request, now)
     ask, surcharge = ask_for(world, host, request, features)

@@ -7,6 +7,8 @@ from wwwserve.market.ledger import Account
 from wwwserve.market.membership import ANY_MODEL, Member, serves
 
 NONE = -1
+_BITS = 62
+"""Peers whose exclusion is looked up in a bit set, which is faster than searching the list."""
 
 
 @jit
@@ -18,14 +20,26 @@ def _is_excluded(peer, excluded, count):
 
 
 @jit
-def _weight(
-    account: Account, row: Member, peer: int, excluded: Sequence[int], count: int, least: int, tier: int, model: int
-) -> int:
-    """Stake by which a peer is drawn; 0 unless it is believed alive, hosts the work, has enough at stake, and is not excluded."""
+def _weight(account: Account, row: Member, least: int, tier: int, model: int) -> int:
+    """Stake by which a peer is drawn; 0 unless it is believed alive, hosts the work, and has enough at stake."""
     if row.status != 0 or (tier >= 0 and (row.hosts[tier] == 0 or not serves(row.model, model))):
         return 0
-    stake = account.stake_micro
-    return 0 if stake < least or _is_excluded(peer, excluded, count) else stake
+    return 0 if account.stake_micro < least else account.stake_micro
+
+
+@jit
+def _bit_set(peers: Sequence[int], count: int, first: int) -> int:
+    bits = 0
+    for k in range(count):
+        if 0 <= peers[k] - first < _BITS:
+            bits |= 1 << int(peers[k] - first)
+    return bits
+
+
+@jit
+def _is_included(offset: int, first: int, bits: int, excluded: Sequence[int], count: int) -> int:
+    """1 or 0, as a factor: no processor predicts a branch on it."""
+    return 1 - (bits >> offset & 1) if offset < _BITS else 1 - int(_is_excluded(first + offset, excluded, count))
 
 
 @jit
@@ -54,22 +68,20 @@ def sample_by_stake(
     source            drawing one after another with the drawn left out has the law of Efraimidis and Spirakis (IPL 2006)
     """
     least = max(bond, 1)
+    bits = _bit_set(excluded, count, first)
     total = 0
-    for peer in range(first, first + providers):
-        total += _weight(accounts[peer], rows[first_row + peer - first], peer, excluded, count, least, tier, model)
+    for offset in range(providers):
+        weight = _weight(accounts[first + offset], rows[first_row + offset], least, tier, model)
+        total += weight * _is_included(offset, first, bits, excluded, count)
     if total == 0:
         return NONE
-    mark = u * total
-    passed = 0
-    last = NONE
-    for peer in range(first, first + providers):
-        weight = _weight(accounts[peer], rows[first_row + peer - first], peer, excluded, count, least, tier, model)
-        passed += weight
-        if weight > 0:
-            last = peer
-            if mark < passed:
-                return peer
-    return last
+    left = min(int(u * total), total - 1)
+    for offset in range(providers):
+        weight = _weight(accounts[first + offset], rows[first_row + offset], least, tier, model)
+        left -= weight * _is_included(offset, first, bits, excluded, count)
+        if left < 0:
+            return first + offset
+    return NONE
 
 
 @jit

@@ -18,10 +18,10 @@ from wwwserve.envs.scenario import Group, Scenario
 from wwwserve.market.action import LEVELS
 from wwwserve.market.market_config import MarketConfig
 
-SMALL = [
-    name for name in config_files.names("env") if (one := config_files.scenario(name)).population <= 64 and one.horizon_s < 86400
-]
-LARGE = [name for name in config_files.names("env") if name not in SMALL]
+WITHOUT_BUYERS = [name for name in config_files.names("env") if not config_files.scenario(name).buyers]
+"""The scenarios that run in every market, and conserve credit."""
+SMALL = [name for name in WITHOUT_BUYERS if (one := config_files.scenario(name)).population <= 64 and one.horizon_s < 86400]
+LARGE = [name for name in WITHOUT_BUYERS if name not in SMALL]
 SCENARIOS = [*SMALL, *(pytest.param(name, marks=pytest.mark.slow) for name in LARGE)]
 """Every shipped scenario; those of hundreds of providers or of a whole day take minutes in PettingZoo's tests, agent by agent."""
 ROUGH = "rough"

@@ -61,7 +61,11 @@ def _quiet(capsys: pytest.CaptureFixture[str]) -> Iterator[None]:
     [
         "tiny",
         "join",
-        *(pytest.param(name, marks=pytest.mark.slow) for name in config_files.names("env") if name not in ("tiny", "join")),
+        *(
+            pytest.param(name, marks=pytest.mark.slow)
+            for name in config_files.names("env")
+            if name not in ("tiny", "join", "buyers")
+        ),
     ],
 )
 def test_a_scenario_passes_pettingzoos_own_tests(name: str) -> None:

@@ -10,7 +10,7 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from tests.envs.wwwserve.play import ELASTIC, ROGUES, ROUGH, SCENARIOS, SMALL, Players, make, scenario_of, terms_of
-from wwwserve.agents.evaluation.metrics import _attained
+from wwwserve.agents.evaluation.metrics import met_objectives
 from wwwserve.envs import config_files
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.scenario import Burst
@@ -123,10 +123,10 @@ def check_record(batch: BatchedMarket, rows: np.ndarray, totals: dict[str, int],
     assert (done["ttft_s"] > 0).all() and (done["ttft_s"] <= done["latency_s"] + 1e-9).all()
     assert np.isinf(rows["latency_s"][rows["status"] != 1]).all()
     assert ((done["executor"] != done["origin"]) == (done["delegated"] == 1)).all()
-    met = _attained(done)
+    met = met_objectives(done)
     assert np.bincount(done["origin"][met], minlength=batch.providers).tolist() == parts[:, 0].tolist()
     horizon_s = batch.scenario.horizon_s
-    late = (rows["status"] == 2) | ((rows["status"] == 1) & ~_attained(rows))
+    late = (rows["status"] == 2) | ((rows["status"] == 1) & ~met_objectives(rows))
     late |= (rows["status"] == 0) & (rows["arrival_s"] + rows["slo_s"] <= horizon_s)
     assert np.bincount(rows["origin"][late], minlength=batch.providers).tolist() == parts[:, 1].tolist()
 

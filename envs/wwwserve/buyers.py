@@ -1,0 +1,87 @@
+"""Paying users (scenario.Buyers), who compare the asks of all providers, and buy from one or leave."""
+
+import math
+
+from wwwserve.envs.requests import fail_request, record_sale
+from wwwserve.envs.sessions import remember_host
+from wwwserve.envs.state import SimRequest, SimTables
+from wwwserve.envs.workload import set_wake
+from wwwserve.market import capacity, payment, protocol, provider, quotes
+from wwwserve.market.jit import jit
+from wwwserve.market.membership import serves
+from wwwserve.market.queues import LENGTH, NEVER, NONE, next_uniform
+from wwwserve.market.rng import exponential
+
+
+@jit
+def is_buyer(world: SimTables, origin: int) -> bool:
+    """Draw whether the next request of a provider's demand is a paying user's."""
+    share = world.setting[0].buyer_share
+    return share > 0.0 and next_uniform(world, origin, LENGTH) < share
+
+
+@jit
+def _taste(world: SimTables, origin: int) -> float:
+    """Draw a Gumbel variate in credits, which makes demand a multinomial logit."""
+    return -world.setting[0].buyer_differentiation * math.log(exponential(next_uniform(world, origin, LENGTH)))
+
+
+@jit
+def _choose(world: SimTables, request: SimRequest, now: float) -> tuple[int, float]:
+    """Return the seller with the highest expected surplus and the value of its answer, or NONE and the highest value."""
+    setting, origin = world.setting[0], world.node[request.origin]
+    low, high = setting.buyer_value[0], setting.buyer_value[1]
+    common = low + (high - low) * next_uniform(world, request.origin, LENGTH) - _taste(world, request.origin)
+    seller = NONE
+    best = runner_up = 0.0
+    chosen_value = highest_value = -math.inf
+    for host in range(origin.first, origin.first + world.net[origin.network].present):
+        value = common + _taste(world, request.origin)  # drawn for all, so that later users do not depend on actions
+        if world.node[host].online == 0 or not serves(world.node[host].model, origin.named_model):
+            continue
+        highest_value = max(highest_value, value)
+        capacity.record_shape(world.node[host], request)
+        if value <= runner_up or not quotes.has_room(world, host, request, now):
+            continue
+        features = quotes.features_of(world, host, request, now)
+        ask = quotes.ask_for(world, host, request, features)[0]
+        surplus = (1.0 - features.miss_chance) * (value - ask) - setting.buyer_latency_cost * features.completion_s
+        runner_up = max(runner_up, min(surplus, best))
+        if surplus > best:
+            seller, best, chosen_value = host, surplus, value
+            request.agreed = ask
+    request.surplus = best - runner_up
+    return seller, highest_value if seller == NONE else chosen_value
+
+
+@jit
+def shop(world: SimTables, index: int, now: float) -> None:
+    """Place a paying user's request with the seller of its choice; it fails if the user leaves."""
+    request = world.request[index]
+    seller, value = _choose(world, request, now)
+    if request.log_row != NONE:
+        row = world.log[request.log_row]
+        row.value = value
+        row.seller = row.executor = NONE if seller == NONE else seller - world.node[seller].first
+    if seller == NONE:
+        fail_request(world, index)
+        return
+    rates = quotes.rates_for(world, seller, request, request.agreed, request.surplus)
+    cached = quotes.cached_at(world, seller, request)
+    request.bill_micro = payment.bill_micro(world.terms[0], rates, request.prompt_tokens, cached, request.output_tokens)
+    request.moved = seller - request.origin
+    request.origin = request.executor = seller
+    request.offered_s = NEVER  # so that no review of the queue offers it to a peer
+    remember_host(world, request, seller)
+    provider.record_arrival(world.node[seller], request.prompt_tokens, request.forecast_tokens, request.tier)
+    protocol.enqueue(world, seller, index, now, 1)
+    set_wake(world, seller)
+
+
+@jit
+def pay(world: SimTables, request: SimRequest) -> None:
+    """Pay for an answer that has met its objectives, with credit from outside the market."""
+    seller = request.executor
+    world.account[seller].credit_micro += request.bill_micro
+    world.node[seller].income_micro += request.bill_micro
+    record_sale(world, request, seller, request.bill_micro)

@@ -1,0 +1,75 @@
+"""Paying users, who choose a provider by its ask or leave."""
+
+import numpy as np
+import pytest
+
+from tests.envs.wwwserve.play import same
+from wwwserve import ConfigError, Simulation, load, mix_policies, scenario, terms
+from wwwserve.agents.evaluation.episodes import play_episodes, run_episodes
+from wwwserve.envs.config_files import with_overrides
+
+
+def game(overrides=None, providers=2, networks=1, **arguments):
+    env, market = with_overrides(scenario("buyers"), terms("fine-prices"), {"env.providers.0.count": providers} | (overrides or {}))
+    return Simulation(env=env, market=market).batch(networks=networks, record=True, autoreset=False, **arguments)
+
+
+def measured(batch, level, first=None):
+    """All providers hold a level of price, or the first one another."""
+    own = {} if first is None else {0: load(f"constant:4-1-4-{first}")}
+    policy = mix_policies(load(f"constant:4-1-4-{level}"), own, batch.providers)
+    return {name: values.mean() for name, values in run_episodes(batch, policy, 0).played[policy.name].metrics.items()}
+
+
+@pytest.mark.parametrize("providers", [2, 8])
+def test_a_cartel_gains_less_than_users_lose_and_undercutting_it_pays(providers):
+    batch = game(providers=providers)
+    low, high = measured(game(providers=providers), 3), measured(batch, 9)
+    assert high["demand_served"] < low["demand_served"] - 0.1
+    assert high["profit"] > low["profit"] + 20 * providers
+    assert high["total_surplus"] < low["total_surplus"]
+    assert high["profit"] == pytest.approx(high["welfare"]) and high["slo_attainment"] == 1.0
+    undercut = game(providers=providers)
+    measured(undercut, 9, first=6)
+    assert undercut.profits()[0, 0] > batch.profits()[0, 0]
+    assert np.array_equal(undercut.outcomes()["prompt_tokens"], batch.outcomes()["prompt_tokens"])
+
+
+def test_demand_and_surplus_are_those_of_the_logit_model():
+    batch = game({"market.payment": "flat", "market.price_default": 0.4, "env.buyers.latency_cost": 0}, networks=8)
+    metrics, buyers = measured(batch, 0), batch.scenario.buyers
+    odds = 2 * np.exp((buyers.value[0] - 0.4) / buyers.differentiation)
+    assert metrics["demand_served"] == pytest.approx(odds / (1 + odds), abs=0.015)
+    per_user = metrics["consumer_surplus"] / batch.totals()["arrived"].mean()
+    assert per_user == pytest.approx(buyers.differentiation * np.log1p(odds), rel=0.05)
+
+
+def test_all_leave_if_waiting_costs_more_than_an_answer_is_worth():
+    metrics = measured(game({"env.buyers.latency_cost": 100}), 0)
+    assert metrics["demand_served"] == metrics["consumer_surplus"] == 0.0 > metrics["profit"]
+
+
+def test_only_answers_in_time_are_paid_and_only_own_users_are_rewarded():
+    batch = game({"env.buyers.share": 0.5, "env.providers.0.availability.mtbf_s": 300, "env.workloads.summary.slo_s": 7}, 4)
+    trajectory = play_episodes(batch, load("random"))
+    log = batch.outcomes()
+    is_buyer, in_time = log["buyer"] == 1, log["latency_s"] <= log["slo_s"]
+    sold = log[log["seller"] >= 0]
+    assert set(sold["buyer"]) == {0, 1} and not sold["price"][sold["buyer"] == 1].all()
+    assert np.array_equal(log["price"][is_buyer] > 0, in_time[is_buyer])
+    assert np.bincount(sold["seller"], sold["price"]) == pytest.approx(batch.trade()["revenue"][0])
+    assert (trajectory.wealth[-1] - trajectory.wealth[0]).sum() == pytest.approx(log["price"][is_buyer].sum())
+    assert trajectory.outcomes[..., 0].sum() == (in_time & ~is_buyer).sum()
+
+
+def test_compiled_rules_equal_plain_ones():
+    batches = game(), game(compiled=False)
+    for batch in batches:
+        for level in range(0, 15, 4):
+            batch.step(np.array([[4, 1, 4, level], [4, 1, 4, 5]]))
+    assert same(*({"log": batch.outcomes(), "seen": batch.observations} for batch in batches))
+
+
+def test_buyers_need_a_payment_rule():
+    with pytest.raises(ConfigError, match=r"env\.buyers.*market=open"):
+        Simulation(env=scenario("buyers"), market=terms("elastic")).batch()
