@@ -45,7 +45,7 @@ EXAMPLES = {
 }
 STRIDE = 1 << 24
 """Offset in the market's random streams between two replays, larger than the draws of an episode."""
-DEMAND = ("arrival_s", "origin", "prompt_tokens", "output_tokens", "forecast_tokens", "slo_s", "tier")
+DEMAND = ("arrival_s", "origin", "prompt_tokens", "output_tokens", "forecast_tokens", "slo_s", "tier", "session", "shared_tokens")
 COSTS = ("weight_read_s", "compute_fixed_s", "token_s", "sequence_s", "kv_read_s", "prefill_fixed_s", "prefill_attention_s")
 """Of a profile: what grows with the duration of an iteration."""
 RESULT_FIELDS = ("executor", "latency_s", "ttft_s", "status")
@@ -247,6 +247,7 @@ def _places(batch: "BatchedMarket", setup: EpisodeSetup) -> list[dict[str, Any]]
                 "markup": float(nodes[p]["lot"]) - 1.0 if setup.terms.elastic else None,
                 "model": models[nodes[p]["model"]],
                 "named_model": models[nodes[p]["named_model"]],
+                "slowdown": 1.0 + float(_value(batch.world.engine[p], "slowdown")),
                 "limits": _limits(setup.scenario, group),
             }
         )

@@ -344,6 +344,8 @@ def write_node_configs(stage: ClusterConfig, episode: Episode, policy: str, fold
         profile.parent.mkdir(parents=True, exist_ok=True)
         profile.write_text(yaml.safe_dump(spec.profile, sort_keys=False), encoding="utf-8")
         engine = engine_of(stage, i) | {"profile": str(profile)}
+        if engine["kind"] == "paced":
+            engine.setdefault("paced_slowdown", getattr(spec, "slowdown", 1.0))
         if model and engine["kind"] != "fake":
             engine["aliases"] = [model]
         values: dict[str, Any] = {

@@ -19,6 +19,7 @@ from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 
 from live_bridge.clock import Clock
+from live_bridge.engine.paced.pace import lag_warning
 from live_bridge.event_loop import run_loop
 from live_bridge.http.client import HttpClient
 from live_bridge.ledger.audit import AuditFailure, audit_url
@@ -210,6 +211,8 @@ async def _play_all(
                     bar = progress.add_task(label, total=len(episode.demand), status="nodes start")
                     tell = _teller(progress, bar, len(episode.demand))
                     plays.setdefault(name, []).append(await play(config, episode, policy, folder / f"{name}-{turn}", tell, lag))
+                    if warning := lag_warning((folder / f"{name}-{turn}").rglob("engine*.log")):
+                        console.print(f"{label}: {warning}", style="bold red", markup=False, soft_wrap=True)
     except asyncio.CancelledError:
         raise KeyboardInterrupt from None
     return plays
@@ -266,6 +269,8 @@ async def play(
             audit = await _audit(client, urls[0]) if episode.is_elastic else None
         ruled = sum(state.ruled(then.actions) for then, state in zip(before, after, strict=True))
         result = run_result(episode, load.outcomes, before, after, wealth)
+        if episode.has_sessions:
+            result = result._replace(counters={**result.counters, **load.cache_counters})
         return LiveRun(result, load.outcomes, ruled, load.punctuality, begun_s, audit)
 
 

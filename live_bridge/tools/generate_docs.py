@@ -9,7 +9,7 @@ from pathlib import Path
 
 from live_bridge.config import FIRST, setting_docs
 from live_bridge.observability.metrics import KEY_RESULTS, GaugeValues, NodeMetrics, Usage
-from live_bridge.tools.metric_diff import BOUNDS, EASY, ELASTIC_BOUNDS, HARD, PRICE
+from live_bridge.tools.metric_diff import BOUNDS, CACHE, EASY, ELASTIC_BOUNDS, HARD, PRICE
 from wwwserve.market.action import TIER_NAMES
 
 FILE = Path("docs/node_reference.md")
@@ -76,7 +76,7 @@ def bounds_table() -> str:
     """Return the table of bounds of `live_bridge compare`, with reasons."""
     head = ("metric", f"load <= {EASY:g}", f"<= {HARD:g}", "above", "why")
     return table(
-        head, [(f"`{bound.metric}`", *bound.limits("points"), bound.reason) for bound in (*BOUNDS, *ELASTIC_BOUNDS, PRICE)]
+        head, [(f"`{bound.metric}`", *bound.limits("points"), bound.reason) for bound in (*BOUNDS, *ELASTIC_BOUNDS, PRICE, CACHE)]
     )
 
 

@@ -17,17 +17,18 @@ import orjson
 from live_bridge.clock import Clock
 from live_bridge.http.client import ClientResponse, HttpClient
 from live_bridge.http.types import JSON, Headers, HttpError
-from live_bridge.tools.scenario import FAILED, FINISHED, UNFINISHED, RequestSpec
+from live_bridge.tools.scenario import FAILED, FINISHED, UNFINISHED, RequestSpec, TurnSpec
 from wwwserve.market.action import TIER_NAMES
 
 TOKEN_IDS = range(10, 210)
-"""Token ids for prompts; every vocabulary has them."""
+"""Token ids for prompts; every vocabulary has them, and each fits in a byte."""
 TAIL_BYTES = 4096
 """Size of the kept end of a response, which holds usage, error and [DONE]."""
 ERROR_BYTES = 65536
 PROBE_S = 0.02
 """Wall-clock time between two measurements of the timer lag."""
 USAGE = re.compile(rb'"completion_tokens":\s*(\d+)')
+CACHED = re.compile(rb'"cached_tokens":\s*(\d+)')
 
 
 class Target(NamedTuple):
@@ -92,14 +93,34 @@ class Stream:
         found = USAGE.findall(self._tail)
         return int(found[-1]) if found else -1
 
+    @property
+    def cached_tokens(self) -> int | None:
+        """Return the prompt tokens that the engine found in its prefix cache; None if it does not report them."""
+        counts = CACHED.findall(self._tail)
+        return int(counts[-1]) if counts else None
 
-def body_of(ask: RequestSpec, model: str | None, number: int, *, stream: bool = True) -> bytes:
-    """Return a request for exactly `output_tokens` tokens; its prompt is unique, so that no prefix cache helps.
+
+def prompt_of(request: RequestSpec, seed: int, sessions: dict[int, bytes]) -> bytes:
+    """Draw the token ids of a prompt. It is unique, except for what a turn shares with the turn before.
+
+    sessions   the latest prompt of each conversation, changed in place
+    """
+    draw = random.Random(seed)  # noqa: S311 - the prompt need not be secret
+    if not isinstance(request, TurnSpec):
+        return bytes(draw.choices(TOKEN_IDS, k=request.prompt_tokens))
+    shared = sessions.get(request.session, b"")[: min(request.shared_tokens, request.prompt_tokens)]
+    sessions[request.session] = shared + bytes(draw.choices(TOKEN_IDS, k=request.prompt_tokens - len(shared)))
+    return sessions[request.session]
+
+
+def body_of(
+    ask: RequestSpec, model: str | None, number: int, *, stream: bool = True, sessions: dict[int, bytes] | None = None
+) -> bytes:
+    """Return a request for exactly `output_tokens` tokens; `sessions` is as in `prompt_of`.
 
     It has no `seed`: vLLM 0.32 on CPUs crashes when it splits the prefill of a request with one.
     """
-    draw = random.Random(number)  # noqa: S311 - the prompt need not be secret
-    prompt = draw.choices(TOKEN_IDS, k=ask.prompt_tokens)
+    prompt = list(prompt_of(ask, number, {} if sessions is None else sessions))
     length = {"max_tokens": ask.output_tokens, "min_tokens": ask.output_tokens, "ignore_eos": True}
     streamed = {"stream": True, "stream_options": {"include_usage": True}} if stream else {}
     named = {} if model is None else {"model": model}
@@ -129,6 +150,8 @@ class LoadGenerator:
         self._stream = stream
         self._delays_ms: list[float] = []
         self.outcomes: list[RequestResult] = []
+        self.cache_counters = {name: [0] * len(targets) for name in ("queried_tokens", "hit_tokens")}
+        """Prompt tokens of the turns whose engine has reported its cache hits, and those hits; by origin."""
 
     async def play(self, asks: Iterable[RequestSpec], until_s: float) -> list[RequestResult]:
         """Send every request at its time, and wait for answers until the end.
@@ -139,12 +162,13 @@ class LoadGenerator:
         """
         zero_s = self._clock.now()
         salt = secrets.randbits(64)  # an engine may have cached the prompts of an earlier run
+        sessions: dict[int, bytes] = {}
         probe = asyncio.create_task(self._probe())
         end_s = None if math.isinf(until_s) else self._clock.to_wall_seconds(until_s)
         try:
             async with asyncio.timeout(end_s), asyncio.TaskGroup() as users:
                 for number, ask in enumerate(asks):
-                    body = body_of(ask, self._targets[ask.provider].model, salt + number, stream=self._stream)
+                    body = body_of(ask, self._targets[ask.provider].model, salt + number, stream=self._stream, sessions=sessions)
                     await self._clock.sleep(zero_s + ask.arrival_s - self._clock.now())
                     self.outcomes.append(SENT)
                     users.create_task(self._ask(number, ask, body, zero_s + ask.arrival_s))
@@ -186,6 +210,9 @@ class LoadGenerator:
             if (stream.begun or not self._stream) and math.isinf(self.outcomes[number].ttft_s):
                 self._note(number, ttft_s=self._clock.now() - due_s)
         self._note(number, tokens=stream.tokens)
+        if isinstance(ask, TurnSpec) and stream.cached_tokens is not None:
+            self.cache_counters["queried_tokens"][ask.provider] += ask.prompt_tokens
+            self.cache_counters["hit_tokens"][ask.provider] += stream.cached_tokens
         if stream.error:
             return f"the stream ended with an error: {stream.error}"
         if self._stream and not stream.done:
@@ -213,4 +240,5 @@ def repeated(asks: Sequence[RequestSpec], period_s: float) -> Iterator[RequestSp
     """Repeat the demand of an episode endlessly, each time `period_s` later; ends at once without demand."""
     for turn in itertools.count() if asks else ():
         for ask in asks:
-            yield ask._replace(arrival_s=ask.arrival_s + turn * period_s)
+            later = ask._replace(arrival_s=ask.arrival_s + turn * period_s)
+            yield TurnSpec.of(later, ask.session, ask.shared_tokens) if isinstance(ask, TurnSpec) else later

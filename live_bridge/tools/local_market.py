@@ -18,6 +18,7 @@ from rich.text import Text
 
 from live_bridge.clock import Clock
 from live_bridge.config import OPEN_POLICY, PROVIDER_POLICY
+from live_bridge.engine.paced.pace import lag_warning
 from live_bridge.event_loop import run_loop
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import HttpClient
@@ -65,7 +66,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--policy",
         metavar="NAME",
         help="a name or a folder, whose card sets the market and the scenario "
-        f"(default: {OPEN_POLICY}; {GENERAL_POLICY} with --scenario, --engine or market=NAME)",
+        f"(default: {OPEN_POLICY}; {GENERAL_POLICY} with --scenario, real engines or market=NAME)",
     )
     parser.add_argument(
         "--data-dir", type=Path, metavar="FOLDER", help="keeps configs, logs and ledger (default: a temporary folder)"
@@ -93,7 +94,7 @@ def run(args: argparse.Namespace) -> int:
 
 def _default_policy(args: argparse.Namespace) -> str:
     given = staging.given_settings(args)
-    command = "up --scenario" if args.scenario or args.engine != "fake" or "env" in given else "up"
+    command = "up --scenario" if args.scenario or args.engine not in ("fake", "paced") or "env" in given else "up"
     market = choose_market(command, explicit=given.get("market"), settings=given)
     policy = POLICY_BY_MARKET.get(market.name, GENERAL_POLICY)
     if market.source == "settings":
@@ -121,7 +122,8 @@ async def _up(config: ClusterConfig, episode: Episode, policy: str, folder: Path
                 return 130
             await starting
             show = await _open(config, episode, members, client)
-            console.print(f"{len(members)} nodes, policy {policy}, {config.time_scale:g}x real time; Ctrl-C ends it")
+            engines = " on paced vLLM" if config.engine == "paced" else ""
+            console.print(f"{len(members)} nodes{engines}, policy {policy}, {config.time_scale:g}x real time; Ctrl-C ends it")
             console.print(f"dashboard: [bold]{members[0].url}/[/]   OpenAI API: {members[0].url}/v1", soft_wrap=True)
             if isinstance(episode.reward, FunctionReward):
                 console.print(episode.reward.note, markup=False)
@@ -130,7 +132,7 @@ async def _up(config: ClusterConfig, episode: Episode, policy: str, folder: Path
             console.print(_nodes(show, states, cluster))
             console.print(_line(show, states))
             console.print(summary(show, streams=config.streams))
-            if too_slow := slowness(show.late_s):
+            if too_slow := lag_warning(folder.rglob("engine*.log")) or slowness(show.late_s):
                 console.print(f"[bold red]{too_slow}[/]")
             for line in report.failures(policy, show.load.outcomes):
                 console.print(line, markup=False)

@@ -88,6 +88,7 @@ ELASTIC_BOUNDS = (
     Tolerance("welfare", "relative", None, None, None, "elastic markets: the sum of rewards; it follows from attainment and cost"),
 )
 PRICE = Tolerance("mean_price", "relative", 0.15, 0.15, 0.15, "open market: credits per paid request")
+CACHE = Tolerance("cache_hit_rate", "points", None, None, None, "conversations: cached prompt tokens, if the engines report them")
 UNSHAPED = Tolerance("unshaped_welfare", "relative", None, None, None, "under a reward function: the welfare by the weights")
 
 
@@ -140,7 +141,8 @@ def bounds_of(episode: Episode) -> tuple[Tolerance, ...]:
         economy = [*(economy or [welfare]), UNSHAPED]
     if episode.terms.get("payment"):
         economy.append(PRICE)
-    return (BOUNDS[0], *economy, *BOUNDS[1:])
+    cache = [CACHE] if episode.has_sessions else []
+    return (BOUNDS[0], *economy, *cache, *BOUNDS[1:])
 
 
 def compare(policy: str, episode: Episode, live: Sequence[RunResult], floor_s: float, *, streams: bool = True) -> Comparison:
@@ -168,6 +170,8 @@ def compare(policy: str, episode: Episode, live: Sequence[RunResult], floor_s: f
             lines.append(_distance_line(bound, wealth, lambda a, b: float(np.abs(a - b).mean() / minted), load))
         elif bound.metric == "money":
             lines.append(_money_line(bound, live, minted, load))
+        elif bound is CACHE and not all(bound.metric in row for world in worlds for row in world):
+            continue
         elif streams or bound.metric != "ttft_s_mean":
             simulations, found = ([row[bound.metric] for row in world] for world in worlds)
             lines.append(_number_line(bound, simulations, found, 0.0 if bound is PRICE else floor_s, load))
@@ -182,6 +186,8 @@ def numbers(result: RunResult, episode: Episode) -> dict[str, float]:
         more |= measure_engines(result.costs._asdict())
     if "sales" in result.counters:
         more["mean_price"] = sum(result.counters["revenue_micro"]) / MICRO / max(sum(result.counters["sales"]), 1)
+    if queried := sum(result.counters.get("queried_tokens", ())):
+        more["cache_hit_rate"] = sum(result.counters["hit_tokens"]) / queried
     more["welfare"] = float(rewards(result, episode).sum())
     more["unshaped_welfare"] = float(rewards(result, episode, shaped=False).sum())
     return measure(result.rows, horizon_s=horizon_s) | more

@@ -17,7 +17,7 @@ from rich.table import Table
 from live_bridge.former_names import restore_former_names
 from live_bridge.tools.cluster_config import ClusterConfig
 from live_bridge.tools.load_generator import RequestResult, TimerLag
-from live_bridge.tools.metric_diff import BOUNDS, EASY, ELASTIC_BOUNDS, HARD, PRICE, Comparison, MetricDiff, numbers, rewards
+from live_bridge.tools.metric_diff import BOUNDS, CACHE, EASY, ELASTIC_BOUNDS, HARD, PRICE, Comparison, MetricDiff, numbers, rewards
 from live_bridge.tools.scenario import FINISHED, Episode, RunResult
 from wwwserve.agents.evaluation.metrics import METRICS
 from wwwserve.conf import ConfigError
@@ -158,7 +158,7 @@ def relieved(policy: str, actions: NDArray[np.int64] | None, ruled: int) -> Iter
 def bounds_text() -> str:
     """Return the table of bounds as plain text, for --help and the docs."""
     lines = [f"  {'metric':<16} {f'load <= {EASY:g}':>12} {f'<= {HARD:g}':>8} {'above':>8}   why"]
-    for bound in (*BOUNDS, *ELASTIC_BOUNDS, PRICE):
+    for bound in (*BOUNDS, *ELASTIC_BOUNDS, PRICE, CACHE):
         cells = bound.limits("pt")
         lines.append(f"  {bound.metric:<16} {cells[0]:>12} {cells[1]:>8} {cells[2]:>8}   {bound.reason}")
     return "\n".join(lines)

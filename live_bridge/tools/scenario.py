@@ -59,6 +59,28 @@ class RequestSpec(NamedTuple):
     tier: int  # index of TIER_NAMES in market/action.py
 
 
+class TurnSpec(RequestSpec):
+    """A request that is a turn of a conversation."""
+
+    session: int
+    shared_tokens: int  # of its prompt, with that of the turn before
+
+    @classmethod
+    def of(cls, request: RequestSpec, session: int, shared_tokens: int) -> "TurnSpec":
+        turn = cls(*request)
+        turn.session = session
+        turn.shared_tokens = shared_tokens
+        return turn
+
+
+def _demand(columns: Mapping[str, list[Any]]) -> list[RequestSpec]:
+    demand = [RequestSpec(*row) for row in zip(*(columns[name] for name in RequestSpec._fields), strict=True)]
+    for number, session in enumerate(columns.get("session", ())):
+        if session:
+            demand[number] = TurnSpec.of(demand[number], session, columns["shared_tokens"][number])
+    return demand
+
+
 @grown_from(4)
 class ProviderSpec(NamedTuple):
     profile_name: str
@@ -70,16 +92,18 @@ class ProviderSpec(NamedTuple):
 
 
 class NamedProviderSpec(ProviderSpec):
-    """A provider of a scenario with named models, or with limits."""
+    """A provider of a scenario with named models, limits or a slowdown."""
 
     model: str | None = None  # that it serves
     named_model: str | None = None  # that its users' requests name
+    slowdown: float = 1.0  # true time of a step over that of its profile
     limits: dict[str, Any]  # those of the scenario that are in force; under admission control also ttft_s.TIER and tpot_s.TIER
 
 
 def _provider(values: Mapping[str, Any]) -> ProviderSpec:
     spec = NamedProviderSpec(**{name: values[name] for name in ProviderSpec._fields if name in values})
     spec.limits = values.get("limits", {})
+    spec.slowdown = values.get("slowdown", 1.0)
     if values.get("named_model"):
         spec.model = values["model"] and quote(values["model"], safe="")  # a fake engine's model is the name of a file
         spec.named_model = quote(values["named_model"], safe="")
@@ -154,6 +178,10 @@ class Episode(NamedTuple):
         return bool(self.terms.get("elastic"))
 
     @property
+    def has_sessions(self) -> bool:
+        return any(isinstance(request, TurnSpec) for request in self.demand)
+
+    @property
     def initial_wealth(self) -> float:
         """The credits with which each provider begins."""
         return float(self.terms["initial_credit"] + self.terms["initial_stake"])
@@ -187,7 +215,7 @@ def load(file: Path) -> Episode:
     content = json.loads(file.read_text(encoding="utf-8"))
     if content.get("format") != FORMAT:
         raise EpisodeError(f"{file}: format must be {FORMAT}, got {content.get('format')}; record it again with this build")
-    demand = [RequestSpec(*row) for row in zip(*(content["demand"][name] for name in RequestSpec._fields), strict=True)]
+    demand = _demand(content["demand"])
     return Episode(
         **{
             name: content[name]

@@ -362,6 +362,19 @@ def test_launched_engines_have_ports_of_their_own_and_no_workers_that_spin(tmp_p
     assert all(member.environment["VLLM_ENABLE_V1_MULTIPROCESSING"] == "0" for member in members)
 
 
+def test_paced_engines_get_the_slowdown_and_the_conversations_of_the_scenario(tmp_path: Path) -> None:
+    from live_bridge.config import node_settings
+
+    config = words(
+        ["--engine", "paced", "--scenario", "conversations", "--nodes", "2", "env.horizon_s=60", "env.engine_slowdown=2"]
+    )
+    drawn = config.simulate([])
+    members = cluster_config.write_node_configs(config, drawn, "paper", tmp_path)
+    first, second = (node_settings(Path(member.words[-1]), {}).engine for member in members)
+    assert first.url != second.url and first.paced_slowdown == second.paced_slowdown == 2.0
+    assert drawn.has_sessions and any(request.shared_tokens for request in drawn.demand)
+
+
 def test_a_mapping_for_all_nodes_replaces_that_of_the_episode(tmp_path: Path) -> None:
     from wwwserve.conf import read_yaml
 

@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 
 from live_bridge.clock import Clock
 from live_bridge.http.client import HttpClient
-from live_bridge.tools.load_generator import LoadGenerator, RequestResult, Stream, Target, body_of, repeated
-from live_bridge.tools.scenario import FAILED, FINISHED, UNFINISHED, RequestSpec
+from live_bridge.tools.load_generator import LoadGenerator, RequestResult, Stream, Target, body_of, prompt_of, repeated
+from live_bridge.tools.scenario import FAILED, FINISHED, UNFINISHED, RequestSpec, TurnSpec
 from tests.live_bridge.engine.virtual_clock import run
 from tests.live_bridge.stub_engine import SSE, Script, StubEngine, event, usage, whole
 
@@ -248,6 +248,18 @@ def test_an_endless_stream_takes_no_more_memory_than_a_short_one() -> None:
 def test_no_two_prompts_are_alike_and_each_is_the_same_next_time() -> None:
     bodies = [body_of(ask(), "m", number) for number in range(200)]
     assert len(set(bodies)) == 200 and bodies[7] == body_of(ask(), "m", 7)
+
+
+def test_a_turn_shares_a_prefix_only_with_its_own_session() -> None:
+    def turn(session: int, prompt: int, shared: int) -> TurnSpec:
+        return TurnSpec.of(ask()._replace(prompt_tokens=prompt), session, shared)
+
+    demand = islice(repeated([turn(1, 40, 0), turn(2, 40, 0), turn(1, 60, 30), turn(1, 50, 60)], 10.0), 5)
+    sessions: dict[int, bytes] = {}
+    first, other, second, truncated, next_period = (prompt_of(request, seed, sessions) for seed, request in enumerate(demand))
+    assert len(second) == 60 and second[:30] == first[:30] and second[30:40] != first[30:]
+    assert truncated == second[:50]
+    assert len({first[:4], other[:4], next_period[:4]}) == 3
 
 
 def test_a_request_has_no_seed_since_that_can_crash_vllm_on_cpus():

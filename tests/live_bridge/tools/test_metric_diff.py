@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from live_bridge.tools.metric_diff import BOUNDS, Comparison, MetricDiff, busiest_load, capacities_tps, compare, floor_s, makespan_s
-from live_bridge.tools.scenario import FAILED, UNFINISHED, RunResult
+from live_bridge.tools.scenario import FAILED, UNFINISHED, RunResult, TurnSpec
 from tests.live_bridge.episodes import HORIZON_S, asks, episode, result
 from wwwserve.agents.evaluation.metrics import METRICS, measure
 
@@ -25,6 +25,16 @@ def compared(
 
 def line(found: Comparison, metric: str) -> MetricDiff:
     return next(one for one in found.lines if one.metric == metric)
+
+
+@pytest.mark.parametrize(("queried", "expected"), [(100, [(0.4, 0.2)]), (0, [])])
+def test_cache_hits_are_compared_if_the_engines_report_them(queried: int, expected: list[tuple[float, float]]) -> None:
+    turns = [TurnSpec.of(request, 1, 10) for request in DEMAND]
+    simulated, live = (
+        result(turns, counters={"duels_won": [0], "queried_tokens": [tokens], "hit_tokens": [20]}) for tokens in (50, queried)
+    )
+    lines = compare("x", episode({"x": [simulated] * 2}, turns), [live], 0.0).lines
+    assert [(one.simulated, one.live) for one in lines if one.metric == "cache_hit_rate"] == expected
 
 
 def test_equal_worlds_keep_every_bound() -> None:
