@@ -220,9 +220,8 @@ def _line(show: MarketRun, states: Sequence[NodeState | None]) -> str:
     done = [one for one in outcomes if one.status == FINISHED]
     failed = sum(one.status == FAILED for one in outcomes)
     mean = f", mean latency {np.mean([one.latency_s for one in done]):.1f} s" if done else ""
-    return (
-        f"{len(outcomes)} asked, {len(done)} answered, {failed} failed, {_attained(show):.1%} within SLO{mean}{_gpus(show, states)}"
-    )
+    attained = f", {_attained(show):.1%} within SLO" if done or failed else ""
+    return f"{len(outcomes)} asked, {len(done)} answered, {failed} failed{attained}{mean}{_gpus(show, states)}"
 
 
 def _gpus(show: MarketRun, states: Sequence[NodeState | None]) -> str:

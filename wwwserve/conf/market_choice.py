@@ -51,7 +51,7 @@ def choose_market(
     if explicit:
         return MarketChoice(explicit, "explicit", "as set")
     if stored:
-        return MarketChoice(stored, "stored", "which has the stored terms")
+        return MarketChoice(stored, "stored", "to keep the stored terms")
     for policy, market in (cards or {}).items():
         return MarketChoice(market, "card", f"to suit the policy {policy}")
     default = default or DEFAULT_MARKETS[command]
