@@ -98,7 +98,7 @@ DRAWINGS: dict[str, tuple[Callable[[Figure], None], tuple[float, float]]] = {
     "fleet_day": (lambda figure: fleets.draw_episode(published.kept("simulator/fleets-recorded"), figure), fleets.EPISODE_SIZE),
     "scale": (lambda figure: scale.draw(figure, published.kept("live/scale")), scale.SIZE),
 }
-UNPUBLISHED = ("learners", "speed", "elastic", "prices")
+UNPUBLISHED = ("learners", "speed", "elastic", "prices", "populations")
 """Benchmarks whose figure no page shows."""
 
 

@@ -29,6 +29,7 @@ PROGRAMS = {
     "wwwserve.agents.evaluation.record_episode": {"envs"},
     "wwwserve.agents.policies.autoscalers": {"envs"},  # for the type checker only
     "wwwserve.agents.policies.export_check": {"envs"},
+    "wwwserve.agents.policies.hindsight": {"envs"},  # for the type checker only
     "wwwserve.agents.policies.list_policies": {"envs"},
     "wwwserve.agents.policies.policy": {"envs"},  # for the type checker only
     "wwwserve.agents.training.curve": {"envs"},

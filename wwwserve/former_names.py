@@ -248,7 +248,7 @@ _UNUSED: dict[str, tuple[object, ...]] = {
     "engine_model": (1,),
     "weight": (1,),
     **dict.fromkeys(("wave", "front_door", "draw", "length_predictor", "cost_per_hour", "start_s", "enabled", "start"), (None,)),
-    **dict.fromkeys(("peer_weight", "balance", "balance_scenarios"), (0,)),
+    **dict.fromkeys(("peer_weight", "balance", "balance_scenarios", "independent"), (0,)),
     "elastic": (0,),
     "observation_version": (2,),
     "gpu_cost": (400,),

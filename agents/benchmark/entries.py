@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import redirect_stderr
 from dataclasses import asdict, dataclass, replace
 from functools import cached_property
+from itertools import cycle
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -19,7 +20,7 @@ from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.evaluation.episodes import Settings, Simulation, make_batch, play_episodes, seed_chunks
 from wwwserve.agents.evaluation.metrics import FIRST_SEED, PROTOCOL_VERSION
 from wwwserve.agents.evaluation.results import rounded
-from wwwserve.agents.evaluation.suite import input_digests, with_market
+from wwwserve.agents.evaluation.suite import Entrant, file_digests, input_digests, with_market
 from wwwserve.agents.git_info import source
 from wwwserve.agents.jobs import digest
 from wwwserve.agents.training.run import learner_of
@@ -34,6 +35,9 @@ if TYPE_CHECKING:
     from wwwserve.agents.policies.policy import LoadedPolicy
     from wwwserve.agents.training.loop import Trained
 
+ALONE = "local_only"
+PROVIDER_RULES = ("pricing_rule", "always_on", "undercutter", "cartel")
+"""What one provider among a population could run instead of a trained policy."""
 CURVE_POINTS = 5
 CURVE_SHARE = 0.25
 """Of a task's episodes, the first so many are played for the points of a curve."""
@@ -48,7 +52,16 @@ class Task:
     episodes: Annotated[int, Range(2, 100_000, "episodes")]
     train: list[str] | None = None  # overrides of a training; null = `set`
     best_constant: str | None = None  # of all constant actions, found on other episodes
-    others: str | None = None  # policy of all providers but the first, whose reward is then the score; null = all play the entrant
+    # policy of all providers but the first, whose reward is then the score, or several in turn; null = all play the entrant
+    others: str | list[str] | None = None
+
+    def __post_init__(self) -> None:
+        if self.others is not None and not self.others:
+            raise ValueError(f"others must name a policy, got {self.others!r}; leave it out to let all providers play the entrant")
+
+    @property
+    def population(self) -> list[str]:
+        return [self.others] if isinstance(self.others, str) else self.others or []
 
     @cached_property
     def simulation(self) -> Settings:
@@ -68,12 +81,29 @@ def simulation_inputs(simulation: Simulation) -> list[Any]:
     return [env, asdict(simulation.market), *input_digests(simulation)]
 
 
-def play(simulation: Simulation, policy: "LoadedPolicy", episodes: int, others: str | None = None) -> dict[str, Any]:
-    """Play the first episodes of the protocol; returns the welfare of each, and sums over all. `others` is as in Task."""
+def among(policy: "LoadedPolicy", population: Sequence[str], providers: int) -> "LoadedPolicy":
+    """Give the first provider a policy, and the others those of a population in turn."""
     from wwwserve.agents.policies.policy import load, mix_policies
 
+    others = [load(name, seed=FIRST_SEED + index) for index, name in enumerate(population)]
+    seats = {provider: other for provider, other in zip(range(1, providers), cycle(others)) if other is not others[0]}
+    return mix_policies(others[0], seats | {0: policy}, providers)
+
+
+def population_facts(task: Task) -> dict[str, str]:
+    """Check a task's population, and identify it for an entry."""
+    from wwwserve.agents.policies.policy import load
+
+    if not task.others:
+        return {}
+    among(load(ALONE), task.population, task.simulation.env.population)
+    return {"others": digest([[name, file_digests(Entrant(name))] for name in task.population], ())}
+
+
+def play(simulation: Simulation, policy: "LoadedPolicy", episodes: int, others: str | list[str] | None = None) -> dict[str, Any]:
+    """Play the first episodes of the protocol; returns the welfare of each, and sums over all. `others` is as in Task."""
     if others:
-        policy = mix_policies(load(others, seed=FIRST_SEED), {0: policy}, simulation.env.population)
+        policy = among(policy, [others] if isinstance(others, str) else others, simulation.env.population)
     scored = slice(1 if others else None)
     welfare: list[float] = []
     plain: dict[str, list[float]] = {"attainment": [], "gpu_cost": []}
@@ -108,7 +138,8 @@ def read_entry(path: Path) -> dict[str, Any]:
 
 def check_entry(path: Path, facts: Mapping[str, Any]) -> None:
     """Raise ConfigError if `path` holds an entry of other settings."""
-    if path.exists() and read_entry(path)["settings"] != facts["settings"]:
+    entry = read_entry(path) if path.exists() else {}
+    if any(entry[key] != facts.get(key) for key in ("settings", "others") if key in entry):
         raise ConfigError(f"{path}: was made with other settings or another policy of this name; delete it, or set output=FOLDER")
 
 
@@ -146,7 +177,7 @@ def enter_training(
 
 def train_stages(run: RunConfig, threads: int, points: int) -> "list[Trained]":
     """Learn as `wwwserve train` does; returns the policy after each of some equal parts of the training."""
-    from wwwserve.agents.policies.export import actor_of
+    from wwwserve.agents.policies.lineup import copy_actors
     from wwwserve.agents.training.tracking import NoTracker
 
     assert isinstance(run.agents, Learner), "the plan refuses others"
@@ -154,7 +185,7 @@ def train_stages(run: RunConfig, threads: int, points: int) -> "list[Trained]":
     stages: list[Trained] = []
 
     def keep(stage: "Trained") -> None:
-        stages.append(replace(stage, policy=actor_of(stage.policy, run.title)))
+        stages.append(replace(stage, policy=copy_actors(stage.policy, run.title)))
 
     with tempfile.TemporaryDirectory() as folder, redirect_stderr(io.StringIO()):  # the progress of many trainings is one bar
         batch = run.training_batch(run.seed, threads)
@@ -163,7 +194,6 @@ def train_stages(run: RunConfig, threads: int, points: int) -> "list[Trained]":
 
 
 def policy_of(stage: "Trained", run: RunConfig) -> "LoadedPolicy":
-    from wwwserve.agents.policies.export import ActorPolicy
-    from wwwserve.agents.policies.policy import LoadedPolicy
+    from wwwserve.agents.policies.lineup import playable
 
-    return LoadedPolicy("learner", "policy", "market", ActorPolicy(stage.policy, FIRST_SEED, run.training_env.decision_interval_s))
+    return playable(stage.policy, FIRST_SEED, run.training_env.decision_interval_s)

@@ -10,6 +10,7 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.ticker import EngFormatter, MaxNLocator, PercentFormatter
 
+from wwwserve.agents.benchmark.entries import ALONE, PROVIDER_RULES
 from wwwserve.agents.benchmark.scores import TaskResult
 from wwwserve.agents.evaluation.plots import BLUE, GREEN, INK, ORANGE, PURPLE, RED
 from wwwserve.agents.evaluation.results import BEST_RULE, SCALE
@@ -160,18 +161,23 @@ def effort_over_duels(results: Results, figure: Figure) -> None:
     figure.axes[0].legend(loc="lower right", frameon=False)
 
 
+def _gain(result: TaskResult, name: str, reference: str) -> Estimate:
+    gains = result.column(name) - result.column(reference)
+    return crossed(gains, mean) if len(gains) > 1 else estimate(gains[0], mean)
+
+
 def plain_leaderboard(results: Results) -> str:
     """For each task, the means of everybody, the highest welfare first; intervals resample trainings and episodes."""
     tables = []
     for task, result in results.items():
-        rule = result.task.others or BEST_RULE
+        rule = next(iter(result.task.population), BEST_RULE)
         rows = []
         for name in sorted(result.entries, key=lambda name: -result.column(name).mean()):
             gains = result.column(name) - result.column(rule)
             label = f"`{name}`" + (f", {len(gains)} runs" if name in result.learners else "")
             above = sum(estimate(run, mean).low > 0.0 for run in gains)
             means = [f"{result.column(name, key).mean():{form}}" for key, form in _PLAIN.items()]
-            gain = crossed(gains, mean) if len(gains) > 1 else estimate(gains[0], mean)
+            gain = _gain(result, name, rule)
             rows.append([label, *means, *(["-", "-"] if name == rule else [cell(gain, "+,.0f"), f"{above} of {len(gains)}"])])
         heads = [task, "attainment", "GPU cost", "reward" if result.task.others else "welfare", f"minus `{rule}`", "runs above it"]
         tables.append(f"{result.task.question} ({result.task.episodes} episodes)\n\n{markdown(heads, rows)}")
@@ -219,6 +225,39 @@ def welfare_over_price(results: Results, figure: Figure) -> None:
     axes.legend(frameon=False, fontsize=9)
 
 
+def _best_rule(result: TaskResult) -> str:
+    return max(PROVIDER_RULES, key=lambda name: result.column(name).mean())
+
+
+def _entrants(results: Results) -> list[str]:
+    return sorted({name for result in results.values() for name in result.entries} - {ALONE, *PROVIDER_RULES})
+
+
+def populations(results: Results) -> str:
+    """One provider's reward among each population: alone, with the best rule there, and with each entrant."""
+    names, rows = _entrants(results), []
+    for task, result in results.items():
+        rule = _best_rule(result)
+        rewards = {name: f"{result.column(name).mean():,.0f}" for name in result.entries}
+        cells = [f"{rewards[name]} ({cell(_gain(result, name, rule), '+,.0f')})" if name in rewards else "-" for name in names]
+        rows.append([task, rewards[ALONE], f"{rewards[rule]} `{rule}`", *cells])
+    table = markdown(["among", "alone", "best rule", *(f"`{name}`" for name in names)], rows)
+    return f"{table}\n\nMean reward of one provider. In brackets: minus the best rule, with the paired 95 % interval."
+
+
+def gains_over_alone(results: Results, figure: Figure) -> None:
+    axes, names = figure.subplots(), ["best rule", *_entrants(results)]
+    width = 0.8 / len(names)
+    for index, (colour, name) in enumerate(zip(cycle(("#bbbbbb", *COLOURS)), names)):
+        players = [(result, name if index else _best_rule(result)) for result in results.values()]
+        point, low, high = np.array([_gain(result, one, ALONE) if one in result.entries else UNKNOWN for result, one in players]).T
+        places = np.arange(len(results)) - 0.4 + (index + 0.5) * width
+        axes.bar(places, point, width, yerr=np.abs([point - low, high - point]), color=colour, label=name)
+    axes.set_xticks(range(len(results)), list(results))
+    axes.set(xlabel="population", ylabel="reward minus that of staying alone")
+    figure.legend(loc="outside upper center", ncols=4, frameon=False, fontsize=9)
+
+
 class Report(NamedTuple):
     table: Callable[[Results], str]
     figure: Callable[[Results, Figure], None]
@@ -227,6 +266,7 @@ class Report(NamedTuple):
 
 REPORTS = {
     "elastic": Report(plain_leaderboard, cost_and_attainment, (6.5, 4.2)),
+    "populations": Report(populations, gains_over_alone, (8, 3.8)),
     "prices": Report(prices, welfare_over_price, (6.5, 3.8)),
     "learners": Report(leaderboard, curves, (15, 3.6)),
     "speed": Report(trainings, welfare_over_minutes, (6.5, 3.8)),

@@ -17,7 +17,17 @@ from typing import Annotated, Any, Literal
 
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.benchmark import scores
-from wwwserve.agents.benchmark.entries import Task, check_entry, enter_policy, enter_training, settings_digest, simulation_inputs
+from wwwserve.agents.benchmark.entries import (
+    ALONE,
+    PROVIDER_RULES,
+    Task,
+    check_entry,
+    enter_policy,
+    enter_training,
+    population_facts,
+    settings_digest,
+    simulation_inputs,
+)
 from wwwserve.agents.evaluation.results import BEST_RULE, SCALE
 from wwwserve.agents.evaluation.suite import Entrant, file_digests, has_class, with_market
 from wwwserve.agents.jobs import Job, resumable, run_jobs
@@ -26,13 +36,16 @@ from wwwserve.agents.training.settings import Learner
 from wwwserve.conf import ConfigError, suggest
 from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import configure
+from wwwserve.conf.validation import warn_once
 from wwwserve.market.market_config import Range
 
 ABOUT = "Score learners and policies on tasks: 0 is the best hand-written rule, 1 the greedy scheduler `omniscient`."
 EXAMPLES = {
     "--quick": "a quick smoke test",
     "benchmark=open": "the leaderboard of market-v4, in plain units; resumes if interrupted",
-    "benchmark=elastic": "the same for market-v2",
+    "benchmark=strangers policies=[runs/mine]": "what one provider earns with your policy among held-out populations",
+    "benchmark=ceiling policies=[runs/mine]": "its welfare beside a search that knows the demand",
+    "benchmark=elastic": "the leaderboard of market-v2",
     "": "the same for market-v0 and v1, as scores",
     "learners=[] policies=[runs/mine,mine:Policy]": "score a trained policy and a class of your own",
     "tasks=[trust] learners=[ppo]": "a part",
@@ -46,11 +59,22 @@ class Benchmark:
     """One file of conf/benchmark."""
 
     name: str
-    report: Literal["learners", "trust", "speed", "elastic", "prices"]  # which table and figure
+    report: Literal["learners", "trust", "speed", "elastic", "prices", "populations"]  # which table and figure
     seeds: Annotated[int, Range(2, 1000, "trainings")]
     tasks: dict[str, Task]
     learners: dict[str, list[str]]  # name -> overrides of its trainings
     policies: list[str]  # that play every task beside the ends of the scale
+
+    def __post_init__(self) -> None:
+        for name, task in self.tasks.items():
+            if self.report == "populations" and not task.others:
+                raise ValueError(f"tasks.{name}.others must name a population for this report, got none; add others: undercutter")
+
+    def references(self, task: Task) -> Sequence[str]:
+        """The policies that the report compares all others with."""
+        if self.report == "populations":
+            return ALONE, *PROVIDER_RULES
+        return (task.population[:1] or [BEST_RULE]) if self.report in {"elastic", "prices"} else SCALE
 
 
 @dataclass(frozen=True)
@@ -107,7 +131,7 @@ def main(arguments: Sequence[str]) -> int:
     table = report.table(results)
     write_whole(settings.folder / "table.md", f"{table}\n".encode())
     print(f"{table}\n\nwrote {settings.folder / 'table.md'}")
-    if any(result.learners for result in results.values()):
+    if settings.benchmark.report == "populations" or any(result.learners for result in results.values()):
         print(f"wrote {draw_figure(settings.folder / 'figure.png', partial(report.figure, results), report.size)}")
     return 0
 
@@ -119,18 +143,20 @@ def policy_jobs(settings: Settings) -> Iterator[Job]:
     of_classes: list[Path] = []
     for task_name, task in settings.chosen_tasks.items():
         simulation = task.simulation
-        ends = (task.others or BEST_RULE,) if settings.benchmark.report in {"elastic", "prices"} else SCALE
+        ends = settings.benchmark.references(task)
+        population = population_facts(task)
         planned: dict[Path, str] = {}
         for name in dict.fromkeys([*ends, *settings.benchmark.policies, *filter(None, [task.best_constant]), *settings.policies]):
             policy = load(name)
-            if task.others and (policy.dispatch != "market" or policy.name.startswith(BEST_RULE)):
-                continue  # it is central
+            if task.others and (policy.dispatch != "market" or policy.is_central):
+                warn_once(f"policies: {name} controls the whole market, so it is left out of the tasks that score one provider")
+                continue
             path = settings.folder / task_name / f"{_file_name(policy.name)}.json"
             if planned.setdefault(path, name) != name:
                 raise ConfigError(f"policies: {name} and {planned[path]} have the same name, {path.stem}; rename your folder")
             depends = [simulation.env.pool_shares] if name == "tier_pools" else file_digests(Entrant(name))
-            facts = {"name": policy.name, "settings": settings_digest(simulation, task.episodes, depends)}
-            if has_class(Entrant(name)):
+            facts = {"name": policy.name, "settings": settings_digest(simulation, task.episodes, depends), **population}
+            if any(has_class(Entrant(one)) for one in (name, *task.population)):
                 of_classes.append(path)
             if path in of_classes or _is_missing(path, facts):
                 yield Job(f"{task_name}: {name}", path, partial(enter_policy, name, task, facts))
@@ -154,7 +180,7 @@ def training_jobs(settings: Settings, threads: int) -> Iterator[Job]:
         made_by = settings_digest(task.simulation, task.episodes, [*simulation_inputs(run), agents, *search, *run.mixture])
         for seed in range(settings.seeds or benchmark.seeds):
             path = settings.folder / task_name / f"{_file_name(learner)}.seed_{seed}.json"
-            facts = {"name": learner, "seed": seed, "settings": made_by}
+            facts = {"name": learner, "seed": seed, "settings": made_by, **population_facts(task)}
             if _is_missing(path, facts):
                 missing[seed, overrides][path] = task, facts
     for (seed, overrides), entries in missing.items():

@@ -55,5 +55,7 @@ def read(folder: Path, tasks: Mapping[str, Task]) -> dict[str, TaskResult]:
             entries[entry["name"]].append(entry)
             if entry["settings"] != entries[entry["name"]][0]["settings"]:
                 raise ConfigError(f"{folder / name}: the entries of {entry['name']} were made with different settings; delete them")
+        if len({entry["others"] for runs in entries.values() for entry in runs if "others" in entry}) > 1:
+            raise ConfigError(f"{folder / name}: the entries are of different populations; delete it, or set output=FOLDER")
         results[name] = TaskResult(task, dict(entries))
     return results

@@ -84,8 +84,10 @@ METRICS: dict[str, Metric] = {
     "gini_wealth": Metric("0..1", "Gini coefficient of wealth (credit and stake) at the end; 0 = all equal", "neither"),
     "welfare": Metric("reward", "sum of all providers' rewards over the episode, without the latency term", "higher"),
     "unshaped_welfare": Metric("reward", "welfare by the weights of `env.reward`, even if a reward function is set", "higher"),
-    "price_of_anarchy": Metric("ratio", "welfare of the scheduler `central` over the welfare of this market", "lower"),
-    "score": Metric("ratio", "welfare on the scale from the rule `specialist` (0) to the scheduler `omniscient` (1)", "higher"),
+    "price_of_anarchy": Metric("ratio", "welfare of `hindsight`, or else `central`, over the welfare of this market", "lower"),
+    "score": Metric(
+        "ratio", "welfare from `tuned_autoscaler` (0) to `hindsight` (1), or else from `specialist` to `omniscient`", "higher"
+    ),
     "requests": Metric("requests", "requests due in the window: the denominator of the shares", "neither"),
 }
 """Metrics of an episode, in the order in which tables show them."""

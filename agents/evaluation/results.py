@@ -19,6 +19,7 @@ from wwwserve import former_names
 from wwwserve.agents.evaluation import statistics
 from wwwserve.agents.evaluation.metrics import METRICS, PROTOCOL_VERSION, RELATIVE
 from wwwserve.agents.evaluation.statistics import Estimate
+from wwwserve.agents.policies.registry import HINDSIGHT
 
 if TYPE_CHECKING:
     from wwwserve.agents.policies.registry import Controller, Dispatch
@@ -134,16 +135,21 @@ class Evaluation:
         return statistics.probability_of_improvement(sign * values, sign * others)
 
     def price_of_anarchy(self, policy: str) -> Estimate | None:
-        """Give the welfare of the scheduler `central` over that of `policy`; None without it, or when one is not above 0."""
-        if BOUND not in self.played:
+        """Give the welfare of the scheduler `central` over that of `policy`; None without it, or when one is not above 0.
+
+        `hindsight` takes its place if it has played.
+        """
+        bound = HINDSIGHT if HINDSIGHT in self.played else BOUND
+        if bound not in self.played:
             return None
-        return statistics.ratio_of_means(self.played[BOUND].metrics["welfare"], self.played[policy].metrics["welfare"])
+        return statistics.ratio_of_means(self.played[bound].metrics["welfare"], self.played[policy].metrics["welfare"])
 
     def score(self, policy: str) -> Estimate | None:
-        """Give the welfare on the scale of SCALE; None where one of the two has not played."""
-        if not set(SCALE) <= self.played.keys():
+        """Give the welfare on the scale of SCALE, or from BEST_RULE to `hindsight`; None where an end has not played."""
+        scale = (BEST_RULE, HINDSIGHT) if HINDSIGHT in self.played else SCALE
+        if not set(scale) <= self.played.keys():
             return None
-        return statistics.on_scale(*(self.played[name].metrics["welfare"] for name in (policy, *SCALE)))
+        return statistics.on_scale(*(self.played[name].metrics["welfare"] for name in (policy, *scale)))
 
     def summary(self, policy: str) -> dict[str, Estimate | None]:
         """Give every metric of METRICS as an estimate."""

@@ -211,10 +211,10 @@ def _load(name: str, entrant: Entrant, providers: int) -> "LoadedPolicy":
 
 def file_digests(entrant: Entrant) -> list[str]:
     """Digest the files of an entrant's policies: the weights of a trained one, the module of a class."""
-    from wwwserve.agents.policies.registry import CLASS, POLICY_FILE, folder_of, read_card
+    from wwwserve.agents.policies.registry import CLASS, POLICY_FILE, folder_of, members_of, read_card
 
     names = (entrant.policy, *entrant.overrides)
-    files = [folder / POLICY_FILE for folder in map(folder_of, names) if folder]
+    files = [one / POLICY_FILE for folder in map(folder_of, names) if folder for one in members_of(folder) or [folder]]
     files += [Path(str(sys.modules[name.partition(":")[0]].__file__)) for name in names if CLASS.fullmatch(name)]
     quotes = [read_card(folder).get("quote_weights") for folder in map(folder_of, names) if folder]
     return [hashlib.sha256(file.read_bytes()).hexdigest() for file in files] + [digest(one, ()) for one in quotes if one]

@@ -44,11 +44,14 @@ class Autoscaler:
         self._history: dict[tuple[str, int], deque[Array]] = {}
 
     def act(self, observation: Array, mask: Array) -> NDArray[np.int64]:
-        runs = self._runs_by_model(observation) | (self._now_s < WARM_UP_S)
+        runs = self.wanted_engines(observation)
         self._now_s += self._interval_s
         levels = self.routing(observation)
         levels[:, 2] = np.where(runs | (observation[:, AT.releasable] == 0.0), START, RELEASE)
         return within_mask(levels, mask)
+
+    def wanted_engines(self, observation: Array) -> Array:
+        return self._runs_by_model(observation) | (self._now_s < WARM_UP_S)
 
     def _runs_by_model(self, observation: Array) -> Array:
         if not hasattr(self, "_market") or isinstance(self, MeritOrder) or not self._market.scenario.model_names:
@@ -194,10 +197,12 @@ class PricingRule(MeritOrder):
         return np.asarray(super().runs(observation) | is_reserve | (cache_load > self.target))
 
     def routing(self, observation: Array) -> NDArray[np.int64]:
+        return np.column_stack([super().routing(observation), self.price(observation)])
+
+    def price(self, observation: Array) -> Array:
         load = np.maximum(unsquash(observation[:, [AT.load_with]], 0.7), 1e-3)
         wanted = self.markup * (load / 0.5) ** self.elasticity
-        price = np.abs(np.log(wanted / np.array(self.markups))).argmin(axis=1)
-        return np.column_stack([super().routing(observation), price])
+        return np.asarray(np.abs(np.log(wanted / np.array(self.markups))).argmin(axis=1))
 
 
 @dataclass

@@ -44,6 +44,7 @@ from wwwserve.agents.policies.policy import (
     choose_levels,
     decide_switches,
     draw_stride,
+    load_trained,
 )
 from wwwserve.agents.policies.registry import (
     CARD_FILE,
@@ -53,6 +54,7 @@ from wwwserve.agents.policies.registry import (
     action_levels,
     folder_of,
     markups_of,
+    read_card,
     require_markups,
 )
 from wwwserve.agents.training.settings import Learner
@@ -307,7 +309,8 @@ def add_scores(folder: str | Path, scores: Scores) -> None:
 
     errors   PolicyError when the folder holds no policy that can be served
     """
-    card = OnnxPolicy(folder).card
+    load_trained(folder)
+    card = read_card(Path(folder))
     card["scores"] = card["scores"] | plain(scores)
     write_whole(Path(folder) / CARD_FILE, _dump(card).encode())
 

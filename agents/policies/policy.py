@@ -22,10 +22,12 @@ import onnxruntime
 
 from wwwserve.agents.policies.autoscalers import AUTOSCALERS, Autoscaler, PricingRule, TunedAutoscaler
 from wwwserve.agents.policies.fleet_rules import CEILING, FloorOnly, TargetRule, has_load, is_surplus, switch
+from wwwserve.agents.policies.hindsight import Hindsight
 from wwwserve.agents.policies.price_head import at_fixed_markup, has_prices, with_assumed_prices
 from wwwserve.agents.policies.registry import (
     CARD_FILE,
     CLASS,
+    HINDSIGHT,
     POLICY_FILE,
     TARGET,
     Controller,
@@ -36,11 +38,14 @@ from wwwserve.agents.policies.registry import (
     find,
     market_difference,
     markups_of,
+    member_folder,
+    members_of,
     read_card,
     split_quote,
     task_difference,
 )
 from wwwserve.agents.policies.rules import RULES, specialist, specialist_with_quotes, within_mask
+from wwwserve.agents.policies.strangers import STRANGERS
 from wwwserve.conf import ConfigError, import_named, validate
 from wwwserve.conf.validation import warn_once
 from wwwserve.market.action import (
@@ -68,6 +73,8 @@ _NEUTRAL = (4, 2, 4)
 """Levels that leave routing to the quotes: host everything, and slightly prefer the own engine."""
 CERTAIN = 1e4
 """A logit far above all others."""
+
+_RULE_CLASSES: dict[str, Callable[[], Any]] = {"floor_only": FloorOnly, HINDSIGHT: Hindsight, **STRANGERS}
 
 Actions = NDArray[np.int64]
 _ORT_STATE = getattr(onnxruntime.capi, "onnxruntime_pybind11_state", None)
@@ -117,8 +124,14 @@ class LoadedPolicy:
         policy = ConstantPolicy(self.name, releases=False) if isinstance(self.policy, MarketRules) else self.policy
         return policy if isinstance(policy, OnnxPolicy) or getattr(policy, "observation_version", 2) > 2 else AlwaysOn(policy)
 
+    @property
+    def is_central(self) -> bool:
+        """Whether it reads or controls all providers, so that no single one can run it."""
+        return self.dispatch not in {"market", "front_door"} or isinstance(self.policy, TunedAutoscaler)
+
     def player_in(self, market: "BatchedMarket") -> Policy:
         """The player for the observations of a batch."""
+        self._seat(market.providers)
         return self.player_for(market.observations.shape[-1])
 
     def player_for(self, observation_size: int) -> Policy:
@@ -137,6 +150,7 @@ class LoadedPolicy:
     def install(self, market: "BatchedMarket") -> None:
         """Prepare a batch for an episode of this policy: who controls each provider, and how it quotes."""
         self._check_front_door(market)
+        self._seat(market.providers)
         parties = self._parties()
         for name, card in {getattr(one, "name", self.name): getattr(one, "card", None) for one in parties}.items():
             if card and (other := task_difference(card, market.scenario.name, low_effort=market.scenario.low_effort is not None)):
@@ -195,7 +209,12 @@ class LoadedPolicy:
 
     def _parties(self) -> list[Policy]:
         default = self.policy.default.policy if isinstance(self.policy, MixedPolicy) else self.policy
-        return [default, *(one.policy for one in self.overrides.values())]
+        defaults = [member.policy for member in default.members] if isinstance(default, Lineup) else [default]
+        return [*defaults, *(one.policy for one in self.overrides.values())]
+
+    def _seat(self, providers: int) -> None:
+        if isinstance(self.policy, Lineup):
+            self.policy.seat(providers)
 
 
 def _adapt_prices(policy: Policy, terms: MarketConfig) -> None:
@@ -434,6 +453,8 @@ class OnnxPolicy:
         self.folder = Path(folder)
         self.name = self.folder.resolve().name
         self.card = read_card(self.folder)
+        if "members" in self.card:
+            raise PolicyError(f"{folder}: has a policy for each provider; name one, such as {member_folder(self.folder, 0)}")
         self.observation_version: int = self.card["observation"]["version"]
         self._size = SIZE_BY_VERSION[self.observation_version]
         self._draws, self._stride = 0, 1
@@ -603,6 +624,50 @@ class MixedPolicy:
         return out
 
 
+class Lineup:
+    """Independently trained policies: provider i plays member i. In a larger market, the members repeat."""
+
+    def __init__(self, name: str, members: Sequence[LoadedPolicy], card: Mapping[str, Any] | None = None) -> None:
+        self.name, self.members, self.card = name, members, card
+        self.observation_version = members[0].observation_version
+        self._providers = len(members)
+
+    def seat(self, providers: int) -> None:
+        """Set the number of providers in each network, which tells whose row is whose."""
+        if providers > len(self.members):
+            warn_once(f"{self.name}: has {len(self.members)} policies for {providers} providers, so they repeat in turn")
+        self._providers = providers
+
+    def reset(self, decision_interval_s: float) -> None:
+        for member in self.members:
+            member.policy.reset(decision_interval_s)
+
+    def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
+        """See Policy.act; the rows of all providers of all networks."""
+        if len(observation) % self._providers:
+            raise PolicyError(
+                f"{self.name}: observation must have a row for each of {self._providers} providers, got {len(observation)}; "
+                "use wwwserve.play(policy, env), or load one provider's folder"
+            )
+        seats = np.arange(len(observation)) % self._providers % len(self.members)
+        levels = np.zeros((len(observation), _heads_of(observation)), np.int64)
+        for index, member in enumerate(self.members[: self._providers]):
+            rows = seats == index
+            levels[rows] = member.policy.act(observation[rows], mask[rows])
+        return levels
+
+
+def member_seed(seed: int, index: int) -> int:
+    """Give each member of a lineup its own draws: shared ones would coordinate their actions."""
+    return seed + (index << 32)
+
+
+def _member_for(loaded: LoadedPolicy, provider: int) -> LoadedPolicy:
+    if not isinstance(loaded.policy, Lineup):
+        return loaded
+    return replace(loaded.policy.members[provider % len(loaded.policy.members)], quote=loaded.quote)
+
+
 def mix_policies(default: LoadedPolicy, overrides: Mapping[int, LoadedPolicy], providers: int) -> LoadedPolicy:
     """Combine `default`, for all providers of a market, with overrides for some of them; without overrides, return `default`.
 
@@ -614,10 +679,14 @@ def mix_policies(default: LoadedPolicy, overrides: Mapping[int, LoadedPolicy], p
             raise PolicyError(f"{override.name}: provider must be in [0, {providers - 1}], got {provider}")
         scheduler = next((one.name for one in (override, default) if one.dispatch != "market"), None)
         scheduler = override.name if isinstance(override.policy, TunedAutoscaler) else scheduler
+        scheduler = default.name if isinstance(default.policy, Hindsight) else scheduler
         if scheduler:
             raise PolicyError(f"{scheduler} controls the whole market and cannot be combined; compare it by wwwserve evaluate")
     if not overrides:
         return default
+    if isinstance(default.policy, Lineup):
+        default.policy.seat(providers)
+    overrides = {provider: _member_for(override, provider) for provider, override in overrides.items()}
     return replace(default, policy=MixedPolicy(default, overrides, providers), overrides=dict(overrides))
 
 
@@ -649,8 +718,8 @@ def load(name_or_path: str | Path, *, seed: int = 0) -> LoadedPolicy:
         policy = _make(text)
     elif scaler := TARGET.fullmatch(text):
         policy = (AUTOSCALERS | {"target_rule": TargetRule})[scaler[1]](*([float(scaler[2])] if scaler[2] else []))
-    elif text == "floor_only":
-        policy = FloorOnly()
+    elif text in _RULE_CLASSES:
+        policy = _RULE_CLASSES[text]()
     elif text in RULES:
         policy = RulePolicy(text, RULES[text])
         policy.lacks_market = text == "specialist"
@@ -699,6 +768,13 @@ def _make(text: str) -> Policy:
 
 def load_trained(folder: str | Path, *, sample_seed: int | None = 0) -> LoadedPolicy:
     """Load the trained policy of a folder; errors as in OnnxPolicy."""
+    members = [
+        load_trained(member, sample_seed=None if sample_seed is None else member_seed(sample_seed, index))
+        for index, member in enumerate(members_of(Path(folder)))
+    ]
+    if members:
+        name = Path(folder).resolve().name
+        return replace(members[0], name=name, policy=Lineup(name, members, read_card(Path(folder))))
     policy = OnnxPolicy(folder, sample_seed=sample_seed)
     policy.lacks_market = "quote_weights" in policy.card
     return LoadedPolicy(policy.name, "policy", _dispatch_of(policy, "market"), policy, quote=_quote_of(policy))

@@ -57,7 +57,11 @@ FLEET_KINDS: dict[str, tuple[Controller, Dispatch]] = dict.fromkeys(("target_rul
 """Built-in policies of a node with a target for attainment."""
 OPEN_KINDS: dict[str, tuple[Controller, Dispatch]] = {"pricing_rule": ("policy", "market")}
 """Built-in policies that set prices."""
+STRANGER_NAMES = ("undercutter", "cartel", "retaliator", "free_rider")
+"""Built-in rules of held-out populations; they set prices, too."""
+HINDSIGHT = "hindsight"
 _BUILT_IN = KINDS | ELASTIC_KINDS | FLEET_KINDS | OPEN_KINDS
+_BUILT_IN |= dict.fromkeys((*STRANGER_NAMES, HINDSIGHT), OPEN_KINDS["pricing_rule"])
 TARGET_POLICY = "ppo_fleet_v2"
 """The default of a node that can release an engine."""
 TARGET = re.compile(r"(target_rule|tuned_autoscaler|merit_order|pricing_rule|hpa|knative|idle_timeout)(?::(?=.*[1-9])(\d*\.?\d+))?")
@@ -137,6 +141,37 @@ def folder_of(name: str) -> Path | None:
     return next((folder for folder in places if folder.is_dir()), None)
 
 
+def member_folder(lineup: Path, index: int) -> Path:
+    return lineup / f"provider_{index}"
+
+
+def members_of(folder: Path) -> list[Path]:
+    """List the policies of a lineup, which has one for each provider of its training; none for a single policy."""
+    if not member_folder(folder, 0).is_dir():
+        return []
+    count = read_card(folder).get("members", 0)
+    if not isinstance(count, int) or not 0 <= count <= 65_536:
+        raise PolicyError(f"{folder / CARD_FILE}: members must be an integer up to 65536, got {count!r}; export the policy again")
+    return [member_folder(folder, index) for index in range(count)]
+
+
+def policy_of_provider(name: str, provider: int) -> str:
+    """Name what one provider plays: its member of a lineup, or else the policy itself."""
+    folder = folder_of(name)
+    members = members_of(folder) if folder else []
+    if not members:
+        return name
+    suffix = name.removeprefix(HELD.sub("", split_quote(name)[0]))
+    return f"{members[provider % len(members)].resolve()}{suffix}"
+
+
+def policy_files(folder: Path) -> list[Path]:
+    """List the files of a policy or a lineup that exist, its card last."""
+    return [
+        file for place in ("provider_*/", "") for name in (POLICY_FILE, CARD_FILE) for file in sorted(folder.glob(place + name))
+    ]
+
+
 def trained() -> dict[str, Path]:
     """List the folders of trained policies by name: those in FOLDER here, and the shipped ones."""
     found = [path.parent for folder in (ROOT / FOLDER, Path(FOLDER)) for path in folder.glob(f"[!.]*/{CARD_FILE}")]
@@ -170,7 +205,7 @@ def sets_prices(name: str) -> bool:
     named = find(name)
     if named.folder:
         return bool(read_card(named.folder)["observation"]["version"] == OPEN_VERSION)
-    return name.partition(":")[0] in OPEN_KINDS or len(named.levels or ()) > len(ACTION_LEVELS)
+    return name.partition(":")[0] in {*OPEN_KINDS, *STRANGER_NAMES} or len(named.levels or ()) > len(ACTION_LEVELS)
 
 
 def action_levels(observation_version: int, markups: Sequence[float] = PRICE_LEVELS) -> dict[str, Any]:

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
-from wwwserve.agents.policies.export import ActorPolicy, actor_of
+from wwwserve.agents.policies.lineup import playable
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.training.loop import Trained
 from wwwserve.agents.training.tracker import Tracker
@@ -33,8 +33,7 @@ class LearningCurve:
         span = min(self._steps, DENSE_STEPS) if trained.steps < DENSE_STEPS else self._steps
         spacing = max(span // POINTS, 1)
         self._due = min((trained.steps // spacing + 1) * spacing, self._steps)
-        player = ActorPolicy(actor_of(trained.policy, "learner"), SEED, self._interval_s)
-        welfare = self._welfare(LoadedPolicy("learner", "policy", "market", player))
+        welfare = self._welfare(playable(trained.policy, SEED, self._interval_s))
         self._tracker.log({"curve/welfare": welfare, **self._baselines}, trained.steps)
 
     def _welfare(self, policy: LoadedPolicy) -> float:

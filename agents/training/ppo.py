@@ -16,6 +16,7 @@ from sb3_contrib.common.maskable.buffers import MaskableRolloutBuffer
 from sb3_contrib.common.recurrent.buffers import RecurrentRolloutBuffer
 from sb3_contrib.common.recurrent.type_aliases import RecurrentRolloutBufferSamples, RNNStates
 from stable_baselines3 import PPO
+from stable_baselines3.common.base_class import BaseAlgorithm
 from stable_baselines3.common.buffers import RolloutBuffer
 from stable_baselines3.common.callbacks import BaseCallback
 from stable_baselines3.common.logger import Logger
@@ -63,18 +64,13 @@ def learn(
     """
     model = build(vec_env, settings, seed)
     policy = model.policy
-    if settings.policy_class:
-        with tempfile.TemporaryDirectory() as scratch:  # refuse a class that cannot be exported before it is trained
-            export(policy, Path(scratch, "agents.policy_class"))
+    check_exportable(model, settings)
     parts = {"policy": policy, "optimizer": policy.optimizer}
     if resumed:
         restore(resumed, parts)
         model.num_timesteps = resumed.steps
-    elif settings.warm_start:
-        put_start(settings, policy.mlp_extractor.policy_net, policy.action_net, policy.pi_features_extractor)
-    elif settings.imitation and (batch := getattr(vec_env, "batch", None)) and settings.imitation.applies_in(batch.terms):
-        teachers = imitate(settings.imitation, Actor(policy), getattr(batch, "batches", [batch]), seed)
-        print(f"{settings.name}: starts as a clone of {', '.join(dict.fromkeys(teachers))}", file=sys.stderr)
+    else:
+        start_actor(model, vec_env, settings, seed)
     iterations = TrainingLoop(
         settings,
         tracker,
@@ -95,6 +91,36 @@ def learn(
                 raise
             raise iterations.diverged() from error
     return Trained(policy, iterations.steps, iterations.wall_s)
+
+
+def check_exportable(model: Model, settings: SB3Learner) -> None:
+    if settings.policy_class:
+        with tempfile.TemporaryDirectory() as scratch:  # refuse a class that cannot be exported before it is trained
+            export(model.policy, Path(scratch, "agents.policy_class"))
+
+
+def start_actor(model: Model, vec_env: VecEnv, settings: SB3Learner, seed: int) -> bool:
+    """Apply the warm start or the imitation of the settings; return whether they have one."""
+    policy = model.policy
+    if settings.warm_start:
+        put_start(settings, policy.mlp_extractor.policy_net, policy.action_net, policy.pi_features_extractor)
+    elif settings.imitation and (batch := getattr(vec_env, "batch", None)) and settings.imitation.applies_in(batch.terms):
+        teachers = imitate(settings.imitation, Actor(policy), getattr(batch, "batches", [batch]), seed)
+        print(f"{settings.name}: starts as a clone of {', '.join(dict.fromkeys(teachers))}", file=sys.stderr)
+    else:
+        return False
+    return True
+
+
+def explained_by_critic(rollout: RolloutBuffer) -> float:
+    """Compute what the critic explains of the returns; SB3 counts absent providers, on which it learns nothing."""
+    present = rollout.observations[..., AT.online] > 0.0
+    return explained_variance(rollout.values[present], rollout.returns[present])
+
+
+def learner_figures(model: BaseAlgorithm, explained: float) -> dict[str, float]:
+    figures = model.logger.name_to_value | {"train/explained_variance": explained}
+    return {key.replace("train/", "learner/"): float(value) for key, value in figures.items() if key != "train/n_updates"}
 
 
 def build(vec_env: VecEnv, settings: SB3Learner, seed: int) -> Model:
@@ -267,10 +293,7 @@ class _Watch(BaseCallback):
         return True
 
     def _on_rollout_end(self) -> None:
-        """Compute what the critic explains of the returns; SB3 counts absent providers, on which it learns nothing."""
-        rollout = self.locals["rollout_buffer"]
-        present = rollout.observations[..., AT.online] > 0.0
-        self._explained = explained_variance(rollout.values[present], rollout.returns[present])
+        self._explained = explained_by_critic(self.locals["rollout_buffer"])
 
     def _on_rollout_start(self) -> None:
         """Close the iteration before: its gradient steps are done when the next rollout starts."""
@@ -281,8 +304,4 @@ class _Watch(BaseCallback):
 
     def _close(self) -> None:
         if self.model.num_timesteps > self._iterations.steps and not self._iterations.over:
-            figures = {key: value for key, value in self.logger.name_to_value.items() if key != "train/n_updates"}
-            figures["train/explained_variance"] = self._explained
-            self._iterations.close(
-                self.model.num_timesteps, {key.replace("train/", "learner/"): float(value) for key, value in figures.items()}
-            )
+            self._iterations.close(self.model.num_timesteps, learner_figures(self.model, self._explained))

@@ -7,7 +7,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from wwwserve.agents.policies.policy import LoadedPolicy, load
-from wwwserve.agents.policies.registry import PolicyError
+from wwwserve.agents.policies.registry import HINDSIGHT, PolicyError
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.env import MarketParallelEnv
 
@@ -42,7 +42,8 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
 
     def _load(self, seed: int) -> LoadedPolicy:
         found = load(self.others, seed=seed)
-        if found.dispatch != "market" and not (found.dispatch == "front_door" and self.market.batch.scenario.front_door):
+        is_own_front_door = found.dispatch == "front_door" and self.market.batch.scenario.front_door
+        if found.name == HINDSIGHT or (found.dispatch != "market" and not is_own_front_door):
             raise PolicyError(f"wwwserve/provider: others={self.others} controls all providers, and none is left to learn")
         found.adapt(self.market.batch.terms)
         if self.market.batch.terms.elastic:

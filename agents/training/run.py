@@ -23,7 +23,7 @@ import yaml
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.evaluation import metrics
 from wwwserve.agents.evaluation.episode_tables import MAX_LOGGED_ROWS, record_tables, row_count, rows_of, write_tables
-from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, folder_of
+from wwwserve.agents.policies.registry import folder_of, member_folder, policy_files
 from wwwserve.agents.signals import interrupt_on_sigterm
 from wwwserve.agents.training.run_config import RunConfig, check_fits, keep_shipped_policy
 from wwwserve.agents.training.settings import Fixed, Learner, MappoLearner, Wandb
@@ -117,13 +117,14 @@ def learn_export_evaluate(
     write_whole(folder / "config.yaml", yaml.safe_dump(asdict(run), sort_keys=False).encode())
     policy, steps, wall_s = None, 0, 0.0
     if isinstance(run.agents, Learner):
-        from wwwserve.agents.policies.export import add_scores, export
+        from wwwserve.agents.policies.export import add_scores
+        from wwwserve.agents.policies.lineup import export_trained
 
         seed = 2**31 + (run.seed + resumed.steps) % 2**31 if resumed else run.seed  # a resumed run gets episodes of no other
         batch = run.training_batch(seed, os.cpu_count() or 1)
         with evaluating_baselines(run) as evaluate:
             trained, quote = _learn(run, run.agents, batch, tracker, seed=seed, folder=folder, resumed=resumed)
-            policy = export(trained.policy, folder / run.title, _origin(run, trained, quote, tracker, command))
+            policy = export_trained(trained.policy, folder / run.title, _origin(run, trained, quote, tracker, command))
             subject = load_trained(policy, sample_seed=run.eval_first_seed)  # as `wwwserve evaluate` draws
             evaluation = evaluate(subject)
         add_scores(policy, evaluation.card_scores())
@@ -156,13 +157,16 @@ def _copy_policy(policy: Path, target: Path) -> Path:
     """Copy a policy out of its run's folder, which also keeps the policy that this replaces."""
     if target.resolve() == policy.resolve():
         return target
-    if (target / POLICY_FILE).exists():
+    former = policy_files(target)
+    if former:
         backup = new_folder(str(policy.parent / "replaced")) / target.name
         _copy_policy(target, backup)
         print(f"output: replacing {target}; the former policy is now in {backup}")
-    for name in POLICY_FILE, CARD_FILE:
-        if (policy / name).exists():
-            write_whole(target / name, (policy / name).read_bytes())
+    copies = {target / file.relative_to(policy): file for file in policy_files(policy)}
+    for copy, file in copies.items():
+        write_whole(copy, file.read_bytes())
+    for file in former - copies.keys():
+        file.unlink()
     return target
 
 
@@ -170,7 +174,8 @@ def _next_commands(run: RunConfig, policy: Path, folder: Path) -> str:
     """Return the commands that check a policy against the simulator, and that serve it on the terms of its training."""
     path = _as_argument(policy)
     data_dir = _as_argument(folder / "node")  # the ledger in the default one may have other terms
-    serve = f"serve it: live_bridge serve --policy {path} --data-dir {data_dir} --engine fake"
+    served = _as_argument(member_folder(policy, 0)) if run.is_independent else path
+    serve = f"serve it: live_bridge serve --policy {served} --data-dir {data_dir} --engine fake"
     if door := run.env.front_door:
         goal = f"miss_worth_s={door.miss_worth_s:g}" if door.miss_worth_s else f"target_attainment={door.target:g}"
         return f"{serve} --engine fake engine.release=sleep capacity.{goal} market={_market_argument(run, folder)}"
@@ -263,10 +268,11 @@ def learner_of(settings: Learner) -> Callable[..., "Trained"]:
         from wwwserve.agents.training import mappo
 
         return mappo.learn
-    from wwwserve.agents.training import ppo
+    from wwwserve.agents.training import independent, ppo
     from wwwserve.envs.sb3 import MarketVecEnv
 
-    return lambda batch, *settings_and_tracker, **run: ppo.learn(MarketVecEnv(batch), *settings_and_tracker, **run)
+    learn = independent.learn if getattr(settings, "independent", False) else ppo.learn
+    return lambda batch, *settings_and_tracker, **run: learn(MarketVecEnv(batch), *settings_and_tracker, **run)
 
 
 def _report(run: RunConfig, result: Result, tracker: "Tracker") -> None:

@@ -61,7 +61,10 @@ class RunConfig(Simulation):
     def __post_init__(self) -> None:
         super().__post_init__()
         if self.quote_search and self.quote_search.share is None:
-            object.__setattr__(self, "quote_search", replace(self.quote_search, share=0.0 if self.market.elastic else 0.5))
+            share = 0.0 if self.market.elastic or self.is_independent else 0.5
+            object.__setattr__(self, "quote_search", replace(self.quote_search, share=share))
+        if self.is_independent:
+            self._check_independent()
         metrics = [name for name, metric in METRICS.items() if metric.direction != "neither" and self._measures(name)]
         if self.scored_metric not in metrics:
             raise ValueError(
@@ -84,6 +87,22 @@ class RunConfig(Simulation):
         for name in (*self.mixture, *((self.quote_search and self.quote_search.mixture) or ())):
             if (got_s := scenario(name).horizon_s) != self.env.horizon_s:
                 raise ValueError(f"mixture needs the horizon_s of env, {self.env.horizon_s:g}, got {got_s:g} in {name}; change one")
+
+    @property
+    def is_independent(self) -> bool:
+        return getattr(self.agents, "independent", False)
+
+    def _check_independent(self) -> None:
+        conflicts = {
+            "mixture": self.mixture,
+            "env.front_door": self.env.front_door,
+            "quote_search.share": self.quote_search and self.quote_search.share,
+        }
+        for key, value in conflicts.items():
+            if value:
+                raise ValueError(
+                    f"{key} needs a policy that all providers share, got agents.independent=true; remove one of the two"
+                )
 
     def unused_settings(self) -> Iterator[Unused]:
         yield from super().unused_settings()

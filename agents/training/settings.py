@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 from pydantic import Field
 
-from wwwserve.agents.policies.registry import ELASTIC_KINDS, FLEET_KINDS, KINDS, OPEN_KINDS
+from wwwserve.agents.policies.registry import ELASTIC_KINDS, FLEET_KINDS, HINDSIGHT, KINDS, OPEN_KINDS
 from wwwserve.market.action import LEVELS
 from wwwserve.market.market_config import MarketConfig, Range
 
@@ -102,9 +102,14 @@ class SB3Learner(Learner):
     imitation: Imitation | None = field(default=None, kw_only=True)
     balance_scenarios: bool = field(default=False, kw_only=True)
     policy_class: str | None = field(default=None, kw_only=True)  # package.module:Class
+    independent: bool = field(default=False, kw_only=True)
 
     def __post_init__(self) -> None:
         super().__post_init__()
+        if self.independent and self.name not in {"ppo", "maskable_ppo"}:
+            raise ValueError(f"independent must be false for {self.name}, got true; use agents=ppo or agents=maskable_ppo")
+        if self.independent and self.peer_weight:
+            raise ValueError(f"peer_weight must be 0 for independent learners, got {self.peer_weight:g}; use env.reward.team_share")
         if self.policy_class and self.warm_start:
             raise ValueError(f"warm_start must be null beside policy_class, got {self.warm_start}; continue a run with resume=")
 
@@ -221,10 +226,12 @@ def _check_opponent(name: str) -> None:
         card = read_card(found.folder) if found.folder else {}
     except PolicyError as error:
         raise ValueError(f"pool names {name}: {str(error).removeprefix('policies: ')}") from None
-    if found.dispatch != "market":
+    if found.dispatch != "market" or name == HINDSIGHT:
         raise ValueError(
             f"pool names {name}, a central scheduler, which cannot control single providers; name a policy, such as paper"
         )
+    if "members" in card:
+        raise ValueError(f"pool names {name}, which has a policy for each provider; name one, such as {name}/provider_0")
     if "memory" in card:
         raise ValueError(f"pool names {name}, which is recurrent, and a league keeps no memory for opponents; name another policy")
     if name == "time_only":

@@ -2,6 +2,7 @@
 # ${elastic:A,B} is A in an elastic market, and B in others
 # ${goal:A,B,C} is A for selfish providers of an elastic market, B for those with a peer_weight above 0, and C in other markets
 name: ppo
+independent: false           # true: each provider has its own actor, critic and optimiser, and learns only from its own steps
 warm_start: null             # policy to start from: a folder, or its name in policies_trained; null = untrained
 imitation:                   # without warm_start, begin as a clone; null = untrained
   enabled: null              # null = in a market with quotes that is not elastic

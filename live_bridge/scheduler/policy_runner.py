@@ -20,7 +20,7 @@ from live_bridge.config import ELASTIC_POLICY, NodeSettings, is_pool, load_terms
 from live_bridge.ledger.chain import LEDGER_TERMS
 from live_bridge.training_terms import training_in
 from wwwserve.agents.policies.policy import ORT_ERRORS, LoadedPolicy, Policy, load
-from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, PolicyError, folder_of, task_difference
+from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, PolicyError, folder_of, members_of, task_difference
 from wwwserve.former_names import grown_from
 from wwwserve.market.action import LEVELS, MASK_SIZE, head_sizes
 
@@ -210,6 +210,8 @@ def load_policy(name: str, decision_interval_s: float, seed: int) -> LoadedPolic
     folder = folder_of(name)
     if folder is not None:
         check_policy_files(folder)
+        if members := members_of(folder):
+            raise PolicyError(f"policy: {name} has a policy for each provider, and a node runs one; name it, such as {members[0]}")
     if ":" in name and "" not in sys.path:
         sys.path.append("")  # MODULE:CLASS in the current folder; last, so that its files hide no installed module
     try:
@@ -217,7 +219,7 @@ def load_policy(name: str, decision_interval_s: float, seed: int) -> LoadedPolic
     except (OSError, MemoryError, RecursionError, *ORT_ERRORS) as error:
         reason = str(error).partition("\n")[0][:300]
         raise PolicyError(f"policy: {name} cannot be used: {type(error).__name__}: {reason}; export it again") from None
-    if found.dispatch not in {"market", "front_door"} or found.name.partition(":")[0] == "tuned_autoscaler":
+    if found.is_central:
         raise PolicyError(
             f"policy: {found.name} is a central scheduler or load balancer; a node can use paper, local_only or a trained policy"
         )

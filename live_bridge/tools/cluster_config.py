@@ -22,7 +22,7 @@ from live_bridge.redaction import without_secrets
 from live_bridge.tools.local_cluster import NodeProcess, node, reserve_ports
 from live_bridge.tools.scenario import Episode, ProviderSpec, simulate
 from live_bridge.training_terms import Training, training_of
-from wwwserve.agents.policies.registry import FOLDER, ROOT, folder_of, sets_prices
+from wwwserve.agents.policies.registry import FOLDER, ROOT, folder_of, policy_of_provider, sets_prices
 from wwwserve.conf import ConfigError, load, parse_value, validate, with_value
 from wwwserve.conf.files import parse_yaml
 from wwwserve.conf.market_choice import choose_market, kind_of_market
@@ -59,7 +59,7 @@ OF_LIMITS = {
     "reject_set_back": "limits.reject_set_back",
 }
 """The keys of a scenario's `limits`, and the same settings of a node."""
-SCHEDULERS = ("central", "omniscient", "paper_central")
+SCHEDULERS = ("central", "omniscient", "paper_central", "hindsight")
 
 
 @grown_from(7)
@@ -352,7 +352,7 @@ def write_node_configs(stage: ClusterConfig, episode: Episode, policy: str, fold
             "join": [] if i == 0 else [f"http://127.0.0.1:{ports[0]}"],
             "network": f"{episode.scenario}-{ports[0]}",
             "market": str(terms),
-            "policy": str(Path(policy).resolve()) if folder_of(policy) == Path(policy) else policy,
+            "policy": policy_of_provider(str(Path(policy).resolve()) if folder_of(policy) == Path(policy) else policy, i),
             "slo_s": {tier: slo_s or None for tier, slo_s in zip(TIER_NAMES, spec.slo_s, strict=True)},
             "service_tier": next(tier for tier, slo_s in zip(TIER_NAMES, spec.slo_s, strict=True) if slo_s),
             "decision_interval_s": episode.decision_interval_s,

@@ -12,14 +12,24 @@ from hypothesis import strategies as st
 from stand_ins import linear_onnx
 
 from wwwserve.agents.policies.policy import ConstantPolicy, OnnxPolicy, PartlyFixedPolicy, Policy, RulePolicy, UniformPolicy, load
-from wwwserve.agents.policies.registry import CARD_FILE, ELASTIC_KINDS, FLEET_KINDS, KINDS, OPEN_KINDS, POLICY_FILE, PolicyError
+from wwwserve.agents.policies.registry import (
+    CARD_FILE,
+    ELASTIC_KINDS,
+    FLEET_KINDS,
+    HINDSIGHT,
+    KINDS,
+    OPEN_KINDS,
+    POLICY_FILE,
+    STRANGER_NAMES,
+    PolicyError,
+)
 from wwwserve.agents.policies.rules import RULES
 from wwwserve.market.action import ACTION_NVEC, ACTION_VERSION, MASK_SIZE, NOOP
 from wwwserve.market.observation import OBSERVATION_NAMES, OBSERVATION_SIZE
 
 WriteFolder = Callable[..., Path]
 ROOT = Path(__file__).parents[2]
-BUILT_IN = ", ".join(KINDS | ELASTIC_KINDS | FLEET_KINDS | OPEN_KINDS)
+BUILT_IN = ", ".join([*KINDS, *ELASTIC_KINDS, *FLEET_KINDS, *OPEN_KINDS, *STRANGER_NAMES, HINDSIGHT])
 
 
 def observations(count: int, seed: int = 0) -> np.ndarray:

@@ -1,0 +1,1 @@
+"""The study of whether independent learners collude on prices."""
