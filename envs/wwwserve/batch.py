@@ -160,6 +160,8 @@ class BatchedMarket:
             name: (sizes[name], table[sizes[name] - 1 - spare :: sizes[name]])
             for name, table, spare in (("requests", self.world.request, SPARE), ("duels", self.world.duel, 0))
         }
+        if compiled:
+            self._last_slots = {name: (size, last["prompt_tokens"]) for name, (size, last) in self._last_slots.items()}
         self._watches_caches = scenario.has_sessions
         if self._payment_rule:
             function = self._for_rules(self._payment_rule, Sale)
@@ -173,7 +175,7 @@ class BatchedMarket:
 
     def _warn_of_full_tables(self) -> None:
         for name, (size, last) in list(self._last_slots.items()):
-            if np.count_nonzero(last["prompt_tokens"] if hasattr(last, "dtype") else [slot.prompt_tokens for slot in last]):
+            if any(last.tolist() if hasattr(last, "dtype") else [slot.prompt_tokens for slot in last]):
                 del self._last_slots[name]
                 warnings.warn(
                     f"env={self.scenario.name}: the simulator's table of {size} {name} is full, so further {name} are dropped "

@@ -185,7 +185,6 @@ import secrets
 import warnings
 from collections.abc import Mapping
 from dataclasses import replace
-from functools import cached_property
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -300,7 +299,7 @@ class MarketView:
     def _heads(self) -> int:
         return len(self.batch.action_names)
 
-    @cached_property
+    @property
     def _sizes(self) -> tuple[int, ...]:
         return head_sizes(self.batch.masks.shape[-1])
 
@@ -410,7 +409,7 @@ class MarketView:
         """Return observations by agent, as rows of one copy that later steps do not change."""
         rows = self.batch.observations[0].copy()
         if not self._dict:
-            return dict(zip(self.possible_agents, rows, strict=True))
+            return dict(zip(self.possible_agents, rows, strict=False))  # exhausting an array raises an error, which is slow
         pairs = zip(self.possible_agents, rows, self._masks(), strict=True)
         return {agent: {"observation": row, "action_mask": mask} for agent, row, mask in pairs}
 
@@ -428,8 +427,8 @@ class MarketView:
             for info, dollars in zip(infos.values(), self.batch.dollars[0].tolist(), strict=True):
                 info["dollars"] = dollars
         if not self._dict:
-            for agent, mask in zip(self.possible_agents, self._masks(), strict=True):
-                infos[agent]["action_mask"] = mask
+            for info, mask in zip(infos.values(), self._masks(), strict=False):
+                info["action_mask"] = mask
         return infos
 
     def _levels(self, actions: list[Any]) -> NDArray[np.int64]:

@@ -27,7 +27,7 @@ from wwwserve.market.decoding import (
     reset_engine,
     start_decoding,
 )
-from wwwserve.market.jit import jit
+from wwwserve.market.jit import hot, jit
 from wwwserve.market.profile import MAX_BATCH, PROFILE, EngineProfile
 
 __all__ = [
@@ -282,7 +282,7 @@ def is_idle(engine):
     return engine.running == 0 and engine.prefilling == NONE and engine.waiting == 0
 
 
-@jit
+@hot
 def advance(engine: Engine, profile: EngineProfile, requests: Sequence[EngineRequest], until: float) -> None:
     """Commit every iteration that starts before `until` (s). `pop_finished` returns the requests that they finish."""
     if engine.clock_s < until and not is_idle(engine):

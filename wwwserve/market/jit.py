@@ -77,6 +77,12 @@ def jit(function: F) -> F:
     return function
 
 
+def hot(function: F) -> F:
+    """Mark a rule that LLVM inlines everywhere, because profiles show that calling it costs much of its time."""
+    vars(function)["is_hot"] = True
+    return jit(function)
+
+
 def inlined(function: F) -> F:
     """Mark a rule that numba copies into its callers: a compiled call cannot return a tuple that holds records."""
     vars(function).update(py_func=function, targetoptions={"inline": "always"})

@@ -114,6 +114,7 @@ def entry_point(rule: Callable[..., Any], callees: list[Callable[..., Any]], opt
 
 def _part(rule: Callable[..., Any], options: dict[str, Any]) -> Any:
     """Make what numba finds where a compiled rule names another."""
+    options = options | {"forceinline": hasattr(rule, "is_hot")}
     part = numba.njit(no_cpython_wrapper=True, no_cfunc_wrapper=True, pipeline_class=_PART, **options)(rule)
     part.add_overload = lambda found: part.overloads.__setitem__(tuple(found.signature.args), found)
     part.get_call_template = _promote_ints(part.get_call_template)

@@ -9,7 +9,7 @@ from typing import Annotated, NamedTuple
 
 from wwwserve.market import capacity, provider
 from wwwserve.market.engine_model import decode_s, prefill_s
-from wwwserve.market.jit import jit
+from wwwserve.market.jit import hot, jit
 from wwwserve.market.market_config import MICRO, PAYMENT_RULES, Terms
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.queues import Request
@@ -121,7 +121,7 @@ def _total(tokens: Tokens, each: Tokens) -> float:
     return tokens.uncached * each.uncached + tokens.cached * each.cached + tokens.output * each.output
 
 
-@jit
+@hot
 def job_of(terms: Terms, node: provider.Provider, profile: EngineProfile, request: Request, cached: float) -> Job:
     """Cost a request by its share of the largest batch of its like that meets its objectives."""
     prompt = float(request.prompt_tokens)
@@ -155,7 +155,7 @@ def _apply_rule(rule: int, seller: Seller, sale: Sale) -> float:
     return asks(sale)
 
 
-@jit
+@hot
 def price_of(terms: Terms, node: provider.Provider, seller: Seller, job: Job, congestion: float, surplus: float) -> float:
     """Apply the market's payment rule; the price is not yet capped."""
     tokens = job.tokens

@@ -10,7 +10,7 @@ from typing import Annotated
 from wwwserve.market.action import FIXED_PRICE, PARTICIPATION_FIELDS, PRICE_LEVELS, TIERS, Participation
 from wwwserve.market.decoding import Engine
 from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s, estimate_completion_after_s, estimate_queue_delay_s, kv_cache_usage
-from wwwserve.market.jit import dtype_of, jit
+from wwwserve.market.jit import dtype_of, hot, jit
 from wwwserve.market.ledger import Account
 from wwwserve.market.membership import ANY_MODEL, Member, serves
 from wwwserve.market.profile import EngineProfile
@@ -299,7 +299,7 @@ def forecast_alone(profile, prompt, output):
     return estimate_completion_after_s(profile, 0.0, 0, 0, 0, 0, 0, prompt, output)
 
 
-@jit
+@hot
 def local_queue_delay(node: Provider, engine: Engine, profile: EngineProfile, tier: int) -> float:
     """Forecast (s) how long a local request of a tier would wait for its first prefill."""
     ahead = engine.waiting

@@ -12,7 +12,7 @@ from wwwserve.market import capacity, deadlines, engine_model, pacing, payment, 
 from wwwserve.market.action import TIERS
 from wwwserve.market.decoding import BLOCK_TOKENS, Engine
 from wwwserve.market.duel import Duel
-from wwwserve.market.jit import dtype_of, jit
+from wwwserve.market.jit import dtype_of, hot, jit
 from wwwserve.market.ledger import Account
 from wwwserve.market.market_config import Terms
 from wwwserve.market.membership import Member, serves
@@ -151,7 +151,7 @@ def warm_host(request: Request) -> int:
     return request.warm_host if request.shared_tokens > 0 else NONE
 
 
-@jit
+@hot
 def forecast(world: Tables, host: int, request: Request, cached: int) -> tuple[float, float]:
     """Times (s) from now to the first and to the last token of a request of which `cached` tokens need no prefill."""
     node, engine, profile = world.node[host], world.engine[host], world.profile[host]
@@ -172,7 +172,7 @@ def forecast(world: Tables, host: int, request: Request, cached: int) -> tuple[f
     return first_s, first_s + max(request.forecast_tokens - 1, 0) * step_s
 
 
-@jit
+@hot
 def _miss_chance(request: Request, first_s: float, done_s: float, now: float) -> float:
     """Probability that a request with this forecast misses any of its objectives."""
     met: float = deadlines.chance_in_time(done_s, max(request.deadline_s - now, 0.1))
@@ -220,7 +220,7 @@ def _survey_batch(world: Tables, host: int, step_s: float, now: float) -> None:
             node.misses_per_slowdown += per_s * steps
 
 
-@jit
+@hot
 def _harm(world: Tables, host: int, request: Request, stall_s: float, now: float) -> tuple[float, float]:
     """Expected misses and total delay (s) of the running requests: its prefill stalls them, and they decode slower beside it."""
     node, engine, profile = world.node[host], world.engine[host], world.profile[host]
@@ -259,7 +259,7 @@ def _shares_around(by_tier: Sequence[float], tier: int) -> tuple[float, float]:
     return (through - by_tier[tier]) / (total + 1.0), (total - through) / (total + 1.0)
 
 
-@jit
+@hot
 def features_of(world: Tables, host: int, request: Request, now: float) -> QuoteFeatures:
     """Describe a request at provider `host`, from what that provider knows."""
     node, engine, profile, terms = world.node[host], world.engine[host], world.profile[host], world.terms[0]
@@ -354,7 +354,7 @@ def _factor(weight: float) -> float:
     return math.exp(weight) if weight else 1.0
 
 
-@jit
+@hot
 def weighted_cost(features: QuoteFeatures, weights: Sequence[float]) -> float:
     """The built-in quote function: misses plus latency. Weights, in the order of WEIGHT_NAMES, scale latency by its context."""
     has_context = False  # most policies have none
@@ -366,7 +366,7 @@ def weighted_cost(features: QuoteFeatures, weights: Sequence[float]) -> float:
     return (misses + factor * features.cost_per_s * latency_s) * (1.0 - _AFFINITY * features.is_warm)
 
 
-@jit
+@hot
 def cost_of(world: Tables, host: int, features: QuoteFeatures, markup: float) -> float:
     """The provider's quote function, plus markups on latency: the given one, and one that grows as it fills beyond `commit`."""
     quoter = world.quoter[host]
@@ -440,7 +440,7 @@ def quote(world: Tables, host: int, request: Request, now: float) -> float:
     return _quote_for(world, host, request, features_of(world, host, request, now), now)
 
 
-@jit
+@hot
 def _quote_for(world: Tables, host: int, request: Request, features: QuoteFeatures, now: float) -> float:
     admitted = 1.0 - world.quoter[host].understatement
     late_chance = features.miss_chance
@@ -451,7 +451,7 @@ def _quote_for(world: Tables, host: int, request: Request, features: QuoteFeatur
     return admitted * cost_of(world, host, features, 0.0)
 
 
-@jit
+@hot
 def ask_for(world: Tables, host: int, request: Request, features: QuoteFeatures) -> tuple[float, float]:
     """The ask (credits) of a host, and what it adds to the quote (misses), which already counts the congestion."""
     terms, node, seller = world.terms[0], world.node[host], world.quoter[host]
