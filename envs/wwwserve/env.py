@@ -389,8 +389,8 @@ class MarketView:
             self._renderer.restart()
 
     def _advance(self, levels: NDArray[np.int64]) -> bool:
-        """Advance by one control step; returns True when the episode ends. levels: (providers, heads)."""
-        taken = levels.astype(np.int64)
+        """Advance by one control step; returns True when the episode ends. levels: (providers, heads), masked in place."""
+        taken = np.ascontiguousarray(levels, np.int64)
         if not self._strict:
             self._invalid = self.batch.replace_masked(taken).tolist()
         self.batch.step(taken)

@@ -6,7 +6,7 @@ from wwwserve.envs.sessions import lognormal, plan_next_turn, session_of
 from wwwserve.envs.state import SimRequest, SimTables
 from wwwserve.envs.wave import STEP_S, wave_factor
 from wwwserve.market.forecast import forecast_output
-from wwwserve.market.jit import jit
+from wwwserve.market.jit import hot, jit
 from wwwserve.market.provider import Provider
 from wwwserve.market.queues import BURST, GAP, LENGTH, NEVER, RNG_STREAMS, next_uniform
 from wwwserve.market.rng import exponential, gamma, uniform
@@ -104,7 +104,7 @@ def _quantile_row(w, table, u):
     return first + low, (u - left) / (w.length[first + low + 1].p - left)
 
 
-@jit
+@hot
 def _kind_weight(w, g, kind, now):
     """Weight of a kind of demand in the mix of a network: it moves from one draw to the next, for all providers alike."""
     setting = w.setting[0]

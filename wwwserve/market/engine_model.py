@@ -265,7 +265,7 @@ def iterate(engine: Engine, profile: EngineProfile, requests: Sequence[EngineReq
     finish_due(engine, requests)
 
 
-@jit
+@hot
 def _only_decodes(engine: Engine, profile: EngineProfile, requests: Sequence[EngineRequest]) -> int:
     """How many iterations from here on only decode, at least; 0 when the next one does anything else."""
     if engine.sure_steps == 0 and engine.running > 0 and engine.prefilling == NONE:

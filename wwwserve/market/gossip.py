@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from wwwserve.market import capacity, engine_model, membership, payment, pricing, provider, selection
 from wwwserve.market.autoscaler import reserve
-from wwwserve.market.jit import jit
+from wwwserve.market.jit import hot, jit
 from wwwserve.market.queues import GOSSIP, MARKET, NONE, next_uniform
 from wwwserve.market.quotes import Tables
 
@@ -81,7 +81,7 @@ def is_lost(w: Tables, g: int, r: int) -> bool:
     return row.status == membership.DEAD or row.version // membership.INCARNATION > w.request[r].incarnation
 
 
-@jit
+@hot
 def draw_peer(world: Tables, index: int, excluded: Sequence[int], count: int, tier: int) -> int:
     """Draw a peer of a provider by stake among those that host a tier (< 0: among all), none of `excluded`, or NONE."""
     first = world.node[index].first

@@ -67,6 +67,7 @@ _world_type = cache(WorldType)
 def _typeof_world(value: World, _context: Any) -> WorldType:
     if value.numba_type is None:
         value.numba_type = _world_type(tuple((name, getattr(value, name).dtype) for name in value.names))
+        vars(value)["_numba_type_"] = value.numba_type  # later calls find it without entering Python
     return value.numba_type
 
 

@@ -134,7 +134,7 @@ def job_of(terms: Terms, node: provider.Provider, profile: EngineProfile, reques
     return Job(int(request.tier), tokens, Tokens(prompt_cost, CACHED_SHARE * prompt_cost, output_cost))
 
 
-@jit
+@hot
 def _apply_rule(rule: int, seller: Seller, sale: Sale) -> float:
     if rule == _ASKS:
         return asks(sale)
@@ -177,7 +177,7 @@ def price_of(terms: Terms, node: provider.Provider, seller: Seller, job: Job, co
     return _apply_rule(terms.payment_rule, seller, sale)
 
 
-@jit
+@hot
 def _rise(terms: Terms, node: provider.Provider, seller: Seller, job: Job, tokens: Tokens, base: float) -> float:
     return max(price_of(terms, node, seller, Job(job.tier, tokens, job.token_costs), 0.0, 0.0) - base, 0.0)
 

@@ -11,7 +11,7 @@ import numpy as np
 from wwwserve.market import linked_list
 from wwwserve.market.action import TIERS
 from wwwserve.market.decoding import EngineRequest
-from wwwserve.market.jit import INT8, INT32, Int8, Int32, dtype_of, jit, record_dtype
+from wwwserve.market.jit import INT8, INT32, Int8, Int32, dtype_of, hot, jit, record_dtype
 from wwwserve.market.market_config import MAX_QUOTES
 from wwwserve.market.rng import uniform
 
@@ -233,7 +233,7 @@ def send(w, n, time_s, kind, request, peer, content=0.0):
     _write(w.event[base + position], time_s, order, kind, request, peer, content)
 
 
-@jit
+@hot
 def pop_message(w, n):
     """Remove and return the earliest message of network n."""
     net = w.net[n]

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from wwwserve.market.jit import jit
+from wwwserve.market.jit import hot, jit
 from wwwserve.market.ledger import Account
 from wwwserve.market.membership import ANY_MODEL, Member, serves
 
@@ -42,7 +42,7 @@ def _is_included(offset: int, first: int, bits: int, excluded: Sequence[int], co
     return 1 - (bits >> offset & 1) if offset < _BITS else 1 - int(_is_excluded(first + offset, excluded, count))
 
 
-@jit
+@hot
 def sample_by_stake(
     accounts: Sequence[Account],
     rows: Sequence[Member],
