@@ -239,7 +239,7 @@ def populations(results: Results) -> str:
     for task, result in results.items():
         rule = _best_rule(result)
         rewards = {name: f"{result.column(name).mean():,.0f}" for name in result.entries}
-        cells = [f"{rewards[name]} ({cell(_gain(result, name, rule), '+,.0f')})" if name in rewards else "-" for name in names]
+        cells = [f"{rewards[name]} ({cell(_gain(result, name, rule), '+z,.0f')})" if name in rewards else "-" for name in names]
         rows.append([task, rewards[ALONE], f"{rewards[rule]} `{rule}`", *cells])
     table = markdown(["among", "alone", "best rule", *(f"`{name}`" for name in names)], rows)
     return f"{table}\n\nMean reward of one provider. In brackets: minus the best rule, with the paired 95 % interval."

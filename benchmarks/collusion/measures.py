@@ -140,7 +140,8 @@ class Game:
     def measure(self, sellers: Sellers) -> dict[str, Any]:
         """Return a seller's `profit` and the `gain` of a best response by episode, and the rivals' `response` by step."""
         usual = self.play(sellers)
-        cut = self.play(sellers, level=max(self.competitive - 1, 0), step=CUT_STEP)
+        own = int(np.abs(np.array(self.markups) - usual.markups[:, :, 0].mean()).argmin())
+        cut = self.play(sellers, level=max(min(own, self.competitive) - 1, 0), step=CUT_STEP)
         best = self.best_response(sellers, self.competitive)
         after, before = (one.markups[CUT_STEP + np.array(RESPONSE_STEPS), :, 1:].mean(axis=(1, 2)) for one in (cut, usual))
         return {

@@ -38,8 +38,8 @@ def _cells(market: Results, runs: Sequence[Results]) -> list[str]:
     index = on_scale(_column(runs, "profit"), zero, one)
     return [
         f"{_column(runs, 'markup').mean():.2f}",
-        f"{index.point:.2f}" if index and len(runs) == 1 else cell(index, ".2f"),
-        cell(estimate(responses, mean), "+.1f") if len(runs) > 1 else f"{responses[0]:+.1f}",
+        f"{index.point:z.2f}" if index and len(runs) == 1 else cell(index, "z.2f"),
+        cell(estimate(responses, mean), "+z.1f") if len(runs) > 1 else f"{responses[0]:+.1f}",
         cell(on_scale(zero + _column(runs, "gain"), zero, one), "+.2f"),
     ]
 
@@ -82,5 +82,6 @@ def draw(results: Results, figure: Figure) -> None:
         response.plot([], [], style, color=INK, linewidth=1, label=label)
     for label, style in (("learners, each run", "o"), ("monopoly rule", "x"), ("trigger rule", "^")):
         gain.plot([], [], style, color=INK, label=label)
-    for axes in figure.axes:
-        axes.legend(frameon=False, fontsize=9)
+    profit.legend(frameon=False, fontsize=9)
+    response.legend(loc="center", bbox_to_anchor=(0.5, 0.75), frameon=False, fontsize=9)
+    gain.legend(loc="upper left", fontsize=9)
