@@ -4,6 +4,7 @@ A policy is built in, a constant action, a folder on disk with a network and its
 """
 
 import difflib
+import filecmp
 import os
 import re
 from collections.abc import Mapping, Sequence
@@ -122,7 +123,8 @@ def _warn_if_ambiguous(name: str) -> None:
         return
     places = ("", f"{FOLDER}/", "runs/*/*/", "runs/*/*/*/")
     own = [card.parent for place in places for card in sorted(Path().glob(f"{place}{name}/{CARD_FILE}"), reverse=True)]
-    own = [folder for folder in own if folder.resolve() != shipped]
+    if os.access(shipped / CARD_FILE, os.F_OK):  # a checkout has copies of the installed policies, and a card names its weights
+        own = [folder for folder in own if not filecmp.cmp(folder / CARD_FILE, shipped / CARD_FILE, shallow=False)]
     if not own:
         return
     if folder_of(name) == own[0]:

@@ -1,6 +1,7 @@
 """A name stands for one policy wherever it is read, and an error in it is told without loading any."""
 
 import re
+import shutil
 import subprocess
 import sys
 from collections.abc import Callable
@@ -130,6 +131,13 @@ def test_a_name_of_two_policies_says_which_one_it_selects(own, said, tmp_path, m
     assert find(f"./{own}").folder == Path(own) and not caplog.text
     find(Path(own).name)
     assert re.search(said, caplog.text)
+
+
+def test_a_copy_of_a_shipped_policy_gets_no_warning(tmp_path, monkeypatch, caplog) -> None:
+    shutil.copytree(find("ppo_provider").folder, tmp_path / "policies_trained" / "ppo_provider")
+    monkeypatch.chdir(tmp_path)
+    find("ppo_provider")
+    assert not caplog.text
 
 
 def test_a_name_that_only_begins_with_constant_is_a_folder_or_a_class(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
