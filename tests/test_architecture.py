@@ -27,6 +27,7 @@ PROGRAMS = {
     "wwwserve.agents.evaluation.metrics": {"envs"},  # for the type checker only
     "wwwserve.agents.evaluation.play": {"envs"},
     "wwwserve.agents.evaluation.record_episode": {"envs"},
+    "wwwserve.agents.evaluation.sample_episodes": {"envs"},
     "wwwserve.agents.policies.autoscalers": {"envs"},  # for the type checker only
     "wwwserve.agents.policies.export_check": {"envs"},
     "wwwserve.agents.policies.hindsight": {"envs"},  # for the type checker only

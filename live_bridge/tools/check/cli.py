@@ -10,10 +10,14 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, replace
+from functools import partial
 from pathlib import Path
 
+import yaml
+
 from live_bridge.config import OPEN_POLICY, node_settings
-from live_bridge.engine.process import LaunchError, try_lock
+from live_bridge.engine.paced.pace import lag_warning
+from live_bridge.engine.process import MADE_PYTHON, LaunchError, try_lock
 from live_bridge.engine.prometheus import MetricsError
 from live_bridge.errors import UserError
 from live_bridge.event_loop import run_loop
@@ -23,16 +27,13 @@ from live_bridge.redaction import without_secrets
 from live_bridge.scheduler.policy_runner import load_policy
 from live_bridge.tools import cluster_config, hardware, real_engines
 from live_bridge.tools.calibration.probe import ProbeError
-from live_bridge.tools.check import demand, engines
-from live_bridge.tools.check.steps import Experiment, Result, Steps, read_cluster
+from live_bridge.tools.check import demand, engines, sizing
+from live_bridge.tools.check.experiment import Experiment, read_cluster
+from live_bridge.tools.check.steps import Result, Steps
 from live_bridge.tools.local_cluster import on_signals, scratch_folder
 from wwwserve.conf import ConfigError
 
-MADE_PYTHON = Path(".venv-vllm/bin/python")
-"""Of `make vllm`."""
-USUAL_START_S, USUAL_SWEEP_S, USUAL_OVERHEAD_S = 60.0, 150.0, 35.0
-"""For the estimate of the duration: a start of vLLM, the idle part of a calibration, and the work around a run."""
-MINIMA = {"nodes": 1, "episodes": 2, "episode_s": 1, "calibration_s": 1, "load": 0.001, "retries": 0}
+MINIMA = {"nodes": 1, "episodes": 2, "episode_s": 1, "calibration_s": 1, "load": 0.001, "retries": 0, "max_hours": 0.01}
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -42,46 +43,57 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     source = parser.add_mutually_exclusive_group(required=True)
     source.add_argument("--model", metavar="NAME[,NAME]", help="launch vLLM on the visible GPUs, with these models in turn")
     source.add_argument("--urls", metavar="URL,URL", help="idle vLLM servers; the policy releases them by sleep mode")
+    source.add_argument("--profiles", metavar="A[,B]", help="serving profiles or GPU:MODEL, for --engine paced or --dry-run")
+    add("--engine", default="vllm", choices=("vllm", "paced"), help="paced vLLM needs no GPU (default: %(default)s)")
     add("--nodes", type=int, metavar="N", help="engines to launch (default: one for each GPU or model, and at least 2)")
     add("--python", metavar="FILE", help=f"a Python that has vLLM (default: this one, or else {MADE_PYTHON})")
     add("--vllm-args", type=shlex.split, default=[], metavar="TEXT", help="such as --vllm-args='--max-num-seqs 128'")
     add("--cost-per-hour", metavar="X[,X]", help="dollars, for all engines or for each (default: the GPU's in conf/serving)")
-    add("--episodes", type=int, default=3, metavar="N", help="of each policy; more narrow the intervals (default: %(default)s)")
-    add("--episode-s", type=float, default=200.0, metavar="S", help="a multiple of the decision interval (default: 200)")
+    add("--max-hours", type=float, default=Experiment.max_hours, metavar="H", help="decline a longer plan (default: 6)")
+    add("--episodes", type=int, metavar="N", help="of each policy (default: chosen by simulation)")
+    add("--episode-s", type=float, metavar="S", help="a multiple of the decision interval (default: chosen by simulation)")
     add("--calibration-s", type=float, default=60.0, metavar="S", help="of the calibration's run under load (default: 60)")
     add("--load", type=float, default=1.0, metavar="X", help="multiplier of the demand (default: 1)")
     add("--retries", type=int, default=1, metavar="N", help="of a step in which the engines' speed drifted (default: 1)")
     add("--out", type=Path, default=Path("runs/check"), metavar="FOLDER", help="for steps and report (default: %(default)s)")
-    add("--dry-run", action="store_true", help="only check the set-up, and print the plan")
+    add("--dry-run", action="store_true", help="only check the set-up, and estimate duration, cost and the chance of a verdict")
     add("--no-wandb", action="store_true", help="do not log to Weights & Biases, which is offline without an API key")
     add("settings", nargs="*", metavar="KEY=VALUE", help="as for compare: market.duel_rate=0 node.engine.api_key_file=FILE")
 
 
 def run(args: argparse.Namespace) -> int:
-    """Return 0 once the report is written, whatever its verdict."""
+    """Return 0 once the report is written, whatever its verdict, and 1 if the check declines."""
     from live_bridge.tools.check import report
     from live_bridge.tools.check.summary import Summary
 
     try:
         experiment = _set_up(args)
-        notes = list(_notes(experiment, has_prices=bool(args.cost_per_hour)))
+        notes = list(_notes(experiment, args))
         print(*_plan(experiment), *notes, sep="\n", flush=True)
         if args.dry_run:
+            _estimate(experiment)
             return 0
         with _locked(experiment.folder):
-            results = run_loop(_measure(experiment))
+            results = {"episode_s": experiment.episode_s} | run_loop(_measure(experiment))
+    except sizing.DeclinedError as reason:
+        print(f"{'Would decline' if args.dry_run else 'Declined'}: {reason}")
+        return 0 if args.dry_run else 1
     except (LaunchError, ProbeError, MetricsError, HttpError) as error:
         raise UserError(str(error)) from None
     except asyncio.CancelledError:
         sys.stderr.write("interrupted; the same command resumes with the unfinished step\n")
         return 130
     labels = [engine.label for engine in experiment.engines]
-    summary = Summary(_command(args), labels, experiment.costs_per_hour, experiment.episode_s, notes, **results)
-    content = {"verdict": summary.verdict, "break_even_per_hour": summary.break_even_per_hour} | asdict(summary)
+    if lag := lag_warning(experiment.folder.glob("engine-*.log")):
+        notes.append(lag)
+    summary = Summary(_command(args), labels, experiment.costs_per_hour, notes=notes, is_paced=args.engine == "paced", **results)
+    content = {key: getattr(summary, key) for key in ("verdict", "is_predicted", "break_even_per_hour")} | asdict(summary)
     page = report.html(summary)
     (args.out / "check.json").write_text(json.dumps(content, indent=1) + "\n", encoding="utf-8")
     (args.out / "report.html").write_text(page, encoding="utf-8")
-    print("", summary.headline, *summary.findings(), f"wrote {args.out / 'report.html'}", sep="\n", flush=True)
+    print("", report.IS_BETTER, summary.headline, *summary.findings(), sep="\n")
+    print("", report.IS_PREDICTED, summary.prediction, *summary.prediction_errors(), sep="\n")
+    print(f"wrote {args.out / 'report.html'}", flush=True)
     if not args.no_wandb:
         print(report.log_to_wandb(summary, page, experiment.folder))
     return 0
@@ -95,14 +107,17 @@ def _set_up(args: argparse.Namespace) -> Experiment:
     for policy in policies:
         load_policy(policy, 1.0, 0)
     folder = args.out.resolve()
-    chosen = _launched(args, folder) if args.urls is None else _running(args.urls, market)
+    chosen = _launched(args, folder, market) if args.urls is None else _running(args.urls, market)
     for engine in chosen:
         if engine.context < demand.MIN_CONTEXT:
             raise UserError(f"{engine.label}: --max-model-len must be >= {demand.MIN_CONTEXT}, got {engine.context}; raise it")
-    options = {key: getattr(args, key) for key in ("episodes", "episode_s", "calibration_s", "load", "retries", "settings")}
-    experiment = Experiment(policies, chosen, _costs(args.cost_per_hour, chosen), folder=folder, **options)
+    options = {key: getattr(args, key) for key in ("episodes", "episode_s", "max_hours", "calibration_s", "load", "retries")}
+    settings = args.settings
+    if args.engine == "paced":  # nodes take these engines for ordinary vLLM
+        settings = [setting for setting in settings if not setting.startswith("node.engine.paced_")]
+    experiment = Experiment(policies, chosen, _costs(args.cost_per_hour, chosen), folder, settings=settings, **options)
     with scratch_folder() as scratch:  # the simulator and a node must accept the settings
-        config = replace(experiment, load=0.01).cluster(["cpu_small"] * len(chosen), 0, scratch)
+        config = replace(experiment, load=0.01).cluster(["cpu_small"] * len(chosen), 0, sizing.lengths_s(experiment)[0], scratch)
         members = cluster_config.write_node_configs(config, config.simulate([]), args.policy, scratch)
         node_settings(Path(members[0].words[-1]), {})
     return experiment
@@ -115,6 +130,10 @@ def _check_options(args: argparse.Namespace) -> None:
             raise ConfigError(f"command line: --{key.replace('_', '-')} must be >= {low}, got {value:g}")
     if args.urls and (args.nodes or args.python or args.vllm_args):
         raise ConfigError("command line: --nodes, --python and --vllm-args are for --model; leave them out with --urls")
+    if args.engine == "paced" and args.profiles is None:
+        raise ConfigError("command line: --engine paced runs no model; give --profiles GPU:MODEL instead of --model or --urls")
+    if args.profiles is not None and args.engine != "paced" and not args.dry_run:
+        raise ConfigError("command line: --profiles only describes engines; add --engine paced or --dry-run, or use --model")
     if not args.no_wandb and importlib.util.find_spec("wandb") is None:
         raise ConfigError("the W&B run needs the package wandb; pip install wandb, or add --no-wandb")
 
@@ -126,9 +145,13 @@ def _list(flag: str, text: str) -> list[str]:
     return parts
 
 
-def _launched(args: argparse.Namespace, folder: Path) -> list[engines.Engine]:
+def _launched(args: argparse.Namespace, folder: Path, market: cluster_config.ClusterConfig) -> list[engines.Engine]:
     is_made = importlib.util.find_spec("vllm") is None and MADE_PYTHON.exists()
-    host = hardware.detect(args.python or (str(MADE_PYTHON.absolute()) if is_made else sys.executable))
+    python = args.python or (str(MADE_PYTHON.absolute()) if is_made else sys.executable)
+    if args.profiles is not None:
+        described = engines.described(_list("--profiles", args.profiles), args.nodes, args.vllm_args, folder)
+        return [engines.paced(engine, python, market.overrides) for engine in described] if args.engine == "paced" else described
+    host = hardware.detect(python)
     host.check_build()
     return engines.to_launch(host, _list("--model", args.model), args.nodes, args.vllm_args, folder)
 
@@ -160,24 +183,43 @@ def _costs(text: str | None, chosen: list[engines.Engine]) -> list[float]:
 def _plan(experiment: Experiment) -> Iterator[str]:
     for number, (engine, cost) in enumerate(zip(experiment.engines, experiment.costs_per_hour, strict=True)):
         yield f"engine {number}: {engine.label}, ${cost:.2f} an hour"
-    start_s = USUAL_START_S if experiment.engines[0].command else 0.0
-    calibration_s = 2 * start_s + USUAL_SWEEP_S + 4 / 3 * experiment.calibration_s
-    runs_s = experiment.episodes * (2 * (experiment.episode_s + USUAL_OVERHEAD_S) + start_s / 2)
+    count = experiment.episodes or "enough"
+    length = f" of {experiment.episode_s:g} s" if experiment.episode_s else ""
     yield "1. Measure the start time and the speed of the engines."
-    yield f"2. Run {' and '.join(experiment.policies)} in turns, on {experiment.episodes} episodes of {experiment.episode_s:g} s."
-    yield f"3. Write the report into {experiment.folder}, which also holds the logs."
-    yield f"This takes about {(calibration_s + runs_s) / 60:.0f} minutes, plus downloads and retries. Finished steps are reused."
+    yield "2. Simulate the experiment on them, and show its duration, its cost and the chance of a verdict."
+    yield f"3. Run {' and '.join(experiment.policies)} in turns, on {count} episodes{length}."
+    yield f"4. Write the report into {experiment.folder}, which also holds the logs. Finished steps are reused."
 
 
-def _notes(experiment: Experiment, *, has_prices: bool) -> Iterator[str]:
+def _estimate(experiment: Experiment) -> None:
+    """Size the experiment on the engines' descriptions. Raises DeclinedError."""
+    try:
+        profiles = [engines.estimated_profile(engine) for engine in experiment.engines]
+    except ConfigError as error:
+        print(f"No estimate before the calibration: {without_secrets(str(error))}. For one, use --dry-run --profiles GPU:MODEL.")
+        return
+    start_s = max(profile.start_s for profile in profiles)
+    print(f"\nEstimating from the engines' descriptions, with starts of {start_s:.0f} s. This can take a few minutes.", flush=True)
+    with scratch_folder() as scratch:
+        files = [str(scratch / f"engine-{number}.yaml") for number in range(len(profiles))]
+        for file, profile in zip(files, profiles, strict=True):
+            Path(file).write_text(yaml.safe_dump(asdict(profile)), encoding="utf-8")
+        sample = partial(sizing.simulate, experiment, files, folder=scratch)
+        sizing.announce(experiment, asyncio.run(sizing.candidates(experiment, start_s, sample)))
+
+
+def _notes(experiment: Experiment, args: argparse.Namespace) -> Iterator[str]:
     low, high = (experiment.load * share for share in (demand.LOW, demand.HIGH))
-    yield f"Over {experiment.episode_s:g} s, demand rises from {low:.0%} towards {high:.0%} of what the engines can answer in time."
+    yield f"Demand ranges from {low:.0%} to {high:.0%} of what the engines can answer in time. It falls and rises once per episode."
     first = experiment.engines[0]
-    if not has_prices:
-        yield f"Prices are {'the rental rates in conf/serving' if first.gpus else 'assumed'}; set yours with --cost-per-hour."
+    if not args.cost_per_hour:
+        source = "the rental rates in conf/serving" if first.description else "assumed"
+        yield f"Prices are {source}; set yours with --cost-per-hour."
     if first.settings.get("release") == "sleep":
         yield "A release puts a server to sleep, and counts as free. Stopping a rented GPU would make each start slower."
-    if first.command and not first.gpus:
+    if args.engine == "paced":
+        yield "This is paced vLLM, not a GPU run: no model runs, a step takes the time of a profile, and no rent is paid."
+    elif first.command and not first.gpus:
         yield "These engines run on CPUs, not on GPUs."
     if first.gpus and len({engine.gpus for engine in experiment.engines}) < len(experiment.engines):
         yield "Engines share a GPU. Each is faster while the other is idle, which the simulator does not model."

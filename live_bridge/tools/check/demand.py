@@ -1,5 +1,6 @@
 """The scenario of a check: lengths, objectives and rates follow from the engines' profiles."""
 
+import math
 from bisect import bisect
 from collections.abc import Mapping
 from statistics import harmonic_mean
@@ -22,7 +23,9 @@ SLACK = 2.0
 DEADLINE_SHARE = 1 / 6
 """The longest objective, as a share of an episode."""
 LOW, HIGH = 0.1, 0.7
-"""Demand at the start and at the end of an episode, as a share of what all engines can answer in time."""
+"""Demand in the middle and at both ends of an episode, as a share of what all engines can answer in time."""
+DAY = [round(1 + math.cos(2 * math.pi * hour / 24), 3) for hour in range(24)]
+"""The shape of the demand, from one day's peak to the next. It is the same for all engines and policies."""
 
 
 def scenario(profiles: Mapping[str, EngineProfile], context: int, horizon_s: float) -> dict[str, Any]:
@@ -51,7 +54,7 @@ def scenario(profiles: Mapping[str, EngineProfile], context: int, horizon_s: flo
         "arrivals_until_s": horizon_s,
         "decision_interval_s": ELASTIC_INTERVAL_S,
         "mix_s": 10,
-        "wave": {"level": [level] * 2, "depth": [depth] * 2, "period_s": [2 * horizon_s] * 2, "curves": [[0, 1]]},
+        "wave": {"level": [level] * 2, "depth": [depth] * 2, "period_s": [horizon_s] * 2, "curves": [DAY]},
         "workloads": workloads,
         "providers": providers,
     }

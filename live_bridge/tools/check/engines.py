@@ -5,20 +5,24 @@ import re
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 from live_bridge.clock import Clock
-from live_bridge.engine.process import EngineProcess, command
+from live_bridge.config import load_profile
+from live_bridge.engine.paced.pace import Pace
+from live_bridge.engine.process import EngineProcess, check_paced, command, paced_command
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.redaction import without_secrets
 from live_bridge.tools.calibration.probe import HttpProbe
-from live_bridge.tools.hardware import Gpu, Hardware, Placement, gpus_per_engine, option, select_devices
+from live_bridge.tools.hardware import Gpu, Hardware, Placement, gpus_per_engine, memory_share, option, select_devices
 from live_bridge.tools.local_cluster import reserve_ports
 from live_bridge.tools.real_engines import POLL_S, Server, settings_of
+from wwwserve.conf import ConfigError
 from wwwserve.conf.roofline import GPUS
+from wwwserve.market.profile import EngineProfile
 
 CONTEXT = 2048
 """Tokens of a prompt and its answer."""
@@ -44,6 +48,8 @@ class Engine:
     usual_cost_per_hour: float | None = None
     command: list[str] = field(default_factory=list)  # empty for a server that already runs
     gpus: tuple[Gpu, ...] = ()
+    description: str = ""  # a profile or GPU:MODEL, for the estimate of a dry run; empty if unknown
+    args: list[str] = field(default_factory=list)  # of vLLM
 
 
 async def at_urls(urls: Sequence[str], overrides: dict[str, Any]) -> list[Engine]:
@@ -87,42 +93,85 @@ def to_launch(host: Hardware, models: Sequence[str], count: int | None, args: Se
         host.check_memory(model, args, placement)
         url = f"http://127.0.0.1:{port}"
         all_args = [*SERVING_ARGS, *placement.args, *args]
-        switch = str(_switch_file(folder, number))
-        settings: dict[str, Any] = {"kind": "vllm", "url": url, "priority_scheduling": True}
-        settings |= {"start_command": ["touch", switch], "stop_command": ["rm", "-f", switch]}
-        settings |= {"start_timeout_s": TIMEOUT_S, "stop_timeout_s": TIMEOUT_S}
         label = f"{without_secrets(model)} on {placement.label}, vLLM {host.version}"
         files = sorted((file.name, file.stat().st_mtime_ns) for file in Path(model).glob("*") if file.is_file())
         engines.append(
             Engine(
                 label,
-                settings,
+                _switched(url, folder, number),
                 identity=[label, placement.prefix, all_args, files],
                 context=int(option(all_args, "--max-model-len") or CONTEXT),
                 usual_cost_per_hour=usual_cost(placement),
                 command=[*placement.prefix, *command(host.python, model, url, all_args)],
                 gpus=placement.gpus,
+                description=_description(model, placement, all_args),
+                args=all_args,
             )
         )
     return engines
+
+
+def described(names: Sequence[str], count: int | None, args: Sequence[str], folder: Path) -> list[Engine]:
+    """Return engines with these profiles in turn, and without a command. Raises ConfigError."""
+    all_args = [*SERVING_ARGS, *args]
+    context = int(option(all_args, "--max-model-len") or CONTEXT)
+    engines = []
+    for number, port in enumerate(reserve_ports(count or max(len(names), 2))):
+        name = names[number % len(names)]
+        settings = _switched(f"http://127.0.0.1:{port}", folder, number)
+        engines.append(Engine(name, settings, [], context, load_profile(name).cost_per_hour, description=name, args=all_args))
+    return engines
+
+
+def paced(engine: Engine, python: str, overrides: dict[str, Any]) -> Engine:
+    """Run a described engine as paced vLLM. Nodes and simulator still get only its calibration. Raises LaunchError."""
+    settings = settings_of({"kind": "paced", "url": engine.settings["url"]}, overrides, Path()).engine
+    pace = Pace(load_profile(engine.description), settings.paced_slowdown, settings.paced_noise)
+    label = f"vLLM {check_paced(python)}, paced like {engine.description}"
+    launch = paced_command(python, pace, settings.url, engine.args)
+    return replace(engine, label=label, identity=[label, repr(pace), engine.args], command=launch)
+
+
+def estimated_profile(engine: Engine) -> EngineProfile:
+    """Return what its calibration is expected to find. Raises ConfigError."""
+    if not engine.description:
+        raise ConfigError(f"the speed of {engine.label} is unknown")
+    profile = load_profile(engine.description)
+    return replace(profile, max_num_seqs=int(option(engine.args, "--max-num-seqs") or profile.max_num_seqs))
+
+
+def _description(model: str, placement: Placement, args: Sequence[str]) -> str:
+    cards = {_card(gpu.name) for gpu in placement.gpus}
+    if len(cards) != 1 or not all(cards):
+        return ""
+    return f"{cards.pop()}:{model}:tp={len(placement.gpus)}:gpu_memory_utilization={memory_share(args)}"
+
+
+def _switched(url: str, folder: Path, number: int) -> dict[str, Any]:
+    """Return the settings with which a node starts and stops a supervised engine."""
+    switch = str(_switch_file(folder, number))
+    settings: dict[str, Any] = {"kind": "vllm", "url": url, "priority_scheduling": True}
+    settings |= {"start_command": ["touch", switch], "stop_command": ["rm", "-f", switch]}
+    return settings | {"start_timeout_s": TIMEOUT_S, "stop_timeout_s": TIMEOUT_S}
 
 
 def usual_cost(placement: Placement) -> float | None:
     """Return the dollars per hour of an engine's hardware; None if a GPU has no known price."""
     if not placement.gpus:
         return CORE_COST_PER_HOUR
-    costs = [_card_cost(gpu.name) for gpu in placement.gpus]
-    return sum(costs) / placement.sharers if all(costs) else None
+    cards = [_card(gpu.name) for gpu in placement.gpus]
+    return sum(GPUS[card].cost_per_hour for card in cards) / placement.sharers if all(cards) else None
 
 
-def _card_cost(name: str) -> float:
+def _card(name: str) -> str:
+    """Return the key of GPUS for a device's name; empty if there is none."""
     if _PARTIAL_GPU.search(name):
-        return 0.0
+        return ""
     for card in sorted(GPUS, key=len, reverse=True):  # h100-pcie before h100
         words = (r"\s?".join(word) for word in card.split("-"))  # rtx4090 is "NVIDIA GeForce RTX 4090"
         if all(re.search(rf"\b{word}\b", name, re.IGNORECASE) for word in words):
-            return GPUS[card].cost_per_hour
-    return 0.0
+            return card
+    return ""
 
 
 def _switch_file(folder: Path, number: int) -> Path:

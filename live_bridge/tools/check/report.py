@@ -8,10 +8,13 @@ from pathlib import Path
 
 from matplotlib.figure import Figure
 
+from live_bridge.tools.check import sizing
+from live_bridge.tools.check.power import interval
 from live_bridge.tools.check.steps import MAX_DRIFT, REPLAYS
-from live_bridge.tools.check.summary import METRICS, ROLES, WORLDS, Summary, interval
+from live_bridge.tools.check.summary import METRICS, ROLES, WORLDS, Summary
 from live_bridge.tools.report import finish_wandb, start_wandb
 
+IS_BETTER, IS_PREDICTED = "Is the policy better?", "Did the simulator predict this run?"
 COLOURS = {"policy": "#0072b2", "baseline": "#777777"}
 _HEAD = """<!doctype html>
 <html lang="en">
@@ -54,13 +57,17 @@ def html(summary: Summary) -> str:
         ),
     ]
     return f"""{_HEAD}<h1>{escape(summary.name("policy"))} against {escape(summary.name("baseline"))}</h1>
+<h2>{IS_BETTER}</h2>
 <p class="verdict {summary.verdict}">{escape(summary.headline)}</p>
 <ul>{_each("li", summary.findings())}</ul>
-<h2>Real beside simulated</h2>
+<h2>{IS_PREDICTED}</h2>
+<p class="verdict {"better" if summary.is_predicted else "worse"}">{escape(summary.prediction)}</p>
+<ul>{_each("li", summary.prediction_errors())}</ul>
 {_table(summary.table())}
 {_figure(summary)}
-<h2>Runs, in their order (real / simulated)</h2>
+<h2>Runs, in their order ({summary.label("real")} / simulated)</h2>
 {_table(_runs(summary))}
+{_size(summary)}
 <h2>Engines</h2>
 {_table(_engines(summary))}
 <h2>Method</h2>
@@ -68,6 +75,15 @@ def html(summary: Summary) -> str:
 <pre>{escape(summary.command)}</pre>
 </html>
 """
+
+
+def _size(summary: Summary) -> str:
+    if summary.design is None:
+        return ""
+    return f"""<h2>Size of the experiment</h2>
+<p>Planned before the first run: {escape(str(summary.design))}.
+Each candidate below is the policy minus the baseline, over {sizing.SAMPLES} other simulated episodes.</p>
+{_table(sizing.table(summary.candidates))}"""
 
 
 def _runs(summary: Summary) -> list[list[str]]:
@@ -97,7 +113,7 @@ def _figure(summary: Summary) -> str:
             values = summary.values(role, world, metric).round(1)
             episodes = range(1, len(values) + 1)
             style, fill = ("o-", COLOURS[role]) if world == "real" else ("s:", "none")
-            axes.plot(episodes, values, style, color=COLOURS[role], markerfacecolor=fill, label=f"{role}, {world}")
+            axes.plot(episodes, values, style, color=COLOURS[role], markerfacecolor=fill, label=f"{role}, {summary.label(world)}")
         axes.set(title=heading, xlabel="episode", xticks=episodes)
         axes.ticklabel_format(axis="y", useOffset=False)
         axes.spines[["top", "right"]].set_visible(False)
@@ -128,5 +144,5 @@ def log_to_wandb(summary: Summary, page: str, folder: Path) -> str:
     header, *rows = summary.table()
     run.log({"comparison": wandb.Table(columns=[*header], data=rows), "report": wandb.Html(page, inject=False)})
     run.summary.update(dict(zip(("gain", "gain_low", "gain_high"), interval(summary.gain("real", "welfare")), strict=True)))
-    run.summary.update({"verdict": summary.verdict, "break_even_per_hour": summary.break_even_per_hour})
+    run.summary.update({key: getattr(summary, key) for key in ("verdict", "is_predicted", "break_even_per_hour")})
     return finish_wandb(run, 0)

@@ -1,6 +1,5 @@
 """The steps of a check. Each keeps its result in a folder that is named after its inputs, and is skipped if that exists."""
 
-import argparse
 import asyncio
 import hashlib
 import json
@@ -11,24 +10,22 @@ import sys
 import time
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from statistics import mean, median
 from typing import Any
-
-import yaml
 
 from live_bridge.config import load_profile
 from live_bridge.engine.log_files import last_lines
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.private_files import write_private
-from live_bridge.tools import cluster_config, compare_simulator
+from live_bridge.tools import compare_simulator
 from live_bridge.tools.calibration.sweep import decode_step
-from live_bridge.tools.check import demand
+from live_bridge.tools.check import demand, sizing
 from live_bridge.tools.check.engines import Engine, probe_of
-from live_bridge.tools.cluster_config import ClusterConfig
+from live_bridge.tools.check.experiment import Experiment, read_cluster
 from live_bridge.tools.hardware import option
 from live_bridge.tools.metric_diff import numbers
 from live_bridge.tools.real_engines import Server, settings_of
@@ -37,50 +34,11 @@ from live_bridge.training_terms import training_of
 from wwwserve.agents.policies.registry import folder_of
 from wwwserve.packages import version
 
-FIRST_SEED = 5_000_000
-"""Beyond the seeds of training and evaluation."""
 REPLAYS = 5
 """Simulations of each real run."""
 MAX_DRIFT = 0.15
 """Change of an engine's decode step beyond which a step is repeated. The rule never looks at a run's result."""
 Result = dict[str, Any]
-
-
-@dataclass(frozen=True)
-class Experiment:
-    policies: tuple[str, str]  # the policy and the baseline
-    engines: list[Engine]
-    costs_per_hour: list[float]
-    episodes: int
-    episode_s: float
-    calibration_s: float
-    load: float
-    retries: int
-    settings: list[str]  # KEY=VALUE, as for `compare`
-    folder: Path
-
-    def cluster(self, profiles: Sequence[str], episode: int, folder: Path) -> ClusterConfig:
-        """Write scenario and engines into a folder, and read them as `compare` does. Market and reward are those of the card."""
-        context = min(engine.context for engine in self.engines)
-        scenario = demand.scenario({name: load_profile(name) for name in profiles}, context, self.episode_s)
-        if training := training_of(self.policies[0]):
-            scenario["decision_interval_s"] = training.env["decision_interval_s"]
-            scenario["reward"] = training.env.get("reward", {}) | {"gpu_cost_spread": 1.0}
-        entries = [
-            engine.settings | {"profile": profile, "cost_per_hour": cost}
-            for engine, profile, cost in zip(self.engines, profiles, self.costs_per_hour, strict=True)
-        ]
-        args = [f"--seed={FIRST_SEED + episode}", f"--load={self.load}"]
-        for name, content in (("scenario", scenario), ("engines", entries)):
-            write_private(folder / f"{name}.yaml", yaml.safe_dump(content, sort_keys=False))
-            args.append(f"--{name}={folder / name}.yaml")
-        return read_cluster([*args, *self.settings], self.policies)
-
-
-def read_cluster(args: Sequence[str], policies: Sequence[str]) -> ClusterConfig:
-    parser = argparse.ArgumentParser()
-    cluster_config.add_arguments(parser)
-    return cluster_config.read(parser.parse_args(args), policies)
 
 
 class Steps:
@@ -91,22 +49,42 @@ class Steps:
         self.servers = [Server(settings_of(one.settings, overrides, experiment.folder), client) for one in experiment.engines]
 
     async def run(self) -> Result:
-        """Calibrate, and run each episode under both policies. Their order alternates, so that a slow drift favours neither."""
+        """Calibrate, size the experiment, and run it. The order of the policies alternates, so that a slow drift favours neither.
+
+        errors   DeclinedError
+        """
         experiment = self._experiment
         engines = [[engine.identity for engine in experiment.engines], [server.engine.can_stop for server in self.servers]]
         calibration = await self._steady("calibration", [engines, experiment.calibration_s], self._calibrate)
         terms = [experiment.settings, *filter(None, map(training_of, experiment.policies))]
         named = [*self._profiles(calibration), *(setting.partition("=")[2] for setting in experiment.settings)]
         files = [*(_digest(Path(name)) for name in named if os.path.isfile(name)), *_module_digests(str(terms))]  # noqa: PTH113 - never raises
-        inputs = [calibration, terms, files, experiment.costs_per_hour, experiment.episode_s, experiment.load]
+        inputs = [calibration, terms, files, experiment.costs_per_hour, experiment.load]
+        candidates = await self._candidates(calibration, inputs)
+        design = sizing.announce(experiment, candidates)
         runs = []
-        for episode in range(experiment.episodes):
+        for episode in range(design.episodes):
             turns = list(zip(("policy", "baseline"), experiment.policies, strict=True))
             for role, policy in reversed(turns) if episode % 2 else turns:
-                play = partial(self._play, calibration, policy, episode)
-                result = await self._steady(f"episode-{episode + 1}-{role}", [inputs, _policy_digest(policy)], play)
+                play = partial(self._play, calibration, policy, episode, design.episode_s)
+                name = f"episode-{episode + 1}-{role}"
+                result = await self._steady(name, [inputs, design.episode_s, _policy_digest(policy)], play)
                 runs.append({"episode": episode + 1, "role": role} | result)
-        return {"calibration": calibration, "runs": runs}
+        return {"calibration": calibration, "runs": runs, "episode_s": design.episode_s, "design": design, "candidates": candidates}
+
+    async def _candidates(self, calibration: Result, inputs: Any) -> list[sizing.Design]:
+        experiment = self._experiment
+        policies = [*map(_policy_digest, experiment.policies)]
+        if experiment.episodes:  # a larger number adds to the finished episodes, so their length stays
+            for episode_s in sizing.lengths_s(experiment):
+                if _result_file(experiment.folder, "episode-1-policy", [[inputs, episode_s, policies[0]], 0]).exists():
+                    experiment = replace(experiment, episode_s=episode_s)
+
+        async def sample(episode_s: float) -> Result:
+            simulate = partial(sizing.simulate, experiment, self._profiles(calibration), episode_s)
+            return await once(experiment.folder, f"simulation-{episode_s:g}s", [inputs, policies], simulate)
+
+        return await sizing.candidates(experiment, max(calibration["start_s"]), sample)
 
     async def _steady(self, name: str, inputs: Any, work: Callable[[Path], Awaitable[Result]]) -> Result:
         """Repeat a step while the engines' speed drifts, up to `retries` times; the last attempt counts."""
@@ -174,8 +152,8 @@ class Steps:
         with profile.open("a", encoding="utf-8") as file:
             file.write(f"start_s: {start_s:.1f}\n")
 
-    async def _play(self, calibration: Result, policy: str, number: int, folder: Path) -> Result:
-        config = self._experiment.cluster(self._profiles(calibration), number, folder)
+    async def _play(self, calibration: Result, policy: str, number: int, episode_s: float, folder: Path) -> Result:
+        config = self._experiment.cluster(self._profiles(calibration), number, episode_s, folder)
         episode = await asyncio.to_thread(compare_simulator.simulate_until_due, config, [policy], REPLAYS)
         [(name, replays)] = episode.played.items()
         before = await self._decode_steps_s()
@@ -212,11 +190,15 @@ class Steps:
         return await asyncio.gather(*map(measure, self.servers))
 
 
+def _result_file(parent: Path, name: str, inputs: Any) -> Path:
+    digest = hashlib.sha256(json.dumps([version(), inputs], sort_keys=True).encode()).hexdigest()
+    return parent / f"{name}-{digest[:12]}" / "result.json"
+
+
 async def once(parent: Path, name: str, inputs: Any, work: Callable[[Path], Awaitable[Result]]) -> Result:
     """Return the stored result for these inputs, or do the work in an empty folder."""
-    digest = hashlib.sha256(json.dumps([version(), inputs], sort_keys=True).encode()).hexdigest()
-    folder = parent / f"{name}-{digest[:12]}"
-    file = folder / "result.json"
+    file = _result_file(parent, name, inputs)
+    folder = file.parent
     say(f"{name}: {'reused' if file.exists() else 'running'}")
     if not file.exists():
         shutil.rmtree(folder, ignore_errors=True)

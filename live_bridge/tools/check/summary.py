@@ -1,23 +1,20 @@
-"""The findings of a check.
-
-The measure is the policy's welfare minus the baseline's on the same episode, with Student's 95 % interval over the episodes.
-A bootstrap interval would be too narrow for so few.
-"""
+"""The findings of a check: whether the policy is better, and whether the simulator predicted the runs."""
 
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import product
 from statistics import mean
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
-from scipy.special import stdtrit
 
+from live_bridge.tools.check.power import VERDICTS, interval, verdicts
+from live_bridge.tools.check.sizing import Design
 from live_bridge.tools.check.steps import MAX_DRIFT
 from live_bridge.tools.compare_simulator import LATE_MS
-from live_bridge.tools.metric_diff import BOUNDS
+from live_bridge.tools.metric_diff import BOUNDS, ELASTIC_BOUNDS
 
 ROLES, WORLDS = ("policy", "baseline"), ("real", "simulated")
 METRICS = {
@@ -27,13 +24,8 @@ METRICS = {
     "latency_s_mean": ("mean latency (s)", 1),
 }
 """Heading and factor of each."""
-
-
-def interval(samples: NDArray[np.float64]) -> tuple[float, float, float]:
-    """Return the mean, and the ends of its 95 % interval."""
-    middle = float(samples.mean())
-    half = float(stdtrit(len(samples) - 1, 0.975) * samples.std(ddof=1) / np.sqrt(len(samples)))
-    return middle, middle - half, middle + half
+MAX_ERRORS = {bound.metric: 100 * (bound.easy or 0.0) for bound in (BOUNDS[0], ELASTIC_BOUNDS[0])}
+"""Points of attainment and of cost by which the simulator may be off, as in `compare`."""
 
 
 def _cell(samples: NDArray[np.float64]) -> str:
@@ -50,6 +42,12 @@ class Summary:
     notes: list[str]  # on the set-up
     calibration: dict[str, Any]
     runs: list[dict[str, Any]]  # in the order of the episodes
+    design: Design | None = None
+    candidates: list[Design] = field(default_factory=list)
+    is_paced: bool = False
+
+    def label(self, world: str) -> str:
+        return "paced" if self.is_paced and world == "real" else world
 
     def name(self, role: str) -> str:
         return next(str(run["policy"]) for run in self.runs if run["role"] == role)
@@ -81,17 +79,47 @@ class Summary:
     @property
     def verdict(self) -> str:
         """Better, worse or undecided. A difference below the reward of one request counts as none."""
-        middle, low, high = interval(self.gain("real", "welfare"))
-        if self.flaws or low <= 0.0 <= high or abs(middle) < self.runs[0]["reward"]["slo_met"]:
-            return "undecided"
-        return "better" if low > 0.0 else "worse"
+        return "undecided" if self.flaws else VERDICTS[self._sign]
+
+    @property
+    def _sign(self) -> int:
+        return int(verdicts(self.gain("real", "welfare"), self.runs[0]["reward"]["slo_met"]))
+
+    @property
+    def mispredictions(self) -> list[str]:
+        """Mean errors beyond their bounds, and a clear result whose opposite was simulated."""
+        wrong = [
+            f"the {METRICS[metric][0].split()[0]} of {self.name(role)} is off by more than {bound:g} points"
+            for role, (metric, bound) in product(ROLES, MAX_ERRORS.items())
+            if abs(self.error(role, metric).mean()) > bound
+        ]
+        if self._sign * self.gain("simulated", "welfare").mean() < 0.0:
+            wrong.append("the other policy wins in the simulator")
+        return wrong
+
+    @property
+    def is_predicted(self) -> bool:
+        return not self.mispredictions
+
+    @property
+    def prediction(self) -> str:
+        if self.mispredictions:
+            return f"No: {'; '.join(self.mispredictions)}."
+        attainment, cost = MAX_ERRORS.values()
+        return f"Yes: for both policies, mean attainment is within {attainment:g} points, and mean cost within {cost:g}."
+
+    def prediction_errors(self) -> Iterator[str]:
+        for role in ROLES:
+            attainment, cost = (_cell(self.error(role, metric)) for metric in MAX_ERRORS)
+            yield f"{self.name(role)}, simulated minus {self.label('real')}: {attainment} points of attainment, {cost} of cost."
+        yield f"On the same episodes, the simulated gain in welfare is {_cell(self.gain('simulated', 'welfare'))}."
 
     @property
     def headline(self) -> str:
         gain = self.gain("real", "welfare")
         text = (
             f"{self.verdict.capitalize()}: the welfare of {self.name('policy')} minus that of {self.name('baseline')} is "
-            f"{_cell(gain)} per episode, over {len(gain)} episodes on real engines."
+            f"{_cell(gain)} per episode, over {len(gain)} episodes on {'paced vLLM' if self.is_paced else 'real engines'}."
         )
         return " ".join([text, *self.flaws])
 
@@ -105,20 +133,18 @@ class Summary:
 
     def findings(self) -> Iterator[str]:
         yield self._price()
-        bound = 100 * (BOUNDS[0].easy or 0.0)
         for role in ROLES:
-            error = self.error(role, "slo_attainment")
-            side = "within" if abs(error.mean()) <= bound else "beyond"
             requests = sum(run["requests"] for run in self.runs if run["role"] == role)
             failed, starts = (self.values(role, "real", metric).sum() for metric in ("failed", "starts"))
+            attainment, cost = (self.values(role, "real", metric).mean() for metric in ("slo_attainment", "gpu_cost"))
             yield (
-                f"{self.name(role)}: simulated minus real attainment is {_cell(error)} points; the mean is {side} the bound of "
-                f"{bound:g} points. Failed requests: {failed:.0f} of {requests:,}. Engine starts: {starts:.0f}."
+                f"{self.name(role)} attained {attainment:.1f}% at {cost:.0f}% of the cost of always on. "
+                f"Failed requests: {failed:.0f} of {requests:,}. Engine starts: {starts:.0f}."
             )
         for reason, count in sum((Counter(run["failures"]) for run in self.runs), Counter[str]()).most_common(3):
             yield f"Failed {count} times: {reason}"
-        if (start_s := max(self.calibration["start_s"])) > self.episode_s / 4:
-            yield f"A start takes {start_s:.0f} s, so a release can hardly pay within {self.episode_s:g} s; raise --episode-s."
+        if self.design and not self.design.is_decisive:
+            yield f'This size had a {self.design.power:.0%} chance of the verdict "better"; leave out --episodes and --episode-s.'
         if abs(self.calibration["drift"]) > MAX_DRIFT:
             yield f"An engine's decode step changed by {self.calibration['drift']:+.0%} during its calibration."
         if function := self.runs[0]["reward"]["function"]:
@@ -139,6 +165,11 @@ class Summary:
         """Return the header and the rows of real beside simulated."""
         rows = [["mean per episode", *(heading for heading, _ in METRICS.values())]]
         for role, world in product(ROLES, WORLDS):
-            rows.append([f"{self.name(role)}, {world}", *(f"{self.values(role, world, metric).mean():.1f}" for metric in METRICS)])
-        rows += [[f"difference, {world}", *(_cell(self.gain(world, metric)) for metric in METRICS)] for world in WORLDS]
+            rows.append(
+                [
+                    f"{self.name(role)}, {self.label(world)}",
+                    *(f"{self.values(role, world, metric).mean():.1f}" for metric in METRICS),
+                ]
+            )
+        rows += [[f"difference, {self.label(world)}", *(_cell(self.gain(world, metric)) for metric in METRICS)] for world in WORLDS]
         return rows

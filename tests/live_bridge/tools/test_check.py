@@ -5,7 +5,7 @@ import json
 import shutil
 import signal
 import sys
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -15,24 +15,32 @@ from live_bridge.config import load_profile
 from live_bridge.scheduler.periodic import every
 from live_bridge.tools import compare_simulator
 from live_bridge.tools.calibration import sweep
-from live_bridge.tools.check import demand, engines, report
-from live_bridge.tools.check.steps import Experiment, Steps
+from live_bridge.tools.check import demand, engines, report, sizing
+from live_bridge.tools.check.experiment import Experiment
+from live_bridge.tools.check.steps import Steps
 from live_bridge.tools.check.summary import Summary
 from live_bridge.tools.hardware import Gpu, Hardware, Placement
 from live_bridge.tools.metric_diff import numbers
 from tests.live_bridge.engine.virtual_clock import in_virtual_time
 from tests.live_bridge.forked_nodes import ForkedCluster
 from tests.live_bridge.tools import gpu_host
+from tests.live_bridge.tools.test_check_sizing import samples
 from tests.live_bridge.tools.test_local_cluster import gone
 from tests.live_bridge.tools.test_real_engines import fake_server
 
 QUICK = ["--episodes=2", "--episode-s=1", "--retries=0", "env.decision_interval_s=1", "market.gossip_s=0.5"]
 
 
+async def known_gains(experiment, profiles, episode_s, folder):
+    """Stands in for `sizing.simulate`: three episodes of 600 s decide, and so do ten of 300 s."""
+    return samples(mean=1.5 if episode_s <= 300 else 100.0)
+
+
 @pytest.fixture
 def quick(monkeypatch):
-    """Known profiles, forked nodes and no compilation."""
+    """Known profiles and gains, forked nodes and no compilation."""
     monkeypatch.setattr(Steps, "_fit", gpu_host.write_profile)
+    monkeypatch.setattr(sizing, "simulate", known_gains)
     monkeypatch.setattr(sweep, "REPEATS", 1)
     monkeypatch.setattr(compare_simulator, "LocalCluster", ForkedCluster)
     monkeypatch.setenv("RULES", "python")
@@ -51,6 +59,8 @@ def experiment(folder, **changes):
         (["--episodes=1"], "--episodes must be >= 2, got 1"),
         (["--python=/no/python"], "must be a Python that has vLLM"),
         (["--cost-per-hour=1,2,3"], "--cost-per-hour must be one number > 0, or 2"),
+        (["--max-hours=0"], "--max-hours must be >= 0.01, got 0"),
+        (["--engine=paced"], "give --profiles"),
         (["--baseline=nobody"], "nobody"),
         (["--model=./missing"], "does not exist"),
         (["--vllm-args=--max-model-len 512"], "--max-model-len must be >= 616, got 512"),
@@ -88,7 +98,7 @@ def test_a_launch_follows_the_syntax_and_token_budget_of_vllm(tmp_path, length, 
 
 @pytest.mark.parametrize("profile", ["l4_qwen3_8b", pytest.param("h100_qwen3_8b", marks=pytest.mark.slow)])
 def test_engines_that_are_always_on_can_serve_the_demand(tmp_path, profile):
-    episode = experiment(tmp_path).cluster([profile] * 2, 0, tmp_path).simulate(["always_on"])
+    episode = experiment(tmp_path).cluster([profile] * 2, 0, 200.0, tmp_path).simulate(["always_on"])
     assert len(episode.demand) > 300 and numbers(episode.played["always_on"][0], episode)["slo_attainment"] > 0.97
 
 
@@ -100,7 +110,7 @@ def test_answers_fit_the_context():
 @pytest.mark.parametrize("waits", [0, 1])
 def test_requests_fail_during_a_start_unless_the_market_waits_for_it(tmp_path, waits):
     settings = [f"market.wait_for_start={waits}", "env.limits.target_attainment=null"]
-    config = experiment(tmp_path, load=0.05, settings=settings).cluster(["l4_qwen3_8b"] * 2, 0, tmp_path)
+    config = experiment(tmp_path, load=0.05, settings=settings).cluster(["l4_qwen3_8b"] * 2, 0, 200.0, tmp_path)
     episode = config.simulate(["constant:4-2-0"])
     [[result]] = episode.played.values()
     assert sum(result.costs.starts) > 0 and (numbers(result, episode)["failed_share"] == 0.0) == waits
@@ -128,13 +138,14 @@ async def steps_taken(plan, drifts=()):
     class Recorded(Steps):
         async def _calibrate(self, folder):
             taken.append("calibration")
-            return {"drift": 0.0}
+            return {"drift": 0.0, "start_s": [60.0]}
 
-        async def _play(self, calibration, policy, number, folder):
+        async def _play(self, calibration, policy, number, episode_s, folder):
             taken.append(policy)
             return {"drift": next(drifts, 0.0)}
 
-    return taken, await Recorded(plan, None).run()
+    with patch.object(sizing, "simulate", known_gains):
+        return taken, await Recorded(plan, None).run()
 
 
 async def test_policies_alternate_and_a_drifted_run_is_repeated_once(tmp_path):
@@ -157,6 +168,34 @@ async def test_only_steps_with_changed_inputs_run_again(tmp_path, changes, count
     await steps_taken(experiment(tmp_path))
     taken, _ = await steps_taken(experiment(tmp_path, **changes))
     assert len(taken) == count
+
+
+async def test_an_interrupted_check_resumes_its_plan_and_more_episodes_extend_it(tmp_path):
+    def interrupt_the_third_run():
+        yield from (0.0, 0.0)
+        raise asyncio.CancelledError
+
+    plan = experiment(tmp_path, episodes=None, episode_s=None)
+    with pytest.raises(asyncio.CancelledError):
+        await steps_taken(plan, interrupt_the_third_run())
+    taken, results = await steps_taken(plan)
+    assert (len(taken), len(results["runs"]), results["episode_s"]) == (4, 6, 600)
+    taken, results = await steps_taken(experiment(tmp_path, episodes=10, episode_s=None))
+    assert (len(taken), results["episode_s"]) == (14, 600)
+
+
+async def test_a_declined_check_runs_no_episode_and_keeps_its_calibration(tmp_path):
+    with pytest.raises(sizing.DeclinedError):
+        await steps_taken(experiment(tmp_path, episodes=None, episode_s=None, max_hours=0.5))
+    taken, _ = await steps_taken(experiment(tmp_path, episodes=None, episode_s=None))
+    assert len(taken) == 6 and "calibration" not in taken
+
+
+def test_a_paced_engine_is_slowed_down_without_telling_its_node(tmp_path, monkeypatch):
+    monkeypatch.setattr(engines, "check_paced", lambda _: "0.32.0")
+    [described] = engines.described(["l4_qwen3_8b"], 1, [], tmp_path)
+    usual, slow = (engines.paced(described, sys.executable, {"engine.paced_slowdown": factor}) for factor in (1.0, 1.3))
+    assert usual.settings == slow.settings and usual.command != slow.command and usual.identity != slow.identity
 
 
 async def test_new_weights_in_the_same_folder_run_again(tmp_path):
@@ -193,6 +232,22 @@ def summary_of(gains, **changes):
 )
 def test_a_verdict_needs_sound_runs_and_an_interval_without_zero(gains, changes, verdict):
     assert summary_of(gains, **changes).verdict == verdict
+
+
+@pytest.mark.parametrize(
+    ("simulated", "answer"),
+    [
+        ({"slo_attainment": 0.92, "gpu_cost": 0.71}, "Yes"),
+        ({"slo_attainment": 0.94}, "No: the attainment"),
+        ({"gpu_cost": 0.69}, "No: the cost"),
+        ({"welfare": 0}, "No: the other policy wins"),
+    ],
+)
+def test_the_prediction_is_judged_apart_from_the_verdict(simulated, answer):
+    summary = summary_of([10, 11])
+    for run in summary.runs[::2]:
+        run["simulated"] = run["real"] | simulated
+    assert summary.verdict == "better" and summary.prediction.startswith(answer)
 
 
 def test_the_report_has_the_paired_interval_and_the_break_even_price():
@@ -241,7 +296,8 @@ def test_a_failed_launch_ends_the_check_with_its_cause(tmp_path, monkeypatch, ca
 @pytest.mark.slow
 async def test_ctrl_c_wakes_a_server_that_the_policy_has_released(tmp_path, monkeypatch):
     monkeypatch.setenv("RULES", "python")
-    program = f"from {__name__} import *; Steps._fit = gpu_host.write_profile; sys.exit(cli.main(sys.argv[1:]))"
+    program = f"from {__name__} import *; Steps._fit = gpu_host.write_profile; sizing.simulate = known_gains"
+    program += "; sys.exit(cli.main(sys.argv[1:]))"
     async with fake_server(tmp_path) as (_, server):
         args = [f"--urls={server.engine.url}", "--policy=constant:4-2-0", "--cost-per-hour=1", f"--out={tmp_path}", *QUICK]
         args += ["--episode-s=200", "market=elastic", "env.arrivals_until_s=10", "env.decision_interval_s=2"]

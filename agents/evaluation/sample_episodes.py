@@ -1,0 +1,74 @@
+"""Totals of many episodes, from which `live_bridge check` sizes its experiment.
+
+It runs as a process of its own: `python -m wwwserve.agents.evaluation.sample_episodes EPISODES KEY=VALUE ...`, with the settings
+of `wwwserve record`. The first episode is the one that `record` plays.
+"""
+
+import json
+import os
+import sys
+from collections.abc import Sequence
+
+import numpy as np
+
+from wwwserve.agents.evaluation.record_episode import EpisodeSetup, Settings, prepare
+from wwwserve.agents.policies.policy import LoadedPolicy, load
+from wwwserve.agents.policies.rules import within_mask
+from wwwserve.conf import ConfigError
+from wwwserve.conf.command_line import read_settings
+from wwwserve.envs.batch import BatchedMarket
+from wwwserve.market.action import FIXED_PRICE
+from wwwserve.market.power import WARM_UP_ACTION
+
+
+def make_batch(setup: EpisodeSetup, policy: LoadedPolicy, episodes: int) -> BatchedMarket:
+    return BatchedMarket(
+        setup.scenario.for_policy(policy.name),
+        setup.terms,
+        setup.profiles,
+        networks=episodes,
+        seed=setup.seed,
+        dispatch=policy.dispatch,
+        autoreset=False,
+        threads=os.cpu_count() or 1,
+    )
+
+
+def totals(batch: BatchedMarket, policy: LoadedPolicy, *, warm_up: bool) -> dict[str, list[float]]:
+    """Return welfare, attainment and dollars by episode."""
+    episodes = batch.networks
+    policy.install(batch)
+    player = policy.player_in(batch)
+    player.reset(batch.scenario.decision_interval_s)
+    rows, heads = episodes * batch.providers, len(batch.action_names)
+    welfare, outcomes = np.zeros(episodes), np.zeros((episodes, 2))
+    for step in range(batch.steps_per_episode):
+        masks = batch.masks.reshape(rows, -1)
+        actions = player.act(batch.observations.reshape(rows, -1), masks)
+        if step == 0 and warm_up and batch.terms.elastic:
+            actions = within_mask(np.array((*WARM_UP_ACTION, FIXED_PRICE)[:heads]), masks != 0)
+        batch.step(actions.reshape(episodes, batch.providers, heads))
+        welfare += (batch.rewards + batch.latency_penalties).sum(axis=1)
+        outcomes += batch.reward_parts[..., :2].sum(axis=1)  # attained and missed
+    attainment = outcomes[:, 0] / np.maximum(outcomes.sum(axis=1), 1.0)
+    dollars = batch.engines()["dollars"].sum(axis=1) if batch.terms.elastic else np.zeros(episodes)
+    return {"welfare": welfare.tolist(), "slo_attainment": attainment.tolist(), "dollars": dollars.tolist()}
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Print the reward of a request and the totals of each policy, as one line of JSON."""
+    episodes, *overrides = arguments
+    try:
+        settings = read_settings(Settings, overrides, "record_episode")
+        setup = prepare(settings)
+        policies = [load(name, seed=settings.seed) for name in settings.policies]
+        played = [totals(make_batch(setup, policy, int(episodes)), policy, warm_up=setup.warm_up) for policy in policies]
+    except ConfigError as error:
+        print(error, file=sys.stderr)
+        return 2
+    print(json.dumps({"slo_met": setup.scenario.reward.slo_met, "played": played}))
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,164 @@
+"""The size of a check: the shortest experiment that the simulator expects to reach a verdict. No real episode affects it."""
+
+import asyncio
+import json
+import math
+import sys
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import yaml
+
+from live_bridge.tools.check.experiment import Experiment
+from live_bridge.tools.check.power import power
+from live_bridge.tools.scenario import EpisodeError
+
+TARGET_POWER = 0.8
+LENGTHS_S = (300, 600, 1200, 2400, 4800)
+EPISODES = range(3, 31)
+"""The candidates. Two episodes would leave no room for noise that the simulator lacks."""
+SAMPLES = 64
+"""Simulated episodes of each length."""
+SAMPLE_EPISODE = -1
+"""Gives them a seed that no real run has."""
+Samples = dict[str, Any]
+"""The output of wwwserve.agents.evaluation.sample_episodes."""
+
+
+class DeclinedError(Exception):
+    """No experiment within the user's time is likely to find the policy better; the text says what would work."""
+
+
+@dataclass(frozen=True)
+class Design:
+    episodes: int
+    episode_s: float
+    hours: float  # of the whole check
+    dollars: float  # rent of all engines for that time
+    power: float
+    gain: float  # this and the next two: policy minus baseline, as the mean of the simulated episodes
+    attainment_gain: float
+    dollars_gain: float
+
+    @property
+    def is_decisive(self) -> bool:
+        return self.power >= TARGET_POWER
+
+    @property
+    def flags(self) -> str:
+        return f"--episodes {self.episodes} --episode-s {self.episode_s:g}"
+
+    def __str__(self) -> str:
+        return (
+            f"{self.episodes} episodes of {self.episode_s:g} s for each policy: about {self.hours:.1f} hours in all, "
+            f'${self.dollars:,.2f} of rent, and a {self.power:.0%} chance of the verdict "better"'
+        )
+
+
+def lengths_s(experiment: Experiment) -> list[float]:
+    if experiment.episode_s:
+        return [experiment.episode_s]
+    interval_s = experiment.decision_interval_s
+    return sorted({interval_s * math.ceil(length_s / interval_s) for length_s in LENGTHS_S})
+
+
+async def simulate(experiment: Experiment, profiles: Sequence[str], episode_s: float, folder: Path) -> Samples:
+    """Play SAMPLES episodes under both policies. Raises EpisodeError."""
+    config = experiment.cluster(profiles, SAMPLE_EPISODE, episode_s, folder)
+    args = [str(SAMPLES), *config.scenario, f"policies=[{','.join(experiment.policies)}]"]
+    for group, values in config.trained:
+        file = folder / f"{group}_of_the_card.yaml"
+        file.write_text(yaml.safe_dump(values, sort_keys=False), encoding="utf-8")
+        args.append(f"{group}={file}")
+    command = sys.executable, "-m", "wwwserve.agents.evaluation.sample_episodes", *args
+    process = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE)
+    try:
+        output, errors = await process.communicate()
+    finally:
+        if process.returncode is None:
+            process.terminate()
+            await process.wait()
+    if process.returncode:
+        raise EpisodeError(errors.decode(errors="replace").strip() or f"the simulator ended with status {process.returncode}")
+    return dict(json.loads(output.splitlines()[-1]))
+
+
+async def candidates(experiment: Experiment, start_s: float, sample: Callable[[float], Awaitable[Samples]]) -> list[Design]:
+    """Return a design for each length of an episode, until a longer one cannot shorten the experiment."""
+    designs: list[Design] = []
+    for episode_s in lengths_s(experiment):
+        min_hours = experiment.hours(experiment.episodes or EPISODES[0], episode_s, start_s)
+        if any(design.is_decisive and design.hours <= min_hours for design in designs):
+            break
+        designs.append(_design(experiment, start_s, episode_s, await sample(episode_s)))
+    return designs
+
+
+def _design(experiment: Experiment, start_s: float, episode_s: float, samples: Samples) -> Design:
+    """Take the fewest episodes that reach the target, or else the fewest of all."""
+    policy, baseline = samples["played"]
+    gains = {metric: np.subtract(policy[metric], baseline[metric]) for metric in ("welfare", "slo_attainment", "dollars")}
+
+    def design(episodes: int) -> Design:
+        hours = experiment.hours(episodes, episode_s, start_s)
+        chance = power(gains["welfare"], episodes, samples["slo_met"])
+        means = (float(values.mean()) for values in gains.values())
+        return Design(episodes, episode_s, hours, hours * sum(experiment.costs_per_hour), chance, *means)
+
+    counts = [experiment.episodes] if experiment.episodes else list(EPISODES)
+    if experiment.episode_s:  # it will not be declined, so it has to fit
+        counts = [count for count in counts if experiment.hours(count, episode_s, start_s) <= experiment.max_hours] or counts[:1]
+    if not design(counts[-1]).is_decisive:
+        return design(counts[0])
+    return next(one for one in map(design, counts) if one.is_decisive)
+
+
+def choose(experiment: Experiment, designs: Sequence[Design]) -> Design:
+    """Return the shortest decisive design within the time limit. A size that the user gave runs even if there is none.
+
+    errors   DeclinedError
+    """
+    shortest = min((design for design in designs if design.is_decisive), key=lambda design: design.hours, default=None)
+    if shortest and shortest.hours <= experiment.max_hours:
+        return shortest
+    if experiment.episodes or experiment.episode_s:
+        in_time = [design for design in designs if design.hours <= experiment.max_hours]
+        return max(in_time, key=lambda design: design.power, default=designs[0])
+    if shortest:
+        raise DeclinedError(
+            f"--max-hours {experiment.max_hours:g} is too short for a verdict. "
+            f"--max-hours {math.ceil(10 * shortest.hours) / 10:g} allows {shortest}."
+        )
+    best = max(designs, key=lambda design: design.gain / design.episode_s)
+    outcome = "a loss" if best.gain < 0.0 else "no detectable gain"
+    advice = "Try another --policy, more engines, or a lower --load"
+    if best.attainment_gain < 0.0 and best.dollars_gain < 0.0:
+        advice = "Its misses cancel its savings, so try a larger node.capacity.headroom, or another --policy"
+    raise DeclinedError(
+        f"the simulator predicts {outcome} for {' against '.join(experiment.policies)} on these engines. {advice}. "
+        f"To measure it anyway, add {best.flags} ({best.hours:.1f} hours)."
+    )
+
+
+def table(designs: Sequence[Design]) -> list[list[str]]:
+    rows = [["episode (s)", "welfare gain", "attainment (points)", "episodes", "hours", "rent ($)", "chance"]]
+    for one in designs:
+        prediction = [f"{one.episode_s:g}", f"{one.gain:+z,.0f}", f"{100 * one.attainment_gain:+z.1f}"]
+        rows.append([*prediction, str(one.episodes), f"{one.hours:.1f}", f"{one.dollars:,.2f}", f"{one.power:.0%}"])
+    return rows
+
+
+def announce(experiment: Experiment, designs: Sequence[Design]) -> Design:
+    """Print the candidates and the choice among them. Raises DeclinedError."""
+    rows = table(designs)
+    print(f"Simulated, {' minus '.join(experiment.policies)} per episode:")
+    for row in rows:
+        print("".join(cell.rjust(len(heading) + 2) for heading, cell in zip(rows[0], row, strict=True)), flush=True)
+    design = choose(experiment, designs)
+    print(f"Plan: {design}.", flush=True)
+    if not design.is_decisive:
+        print(f"That is below {TARGET_POWER:.0%}. Without --episodes and --episode-s, check sizes itself.", flush=True)
+    return design
