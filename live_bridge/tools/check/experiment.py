@@ -19,8 +19,8 @@ from wwwserve.conf.compose import values_of
 
 FIRST_SEED = 5_000_000
 """Beyond the seeds of training and evaluation."""
-USUAL_SWEEP_S, USUAL_OVERHEAD_S = 300.0, 35.0
-"""For the estimate of the duration: the idle part of a calibration, and the work around a run."""
+USUAL_SWEEP_S, USUAL_OVERHEAD_S = 360.0, 50.0
+"""For the estimate of the duration: a calibration's fixed part with the sizing, and the work around a run."""
 
 
 @dataclass(frozen=True)

@@ -11,7 +11,7 @@ Array = NDArray[np.float64]
 VERDICTS = {1: "better", 0: "undecided", -1: "worse"}
 MAX_POWER = 0.95
 """A few dozen episodes cannot rule out a rare bad one."""
-_RESAMPLES, _EXPERIMENTS = 100, 500
+_RESAMPLES, _EXPERIMENTS = 100, 300
 
 
 def _half_width(samples: Array) -> Array:
@@ -39,6 +39,8 @@ def power(gains: Array, episodes: int, min_gain: float) -> float:
 
     Experiments are drawn from resamples of the simulated gains, which are skewed. A point estimate would favour lucky samples.
     """
+    if gains.mean() <= 0.0:
+        return 0.0
     random = np.random.default_rng(0)
     resamples = random.choice(gains, (_RESAMPLES, len(gains)))
     shares = [np.mean(verdicts(random.choice(one, (_EXPERIMENTS, episodes)), min_gain) > 0) for one in resamples]

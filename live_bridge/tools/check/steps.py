@@ -160,7 +160,7 @@ class Steps:
         live = await compare_simulator.play(config, episode, policy, folder / "nodes")
         after = await self._decode_steps_s()
         real, simulated = _metrics([live.result], episode), _metrics(replays, episode)
-        say(f"{name}: attainment {real['slo_attainment']:.1%} real, {simulated['slo_attainment']:.1%} simulated")
+        say(f"{name}: attainment {real['slo_attainment']:.1%} measured, {simulated['slo_attainment']:.1%} simulated")
         return {
             "policy": name,
             "requests": len(episode.demand),
