@@ -8,6 +8,7 @@ import json
 import os
 import sys
 from collections.abc import Sequence
+from dataclasses import replace
 
 import numpy as np
 
@@ -17,13 +18,13 @@ from wwwserve.agents.policies.rules import within_mask
 from wwwserve.conf import ConfigError
 from wwwserve.conf.command_line import read_settings
 from wwwserve.envs.batch import BatchedMarket
-from wwwserve.market.action import FIXED_PRICE
+from wwwserve.market.action import middle_price
 from wwwserve.market.power import WARM_UP_ACTION
 
 
 def make_batch(setup: EpisodeSetup, policy: LoadedPolicy, episodes: int) -> BatchedMarket:
     return BatchedMarket(
-        setup.scenario.for_policy(policy.name),
+        replace(setup.scenario, buyers=None).for_policy(policy.name),  # nodes have no paying users
         setup.terms,
         setup.profiles,
         networks=episodes,
@@ -46,7 +47,8 @@ def totals(batch: BatchedMarket, policy: LoadedPolicy, *, warm_up: bool) -> dict
         masks = batch.masks.reshape(rows, -1)
         actions = player.act(batch.observations.reshape(rows, -1), masks)
         if step == 0 and warm_up and batch.terms.elastic:
-            actions = within_mask(np.array((*WARM_UP_ACTION, FIXED_PRICE)[:heads]), masks != 0)
+            first_action = (*WARM_UP_ACTION, middle_price(len(batch.terms.markups)))
+            actions = within_mask(np.array(first_action[:heads]), masks != 0)
         batch.step(actions.reshape(episodes, batch.providers, heads))
         welfare += (batch.rewards + batch.latency_penalties).sum(axis=1)
         outcomes += batch.reward_parts[..., :2].sum(axis=1)  # attained and missed

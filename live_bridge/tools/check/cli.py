@@ -74,7 +74,7 @@ def run(args: argparse.Namespace) -> int:
             _estimate(experiment)
             return 0
         with _locked(experiment.folder):
-            results = {"episode_s": experiment.episode_s} | run_loop(_measure(experiment))
+            results: Result = {"episode_s": experiment.episode_s} | run_loop(_measure(experiment))
     except sizing.DeclinedError as reason:
         print(f"{'Would decline' if args.dry_run else 'Declined'}: {reason}")
         return 0 if args.dry_run else 1

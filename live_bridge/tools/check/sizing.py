@@ -125,8 +125,7 @@ def choose(experiment: Experiment, designs: Sequence[Design]) -> Design:
     if shortest and shortest.hours <= experiment.max_hours:
         return shortest
     if experiment.episodes or experiment.episode_s:
-        in_time = [design for design in designs if design.hours <= experiment.max_hours]
-        return max(in_time, key=lambda design: design.power, default=designs[0])
+        return designs[0]
     if shortest:
         raise DeclinedError(
             f"--max-hours {experiment.max_hours:g} is too short for a verdict. "
