@@ -54,7 +54,7 @@ class Design:
     def __str__(self) -> str:
         return (
             f"{self.episodes} episodes of {self.episode_s:g} s for each policy: about {self.hours:.1f} hours in all, "
-            f'${self.dollars:,.2f} of rent, and a {self.power:.0%} chance of the verdict "better"'
+            f'${self.dollars:,.2f} of rent, {self.power:.0%} chance of the verdict "better"'
         )
 
 
@@ -68,7 +68,7 @@ def lengths_s(experiment: Experiment) -> list[float]:
 async def simulate(experiment: Experiment, profiles: Sequence[str], episode_s: float, folder: Path) -> Samples:
     """Play SAMPLES episodes under both policies. Raises EpisodeError."""
     config = experiment.cluster(profiles, SAMPLE_EPISODE, episode_s, folder)
-    args = [str(SAMPLES), *config.scenario, f"policies=[{','.join(experiment.policies)}]"]
+    args = [str(SAMPLES), *config.scenario, f"policies=[{','.join(dict.fromkeys(experiment.policies))}]"]
     for group, values in config.trained:
         file = folder / f"{group}_of_the_card.yaml"
         file.write_text(yaml.safe_dump(values, sort_keys=False), encoding="utf-8")
@@ -99,7 +99,7 @@ async def candidates(experiment: Experiment, start_s: float, sample: Callable[[f
 
 def _design(experiment: Experiment, start_s: float, episode_s: float, samples: Samples) -> Design:
     """Take the fewest episodes that reach the target, or else the fewest of all."""
-    policy, baseline = samples["played"]
+    policy, baseline = samples["played"][0], samples["played"][-1]  # one entry if a policy is its own baseline
     gains = {metric: np.subtract(policy[metric], baseline[metric]) for metric in ("welfare", "slo_attainment", "dollars")}
 
     def design(episodes: int) -> Design:
@@ -133,7 +133,7 @@ def choose(experiment: Experiment, designs: Sequence[Design]) -> Design:
         )
     best = max(designs, key=lambda design: design.gain / design.episode_s)
     outcome = "a loss" if best.gain < 0.0 else "no detectable gain"
-    advice = "Try another --policy, more engines, or a lower --load"
+    advice = "Try another --policy or --baseline, more engines, or another --load"
     if best.attainment_gain < 0.0 and best.dollars_gain < 0.0:
         advice = "Its misses cancel its savings, so try a larger node.capacity.headroom, or another --policy"
     raise DeclinedError(

@@ -144,7 +144,7 @@ class Summary:
         for reason, count in sum((Counter(run["failures"]) for run in self.runs), Counter[str]()).most_common(3):
             yield f"Failed {count} times: {reason}"
         if self.design and not self.design.is_decisive:
-            yield f'This size had a {self.design.power:.0%} chance of the verdict "better"; leave out --episodes and --episode-s.'
+            yield f'At this size, the chance of "better" was {self.design.power:.0%}; leave out --episodes and --episode-s.'
         if abs(self.calibration["drift"]) > MAX_DRIFT:
             yield f"An engine's decode step changed by {self.calibration['drift']:+.0%} during its calibration."
         if function := self.runs[0]["reward"]["function"]:

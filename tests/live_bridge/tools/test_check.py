@@ -102,6 +102,12 @@ def test_engines_that_are_always_on_can_serve_the_demand(tmp_path, profile):
     assert len(episode.demand) > 300 and numbers(episode.played["always_on"][0], episode)["slo_attainment"] > 0.97
 
 
+def test_an_engine_is_described_by_its_share_of_the_gpus(tmp_path):
+    host = Hardware(sys.executable, "0", "cuda", (Gpu("0", gpu_host.CARD), Gpu("1", gpu_host.CARD)))
+    first, _ = engines.to_launch(host, ["m"], None, ["-tp", "2"], tmp_path)
+    assert first.description == "h100:m:tp=2:gpu_memory_utilization=0.45"
+
+
 def test_answers_fit_the_context():
     workloads = demand.scenario({"fast": load_profile("h100_qwen3_0_6b")}, 1024, 2000.0)["workloads"]
     assert max(one["max_tokens"] for one in workloads.values()) == 1024 - demand.MAX_PROMPT

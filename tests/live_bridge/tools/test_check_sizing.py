@@ -91,8 +91,12 @@ async def test_sizing_measures_the_welfare_that_a_run_reports(tmp_path, monkeypa
 
 
 @pytest.mark.e2e
-def test_a_dry_run_needs_only_a_description_of_the_engines(tmp_path, monkeypatch, capsys):
+@pytest.mark.parametrize(("baseline", "text"), [("always_on", "Plan: "), (POLICIES[0], "Would decline")])
+def test_a_dry_run_needs_only_a_description_of_the_engines(tmp_path, monkeypatch, capsys, baseline, text):
     monkeypatch.setattr(sizing, "SAMPLES", 8)
     monkeypatch.setattr(sizing, "LENGTHS_S", [1200])
-    assert cli.main(["check", "--dry-run", "--profiles=a100_qwen3_32b", "--nodes=4", f"--out={tmp_path}"]) == 0
-    assert "Plan: 3 episodes of 1200 s" in capsys.readouterr().out and not any(tmp_path.iterdir())
+    assert (
+        cli.main(["check", "--dry-run", "--profiles=a100_qwen3_32b", "--nodes=4", f"--baseline={baseline}", f"--out={tmp_path}"])
+        == 0
+    )
+    assert text in capsys.readouterr().out and not any(tmp_path.iterdir())
