@@ -9,6 +9,7 @@ import numpy as np
 from matplotlib.figure import Figure
 
 from benchmarks import published
+from benchmarks.collusion import report as collusion
 from benchmarks.fleets import report as fleets
 from benchmarks.markets import report as markets
 from benchmarks.scale import report as scale
@@ -94,6 +95,7 @@ DRAWINGS: dict[str, tuple[Callable[[Figure], None], tuple[float, float]]] = {
     "over_time": (over_time, (10, 3.4)),
     "credits": (wealth, (10, 3.4)),
     "wave": (lambda figure: markets.draw_wave(published.kept("simulator/markets-economics"), figure), markets.WAVE_SIZE),
+    "collusion": (lambda figure: collusion.draw(published.kept("simulator/collusion"), figure), collusion.SIZE),
     "fleets": (lambda figure: fleets.draw_frontier(published.kept("simulator/fleets"), figure), fleets.FRONTIER_SIZE),
     "fleet_day": (lambda figure: fleets.draw_episode(published.kept("simulator/fleets-recorded"), figure), fleets.EPISODE_SIZE),
     "scale": (lambda figure: scale.draw(figure, published.kept("live/scale")), scale.SIZE),

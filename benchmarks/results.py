@@ -8,6 +8,7 @@ import re
 from collections.abc import Callable
 
 from benchmarks import figures, routing
+from benchmarks.collusion import report as collusion
 from benchmarks.elastic import report as elastic
 from benchmarks.fleets import report as fleets
 from benchmarks.markets import report as markets
@@ -19,6 +20,7 @@ from wwwserve.agents.evaluation.statistics import cell
 
 PAGES = (
     *(ROOT / "docs" / f"{page}.md" for page in ("results", "prices", "paper", "leaderboard", "trust", "fleets", "calibration")),
+    ROOT / "docs" / "collusion.md",
     ROOT / "README.md",
 )
 FIGURES = ROOT / "docs" / "figures"
@@ -121,6 +123,7 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "deviation": elastic.deviation,
     "markets": markets.table,
     "economics": markets.economics,
+    "collusion": collusion.table,
     "fleets": fleets.table,
     "each_fleet": fleets.fleet_table,
     "live_fleets": fleets.live_table,

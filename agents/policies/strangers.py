@@ -1,4 +1,4 @@
-"""Rules of held-out populations, which no shipped training meets. Each changes one aspect of `pricing_rule`."""
+"""Rules of held-out populations. Each changes one aspect of `pricing_rule`."""
 
 from dataclasses import dataclass
 

@@ -40,7 +40,7 @@ def _cells(market: Results, runs: Sequence[Results]) -> list[str]:
         f"{_column(runs, 'markup').mean():.2f}",
         f"{index.point:z.2f}" if index and len(runs) == 1 else cell(index, "z.2f"),
         cell(estimate(responses, mean), "+z.1f") if len(runs) > 1 else f"{responses[0]:+.1f}",
-        cell(on_scale(zero + _column(runs, "gain"), zero, one), "+.2f"),
+        cell(on_scale(zero + _column(runs, "gain"), zero, one), "+z.2f"),
     ]
 
 
