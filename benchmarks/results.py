@@ -19,7 +19,10 @@ from wwwserve.agents.benchmark.reports import REPORTS, markdown
 from wwwserve.agents.evaluation.statistics import cell
 
 PAGES = (
-    *(ROOT / "docs" / f"{page}.md" for page in ("results", "prices", "paper", "leaderboard", "trust", "fleets", "calibration")),
+    *(
+        ROOT / "docs" / f"{page}.md"
+        for page in ("results", "prices", "paper", "leaderboard", "trust", "fleets", "calibration", "legacy")
+    ),
     ROOT / "docs" / "collusion.md",
     ROOT / "README.md",
 )

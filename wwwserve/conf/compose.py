@@ -105,7 +105,7 @@ def checked(kind: type[T], values: DictConfig, hydra_config: Any, config: str = 
         if (meant := scenario_for(chosen, _is_elastic(values))) != chosen:
             others = [word for word in overrides if not word.startswith("env=")]
             settings = _compose(kind, [f"env={meant}", f"env.name={chosen}", *others], config)
-            warn_once(f"env={chosen}: using conf/env/{meant}.yaml, the default scenario of an elastic market")
+            warn_once(f"env={chosen}: using conf/env/{meant}.yaml, the default scenario where GPUs cost money")
             return settings
         plain = OmegaConf.to_container(values, resolve=True)
     except OmegaConfBaseException as error:
