@@ -20,6 +20,8 @@ TARGET_POWER = 0.8
 LENGTHS_S = (300, 600, 1200, 2400, 4800)
 EPISODES = range(3, 31)
 """The candidates. Two episodes would leave no room for noise that the simulator lacks."""
+MIN_START_TIMES = 4
+"""In an episode. A shorter one would end before a released engine is back, and hide the cost of the release."""
 SAMPLES = 64
 """Simulated episodes of each length."""
 SAMPLE_EPISODE = -1
@@ -58,11 +60,13 @@ class Design:
         )
 
 
-def lengths_s(experiment: Experiment) -> list[float]:
+def lengths_s(experiment: Experiment, start_s: float = 0.0) -> list[float]:
     if experiment.episode_s:
         return [experiment.episode_s]
     interval_s = experiment.decision_interval_s
-    return sorted({interval_s * math.ceil(length_s / interval_s) for length_s in LENGTHS_S})
+    min_s = MIN_START_TIMES * start_s
+    long_enough = [length_s for length_s in LENGTHS_S if length_s >= min_s] or [math.ceil(min_s)]
+    return sorted({interval_s * math.ceil(length_s / interval_s) for length_s in long_enough})
 
 
 async def simulate(experiment: Experiment, profiles: Sequence[str], episode_s: float, folder: Path) -> Samples:
@@ -89,7 +93,7 @@ async def simulate(experiment: Experiment, profiles: Sequence[str], episode_s: f
 async def candidates(experiment: Experiment, start_s: float, sample: Callable[[float], Awaitable[Samples]]) -> list[Design]:
     """Return a design for each length of an episode, until a longer one cannot shorten the experiment."""
     designs: list[Design] = []
-    for episode_s in lengths_s(experiment):
+    for episode_s in lengths_s(experiment, start_s):
         min_hours = experiment.hours(experiment.episodes or EPISODES[0], episode_s, start_s)
         if any(design.is_decisive and design.hours <= min_hours for design in designs):
             break

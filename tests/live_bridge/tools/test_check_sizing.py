@@ -74,9 +74,10 @@ async def test_a_predicted_loss_is_declined():
         await plan([-9] * 5)
 
 
-def test_lengths_are_multiples_of_the_decision_interval():
+@pytest.mark.parametrize(("start_s", "shortest_s"), [(60, 315), (200, 1215), (1800, 7200)])
+def test_an_episode_spans_whole_decision_intervals_and_four_start_times(start_s, shortest_s):
     experiment = Experiment(POLICIES, [], [], Path(), settings=["env.decision_interval_s=45"])
-    assert sizing.lengths_s(experiment)[:2] == [315, 630]
+    assert sizing.lengths_s(experiment, start_s)[0] == shortest_s
 
 
 @pytest.mark.slow
