@@ -120,6 +120,7 @@ class AnswerEvents:
         """What the engine has reported instead of the rest."""
         job.tokens, job.prompt_tokens, job.error_event = 0, 0, b""
         job.is_complete = False
+        job.counted_after = None
 
     def feed(self, chunk: bytes) -> bytes:
         """Return what the client gets of the events that `chunk` completes; nothing until there is output."""
@@ -278,6 +279,8 @@ class AnswerEvents:
         job.prompt_tokens = max(job.prompt_tokens, _prompt_tokens(usage))  # the last event of a message may repeat only a part
         if (cached := _cached_tokens(usage)) is not None:
             job.reported_cached = cached
+        if not used:
+            job.counted_after = job.tokens
         if index is None or not used:
             used.clear()
             job.tokens = 0

@@ -498,6 +498,8 @@ def _end_execution(engine: EngineMonitor, job: InFlightRequest, outcome: str, no
         size = job.prompt_tokens or job.facts.prompt, job.tokens
         first_s = job.first_s if job.is_answered else 0.0
         engine.served.append(Served(start_s, now_s, *size, is_whole, first_s, job.cached_tokens))
+        if is_whole:
+            engine.progress.learn(job)
 
 
 async def forward(reply: ClientResponse, job: InFlightRequest, sink: ResponseWriter, now: Now, usage: int = ALL_USAGE) -> str:

@@ -422,6 +422,7 @@ class InFlightRequest:
     is_complete: bool = False  # the stream of the present execution has had its last token
     reported_cached: int | None = None  # prompt tokens that were cached, by the engine's count
     order: Costs | None = None  # once a peer is asked
+    counted_after: int | None = None  # events before the engine's first count of tokens; until then, `tokens` counts events
 
     @classmethod
     def of(cls, job_id: str, request: Request, facts: RequestInfo, arrived_s: float) -> "InFlightRequest":

@@ -71,7 +71,7 @@ class ProfileLearner:
         self._fitted_s = now
         scale = prompt_scale(self._runner.scheduler.engines[engine.index].node) if engine.executions else 1.0
         running = [
-            Served(one.start_s, now, round(scale * job.facts.prompt), job.tokens, False, 0.0, job.cached_tokens)
+            Served(one.start_s, now, round(scale * job.facts.prompt), engine.progress.tokens(job), False, 0.0, job.cached_tokens)
             for job, one in engine.executions.items()
         ]
         since_s = ended[0].end_s if len(ended) == ended.maxlen else -math.inf

@@ -13,6 +13,7 @@ from live_bridge.clock import Clock
 from live_bridge.config import NodeSettings
 from live_bridge.encoding import parse_json_or_none
 from live_bridge.engine.adapters import ADAPTERS, Adapter, EngineLoad, detect_adapter
+from live_bridge.engine.progress import StreamProgress
 from live_bridge.engine.prometheus import BadMetricError, MissingMetricError
 from live_bridge.engine.speed import Served
 from live_bridge.errors import UserError
@@ -40,6 +41,7 @@ class Job(Protocol):
     facts: Any
     sink: Any
     tokens: int
+    counted_after: int | None
     first_s: float
     cached_tokens: int
     engine: int
@@ -119,6 +121,7 @@ class EngineMonitor:
         self.executions: dict[Job, Execution] = {}
         """Requests that it is executing, and their tasks."""
         self.served: deque[Served] = deque(maxlen=_REMEMBERED)
+        self.progress = StreamProgress()
         self._use(ADAPTERS[kind])
         self._detects = self._is_unknown = kind == "auto"
         self.error: str | None = None

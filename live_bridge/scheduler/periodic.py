@@ -81,10 +81,14 @@ class PeriodicTasks:
         self._counted = counted
         self.look(talking=talking)
         span_s, self._ticked_s = now - self._ticked_s, now
-        if runner.scheduler.node.admission:
-            executing = (job for monitor in self._engines.monitors for job in monitor.executions)
-            counted = counted | {job.id: 0 for job in executing if job.facts.stream and not job.first_s}
-        runner.dispatch(Tick(span_s, counted))
+        generated = dict(counted)
+        for monitor in self._engines.monitors:
+            for job in monitor.executions:
+                if job.id in counted:
+                    generated[job.id] = monitor.progress.tokens(job)
+                if runner.scheduler.node.admission and job.facts.stream and not job.first_s:
+                    generated[job.id] = 0
+        runner.dispatch(Tick(span_s, generated))
 
     def look(self, *, talking: Container[int] | bool = False) -> None:
         """Report each engine's metrics to the scheduler, or that they are stale, or that it is down or up again.

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -54,7 +55,7 @@ def sent(*events: bytes) -> Script:
     return script
 
 
-def lumps(tokens: int, size: int) -> Script:
+def lumps(tokens: int, size: int, hold: asyncio.Event | None = None) -> Script:
     """Stream `size` tokens in each event, as vLLM does with --stream-interval, and count them if asked."""
 
     async def script(request: Request, response: Response) -> None:
@@ -63,6 +64,8 @@ def lumps(tokens: int, size: int) -> Script:
         for count in range(size, tokens + 1, size):
             usage = {"usage": {"prompt_tokens": 3, "completion_tokens": count}} if options.get("continuous_usage_stats") else {}
             await response.write(event(choices=[{"index": 0, "text": " a" * size}], **usage))
+        if hold:
+            await hold.wait()
         if options.get("include_usage"):
             await response.write(event(choices=[], usage={"prompt_tokens": 3, "completion_tokens": tokens}))
         await response.write(DONE)
@@ -259,6 +262,21 @@ async def test_a_full_queue_of_vllm_means_busy_and_not_failed(tmp_path: Path, at
         code, body, _ = await nodes.ask(at, stream=True)
         assert code == 200 and b"error" not in body and len(engine.asked) == 5
         assert await nodes.metric('wwwserve_retries_total{after="local"}', 1) == 0
+
+
+@pytest.mark.parametrize("stream_usage", ["final", "continuous"])
+async def test_the_scheduler_sees_the_progress_of_a_stream_with_several_tokens_per_event(tmp_path: Path, stream_usage: str) -> None:
+    async with Engine(lumps(160, 16)) as engine, running_nodes(tmp_path, [engine], engine={"stream_usage": stream_usage}) as nodes:
+        await nodes.ask(stream=True, max_tokens=500)
+        engine.script = lumps(48, 16, hold := asyncio.Event())
+        answer = asyncio.create_task(nodes.ask(stream=True, max_tokens=500))
+
+        async def has_48_tokens() -> bool:
+            return bool(re.search(r'"Tick".*:48}', (nodes.data_dirs[0] / "event_log.jsonl").read_text()))
+
+        await nodes.until(has_48_tokens)
+        hold.set()
+        assert (await answer)[0] == 200
 
 
 async def test_an_answer_after_a_comment_survives_a_client_that_strips_each_chunk(tmp_path: Path) -> None:

@@ -1,0 +1,42 @@
+"""Estimates how many tokens a running stream has.
+
+Engines count tokens only at the end, and an event holds several of them with --stream-interval or speculative decoding.
+"""
+
+from collections import deque
+from statistics import median_low
+from typing import Any, Protocol
+
+_STREAMS = 9
+_LEAST_EVENTS = 8
+"""Shorter streams teach nothing, since their first and last events are not full."""
+
+
+class Stream(Protocol):
+    """The part of a request in flight (api/request.py) that counts its answer."""
+
+    facts: Any
+    tokens: int
+    counted_after: int | None
+
+
+class StreamProgress:
+    """Learns one engine's tokens per event. It takes a median, so that one answer with hidden reasoning does not change it."""
+
+    def __init__(self) -> None:
+        self._ratios: deque[float] = deque(maxlen=_STREAMS)
+        self._tokens_per_event = 1.0
+
+    def learn(self, stream: Stream) -> None:
+        """Take a complete answer into account."""
+        events = stream.counted_after or 0
+        if events >= _LEAST_EVENTS:
+            self._ratios.append(stream.tokens / events)
+            self._tokens_per_event = max(median_low(self._ratios), 1.0)
+
+    def tokens(self, stream: Stream) -> int:
+        """Return the engine's count if it has sent one, or else an estimate up to the answer's limit."""
+        if stream.counted_after is not None:
+            return stream.tokens
+        limit: int = stream.facts.most
+        return max(min(round(self._tokens_per_event * stream.tokens), limit), stream.tokens)
