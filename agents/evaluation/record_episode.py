@@ -103,6 +103,10 @@ def record_episode(setup: EpisodeSetup, policies: "Sequence[LoadedPolicy]") -> d
     if setup.scenario.buyers:
         warn_once("env.buyers: nodes have no paying users, so these requests come from each provider's own users")
         setup = replace(setup, scenario=replace(setup.scenario, buyers=None))
+    used = {name for group in setup.scenario.providers for name in group.workloads}
+    for name, workload in setup.scenario.workloads.items():
+        if name in used and (workload.ttft_s or workload.tpot_s):
+            warn_once(f"env.workloads.{name}: up and compare count attainment by slo_s alone, without ttft_s and tpot_s")
     first = play(setup, load("local_only"), replays=1) if not policies else None
     played = {policy.name: play(setup, policy, replays=setup.replays) for policy in policies}
     lead = first or next(iter(played.values()))
