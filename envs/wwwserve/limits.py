@@ -8,7 +8,7 @@ from wwwserve.envs.state import ProviderSpec, SimTables
 from wwwserve.market.autoscaler import decide, reserve
 from wwwserve.market.jit import jit
 
-_LEARNING_ANSWERS = 50
+_LEARNING_ANSWERS = 2
 """Answers over which a provider learns its engine's speed. This stands in for the fit of a node."""
 
 

@@ -54,6 +54,11 @@ def test_misses_enlarge_the_reserve_of_providers_that_overrate_their_engines():
     assert means(market("10-chat", **slow), EAGER)["gpu_cost"] > means(market("10-chat"), EAGER)["gpu_cost"] + 0.03
 
 
+def test_unequal_engines_that_are_slower_than_believed_attain_about_as_much_as_always_on():
+    slow = simulation_of(scenario("benchmarks/paced/four.yaml"), {"env.engine_slowdown": 1.3})
+    assert means(slow, "ppo_provider_v2")["slo_attainment"] > means(slow, "always_on")["slo_attainment"] - 0.05
+
+
 def test_a_provider_learns_the_speed_of_its_engine():
     policy = load("always_on")
     batch = make_batch(market("12-reasoning", **{"env.engine_slowdown": 1.3}), policy, 0, range(1), record=False)

@@ -4,7 +4,7 @@ import math
 from collections.abc import MutableSequence, Sequence
 
 from wwwserve.market import pricing
-from wwwserve.market.action import ALL_TIERS, LEVELS, TIERS
+from wwwserve.market.action import LEVELS, TIERS
 from wwwserve.market.autoscaler import demand, reasons, reserve, state
 from wwwserve.market.autoscaler.state import HOUR_S, FleetState, Limits, Outcomes
 from wwwserve.market.jit import jit
@@ -281,13 +281,31 @@ def level_in_force(node: Provider, level: int) -> int:
 
 
 @jit
+def _keep_level(mask: MutableSequence[int], head: int, count: int, kept: int) -> None:
+    if count > 0 and mask[head * LEVELS + kept] == 1:
+        for level in range(count):
+            mask[head * LEVELS + level] = int(level == kept)
+
+
+@jit
+def _keep_levels_of_always_on(mask: MutableSequence[int]) -> None:
+    """Other levels of forward, commit and price steer requests away from the best quote."""
+    prices = len(mask) - 3 * LEVELS
+    _keep_level(mask, 1, LEVELS, 1)
+    _keep_level(mask, 2, LEVELS, LEVELS - 1)
+    _keep_level(mask, 3, prices, prices // 2)
+
+
+@jit
 def write_mask(mask: MutableSequence[int], fleet: FleetState, index: int, now: float) -> None:
     """Forbid a release that `decide` would refuse, and all but the start of a released engine that has to run."""
     node = fleet.node[index]
     if node.online == 1 and node.target > 0.0:
         mask[LEVELS] = 1 - mask[LEVELS + 1]  # it may not refuse to buy
-        for level in range(ALL_TIERS):
+        for level in range(LEVELS):
             mask[level] = int(reserve.may_accept(node, level))
+        if reserve.is_cautious(node) and node.in_reserve == 1 and node.withdrawn == 0:
+            _keep_levels_of_always_on(mask)
     if node.online == 0 or node.releasable == 0:
         return
     reason = verdict(fleet, index, reasons.POLICY_RELEASE, now)

@@ -20,11 +20,11 @@ IDLE_S = 600.0
 """Time without a request after which a market needs no engine, unless starts are slow."""
 _FAST_S, _SLOW_S = 40.0, 160.0
 """Time constants of the two averages of demand whose difference is its trend."""
-_NOISE, _TREND_GAIN, _LAG_S = 1.2, 1.8, 50.0
+_NOISE, _TREND_GAIN, _LAG_S = 1.2, 2.6, 20.0
 """A trend counts beyond this many standard errors, and with this gain, over a start and the lag of the averages."""
-_RESIDENT_S = 50.0
+_RESIDENT_S = 62.0
 """Time for which a paused conversation should stay in a KV cache."""
-_STANDING_SHARE, _SLOW_START_S = 0.5, 600.0
+_STANDING_SHARE, _SLOW_START_S = 0.42, 300.0
 """No trend foresees a slow start's end, so this share of all goodput runs anyway, and less for faster starts."""
 _HYSTERESIS = 1.1
 _TIER_COVER = 0.25
@@ -33,9 +33,14 @@ _USED_TIER_SHARE = 0.001
 _TURN_S, _GOSSIP_S = 80.0, 10.0
 """The merit order is reversed every _TURN_S, and news takes _GOSSIP_S to spread."""
 _CAUTION_PER_MINUTE, _CAUTION_S = 3.0, 200.0
-"""Doublings of the reserve by a minute, or 30 requests, in which all miss; and the time constant with which they fade."""
+"""Doublings of the reserve by a minute, or four requests, in which all miss; and the time constant with which they fade."""
 _DISTRUST, _MAX_CAUTION = 2.0, 3.0
 """From the first, a provider counts on no peer: gossiped values are not verified."""
+_CAUTIOUS = 0.25
+_URGENT_BAND = 1.25
+"""A cautious provider hosts all tiers if its own would change with this factor more or less urgent demand."""
+_SLOWDOWN = 1.15
+"""An engine that proves this much slower than believed casts doubt on all goodput, before any request misses."""
 
 
 @jit
@@ -44,10 +49,24 @@ def is_idle(node: Provider) -> bool:
 
 
 @jit
+def is_cautious(node: Provider) -> bool:
+    """Whether the rules of `always_on` override the policy."""
+    return node.caution >= _CAUTIOUS
+
+
+@jit
 def record_outcome(node: Provider, missed: bool) -> None:
     """Raise the reserve for an own request that has missed, and lower it by the share that the target allows."""
-    step = _CAUTION_PER_MINUTE * (missed - (1.0 - node.target)) / max(60.0 * node.rate_fast, 30.0)
+    step = _CAUTION_PER_MINUTE * (missed - (1.0 - node.target)) / max(60.0 * node.rate_fast, 4.0)
     node.caution = min(max(node.caution + step, 0.0), _MAX_CAUTION)
+
+
+@jit
+def _record_pace(node: Provider, pace_s: float) -> None:
+    if pace_s > _SLOWDOWN * node.trusted_pace_s:
+        if node.trusted_pace_s > 0.0:
+            node.caution = _MAX_CAUTION
+        node.trusted_pace_s = pace_s
 
 
 @jit
@@ -115,8 +134,29 @@ def _cover_tiers(node: Provider, rows: Sequence[Member], peers: range, own_row: 
 
 
 @jit
+def _tier_by_speed(node: Provider, urgent_factor: float) -> int:
+    """The tier that falls to a provider if the fastest ones take the most urgent demand."""
+    rank = (node.faster * node.peers_alive + 0.5) / (node.peers_alive + 1.0)
+    extra_tps = (urgent_factor - 1.0) * node.market_demand[0]
+    taken_tps = rank * (up_to(node.market_demand, TIERS - 1) + extra_tps)
+    for tier in range(TIERS - 1):
+        if taken_tps < up_to(node.market_demand, tier) + extra_tps:
+            return tier
+    return TIERS - 1
+
+
+@jit
 def may_accept(node: Provider, level: int) -> bool:
-    """Whether the reserve allows a level of accept."""
+    """Whether the reserve allows a level of accept. More engines do not help if urgent requests run on the slow ones."""
+    if not is_cautious(node):
+        return _keeps_tiers_covered(node, level)
+    tier = _tier_by_speed(node, _URGENT_BAND)
+    specialises = tier == _tier_by_speed(node, 1.0 / _URGENT_BAND) and _keeps_tiers_covered(node, 1 + tier)
+    return level == (1 + tier if specialises else ALL_TIERS)
+
+
+@jit
+def _keeps_tiers_covered(node: Provider, level: int) -> bool:
     if node.in_reserve == 0 or level == ALL_TIERS:
         return True
     return level > 0 and _is_used(node, level - 1) and up_to(node.must_host, TIERS - 1) == node.must_host[level - 1]
@@ -141,7 +181,7 @@ def _needed_tps(node: Provider, profile: EngineProfile, own_tps: float, total_tp
     load_tps = level_tps * max(cached, 1.0)
     load_tps += math.sqrt(load_tps * own_tps / node.places)  # square-root staffing: few requests in flight vary more
     margin = node.headroom * math.pow(0.01 / max(1.0 - node.target, 1e-4), 0.1) * math.pow(2.0, node.caution)
-    return max(margin * load_tps * (1.0 + growth), _STANDING_SHARE * min(node.start_s / _SLOW_START_S, 1.0) * total_tps)
+    return max(margin * load_tps * (1.0 + growth), _STANDING_SHARE * min(node.start_s / _SLOW_START_S, 1.0) ** 2 * total_tps)
 
 
 @jit
@@ -181,6 +221,7 @@ def survey(
     span_s = now - node.reserve_s
     node.reserve_s = now
     _average_demand(node, span_s)
+    _record_pace(node, mine.pace_s)
     if node.peers_withdrawn + node.withdrawn != node.released_seen:
         node.released_seen = node.peers_withdrawn + node.withdrawn
         node.settled_s = now
