@@ -1,4 +1,4 @@
-"""The teacher from which `ppo_provider_v2` starts: `ppo_provider`, corrected by two rules."""
+"""The teacher from which `ppo_provider_v2` starts: `ppo_provider`, corrected by hand-written rules."""
 
 from dataclasses import dataclass
 
@@ -7,23 +7,25 @@ from numpy.typing import NDArray
 
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.policies.rules import unsquash, within_mask
-from wwwserve.market.action import LEVELS
+from wwwserve.market.action import ALL_TIERS, LEVELS
 from wwwserve.market.capacity import TREND_S
 from wwwserve.market.market_config import OPEN_VERSION
 from wwwserve.market.observation import AT
 from wwwserve.market.power import RELEASE, START
 
-COMMIT, PRICE = 2, 3
+ACCEPT, FORWARD, COMMIT, PRICE = range(4)
 
 
 @dataclass
 class ProviderTeacher:
     """Under a target it releases whenever it may. Without one, it keeps a reserve of its own where starts are slow."""
 
-    slow_start_s: float = 100.0
+    slow_start_s: float = 125.0
     max_load: float = 0.7  # of the cheaper peers, at the end of a start
     all_on_start_s: float = 1200.0  # a share of the start time over this of all engines always runs
     max_price: int = 1  # level: high asks make buyers without a target risk misses
+    few_providers: float = 20.0
+    short_tokens: float = 600.0
     observation_version = OPEN_VERSION
 
     def __post_init__(self) -> None:
@@ -39,7 +41,18 @@ class ProviderTeacher:
         is_exposed = ~has_target & (unsquash(observation[:, AT.start_time], 60.0) > self.slow_start_s)
         levels[is_exposed & self._is_needed(observation), COMMIT] = START
         levels[is_exposed, PRICE] = np.minimum(levels[is_exposed, PRICE], self.max_price)
+        self._lower_costs(levels, observation, ~has_target & ~is_exposed)
         return within_mask(levels, mask)
+
+    def _lower_costs(self, levels: NDArray[np.int64], observation: np.ndarray, applies: NDArray[np.bool_]) -> None:
+        """In a small market, high asks keep idle engines running, and short answers gain nothing from specialists."""
+        peers = unsquash(observation[:, AT.peers_alive], 8.0) + unsquash(observation[:, AT.peers_withdrawn], 4.0)
+        is_small = applies & (peers < self.few_providers)
+        levels[is_small, PRICE] = np.minimum(levels[is_small, PRICE], LEVELS // 2)
+        is_short = is_small & (unsquash(observation[:, AT.output], 1_000.0) < self.short_tokens)
+        levels[is_short, ACCEPT] = ALL_TIERS
+        levels[is_short, FORWARD] = 1
+        levels[is_short, PRICE] = np.minimum(levels[is_short, PRICE], self.max_price)
 
     def _is_needed(self, observation: np.ndarray) -> NDArray[np.bool_]:
         start_s = unsquash(observation[:, AT.start_time], 60.0)
