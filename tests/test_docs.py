@@ -118,8 +118,10 @@ def in_brief(text: str) -> str:
     return re.sub(r"(agents\.steps|seeds)=[\d_]+", lambda match: f"{match[1]}=2", text)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("page", TUTORIALS)
+@pytest.mark.parametrize(
+    "page",
+    [pytest.param(page, marks=pytest.mark.e2e if page.endswith("population.md") else pytest.mark.slow) for page in TUTORIALS],
+)
 def test_a_tutorial_works_from_top_to_bottom(page: str, tmp_path: Path) -> None:
     prepare(tmp_path)
     for example in (example for example in RUNNABLE if example.page == page):
