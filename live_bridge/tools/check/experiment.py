@@ -15,7 +15,7 @@ from live_bridge.tools.check import demand
 from live_bridge.tools.check.engines import Engine
 from live_bridge.tools.cluster_config import ClusterConfig
 from live_bridge.training_terms import training_of
-from wwwserve.conf.compose import values_of
+from wwwserve.conf import parse_value
 
 FIRST_SEED = 5_000_000
 """Beyond the seeds of training and evaluation."""
@@ -40,7 +40,8 @@ class Experiment:
     @property
     def decision_interval_s(self) -> float:
         key = "env.decision_interval_s"
-        given_s = values_of([setting for setting in self.settings if setting.startswith(f"{key}=")]).get(key)
+        texts = [setting.partition("=")[2] for setting in self.settings if setting.startswith(f"{key}=")]
+        given_s = parse_value(key, texts[-1]) if texts else None
         if isinstance(given_s, int | float) and 0 < given_s < math.inf:  # the simulator reports any other value
             return float(given_s)
         training = training_of(self.policies[0])
