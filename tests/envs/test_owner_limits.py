@@ -21,8 +21,8 @@ def market(name, **settings):
     return simulation_of(scenario(str(file)), settings)
 
 
-def means(simulation, policy):
-    [result] = run_seeds(simulation, load(policy) if isinstance(policy, str) else policy, 2, 7).played.values()
+def means(simulation, policy, episodes=2):
+    [result] = run_seeds(simulation, load(policy) if isinstance(policy, str) else policy, episodes, 7).played.values()
     return {name: values.mean() for name, values in result.metrics.items()}
 
 
@@ -56,7 +56,8 @@ def test_misses_enlarge_the_reserve_of_providers_that_overrate_their_engines():
 
 def test_unequal_engines_that_are_slower_than_believed_attain_about_as_much_as_always_on():
     slow = simulation_of(scenario("benchmarks/paced/four.yaml"), {"env.engine_slowdown": 1.3})
-    assert means(slow, "ppo_provider_v2")["slo_attainment"] > means(slow, "always_on")["slo_attainment"] - 0.05
+    episodes = 48  # the difference in one episode has a standard deviation of 4 to 5 points
+    assert means(slow, "ppo_provider_v2", episodes)["slo_attainment"] > means(slow, "always_on", episodes)["slo_attainment"] - 0.05
 
 
 def test_a_provider_learns_the_speed_of_its_engine():
