@@ -1,6 +1,6 @@
 # MAPPO: PPO with action masks and a critic that sees all providers; the actor sees only its own provider's observation
 # ${elastic:A,B} is A in an elastic market, and B in others
-# ${goal:A,B,C} is A for selfish providers of an elastic market, B for those with a peer_weight above 0, and C in other markets
+# ${goal:...} selects a value: selfish in an elastic market, cooperative there with a peer_weight above 0, and legacy in other markets
 name: mappo
 warm_start: null             # policy to start from: a folder, or its name in policies_trained; null = untrained
 networks: ${elastic:64,32}  # markets simulated side by side
@@ -15,13 +15,13 @@ learning_rate: ${elastic:0.004,0.003}  # of the actor's Adam, at the start
 critic_learning_rate: 0.003  # of the critic's Adam, at the start
 whiten: true                 # take gradient steps as if the inputs of each layer were uncorrelated and of equal spread
 peer_weight: 0               # weight of each peer's advantage beside a provider's own: 0 = selfish, 0.6 learns to cooperate, 1 = the welfare of all
-balance: ${goal:false,true,false}  # divide advantages by their spread in each episode, so that overloads don't drown all else
+balance: ${goal:{selfish:false, cooperative:true, legacy:false}}  # divide advantages by their spread in each episode, so that overloads don't drown all else
 schedule: linear             # learning rates over the run: constant, or linear to 0
 warmup: 0                    # agent-steps at the start in which only the critic learns, for use with warm_start
-gamma: ${goal:0.965,0.94,0.94}  # discount per decision of 20 s: it looks 6 to 10 minutes ahead, past a request's deadline
-gae_lambda: ${goal:0.88,0.5,0.8}  # source: Schulman et al. 2016 (arXiv 1506.02438) for what it is
+gamma: ${goal:{selfish:0.965, cooperative:0.94, legacy:0.94}}  # discount per decision of 20 s: it looks 6 to 10 minutes ahead, past a request's deadline
+gae_lambda: ${goal:{selfish:0.88, cooperative:0.5, legacy:0.8}}  # source: Schulman et al. 2016 (arXiv 1506.02438) for what it is
 clip: 0.2                    # of the probability ratio; source: Yu et al. 2022 (arXiv 2103.01955) for what it is
-ent_coef: ${goal:0.003,0.002,0.001}  # weight of the entropy bonus  as agents=ppo
+ent_coef: ${goal:{selfish:0.003, cooperative:0.002, legacy:0.001}}  # weight of the entropy bonus  as agents=ppo
 max_grad_norm: 0.5           # norm that the gradients of actor and critic are cut to, each on its own
 hidden: [64, 64]             # units of each hidden layer of the actor
 critic_hidden: [64, 64]      # units of the critic's layer a provider, and of the layers above what they are pooled to

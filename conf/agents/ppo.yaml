@@ -1,6 +1,6 @@
 # Stable-Baselines3 PPO: one policy, shared by all providers
 # ${elastic:A,B} is A in an elastic market, and B in others
-# ${goal:A,B,C} is A for selfish providers of an elastic market, B for those with a peer_weight above 0, and C in other markets
+# ${goal:...} selects a value: selfish in an elastic market, cooperative there with a peer_weight above 0, and legacy in other markets
 name: ppo
 independent: false           # true: each provider has its own actor, critic and optimiser, and learns only from its own steps
 warm_start: null             # policy to start from: a folder, or its name in policies_trained; null = untrained
@@ -13,7 +13,7 @@ imitation:                   # without warm_start, begin as a clone; null = untr
   masked: false              # true: the clone learns only the choice among allowed levels, and gets no noise
 networks: ${elastic:64,32}  # markets simulated side by side
 copies: null                 # networks that meet the same users: what one gains above the others is its own doing; null = 4, or fewer where 4 does not divide networks
-steps: ${goal:3_000_000,7_000_000,2_000_000}  # agent-steps in total (networks x providers x decisions), those of absent providers included
+steps: ${goal:{selfish:3_000_000, cooperative:7_000_000, legacy:2_000_000}}  # agent-steps in total (networks x providers x decisions), those of absent providers included
 decision_interval_s: 20      # s between decisions in training: a decision takes effect over minutes, and at 5 s its signal is lost in noise;
                              # the evaluation uses the scenario's interval. null = train with that interval, too
 most_losses: 0               # market.most_losses while learning without quotes: 0 is faster, and learns as well; null = the market's
@@ -23,14 +23,14 @@ epochs: ${elastic:2,3}  # passes over a rollout     differs: SB3 takes 10
 learning_rate: ${elastic:0.004,0.003}  # of Adam, at the start; high, for minibatches are large
 whiten: true                 # take gradient steps as if the inputs of each layer were uncorrelated and of equal spread
 peer_weight: 0               # weight of each peer's advantage beside a provider's own: 0 = selfish, 0.6 learns to cooperate, 1 = the welfare of all
-balance: ${goal:false,true,false}  # divide advantages by their spread in each episode, so that overloads don't drown all else
+balance: ${goal:{selfish:false, cooperative:true, legacy:false}}  # divide advantages by their spread in each episode, so that overloads don't drown all else
 balance_scenarios: false     # the same for each scenario of a mixture, within which overloads keep their weight
 schedule: linear             # learning rate over the run: constant, or linear to 0
 reward_scale: 0.02           # rewards are learned times this, so that returns are of order 1; logged rewards are unscaled
-gamma: ${goal:0.965,0.94,0.94}  # discount per decision of 20 s: it looks 6 to 10 minutes ahead, past a request's deadline
-gae_lambda: ${goal:0.88,0.5,0.8}  # source: Schulman et al. 2016 (arXiv 1506.02438) for what it is
+gamma: ${goal:{selfish:0.965, cooperative:0.94, legacy:0.94}}  # discount per decision of 20 s: it looks 6 to 10 minutes ahead, past a request's deadline
+gae_lambda: ${goal:{selfish:0.88, cooperative:0.5, legacy:0.8}}  # source: Schulman et al. 2016 (arXiv 1506.02438) for what it is
 clip: 0.2                    # source: Schulman et al. 2017 (arXiv 1707.06347) for what it is
-ent_coef: ${goal:0.003,0.002,0.001}  # weight of the entropy bonus: without one the policy collapses to a constant
+ent_coef: ${goal:{selfish:0.003, cooperative:0.002, legacy:0.001}}  # weight of the entropy bonus: without one the policy collapses to a constant
 vf_coef: 0.5                 # weight of the value loss  source: as clip
 max_grad_norm: 0.5           # norm that gradients are cut to
 hidden: [64, 64]             # units of each hidden layer, for policy and value each

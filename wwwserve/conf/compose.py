@@ -32,19 +32,21 @@ OmegaConf.register_new_resolver("folder_name", lambda text: re.sub(r"[^\w.=-]+",
 OmegaConf.register_new_resolver(  # ${elastic:A,B} is A in an elastic market, and B in others
     "elastic", lambda new, old, *, _root_: new if _is_elastic(_root_) else old, replace=True
 )
-OmegaConf.register_new_resolver(  # ${goal:A,B,C} is A for selfish providers of an elastic market, B for cooperating ones, else C
-    "goal", lambda *values, _root_: values[_goal(_root_)], replace=True
-)
 
 
 def _is_elastic(values: DictConfig) -> bool:
     return OmegaConf.select(values, "market.elastic") in {1, "1"}
 
 
-def _goal(values: DictConfig) -> int:
-    if not _is_elastic(values):
-        return 2
-    return 0 if OmegaConf.select(values, "agents.peer_weight") in (0, "0", "0.0") else 1
+def _select_by_goal(*values: Any, _root_: DictConfig) -> Any:
+    """Resolve ${goal:{selfish:A, cooperative:B, legacy:C}}, or its short form ${goal:A,B,C}."""
+    by_goal = values[0] if len(values) == 1 else dict(zip(("selfish", "cooperative", "legacy"), values, strict=False))
+    if not _is_elastic(_root_):
+        return by_goal["legacy"]
+    return by_goal["selfish" if OmegaConf.select(_root_, "agents.peer_weight") in (0, "0", "0.0") else "cooperative"]
+
+
+OmegaConf.register_new_resolver("goal", _select_by_goal, replace=True)
 
 
 def configure(kind: type[T], overrides: Sequence[str] = (), config: str = "config") -> T:
