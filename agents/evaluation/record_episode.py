@@ -45,7 +45,8 @@ EXAMPLES = {
 }
 STRIDE = 1 << 24
 """Offset in the market's random streams between two replays, larger than the draws of an episode."""
-DEMAND = ("arrival_s", "origin", "prompt_tokens", "output_tokens", "forecast_tokens", "slo_s", "tier", "session", "shared_tokens")
+DEMAND = ("arrival_s", "origin", "prompt_tokens", "output_tokens", "forecast_tokens", "slo_s", "tier")
+DETAILS = ("session", "shared_tokens", "ttft_slo_s", "tpot_slo_s")
 COSTS = ("weight_read_s", "compute_fixed_s", "token_s", "sequence_s", "kv_read_s", "prefill_fixed_s", "prefill_attention_s")
 """Of a profile: what grows with the duration of an iteration."""
 RESULT_FIELDS = ("executor", "latency_s", "ttft_s", "status")
@@ -103,10 +104,6 @@ def record_episode(setup: EpisodeSetup, policies: "Sequence[LoadedPolicy]") -> d
     if setup.scenario.buyers:
         warn_once("env.buyers: nodes have no paying users, so these requests come from each provider's own users")
         setup = replace(setup, scenario=replace(setup.scenario, buyers=None))
-    used = {name for group in setup.scenario.providers for name in group.workloads}
-    for name, workload in setup.scenario.workloads.items():
-        if name in used and (workload.ttft_s or workload.tpot_s):
-            warn_once(f"env.workloads.{name}: up and compare count attainment by slo_s alone, without ttft_s and tpot_s")
     first = play(setup, load("local_only"), replays=1) if not policies else None
     played = {policy.name: play(setup, policy, replays=setup.replays) for policy in policies}
     lead = first or next(iter(played.values()))
@@ -166,7 +163,7 @@ def play(setup: EpisodeSetup, policy: "LoadedPolicy", *, replays: int) -> dict[s
     runs, demand = [], None
     for n in range(replays):
         mine = outcomes[outcomes["network"] == n]
-        found = {("provider" if name == "origin" else name): mine[name].tolist() for name in DEMAND}
+        found = {("provider" if name == "origin" else name): mine[name].tolist() for name in DEMAND + DETAILS}
         demand = demand or found
         _same_demand(demand, found, f"{policy.name}, replay {n}")
         runs.append(

@@ -96,7 +96,7 @@ class ClusterConfig(NamedTuple):
                 file = Path(folder, f"{group}_of_the_card.yaml")
                 file.write_text(yaml.safe_dump(values, sort_keys=False), encoding="utf-8")
                 words.append(f"{group}={file}")
-            return simulate(words, compiled=self.is_elastic and bool(policies))
+            return simulate(words, compiled=self.is_elastic and bool(policies), streams=self.streams)
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

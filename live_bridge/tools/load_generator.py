@@ -17,8 +17,9 @@ import orjson
 from live_bridge.clock import Clock
 from live_bridge.http.client import ClientResponse, HttpClient
 from live_bridge.http.types import JSON, Headers, HttpError
-from live_bridge.tools.scenario import FAILED, FINISHED, UNFINISHED, RequestSpec, TurnSpec
+from live_bridge.tools.scenario import FAILED, FINISHED, UNFINISHED, RequestSpec, details_of, with_details
 from wwwserve.market.action import TIER_NAMES
+from wwwserve.market.deadlines import meets_token_objectives
 
 TOKEN_IDS = range(10, 210)
 """Token ids for prompts; every vocabulary has them, and each fits in a byte."""
@@ -49,6 +50,12 @@ class RequestResult(NamedTuple):
     http_status: int  # HTTP status; 0 = no response
     late_s: float  # delay of sending
     why: str  # reason of a failure; otherwise empty
+
+    def is_in_time(self, request: RequestSpec) -> bool:
+        details = details_of(request)
+        return self.latency_s <= request.slo_s and meets_token_objectives(
+            self.ttft_s, self.latency_s, request.output_tokens, details.ttft_slo_s, details.tpot_slo_s
+        )
 
 
 SENT = RequestResult(UNFINISHED, math.inf, math.inf, -1, "", 0, 0.0, "")
@@ -106,11 +113,12 @@ def prompt_of(request: RequestSpec, seed: int, sessions: dict[int, bytes]) -> by
     sessions   the latest prompt of each conversation, changed in place
     """
     draw = random.Random(seed)  # noqa: S311 - the prompt need not be secret
-    if not isinstance(request, TurnSpec):
+    turn = details_of(request)
+    if not turn.session:
         return bytes(draw.choices(TOKEN_IDS, k=request.prompt_tokens))
-    shared = sessions.get(request.session, b"")[: min(request.shared_tokens, request.prompt_tokens)]
-    sessions[request.session] = shared + bytes(draw.choices(TOKEN_IDS, k=request.prompt_tokens - len(shared)))
-    return sessions[request.session]
+    shared = sessions.get(turn.session, b"")[: min(turn.shared_tokens, request.prompt_tokens)]
+    sessions[turn.session] = shared + bytes(draw.choices(TOKEN_IDS, k=request.prompt_tokens - len(shared)))
+    return sessions[turn.session]
 
 
 def body_of(
@@ -210,7 +218,7 @@ class LoadGenerator:
             if (stream.begun or not self._stream) and math.isinf(self.outcomes[number].ttft_s):
                 self._note(number, ttft_s=self._clock.now() - due_s)
         self._note(number, tokens=stream.tokens)
-        if isinstance(ask, TurnSpec) and stream.cached_tokens is not None:
+        if details_of(ask).session and stream.cached_tokens is not None:
             self.cache_counters["queried_tokens"][ask.provider] += ask.prompt_tokens
             self.cache_counters["hit_tokens"][ask.provider] += stream.cached_tokens
         if stream.error:
@@ -241,4 +249,4 @@ def repeated(asks: Sequence[RequestSpec], period_s: float) -> Iterator[RequestSp
     for turn in itertools.count() if asks else ():
         for ask in asks:
             later = ask._replace(arrival_s=ask.arrival_s + turn * period_s)
-            yield TurnSpec.of(later, ask.session, ask.shared_tokens) if isinstance(ask, TurnSpec) else later
+            yield with_details(later, **details_of(ask)._asdict())

@@ -265,7 +265,7 @@ def slowness(late_s: Sequence[float]) -> str:
 def _attained(show: MarketRun) -> float:
     """Return the share of finished and failed requests that met their latency target."""
     ended = [(ask, one) for ask, one in zip(show.asks, show.load.outcomes, strict=False) if one.status in {FINISHED, FAILED}]
-    return sum(one.latency_s <= ask.slo_s for ask, one in ended) / len(ended) if ended else math.nan
+    return sum(one.is_in_time(ask) for ask, one in ended) / len(ended) if ended else math.nan
 
 
 def _nodes(show: MarketRun, states: Sequence[NodeState | None], cluster: LocalCluster) -> Table:
@@ -329,7 +329,7 @@ def _service(show: MarketRun, mine: Sequence[tuple[RequestSpec, RequestResult]],
     if not done:
         return counts + ["-"] * 5
     latencies = [one.latency_s for _, one in done]
-    within = sum(one.latency_s <= ask.slo_s for ask, one in done) / (len(done) + failed)
+    within = sum(one.is_in_time(ask) for ask, one in done) / (len(done) + failed)
     times = [f"{np.mean(latencies):.1f}", f"{np.percentile(latencies, 95):.1f}"]
     times.append(f"{np.mean([one.ttft_s for _, one in done]):.2f}" if streams else "-")
     delegated = sum(bool(one.executor) and show.ids.get(one.executor) != ask.provider for ask, one in mine) / len(mine)

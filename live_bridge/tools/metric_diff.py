@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from live_bridge.tools.scenario import FAILED, FINISHED, Episode, FunctionReward, RunResult
-from wwwserve.agents.evaluation.metrics import due, measure, measure_engines
+from wwwserve.agents.evaluation.metrics import due, measure, measure_engines, met_objectives
 from wwwserve.conf import validate
 from wwwserve.market import profile as profiles
 from wwwserve.market import provider
@@ -197,7 +197,7 @@ def rewards(result: RunResult, episode: Episode, *, shaped: bool = True) -> NDAr
     """Return each provider's own reward in one run: by the reward function if `shaped`, or by the weights without latency."""
     rows, count = result.rows, len(episode.places)
     is_answered = rows["status"] == FINISHED
-    is_attained = is_answered & (rows["latency_s"] <= rows["slo_s"])
+    is_attained = met_objectives(rows)
     is_missed = ~is_attained & ((rows["status"] == FAILED) | due(rows["arrival_s"], rows["slo_s"], episode.horizon_s))
     executed = rows[is_answered & (rows["executor"] >= 0)]
     attained = np.bincount(rows["origin"], is_attained, count)

@@ -26,6 +26,7 @@ from wwwserve.reward_parts import RewardParts
 FORMAT = 2
 UNFINISHED, FINISHED, FAILED = 0, 1, 2
 """`status` of a request."""
+TOKEN_OBJECTIVES = {"ttft_slo_s", "tpot_slo_s"}
 ROW = np.dtype(
     [
         ("origin", "i8"),
@@ -38,6 +39,8 @@ ROW = np.dtype(
         ("slo_s", "f8"),
         ("status", "i8"),
         ("delegated", "i8"),
+        ("ttft_slo_s", "f8"),
+        ("tpot_slo_s", "f8"),
     ]
 )
 """A request and its result, with the fields that wwwserve.agents.evaluation.metrics reads."""
@@ -59,26 +62,38 @@ class RequestSpec(NamedTuple):
     tier: int  # index of TIER_NAMES in market/action.py
 
 
-class TurnSpec(RequestSpec):
-    """A request that is a turn of a conversation."""
+class RequestDetails(NamedTuple):
+    """What only some requests have; 0 stands for none."""
 
-    session: int
-    shared_tokens: int  # of its prompt, with that of the turn before
-
-    @classmethod
-    def of(cls, request: RequestSpec, session: int, shared_tokens: int) -> "TurnSpec":
-        turn = cls(*request)
-        turn.session = session
-        turn.shared_tokens = shared_tokens
-        return turn
+    session: int = 0  # the conversation of which it is a turn
+    shared_tokens: int = 0  # of its prompt, with that of the turn before
+    ttft_slo_s: float = 0.0
+    tpot_slo_s: float = 0.0
 
 
-def _demand(columns: Mapping[str, list[Any]]) -> list[RequestSpec]:
+class DetailedRequestSpec(RequestSpec):
+    """A request with details, which still unpacks like a `RequestSpec`."""
+
+    details: RequestDetails
+
+
+def with_details(request: RequestSpec, **details: Any) -> RequestSpec:
+    detailed = DetailedRequestSpec(*request)
+    detailed.details = RequestDetails(**details)
+    return detailed
+
+
+def details_of(request: RequestSpec) -> RequestDetails:
+    return request.details if isinstance(request, DetailedRequestSpec) else RequestDetails()
+
+
+def _demand(columns: Mapping[str, list[Any]], *, streams: bool) -> list[RequestSpec]:
     demand = [RequestSpec(*row) for row in zip(*(columns[name] for name in RequestSpec._fields), strict=True)]
-    for number, session in enumerate(columns.get("session", ())):
-        if session:
-            demand[number] = TurnSpec.of(demand[number], session, columns["shared_tokens"][number])
-    return demand
+    used = {name for name in RequestDetails._fields if any(columns.get(name, ()))}
+    if not streams and used & TOKEN_OBJECTIVES:
+        warn_once("env.workloads: attainment leaves out ttft_s and tpot_s, since answers are not streamed; use --time-scale 1")
+        used -= TOKEN_OBJECTIVES
+    return [with_details(request, **{name: columns[name][number] for name in used}) for number, request in enumerate(demand)]
 
 
 @grown_from(4)
@@ -179,7 +194,7 @@ class Episode(NamedTuple):
 
     @property
     def has_sessions(self) -> bool:
-        return any(isinstance(request, TurnSpec) for request in self.demand)
+        return any(details_of(request).session for request in self.demand)
 
     @property
     def initial_wealth(self) -> float:
@@ -187,11 +202,12 @@ class Episode(NamedTuple):
         return float(self.terms["initial_credit"] + self.terms["initial_stake"])
 
 
-def simulate(words: Sequence[str], *, compiled: bool = False) -> Episode:
+def simulate(words: Sequence[str], *, compiled: bool = False, streams: bool = True) -> Episode:
     """Run an episode in the simulator.
 
     words    overrides for `wwwserve record`, without `out`
     compiled whether to load the compiled rules: for one short episode, plain Python is faster
+    streams  whether live clients will see the first token, and so can judge TTFT and TPOT
     errors   EpisodeError with the simulator's output
     """
     with tempfile.TemporaryDirectory(prefix="live_bridge_") as folder:
@@ -204,10 +220,10 @@ def simulate(words: Sequence[str], *, compiled: bool = False) -> Episode:
         for line in done.stderr.splitlines():
             if line.startswith(("env.", "market.")):  # warnings about settings
                 warn_once(line)
-        return load(file)
+        return load(file, streams=streams)
 
 
-def load(file: Path) -> Episode:
+def load(file: Path, *, streams: bool = True) -> Episode:
     """Read a file of wwwserve.agents.evaluation.record_episode.
 
     errors   EpisodeError for a file of another version
@@ -215,7 +231,7 @@ def load(file: Path) -> Episode:
     content = json.loads(file.read_text(encoding="utf-8"))
     if content.get("format") != FORMAT:
         raise EpisodeError(f"{file}: format must be {FORMAT}, got {content.get('format')}; record it again with this build")
-    demand = _demand(content["demand"])
+    demand = _demand(content["demand"], streams=streams)
     return Episode(
         **{
             name: content[name]
@@ -248,6 +264,8 @@ def rows(
     table = np.zeros(len(demand), ROW)
     for name in ("arrival_s", "prompt_tokens", "output_tokens", "slo_s"):
         table[name] = [getattr(ask, name) for ask in demand]
+    for name in TOKEN_OBJECTIVES:
+        table[name] = [getattr(details_of(ask), name) for ask in demand]
     table["origin"] = [ask.provider for ask in demand]
     for name, column in (("executor", executor), ("latency_s", latency_s), ("ttft_s", ttft_s), ("status", status)):
         table[name] = column

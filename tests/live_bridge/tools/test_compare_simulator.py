@@ -24,9 +24,10 @@ from live_bridge.tools.compare_simulator import conclude, run_result
 from live_bridge.tools.load_generator import RequestResult, TimerLag
 from live_bridge.tools.local_cluster import NodeState
 from live_bridge.tools.metric_diff import BOUNDS, compare
-from live_bridge.tools.scenario import FAILED, FINISHED, UNFINISHED, EpisodeError, load, simulate
+from live_bridge.tools.scenario import FAILED, FINISHED, UNFINISHED, EpisodeError, details_of, load, simulate
 from tests.live_bridge.episodes import asks, episode, result
 from tests.live_bridge.tools.test_local_cluster import ROOT, gone, marked
+from wwwserve.agents.evaluation.metrics import met_objectives
 
 STUB = ROOT / "tests/live_bridge/tools/stub_market.py"
 PROGRAM = """
@@ -372,7 +373,18 @@ def test_paced_engines_get_the_slowdown_and_the_conversations_of_the_scenario(tm
     members = cluster_config.write_node_configs(config, drawn, "paper", tmp_path)
     first, second = (node_settings(Path(member.words[-1]), {}).engine for member in members)
     assert first.url != second.url and first.paced_slowdown == second.paced_slowdown == 2.0
-    assert drawn.has_sessions and any(request.shared_tokens for request in drawn.demand)
+    assert drawn.has_sessions and any(details_of(request).shared_tokens for request in drawn.demand)
+
+
+@pytest.mark.parametrize("streams", [True, False])
+def test_a_late_first_token_is_a_miss_where_clients_can_see_it(streams, caplog):
+    drawn = simulate(["env=conversations", "providers=2", "env.horizon_s=60", "policies=[]"], streams=streams)
+    request = drawn.demand[0]
+    late = outcome(ttft_s=request.slo_s, latency_s=request.slo_s)
+    nodes = [state(0, {}), state(1, {})]
+    live = run_result(drawn, [late], nodes, nodes, {"n0": 1.0, "n1": 1.0})
+    assert late.is_in_time(request) == met_objectives(live.rows)[0] == (not streams)
+    assert ("leaves out ttft_s" in caplog.text) == (not streams)
 
 
 def test_a_mapping_for_all_nodes_replaces_that_of_the_episode(tmp_path: Path) -> None:

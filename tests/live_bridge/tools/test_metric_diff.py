@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from live_bridge.tools.metric_diff import BOUNDS, Comparison, MetricDiff, busiest_load, capacities_tps, compare, floor_s, makespan_s
-from live_bridge.tools.scenario import FAILED, UNFINISHED, RunResult, TurnSpec
+from live_bridge.tools.scenario import FAILED, UNFINISHED, RunResult, with_details
 from tests.live_bridge.episodes import HORIZON_S, asks, episode, result
 from wwwserve.agents.evaluation.metrics import METRICS, measure
 
@@ -29,7 +29,7 @@ def line(found: Comparison, metric: str) -> MetricDiff:
 
 @pytest.mark.parametrize(("queried", "expected"), [(100, [(0.4, 0.2)]), (0, [])])
 def test_cache_hits_are_compared_if_the_engines_report_them(queried: int, expected: list[tuple[float, float]]) -> None:
-    turns = [TurnSpec.of(request, 1, 10) for request in DEMAND]
+    turns = [with_details(request, session=1, shared_tokens=10) for request in DEMAND]
     simulated, live = (
         result(turns, counters={"duels_won": [0], "queried_tokens": [tokens], "hit_tokens": [20]}) for tokens in (50, queried)
     )

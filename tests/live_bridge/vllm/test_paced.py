@@ -17,7 +17,7 @@ from live_bridge.http.client import HttpClient
 from live_bridge.ledger.client import read_json
 from live_bridge.tools.load_generator import LoadGenerator, Target
 from live_bridge.tools.local_cluster import LocalCluster, node, reserve_ports
-from live_bridge.tools.scenario import FINISHED, RequestSpec, TurnSpec
+from live_bridge.tools.scenario import FINISHED, RequestSpec, with_details
 from tests.live_bridge.vllm.servers import PATIENCE_S, PYTHON, reason_to_skip
 
 pytestmark = pytest.mark.live
@@ -52,7 +52,10 @@ def test_a_node_serves_from_paced_vllm(tmp_path: Path) -> None:
     async def main() -> None:
         async with HttpClient() as client, LocalCluster(client, ready_s=PATIENCE_S, stop_s=20.0) as cluster:
             await cluster.start_network([member])
-            turns = TurnSpec.of(request(320, 200), 1, 0), TurnSpec.of(request(400, 2, arrival_s=2.0), 1, 320)
+            turns = (
+                with_details(request(320, 200), session=1),
+                with_details(request(400, 2, arrival_s=2.0), session=1, shared_tokens=320),
+            )
             load = await send(client, member.url, *turns)
             assert load.cache_counters == {"queried_tokens": [720], "hit_tokens": [320]}
             assert 1.0 <= load.outcomes[0].latency_s / (200 * SLOWDOWN * PROFILE.weight_read_s) < 1.5
