@@ -1,7 +1,7 @@
 """Trains one policy for all providers of a market and compares it with every baseline.
 
 `learn_export_evaluate` shows a whole run. cli.py is its command line; from Python, call
-`train(configure(RunConfig, ["env=paper-2", "agents=ppo"]))`. Slow imports follow after the settings are checked.
+`train(configure(RunConfig, ["env=paper-2", "agents=ppo"]))`. Whatever loads torch is imported after the settings are checked.
 """
 
 import math
@@ -23,23 +23,28 @@ import yaml
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.evaluation import metrics
 from wwwserve.agents.evaluation.episode_tables import MAX_LOGGED_ROWS, record_tables, row_count, rows_of, write_tables
+from wwwserve.agents.evaluation.evaluate import write
+from wwwserve.agents.evaluation.results import Evaluation, ResultsTable, show
+from wwwserve.agents.git_info import source
+from wwwserve.agents.policies.policy import LoadedPolicy, load, load_trained
 from wwwserve.agents.policies.registry import folder_of, member_folder, policy_files
 from wwwserve.agents.signals import interrupt_on_sigterm
+from wwwserve.agents.training.baselines import evaluating_baselines
 from wwwserve.agents.training.run_config import RunConfig, check_fits, keep_shipped_policy
 from wwwserve.agents.training.settings import Fixed, Learner, MappoLearner, Wandb
+from wwwserve.agents.training.tracker import Run, Tracker
+from wwwserve.agents.training.tracking import MetricsFile, WatchedTracker, open_tracker
 from wwwserve.conf import names
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs import config_files
 from wwwserve.former_names import restore
+from wwwserve.market.observation import AT
 from wwwserve.market.quote_function import QuoteFunction
 
 if TYPE_CHECKING:
-    from wwwserve.agents.evaluation.results import Evaluation
     from wwwserve.agents.policies.export import Origin
-    from wwwserve.agents.policies.policy import LoadedPolicy
     from wwwserve.agents.training.loop import Checkpoint, Trained
-    from wwwserve.agents.training.tracker import Tracker
     from wwwserve.envs.batch import BatchedMarket
 
 METRICS = "metrics.csv"
@@ -54,7 +59,7 @@ class Result:
     agent_steps: int
     wall_s: float  # of learning
     subject: str  # name of the run's policy in `evaluation`
-    evaluation: "Evaluation"
+    evaluation: Evaluation
     metric: str = "slo_attainment"  # of `score`
 
     @property
@@ -94,8 +99,6 @@ def train(
         (folder / METRICS).unlink(missing_ok=True)
     tracker = _open_tracker(run, folder, resumed.tracker_id if resumed else None)
     if watch:
-        from wwwserve.agents.training.tracking import WatchedTracker
-
         tracker = WatchedTracker(tracker, watch)
     failed = True
     try:
@@ -108,12 +111,9 @@ def train(
 
 
 def learn_export_evaluate(
-    run: RunConfig, folder: Path, tracker: "Tracker", resumed: "Checkpoint | None", command: str | None
+    run: RunConfig, folder: Path, tracker: Tracker, resumed: "Checkpoint | None", command: str | None
 ) -> Result:
     """The whole run: make the environment, learn, export, evaluate."""
-    from wwwserve.agents.policies.policy import load, load_trained
-    from wwwserve.agents.training.baselines import evaluating_baselines
-
     write_whole(folder / "config.yaml", yaml.safe_dump(asdict(run), sort_keys=False).encode())
     policy, steps, wall_s = None, 0, 0.0
     if isinstance(run.agents, Learner):
@@ -201,7 +201,7 @@ def _as_argument(path: Path) -> str:
 
 
 def _learn(
-    run: RunConfig, settings: Learner, batch: "BatchedMarket", tracker: "Tracker", *, folder: Path, **start: Any
+    run: RunConfig, settings: Learner, batch: "BatchedMarket", tracker: Tracker, *, folder: Path, **start: Any
 ) -> "tuple[Trained, QuoteFunction]":
     """Learn the levels, then the quote function, and draw the curves; `start` is the seed and the checkpoint to resume."""
     import torch
@@ -234,8 +234,6 @@ def _reward_parts(run: RunConfig, batch: "BatchedMarket") -> dict[str, float]:
 
 
 def _trade(batch: "BatchedMarket") -> dict[str, float]:
-    from wwwserve.market.observation import AT
-
     trade = batch.trade()
     is_selling = batch.observations[..., AT.online] * batch.observations[..., AT.committed]
     return {
@@ -245,8 +243,7 @@ def _trade(batch: "BatchedMarket") -> dict[str, float]:
     }
 
 
-def _origin(run: RunConfig, trained: "Trained", quote: QuoteFunction, tracker: "Tracker", command: str | None) -> "Origin":
-    from wwwserve.agents.git_info import source
+def _origin(run: RunConfig, trained: "Trained", quote: QuoteFunction, tracker: Tracker, command: str | None) -> "Origin":
     from wwwserve.agents.policies.export import Origin
 
     return Origin(
@@ -275,12 +272,8 @@ def learner_of(settings: Learner) -> Callable[..., "Trained"]:
     return lambda batch, *settings_and_tracker, **run: learn(MarketVecEnv(batch), *settings_and_tracker, **run)
 
 
-def _report(run: RunConfig, result: Result, tracker: "Tracker") -> None:
+def _report(run: RunConfig, result: Result, tracker: Tracker) -> None:
     """Show the comparison in the terminal, write it to the run's folder, and log it."""
-    from wwwserve.agents.evaluation.evaluate import write
-    from wwwserve.agents.evaluation.results import ResultsTable, show
-    from wwwserve.agents.git_info import source
-
     evaluation, folder, steps = result.evaluation, result.folder, result.agent_steps
     show(ResultsTable(evaluation, result.subject))
     write(evaluation, folder, config=asdict(run), source=source()._asdict())
@@ -293,7 +286,7 @@ def _report(run: RunConfig, result: Result, tracker: "Tracker") -> None:
     tracker.picture("eval/report", folder / "report.png", steps)
 
 
-def _report_tables(run: RunConfig, subject: "LoadedPolicy", result: Result, tracker: "Tracker") -> None:
+def _report_tables(run: RunConfig, subject: LoadedPolicy, result: Result, tracker: Tracker) -> None:
     tables = record_tables(run, [subject], run.table_episodes, run.eval_first_seed)
     write_tables(tables, result.folder)
     if not isinstance(run.tracking, Wandb):
@@ -318,11 +311,7 @@ def _torch_cache(folder: Path) -> Iterator[None]:
             shutil.rmtree(folder, ignore_errors=True)
 
 
-def _open_tracker(run: RunConfig, folder: Path, resumed_id: str | None) -> "Tracker":
-    from wwwserve.agents.git_info import source
-    from wwwserve.agents.training.tracker import Run
-    from wwwserve.agents.training.tracking import MetricsFile, WatchedTracker, open_tracker
-
+def _open_tracker(run: RunConfig, folder: Path, resumed_id: str | None) -> Tracker:
     about = Run(
         name=f"{run.title}_s{run.seed}",
         group=run.env.name,
