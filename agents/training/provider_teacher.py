@@ -41,14 +41,13 @@ class ProviderTeacher:
         is_exposed = ~has_target & (unsquash(observation[:, AT.start_time], 60.0) > self.slow_start_s)
         levels[is_exposed & self._is_needed(observation), COMMIT] = START
         levels[is_exposed, PRICE] = np.minimum(levels[is_exposed, PRICE], self.max_price)
-        self._lower_costs(levels, observation, ~has_target & ~is_exposed)
+        self._pool_short_answers(levels, observation, ~has_target & ~is_exposed)
         return within_mask(levels, mask)
 
-    def _lower_costs(self, levels: NDArray[np.int64], observation: np.ndarray, applies: NDArray[np.bool_]) -> None:
-        """In a small market, high asks keep idle engines running, and short answers gain nothing from specialists."""
+    def _pool_short_answers(self, levels: NDArray[np.int64], observation: np.ndarray, applies: NDArray[np.bool_]) -> None:
+        """In a small market, short answers gain nothing from specialists, and high asks for them keep idle engines running."""
         peers = unsquash(observation[:, AT.peers_alive], 8.0) + unsquash(observation[:, AT.peers_withdrawn], 4.0)
         is_small = applies & (peers < self.few_providers)
-        levels[is_small, PRICE] = np.minimum(levels[is_small, PRICE], LEVELS // 2)
         is_short = is_small & (unsquash(observation[:, AT.output], 1_000.0) < self.short_tokens)
         levels[is_short, ACCEPT] = ALL_TIERS
         levels[is_short, FORWARD] = 1
