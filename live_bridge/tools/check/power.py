@@ -9,8 +9,8 @@ from numpy.typing import NDArray
 
 Array = NDArray[np.float64]
 VERDICTS = {1: "better", 0: "undecided", -1: "worse"}
-MAX_POWER = 0.95
-"""A few dozen episodes cannot rule out a rare bad one."""
+MAX_POWER = 0.85
+"""64 good episodes cannot rule out that one in 20 is bad, which spoils 14 % of the experiments of three episodes."""
 _RESAMPLES, _EXPERIMENTS = 100, 300
 
 
