@@ -56,8 +56,8 @@ def test_misses_enlarge_the_reserve_of_providers_that_overrate_their_engines():
 
 def test_unequal_engines_that_are_slower_than_believed_attain_about_as_much_as_always_on():
     slow = simulation_of(scenario("benchmarks/paced/four.yaml"), {"env.engine_slowdown": 1.3})
-    episodes = 48  # the difference in one episode has a standard deviation of 4 to 5 points
-    assert means(slow, "ppo_provider_v2", episodes)["slo_attainment"] > means(slow, "always_on", episodes)["slo_attainment"] - 0.05
+    episodes = 48  # the difference in one episode has a standard deviation of about 3 points
+    assert means(slow, "ppo_provider_v2", episodes)["slo_attainment"] > means(slow, "always_on", episodes)["slo_attainment"] - 0.03
 
 
 def test_a_provider_learns_the_speed_of_its_engine():

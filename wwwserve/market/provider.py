@@ -144,6 +144,7 @@ class Reserve:
     must_host: Annotated[list[int], TIERS]  # 1: while it is in the reserve
     must_start: int
     trusted_pace_s: float  # duration of a reference step at the start, or when its engine last proved slower
+    slow_until_s: float  # until when its caution stays at the maximum after that
     caution: float  # doublings of the reserve, after misses of its own users
     reserve_s: float  # time of the latest survey
     market_age_s: float  # for which the market has had demand; 0 = it is idle

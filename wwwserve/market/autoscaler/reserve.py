@@ -39,8 +39,8 @@ _DISTRUST, _MAX_CAUTION = 2.0, 3.0
 _CAUTIOUS = 0.25
 _URGENT_BAND = 1.25
 """A cautious provider hosts all tiers if its own would change with this factor more or less urgent demand."""
-_SLOWDOWN = 1.15
-"""An engine that proves this much slower than believed casts doubt on all goodput, before any request misses."""
+_SLOWDOWN, _SLOW_HOLD_S = 1.15, 300.0
+"""An engine that proves this much slower than believed casts doubt on all goodput for this long, before any request misses."""
 
 
 @jit
@@ -62,11 +62,13 @@ def record_outcome(node: Provider, missed: bool) -> None:
 
 
 @jit
-def _record_pace(node: Provider, pace_s: float) -> None:
+def _record_pace(node: Provider, pace_s: float, now: float) -> None:
     if pace_s > _SLOWDOWN * node.trusted_pace_s:
         if node.trusted_pace_s > 0.0:
-            node.caution = _MAX_CAUTION
+            node.slow_until_s = now + _SLOW_HOLD_S
         node.trusted_pace_s = pace_s
+    if now < node.slow_until_s:
+        node.caution = _MAX_CAUTION
 
 
 @jit
@@ -221,7 +223,7 @@ def survey(
     span_s = now - node.reserve_s
     node.reserve_s = now
     _average_demand(node, span_s)
-    _record_pace(node, mine.pace_s)
+    _record_pace(node, mine.pace_s, now)
     if node.peers_withdrawn + node.withdrawn != node.released_seen:
         node.released_seen = node.peers_withdrawn + node.withdrawn
         node.settled_s = now
