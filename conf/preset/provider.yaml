@@ -22,7 +22,7 @@ agents:
   steps: 3_000_000
   rollout: 40
   minibatch: 8192
-  learning_rate: 0.00015  # at twice the rate and steps, selfish updates lost welfare with chats and costly GPUs
+  learning_rate: 0.00004  # at four times the rate, selfish updates lose welfare with costly GPUs
   gamma: 0.98        # 17 minutes: a start may take 10
   gae_lambda: 1
   ent_coef: 0
