@@ -1,18 +1,18 @@
 format: 1
 name: ppo_provider_v2
-reproduce: wwwserve train preset=provider seed=1 tracking=none
-commit: e202becd958660c9c98cbfc1e7b97c542b1a672b
+reproduce: wwwserve train preset=provider seed=2 tracking=none
+commit: d1f1175c816765d497a35ca23ed7afeb53b764a8
 dirty: false
-policy_sha256: 010cc5040f99f1fcf780ae773625740a2d3cd239be6f06ebe1fc621aaa23299a
-training: {agent_steps: 3082240, wall_s: 151.8}
+policy_sha256: 41d9e4aaea828b7a9f1ba39576c1b8f90e89348e3a44994f67dea322a01f2c9f
+training: {agent_steps: 3082240, wall_s: 261.2}
 wandb: null
 seeds:
-  train: 1
+  train: 2
   evaluation: [4000000, 16]
 scores:
   markets:
     slo_attainment:
-      ppo_provider_v2: [0.94297, 0.889675, 0.969084]
+      ppo_provider_v2: [0.962441, 0.908168, 0.979123]
       pricing_rule: [0.969142, 0.907095, 0.980177]
       tuned_autoscaler: [0.960145, 0.912066, 0.980293]
       merit_order: [0.961448, 0.89711, 0.975163]
@@ -25,7 +25,7 @@ scores:
       paper: [0.819945, 0.737157, 0.893435]
       random: [0.78455, 0.702964, 0.859665]
     latency_s_mean:
-      ppo_provider_v2: [65.1388, 49.774, 82.2105]
+      ppo_provider_v2: [62.6875, 48.8168, 79.3253]
       pricing_rule: [61.5895, 48.4774, 81.1265]
       tuned_autoscaler: [64.3358, 46.6854, 83.5753]
       merit_order: [61.9485, 48.2961, 85.2694]
@@ -38,7 +38,7 @@ scores:
       paper: [61.2521, 46.9245, 75.0403]
       random: [73.3118, 53.4062, 98.5905]
     latency_s_p50:
-      ppo_provider_v2: [29.6281, 27.8401, 38.8273]
+      ppo_provider_v2: [28.5385, 27.1541, 38.4624]
       pricing_rule: [28.883, 26.7895, 39.4122]
       tuned_autoscaler: [28.5235, 26.724, 39.2291]
       merit_order: [28.5343, 27.046, 38.4851]
@@ -51,7 +51,7 @@ scores:
       paper: [35.4323, 31.1711, 41.7465]
       random: [37.6307, 33.9699, 46.7451]
     latency_s_p95:
-      ppo_provider_v2: [145.004, 101.355, 197.653]
+      ppo_provider_v2: [141.195, 101.414, 186.346]
       pricing_rule: [143.692, 111.499, 199.922]
       tuned_autoscaler: [158.505, 115.871, 198.968]
       merit_order: [145.769, 108.797, 295.395]
@@ -64,7 +64,7 @@ scores:
       paper: [108.134, 83.4748, 127.731]
       random: [147.148, 110.898, 188.947]
     ttft_s_mean:
-      ppo_provider_v2: [18.8619, 9.48493, 32.8731]
+      ppo_provider_v2: [18.1142, 9.50816, 29.3418]
       pricing_rule: [16.9583, 8.89778, 32.8314]
       tuned_autoscaler: [17.1666, 8.80508, 30.0532]
       merit_order: [18.6102, 9.35345, 35.8542]
@@ -77,7 +77,7 @@ scores:
       paper: [14.7288, 8.31054, 28.1435]
       random: [25.0591, 12.3978, 44.5242]
     goodput_rps:
-      ppo_provider_v2: [2.79377, 1.63386, 3.76397]
+      ppo_provider_v2: [2.81405, 1.64946, 3.79213]
       pricing_rule: [2.8131, 1.65176, 3.78748]
       tuned_autoscaler: [2.78851, 1.67187, 3.71957]
       merit_order: [2.80877, 1.65193, 3.76164]
@@ -90,7 +90,7 @@ scores:
       paper: [2.40407, 1.51177, 3.09957]
       random: [2.27719, 1.46541, 2.91441]
     delegated_share:
-      ppo_provider_v2: [0.632179, 0.547709, 0.698762]
+      ppo_provider_v2: [0.636242, 0.555132, 0.699081]
       pricing_rule: [0.569676, 0.472661, 0.63112]
       tuned_autoscaler: [0.674879, 0.553621, 0.73533]
       merit_order: [0.540059, 0.432886, 0.605212]
@@ -103,7 +103,7 @@ scores:
       paper: [0.00681929, 0.00102262, 0.0191175]
       random: [0.456388, 0.387658, 0.514407]
     unfinished_share:
-      ppo_provider_v2: [0.0, 0.0, 0.000115287]
+      ppo_provider_v2: [0.0, 0.0, 4.11577e-05]
       pricing_rule: [5.12614e-05, 0.0, 0.000310585]
       tuned_autoscaler: [0.0, 0.0, 3.75676e-05]
       merit_order: [0.0, 0.0, 0.000236862]
@@ -116,7 +116,7 @@ scores:
       paper: [0.000185185, 0.0, 0.000865952]
       random: [0.000385551, 9.93276e-05, 0.00100668]
     welfare:
-      ppo_provider_v2: [3096.13, 56.5571, 5290.5]
+      ppo_provider_v2: [3150.68, 142.666, 5391.72]
       pricing_rule: [2877.43, -521.997, 5314.43]
       tuned_autoscaler: [3009.23, 83.4974, 5196.96]
       merit_order: [2576.54, -546.002, 5028.28]
@@ -129,7 +129,7 @@ scores:
       paper: [-582.881, -3407.67, 1905.46]
       random: [-663.747, -2918.75, 1457.64]
     latency_s_p99:
-      ppo_provider_v2: [726.847, 191.085, 1425.61]
+      ppo_provider_v2: [910.276, 229.179, 1606.59]
       pricing_rule: [699.636, 174.91, 1420.23]
       tuned_autoscaler: [660.164, 170.535, 1386.92]
       merit_order: [735.362, 185.907, 1459.26]
@@ -146,7 +146,7 @@ scores:
     price_of_anarchy: {ppo_provider_v2: null, pricing_rule: null, tuned_autoscaler: null, merit_order: null, hpa: null, knative: null,
       idle_timeout: null, always_on: null, least_requests: null, 'constant:4-1-4': null, paper: null, random: null}
     gpu_cost:
-      ppo_provider_v2: [0.74115, 0.64877, 0.844981]
+      ppo_provider_v2: [0.791281, 0.685596, 0.894842]
       pricing_rule: [0.829544, 0.745591, 0.910363]
       tuned_autoscaler: [0.727848, 0.635386, 0.858875]
       merit_order: [0.826658, 0.75428, 0.924498]
@@ -261,7 +261,7 @@ config:
     give_up: 1, escrow: 1, duellists_judge: 0, min_judges: 1, most_losses: 0.7, engine_model: 2, quote_peers: 4, quote_timeout_s: 0.25,
     latency_cost: 0.1, elastic: 1, observation_version: 5, payment: asks, miss_price: 2.0, wait_for_start: 1, price_levels: null,
     markup_s: 70.0}
-  seed: 1
+  seed: 2
   name: ppo_provider_v2
   resume: null
   output: null
@@ -276,7 +276,7 @@ config:
     rollout: 40
     minibatch: 8192
     epochs: 2
-    learning_rate: 0.00015
+    learning_rate: 4.0e-05
     schedule: linear
     gamma: 0.98
     gae_lambda: 1.0
