@@ -1,7 +1,7 @@
 """Policies of providers: inference, training, evaluation.
 
 policies     policy.py loads and asks them; registry.py: names and cards; rules.py: hand-written ones; export.py, list_policies.py
-training     run.py does one run; ppo.py; mappo.py with league.py; loop.py, settings.py, tracking.py, tune.py
+training     run.py and stages.py do one run; ppo.py; mappo.py with league.py; loop.py, settings.py, tracking.py, tune.py
 evaluation   evaluate.py, metrics.py, statistics.py, results.py, plots.py, suite.py; record_episode.py, for live nodes
 """
 

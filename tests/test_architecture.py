@@ -35,10 +35,12 @@ PROGRAMS = {
     "wwwserve.agents.policies.policy": {"envs"},  # for the type checker only
     "wwwserve.agents.training.curve": {"envs"},
     "wwwserve.agents.training.imitation": {"envs"},
+    "wwwserve.agents.training.learners": {"envs"},
+    "wwwserve.agents.training.learning": {"envs"},
     "wwwserve.agents.training.provider_env": {"envs"},
     "wwwserve.agents.training.quote_search": {"envs"},
-    "wwwserve.agents.training.run": {"envs"},
     "wwwserve.agents.training.run_config": {"envs"},
+    "wwwserve.agents.training.stages": {"envs"},
     "wwwserve.agents.training.tune": {"train"},
 }
 """Modules that are programs or run markets themselves, and the further packages that they put together."""

@@ -266,7 +266,7 @@ def test_a_failed_run_is_marked_so_in_its_tracker(tmp_path: Path, monkeypatch: p
         raise ConfigError
 
     monkeypatch.setattr(program, "_open_tracker", lambda *_: Tracker())
-    monkeypatch.setattr(program, "learn_export_evaluate", broken)
+    monkeypatch.setattr("wwwserve.agents.training.stages.learn_export_evaluate", broken)
     with pytest.raises(ConfigError):
         run(tmp_path)
     assert ended == [True]
@@ -301,7 +301,7 @@ def test_of_runs_side_by_side_a_refused_one_stops_no_other(tmp_path: Path) -> No
     [([], "ppo_wwwserve_open"), (["market=wwwserve"], "ppo_wwwserve"), (["name=ppo_wwwserve"], "ppo_wwwserve")],
 )
 def test_a_default_name_replaces_no_shipped_policy_of_another_market(overrides, name, tmp_path, monkeypatch) -> None:
-    monkeypatch.setattr(program, "learn_export_evaluate", lambda run, *_: run.title)
+    monkeypatch.setattr("wwwserve.agents.training.stages.learn_export_evaluate", lambda run, *_: run.title)
     settings = configure(program.RunConfig, [f"output={ROOT / 'policies_trained'}", "tracking=none", *TINY, *overrides])
     assert program.train(settings, tmp_path) == name
 

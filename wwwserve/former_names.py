@@ -175,6 +175,9 @@ FORMER: dict[str, dict[str, Any]] = {
     "wwwserve.agents.training.mappo": {name: f"wwwserve.agents.training.levels:{name}" for name in ("HEADS", "IMPOSSIBLE")},
     "wwwserve.agents.training.run": {
         "BEFORE": "wwwserve.former_names:BEFORE",
+        "CURVE_BASELINES": "wwwserve.agents.training.learning:CURVE_BASELINES",
+        "learn_export_evaluate": "wwwserve.agents.training.stages:learn_export_evaluate",
+        "learner_of": "wwwserve.agents.training.learners:learner_of",
         "ELASTIC_BASELINES": "wwwserve.agents.training.run_config:ELASTIC_BASELINES",
         **{name: f"wwwserve.agents.training.cli:{name}" for name in ("ABOUT", "EXAMPLES", "STOPPED", "job", "resumed")},
     },

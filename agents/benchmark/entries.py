@@ -23,7 +23,7 @@ from wwwserve.agents.evaluation.results import rounded
 from wwwserve.agents.evaluation.suite import Entrant, file_digests, input_digests, with_market
 from wwwserve.agents.git_info import source
 from wwwserve.agents.jobs import digest
-from wwwserve.agents.training.run import learner_of
+from wwwserve.agents.training.learners import learner_of
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import Learner
 from wwwserve.conf import ConfigError

@@ -8,8 +8,8 @@ from typing import Any
 import numpy as np
 from fake_batch import FakeBatch
 
+from wwwserve.agents.training.learners import learner_of
 from wwwserve.agents.training.loop import Trained
-from wwwserve.agents.training.run import learner_of
 from wwwserve.agents.training.settings import LeagueSettings, Learner, MappoLearner, RecurrentLearner, SB3Learner
 from wwwserve.agents.training.tracking import NoTracker
 

@@ -1,0 +1,83 @@
+"""The stages of a run that need torch: learning and export."""
+
+import os
+import time
+from dataclasses import asdict, replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import torch
+
+from wwwserve.agents.evaluation.plots import draw_curves
+from wwwserve.agents.git_info import source
+from wwwserve.agents.policies.export import Origin
+from wwwserve.agents.policies.lineup import export_trained
+from wwwserve.agents.training import curve
+from wwwserve.agents.training.learners import learner_of
+from wwwserve.agents.training.loop import Trained
+from wwwserve.agents.training.result import METRICS
+from wwwserve.agents.training.run_config import RunConfig
+from wwwserve.agents.training.settings import Learner
+from wwwserve.agents.training.tracker import Tracker
+from wwwserve.envs.batch import BatchedMarket
+from wwwserve.market.observation import AT
+from wwwserve.market.quote_function import QuoteFunction
+
+CURVE_BASELINES = ("tuned_autoscaler", "hpa", "always_on")
+
+
+def learn(
+    run: RunConfig, settings: Learner, batch: BatchedMarket, tracker: Tracker, *, folder: Path, **start: Any
+) -> tuple[Trained, QuoteFunction]:
+    """Learn the levels, then the quote function, and draw the curves; `start` is the seed and the checkpoint to resume."""
+    threads = torch.get_num_threads()
+    if run.market.elastic and run.curve_seeds:
+        interval_s = run.training_env.decision_interval_s
+        baselines = run.baselines[:2] if run.env.front_door else CURVE_BASELINES
+        start["on_update"] = curve.LearningCurve(run, run.curve_seeds, baselines, interval_s, tracker, settings.steps)
+    try:
+        trained = learner_of(settings)(batch, settings, tracker, folder=folder, probe=partial(_reward_parts, run, batch), **start)
+        began_s = time.perf_counter()
+        quote = run.learn_quote(trained, os.cpu_count() or 1)
+    finally:  # a run that is stopped has its curves, too
+        torch.set_num_threads(threads)
+        draw_curves(folder / METRICS, folder / "curves.png")
+    if "on_update" in start and (folder / "curves.png").exists():
+        tracker.picture("curve/all", folder / "curves.png", trained.steps)
+    return replace(trained, wall_s=trained.wall_s + time.perf_counter() - began_s), quote
+
+
+def _reward_parts(run: RunConfig, batch: BatchedMarket) -> dict[str, float]:
+    """Return the terms of the mean reward of the last step, and the state of trade in the open market."""
+    terms = batch.reward_terms
+    parts = {f"reward_{name}": float(terms[name].mean()) for name in terms.dtype.names or () if name != "gpu" or run.market.elastic}
+    return parts | _trade(getattr(batch, "batches", [batch])[0]) if batch.terms.payment else parts
+
+
+def _trade(batch: BatchedMarket) -> dict[str, float]:
+    trade = batch.trade()
+    is_selling = batch.observations[..., AT.online] * batch.observations[..., AT.committed]
+    return {
+        "markup": float((trade["markup"] * is_selling).sum() / max(is_selling.sum(), 1)),
+        "mean_price": float(trade["revenue"].sum() / max(trade["sales"].sum(), 1)),
+        "trade_share": float(trade["sales"].sum() / max(batch.totals()["answered"].sum(), 1)),
+    }
+
+
+def export_policy(
+    run: RunConfig, trained: Trained, quote: QuoteFunction, tracker: Tracker, *, folder: Path, command: str | None
+) -> Path:
+    """Write the policy into the run's folder, with a card that says where it came from."""
+    origin = Origin(
+        config=asdict(run),
+        seeds={"train": run.seed, "evaluation": [run.eval_first_seed, run.eval_seeds]},
+        source=source(),
+        agent_steps=trained.steps,
+        wall_s=trained.wall_s,
+        wandb=tracker.where if tracker.where and tracker.where.startswith("http") else tracker.id,
+        command=command or f"wwwserve train env={run.env.name} agents={run.agents.name} seed={run.seed}  # with the config below",
+        scores={},
+        quote_weights=quote.weights,
+    )
+    return export_trained(trained.policy, folder / run.title, origin)

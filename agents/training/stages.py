@@ -1,0 +1,144 @@
+"""The stages of a run, in order: `learn_export_evaluate`."""
+
+import os
+import shlex
+from dataclasses import asdict, replace
+from itertools import islice
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import yaml
+
+from wwwserve.agents.atomic_io import write_whole
+from wwwserve.agents.evaluation.episode_tables import MAX_LOGGED_ROWS, record_tables, row_count, rows_of, write_tables
+from wwwserve.agents.evaluation.evaluate import write
+from wwwserve.agents.evaluation.results import ResultsTable, show
+from wwwserve.agents.git_info import source
+from wwwserve.agents.policies.policy import LoadedPolicy, load, load_trained
+from wwwserve.agents.policies.registry import folder_of, member_folder, policy_files
+from wwwserve.agents.training.baselines import evaluating_baselines
+from wwwserve.agents.training.result import Result
+from wwwserve.agents.training.run_config import RunConfig
+from wwwserve.agents.training.settings import Fixed, Learner, Wandb
+from wwwserve.agents.training.tracker import Tracker
+from wwwserve.conf import names
+from wwwserve.conf.run_folder import new_folder
+from wwwserve.envs import config_files
+
+if TYPE_CHECKING:
+    from wwwserve.agents.training.loop import Checkpoint
+
+
+def learn_export_evaluate(
+    run: RunConfig, folder: Path, tracker: Tracker, resumed: "Checkpoint | None", command: str | None
+) -> Result:
+    """The whole run: make the environment, learn, export, evaluate."""
+    write_whole(folder / "config.yaml", yaml.safe_dump(asdict(run), sort_keys=False).encode())
+    policy, steps, wall_s = None, 0, 0.0
+    if isinstance(run.agents, Learner):
+        from wwwserve.agents.policies.export import add_scores  # only a learner needs torch
+        from wwwserve.agents.training.learning import export_policy, learn
+
+        seed = 2**31 + (run.seed + resumed.steps) % 2**31 if resumed else run.seed  # a resumed run gets episodes of no other
+        batch = run.training_batch(seed, os.cpu_count() or 1)
+        with evaluating_baselines(run) as evaluate:
+            trained, quote = learn(run, run.agents, batch, tracker, seed=seed, folder=folder, resumed=resumed)
+            policy = export_policy(run, trained, quote, tracker, folder=folder, command=command)
+            subject = load_trained(policy, sample_seed=run.eval_first_seed)  # as `wwwserve evaluate` draws
+            evaluation = evaluate(subject)
+        add_scores(policy, evaluation.card_scores())
+        if run.output:
+            policy = _copy_policy(policy, Path(run.output, run.title))
+        steps, wall_s = trained.steps, trained.wall_s
+    else:
+        if isinstance(run.agents, Fixed):
+            subject = replace(load(f"constant:{run.agents.accept}-{run.agents.forward}-{run.agents.commit}"), name="constant")
+        else:
+            subject = load(run.agents.name, seed=run.eval_first_seed)
+        with evaluating_baselines(run) as evaluate:
+            evaluation = evaluate(subject)
+
+    result = Result(run.title, folder, policy, steps, wall_s, subject.name, evaluation, run.scored_metric)
+    _report(run, result, tracker)
+    if run.table_episodes:
+        _report_tables(run, subject, result, tracker)
+    if policy:
+        metadata = {"env": run.env.name, "agent_steps": steps, "scores": evaluation.card_scores()}
+        tracker.artifact(policy, f"policy-{run.title}", metadata, steps)
+        print(f"policy: {policy}")
+        if (other := folder_of(run.title)) and other.resolve() != policy.resolve():
+            print(f"select it by this path: the name {run.title} alone means {other}")
+        print(_next_commands(run, policy, folder))
+    return result
+
+
+def _copy_policy(policy: Path, target: Path) -> Path:
+    """Copy a policy out of its run's folder, which also keeps the policy that this replaces."""
+    if target.resolve() == policy.resolve():
+        return target
+    former = policy_files(target)
+    if former:
+        backup = new_folder(str(policy.parent / "replaced")) / target.name
+        _copy_policy(target, backup)
+        print(f"output: replacing {target}; the former policy is now in {backup}")
+    copies = {target / file.relative_to(policy): file for file in policy_files(policy)}
+    for copy, file in copies.items():
+        write_whole(copy, file.read_bytes())
+    for file in former - copies.keys():
+        file.unlink()
+    return target
+
+
+def _next_commands(run: RunConfig, policy: Path, folder: Path) -> str:
+    """Return the commands that check a policy against the simulator, and that serve it on the terms of its training."""
+    path = _as_argument(policy)
+    data_dir = _as_argument(folder / "node")  # the ledger in the default one may have other terms
+    served = _as_argument(member_folder(policy, 0)) if run.is_independent else path
+    serve = f"serve it: live_bridge serve --policy {served} --data-dir {data_dir} --engine fake"
+    if door := run.env.front_door:
+        goal = f"miss_worth_s={door.miss_worth_s:g}" if door.miss_worth_s else f"target_attainment={door.target:g}"
+        return f"{serve} --engine fake engine.release=sleep capacity.{goal} market={_market_argument(run, folder)}"
+    release = " engine.release=sleep" if run.market.elastic and not run.market.payment else ""
+    return (
+        f"watch it: live_bridge up --policy {path}\n"
+        f"check it: live_bridge compare --policies {path},{'always_on' if run.market.elastic else 'paper'}\n"
+        f"{serve}{release} market={_market_argument(run, folder)}"
+    )
+
+
+def _market_argument(run: RunConfig, folder: Path) -> str:
+    """Name the terms of a run. Those that no shipped market has are written to its folder."""
+    for name in names("market"):
+        if config_files.terms(name) == run.market:
+            return name
+    write_whole(folder / "market.yaml", yaml.safe_dump(asdict(run.market), sort_keys=False).encode())
+    return _as_argument(folder / "market.yaml")
+
+
+def _as_argument(path: Path) -> str:
+    return shlex.quote(os.path.relpath(path) if path.resolve().is_relative_to(Path.cwd()) else str(path))
+
+
+def _report(run: RunConfig, result: Result, tracker: Tracker) -> None:
+    """Show the comparison in the terminal, write it to the run's folder, and log it."""
+    evaluation, folder, steps = result.evaluation, result.folder, result.agent_steps
+    show(ResultsTable(evaluation, result.subject))
+    write(evaluation, folder, config=asdict(run), source=source()._asdict())
+    print(f"report: {folder / 'report.png'}, and evaluation.json beside it")
+    points = {f"eval/{name}": estimate.point for name, estimate in evaluation.summary(result.subject).items() if estimate}
+    tracker.log(points | {"eval/sweep_score": result.score}, steps)
+    tracker.table("eval/scores", *evaluation.rows(), steps)
+    if evaluation.has_prices:
+        tracker.table("eval/providers", *evaluation.provider_rows(result.subject), steps)
+    tracker.picture("eval/report", folder / "report.png", steps)
+
+
+def _report_tables(run: RunConfig, subject: LoadedPolicy, result: Result, tracker: Tracker) -> None:
+    tables = record_tables(run, [subject], run.table_episodes, run.eval_first_seed)
+    write_tables(tables, result.folder)
+    if not isinstance(run.tracking, Wandb):
+        return
+    for name, table in tables.items():
+        tracker.table(f"eval/{name}", list(table), list(islice(rows_of(table), MAX_LOGGED_ROWS)), result.agent_steps)
+        if row_count(table) > MAX_LOGGED_ROWS:
+            print(f"W&B: eval/{name} has the first {MAX_LOGGED_ROWS:,} of the {row_count(table):,} rows of {name}.csv")
