@@ -50,6 +50,10 @@ class Design:
         return self.power >= TARGET_POWER
 
     @property
+    def misses_reduce_savings(self) -> bool:
+        return self.attainment_gain < 0.0 and self.dollars_gain < 0.0
+
+    @property
     def flags(self) -> str:
         return f"--episodes {self.episodes} --episode-s {self.episode_s:g}"
 
@@ -131,14 +135,17 @@ def choose(experiment: Experiment, designs: Sequence[Design]) -> Design:
     if experiment.episodes or experiment.episode_s:
         return designs[0]
     if shortest:
-        raise DeclinedError(
+        reason = (
             f"--max-hours {experiment.max_hours:g} is too short for a verdict. "
             f"--max-hours {math.ceil(10 * shortest.hours) / 10:g} allows {shortest}."
         )
+        if shortest.misses_reduce_savings:
+            reason += " The policy's misses cancel part of its savings, so a larger node.capacity.headroom may shorten the check."
+        raise DeclinedError(reason)
     best = max(designs, key=lambda design: design.gain / design.episode_s)
     outcome = "a loss" if best.gain < 0.0 else "no detectable gain"
     advice = "Try another --policy or --baseline, more engines, or another --load"
-    if best.attainment_gain < 0.0 and best.dollars_gain < 0.0:
+    if best.misses_reduce_savings:
         advice = "Its misses cancel its savings, so try a larger node.capacity.headroom, or another --policy"
     raise DeclinedError(
         f"the simulator predicts {outcome} for {' against '.join(experiment.policies)} on these engines. {advice}. "

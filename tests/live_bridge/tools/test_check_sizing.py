@@ -69,6 +69,15 @@ async def test_too_little_time_is_declined_with_a_limit_that_works():
     assert (await plan([-9, 9], max_hours=float(offered))).is_decisive
 
 
+@pytest.mark.parametrize("chance", [0.85, 0.0], ids=["too long", "no gain"])
+@pytest.mark.parametrize("attainment_gain", [-0.01, 0.0])
+def test_a_declined_check_suggests_headroom_only_if_the_policy_misses_more(chance, attainment_gain):
+    design = sizing.Design(20, 2400, hours=28, dollars=230, power=chance, gain=1, attainment_gain=attainment_gain, dollars_gain=-1)
+    with pytest.raises(sizing.DeclinedError) as declined:
+        sizing.choose(Experiment(POLICIES, [], [], Path()), [design])
+    assert ("node.capacity.headroom" in str(declined.value)) == (attainment_gain < 0)
+
+
 async def test_a_predicted_loss_is_declined():
     with pytest.raises(sizing.DeclinedError, match="predicts a loss"):
         await plan([-9] * 5)
