@@ -373,7 +373,7 @@ def test_curves_are_drawn_and_can_be_read_at_any_point(browser):
     async def scene(page, feed, address):
         assert await page.locator(".chart b").all_text_contents() == ["2.5 s", "25%", "100", "\u2013"]
         assert await page.get_attribute("[data-curve=wait] svg", "aria-label") == (
-            "Priority queueing delay: now 2.5 s; in the last 5 min from 0 s to 2.5 s"
+            "Priority wait: now 2.5 s; in the last 5 min from 0 s to 2.5 s"
         )
         assert (await page.get_attribute("[data-curve=wait] .line", "d")).count("L") == 2
         box = await page.locator("[data-curve=wait] svg").bounding_box()
