@@ -264,6 +264,7 @@ _UNUSED: dict[str, tuple[object, ...]] = {
     **dict.fromkeys(("max_in_flight", "buyers", "price_levels"), (None,)),
     "markup_s": (70,),
     "masked": (False,),
+    "reserve": ("formula",),
 }
 
 

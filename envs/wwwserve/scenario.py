@@ -268,6 +268,7 @@ class OwnerLimits:
     learn_profile: bool = True  # providers learn their engine's true speed
     admission: bool | None = None  # admission control; null = under a target, if a workload has ttft_s or tpot_s
     reject_set_back: bool = False  # a request that can no longer be in time fails, instead of waiting for spare capacity
+    reserve: str = "formula"  # what sizes the market's reserve: formula, learned, or the folder of a trained one; needs a target
 
     def __post_init__(self) -> None:
         for key, value in vars(self).items():

@@ -77,7 +77,7 @@ ARRAY_SUFFIX = ".npy"
 _PER_SECOND = {"s": 1.0, "ms": 1e3, "us": 1e6, "ns": 1e9}
 _UNITS = {"arrival_ms": "ms", "arrival_time_us": "us", "arrival_time_ns": "ns", "arrival_days": "days"}
 """Columns whose names state their unit."""
-_DAYS = 36_526, 73_051
+SPREADSHEET_DAYS = 36_526, 73_051
 """The years 2000 to 2099 as day numbers of a spreadsheet."""
 _MAX_UNIX_S = 4.1e9
 """The year 2100. A larger number is a rescaled time, or that of a monotonic clock."""
@@ -424,7 +424,7 @@ def find_table(text: TextIO, is_json: bool, form: TraceFormat) -> tuple[list[str
     if is_json:
         tables = [(",", trace_json.rows(text, lambda keys: find_columns(keys, form).keys() >= set(COLUMNS)))]
     else:
-        tables = [(separator, _rows(_lines(text), separator)) for separator in ",;\t"]
+        tables = [(separator, csv_rows(_lines(text), separator)) for separator in ",;\t"]
     needed = dict(zip(COLUMNS, COLUMNS, strict=True)) | form.columns
     best: dict[str, int] = {}
     for separator, rows in tables:
@@ -437,7 +437,7 @@ def find_table(text: TextIO, is_json: bool, form: TraceFormat) -> tuple[list[str
     raise ValueError(f"needs the columns {', '.join(needed.values())}; {missing} missing; name the file's columns in trace_format")
 
 
-def _rows(lines: Iterable[str], separator: str) -> Iterator[Row]:
+def csv_rows(lines: Iterable[str], separator: str) -> Iterator[Row]:
     """Rows of a CSV file that are neither blank nor comments."""
     begins_row = True  # otherwise a line continues a quoted cell
 
@@ -490,7 +490,7 @@ def _pick(number: int, row: list[str], width: int, found: dict[str, int]) -> lis
 def _values(table: list[Row], labels: list[str], separator: str) -> np.ndarray:
     """Read all numbers; what decimal commas, points and separated thousands mean is what fits the whole file."""
     cells = [row for _, row in table]
-    if _is_date(cells[0][0]):
+    if is_date(cells[0][0]):
         cells = [["0", *row[1:]] for row in cells]  # _seconds reads them
     try:
         readings = [np.fromiter(map(float, itertools.chain.from_iterable(cells)), float).reshape(len(cells), -1)]
@@ -527,7 +527,7 @@ def parse_number(cell: str, mark: str) -> float:
 
 def _seconds(table: list[Row], times: np.ndarray, label: str, header: list[str], form: TraceFormat) -> tuple[np.ndarray, str]:
     """Return arrivals in seconds, and how they were read. Dates, days and Unix times count from the first request."""
-    if _is_date(table[0][1][0]):
+    if is_date(table[0][1][0]):
         return _seconds_of_dates(table, label, form.date_order)
     unit, reason = (form.time_unit, "set by trace_format") if form.time_unit else _infer_unit(table, times, label, header)
     first = times.min()
@@ -552,7 +552,11 @@ def _infer_unit(table: list[Row], times: np.ndarray, label: str, header: list[st
             raise ValueError(f"row {table[0][0]}: {label} is no Unix time, got {table[0][1][0]!r}; set trace_format.time_unit")
     if name == "timestamp" and "hash_ids" in others and is_whole:
         return "ms", _BY_HASHES
-    if _DAYS[0] <= first < _DAYS[1] and not is_whole and (is_neutral or np.ptp(times) < 0.01 * (len(times) - 1)):
+    if (
+        SPREADSHEET_DAYS[0] <= first < SPREADSHEET_DAYS[1]
+        and not is_whole
+        and (is_neutral or np.ptp(times) < 0.01 * (len(times) - 1))
+    ):
         raise ValueError(
             f"row {table[0][0]}: {label} can be seconds or a spreadsheet's day number, got {table[0][1][0]!r}; "
             "call the column arrival_days, or set trace_format.time_unit"
@@ -570,7 +574,7 @@ def _infer_unit(table: list[Row], times: np.ndarray, label: str, header: list[st
     return "s", _BY_FRACTIONS
 
 
-def _is_date(cell: str) -> bool:
+def is_date(cell: str) -> bool:
     return bool(DATE.match(cell)) or trace_dates.is_date(cell)
 
 

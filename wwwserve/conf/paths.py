@@ -50,7 +50,8 @@ def resolve_paths(values: Any, file: Path, key: str = "") -> Any:
     if name in {"profile", "profiles"} and is_description(values):
         return with_model(values, lambda model: _resolve(model, file, key, _Evidence.EXISTS))
     is_program = (name in _COMMANDS or name == "python") and "/" in values
-    if is_program or (name in _NAMES_OR_FILES and Path(values).suffix):
+    is_reserve_folder = name == "reserve" and values not in {"formula", "learned"}
+    if is_program or is_reserve_folder or (name in _NAMES_OR_FILES and Path(values).suffix):
         return _resolve(values, file, key, _Evidence.EXISTS)
     if name in _POLICIES:
         folder = re.split(r"[:+]", values)[0]  # held levels or a quote function may follow
