@@ -166,10 +166,11 @@ def test_nothing_of_the_release_is_removed_or_called_differently(tmp_path: Path,
     assert {change.partition(":")[0] for change in changes} == expected, "\n".join(changes)
 
 
-def test_the_documented_names_of_0_6_0_are_called_as_before(tmp_path: Path) -> None:
+@pytest.mark.parametrize("commit", ["5e14302", "5e71136"])
+def test_the_documented_names_of_a_later_release_are_called_as_before(tmp_path: Path, commit: str) -> None:
     """Its other names are internal, or those of an earlier release."""
     documented = set(re.findall(r"\w+", (ROOT / "docs" / "api.md").read_text("utf-8")))
-    released = snapshot("5e14302")
+    released = snapshot(commit)
     released["wwwserve/envs/batch.py"] += "\ndef export(): pass"  # shows that the comparison finds a break
     modules = sorted((name.removesuffix(".py").replace("/", ".") for name in released), key=len, reverse=True)
     top_level = re.compile(rf"(?:{'|'.join(modules)})\.(\w+)")

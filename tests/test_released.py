@@ -1,4 +1,4 @@
-"""What users have from releases 0.1.0 to 0.6.0 keeps opening: a test for each row of tests/released/README.md."""
+"""What users have from releases 0.1.0 to 0.7.0 keeps opening: a test for each row of tests/released/README.md."""
 
 import asyncio
 import csv
@@ -11,8 +11,9 @@ import subprocess
 import sys
 import tarfile
 import time
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from pathlib import Path
+from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import numpy as np
@@ -511,3 +512,78 @@ def test_the_amended_network_of_0_6_0_serves_its_exported_policy_in_the_open_mar
     with serve(sys.executable, "-m", "live_bridge", "serve", "--config=amended.yaml", "--policy=run/kept") as url:
         assert served_by(url, "l4_qwen3_4b") == "1c8b3a47"
     assert load_terms(node_settings(Path("amended.yaml"), {}).market).payment == "asks"
+
+
+@pytest.fixture
+def seventh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Unpack the data of 0.7.0 into the working directory."""
+    monkeypatch.chdir(tmp_path)
+    for name in "data.tar.gz", "event_logs.tar.xz":
+        with tarfile.open(ROOT / "tests" / "released" / "5e71136" / name) as archive:
+            archive.extractall(filter="data")
+
+
+@pytest.mark.parametrize(
+    ("folder", "absolute", "weighted"),
+    [
+        ("run/kept/provider_0", 1.420, 0.514),
+        ("run/kept/provider_1", 1.936, -3.145),
+        ("run/kept/provider_2", 1.568, -0.517),
+        ("ppo_provider_v2", 195.071, -103.500),
+    ],
+)
+def test_a_policy_of_0_7_0_has_the_same_logits(seventh: None, folder: str, absolute: float, weighted: float) -> None:
+    logits = load(str(Path(folder).resolve()), seed=None).policy.logits(np.random.default_rng(0).random((4, 106), np.float32))
+    weights = 1 + np.arange(logits.shape[1])
+    assert (np.abs(logits).sum(), (logits * weights).sum()) == pytest.approx((absolute, weighted), abs=2e-3)
+
+
+@pytest.mark.parametrize(("source", "step"), [("run", 1536), ("run/checkpoint_768.pt", 768)])
+def test_the_independent_learners_of_0_7_0_continue(seventh: None, source: str, step: int) -> None:
+    steps: list[int] = []
+    train(configure(RunConfig, resumed([f"resume={source}", "agents.steps=2300"])), watch=lambda _, done: steps.append(done))
+    assert step <= steps[0] <= step + 768 and steps[-1] == 2304
+
+
+def test_the_ledgers_of_0_7_0_open(seventh: None) -> None:
+    for folder, totals, head in (
+        ("founder", "31 entries, 2 accounts, 100040.0", "bd93a08d"),
+        ("priced", "5 entries, 1 accounts, 50020.0", "2159c079"),
+    ):
+        audit = live_bridge("ledger", "audit", f"{folder}/ledger.sqlite")
+        assert totals in audit and head in audit
+
+
+@pytest.mark.parametrize(
+    ("folder", "policy", "events", "queries"),
+    [
+        ("founder", "ppo_provider_v2", 343, 16),
+        ("member", "ppo_provider_v2", 274, 15),
+        ("priced", "run/kept/provider_1", 31, 5),
+        ("one_engine", "ppo_provider_v2", 4373, 85),
+        ("three_engines", "ppo_provider_v2", 6338, 87),
+        ("default_limits", "ppo_provider_v2", 4040, 83),
+    ],
+)
+def test_an_event_log_of_0_7_0_replays(seventh: None, folder: str, policy: str, events: int, queries: int) -> None:
+    replayed = live_bridge("replay", f"{folder}/event_log.jsonl", "--policy", str(Path(policy).resolve()))
+    assert f"{events} events, the same commands, {queries} policy queries" in replayed
+
+
+def test_the_providers_of_0_7_0_keep_their_books_and_verify_a_further_purchase(seventh: None) -> None:
+    assert statement_totals("founder") == pytest.approx([2, 3, 0, 0.0658, 0])
+    command = sys.executable, "-m", "live_bridge", "serve", "--config"
+    with serve(*command, "founder.yaml") as url, serve(*command, "member.yaml"):
+        deadline, seller = time.monotonic() + 30.0, ""
+        while not seller and time.monotonic() < deadline:
+            time.sleep(0.1)
+            with suppress(HTTPError):  # the founder lists the model before it hears from the member
+                seller = served_by(url, "a100_qwen3_8b")
+        assert seller == "64d82d7b"
+    rows = list(csv.DictReader(live_bridge("statement", "--csv", "--data-dir=founder").splitlines()))
+    assert [sum(float(row[name] or 0) for row in rows) for name in ("bought", "unverified")] == pytest.approx([4, 0.0572])
+
+
+def test_a_node_of_0_7_0_restarts_with_its_own_price_levels(seventh: None) -> None:
+    with serve(sys.executable, "-m", "live_bridge", "serve", "--config=priced.yaml") as url:
+        assert served_by(url, "l4_qwen3_4b") == "2e963ca0"

@@ -1,7 +1,9 @@
 """Each environment id keeps its episodes. A change that moves these returns or digests needs a new id."""
 
 import hashlib
+import tarfile
 from dataclasses import dataclass, field, replace
+from pathlib import Path
 
 import gymnasium
 import numpy as np
@@ -65,7 +67,7 @@ class Episode:
         if self.is_second:
             env.reset()
         while env.agents:
-            yield {agent: np.array(self.policy or random.integers(0, 5, env.action_space(agent).shape)) for agent in env.agents}
+            yield {agent: np.array(self.policy or random.integers(0, env.action_space(agent).nvec)) for agent in env.agents}
 
 
 def paid_by(rule: str) -> Episode:
@@ -95,8 +97,42 @@ DIGESTS = [  # of actions, outcomes and masks; floats are summed instead: return
 ]
 
 
-@pytest.mark.parametrize(("episode", "released_digest", "released_sums"), DIGESTS)
-def test_every_step_of_an_episode_is_as_in_0_6_0(episode: Episode, released_digest: str, released_sums: list[float]) -> None:
+def limited(market: str, policy: str | None, settings: dict | None = None) -> Episode:
+    """An episode of a drawn market under a target. Engines of those named `cloud` take minutes to start."""
+    overrides = {f"env.{key}": value for key, value in ({"limits.target_attainment": 0.99} | (settings or {})).items()}
+    return Episode(
+        arguments={"scenario": str(ROOT / f"benchmarks/markets/drawn/{market}.yaml"), "overrides": overrides}, policy=policy
+    )
+
+
+ROOT = Path(__file__).parents[3]
+V2 = "./ppo_provider_v2"
+GAME = {"scenario": "game.yaml", "market": "prices.yaml"}
+TWO_SELLERS = {"scenario": "buyers", "market": "fine-prices", "providers": 2}
+EQUAL_SELLERS = {"scenario": "buyers", "overrides": {"env.buyers.differentiation": 0}}
+TARGET = {"overrides": {"env.limits.target_attainment": 0.99}}
+SLOW = {"engine_slowdown": 1.3}
+UNNOTICED = {"engine_slowdown": 1.6, "limits.learn_profile": False, "limits.admission": False}
+REJECTING = {"limits.reject_set_back": True, "limits.min_running": 1}
+DIGESTS_OF_0_7_0 = [
+    (Episode(arguments={"scenario": "buyers"}), "656477e22da43976", [17.02, 12.91, 4203.11]),
+    (Episode(arguments=TWO_SELLERS, seed=1), "ca0909e799cc9e8c", [-23.78, -14.66, 2003.0]),
+    (Episode(arguments=EQUAL_SELLERS, seed=2, policy="undercutter"), "dc752d17b5e1b39f", [-139.05, -71.17, 3885.93]),
+    (Episode(seed=3, policy=V2), "21263c85de25c8bc", [4256.65, 2223.26, 28074.82]),
+    (Episode(arguments=TARGET, seed=3, policy=V2), "43f5aaf201f9a72e", [4813.94, 2490.59, 28112.72]),
+    (Episode(arguments=GAME, seed=4), "a92570cf9e498307", [215.59, 138.42, 1477.58]),
+    (Episode(arguments=GAME, seed=5, policy="run/kept"), "4d6341d150cc8e7b", [189.17, 123.05, 1479.53]),
+    (limited("02-reasoning-8-cloud", V2), "c8b2dad1dda4e486", [3970.68, 1974.78, 28071.2]),
+    (limited("08-two-tiers-3-cloud", None), "35d4b98cf07a6eb0", [7454.74, 3795.58, 10724.7]),
+    (limited("12-reasoning-4-process", V2, SLOW), "c1a858469b95f680", [2125.97, 948.53, 14096.75]),
+    (limited("10-chat-4-container", "constant:4-2-0-2", UNNOTICED), "d0d8aa80a994771c", [2607.51, 1350.24, 13413.35]),
+    (limited("10-chat-4-container", V2, SLOW), "e3a5b373bb37b73b", [23904.54, 11737.43, 13071.07]),
+    (limited("00-chat-3-process", None, REJECTING), "d1184065950545b2", [23407.24, 11394.44, 9286.16]),
+    (limited("14-agents-8-cloud", V2), "b683b3ddb552caa2", [1645.24, 852.18, 23844.71]),
+]
+
+
+def digest_and_sums(episode: Episode) -> tuple[str, list[float]]:
     env = pettingzoo.make("parallel", f"wwwserve/{episode.name}", **episode.arguments)
     digest, weights, sums = hashlib.sha256(), np.random.default_rng(1), np.zeros(3)
     for actions in episode.actions(env):
@@ -107,8 +143,20 @@ def test_every_step_of_an_episode_is_as_in_0_6_0(episode: Episode, released_dige
             digest.update(np.array(part, "<i8").tobytes())
         paid, rows = np.array(list(rewards.values())), np.array([agent["observation"] for agent in agents])
         sums += [paid.sum(), paid @ weights.random(len(paid)), np.sum(rows * weights.random(rows.shape))]
-    assert digest.hexdigest()[:16] == released_digest
-    assert sums == pytest.approx(released_sums, abs=0.05)
+    return digest.hexdigest()[:16], sums.tolist()
+
+
+@pytest.mark.parametrize(("episode", "digest", "sums"), DIGESTS)
+def test_every_step_of_an_episode_is_as_in_0_6_0(episode: Episode, digest: str, sums: list[float]) -> None:
+    assert digest_and_sums(episode) == (digest, pytest.approx(sums, abs=0.05))
+
+
+@pytest.mark.parametrize(("episode", "digest", "sums"), DIGESTS_OF_0_7_0)
+def test_episodes_with_buyers_or_limits_are_as_in_0_7_0(episode: Episode, digest: str, sums: list[float], tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with tarfile.open(ROOT / "tests/released/5e71136/data.tar.gz") as archive:
+        archive.extractall(filter="data")
+    assert digest_and_sums(episode) == (digest, pytest.approx(sums, abs=0.05))
 
 
 def test_every_id_is_pinned() -> None:
