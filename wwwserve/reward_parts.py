@@ -9,7 +9,7 @@ class RewardParts(dict[str, Any]):
 
     def __init__(self, parts: Mapping[str, Any], masks: Mapping[str, Any]) -> None:
         super().__init__(parts)
-        self._masks = masks
+        self._masks = dict(masks)
 
     def __missing__(self, name: str) -> Any:
         return self._masks[name]
@@ -19,3 +19,25 @@ class RewardParts(dict[str, Any]):
 
     def get(self, name: str, default: Any = None) -> Any:
         return super().get(name, self._masks.get(name, default))
+
+    def setdefault(self, name: str, default: Any = None) -> Any:
+        return self[name] if name in self else super().setdefault(name, default)
+
+    def pop(self, name: str, *default: Any) -> Any:
+        if name in self._masks:
+            default = (self._masks.pop(name),)
+        return super().pop(name, *default)
+
+    def __delitem__(self, name: str) -> None:
+        self.pop(name)
+
+    def copy(self) -> "RewardParts":
+        return RewardParts(self, self._masks)
+
+    __copy__ = copy
+
+    def __or__(self, other: Any) -> Any:
+        return RewardParts({**self, **other}, self._masks)
+
+    def __ror__(self, other: Any) -> Any:
+        return RewardParts({name: value for name, value in other.items() if name not in self._masks} | dict(self), self._masks)

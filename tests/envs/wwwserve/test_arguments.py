@@ -9,6 +9,7 @@ import pytest
 import wwwserve
 from wwwserve import market_v1, market_v2
 from wwwserve.conf.validation import warn_once
+from wwwserve.reward_parts import RewardParts
 
 
 @pytest.mark.parametrize("actions", ["levels", "flat"])
@@ -56,6 +57,17 @@ def test_a_loop_over_the_parts_of_a_reward_skips_the_masks():
 
     batch = market_v2.parallel_env(reward=reward).batch
     batch.step(highest_levels(batch))
+
+
+@pytest.mark.parametrize("clone", [RewardParts.copy, copy.copy, copy.deepcopy, lambda parts: parts | {}, lambda parts: {} | parts])
+def test_a_copy_of_the_reward_parts_has_its_own_masks(clone):
+    parts = RewardParts({"attained": 3}, {"present": 1, "online": 0})
+    copied = clone(parts)
+    assert list(copied) == ["attained"]
+    assert copied.setdefault("present", 7) == copied.pop("present") == 1
+    del copied["online"]
+    assert "present" not in copied and "online" not in copied
+    assert (parts["present"], parts["online"]) == (1, 0)
 
 
 def test_terms_change_only_by_a_new_batch_which_can_continue_the_episodes():
