@@ -11,9 +11,9 @@ from numpy.typing import NDArray
 from wwwserve.agents.evaluation import metrics
 from wwwserve.agents.evaluation.results import Evaluation, PolicyResult
 from wwwserve.agents.policies.registry import sets_prices
-from wwwserve.conf import FOLDER, ConfigError, read_yaml
+from wwwserve.conf import ConfigError
 from wwwserve.conf.command_line import market_of
-from wwwserve.conf.compose import configure, values_of
+from wwwserve.conf.compose import configure, resolve_setting
 from wwwserve.conf.market_choice import MarketChoice
 from wwwserve.conf.unused import Unused
 from wwwserve.conf.validation import NONE, warn_once
@@ -66,7 +66,7 @@ class Settings(Simulation):
 
 def configure_for_policies(kind: type[Chosen], overrides: Sequence[str], config: str) -> Chosen:
     """Read the settings of a command that plays `policies`. Unless a market is named, prices select the open one."""
-    policies = (read_yaml(FOLDER / f"{config}.yaml") | values_of(overrides))["policies"]
+    policies = resolve_setting("policies", overrides, config)
     names = policies if isinstance(policies, list) else [policies]
     cards = {name: "open" for name in names if isinstance(name, str) and name != NONE and sets_prices(name)}
     market = market_of(config, overrides, cards=cards)

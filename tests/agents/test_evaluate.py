@@ -169,3 +169,11 @@ def test_the_command_line_plays_a_scenario_and_writes_its_results(tmp_path: Path
     assert found["scenario"] == found["config"]["env"]["name"] == "tiny"
     assert found["policies"]["local_only"]["summary"]["delegated_share"] == [0, 0, 0]
     assert found["policies"]["central"]["summary"]["delegated_share"][0] > 0
+
+
+@pytest.mark.parametrize("policies", ["[${oc.env:POLICY}]", "[ppo_${env.name}]"])
+def test_interpolated_policies_select_their_market(monkeypatch: pytest.MonkeyPatch, policies: str) -> None:
+    monkeypatch.setenv("POLICY", "ppo_provider")
+    overrides = ["env=tiny", "env.name=provider", f"policies={policies}"]
+    settings = episodes.configure_for_policies(episodes.Settings, overrides, "evaluate")
+    assert (settings.policies, settings.market.payment) == (["ppo_provider"], "asks")

@@ -60,12 +60,31 @@ def configure(kind: type[T], overrides: Sequence[str] = (), config: str = "confi
     return _compose(kind, complete(overrides), config)
 
 
+def resolve_setting(key: str, overrides: Sequence[str], config: str) -> Any:
+    """Return a top-level setting with its ${...} resolved, before any setting is checked.
+
+    errors   ConfigError
+    """
+    composed = _compose_unchecked(overrides, config)
+    try:
+        value = composed.get(key)
+        return OmegaConf.to_container(value, resolve=True) if OmegaConf.is_config(value) else value
+    except OmegaConfBaseException as error:
+        raise ConfigError(f"command line: {' '.join(str(error).split())}") from None
+
+
 def _compose(kind: type[T], overrides: Sequence[str], config: str) -> T:
+    composed = _compose_unchecked(overrides, config)
+    values = OmegaConf.masked_copy(composed, [str(key) for key in composed if key != "hydra"])
+    return checked(kind, values, composed.hydra, config)
+
+
+def _compose_unchecked(overrides: Sequence[str], config: str) -> DictConfig:
     for override in overrides:
         _store_file(override.partition("=")[0], text_of(override))
     try:
         with _hydra():
-            composed = hydra.compose(config, [force(override) for override in overrides], return_hydra_config=True)
+            return hydra.compose(config, [force(override) for override in overrides], return_hydra_config=True)
     except MissingConfigException as error:
         group, _, name = str(error.missing_cfg_file).rpartition("/")
         raise ConfigError(f"conf/{group}: has no {name}.yaml; {suggest(name, error.options or ())}") from None
@@ -73,8 +92,6 @@ def _compose(kind: type[T], overrides: Sequence[str], config: str) -> T:
         raise ConfigError(f"conf: is not YAML: {' '.join(str(error).split())}") from None
     except (HydraException, ValueError) as error:
         raise ConfigError(f"command line: {' '.join(str(error).split()).replace('++', '')}") from None
-    values = OmegaConf.masked_copy(composed, [str(key) for key in composed if key != "hydra"])
-    return checked(kind, values, composed.hydra, config)
 
 
 @contextmanager
