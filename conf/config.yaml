@@ -1,4 +1,5 @@
 # python train.py GROUP=OPTION KEY=VALUE ...
+# ${recorded:A,B} is A under recorded demand, whose episodes last a day, and B otherwise
 defaults:
   - env: wwwserve
   - market: open
@@ -13,10 +14,10 @@ seed: 0                     # of networks, weights and exploration; the same see
 name: null                  # of the run and the policy; null = AGENTS_ENV, such as ppo_tiny
 resume: null                # checkpoint or run folder to continue from
 output: null                # folder that gets a copy of the exported policy; output=policies_trained ships what was learned
-eval_seeds: 64              # episodes of the evaluation, the same for the trained policy and every baseline; published results have more
+eval_seeds: ${recorded:8,64}  # episodes of the evaluation, the same for the trained policy and every baseline; published results have more
 eval_first_seed: 4_000_000  # seed of those episodes, which training must not use
 table_episodes: 0           # of those, episodes to write as steps.csv and requests.csv, and to log to W&B
-curve_seeds: 16             # fixed episodes of the learning curve in an elastic market; 0 = no curve
+curve_seeds: ${recorded:2,16}  # fixed episodes of the learning curve in an elastic market; 0 = no curve
 sweep_metric: null          # metric that tune and sweepers optimise; null = welfare where GPUs cost money, else slo_attainment
 mixture: []                 # further scenarios to train on beside env, by name or file; with agents=ppo, maskable_ppo or recurrent_ppo
 quote_search:               # in a market with quotes, evolution strategies then learn the quote function

@@ -40,6 +40,8 @@ def allowed_values(hint: Any) -> str:
         return f"{limits.low:,.10g} to {limits.high:,.10g}" if isinstance(limits, Range) else allowed_values(args[0])
     if origin is Literal:
         return ", ".join(f"`{value}`" for value in args)
+    if args[-1:] == (Ellipsis,):
+        return f"list of {allowed_values(args[0])}"
     parts = [allowed_values(arg) for arg in args if arg is not NoneType]
     if origin is tuple:
         return f"pair, each {parts[0]}" if parts == [parts[0]] * 2 else f"({'; '.join(parts)})"
@@ -70,7 +72,7 @@ def sections(kind: type, key: str, base: dict[str, Any]) -> Iterator[str]:
     """Yield the section of a dataclass, and then those of the classes in its fields."""
     heading = f"## `{key}`\n\n{inspect.getdoc(kind)}\n\n" if key else "## Top level\n\n"
     if kind is TraceFormat:
-        yield f"{heading}See [Request traces](traces.md#columns-units-and-block-size).\n\n"
+        yield f"{heading}See [Request traces](scenarios.md#columns-units-and-block-size).\n\n"
         return
     base_comments = re.findall(r"^ *(\w+):.*?# (.*)", BASE.read_text("utf-8"), re.MULTILINE)
     meanings = {name: comment for name, comment in base_comments if name in base} | comments(kind)

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from wwwserve.envs.gym import MarketVectorEnv
     from wwwserve.envs.sb3 import MarketVecEnv
     from wwwserve.market.payment import Sale
+    from wwwserve.market.quote_function import Offer
 
 _MODULES = {
     "agents.evaluation.evaluate": ["evaluate"],
@@ -43,6 +44,7 @@ _MODULES = {
     "envs.gym": ["MarketVectorEnv"],
     "envs.sb3": ["MarketVecEnv"],
     "market.payment": ["Sale"],
+    "market.quote_function": ["Offer"],
 }
 _HOMES = {name: module for module, names in _MODULES.items() for name in names}
 __all__ = list(_HOMES)

@@ -261,7 +261,7 @@ _UNUSED: dict[str, tuple[object, ...]] = {
     "miss_price": (2,),
     "wait_for_start": (0,),
     **dict.fromkeys(("engine_slowdown", "engine_slowdown_spread"), (1,)),
-    **dict.fromkeys(("max_in_flight", "buyers", "price_levels"), (None,)),
+    **dict.fromkeys(("max_in_flight", "buyers", "price_levels", "recorded", "choice"), (None,)),
     "markup_s": (70,),
     "masked": (False,),
     "reserve": ("formula",),

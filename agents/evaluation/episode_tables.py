@@ -71,7 +71,7 @@ def _play(batch: "BatchedMarket", policy: "LoadedPolicy") -> Iterator[Columns]:
 
 def _requests(batch: "BatchedMarket") -> Columns:
     log = batch.outcomes()
-    has_left = (log["buyer"] == 1) & (log["seller"] < 0)
+    has_left = (log["buyer"] == 1) & (log["executor"] < 0)
     return {name: log[name] for name in log.dtype.names or ()} | {
         **{name: np.where(np.isfinite(log[name]), log[name], np.nan) for name in ("latency_s", "ttft_s", "value")},
         "status": np.where(has_left, "left", np.take(_STATUS_NAMES, log["status"])),

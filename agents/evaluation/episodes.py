@@ -1,5 +1,6 @@
 """Plays one policy in a batch of episodes, and measures them."""
 
+import math
 import os
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
@@ -19,6 +20,7 @@ from wwwserve.conf.unused import Unused
 from wwwserve.conf.validation import NONE, warn_once
 from wwwserve.envs import memory, tables
 from wwwserve.envs.config_files import Simulation
+from wwwserve.envs.count_table import DAY_S
 from wwwserve.market.action import head_sizes
 from wwwserve.market.market_config import Range
 
@@ -92,6 +94,8 @@ def seed_chunks(simulation: Simulation, seeds: int) -> list[range]:
     """Split the seeds of an evaluation into batches of bounded memory."""
     requests = max(tables.mean_requests(simulation.env, simulation.profiles), 1.0)
     size = max(1, min(_CHUNK_PROVIDERS // simulation.env.population, int(_CHUNK_REQUESTS / requests)))
+    if simulation.env.horizon_s > DAY_S:
+        size = 1
     return [range(first, min(first + size, seeds)) for first in range(0, seeds, size)]
 
 
@@ -104,7 +108,9 @@ def check_size(simulation: Simulation, key: str, seeds: int, policies: int) -> N
             f"env={env.name}: providers.*.demand generates no requests; give a schedule a rate above 0, or name a trace"
         )
     network = tables.network_bytes(env, simulation.market, simulation.profiles, record=True)
-    kept = 8 * (requests + 2 * WEALTH_SAMPLES * env.population)  # latencies and wealth; the report copies those of one policy
+    kept = 8 * (
+        requests / math.ceil(env.horizon_s / DAY_S) + 2 * WEALTH_SAMPLES * env.population
+    )  # latencies and wealth; the report copies those of one policy
     each, chunk = (policies + 2) * kept + 48 * metrics.RESAMPLES, len(seed_chunks(simulation, seeds)[0])
     if chunk * (each + network) > memory.limit_bytes():
         memory.require(key, seeds, each + network)
@@ -163,7 +169,8 @@ def _run_chunk(
 ) -> Evaluation:
     """See run_episodes; later chunks take the thresholds of the `first`."""
     trajectory = play_episodes(market, policy, on_step)
-    outcomes, horizon_s = market.outcomes(), market.scenario.horizon_s
+    horizon_s = market.scenario.horizon_s
+    outcomes = market.outcomes(copy=False) if horizon_s > DAY_S else market.outcomes()  # a user's market may lack the argument
     if not len(outcomes):
         raise ConfigError(f"env={market.scenario.name}: no request arrived; raise providers.*.demand or arrivals_until_s")
     # thresholds are shares of the SLO, in seconds where all requests share one; all of them fall due
@@ -270,7 +277,7 @@ def _measure(
                 requests, market.scenario, profits=trade["profit"][n], welfare=economy["unshaped_welfare"]
             )
         curves.append(metrics.attainment_curve(mine, thresholds, horizon, relative=relative))
-        latencies.append(metrics.latencies(mine, horizon))
+        latencies.append(metrics.latencies(mine, horizon)[:: math.ceil(horizon / DAY_S)].copy())
     card = getattr(policy.policy, "card", None)
     return PolicyResult(
         name=policy.name,

@@ -152,7 +152,7 @@ def measure(outcomes: np.ndarray, *, horizon_s: float) -> dict[str, float]:
         "latency_s_p99": float(p99),
         "ttft_s_mean": float(ttft.mean()),
         "ttft_s_p99": float(np.percentile(ttft, 99)),
-        "tpot_s_mean": _tpot(rows.compress(answered)),
+        "tpot_s_mean": _tpot(rows),
         "unfinished_share": float((rows["status"] == UNFINISHED).mean()),
         "failed_share": float((rows["status"] == FAILED).mean()),
         "delegated_share": float((rows["delegated"] != 0).mean()),
@@ -218,11 +218,14 @@ def measure_buyers(outcomes: np.ndarray, scenario: "Scenario", *, profits: Array
 
 
 def placed(outcomes: np.ndarray, horizon_s: float) -> np.ndarray:
-    """Drop the requests of paying users who left, and count the others at their seller. If none would be due, all stay."""
+    """Drop the requests of paying users who chose to leave, unless none would be due then.
+
+    The others count at their seller, or as misses of their origin if they were turned away.
+    """
     if "buyer" not in (outcomes.dtype.names or ()) or not outcomes["buyer"].any():
         return outcomes
-    rows = outcomes.compress((outcomes["buyer"] == 0) | (outcomes["seller"] >= 0))
-    rows["origin"] = np.where(rows["buyer"] == 1, rows["seller"], rows["origin"])
+    rows = outcomes.compress((outcomes["buyer"] == 0) | (outcomes["executor"] >= 0))
+    rows["origin"] = np.where((rows["buyer"] == 1) & (rows["seller"] >= 0), rows["seller"], rows["origin"])
     longest_s = np.maximum(rows["slo_s"], np.minimum(THRESHOLDS[1] * rows["slo_s"], 0.9 * horizon_s))
     return rows if due(rows["arrival_s"], longest_s, horizon_s).any() else outcomes
 
@@ -240,11 +243,11 @@ def measure_providers(outcomes: np.ndarray, providers: int, *, horizon_s: float)
     latency = np.where(answered, rows["latency_s"], horizon_s - rows["arrival_s"])
     count = np.bincount(rows["origin"], minlength=providers).astype(np.float64)
     known = np.where(count > 0, count, math.nan)
-    done = outcomes.compress(outcomes["status"] == FINISHED)
+    executors = outcomes["executor"][outcomes["status"] == FINISHED]
     return {
         "slo_attainment": np.bincount(rows["origin"], attained, providers) / known,
         "latency_s_mean": np.bincount(rows["origin"], latency, providers) / known,
-        "executed": np.bincount(done["executor"], minlength=providers).astype(np.float64),
+        "executed": np.bincount(executors, minlength=providers).astype(np.float64),
     }
 
 
@@ -324,9 +327,10 @@ def _goodput(attained: NDArray[np.bool_], slo_s: Array, horizon_s: float) -> flo
     return float((1.0 / window[window > 0]).sum())
 
 
-def _tpot(answered: np.ndarray) -> float:
-    long = answered.compress(answered["output_tokens"] >= 2)
-    return float(((long["latency_s"] - long["ttft_s"]) / (long["output_tokens"] - 1)).mean()) if len(long) else math.nan
+def _tpot(rows: np.ndarray) -> float:
+    is_long = (rows["status"] == FINISHED) & (rows["output_tokens"] >= 2)
+    latency_s, ttft_s, tokens = (rows[name][is_long] for name in ("latency_s", "ttft_s", "output_tokens"))
+    return float(((latency_s - ttft_s) / (tokens - 1)).mean()) if len(tokens) else math.nan
 
 
 def _nothing_due(count: int, horizon_s: float, threshold_s: float | None = None) -> str:

@@ -61,7 +61,7 @@ class PolicyResult:
     agent_steps: int | None  # decisions in its training; None for policies without training
     metrics: Mapping[str, Array]  # name -> (seeds,); nan: the episode gives no such value
     curve: Array  # (seeds, thresholds) SLO attainment
-    latencies_s: tuple[Array, ...]  # one a seed: of every due request; inf: no answer
+    latencies_s: tuple[Array, ...]  # one a seed: of every due request, or every nth in an episode of n days; inf: no answer
     over_time: Array  # (seeds, bins) mean latency of the requests that arrived in each part of the episode; nan: none did
     wealth: Array  # (times, seeds, providers) credits
     providers: Mapping[str, Array]  # accounts, counters and metrics of each at the end, name -> (seeds, providers)

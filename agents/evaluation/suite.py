@@ -233,7 +233,9 @@ def input_digests(simulation: episodes.Simulation) -> list[str]:
 
     env, learner = simulation.env, getattr(simulation, "agents", None)
     files = [Path(group.demand.trace) for group in env.providers if group.demand.trace]
+    files += [Path(env.recorded.source).expanduser()] if env.recorded else []
     names: list[Any] = [env.reward.function, getattr(learner, "observation", None), getattr(learner, "warm_start", None)]
+    names.append(env.buyers and env.buyers.choice)
     for name in filter(None, [*names, *getattr(getattr(learner, "league", None), "pool", ())]):
         if CLASS.fullmatch(name):
             import_named("settings", name)

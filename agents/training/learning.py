@@ -21,6 +21,7 @@ from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import Learner
 from wwwserve.agents.training.tracker import Tracker
 from wwwserve.envs.batch import BatchedMarket
+from wwwserve.envs.config_files import Simulation
 from wwwserve.market.observation import AT
 from wwwserve.market.quote_function import QuoteFunction
 
@@ -35,7 +36,8 @@ def learn(
     if run.market.elastic and run.curve_seeds:
         interval_s = run.training_env.decision_interval_s
         baselines = run.baselines[:2] if run.env.front_door else CURVE_BASELINES
-        start["on_update"] = curve.LearningCurve(run, run.curve_seeds, baselines, interval_s, tracker, settings.steps)
+        simulation = Simulation(env=run.env.for_training(), market=run.market)
+        start["on_update"] = curve.LearningCurve(simulation, run.curve_seeds, baselines, interval_s, tracker, settings.steps)
     try:
         trained = learner_of(settings)(batch, settings, tracker, folder=folder, probe=partial(_reward_parts, run, batch), **start)
         began_s = time.perf_counter()

@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 
 ELASTIC_BASELINES = ("least_requests", "constant:4-1-4", "paper", "random")
 """What a run in an elastic market is compared with beside the autoscalers; the constant is the best in the default scenario."""
+RECORDED_BASELINES = ["tuned_autoscaler", "hpa", "always_on", "constant:4-1-4"]
+"""Fewer, since each episode lasts a day."""
 FLEET_BASELINES = ("tuned_autoscaler", "always_on", "random")
 """Behind a front door with a target, beside its own rules. A load balancer would replace the front door, and its reward."""
 
@@ -71,9 +73,7 @@ class RunConfig(Simulation):
                 f"sweep_metric must be a metric of this run, got {self.sweep_metric}; choose from {', '.join(metrics)}"
             )
         check_tables(self, self.table_episodes, "eval_seeds", self.eval_seeds, 1)
-        function = self.env.reward.function
-        if function and not isinstance(function, str):
-            raise ValueError(f"env.reward.function must be package.module:name, which a run can record, got {function!r}")
+        self._check_scenario()
         if self.seed == self.eval_first_seed:
             raise ValueError(f"seed must differ from eval_first_seed, got {self.seed} for both")
         if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]*", self.title):
@@ -91,6 +91,14 @@ class RunConfig(Simulation):
     @property
     def is_independent(self) -> bool:
         return getattr(self.agents, "independent", False)
+
+    def _check_scenario(self) -> None:
+        env = self.env
+        for key, function in (("reward.function", env.reward.function), ("buyers.choice", env.buyers and env.buyers.choice)):
+            if function and not isinstance(function, str):
+                raise ValueError(f"env.{key} must be package.module:name, which a run can record, got {function!r}")
+        if env.recorded and isinstance(self.agents, Learner):
+            Simulation(env=env.for_training(), market=self.market)  # checks the training days
 
     def _check_independent(self) -> None:
         conflicts = {
@@ -162,6 +170,7 @@ class RunConfig(Simulation):
             return [*OPEN_KINDS, *(f"constant:4-1-4-{level}" for level in levels), "random"]
         for_sessions = ("cache_aware", "sticky")  # without sessions both equal least_requests
         names = [*ELASTIC_KINDS, *ELASTIC_BASELINES, "cache_aware"] if self.market.elastic else KINDS
+        names = RECORDED_BASELINES if self.env.recorded and self.market.elastic else names
         names = [*OPEN_KINDS, *names] if self.market.payment else names
         return [name for name in names if self.env.has_sessions or name not in for_sessions]
 
@@ -218,7 +227,7 @@ class RunConfig(Simulation):
             costs = other.reward if self.market.payment else first.reward
             reward = replace(first.reward, gpu_cost=costs.gpu_cost, gpu_cost_spread=costs.gpu_cost_spread)
             others.append(replace(other, decision_interval_s=first.decision_interval_s, reward=reward))
-        return [Simulation(env=env, market=self.training_market).batch(**arguments) for env in (first, *others)]
+        return [Simulation(env=env.for_training(), market=self.training_market).batch(**arguments) for env in (first, *others)]
 
     def _first_quote(self) -> QuoteFunction:
         from wwwserve.agents.policies.policy import load

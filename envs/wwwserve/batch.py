@@ -21,7 +21,7 @@ from wwwserve.conf import ConfigError, import_named
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs import memory, tables
 from wwwserve.envs.scenario import Scenario, check, warn_if_superseded
-from wwwserve.envs.state import NETWORK_SIM, REQUEST_LOG, REWARD_TERMS, STATE, World, allocate
+from wwwserve.envs.state import NETWORK_SIM, REQUEST_LOG, REWARD_TERMS, STATE, STEP_TRADE, World, allocate
 from wwwserve.envs.step import PARTS, first_illegal_action, replace_masked, reset_networks, step_networks
 from wwwserve.former_names import upgrade_state
 from wwwserve.market.action import ACTION_NAMES, by_head
@@ -33,7 +33,7 @@ from wwwserve.market.payment import Sale
 from wwwserve.market.prefix_cache import MAX_ENTRIES
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.protocol import SPARE
-from wwwserve.market.quote_function import QuoteError, QuoteFunction, UserFunction, checked_call, compile_function
+from wwwserve.market.quote_function import Offer, QuoteError, QuoteFunction, UserFunction, checked_call, compile_function
 from wwwserve.market.quotes import QuoteFeatures
 from wwwserve.market.rng import derive_key
 from wwwserve.reward_parts import RewardParts
@@ -101,6 +101,8 @@ class BatchedMarket:
         if scenario.buyers and not terms.payment:
             raise ConfigError("market.payment: must be set for env.buyers, got null; use market=open, and no policy of a fleet")
         self._payment_rule = own_payment_rule(terms)
+        choice = scenario.buyers and scenario.buyers.choice
+        self._choice = _user_function("env.buyers.choice", choice, "offer") if choice else None
         self._made_of: dict[str, Any] = {"scenario": scenario, "terms": terms, "profiles": profiles, "networks": networks}
         self._made_of |= {
             "record": record,
@@ -167,6 +169,10 @@ class BatchedMarket:
             function = self._for_rules(self._payment_rule, Sale)
             for quoter in self.world.quoter:
                 put(quoter, "payment_function", function)
+        if self._choice:
+            function = self._for_rules(self._choice, Offer)
+            for chooser in self.world.chooser:
+                put(chooser, "function", function)
 
     def _for_rules(self, function: UserFunction, argument: type) -> Any:
         """Give a user's function the form that `call_function` takes."""
@@ -280,6 +286,9 @@ class BatchedMarket:
         for index in np.flatnonzero(self.world.quoter["payment_failures"])[:1].tolist():
             self.world.quoter["payment_failures"] = 0
             _repeat_failure(self._payment_rule, Sale(*self.world.quoter["failed_sale"][index].tolist()))
+        for index in np.flatnonzero(self.world.chooser["failures"])[:1].tolist():
+            self.world.chooser["failures"] = 0
+            _repeat_failure(self._choice, Offer(*self.world.chooser["failed_on"][index].tolist()))
 
     def _as_rows(self, actions: NDArray[Any]) -> NDArray[np.int64]:
         heads = actions.size / self._rewards.size
@@ -311,6 +320,7 @@ class BatchedMarket:
         if wrong >= 0:
             raise ValueError(self._say_wrong(wrong, flat[wrong]))
         presence = self._presence() if self._reward_function else {}  # before the step, which may start new episodes
+        traded = self.trade() if self._reward_function else {}
         if self._pool is None:
             self._step_share(0, self.networks, flat)
         else:
@@ -319,14 +329,14 @@ class BatchedMarket:
         self._warn_of_full_tables()
         if self._watches_caches:
             self._warn_of_full_caches()
-        if (self._has_user_quote or self._payment_rule) and self._made_of["compiled"]:
+        if (self._has_user_quote or self._payment_rule or self._choice) and self._made_of["compiled"]:
             self._raise_user_failure()
         if self.latency_weight:
             self.latencies.ravel()[:] = self.world.latency
         if self.terms.elastic:
             self.dollars.ravel()[:] = self.world.dollars
         if callable(self._reward_function):
-            self._reward_by(self._reward_function, RewardParts(self.named_parts(), presence))
+            self._reward_by(self._reward_function, RewardParts(self.named_parts(), presence | self._trade_since(traded)))
         elif self.latency_weight:
             self.latency_penalties.ravel()[:] = self.world.latency_penalty
 
@@ -343,6 +353,13 @@ class BatchedMarket:
 
     def _presence(self) -> dict[str, NDArray[Any]]:
         return {"present": np.arange(self.providers) < self.present()[:, None], "online": self._per_provider("node", "online") == 1}
+
+    def _trade_since(self, before: dict[str, NDArray[Any]]) -> dict[str, NDArray[Any]]:
+        """The trade of the last step, given `trade()` before it."""
+        after = to_array(self.world.step_trade, STEP_TRADE).reshape(self.networks, self.providers)
+        sales = (after["sales"] - before["sales"]).astype(np.float64)
+        revenue = after["revenue_micro"] / MICRO - before["revenue"]
+        return {"sales": sales, "revenue": revenue, "price": revenue / np.maximum(sales, 1.0), "markup": after["markup"]}
 
     def _reward_by(self, function: Callable[..., Any], parts: dict[str, NDArray[Any]]) -> None:
         """Take the rewards from a function of their parts by name, arrays (networks, providers)."""
@@ -367,8 +384,11 @@ class BatchedMarket:
                 return f"{who}: {name} must be one of the levels {allowed} that its action mask allows now, got {level}"
         raise AssertionError(f"{who}: action {action} is legal")
 
-    def outcomes(self) -> NDArray[Any]:
-        """One row a user request since each network's last reset (REQUEST_LOG of envs/wwwserve/state.py); needs record=True."""
+    def outcomes(self, *, copy: bool = True) -> NDArray[Any]:
+        """One row a user request since each network's last reset (REQUEST_LOG of envs/wwwserve/state.py); needs record=True.
+
+        copy   False: a single network may return a view, which later steps change
+        """
         log = self.world.setting[0]["log"] if hasattr(self.world.setting, "dtype") else self.world.setting[0].log
         if log == 0:
             raise ValueError("outcomes are not recorded; make the BatchedMarket with record=True")
@@ -378,7 +398,10 @@ class BatchedMarket:
         if (net["arrived"] > used).any():
             most = int(net["arrived"].max())
             raise ValueError(f"outcomes: {most} requests arrived in a network, and the record holds {rows}; shorten the episode")
-        return np.concatenate([to_array(self.world.log[n * rows : n * rows + used[n]], REQUEST_LOG) for n in range(self.networks)])
+        if not copy and self.networks == 1 and isinstance(self.world.log, np.ndarray):
+            return self.world.log[: used[0]]
+        parts = (self.world.log[n * rows : n * rows + used[n]] for n in range(self.networks))
+        return np.concatenate([part if isinstance(part, np.ndarray) else to_array(part, REQUEST_LOG) for part in parts])
 
     def _per_provider(self, table: str, name: str) -> NDArray[Any]:
         records = getattr(self.world, table)
@@ -481,13 +504,17 @@ def own_payment_rule(terms: MarketConfig) -> UserFunction | None:
     """Import the payment rule of a market if it is a user's."""
     if terms.payment is None or terms.payment in PAYMENT_RULES:
         return None
-    function = import_named("market.payment", terms.payment)
+    return _user_function("market.payment", terms.payment, "sale")
+
+
+def _user_function(key: str, given: str | UserFunction, argument: str) -> UserFunction:
+    function = import_named(key, given) if isinstance(given, str) else given
     if not inspect.isfunction(function):
-        raise ConfigError(f"market.payment: {terms.payment} must be a function, got {function!r}; write `def rule(sale): ...`")
+        raise ConfigError(f"{key}: {given} must be a function, got {function!r}; write `def rule({argument}): ...`")
     return function
 
 
-def _repeat_failure(function: UserFunction | None, argument: QuoteFeatures | Sale) -> None:
+def _repeat_failure(function: UserFunction | None, argument: QuoteFeatures | Sale | Offer) -> None:
     """Repeat a failed call of a compiled function in plain Python, which knows the line, and raise ConfigError."""
     assert function is not None
     with _as_config_error():

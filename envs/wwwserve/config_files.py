@@ -64,12 +64,14 @@ def with_overrides(env: Scenario, market: MarketConfig, overrides: Mapping[str, 
             values = with_value(values, key, value, merges=True)
         except ConfigError as error:
             raise ConfigError(str(error).replace(COMMAND_LINE, "overrides", 1)) from None
-    reward = values["env"]["reward"]
-    function = reward.pop("function") if isinstance(reward, dict) and callable(reward.get("function")) else None
+    functions = {}  # validation accepts only their names
+    for name, key in (("reward", "function"), ("buyers", "choice")):
+        section = values["env"][name]
+        if isinstance(section, dict) and callable(section.get(key)):
+            functions[name] = {key: section.pop(key)}
     checked = validate(Simulation, values, "overrides")
-    if function is None:
-        return checked.env, checked.market
-    return replace(checked.env, reward=replace(checked.env.reward, function=function)), checked.market
+    sections = {name: replace(getattr(checked.env, name), **function) for name, function in functions.items()}
+    return replace(checked.env, **sections), checked.market
 
 
 def scenario(name: str) -> Scenario:

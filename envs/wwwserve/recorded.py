@@ -4,12 +4,14 @@ import math
 from dataclasses import dataclass
 from functools import cache, lru_cache
 from pathlib import Path
+from typing import Annotated, Literal
 
 import numpy as np
 
 from wwwserve.conf import read_yaml, suggest
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.count_table import DAY_S, CountTable, read_counts
+from wwwserve.market.market_config import Range
 
 BUNDLED = "bundled"
 SPLITS = ("train", "test", "all")
@@ -18,6 +20,20 @@ _BY_CLIENT = "_clients"
 """Ends the name of a recording that has a column for each client of a service; it shares the service's split."""
 _TEST_SHARE = 0.3
 """Of the days in a user's file, the last ones."""
+STEP_S = 30.0
+"""Time for which a factor on the demand, recorded or of a wave, is constant."""
+_PEAK_S = 600.0
+
+
+@dataclass(frozen=True)
+class RecordedDemand:
+    """A factor on the providers' schedules that follows recorded counts in true time; each episode draws a day."""
+
+    source: str = BUNDLED  # all bundled services, one of their names, or a CSV file (docs/scenarios.md)
+    split: Literal["train", "test", "all"] | None = None  # null = train while `wwwserve train` learns, otherwise test
+    columns: tuple[str, ...] | None = None  # those that drive the providers, in this order; null = all
+    start_s: Annotated[float, Range(0.0, DAY_S - 1.0, "s")] = 0.0  # time into the day at which an episode begins
+    normalize: bool = True  # the mean factor is 1 in a recording's busiest 10 minutes; false: it is the recorded requests per s
 
 
 @dataclass(frozen=True, eq=False)
@@ -41,6 +57,68 @@ def days(source: str, split: str) -> list[Day]:
     errors   ValueError
     """
     return [day for recording in _recordings(source, split) for day in _days_of(recording, split)]
+
+
+def factors(demand: RecordedDemand, providers: int, until_s: float) -> np.ndarray:
+    """Return the factors of each possible episode, (episodes, providers or 1 if all are equal, steps of STEP_S).
+
+    errors   ValueError
+    """
+    split = demand.split or "test"
+    edges_s = demand.start_s + STEP_S * np.arange(math.ceil(until_s / STEP_S) + 1)
+    episodes = []
+    for recording in _recordings(demand.source, split):
+        table = _table(recording)
+        shares = _shares(recording, table.columns, demand.columns, providers)
+        peak = _peak_rate(table.counts @ shares.mean(axis=1), table.step_s)
+        windows = _windows(recording, split, demand.start_s + until_s)
+        rates = [_mean_rates(counts @ shares, table.step_s, edges_s) for counts in windows]
+        if not any(one.any() for one in rates):
+            raise ValueError(f"{recording}: has no requests in these episodes; choose another split, start_s or columns")
+        if not all(one.any() for one in rates):
+            warn_once(f"{recording}: days without requests are left out of split={split}")
+        episodes += [one / peak if demand.normalize else one for one in rates if one.any()]
+    return np.array(episodes)
+
+
+def _shares(recording: str, known: tuple[str, ...], chosen: tuple[str, ...] | None, providers: int) -> np.ndarray:
+    """Deal the columns to the providers in turn, or the providers to the columns; returns (columns, providers or 1)."""
+    for name in chosen or ():
+        if name not in known:
+            raise ValueError(f"{recording}: has no column {name}; {suggest(name, known)}")
+    indices = range(len(known)) if chosen is None else [known.index(name) for name in chosen]
+    if not indices:
+        raise ValueError("columns must name at least one, or be null for all, got []")
+    shares = np.zeros((len(known), providers))
+    for turn in range(max(len(indices), providers)):
+        shares[indices[turn % len(indices)], turn % providers] = 1.0
+    shares /= np.maximum(shares.sum(axis=1, keepdims=True), 1.0)
+    return shares[:, :1] if len(indices) == 1 else shares
+
+
+def _peak_rate(counts: np.ndarray, step_s: float) -> float:
+    bins = min(math.ceil(_PEAK_S / step_s), len(counts))
+    return float(np.convolve(counts, np.ones(bins), "valid").max() / (bins * step_s))
+
+
+def _windows(recording: str, split: str, span_s: float) -> list[np.ndarray]:
+    """Join successive days of a split into counts that last at least `span_s`."""
+    available = _days_of(recording, split)
+    day_s = len(available[0].counts) * available[0].step_s
+    needed = math.ceil(span_s / day_s)
+    if needed > len(available):
+        hours = f"{len(available) * day_s / 3600:.4g} h in split={split}, and an episode needs {span_s / 3600:.4g} h"
+        warn_once(f"{recording}: has {hours}, so its demand repeats")
+    return [
+        np.concatenate([available[index % len(available)].counts for index in range(first, first + needed)])
+        for first in range(max(len(available) - needed, 0) + 1)
+    ]
+
+
+def _mean_rates(counts: np.ndarray, step_s: float, edges_s: np.ndarray) -> np.ndarray:
+    """Resample counts, (bins, providers), to requests per s between `edges_s`, (providers, steps), keeping their sum."""
+    totals = np.pad(counts, ((1, 0), (0, 0))).cumsum(axis=0)
+    return np.diff([np.interp(edges_s, step_s * np.arange(len(totals)), total) for total in totals.T]) / STEP_S
 
 
 def _recordings(source: str, split: str) -> list[str]:

@@ -22,6 +22,10 @@ def _collect_parts(world: SimTables, index: int, now: float, parts: Any) -> None
     parts[index, WEALTH] = (wealth - driver.balance_mark) / 1e6
     parts[index, ENERGY] = engine.executed_tokens - driver.tokens_mark
     world.dollars[index] = driver.dollars - driver.dollars_mark
+    trade = world.step_trade[index]
+    trade.sales = driver.sales
+    trade.revenue_micro = driver.revenue_micro
+    trade.markup = world.node[index].markup
     driver.attained = driver.missed = 0
     driver.balance_mark, driver.tokens_mark, driver.dollars_mark = wealth, engine.executed_tokens, driver.dollars
 

@@ -11,6 +11,7 @@ from wwwserve.conf import suggest
 from wwwserve.conf.roofline import advice_for_unknown
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs import lengths, traces
+from wwwserve.envs.recorded import RecordedDemand, factors
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.demand import FLOOR_HEADROOM, TARGET_ATTAINMENT
 from wwwserve.market.autoscaler.reserve import HEADROOM
@@ -33,12 +34,15 @@ LEAST_BLOCKS = 8
 """Least KV blocks of an engine (market/profile.py)."""
 _TOLERATED_CUT = 0.05
 """Share of a trace's prompt or output tokens that may be truncated without a warning."""
+_DRAIN_SHARE = 0.3
+"""Share of an episode, or of an hour, that may pass without arrivals at its end without a warning."""
 RewardFunction = Callable[[dict[str, np.ndarray]], Any]
 """Maps the parts of rewards by name, each (networks, providers), to rewards of that shape."""
 if TYPE_CHECKING:  # a program may give the function itself, and a file only its name
     _Function = str | RewardFunction
+    _ChoiceFunction = str | Callable[[Any], float]
 else:
-    _Function = str
+    _Function = _ChoiceFunction = str
 
 
 def require(holds: bool, rule: str) -> None:
@@ -110,7 +114,7 @@ class Demand:
     shift_s: Time = 0.0  # each provider begins the schedule at a random time up to this
     interarrival_cv: Annotated[float, Range(0.05, 20.0, "ratio")] = 1.0  # coefficient of variation of gaps; 1 = Poisson
     burst: Burst | None = None
-    trace: str | None = None  # file of arrival_s, prompt_tokens, output_tokens (docs/traces.md); instead of schedule and lengths
+    trace: str | None = None  # file of arrival_s, prompt_tokens, output_tokens (docs/scenarios.md); instead of schedule and lengths
     sessions: bool = False  # read conversations from the trace
     trace_format: traces.TraceFormat | None = None  # its columns, time unit and hash block size; null = inferred
     model: str | None = None  # model that the requests name; null = their provider's own, or any if it has no name
@@ -227,6 +231,9 @@ class Buyers:
     share: Annotated[float, Range(0.001, 1.0, "share")] = 1.0  # of all requests; the others come from the providers' own users
     differentiation: Credits = 0.0  # scale of a user's random taste for each provider and for leaving; 0 = perfect substitutes
     latency_cost: Annotated[float, Range(0.0, 1e6, "credits/s")] = 0.0  # of waiting for the whole answer
+    choice: _ChoiceFunction | None = (
+        None  # package.module:name, or a function: the utility of an Offer; null = its expected surplus
+    )
 
     def __post_init__(self) -> None:
         low, high = self.value
@@ -327,6 +334,7 @@ class Scenario:
     engine_slowdown_spread: Annotated[float, Range(1.0, 10.0, "ratio")] = 1.0  # each episode draws it up to this factor off
     max_in_flight: Count | None = None  # a load balancer rejects requests beyond this many per engine
     buyers: Buyers | None = None  # paying users, who choose a provider by its price or leave
+    recorded: RecordedDemand | None = None
 
     @property
     def steps(self) -> int:
@@ -363,6 +371,20 @@ class Scenario:
         admission = has_objectives if limits.admission is None else limits.admission
         return replace(self, limits=OwnerLimits(admission=admission, reject_set_back=limits.reject_set_back))
 
+    def for_training(self) -> "Scenario":
+        """Recorded demand comes from the training days, unless a split is named."""
+        if self.recorded is None or self.recorded.split:
+            return self
+        return replace(self, recorded=replace(self.recorded, split="train"))
+
+    def schedule_of(self, group: Group) -> list[tuple[float, float, float]]:
+        """Under recorded demand, a schedule is cut or its last piece extended, so that it ends with the arrivals."""
+        schedule = group.demand.schedule
+        if self.recorded is None:
+            return schedule
+        kept = [piece for piece in schedule[:-1] if piece[0] < self.arrivals_until_s]
+        return [*kept, (max(self.arrivals_until_s, group.demand.shift_s), *schedule[len(kept)][1:])]
+
     def each_group(self) -> "list[Scenario]":
         """Split a scenario that draws its fleets into the largest fleet of each group, at the peak of its wave."""
         wave = self.wave and replace(self.wave, depth=(0.0, 0.0))
@@ -386,6 +408,9 @@ class Scenario:
         if self.draw:
             is_generated = not any(group.demand.trace for group in self.providers) and not (self.wave and self.wave.curves)
             require(is_generated, "draw must be null where a demand has a trace or the wave has curves; remove one of the two")
+        has_other_course = self.wave or self.draw or any(group.demand.trace for group in self.providers)
+        rule = "must be null where wave, draw or a demand's trace is set; set one of the two to null"
+        require(not (self.recorded and has_other_course), f"recorded {rule}")
         require(not (self.front_door and self.low_effort), "front_door must be null where low_effort is set; remove one of the two")
         require(
             not (self.front_door and self.model_names), "front_door must be null where providers have models; remove one of the two"
@@ -467,6 +492,39 @@ def _warn_of_objectives(key: str, kind: WorkloadClass, prompt: float, output: fl
             )
 
 
+def _check_schedules(scenario: Scenario) -> None:
+    """Refuse schedules that outlast the episode, and warn of demand that ends well before it."""
+    horizon_s, until_s = scenario.horizon_s, scenario.arrivals_until_s
+    if scenario.recorded:
+        try:
+            factors(scenario.recorded, scenario.population, until_s)
+        except ValueError as error:
+            raise ValueError(f"recorded cannot be used: {error}") from None
+    if horizon_s - until_s > max(
+        _DRAIN_SHARE * min(horizon_s, 3600.0), *(2.0 * kind.slo_s for kind in scenario.workloads.values())
+    ):
+        warn_once(
+            f"env.arrivals_until_s: no request arrives after {until_s:g} s of horizon_s = {horizon_s:g}; raise it to keep demand"
+        )
+    for index, group in enumerate(scenario.providers):
+        if scenario.recorded or not group.demand.schedule:
+            continue
+        key = f"providers.{index}.demand.schedule"
+        last_s, _, last_rate = group.demand.schedule[-1]
+        require(last_s <= horizon_s, f"{key} must end within horizon_s = {horizon_s:g}, got {last_s:g}")
+        if last_rate > 0.0 and not group.demand.trace and last_s < min(until_s, group.availability.leave_s or until_s):
+            advice = f"extend it, or end it with [{until_s:g}, 0, 0] if that is meant"
+            warn_once(f"env.{key}: ends at {last_s:g} s, before arrivals_until_s = {until_s:g}, and so does its demand; {advice}")
+
+
+def _warn_of_short_trace(key: str, trace: str, dealt: list[np.ndarray], until_s: float) -> None:
+    last_s = max((rows[-1, 0] for rows in dealt if len(rows)), default=0.0)
+    mean_gap_s = last_s / max(sum(map(len, dealt)), 1)
+    if until_s - last_s > max(0.1 * until_s, 10.0 * mean_gap_s) and not trace.endswith(traces.ARRAY_SUFFIX):  # of `plan`
+        advice = "shorten the episode, or use a longer trace"
+        warn_once(f"env.{key}: has no request from {last_s:g} s to arrivals_until_s = {until_s:g}; {advice}")
+
+
 def check(scenario: Scenario, profiles: Mapping[str, EngineProfile]) -> None:
     """Check a scenario against its horizon and against the profiles and traces that it names.
 
@@ -484,9 +542,8 @@ def check(scenario: Scenario, profiles: Mapping[str, EngineProfile]) -> None:
     max_context = BLOCK_TOKENS * min(engine.kv_blocks for engine in engines)
     for name, kind in scenario.workloads.items():
         _check_feasible(f"workloads.{name}", kind, min(decode_s(engine, 1, 1) for engine in engines), max_context)
+    _check_schedules(scenario)
     for i, group in enumerate(scenario.providers):
-        last_s = group.demand.schedule[-1][0] if group.demand.schedule else 0.0
-        require(last_s <= horizon_s, f"providers.{i}.demand.schedule must end within horizon_s = {horizon_s:g}, got {last_s:g}")
         dealt = None
         if group.demand.trace is not None:
             try:
@@ -494,6 +551,7 @@ def check(scenario: Scenario, profiles: Mapping[str, EngineProfile]) -> None:
                 dealt = traces.played_rows(group.demand.trace, group.count, until_s, limit, group.demand.trace_format)
             except ValueError as error:
                 raise ValueError(f"providers.{i}.demand.trace cannot be used: {error}") from None
+            _warn_of_short_trace(f"providers.{i}.demand.trace", group.demand.trace, dealt, until_s)
         for name in group.workloads:
             key, kind = f"workloads.{name}", scenario.workloads[name]
             if dealt:

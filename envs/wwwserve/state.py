@@ -21,6 +21,7 @@ from wwwserve.market.membership import MEMBER
 from wwwserve.market.profile import PROFILE
 from wwwserve.market.provider import PROVIDER
 from wwwserve.market.queues import MESSAGE, Limits, Message, Network, Request
+from wwwserve.market.quote_function import Offer
 from wwwserve.market.quotes import QUOTER, REPUTATION, Tables
 from wwwserve.market.tables import World
 
@@ -56,6 +57,7 @@ class SimConfig(Limits):
     gpu_cost_spread: float
     wave_points: int  # of each curve in the table `wave`; 0 = no wave
     wave_curves: int
+    wave_rows: int  # of each curve: one for all providers, or one for each
     wave_any_phase: int
     wave_level: Annotated[list[float], 2]  # this and the next two: low and high, as in scenario.Wave
     wave_depth: Annotated[list[float], 2]
@@ -300,7 +302,7 @@ class Outcome:
     shared_tokens: int  # of its prompt, with the session's turn before
     seller: int  # the peer that answered it, or the choice of a paying user; -1 = none
     price: float  # credits paid to the seller
-    buyer: int  # 1: of a paying user, who has left if there is no seller
+    buyer: int  # 1: of a paying user, who has left if there is no executor, and was turned away if there is only no seller
     value: float  # credits that the seller's answer is worth to that user; without a seller, the most that any is worth
 
 
@@ -319,6 +321,25 @@ class RewardTerms:
 
 
 REWARD_TERMS = dtype_of(RewardTerms)
+
+
+class Chooser:
+    """Calls a user's choice function for the paying users of a network."""
+
+    function: int  # as `call_function` takes it; 0 = the built-in choice
+    failures: int  # calls that gave no finite utility
+    failed_on: Annotated[list[float], len(Offer._fields)]
+
+
+class StepTrade:
+    """A provider's totals and markup at the end of the last step; unlike the driver's, they outlast an automatic reset."""
+
+    sales: int
+    revenue_micro: int
+    markup: float
+
+
+STEP_TRADE = dtype_of(StepTrade)
 
 
 class SimTables(Tables, Protocol):
@@ -341,6 +362,8 @@ class SimTables(Tables, Protocol):
     fleet: Sequence[FleetDemand]
     empty_fleet: Sequence[FleetDemand]
     reward_terms: Sequence[RewardTerms]
+    step_trade: Sequence[StepTrade]
+    chooser: Sequence[Chooser]
     latency: MutableSequence[float]
     latency_penalty: MutableSequence[float]
     dollars: MutableSequence[float]
@@ -416,6 +439,8 @@ def allocate(
     tables["mix"] = allocate_records(MIX, networks * len(static["kind"]), compiled)
     tables["empty_fleet"] = allocate_records(DEMAND, 1, compiled)
     tables["reward_terms"] = allocate_records(REWARD_TERMS, everyone, compiled)
+    tables["step_trade"] = allocate_records(STEP_TRADE, everyone, compiled)
+    tables["chooser"] = allocate_records(dtype_of(Chooser), networks, compiled)
     tables["quoter"] = allocate_records(QUOTER, everyone, compiled)
     tables |= {name: column(everyone, compiled) for name in ("wake", "latency", "latency_penalty", "dollars")}
     return World(**static, **tables)

@@ -7,10 +7,22 @@ from typing import Any
 
 import numpy as np
 
-from wwwserve.envs import lengths, traces
+from wwwserve.envs import lengths, recorded, traces
 from wwwserve.envs.curves import drawn_curves
 from wwwserve.envs.fleets import goodput_rps
-from wwwserve.envs.scenario import UNITS, Burst, Buyers, Draw, FrontDoor, Group, LowEffort, OwnerLimits, Scenario, WorkloadClass
+from wwwserve.envs.scenario import (
+    UNITS,
+    Burst,
+    Buyers,
+    Draw,
+    FrontDoor,
+    Group,
+    LowEffort,
+    OwnerLimits,
+    Scenario,
+    Wave,
+    WorkloadClass,
+)
 from wwwserve.envs.state import PROVIDER_SPEC, QUANTILE, RENT, SIM_CONFIG, STATE, TRACE, WORKLOAD_CLASS
 from wwwserve.market import provider
 from wwwserve.market.action import TIER_NAMES
@@ -48,6 +60,8 @@ def static_tables(
     for group in scenario.providers:
         values = _spec_values(group, terms) | {"coalition": coalitions.index(group.endowment.coalition)}
         options = (("profile", names, group.profiles), ("region", regions, group.regions), ("class", kinds, group.workloads))
+        schedule = scenario.schedule_of(group)
+        values["segments"] = len(schedule)
         values["named_model"] = models.index(group.demand.model)
         for key, table, wanted in (*options, ("model", models, group.models or [])):
             values |= {f"{key}_first": len(choice), f"{key}_count": len(wanted)}
@@ -57,7 +71,7 @@ def static_tables(
             values |= {"trace_first": sum(map(len, trace_rows)), "trace_count": len(mine)}
             is_unscheduled = group.demand.trace and not (len(mine) and group.demand.schedule)  # without rows it has no demand
             changes = {"segments": 0, "shift_s": 0.0} if is_unscheduled else {}
-            _fill_spec(spec[len(trace_rows)], values | changes, group.demand.schedule)
+            _fill_spec(spec[len(trace_rows)], values | changes, schedule)
             trace_rows.append(np.add(mine, (0, 0, 0, numbered, 0)) if group.demand.sessions else np.pad(mine, ((0, 0), (0, 2))))
     tables = _length_tables([scenario.workloads[name].lengths for name in kinds])
     made = {
@@ -67,7 +81,7 @@ def static_tables(
         "choice": np.array(choice, np.int64),
         "profiles": _table(PROFILE, [asdict(profiles[n]) for n in names]),
         "rent": _table(RENT, [asdict(profiles[n]) for n in names]),
-        "wave": _wave_shapes(scenario).ravel() if scenario.wave else np.ones(1),
+        "wave": _wave_shapes(scenario).ravel() if scenario.wave or scenario.recorded else np.ones(1),
         "kind": _table(WORKLOAD_CLASS, [_kind_row(scenario.workloads[name], i) for i, name in enumerate(kinds)]),
         "trace": _trace_table(trace_rows),
         "length": _table(QUANTILE, [dict(zip(QUANTILE.names or (), row, strict=True)) for row in tables.reshape(-1, 3).tolist()]),
@@ -127,7 +141,6 @@ def _spec_values(group: Group, terms: MarketConfig) -> dict[str, Any]:
     demand, online, endowment = group.demand, group.availability, group.endowment
     burst = demand.burst or Burst(1.0, 1.0, 1.0)
     return {
-        "segments": len(demand.schedule),
         "of_capacity": UNITS.index(demand.unit),
         "group_count": group.count,
         "shift_s": demand.shift_s,
@@ -164,9 +177,21 @@ def latency_weight(scenario: Scenario, terms: MarketConfig) -> float:
 
 
 def _wave_shapes(scenario: Scenario) -> np.ndarray:
+    """Return the curves of which each episode draws one, (curves, providers or 1, points)."""
+    if scenario.recorded:
+        return recorded.factors(scenario.recorded, scenario.population, scenario.arrivals_until_s)
     if scenario.wave is None:
-        return np.zeros((0, 0))
-    return drawn_curves() if scenario.draw else scenario.wave.shapes
+        return np.zeros((0, 1, 0))
+    return (drawn_curves() if scenario.draw else scenario.wave.shapes)[:, None]
+
+
+def _recorded_means(scenario: Scenario) -> np.ndarray:
+    """Return the mean factor of recorded demand, (groups, curves); 1 without it."""
+    if not scenario.recorded:
+        return np.ones((len(scenario.providers), 1))
+    means = _wave_shapes(scenario).mean(axis=2) * np.ones(scenario.population)
+    bounds = np.cumsum([group.count for group in scenario.providers])[:-1]
+    return np.array([part.mean(axis=1) for part in np.split(means, bounds, axis=1)])
 
 
 def front_door_of(scenario: Scenario, dispatch: str) -> FrontDoor | None:
@@ -196,9 +221,12 @@ def _limits_values(scenario: Scenario, dispatch: str) -> dict[str, Any]:
 
 def _wave_values(scenario: Scenario) -> dict[str, Any]:
     wave = scenario.wave
-    curves, points = _wave_shapes(scenario).shape
+    curves, rows, points = _wave_shapes(scenario).shape
+    has_fixed_phase = scenario.recorded or (wave and wave.curves)
+    if scenario.recorded:
+        wave = Wave(level=(1.0, 1.0), depth=(1.0, 1.0), period_s=(points * recorded.STEP_S,) * 2)
     ranges = {f"wave_{key}": getattr(wave, key, (0.0, 0.0)) for key in ("level", "depth", "period_s")}
-    return ranges | {"wave_curves": curves, "wave_points": points, "wave_any_phase": int(not (wave and wave.curves))}
+    return ranges | {"wave_curves": curves, "wave_rows": rows, "wave_points": points, "wave_any_phase": int(not has_fixed_phase)}
 
 
 def _setting(
@@ -266,7 +294,7 @@ def mean_requests(scenario: Scenario, profiles: dict[str, EngineProfile]) -> flo
     if scenario.draw:
         return max(mean_requests(one, profiles) for one in scenario.each_group())
     total = 0.0
-    for group in scenario.providers:
+    for group, factors in zip(scenario.providers, _recorded_means(scenario), strict=True):
         if group.demand.trace:
             total += sum(map(len, _trace_rows(scenario, group)))
             continue
@@ -274,8 +302,8 @@ def mean_requests(scenario: Scenario, profiles: dict[str, EngineProfile]) -> flo
         if group.demand.unit != "requests_per_s":
             kind = scenario.workloads[group.workloads[0]]
             unit = float(np.mean([_requests_per_s(profiles[name], kind, group.demand.unit, 0.0) for name in group.profiles]))
-        unit *= sum(scenario.wave.level) / 2 if scenario.wave else 1.0
-        until_s, low, high = np.array(group.demand.schedule).T
+        unit *= sum(scenario.wave.level) / 2 if scenario.wave else float(factors.mean())
+        until_s, low, high = np.array(scenario.schedule_of(group)).T
         total += group.count * _turns(scenario, group) * unit * float(np.diff(until_s, prepend=0.0) @ (low + high)) / 2
     return total
 
@@ -333,7 +361,7 @@ def most_requests(scenario: Scenario, profiles: dict[str, EngineProfile]) -> int
     if scenario.draw:
         return max(most_requests(one, profiles) for one in scenario.each_group())
     total = 0.0
-    for group in scenario.providers:
+    for group, factors in zip(scenario.providers, _recorded_means(scenario), strict=True):
         if group.demand.trace:
             total += sum(map(len, _trace_rows(scenario, group)))
             continue
@@ -344,9 +372,12 @@ def most_requests(scenario: Scenario, profiles: dict[str, EngineProfile]) -> int
         burst = group.demand.burst
         # An episode that is all burst is the worst case of a modulated process.
         unit *= burst.factor * (burst.burst_s + burst.calm_s) / (burst.factor * burst.burst_s + burst.calm_s) if burst else 1.0
-        unit *= scenario.wave.peak if scenario.wave else 1.0
+        unit *= scenario.wave.peak if scenario.wave else float(factors.max())
+        schedule = group.demand.schedule
+        if scenario.recorded:  # its requests may all fall into the highest piece
+            schedule = [(scenario.arrivals_until_s, 0.0, max(high for _, _, high in schedule))]
         begin = 0.0
-        for until, _, high in group.demand.schedule:
+        for until, _, high in schedule:
             total += group.count * _turns(scenario, group) * unit * high * (until - begin)
             begin = until
     spread = max(50.0, *(8.0 * group.demand.interarrival_cv for group in scenario.providers))

@@ -1,4 +1,4 @@
-"""Finds the conversations in a trace: by a column `session`, or by Mooncake's `hash_ids` (docs/traces.md)."""
+"""Finds the conversations in a trace: by a column `session`, or by Mooncake's `hash_ids` (docs/scenarios.md)."""
 
 import logging
 import re

@@ -1,4 +1,4 @@
-"""Reads recorded request traces, and distributes their requests to providers; docs/traces.md describes the files."""
+"""Reads recorded request traces, and distributes their requests to providers; docs/scenarios.md describes the files."""
 
 import codecs
 import csv
@@ -291,7 +291,7 @@ def _deal(path: str | Path, count: int, trace: _Trace, *more: np.ndarray) -> lis
 def load(path: str | Path) -> np.ndarray:
     """Read a trace.
 
-    path      a name of `names`, or a file of one of the forms in docs/traces.md
+    path      a name of `names`, or a file of one of the forms in docs/scenarios.md
     returns   (requests, 3) float64: arrival (s, not falling), prompt tokens, output tokens (>= 1)
     errors    ValueError naming file, row, column, rule and value
     """

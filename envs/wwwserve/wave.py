@@ -2,13 +2,11 @@
 
 from collections.abc import Sequence
 
+from wwwserve.envs.recorded import STEP_S
 from wwwserve.envs.state import SimNetwork, SimTables
 from wwwserve.market.jit import jit
 from wwwserve.market.queues import EPISODE
 from wwwserve.market.rng import uniform
-
-STEP_S = 30.0
-"""Time for which the factor of a wave is constant."""
 
 
 @jit
@@ -24,13 +22,14 @@ def draw_wave(world: SimTables, network: SimNetwork) -> None:
     network.wave_depth = _between(setting.wave_depth, uniform(network.key, EPISODE, 2))
     network.wave_period_s = _between(setting.wave_period_s, uniform(network.key, EPISODE, 3))
     network.wave_phase = setting.wave_any_phase * uniform(network.key, EPISODE, 4)
-    network.wave_first = setting.wave_points * int(setting.wave_curves * uniform(network.key, EPISODE, 5))
+    network.wave_first = setting.wave_points * setting.wave_rows * int(setting.wave_curves * uniform(network.key, EPISODE, 5))
 
 
 @jit
-def wave_factor(world: SimTables, network: SimNetwork, now: float) -> float:
-    """The factor on all arrival rates of a network at a time."""
+def wave_factor(world: SimTables, network: SimNetwork, now: float, provider: int = 0) -> float:
+    """The factor on the arrival rate of a provider, by its index in the network, at a time."""
     points = world.setting[0].wave_points
     place = points * (STEP_S * int(now / STEP_S) / network.wave_period_s + network.wave_phase)
-    here, there = world.wave[network.wave_first + int(place) % points], world.wave[network.wave_first + (int(place) + 1) % points]
+    first = network.wave_first + points * min(provider, world.setting[0].wave_rows - 1)
+    here, there = world.wave[first + int(place) % points], world.wave[first + (int(place) + 1) % points]
     return network.wave_level * (1.0 + network.wave_depth * (here + (place - int(place)) * (there - here) - 1.0))

@@ -64,7 +64,7 @@ def next_arrival_s(w, g, now):
             rate *= _burst_weight(spec, driver.bursting)
             end = min(end, driver.toggle_s)
         if setting.wave_points > 0:
-            rate *= wave_factor(w, w.net[w.node[g].network], t)
+            rate *= wave_factor(w, w.net[w.node[g].network], t, g - w.node[g].first)
             end = min(end, STEP_S * (int(t / STEP_S) + 1))
         if rate * (end - t) >= left:
             t += left / rate

@@ -73,3 +73,50 @@ def test_compiled_rules_equal_plain_ones():
 def test_buyers_need_a_payment_rule():
     with pytest.raises(ConfigError, match=r"env\.buyers.*market=open"):
         Simulation(env=scenario("buyers"), market=terms("elastic")).batch()
+
+
+@pytest.mark.parametrize(("policy", "target"), [("always_on", 0.99), ("constant:4-1-0-3", 0.99), ("tuned_autoscaler", None)])
+def test_users_who_return_after_a_pause_are_served(policy, target):
+    overrides = {"env.horizon_s": 2400, "env.arrivals_until_s": 2400, "env.limits.target_attainment": target}
+    overrides |= {
+        "env.providers.0.releasable": 1,
+        "env.providers.0.demand.schedule": [[100, 0.6, 0.6], [1500, 0, 0], [2400, 0.6, 0.6]],
+    }
+    batch = game(overrides | {"env.buyers.value": [1, 1]}, 4)
+    play_episodes(batch, load(policy))
+    log = batch.outcomes()
+    assert (log["latency_s"] <= log["slo_s"])[(log["arrival_s"] > 1800) & (log["arrival_s"] < 2300)].mean() > 0.95
+
+
+def test_users_without_an_offer_count_as_misses():
+    batch = game({"env.buyers.share": 0.5})
+    result = run_episodes(batch, load("local_only"), 0).played["local_only"]
+    assert result.metrics["slo_attainment"] == pytest.approx(0.5, abs=0.05)
+
+
+def loyal_half(offer):
+    if offer.markup > 7:
+        return 1 / (offer.tier - 1)
+    return offer.draw - 0.5 if offer.seller == offer.origin else -1.0
+
+
+@pytest.mark.parametrize(("choice", "compiled"), [(loyal_half, True), (f"{__name__}:loyal_half", False)])
+def test_a_choice_function_decides_where_users_buy_and_its_failure_names_the_line(choice, compiled):
+    batch = game({"env.buyers.choice": choice, "env.buyers.value": [0, 0]}, compiled=compiled)
+    for _ in range(8):
+        batch.step(np.array([[4, 1, 4, 0], [4, 1, 4, 12]]))
+    log = batch.outcomes()
+    sold = log[log["seller"] >= 0]
+    assert np.array_equal(sold["seller"], sold["origin"]) and len(sold) / len(log) == pytest.approx(0.5, abs=0.1)
+    with pytest.raises(ValueError, match=r"test_buyers.py:\d+: choice function loyal_half fails with ZeroDivisionError"):
+        batch.step(np.array([[4, 1, 4, 14]] * 2))
+
+
+def test_a_reward_function_looks_up_the_trade_of_each_step_across_resets():
+    steps = []
+    made = game({"env.reward.function": lambda parts: steps.append(parts) or parts["sales"] * parts["price"]})
+    batch = Simulation(env=made.scenario, market=made.terms).batch()
+    for _ in range(batch.steps_per_episode + 2):
+        batch.step(np.array([[4, 1, 4, 1], [4, 1, 4, 3]]))
+        assert batch.rewards == pytest.approx(steps[-1]["wealth"]) and batch.rewards == pytest.approx(steps[-1]["revenue"])
+        assert steps[-1]["markup"].tolist() == [[1, 2]] and "sales" not in list(steps[-1])

@@ -2,9 +2,14 @@
 
 from pathlib import Path
 
+import numpy as np
 import pytest
 
+from wwwserve import ConfigError, RunConfig, Simulation, configure, load, scenario, terms
+from wwwserve.agents.evaluation.episodes import play_episodes
+from wwwserve.conf.validation import warn_once
 from wwwserve.envs import recorded
+from wwwserve.envs.config_files import with_overrides
 
 
 def write(folder: Path, text: str) -> str:
@@ -58,3 +63,58 @@ def test_exports_of_grafana_and_spreadsheets_give_the_same_counts(tmp_path, text
 def test_gaps_and_bad_rows_are_reported_with_their_line(tmp_path, text, message):
     with pytest.raises(ValueError, match=f"counts.csv: .*{message}"):
         recorded.days(write(tmp_path, text), "test")
+
+
+def simulation(name, overrides):
+    warn_once.cache_clear()
+    env, market = with_overrides(scenario(name), terms("open"), {f"env.{key}": value for key, value in overrides.items()})
+    return Simulation(env=env, market=market)
+
+
+def test_columns_drive_providers_in_true_time_and_repeat_with_a_warning(tmp_path, caplog):
+    source = write(tmp_path, "t_s,a,b,c\n0,1000,0,9\n300,0,400,9")
+    overrides = {"recorded": {"source": source, "columns": ["a", "b"], "normalize": False, "start_s": 300}}
+    overrides |= {"horizon_s": 900, "arrivals_until_s": 900, "providers.0.count": 3}
+    overrides |= {"providers.0.demand": {"unit": "requests_per_s", "schedule": [[60, 1, 1]]}}
+    batch = simulation("recorded", overrides).batch(record=True, autoreset=False)
+    play_episodes(batch, load("local_only"))
+    log = batch.outcomes()
+    counts = np.histogram2d(log["origin"], log["arrival_s"], (range(4), range(0, 901, 300)))[0]
+    assert counts == pytest.approx(np.array([[0, 500, 0], [400, 0, 400], [0, 500, 0]]), rel=0.15)
+    assert "its demand repeats" in caplog.text
+
+
+def test_a_week_follows_its_recording_and_peaks_at_the_schedule():
+    (week,) = recorded.factors(recorded.RecordedDemand("servegen_m_large_clients", "all"), 12, 7 * 86_400)
+    counts = np.concatenate([day.counts.sum(axis=1) for day in recorded.days("servegen_m_large_clients", "all")])
+    assert week.mean(axis=0)[::20] == pytest.approx(counts / counts.max())
+
+
+def test_a_run_trains_and_evaluates_on_different_days_of_a_file_beside_its_scenario(tmp_path):
+    write(tmp_path, "hour,a\n0,1\n24,4")
+    (tmp_path / "own.yaml").write_text("defaults: [recorded]\nrecorded: {source: counts.csv}")
+    run = configure(RunConfig, [f"env={tmp_path / 'own.yaml'}", "agents.networks=1"])
+    assert [np.mean(batch.world.wave) for batch in (run.training_batch(0, 1), run.batch())] == pytest.approx([0.25, 1.0])
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "meant"), [("source", "azure_code", "azure2024_code"), ("columns", ["request"], "requests")]
+)
+def test_an_unknown_recording_or_column_suggests_the_nearest(key, value, meant):
+    with pytest.raises(ConfigError, match=f"did you mean {meant}"):
+        simulation("recorded", {f"recorded.{key}": value})
+
+
+@pytest.mark.parametrize(
+    ("name", "keys", "cause"),
+    [
+        ("tiny", ["horizon_s", "arrivals_until_s"], "providers.1.demand.schedule"),
+        ("waves", ["horizon_s"], "arrivals_until_s"),
+        ("trace-azure", ["horizon_s", "arrivals_until_s"], "providers.0.demand.trace"),
+    ],
+)
+def test_demand_that_ends_before_the_episode_is_reported(name, keys, cause, caplog):
+    simulation(name, {})
+    assert not caplog.text
+    simulation(name, dict.fromkeys(keys, 4800))
+    assert f"env.{cause}:" in caplog.text

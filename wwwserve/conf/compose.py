@@ -32,6 +32,9 @@ OmegaConf.register_new_resolver("folder_name", lambda text: re.sub(r"[^\w.=-]+",
 OmegaConf.register_new_resolver(  # ${elastic:A,B} is A in an elastic market, and B in others
     "elastic", lambda new, old, *, _root_: new if _is_elastic(_root_) else old, replace=True
 )
+OmegaConf.register_new_resolver(  # ${recorded:A,B} is A under recorded demand, and B otherwise
+    "recorded", lambda days, other, *, _root_: days if OmegaConf.select(_root_, "env.recorded") else other, replace=True
+)
 
 
 def _is_elastic(values: DictConfig) -> bool:

@@ -51,7 +51,8 @@ def resolve_paths(values: Any, file: Path, key: str = "") -> Any:
         return with_model(values, lambda model: _resolve(model, file, key, _Evidence.EXISTS))
     is_program = (name in _COMMANDS or name == "python") and "/" in values
     is_reserve_folder = name == "reserve" and values not in {"formula", "learned"}
-    if is_program or is_reserve_folder or (name in _NAMES_OR_FILES and Path(values).suffix):
+    may_be_file = name in _NAMES_OR_FILES or key.endswith("recorded.source")
+    if is_program or is_reserve_folder or (may_be_file and Path(values).suffix):
         return _resolve(values, file, key, _Evidence.EXISTS)
     if name in _POLICIES:
         folder = re.split(r"[:+]", values)[0]  # held levels or a quote function may follow

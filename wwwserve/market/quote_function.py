@@ -1,4 +1,4 @@
-"""Quote functions as policies carry them, and calls of users' quote functions and payment rules, plain or compiled."""
+"""Quote functions as policies carry them, and calls of users' quote, payment and choice functions, plain or compiled."""
 
 import functools
 import math
@@ -6,19 +6,40 @@ import re
 import traceback
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 from wwwserve.market.payment import Sale
 from wwwserve.market.quotes import WEIGHT_NAMES, QuoteFeatures
 
+
+class Offer(NamedTuple):
+    """What a paying user knows about one seller that has room. All values are floats, and money is in credits."""
+
+    ask: float  # the seller's price for this request
+    markup: float  # that the seller's policy has set
+    value: float  # of an answer in time from this seller, tastes included
+    miss_chance: float  # that the answer misses an objective
+    latency_s: float  # forecast time to the last token
+    surplus: float  # what the built-in choice makes of this offer
+    draw: float  # the user's rank in the range of `buyers.value`: uniform between 0 and 1, and the same for all sellers
+    seller: float  # index of the seller
+    origin: float  # index of the provider whose demand has generated the user
+    tier: float  # 0 priority, 1 default, 2 flex
+    time_s: float  # since the start of the episode
+
+
 UserQuote = Callable[[QuoteFeatures], float]
 UserFunction = Callable[[Any], float]
-_NOUNS: dict[type, tuple[str, str]] = {QuoteFeatures: ("quote function", "cost"), Sale: ("payment rule", "price")}
+_NOUNS: dict[type, tuple[str, str]] = {
+    QuoteFeatures: ("quote function", "cost"),
+    Sale: ("payment rule", "price"),
+    Offer: ("choice function", "utility"),
+}
 """What errors call a function and its result, by the type of its argument."""
 
 
 class QuoteError(ValueError):
-    """A user's quote function or payment rule has failed; the text begins with its file and line."""
+    """A user's function has failed; the text begins with its file and line."""
 
 
 @dataclass(frozen=True)
@@ -33,10 +54,10 @@ def _place(function: UserFunction, argument: type, line: int | str | None = None
     return f"{function.__code__.co_filename}:{line or function.__code__.co_firstlineno}: {_NOUNS[argument][0]} {function.__name__}"
 
 
-def checked_call(function: UserFunction, features: QuoteFeatures | Sale) -> float:
+def checked_call(function: UserFunction, features: QuoteFeatures | Sale | Offer) -> float:
     """Call a user's function as plain Python.
 
-    errors   QuoteError if it raises, or returns anything but a finite number >= 0
+    errors   QuoteError if it raises, or returns anything but a finite number; only a utility may be negative
     """
     argument = type(features)
     try:
@@ -44,8 +65,9 @@ def checked_call(function: UserFunction, features: QuoteFeatures | Sale) -> floa
     except Exception as error:
         lines = [frame.lineno for frame in traceback.extract_tb(error.__traceback__) if frame.name == function.__name__]
         raise QuoteError(f"{_place(function, argument, *lines[-1:])} fails with {type(error).__name__}: {error}") from error
-    if not 0.0 <= cost < math.inf:
-        raise QuoteError(f"{_place(function, argument)} must return a finite {_NOUNS[argument][1]} >= 0, got {cost} for {features}")
+    if not math.isfinite(cost) or (cost < 0.0 and argument is not Offer):
+        result = _NOUNS[argument][1] + ("" if argument is Offer else " >= 0")
+        raise QuoteError(f"{_place(function, argument)} must return a finite {result}, got {cost} for {features}")
     return cost
 
 

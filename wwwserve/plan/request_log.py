@@ -1,4 +1,4 @@
-"""Reads a request log of any length in blocks: a trace of docs/traces.md, or LiteLLM's spend logs."""
+"""Reads a request log of any length in blocks: a trace of docs/scenarios.md, or LiteLLM's spend logs."""
 
 import csv
 import gc
