@@ -1,19 +1,29 @@
-"""The table and the figure of the collusion study."""
+"""The tables and the figure of the collusion study."""
 
-from collections.abc import Mapping, Sequence
-from itertools import cycle
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 import numpy as np
+from matplotlib.axes import Axes
 from matplotlib.figure import Figure
-from matplotlib.ticker import EngFormatter, MaxNLocator, PercentFormatter
+from matplotlib.ticker import PercentFormatter
 
 from benchmarks.collusion.measures import RESPONSE_STEPS
 from wwwserve.agents.benchmark.reports import markdown
-from wwwserve.agents.evaluation.plots import BLUE, GREEN, INK, ORANGE
+from wwwserve.agents.evaluation.plots import BLUE, GREEN, INK, ORANGE, PURPLE, RED, SKY
 from wwwserve.agents.evaluation.statistics import cell, estimate, mean, on_scale
 
-SIZE = (12.5, 3.8)
+SIZE = (12.5, 7.5)
+STEPS_SHOWN = 10
+UNDER_SCARCITY = ("Q-learning", "discount 0")
+COLOURS = {
+    "Q-learning": RED,
+    "noisy rewards": ORANGE,
+    "no memory": PURPLE,
+    "discount 0": SKY,
+    "random play": "#888888",
+    "PPO": BLUE,
+}
 Results = Mapping[str, Any]
 
 
@@ -24,12 +34,6 @@ def _column(runs: Sequence[Results], key: str) -> np.ndarray:
 def _scale(market: Results) -> np.ndarray:
     """A seller's profit by episode under competition, and under monopoly."""
     return _column([market["rules"]["competitive"], market["rules"]["monopoly"]], "profit")
-
-
-def _index_by_stage(market: Results, runs: Sequence[Results]) -> np.ndarray:
-    zero, one = _scale(market).mean(axis=1)
-    profits = np.column_stack([_column(runs, "earlier_profits"), _column(runs, "profit").mean(axis=1)])
-    return np.asarray((profits - zero) / (one - zero))
 
 
 def _cells(market: Results, runs: Sequence[Results]) -> list[str]:
@@ -54,34 +58,73 @@ def table(results: Results) -> str:
     return f"{markdown(heads, rows)}\n\n`{results['command']}`"
 
 
+def _learners(market: Results) -> Iterator[tuple[str, Results, Sequence[Results]]]:
+    """Yield the name, the market and the runs of each kind of seller."""
+    for name, runs in market.get("tabular", {}).items():
+        yield name, market, runs
+    yield "PPO", market, market["runs"]
+    for share, scarce in market.get("scarce", {}).items():
+        if "tabular" in scarce:
+            yield f"Q-learning, {share} GPU", scarce, scarce["tabular"]["Q-learning"]
+
+
+def _index(market: Results, runs: Sequence[Results]) -> str:
+    return cell(on_scale(_column(runs, "profit"), *_scale(market)), "z.2f")
+
+
+def learners_table(results: Results) -> str:
+    rows = []
+    for sellers, whole in results["markets"].items():
+        for name, market, runs in _learners(whole):
+            converged = f"{_column(runs, 'converged').sum()} of {len(runs)}" if "converged" in runs[0] else "-"
+            punishing = (_column(runs, "response")[:, RESPONSE_STEPS.index(1)] < -0.05).sum()
+            gain = cell(estimate(_column(runs, "cut_gain"), mean), "+z.2f")
+            rows.append([f"{sellers}, {name}", converged, _index(market, runs), f"{punishing} of {len(runs)}", gain])
+    return markdown(["sellers", "converged", "profit index", "runs that punish", "gain of the cut, credits"], rows)
+
+
+def scarcity_table(results: Results) -> str:
+    rows, names = [], (*UNDER_SCARCITY, "random play")
+    for sellers, whole in results["markets"].items():
+        for share, market in {"1": whole, **whole.get("scarce", {})}.items():
+            markups = " to ".join(f"{market['rules'][name]['markup']:g}" for name in ("competitive", "monopoly"))
+            zero, one = _scale(market)
+            indices = [_index(market, market["tabular"][name]) if "tabular" in market else "-" for name in names]
+            rows.append([f"{sellers}, {share} GPU each", markups, cell(estimate(one - zero, mean), "z.1f"), *indices])
+    return markdown(["sellers", "competitive to monopoly markup", "a seller's gain from monopoly, credits", *names], rows)
+
+
 def draw(results: Results, figure: Figure) -> None:
-    profit, response, gain = figure.subplots(1, 3)
-    for colour, (sellers, market) in zip(cycle((BLUE, ORANGE, GREEN)), results["markets"].items()):
-        runs, rules = market["runs"], market["rules"]
+    panels = figure.subplots(2, len(results["markets"]), sharey="row", squeeze=False)
+    for (above, below), (sellers, market) in zip(panels.T, results["markets"].items(), strict=True):
+        _draw_indices(above, market)
+        _draw_responses(below, market)
+        above.set_title(f"{sellers} sellers")
+    panels[0, 0].set_ylabel("profit index of each run, and its mean\n0 = competition, 1 = monopoly")
+    panels[1, 0].set_ylabel("change of the markup, mean of runs")
+    panels[1, 0].legend(loc="lower right", frameon=False, fontsize=8)
+
+
+def _draw_indices(axes: Axes, whole: Results) -> None:
+    learners = list(_learners(whole))
+    for place, (name, market, runs) in enumerate(learners):
         zero, one = _scale(market).mean(axis=1)
-        index = _index_by_stage(market, runs)
-        profit.plot(runs[0]["decisions"], _index_by_stage(market, [market["team"]])[0], color=colour, linestyle=":")
-        profit.plot(runs[0]["decisions"], index.T, color=colour, alpha=0.3, linewidth=0.8)
-        profit.plot(runs[0]["decisions"], index.mean(axis=0), color=colour, marker="o", label=f"{sellers} sellers")
-        response.plot(RESPONSE_STEPS, _column(runs, "response").T, color=colour, linewidth=1)
-        response.plot(RESPONSE_STEPS, rules["trigger"]["response"], color=colour, linestyle="--", linewidth=1)
-        gain.scatter(index[:, -1], _column(runs, "gain").mean(axis=1) / (one - zero), color=colour, s=20)
-        for name, marker in (("monopoly", "x"), ("trigger", "^")):
-            point = np.array([np.mean(rules[name]["profit"]) - zero, np.mean(rules[name]["gain"])]) / (one - zero)
-            gain.scatter(*point, color=colour, marker=marker)
-    for axes, level in ((profit, 0), (profit, 1), (gain, 0)):
+        indices = (_column(runs, "profit").mean(axis=1) - zero) / (one - zero or np.nan)
+        axes.scatter(place + np.linspace(-0.25, 0.25, len(runs)), indices, s=12, color=COLOURS.get(name, GREEN))
+        axes.hlines(indices.mean(), place - 0.35, place + 0.35, color=INK)
+    axes.set_xticks(range(len(learners)), [name for name, _, _ in learners], rotation=30, ha="right")
+    for level in (0, 1):
         axes.axhline(level, color=INK, linewidth=0.6)
-    profit.set(title="Profit during training", xlabel="decisions of each seller", ylabel="0 = competition, 1 = monopoly")
-    profit.xaxis.set_major_formatter(EngFormatter(sep=""))
-    response.set(title="Is a price cut punished?", xlabel="steps after the cut", ylabel="change of the rivals' markup")
-    response.xaxis.set_major_locator(MaxNLocator(integer=True))
-    response.yaxis.set_major_formatter(PercentFormatter(1, decimals=0))
-    gain.set(title="Does deviating pay?", xlabel="profit index", ylabel="gain of a best response, same scale")
-    profit.plot([], [], ":", color=INK, label="control: shared profits")
-    for label, style in (("learners, each run", "-"), ("trigger rule", "--")):
-        response.plot([], [], style, color=INK, linewidth=1, label=label)
-    for label, style in (("learners, each run", "o"), ("monopoly rule", "x"), ("trigger rule", "^")):
-        gain.plot([], [], style, color=INK, label=label)
-    profit.legend(frameon=False, fontsize=9)
-    response.legend(loc="center", bbox_to_anchor=(0.5, 0.75), frameon=False, fontsize=9)
-    gain.legend(loc="upper left", fontsize=9)
+
+
+def _draw_responses(axes: Axes, market: Results) -> None:
+    for name, _, runs in _learners(market):
+        if name == "Q-learning":
+            axes.plot(
+                RESPONSE_STEPS, _column(runs, "own_response").mean(axis=0), "--", color=RED, label=f"{name}: the seller who cuts"
+            )
+        if name not in {"no memory", "random play"}:  # which cannot respond
+            response = _column(runs, "response").mean(axis=0)
+            axes.plot(RESPONSE_STEPS, response, marker=".", color=COLOURS.get(name, GREEN), label=f"{name}: rivals")
+    axes.set(xlabel="steps after a forced price cut", xlim=(-1, STEPS_SHOWN))
+    axes.yaxis.set_major_formatter(PercentFormatter(1, decimals=0))
