@@ -33,6 +33,7 @@ PROGRAMS = {
     "wwwserve.agents.policies.hindsight": {"envs"},  # for the type checker only
     "wwwserve.agents.policies.list_policies": {"envs"},
     "wwwserve.agents.policies.policy": {"envs"},  # for the type checker only
+    "wwwserve.agents.policies.selection_layers": {"envs"},
     "wwwserve.agents.training.curve": {"envs"},
     "wwwserve.agents.training.imitation": {"envs"},
     "wwwserve.agents.training.learners": {"envs"},

@@ -1,7 +1,10 @@
 """The programs and files of examples/ run, each in a few steps."""
 
 import json
+import os
 import re
+import shutil
+import subprocess
 import sys
 import time
 from pathlib import Path
@@ -57,3 +60,32 @@ def test_a_policy_of_ones_own_plays_a_scenario_of_ones_own_and_is_drawn(tmp_path
     assert evaluate.main([*words, "market=open", "seeds=2", f"output={tmp_path}", f"gif={tmp_path / 'episode.gif'}"]) == 0
     with Image.open(tmp_path / "episode.gif") as picture:
         assert picture.n_frames == 4  # type: ignore[attr-defined]
+
+
+def check_q_learning(python: str | Path, folder: Path) -> None:
+    """The example runs outside the checkout."""
+    subprocess.run([python, shutil.copy(EXAMPLES / "q_learning.py", folder), "5"], cwd=folder, check=True)
+    assert (folder / "prices.png").read_bytes().startswith(b"\x89PNG")
+
+
+@pytest.mark.e2e
+def test_q_learners_plot_their_prices_under_their_own_demand_function(tmp_path: Path) -> None:
+    check_q_learning(sys.executable, tmp_path)
+
+
+@pytest.mark.e2e
+def test_the_manuals_new_observation_entry_is_seen_and_older_policies_still_play(tmp_path: Path) -> None:
+    manual = (EXAMPLES.parent / "docs" / "architecture.md").read_text()
+    feature, value = re.findall(r"`(Feature\(.*?|out\[PRICE_AT.*?)`", manual)
+    package = shutil.copytree(EXAMPLES.parent / "wwwserve", tmp_path / "wwwserve", ignore=shutil.ignore_patterns("__pycache__"))
+    file = package / "market" / "observation.py"
+    text = re.sub(r'Feature\("runway".*\n', rf"\g<0>    {feature},\n", file.read_text())
+    file.write_text(re.sub(r"out\[PRICE_AT.runway.*\n", rf"\g<0>    {value}\n", text))
+    program = """
+from wwwserve import market_v4, play
+env = market_v4.parallel_env("tiny")
+for policy in ("ppo_provider", "ppo_elastic", "pricing_rule"):
+    seen = env.step(next(iter(play(policy, env))))[0]["provider_0"]
+    assert seen.shape == (107,) and seen[-1] > 0
+"""
+    subprocess.run([sys.executable, "-c", program], cwd=tmp_path, env=os.environ | {"RULES": "python"}, check=True)

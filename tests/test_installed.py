@@ -10,6 +10,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 from tests.serve import serve
+from tests.test_examples import check_q_learning
 from tests.test_packaging import source  # noqa: F401 - a fixture
 
 ROOT = Path(__file__).parents[1]
@@ -61,6 +62,7 @@ def test_a_project_of_its_own_plays_trains_evaluates_and_serves(programs: Path, 
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text("")
     assert run(tmp_path, programs / "python", "-c", PROGRAM.format(folder=str(tmp_path))).startswith(str(programs.parent))
+    check_q_learning(programs / "python", tmp_path)
     run(tmp_path, programs / "wwwserve", "train", "env=tiny", "agents.steps=800", "eval_seeds=2", "tracking=none", "output=mine")
     assert (tmp_path / "mine" / "ppo_tiny" / "policy.onnx").is_file()
     policies = "policies=[mine/ppo_tiny,ppo_provider]"

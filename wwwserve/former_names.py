@@ -257,7 +257,7 @@ _UNUSED: dict[str, tuple[object, ...]] = {
     "gpu_cost": (400,),
     "gpu_cost_spread": (1,),
     "releasable": (1,),
-    **dict.fromkeys(("payment", "model", "models", "policy_class"), (None,)),
+    **dict.fromkeys(("payment", "model", "models", "policy_class", "heads", "fixed_levels", "entries"), (None,)),
     "miss_price": (2,),
     "wait_for_start": (0,),
     **dict.fromkeys(("engine_slowdown", "engine_slowdown_spread"), (1,)),

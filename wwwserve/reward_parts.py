@@ -5,7 +5,7 @@ from typing import Any
 
 
 class RewardParts(dict[str, Any]):
-    """The parts of rewards by name. The masks `present` and `online` can be looked up, but a loop over the parts skips them."""
+    """The parts of rewards by name. `present`, `online` and the step's trade can be looked up, but a loop skips them."""
 
     def __init__(self, parts: Mapping[str, Any], masks: Mapping[str, Any]) -> None:
         super().__init__(parts)

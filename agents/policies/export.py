@@ -41,6 +41,7 @@ from wwwserve.agents.policies.policy import (
     Actions,
     Memory,
     OnnxPolicy,
+    Sampling,
     choose_levels,
     decide_switches,
     draw_stride,
@@ -57,6 +58,7 @@ from wwwserve.agents.policies.registry import (
     read_card,
     require_markups,
 )
+from wwwserve.agents.policies.selection_layers import PartlyFixedHeads, card_entries, selection_of, widen
 from wwwserve.agents.training.settings import Learner
 from wwwserve.market.action import ACTION_NVEC, ACTION_VERSION, MASK_SIZE, PRICE_LEVELS
 from wwwserve.market.market_config import OPEN_VERSION
@@ -148,23 +150,27 @@ class _RecurrentActor(torch.nn.Module):
 class _NormalizedActor(torch.nn.Module):
     """An actor behind the frozen statistics of a VecNormalize, which computes in float64: a variance can be as low as 1e-8."""
 
-    def __init__(self, actor: torch.nn.Module, statistics: VecNormalize, name: str) -> None:
+    def __init__(self, actor: torch.nn.Module, statistics: VecNormalize, name: str, entries: list[int] | None) -> None:
         super().__init__()
         self.actor, self.clip = actor, float(statistics.clip_obs)
         self.observation_size, self.memory_size = SIZE_BY_VERSION[version_of(actor)], getattr(actor, "memory_size", 0)
         moments: Any = statistics.obs_rms
-        if statistics.observation_space.shape != (self.observation_size,):
-            rule = f"must be for observations of shape ({self.observation_size},), got {statistics.observation_space}"
+        entries = entries or list(range(self.observation_size))
+        if statistics.observation_space.shape != (len(entries),):
+            rule = f"must be for observations of shape ({len(entries)},), got {statistics.observation_space}"
             raise PolicyError(f"{name}: vec_normalize {rule}; pass the one that this policy was trained with")
-        self.mean = torch.nn.Buffer(torch.tensor(moments.mean, dtype=torch.float64))
-        self.std = torch.nn.Buffer(torch.tensor(np.sqrt(moments.var + statistics.epsilon), dtype=torch.float64))
+        mean, std = np.zeros(self.observation_size), np.ones(self.observation_size)
+        mean[entries] = moments.mean
+        std[entries] = np.sqrt(moments.var + statistics.epsilon)
+        self.mean = torch.nn.Buffer(torch.tensor(mean))
+        self.std = torch.nn.Buffer(torch.tensor(std))
 
     def forward(self, observation: torch.Tensor, memory: torch.Tensor | None = None) -> Any:
         normalized = ((observation.double() - self.mean) / self.std).float().clamp(-self.clip, self.clip)
         return self.actor(normalized) if memory is None else self.actor(normalized, memory)
 
 
-class ActorPolicy:
+class ActorPolicy(Sampling):
     """Plays an actor as its exported policy would, without the seconds that an export takes."""
 
     def __init__(self, actor: torch.nn.Module, sample_seed: int, memory_interval_s: float = 0.0) -> None:
@@ -219,7 +225,8 @@ def export(
     policy   a model of PPO, MaskablePPO or RecurrentPPO, its policy, or an actor: a torch module that maps observations,
              (n, 106), to logits (n, 20): 5 each of accept, forward, commit and price;
              in older markets, (n, 95) or (n, 73) to (n, 15). It is left as it is.
-             A recurrent actor has the attribute `memory_size`, and maps (observation, memory) to (logits, next memory)
+             A recurrent actor has the attribute `memory_size`, and maps (observation, memory) to (logits, next memory).
+             A model of an environment with `heads` or `entries` brings these along, and its price levels
     folder   policies_trained/NAME; its last part becomes the policy's name; a former policy there is replaced
     origin   the record of a run of train.py; other trainers leave it out
     decision_interval_s  of the training, without an origin; a node that asks more often then releases no more GPUs
@@ -236,11 +243,14 @@ def export(
     origin = origin or Origin({"decision_interval_s": decision_interval_s}, {}, Source(None, dirty=False), steps, 0.0, None, "", {})
     trained = policy.policy if isinstance(policy, BaseAlgorithm) else policy
     actor = actor_of(trained, target.name)
+    selection = selection_of(trained)
+    if selection and price_levels is None:
+        price_levels = selection.markups
     markups = _markups(target.name, price_levels, origin)
     _check_logits(actor, target.name, len(markups))
     vec_normalize = vec_normalize or _vec_normalize_of(policy, target.name)
     if vec_normalize is not None and vec_normalize.norm_obs:
-        actor = _NormalizedActor(actor, vec_normalize, target.name).eval()
+        actor = _NormalizedActor(actor, vec_normalize, target.name, selection.entry_indices if selection else None).eval()
     try:
         content = to_onnx(actor)
     except torch.onnx.OnnxExporterError as error:
@@ -354,6 +364,9 @@ def plain(value: Any) -> Any:
 
 def actor_of(policy: torch.nn.Module, name: str) -> torch.nn.Module:
     """Copy the actor out of a policy, after checking its layout and weights."""
+    selection = selection_of(policy)
+    if selection and not isinstance(policy, SB3Policy):
+        raise PolicyError(f"{name}: must be an actor-critic policy, got {type(policy).__name__}; train with PPO or MaskablePPO")
     if isinstance(policy, ActorCriticPolicy | MaskableActorCriticPolicy):
         _check_layout(policy, name)
         policy = _RecurrentActor(policy) if isinstance(policy, RecurrentActorCriticPolicy) else Actor(policy)
@@ -364,16 +377,20 @@ def actor_of(policy: torch.nn.Module, name: str) -> torch.nn.Module:
             f"{name}: a recurrent actor needs the attribute memory_size, and forward(observation, memory) -> (logits, memory); "
             "set memory_size = 0 if it keeps no state between decisions"
         )
-    actor = copy.deepcopy(policy).to("cpu", torch.float32).eval()
+    actor = copy.deepcopy(policy).to("cpu", torch.float32)
     for key, weight in actor.state_dict().items():
         if not torch.isfinite(weight).all():
             bad = weight[~torch.isfinite(weight)][0].item()
             raise PolicyError(f"{name}: weights must be finite, got {bad} in {key}; train again with a lower learning rate")
-    return actor
+    if selection:
+        widen(actor, selection)
+    return actor.eval()
 
 
 def _check_layout(policy: SB3Policy, name: str) -> None:
     spaces = policy.observation_space, policy.action_space
+    if (selection := selection_of(policy)) and spaces[0].shape == selection.observation_space().shape:
+        return
     fits = isinstance(spaces[0], Box) and spaces[0].shape in [(size,) for size in SIZE_BY_VERSION.values()]
     heads = len(action_names(flatdim(spaces[0])))
     if (
@@ -405,6 +422,7 @@ def _card(name: str, origin: Origin, digest: str, actor: torch.nn.Module, markup
     memory_size, version = getattr(actor, "memory_size", 0), version_of(actor)
     interval = {"interval_s": _interval_s(origin.config)} if version > 2 else {}
     normalized = {"normalized": True} if isinstance(actor, _NormalizedActor) else {}
+    entries, heads = card_entries(actor)
     return _dump(
         {
             "format": CARD_VERSION,
@@ -417,8 +435,8 @@ def _card(name: str, origin: Origin, digest: str, actor: torch.nn.Module, markup
             "wandb": origin.wandb,
             "seeds": plain(origin.seeds),
             "scores": plain(origin.scores),
-            "observation": {"version": version, "names": list(NAMES_BY_VERSION[version]), **normalized},
-            "action": {"version": ACTION_VERSION, "levels": plain(action_levels(version, markups)), **interval},
+            "observation": {"version": version, "names": list(NAMES_BY_VERSION[version]), **normalized, **entries},
+            "action": {"version": ACTION_VERSION, "levels": plain(action_levels(version, markups)), **interval, **heads},
             **({"ceiling": vars(CEILING)} if version == FLEET_VERSION else {}),
             **({"memory": {"size": memory_size, "interval_s": _interval_s(origin.config)}} if memory_size else {}),
             **({"quote_weights": dict(zip(WEIGHT_NAMES, origin.quote_weights, strict=True))} if any(origin.quote_weights) else {}),
@@ -466,12 +484,13 @@ def put_start(settings: Learner, hidden: torch.nn.Module, heads: torch.nn.Module
     if policy.card["observation"].get("normalized"):
         raise PolicyError(f"agents.warm_start: {policy.name} normalises observations, and this learner does not; choose another")
     stored = onnx.load(folder / POLICY_FILE).graph.initializer  # named by wwwserve.agents.policies.export as in `actor`
-    layers = [weight for weight in stored if weight.name.startswith(("hidden.", "heads."))]  # others are constants of a view
+    layers = [weight for weight in stored if weight.name.startswith(("hidden.", "heads.weight", "heads.bias"))]  # not constants
     weights = {weight.name: torch.from_numpy(onnx.numpy_helper.to_array(weight).copy()) for weight in layers}
     first, own = next(iter(actor.state_dict().items()))
     added = max(own.shape[1] - SIZE_BY_VERSION[policy.observation_version], 0) if own.shape[1] in SIZE_BY_VERSION.values() else 0
-    if first in weights:
-        weights[first] = torch.nn.functional.pad(weights[first], (0, added))  # an older policy ignores the newer entries
+    if first in weights and own.shape[1] in SIZE_BY_VERSION.values():
+        newer = max(own.shape[1] - len(policy.card["observation"]["names"]), 0)
+        weights[first] = torch.nn.functional.pad(weights[first], (0, newer))  # an older policy ignores the newer entries
     new_logits = len(actor.state_dict()["heads.bias"]) - MASK_SIZE - len(markups_of(policy.card))
     if new_logits < 0:
         raise PolicyError(f"agents.warm_start: {policy.name} sets prices, and this market has none; use market=open")
@@ -482,14 +501,21 @@ def put_start(settings: Learner, hidden: torch.nn.Module, heads: torch.nn.Module
         if sizes == list(settings.hidden):
             raise PolicyError(
                 f"agents.warm_start: {policy.name} has other inputs than this learner, or a policy class of its own; "
-                "use the env, market and agents.observation of its card, or start from another policy"
+                "use the env, market, agents.entries and agents.observation of its card, or start from another policy"
             )
         raise PolicyError(
             f"agents.warm_start: {policy.name} has hidden layers {sizes}, and agents.hidden is {list(settings.hidden)}; "
             f"write agents.hidden={str(sizes).replace(' ', '')}, or start from another policy"
         )
     actor.load_state_dict(weights)
-    as_stored = torch.nn.ZeroPad1d((0, added)), view or torch.nn.Identity(), actor, torch.nn.ZeroPad1d((0, -new_logits))
+    stored_heads = PartlyFixedHeads(heads, policy.card["action"].get("fixed_levels", {}))
+    as_stored = (
+        torch.nn.ZeroPad1d((0, added)),
+        view or torch.nn.Identity(),
+        hidden,
+        stored_heads,
+        torch.nn.ZeroPad1d((0, -new_logits)),
+    )
     found = gap(policy, torch.nn.Sequential(*as_stored))
     if not found <= TOLERANCE:
         raise PolicyError(

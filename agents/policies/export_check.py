@@ -11,6 +11,7 @@ from stable_baselines3.common.policies import BasePolicy
 from stable_baselines3.common.vec_env import VecNormalize
 
 from wwwserve.agents.policies.policy import OnnxPolicy, UniformPolicy
+from wwwserve.agents.policies.selection_layers import selection_of
 from wwwserve.envs.config_files import Simulation, scenario, terms
 from wwwserve.market.action import head_sizes
 from wwwserve.market.observation import AT
@@ -46,7 +47,9 @@ def log_prob_gap(exported: OnnxPolicy, trained: BasePolicy, vec_normalize: VecNo
     The error is relative to the largest logit, if that exceeds 1.
     """
     steps = real_observations(exported.observation_version)
-    normalized = vec_normalize.normalize_obs(steps) if vec_normalize else steps
+    selection = selection_of(trained)
+    seen = steps[..., selection.entry_indices] if selection else steps
+    normalized = vec_normalize.normalize_obs(seen) if vec_normalize else seen
     exported.reset(math.inf)
     logits = torch.from_numpy(np.array([next_logits(exported, step) for step in steps]))
     was_training = trained.training
@@ -56,7 +59,10 @@ def log_prob_gap(exported: OnnxPolicy, trained: BasePolicy, vec_normalize: VecNo
             actions, expected = _rollout(trained, torch.tensor(normalized, device=trained.device))
     finally:
         trained.set_training_mode(was_training)
-    heads = torch.split(logits, list(head_sizes(logits.shape[-1])), -1)
+    if selection:
+        logits = logits[..., selection.mask_indices]
+        actions = actions.reshape(*logits.shape[:2], -1)
+    heads = torch.split(logits, list(selection.sizes if selection else head_sizes(logits.shape[-1])), -1)
     chosen = [head.log_softmax(-1).gather(-1, actions[..., [index]]) for index, head in enumerate(heads)]
     log_probs = torch.cat(chosen, -1).sum(-1)
     return float((log_probs - expected).abs().max() / logits.abs().max().clamp(min=1.0))

@@ -3,6 +3,7 @@
 Live nodes import this module, so it must not import learners or environments.
 """
 
+import copy
 import hashlib
 import inspect
 import os
@@ -12,7 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, Self
 
 import numpy as np
 from numpy.typing import NDArray
@@ -374,7 +375,23 @@ class RulePolicy(ConstantPolicy):
         return levels
 
 
-class UniformPolicy:
+class Sampling:
+    """A policy whose random draws follow from a seed."""
+
+    _seed: Any
+
+    @property
+    def sample_seed(self) -> int | None:
+        """None if it takes the most probable levels."""
+        return None if self._seed is None else int(self._seed)
+
+    def with_seed(self, seed: int) -> Self:
+        twin = copy.deepcopy(self)
+        twin._seed = seed  # noqa: SLF001 - of this class
+        return twin
+
+
+class UniformPolicy(Sampling):
     """Samples each head uniformly from its allowed levels."""
 
     observation_version = 3
@@ -432,7 +449,7 @@ class Memory:
         self.decisions += 1
 
 
-class OnnxPolicy:
+class OnnxPolicy(Sampling):
     """A trained policy on disk: FOLDER/NAME/{policy.onnx, card.yaml}.
 
     Actions are sampled, as in training: the learned policy is a mixed strategy, and always taking the most probable levels performs
@@ -513,6 +530,7 @@ class OnnxPolicy:
             row, entry = np.argwhere(~np.isfinite(rows))[0]
             name = NAMES_BY_VERSION[self.observation_version][entry]
             raise PolicyError(f"{self.name}: observation must be finite, got {rows[row, entry]} in row {row}, {name}")
+        rows = np.ascontiguousarray(rows[:, : len(self.card["observation"]["names"])])
         out: NDArray[np.float32]
         if self.memory:
             out, self.memory.proposed = self._session.run(None, {INPUT: rows, MEMORY_INPUT: self.memory.read(len(rows))})
@@ -663,15 +681,52 @@ def member_seed(seed: int, index: int) -> int:
 
 
 def _member_for(loaded: LoadedPolicy, provider: int) -> LoadedPolicy:
+    if isinstance(loaded.policy, MixedPolicy):
+        return loaded.overrides.get(provider) or _member_for(loaded.policy.default, provider)
     if not isinstance(loaded.policy, Lineup):
         return loaded
     return replace(loaded.policy.members[provider % len(loaded.policy.members)], quote=loaded.quote)
 
 
+def _with_own_draws(default: LoadedPolicy, overrides: Mapping[int, LoadedPolicy]) -> dict[int, LoadedPolicy]:
+    """Replace each override whose seed another policy has by a copy with a new seed."""
+    members = default.policy.members if isinstance(default.policy, Lineup) else [default]
+    seeds = {member.policy.sample_seed for member in members if isinstance(member.policy, Sampling)}
+    distinct = {id(override): override for _, override in sorted(overrides.items())}
+    for key, override in distinct.items():
+        policy = override.policy
+        if isinstance(policy, Sampling) and (seed := policy.sample_seed) is not None:
+            while seed in seeds:
+                seed = member_seed(seed, 1 << 16)  # beyond those of any lineup
+            seeds.add(seed)
+            if seed != policy.sample_seed:
+                distinct[key] = replace(override, policy=policy.with_seed(seed))
+    return {provider: distinct[id(override)] for provider, override in overrides.items()}
+
+
+def with_distinct_names(policies: Sequence[LoadedPolicy]) -> list[LoadedPolicy]:
+    """Tell trained policies of the same name apart by their folders, as seed0/ppo_wwwserve and seed1/ppo_wwwserve."""
+
+    def folder(loaded: LoadedPolicy) -> Path | None:
+        if isinstance(loaded.policy, Lineup):
+            member = folder(loaded.policy.members[0])
+            return member.parent if member else None
+        return loaded.policy.folder.resolve() if isinstance(loaded.policy, OnnxPolicy) else None
+
+    def renamed(loaded: LoadedPolicy) -> LoadedPolicy:
+        own, namesakes = folder(loaded), {folder(other) for other in policies if other.name == loaded.name}
+        if own is None or len(namesakes) == 1:
+            return loaded
+        root = os.path.commonpath([own.parent.parent, *filter(None, namesakes)])
+        return replace(loaded, name=own.relative_to(root).as_posix())
+
+    return [renamed(loaded) for loaded in policies]
+
+
 def mix_policies(default: LoadedPolicy, overrides: Mapping[int, LoadedPolicy], providers: int) -> LoadedPolicy:
     """Combine `default`, for all providers of a market, with overrides for some of them; without overrides, return `default`.
 
-    overrides  provider -> its policy
+    overrides  provider -> its policy. Policies draw independently, even if they were loaded with the same seed
     errors     PolicyError for a provider that does not exist, and for a scheduler, which controls the whole market
     """
     for provider, override in overrides.items():
@@ -684,9 +739,12 @@ def mix_policies(default: LoadedPolicy, overrides: Mapping[int, LoadedPolicy], p
             raise PolicyError(f"{scheduler} controls the whole market and cannot be combined; compare it by wwwserve evaluate")
     if not overrides:
         return default
+    if isinstance(default.policy, MixedPolicy):
+        overrides = {**default.overrides, **overrides}
+        default = replace(default, policy=default.policy.default.policy, overrides={})
     if isinstance(default.policy, Lineup):
         default.policy.seat(providers)
-    overrides = {provider: _member_for(override, provider) for provider, override in overrides.items()}
+    overrides = _with_own_draws(default, {provider: _member_for(override, provider) for provider, override in overrides.items()})
     return replace(default, policy=MixedPolicy(default, overrides, providers), overrides=dict(overrides))
 
 
@@ -802,7 +860,7 @@ def _open(path: Path, card: Mapping[str, Any], content: bytes) -> Any:
         session = onnxruntime.InferenceSession(content, options, providers=["CPUExecutionProvider"])
     except ORT_ERRORS as error:
         raise PolicyError(f"{path}: is not a valid ONNX file ({str(error).splitlines()[0]}); export it again") from error
-    inputs = SIZE_BY_VERSION[card["observation"]["version"]]
+    inputs = len(card["observation"]["names"])
     for kind, nodes, name, width, memory in (
         ("input", session.get_inputs(), INPUT, inputs, MEMORY_INPUT),
         ("output", session.get_outputs(), OUTPUT, MASK_SIZE + len(markups_of(card)), MEMORY_OUTPUT),

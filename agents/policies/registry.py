@@ -237,7 +237,7 @@ def read_card(folder: Path) -> dict[str, Any]:
     version = entry_of(path, card, "observation.version")
     if version not in list(NAMES_BY_VERSION):
         raise PolicyError(f"{path}: observation.version is {version}, this build needs 2, 3, 4 or 5; {way_out}")
-    _expect(path, card, "observation.names", list(NAMES_BY_VERSION[version]), way_out)
+    _expect(path, card, "observation.names", _expected_names(version, entry_of(path, card, "observation.names")), way_out)
     _expect(path, card, "action.version", ACTION_VERSION, way_out)
     for head, levels in ACTION_LEVELS.items():
         _expect(path, card, f"action.levels.{head}", list(levels), way_out)
@@ -252,6 +252,14 @@ def read_card(folder: Path) -> dict[str, Any]:
         if name not in WEIGHT_NAMES or not isinstance(weight, int | float) or not -20 <= weight <= 20:
             raise PolicyError(f"{path}: quote_weights must map WEIGHT_NAMES to [-20, 20], got {name}: {weight}; {way_out}")
     return dict(card)
+
+
+def _expected_names(version: int, listed: object) -> list[str]:
+    """A policy of the open market need not read the entries that were appended to the released ones."""
+    names = list(NAMES_BY_VERSION[version])
+    if version == OPEN_VERSION and isinstance(listed, list):
+        return names[: max(len(listed), names.index("runway") + 1)]
+    return names
 
 
 def require_markups(key: str, levels: object) -> None:

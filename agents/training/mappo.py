@@ -17,6 +17,7 @@ from torch import Tensor, nn
 
 from wwwserve import former_names
 from wwwserve.agents.policies.export import put_start
+from wwwserve.agents.policies.selection_layers import with_fixed_heads
 from wwwserve.agents.training.advantages import refined
 from wwwserve.agents.training.league import League, Market
 from wwwserve.agents.training.levels import chosen, masked_log_probs, sample_action
@@ -44,7 +45,11 @@ class Actor(nn.Module):
     """One provider's observation -> logits of all heads; its layers are named as those of an exported policy."""
 
     def __init__(
-        self, hidden: Sequence[int], view: str | None = None, inputs: int = OBSERVATION_SIZE, logits: int | None = None
+        self,
+        hidden: Sequence[int],
+        view: str | tuple[str, ...] | None = None,
+        inputs: int = OBSERVATION_SIZE,
+        logits: int | None = None,
     ) -> None:
         super().__init__()
         self.observation_size = inputs
@@ -211,7 +216,8 @@ class MappoAlgorithm:
         self.market, self.settings = market, settings
         self.random = torch.Generator().manual_seed(seed)
         inputs = market.observations.shape[-1]
-        self.actor = Actor(settings.hidden, settings.observation, inputs, market.masks.shape[-1])
+        self.actor = Actor(settings.hidden, settings.entries or settings.observation, inputs, market.masks.shape[-1])
+        self.actor.heads = with_fixed_heads(self.actor.heads, market, settings.heads, settings.fixed_levels)
         self.critic = Critic(settings.critic_hidden, inputs)
         start_small(self.actor, self.actor.heads, 0.01, self.random)
         start_small(self.critic, self.critic.value, 1.0, self.random)

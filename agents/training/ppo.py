@@ -26,6 +26,7 @@ from stable_baselines3.common.utils import explained_variance
 from stable_baselines3.common.vec_env import VecEnv, VecEnvWrapper
 
 from wwwserve.agents.policies.export import Actor, export, put_start
+from wwwserve.agents.policies.selection_layers import with_fixed_heads
 from wwwserve.agents.training.advantages import refined
 from wwwserve.agents.training.imitation import imitate
 from wwwserve.agents.training.levels import LevelsDistribution
@@ -137,7 +138,7 @@ def build(vec_env: VecEnv, settings: SB3Learner, seed: int) -> Model:
         bounds=getattr(batch, "bounds", ()),
     )
     layout: dict[str, Any] = {name: getattr(batch, name, 1) for name in ("networks", "copies")} | {"refine": refine}
-    network = {"net_arch": list(settings.hidden), "activation_fn": Tanh, **_features(settings.observation)}
+    network = {"net_arch": list(settings.hidden), "activation_fn": Tanh, **_features(settings.entries or settings.observation)}
     kind: Any
     if isinstance(settings, RecurrentLearner):
         kind, network["lstm_hidden_size"] = partial(RecurrentPPO, _policy_class(RecurrentPPO, settings)), settings.lstm_size
@@ -170,6 +171,7 @@ def build(vec_env: VecEnv, settings: SB3Learner, seed: int) -> Model:
         rewards.policy = model.policy
     if not settings.policy_class:  # which may have a distribution of its own
         model.policy.action_dist = LevelsDistribution(get_action_dim(model.action_space))
+    model.policy.action_net = with_fixed_heads(model.policy.action_net, batch, settings.heads, settings.fixed_levels)
     model.set_logger(Logger(folder=None, output_formats=[]))  # SB3's own would make a folder in the temporary directory
     return model
 
@@ -183,7 +185,7 @@ def _policy_class(algorithm: type[Model], settings: SB3Learner) -> Any:
     return own
 
 
-def _features(view: str | None) -> dict[str, Any]:
+def _features(view: str | tuple[str, ...] | None) -> dict[str, Any]:
     """Say to Stable-Baselines3 what stands before the first layer."""
     return {"features_extractor_class": ViewExtractor, "features_extractor_kwargs": {"view": view}} if view else {}
 
@@ -191,7 +193,7 @@ def _features(view: str | None) -> dict[str, Any]:
 class ViewExtractor(BaseFeaturesExtractor):
     """A view in the form of Stable-Baselines3."""
 
-    def __init__(self, observation_space: Space[Any], view: str) -> None:
+    def __init__(self, observation_space: Space[Any], view: str | tuple[str, ...]) -> None:
         made = View(view, flatdim(observation_space))
         super().__init__(observation_space, made.size)
         self.view = made

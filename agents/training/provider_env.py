@@ -71,6 +71,8 @@ class ProviderEnv(gymnasium.Env[NDArray[np.float32], NDArray[np.int64]]):
         """Advance by one decision of all providers."""
         batch = self.market.batch
         levels = self._rivals.player_in(batch).act(batch.observations[0], batch.masks[0])
+        if self.market.selection:  # which limits only the learner
+            self.market.scripted_levels = {rival: row for rival, row in enumerate(levels) if rival != self.provider}
         seen, rewards, _, truncations, infos = self.market.step(self.market.actions_of(levels) | {self._name: action})
         return seen[self._name], rewards[self._name], False, truncations[self._name], infos[self._name]
 

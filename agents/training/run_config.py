@@ -17,7 +17,9 @@ from wwwserve.conf.market_choice import kind_of_market
 from wwwserve.conf.unused import Unused
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.config_files import Simulation, scenario
+from wwwserve.envs.selection import Selection
 from wwwserve.market.market_config import Range
+from wwwserve.market.observation import FLEET_VERSION, SIZE_BY_VERSION
 from wwwserve.market.quote_function import QuoteFunction
 
 if TYPE_CHECKING:
@@ -74,6 +76,7 @@ class RunConfig(Simulation):
             )
         check_tables(self, self.table_episodes, "eval_seeds", self.eval_seeds, 1)
         self._check_scenario()
+        self._check_selection()
         if self.seed == self.eval_first_seed:
             raise ValueError(f"seed must differ from eval_first_seed, got {self.seed} for both")
         if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]*", self.title):
@@ -99,6 +102,18 @@ class RunConfig(Simulation):
                 raise ValueError(f"env.{key} must be package.module:name, which a run can record, got {function!r}")
         if env.recorded and isinstance(self.agents, Learner):
             Simulation(env=env.for_training(), market=self.market)  # checks the training days
+
+    def _check_selection(self) -> None:
+        agents = self.agents
+        if not isinstance(agents, Learner):
+            return
+        version = self.market.observation_version
+        if self.env.front_door:
+            version = FLEET_VERSION if self.env.front_door.target else self.market.without_payment().observation_version
+        try:
+            Selection(SIZE_BY_VERSION[version], self.market.markups, agents.heads, agents.fixed_levels, agents.entries)
+        except ValueError as error:
+            raise ValueError(f"agents.{error}") from None
 
     def _check_independent(self) -> None:
         conflicts = {
@@ -199,7 +214,7 @@ class RunConfig(Simulation):
             networks=self.agents.networks, seed=seed, stagger=True, copies=self.agents.same_demand, threads=threads
         )
         for batch in batches:
-            batch.set_quote(self._first_quote())
+            batch.set_quote(self.first_quote())
         return cast("BatchedMarket", Mixture(batches)) if self.mixture else batches[0]
 
     def learn_quote(self, trained: "Trained", threads: int) -> QuoteFunction:
@@ -209,12 +224,12 @@ class RunConfig(Simulation):
 
         settings = self.quote_search
         if settings is None or not settings.share or not self.market.quote_peers:
-            return self._first_quote()
+            return self.first_quote()
         markets = self._batches(
             settings.mixture, networks=2 * settings.pairs, seed=2**32 + self.seed, copies=2, autoreset=False, threads=threads
         )
         levels = ActorPolicy(actor_of(trained.policy, self.title), self.seed)
-        return search(markets, levels, self._first_quote(), settings, int(settings.share * trained.steps), self.seed)
+        return search(markets, levels, self.first_quote(), settings, int(settings.share * trained.steps), self.seed)
 
     def _batches(self, mixture: Sequence[str] | None = None, **arguments: int) -> "list[BatchedMarket]":
         """Make a batch of each training scenario, with the decision interval and the reward of `env`.
@@ -229,7 +244,7 @@ class RunConfig(Simulation):
             others.append(replace(other, decision_interval_s=first.decision_interval_s, reward=reward))
         return [Simulation(env=env.for_training(), market=self.training_market).batch(**arguments) for env in (first, *others)]
 
-    def _first_quote(self) -> QuoteFunction:
+    def first_quote(self) -> QuoteFunction:
         from wwwserve.agents.policies.policy import load
 
         start = self.agents.warm_start if isinstance(self.agents, Learner) else None

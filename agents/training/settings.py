@@ -47,6 +47,9 @@ class Learner:
     checkpoint_every: Annotated[int, Range(1, 10**12, "agent-steps")]
     time_limit_s: Annotated[float, Range(0.001, math.inf, "s")] | None
     observation: str | None = field(default=None, kw_only=True)  # package.module:name, a function of tensors
+    heads: tuple[str, ...] | None = field(default=None, kw_only=True)
+    fixed_levels: dict[str, int] | None = field(default=None, kw_only=True)
+    entries: tuple[str, ...] | None = field(default=None, kw_only=True)
     copies: Annotated[int, Range(1, 1024, "networks")] | None = field(default=None, kw_only=True)
     whiten: bool = field(default=False, kw_only=True)
     peer_weight: Share = field(default=0.0, kw_only=True)
@@ -59,6 +62,8 @@ class Learner:
         return self.copies or next(copies for copies in range(COPIES, 0, -1) if self.networks % copies == 0)
 
     def __post_init__(self) -> None:
+        if self.entries and self.observation:
+            raise ValueError(f"entries must be null beside observation, got {list(self.entries)}; set one of the two to null")
         if self.copies and self.networks % self.copies:
             raise ValueError(f"copies must divide networks, got {self.copies} and {self.networks}")
         if self.warm_start is not None:

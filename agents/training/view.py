@@ -1,7 +1,8 @@
-"""What a network sees of an observation: all of it, or what a function of the user's makes of it (agents.observation)."""
+"""What a network sees of an observation: all of it, some entries (agents.entries), or a function of it (agents.observation)."""
 
 import torch
 
+from wwwserve.agents.policies.selection_layers import Entries
 from wwwserve.conf import ConfigError, import_named
 from wwwserve.market.observation import OBSERVATION_SIZE, SIZE_BY_VERSION
 
@@ -11,13 +12,13 @@ _SETTING_BY_VERSION = {3: "market=elastic", 2: "market=quotes", 5: "market=open"
 class View(torch.nn.Module):
     """Calls a function (n, OBSERVATION_SIZE) -> (n, size), which becomes a part of the exported policy."""
 
-    def __init__(self, name: str, inputs: int = OBSERVATION_SIZE) -> None:
-        """Import and try the function.
+    def __init__(self, name: str | tuple[str, ...], inputs: int = OBSERVATION_SIZE) -> None:
+        """Import and try the function, or take the names of entries.
 
         errors   ConfigError
         """
         super().__init__()
-        self.function = import_named("agents.observation", name)
+        self.function = import_named("agents.observation", name) if isinstance(name, str) else Entries(name)
         result = self._try(inputs)
         if isinstance(result, str):
             wanted = f"must turn a tensor of shape (n, {inputs}) into one of shape (n, any)"

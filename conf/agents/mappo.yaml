@@ -28,5 +28,8 @@ critic_hidden: [64, 64]      # units of the critic's layer a provider, and of th
 league: null                 # opponents in the training: see agents=league
 torch_threads: 1             # more threads are slower on a busy machine
 checkpoint_every: 1_000_000  # agent-steps between checkpoints
+heads: null                  # those that learn, such as [price]; null = all that fixed_levels does not name
+fixed_levels: null           # of the other heads, such as {forward: 0}; null = accept 4, forward 1, commit 4 and the middle price
+entries: null                # names of the observed entries, such as [markup, peers_markup]; null = all
 observation: null            # my_module:view, what the network sees of an observation; docs/training.md
 time_limit_s: null           # stop after this many seconds of learning; null = no limit

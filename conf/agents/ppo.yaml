@@ -36,6 +36,9 @@ max_grad_norm: 0.5           # norm that gradients are cut to
 hidden: [64, 64]             # units of each hidden layer, for policy and value each
 torch_threads: 1             # more threads are slower on a busy machine
 checkpoint_every: 1_000_000  # agent-steps between checkpoints
+heads: null                  # those that learn, such as [price]; null = all that fixed_levels does not name
+fixed_levels: null           # of the other heads, such as {forward: 0}; null = accept 4, forward 1, commit 4 and the middle price
+entries: null                # names of the observed entries, such as [markup, peers_markup]; null = all
 observation: null            # my_module:view, what the network sees of an observation; docs/training.md
 policy_class: null           # my_module:MyPolicy, a subclass of the algorithm's policy; null = its MlpPolicy
 time_limit_s: null           # stop after this many seconds of learning; null = no limit

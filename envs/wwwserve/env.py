@@ -109,7 +109,7 @@ from wwwserve import market_v4
 
 env = market_v4.parallel_env(
     scenario="wwwserve", market="open", decision_interval_s=None, actions="levels", mask="info", invalid_action="noop",
-    max_cycles=None, render_mode=None, providers=None, reward=None, overrides=None,
+    max_cycles=None, render_mode=None, providers=None, reward=None, overrides=None, heads=None, fixed_levels=None, entries=None,
 )
 observations, infos = env.reset(seed=0)
 while env.agents:
@@ -139,10 +139,17 @@ After `import wwwserve`, `pettingzoo.make("parallel", "wwwserve/market-v4")` mak
 
 `reward`: weights, such as `{"gpu_cost": 50}`, or a function of the parts, such as
 `lambda parts: parts["attained"] - 3 * parts["missed"]`. Each part is an array of shape (1, agents). The boolean parts `present`
-and `online` mark the agents that take part in the episode, and those that were online when the step began. A loop over the
-parts skips these two. `team_share` still applies
+and `online` mark the agents that take part in the episode, and those that were online when the step began. `sales`, `revenue`,
+`price` (their mean, or 0) and `markup` describe the step's trade. A loop over the parts skips these six. `team_share` still applies
 
 `overrides`: any other settings, by their keys in `train.py`, such as `{"env.engine_jitter": 0, "market.duel_rate": 0.2}`
+
+`heads`: the heads that agents control, such as `["price"]`. Actions and masks have only these, and one head is a `Discrete` space
+
+`fixed_levels`: the levels of the other heads, such as `{"forward": 0}`. The defaults are accept 4, forward 1, commit 4 and the
+middle price. A masked one becomes the lowest allowed level
+
+`entries`: the names of the observed entries, in any order, such as `["markup", "peers_markup"]`. `env.state()` keeps all
 
 `front_door`: True makes the providers the engines of one node, as in `fleet-v0`. The default scenario is then `fleets`
 
@@ -183,7 +190,7 @@ An id never changes: the same seed and actions give the same rewards in every re
 import math
 import secrets
 import warnings
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
@@ -201,6 +208,7 @@ from wwwserve.envs import config_files
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.render import FRAMES_PER_S, MODES, Renderer
 from wwwserve.envs.scenario import FrontDoor, RewardFunction, Scenario
+from wwwserve.envs.selection import Names, Selection
 from wwwserve.envs.spaces import FlatLevels, Levels, flat_levels, flat_masks, observation_box
 from wwwserve.envs.unused_settings import unused_settings
 from wwwserve.market.action import LEVELS, head_sizes
@@ -240,6 +248,7 @@ class MarketView:
         "is_parallelizable": True,
     }
     _own_batch: BatchedMarket | None = None  # while another one plays an episode
+    selection: Selection | None = None
 
     def __init__(
         self,
@@ -257,6 +266,9 @@ class MarketView:
         reward: RewardFunction | str | Mapping[str, Any] | None = None,
         overrides: Mapping[str, Any] | None = None,
         front_door: bool = False,
+        heads: Names = None,
+        fixed_levels: Mapping[str, int] | None = None,
+        entries: Names = None,
     ) -> None:
         for name, value in (("actions", actions), ("mask", mask), ("invalid_action", invalid_action)):
             if value not in CHOICES[name]:
@@ -290,6 +302,12 @@ class MarketView:
         self.render_mode = render_mode
         self.max_cycles: float = math.inf if max_cycles is None else max_cycles
         self._flat, self._dict, self._strict = actions == "flat", mask == "observation", invalid_action == "raise"
+        try:
+            self.selection = Selection.of(self.batch, heads, fixed_levels, entries)
+        except ValueError as error:
+            raise ValueError(f"wwwserve/market: {error}") from None
+        self._flat = self._flat or self._heads == 1
+        self.scripted_levels: dict[int, NDArray[np.int64]] = {}  # by provider; under a selection, they replace its whole action
         self._renderer = Renderer(self.batch, render_mode) if render_mode is not None else None
         self._seeded = False
         self.cycles = 0
@@ -299,12 +317,21 @@ class MarketView:
         self._make_spaces()
 
     @property
+    def own_batch(self) -> BatchedMarket:
+        """The batch of this environment's arguments, even while `wwwserve.play` has lent it another."""
+        return self._own_batch or self.batch
+
+    @property
     def _heads(self) -> int:
-        return len(self.batch.action_names)
+        return len(self._head_names)
+
+    @property
+    def _head_names(self) -> Sequence[str]:
+        return self.selection.learned if self.selection else self.batch.action_names
 
     @property
     def _sizes(self) -> tuple[int, ...]:
-        return head_sizes(self.batch.masks.shape[-1])
+        return self.selection.sizes if self.selection else head_sizes(self.batch.masks.shape[-1])
 
     @property
     def _flat_levels(self) -> NDArray[np.int64]:
@@ -314,10 +341,14 @@ class MarketView:
         self.action_spaces: dict[str, Space[Any]] = {}
         self.observation_spaces: dict[str, Space[Any]] = {}
         for agent in self.possible_agents:
-            seen: Space[Any] = observation_box(self.batch.observation_size)
+            seen: Space[Any] = (
+                self.selection.observation_space() if self.selection else observation_box(self.batch.observation_size)
+            )
             mask = Box(0, 1, (len(self._flat_levels) if self._flat else sum(self._sizes),), np.int8)
             self.observation_spaces[agent] = Dict({"observation": seen, "action_mask": mask}) if self._dict else seen
             self.action_spaces[agent] = FlatLevels(len(self._flat_levels)) if self._flat else Levels(self._heads, self._sizes[-1])
+            if self.selection and (self._heads == 1 or not self._flat):
+                self.action_spaces[agent] = self.selection.action_space()
         self.state_space = Box(0.0, 1.0, (self.batch.observations.size,), np.float32)
 
     def observation_space(self, agent: str) -> Space[Any]:
@@ -334,7 +365,7 @@ class MarketView:
 
     def actions_of(self, levels: ArrayLike) -> dict[str, Any]:
         """Turn a policy's levels, (providers, heads), into an action of each agent's action space."""
-        rows = np.asarray(levels)
+        rows = np.asarray(levels)[:, self.selection.head_indices] if self.selection else np.asarray(levels)
         actions = np.ravel_multi_index(tuple(rows.T), self._sizes) if self._flat else rows
         return dict(zip(self.possible_agents, actions, strict=True))
 
@@ -379,7 +410,7 @@ class MarketView:
         self._seeded = self._seeded or seed is not None
         if not self._seeded:
             seed = secrets.randbits(31)
-        own, former = self._own_batch or self.batch, self.batch
+        own, former = self.own_batch, self.batch
         own.reset(seed, skip_networks=int(episode))
         self.batch, self._own_batch = (lent, own) if lent else (own, None)
         if self.batch is not former and self._renderer is not None and self.render_mode is not None:
@@ -394,6 +425,10 @@ class MarketView:
     def _advance(self, levels: NDArray[np.int64]) -> bool:
         """Advance by one control step; returns True when the episode ends. levels: (providers, heads), masked in place."""
         taken = np.ascontiguousarray(levels, np.int64)
+        if self.selection:
+            taken = self.selection.levels(taken, self.batch.masks[0])
+            for provider, scripted in self.scripted_levels.items():
+                taken[provider] = scripted
         if not self._strict:
             self._invalid = self.batch.replace_masked(taken).tolist()
         self.batch.step(taken)
@@ -406,11 +441,16 @@ class MarketView:
         return bool(self.batch.truncated[0]) or self.cycles >= self.max_cycles
 
     def _masks(self) -> NDArray[np.int8]:
-        return flat_masks(self.batch.masks[0]) if self._flat else self.batch.masks[0].copy()
+        return flat_masks(self._head_masks(), self._sizes) if self._flat else self._head_masks()
+
+    def _head_masks(self) -> NDArray[np.int8]:
+        masks: NDArray[np.int8] = self.batch.masks[0]
+        return masks.take(self.selection.mask_indices, axis=1) if self.selection else masks.copy()
 
     def _sights(self) -> dict[str, Any]:
         """Return observations by agent, as rows of one copy that later steps do not change."""
-        rows = self.batch.observations[0].copy()
+        rows = self.batch.observations[0]
+        rows = rows.take(self.selection.entry_indices, axis=1) if self.selection else rows.copy()
         if not self._dict:
             return dict(zip(self.possible_agents, rows, strict=False))  # exhausting an array raises an error, which is slow
         pairs = zip(self.possible_agents, rows, self._masks(), strict=True)
@@ -459,7 +499,7 @@ class MarketView:
     def _say_action(self, action: Any) -> str:
         if self._flat:
             return f"action must be one integer in [0, {len(self._flat_levels)}), got {action!r}"
-        heads = ", ".join(self.batch.action_names)
+        heads = ", ".join(self._head_names)
         price = "" if self._sizes[-1] == LEVELS else f" but price in [0, {self._sizes[-1]})"
         return f"action must be {self._heads} integers ({heads}), each in [0, {LEVELS}){price}, got {action!r}"
 
@@ -531,7 +571,7 @@ class MarketAECEnv(MarketView, AECEnv[str, Any, Any]):  # type: ignore[misc]  # 
 
     def _see(self) -> None:
         self._seen, self.infos = self._sights(), self._parts()
-        self._allowed = self.batch.masks[0].tolist()
+        self._allowed = self._head_masks().tolist()
 
     def observe(self, agent: str) -> Any:
         """Return an agent's observation: the same arrays until the market advances."""
@@ -580,7 +620,7 @@ class MarketAECEnv(MarketView, AECEnv[str, Any, Any]):  # type: ignore[misc]  # 
                 raise ValueError(f"{agent}: {self._say_action(action)}")
             if self._strict and not allowed[head * LEVELS + level]:
                 possible = [k for k in range(self._sizes[head]) if allowed[head * LEVELS + k]]
-                name = self.batch.action_names[head]
+                name = self._head_names[head]
                 raise ValueError(
                     f"{agent}: {name} must be one of the levels {possible} that its action mask allows now, got {level}"
                 )

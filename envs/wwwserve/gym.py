@@ -1,5 +1,6 @@
 """Gymnasium's view of a batch: every provider of every network is one sub-environment of a VectorEnv."""
 
+from collections.abc import Mapping
 from typing import Any
 
 import numpy as np
@@ -10,6 +11,7 @@ from numpy.typing import NDArray
 from wwwserve.conf.unused import warn_of_unknown_options
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.render import FRAMES_PER_S, MODES, Renderer
+from wwwserve.envs.selection import Names, Selection
 from wwwserve.envs.spaces import Levels, noop_where_masked, observation_box
 from wwwserve.market.action import head_sizes
 
@@ -22,6 +24,7 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
     batch            made with autoreset=True: the autoreset mode is SAME_STEP, with `final_obs` and `final_info`
     invalid_action   effect of a masked level: "noop" takes that head's level 0, "raise" raises ValueError
     render_mode      None, "ansi", "human" or "rgb_array"; images show the first network
+    heads, fixed_levels, entries   the parts of actions and observations that agents have, as in docs/environment.md
 
     infos hold `action_mask`, the parts of the reward by name (n,), and `invalid_action` (n,): whether a level was masked.
     Episodes end by truncation only.
@@ -30,7 +33,20 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
     are in [0, 1] already. RecordVideo with record_first_only=True keeps one picture instead of one for each provider.
     """
 
-    def __init__(self, batch: BatchedMarket, *, invalid_action: str = "noop", render_mode: str | None = None) -> None:
+    _selection: Selection | None = None
+    _entries: slice | list[int] = slice(None)
+    _mask_entries: slice | list[int] = slice(None)
+
+    def __init__(
+        self,
+        batch: BatchedMarket,
+        *,
+        invalid_action: str = "noop",
+        render_mode: str | None = None,
+        heads: Names = None,
+        fixed_levels: Mapping[str, int] | None = None,
+        entries: Names = None,
+    ) -> None:
         if not batch.autoreset:
             raise ValueError("MarketVectorEnv: batch must be made with autoreset=True, got False; the autoreset mode is SAME_STEP")
         if invalid_action not in INVALID_ACTION:
@@ -41,6 +57,11 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
         self.single_observation_space = observation_box(batch.observations.shape[-1])
         sizes = head_sizes(batch.masks.shape[-1])
         self.single_action_space = Levels(len(sizes), sizes[-1])
+        self._selection = Selection.of(batch, heads, fixed_levels, entries)
+        if self._selection:
+            self._entries, self._mask_entries = self._selection.entry_indices, self._selection.mask_indices
+            self.single_observation_space = self._selection.observation_space()
+            self.single_action_space = self._selection.action_space()
         self.observation_space = batch_space(self.single_observation_space, self.num_envs)
         self.action_space = batch_space(self.single_action_space, self.num_envs)
         self._renderer = Renderer(batch, render_mode) if render_mode is not None else None
@@ -65,7 +86,7 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
         return self.batch.masks.reshape(self.num_envs, -1)
 
     def _observe(self) -> NDArray[np.float32]:
-        return self.batch.observations.reshape(self.num_envs, -1).copy()
+        return self.batch.observations.reshape(self.num_envs, -1)[:, self._entries].copy()
 
     def step(self, actions: NDArray[np.int64]) -> tuple[Any, Any, Any, Any, dict[str, Any]]:
         """Advance by one control step; returns observations, rewards, terminations, truncations and infos.
@@ -80,6 +101,8 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
             raise ValueError(
                 f"MarketVectorEnv: actions must be integers of shape {want}, got {levels.dtype} of shape {levels.shape}"
             )
+        if self._selection:
+            levels = self._selection.levels(levels, self._masks)
         taken = noop_where_masked(levels, self._masks) if self.invalid_action == "noop" else levels
         batch.step(taken.reshape(batch.networks, batch.providers, -1))
         if self._renderer is not None:
@@ -90,13 +113,16 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
 
     def _infos(self, ended: NDArray[np.bool_], invalid: NDArray[np.bool_]) -> dict[str, Any]:
         """Return each value with the mask of the sub-environments that have it; those of ended episodes are in final_info."""
-        infos: dict[str, Any] = {"action_mask": self._masks.copy(), "_action_mask": np.ones(self.num_envs, bool)}
+        infos: dict[str, Any] = {
+            "action_mask": self._masks[:, self._mask_entries].copy(),
+            "_action_mask": np.ones(self.num_envs, bool),
+        }
         found = {name: part.reshape(-1) for name, part in self.batch.named_parts().items()} | {"invalid_action": invalid}
         for name, values in found.items():
             infos |= {name: values * ~ended, f"_{name}": np.ones(self.num_envs, bool)}
         if ended.any():
             last = np.full(self.num_envs, None, object)
-            rows = self.batch.final_observations.reshape(self.num_envs, -1)
+            rows = self.batch.final_observations.reshape(self.num_envs, -1)[:, self._entries]
             for slot in np.flatnonzero(ended).tolist():
                 last[slot] = rows[slot].copy()
             final = {name: values * ended for name, values in found.items()}
@@ -106,7 +132,7 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
 
     def action_masks(self) -> NDArray[np.bool_]:
         """Masks of all sub-environments now, (n, levels of all heads): True = possible."""
-        return self._masks.astype(bool)
+        return self._masks[:, self._mask_entries].astype(bool)
 
     def render(self) -> Any:
         """Draw the first network as `render_mode` says; the same picture for each sub-environment, or None in mode human."""

@@ -3,7 +3,7 @@
 Arrays go in and out; no Python runs per slot but at the end of an episode.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import numpy as np
@@ -15,6 +15,7 @@ from stable_baselines3.common.vec_env import VecEnv
 from wwwserve.conf.unused import warn_of_unknown_options
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.render import Renderer
+from wwwserve.envs.selection import Names, Selection
 from wwwserve.envs.spaces import noop_where_masked, observation_box
 from wwwserve.market.action import head_sizes
 
@@ -27,6 +28,7 @@ class MarketVecEnv(VecEnv):
     batch         made with autoreset=True and not yet stepped; use stagger=True for training, so that a rollout covers all
                   times of an episode
     render_mode   None, "ansi", "human" or "rgb_array"; images show the first network
+    heads, fixed_levels, entries   the parts of actions and observations that agents have, as in docs/environment.md
 
     PPO knows no masks: a masked level counts as that head's level 0, as in the PettingZoo interface.
     MaskablePPO reads `action_masks` and never draws one. The infos of a slot are empty but where its episode ends, which is
@@ -34,20 +36,37 @@ class MarketVecEnv(VecEnv):
     `stagger` has shortened has no `episode`, so that SB3's logs and `evaluate_policy` leave it out.
     """
 
-    def __init__(self, batch: BatchedMarket, *, render_mode: str | None = None) -> None:
+    _selection: Selection | None = None
+    _entries: slice | list[int] = slice(None)
+    _mask_entries: slice | list[int] = slice(None)
+
+    def __init__(
+        self,
+        batch: BatchedMarket,
+        *,
+        render_mode: str | None = None,
+        heads: Names = None,
+        fixed_levels: Mapping[str, int] | None = None,
+        entries: Names = None,
+    ) -> None:
         if not batch.autoreset:
             raise ValueError("MarketVecEnv: batch must be made with autoreset=True, got False; SB3 never resets a slot by itself")
         self.batch, self.render_mode = batch, render_mode
         self._renderer = Renderer(batch, render_mode) if render_mode is not None else None
         slots = batch.networks * batch.providers
         sizes = head_sizes(batch.masks.shape[-1])
-        super().__init__(slots, observation_box(batch.observations.shape[-1]), MultiDiscrete(list(sizes)))
+        self._selection = Selection.of(batch, heads, fixed_levels, entries)
+        if self._selection:
+            self._entries, self._mask_entries = self._selection.entry_indices, self._selection.mask_indices
+            super().__init__(slots, self._selection.observation_space(), self._selection.action_space())
+        else:
+            super().__init__(slots, observation_box(batch.observations.shape[-1]), MultiDiscrete(list(sizes)))
         self._seed: int | None = None
         self._fresh = True
         self._is_staggered: bool = getattr(batch, "stagger", False)
         self._returns = np.zeros(slots)
         self._lengths = np.zeros(slots, np.int64)
-        self._actions = np.zeros((slots, len(sizes)), np.int64)
+        self._actions = np.zeros((slots, *(self.action_space.shape or ())), np.int64)
 
     def reset(self) -> NDArray[np.float32]:
         """Start the first episodes of the seed given to `seed`; without one the batch's first episodes, later its next ones."""
@@ -64,7 +83,7 @@ class MarketVecEnv(VecEnv):
         return self.batch.masks.reshape(self.num_envs, -1)
 
     def _observe(self) -> NDArray[np.float32]:
-        return self.batch.observations.reshape(self.num_envs, -1).copy()
+        return self.batch.observations.reshape(self.num_envs, -1)[:, self._entries].copy()
 
     def step_async(self, actions: NDArray[np.int64]) -> None:
         """Take the actions, (slots, heads); ValueError for a wrong shape or type."""
@@ -80,7 +99,8 @@ class MarketVecEnv(VecEnv):
         """Advance by one control step; returns observations, rewards, dones and infos. ValueError for a level out of range."""
         self._fresh = False
         batch = self.batch
-        levels = noop_where_masked(self._actions, self._masks)
+        levels = self._selection.levels(self._actions, self._masks) if self._selection else self._actions
+        levels = noop_where_masked(levels, self._masks)
         batch.step(levels.reshape(batch.networks, batch.providers, -1))
         if self._renderer is not None:
             self._renderer.note()
@@ -94,7 +114,7 @@ class MarketVecEnv(VecEnv):
 
     def _note_ends(self, infos: list[dict[str, Any]], dones: NDArray[np.bool_]) -> None:
         """Fill the infos of the slots whose episode is over."""
-        last = self.batch.final_observations.reshape(self.num_envs, -1)
+        last = self.batch.final_observations.reshape(self.num_envs, -1)[:, self._entries]
         for slot in np.flatnonzero(dones).tolist():
             infos[slot] = {"terminal_observation": last[slot].copy(), "TimeLimit.truncated": True}
             if not self._is_staggered or self._lengths[slot] == self.batch.steps_per_episode:
@@ -104,7 +124,7 @@ class MarketVecEnv(VecEnv):
 
     def action_masks(self) -> NDArray[np.bool_]:
         """Masks of all slots now, (slots, levels of all heads): True = possible."""
-        return self._masks.astype(bool)
+        return self._masks[:, self._mask_entries].astype(bool)
 
     def seed(self, seed: int | None = None) -> Sequence[int | None]:
         """Set the seed (>= 0) of the next reset; None keeps the batch's seed. All slots share it."""

@@ -1,6 +1,7 @@
 """Observation and action spaces, and the mapping between flat actions and levels."""
 
 import functools
+from collections.abc import Sequence
 from typing import Any
 
 import numpy as np
@@ -40,7 +41,10 @@ class Levels(MultiDiscrete[np.int64]):
 
     def sample(self, mask: Any = None, probability: Any = None) -> NDArray[np.int64]:
         """Draw levels; a mask or probabilities may be one row, or a tuple with a row for each head."""
-        return super().sample(_as_int8(_per_head(mask)), _per_head(probability))
+        return super().sample(_as_int8(self._per_head(mask)), self._per_head(probability))
+
+    def _per_head(self, row: Any) -> Any:
+        return tuple(_split(row.ravel(), self.nvec.tolist())) if isinstance(row, np.ndarray) else row
 
 
 class FlatLevels(Discrete[np.int64]):
@@ -57,17 +61,13 @@ def _as_int8(mask: Any) -> Any:
     return mask.astype(np.int8) if isinstance(mask, np.ndarray) and mask.dtype == np.bool_ else mask
 
 
-def _per_head(row: Any) -> Any:
-    return tuple(_split(row.ravel())) if isinstance(row, np.ndarray) else row
+def _split(masks: NDArray[Any], sizes: Sequence[int]) -> list[NDArray[Any]]:
+    return [masks[..., head * LEVELS : head * LEVELS + size] for head, size in enumerate(sizes)]
 
 
-def _split(masks: NDArray[Any]) -> list[NDArray[Any]]:
-    return [masks[..., head * LEVELS : head * LEVELS + size] for head, size in enumerate(head_sizes(masks.shape[-1]))]
-
-
-def flat_masks(masks: NDArray[np.int8]) -> NDArray[np.int8]:
+def flat_masks(masks: NDArray[np.int8], sizes: Sequence[int] | None = None) -> NDArray[np.int8]:
     """Turn masks of heads, (n, sum of their sizes), into masks of flat actions, (n, product of their sizes)."""
-    product, *others = _split(masks)
+    product, *others = _split(masks, sizes or head_sizes(masks.shape[-1]))
     for head in others:
         product = (product[..., :, None] & head[..., None, :]).reshape(*masks.shape[:-1], -1)
     return product

@@ -16,6 +16,7 @@ from wwwserve.agents.evaluation.metrics import due, measure, measure_engines, me
 from wwwserve.conf import validate
 from wwwserve.market import profile as profiles
 from wwwserve.market import provider
+from wwwserve.market.action import ACTION_NAMES, PRICE_LEVELS, middle_price
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.market_config import MICRO, put
 
@@ -193,6 +194,17 @@ def numbers(result: RunResult, episode: Episode) -> dict[str, float]:
     return measure(result.rows, horizon_s=horizon_s) | more
 
 
+def _mean_trade(result: RunResult, episode: Episode, steps: float) -> dict[str, Any]:
+    """Return the trade of a mean step. Levels are counted for all providers together, so they share one markup."""
+    sales, revenue_micro = (np.array(result.counters.get(name, 0), np.float64) for name in ("sales", "revenue_micro"))
+    markups = episode.terms.get("price_levels") or PRICE_LEVELS
+    markup = markups[middle_price(len(markups))]
+    if result.actions is not None and result.actions[len(ACTION_NAMES) :].any():
+        markup = np.average(markups, weights=result.actions[-1, : len(markups)])
+    revenue = revenue_micro / MICRO
+    return {"sales": sales / steps, "revenue": revenue / steps, "price": revenue / np.maximum(sales, 1.0), "markup": markup}
+
+
 def rewards(result: RunResult, episode: Episode, *, shaped: bool = True) -> NDArray[np.float64]:
     """Return each provider's own reward in one run: by the reward function if `shaped`, or by the weights without latency."""
     rows, count = result.rows, len(episode.places)
@@ -208,7 +220,8 @@ def rewards(result: RunResult, episode: Episode, *, shaped: bool = True) -> NDAr
     if shaped and isinstance(episode.reward, FunctionReward):
         latency = np.bincount(rows["origin"], np.where(is_attained, rows["latency_s"] / rows["slo_s"], is_missed), count)
         parts = {"attained": attained, "missed": missed, "wealth": earned, "energy": tokens, "dollars": dollars, "latency": latency}
-        return episode.reward.total(parts, max(episode.horizon_s / episode.decision_interval_s, 1.0))
+        steps = max(episode.horizon_s / episode.decision_interval_s, 1.0)
+        return episode.reward.total(parts, steps, _mean_trade(result, episode, steps))
     reward: NDArray[np.float64] = episode.reward.reward(
         attained=attained, missed=missed, earned=earned, tokens=tokens, dollars=dollars
     )

@@ -153,14 +153,15 @@ class FunctionReward(RewardWeights):
     def note(self) -> str:
         return f"rewards are those of {self.function}, applied to the mean step of a run; this is exact only for a linear function"
 
-    def total(self, parts: Mapping[str, Any], steps: float) -> NDArray[np.float64]:
+    def total(self, parts: Mapping[str, Any], steps: float, trade: Mapping[str, Any] | None = None) -> NDArray[np.float64]:
         """Return each provider's reward from its totals over a run: nodes do not report single steps."""
         if "" not in sys.path:
             sys.path.append("")  # the current folder, as for a policy's module
         step = {name: np.array([values], np.float64) / steps for name, values in parts.items()}
         everyone = np.ones_like(step["attained"], bool)
         function = import_named("env.reward.function", self.function)
-        return steps * np.asarray(function(RewardParts(step, {"present": everyone, "online": everyone})), np.float64).ravel()
+        extras = {"present": everyone, "online": everyone} | {name: everyone * values for name, values in (trade or {}).items()}
+        return steps * np.asarray(function(RewardParts(step, extras)), np.float64).ravel()
 
 
 def _reward(values: Mapping[str, Any]) -> RewardWeights:

@@ -81,3 +81,18 @@ def test_a_slot_that_does_not_exist_is_refused_by_name(place: int) -> None:
 def test_a_scheduler_sits_nowhere(default: str, override: str) -> None:
     with pytest.raises(PolicyError, match="controls the whole market and cannot be combined"):
         mix_policies(load(default), {0: load(override)}, PROVIDERS)
+
+
+def test_policies_of_one_seed_draw_independently_and_repeatably() -> None:
+    def levels() -> np.ndarray:
+        default = load("random")
+        mixed = mix_policies(default, {1: default, 2: load("random"), 3: load("random")}, PROVIDERS)
+        return np.hstack([act(mixed)[0] for _ in range(50)])
+
+    assert np.array_equal(levels(), levels())
+    assert np.abs(np.corrcoef(levels()) - np.eye(PROVIDERS)).max() < 0.3
+
+
+def test_mixing_a_mix_keeps_its_overrides() -> None:
+    mixed = mix_policies(mix_policies(bold(), {1: load("paper")}, PROVIDERS), {2: load("random")}, PROVIDERS)
+    assert {provider: policy.name for provider, policy in mixed.overrides.items()} == {1: "paper", 2: "random"}
