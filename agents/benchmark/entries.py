@@ -18,7 +18,7 @@ import numpy as np
 
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.evaluation.episodes import Settings, Simulation, make_batch, play_episodes, seed_chunks
-from wwwserve.agents.evaluation.metrics import FIRST_SEED, PROTOCOL_VERSION
+from wwwserve.agents.evaluation.metrics import FIRST_SEED, PROTOCOL_VERSION, due, met_objectives, placed
 from wwwserve.agents.evaluation.results import rounded
 from wwwserve.agents.evaluation.suite import Entrant, file_digests, input_digests, with_market
 from wwwserve.agents.git_info import source
@@ -54,6 +54,7 @@ class Task:
     best_constant: str | None = None  # of all constant actions, found on other episodes
     # policy of all providers but the first, whose reward is then the score, or several in turn; null = all play the entrant
     others: str | list[str] | None = None
+    common_constant: str | None = None  # the best constant action over all tasks of the benchmark, found likewise
 
     def __post_init__(self) -> None:
         if self.others is not None and not self.others:
@@ -109,10 +110,13 @@ def play(simulation: Simulation, policy: "LoadedPolicy", episodes: int, others: 
     plain: dict[str, list[float]] = {"attainment": [], "gpu_cost": []}
     counts: Counter[str] = Counter()
     for chunk in seed_chunks(simulation, episodes):
-        market = make_batch(simulation, policy, FIRST_SEED, chunk, record=False)
+        market = make_batch(simulation, policy, FIRST_SEED, chunk, record=simulation.env.buyers is not None)
         trajectory, engines = play_episodes(market, policy), market.engines()
         welfare.extend(trajectory.rewards[:, scored].sum(axis=1))
         attained, missed = trajectory.outcomes[:, scored].sum(axis=1).T
+        if simulation.env.buyers:  # rewards count only the providers' own users
+            counted = _count_outcomes(market.outcomes(), trajectory.outcomes.shape, simulation.env.horizon_s)
+            attained, missed = counted[:, scored].sum(axis=1).T
         dollars, always_on = (engines[name][:, scored].sum(axis=1) for name in ("dollars", "always_on_dollars"))
         plain["attainment"].extend(attained / np.maximum(attained + missed, 1.0))
         plain["gpu_cost"].extend(dollars / np.maximum(always_on, 1e-12))
@@ -124,6 +128,15 @@ def play(simulation: Simulation, policy: "LoadedPolicy", episodes: int, others: 
         "careless": counts["careless_answers"],
         "duels": counts["duels_won"],
     }
+
+
+def _count_outcomes(log: np.ndarray, shape: tuple[int, ...], horizon_s: float) -> np.ndarray:
+    """Count the requests that `slo_attainment` judges, (networks, providers, attained and missed)."""
+    rows = placed(log, horizon_s)
+    rows = rows[due(rows["arrival_s"], rows["slo_s"], horizon_s)]
+    counts = np.zeros(shape)
+    np.add.at(counts, (rows["network"], rows["origin"], np.where(met_objectives(rows), 0, 1)), 1.0)
+    return counts
 
 
 def read_entry(path: Path) -> dict[str, Any]:
@@ -170,7 +183,7 @@ def enter_training(
     for path, (task, facts) in entries.items():
         simulation, few = task.simulation, max(2, round(CURVE_SHARE * task.episodes))
         played = play(simulation, replace(policy_of(stages[-1], run), quote=quote), task.episodes, task.others)
-        curve = [play(simulation, policy_of(stage, run), few)["welfare"] for stage in stages[:-1]]
+        curve = [play(simulation, policy_of(stage, run), few, task.others)["welfare"] for stage in stages[:-1]]
         check_entry(path, facts)  # another run may have written it meanwhile
         write_results(path, {**facts, **training, **played, "curve": [*curve, played["welfare"][:few]]})
 
@@ -196,4 +209,4 @@ def train_stages(run: RunConfig, threads: int, points: int) -> "list[Trained]":
 def policy_of(stage: "Trained", run: RunConfig) -> "LoadedPolicy":
     from wwwserve.agents.policies.lineup import playable
 
-    return playable(stage.policy, FIRST_SEED, run.training_env.decision_interval_s)
+    return replace(playable(stage.policy, FIRST_SEED, run.training_env.decision_interval_s), quote=run.first_quote())

@@ -229,27 +229,46 @@ def _best_rule(result: TaskResult) -> str:
     return max(PROVIDER_RULES, key=lambda name: result.column(name).mean())
 
 
+def baselines_of(result: TaskResult) -> dict[str, str]:
+    """The policies that an entrant has to beat among a population, by their heading."""
+    task = result.task
+    names = {"best rule": _best_rule(result), "best constant": task.best_constant, "one constant for all": task.common_constant}
+    return {heading: name for heading, name in names.items() if name and name in result.entries}
+
+
+def lead(result: TaskResult, name: str) -> Estimate:
+    """An entrant's gain over the baseline that earns most."""
+    return _gain(result, name, max(baselines_of(result).values(), key=lambda baseline: result.column(baseline).mean()))
+
+
+def _headings(results: Results) -> list[str]:
+    return list(dict.fromkeys(heading for result in results.values() for heading in baselines_of(result)))
+
+
 def _entrants(results: Results) -> list[str]:
-    return sorted({name for result in results.values() for name in result.entries} - {ALONE, *PROVIDER_RULES})
+    names = {name for result in results.values() for name in result.entries.keys() - baselines_of(result).values()}
+    return sorted(names - {ALONE, *PROVIDER_RULES})
 
 
 def populations(results: Results) -> str:
-    """One provider's reward among each population: alone, with the best rule there, and with each entrant."""
+    """One provider's reward among each population: alone, with each baseline, and with each entrant."""
     names, rows = _entrants(results), []
     for task, result in results.items():
-        rule = _best_rule(result)
         rewards = {name: f"{result.column(name).mean():,.0f}" for name in result.entries}
-        cells = [f"{rewards[name]} ({cell(_gain(result, name, rule), '+z,.0f')})" if name in rewards else "-" for name in names]
-        rows.append([task, rewards[ALONE], f"{rewards[rule]} `{rule}`", *cells])
-    table = markdown(["among", "alone", "best rule", *(f"`{name}`" for name in names)], rows)
-    return f"{table}\n\nMean reward of one provider. In brackets: minus the best rule, with the paired 95 % interval."
+        cells = [f"{rewards[name]} ({cell(lead(result, name), '+z,.0f')})" if name in rewards else "-" for name in names]
+        baselines = {key: f"{rewards[name]} `{name.removeprefix('constant:')}`" for key, name in baselines_of(result).items()}
+        rows.append([task, rewards[ALONE], *(baselines.get(heading, "-") for heading in _headings(results)), *cells])
+    table = markdown(["among", "alone", *_headings(results), *(f"`{name}`" for name in names)], rows)
+    return (
+        f"{table}\n\nMean reward of one provider. In brackets: minus the best baseline of the row, with the paired 95 % interval."
+    )
 
 
 def gains_over_alone(results: Results, figure: Figure) -> None:
-    axes, names = figure.subplots(), ["best rule", *_entrants(results)]
+    axes, names = figure.subplots(), [*_headings(results), *_entrants(results)]
     width = 0.8 / len(names)
     for index, (colour, name) in enumerate(zip(cycle(("#bbbbbb", *COLOURS)), names)):
-        players = [(result, name if index else _best_rule(result)) for result in results.values()]
+        players = [(result, baselines_of(result).get(name, name)) for result in results.values()]
         point, low, high = np.array([_gain(result, one, ALONE) if one in result.entries else UNKNOWN for result, one in players]).T
         places = np.arange(len(results)) - 0.4 + (index + 0.5) * width
         axes.bar(places, point, width, yerr=np.abs([point - low, high - point]), color=colour, label=name)

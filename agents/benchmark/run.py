@@ -138,7 +138,7 @@ def main(arguments: Sequence[str]) -> int:
 
 def policy_jobs(settings: Settings) -> Iterator[Job]:
     """Check every policy, and plan its missing entries."""
-    from wwwserve.agents.policies.policy import load
+    from wwwserve.agents.policies.policy import load, with_distinct_names
 
     of_classes: list[Path] = []
     for task_name, task in settings.chosen_tasks.items():
@@ -146,8 +146,11 @@ def policy_jobs(settings: Settings) -> Iterator[Job]:
         ends = settings.benchmark.references(task)
         population = population_facts(task)
         planned: dict[Path, str] = {}
-        for name in dict.fromkeys([*ends, *settings.benchmark.policies, *filter(None, [task.best_constant]), *settings.policies]):
-            policy = load(name)
+        constants = filter(None, [task.best_constant, task.common_constant])
+        listed = {name: load(name) for name in (*ends, *settings.benchmark.policies, *constants)}
+        loaded = listed | {name: load(name) for name in settings.policies}
+        renamed = dict(zip(loaded, with_distinct_names(list(loaded.values())), strict=True))
+        for name, policy in (renamed | {name: one for name, one in listed.items() if name == one.name}).items():
             if task.others and (policy.dispatch != "market" or policy.is_central):
                 warn_once(f"policies: {name} controls the whole market, so it is left out of the tasks that score one provider")
                 continue

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from wwwserve.agents.atomic_io import write_whole
-from wwwserve.agents.evaluation.episodes import make_batch, seed_chunks
-from wwwserve.agents.evaluation.metrics import met_objectives
+from wwwserve.agents.evaluation.episodes import OnActions, run_seeds
+from wwwserve.agents.evaluation.metrics import due, met_objectives
 from wwwserve.envs.config_files import Simulation
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.observation import AT
@@ -26,57 +26,82 @@ _STATUS_NAMES = ("unfinished", "finished", "failed")
 _BLOCK_ROWS = 10_000
 
 
-def record_tables(simulation: Simulation, policies: "Sequence[LoadedPolicy]", episodes: int, first_seed: int) -> dict[str, Columns]:
-    """Replay the first episodes of an evaluation, and return the tables by name."""
-    parts: dict[str, list[Columns]] = {"steps": [], "requests": []}
-    for policy in policies:
-        policy.seek(networks=0, decisions=0)
-        for chunk in seed_chunks(simulation, episodes):
-            batch = make_batch(simulation, policy, first_seed, chunk, record=True)
-            for name, table in (("steps", _concatenate(list(_play(batch, policy)))), ("requests", _requests(batch))):
-                episode = chunk.start + table.pop("network")
-                parts[name].append({"policy": np.full(len(episode), policy.name, object), "episode": episode, **table})
-            batch.close()
-    return {name: _concatenate(tables) for name, tables in parts.items()}
+class TableRecorder:
+    """Collects the rows of the first episodes of an evaluation while they are played."""
 
+    def __init__(self, episodes: int) -> None:
+        self._episodes = episodes
+        self._parts: dict[str, list[Columns]] = {"steps": [], "requests": []}
 
-def _play(batch: "BatchedMarket", policy: "LoadedPolicy") -> Iterator[Columns]:
-    """Yield the rows of each step, for the providers that take part."""
-    policy.install(batch)
-    player, interval_s = policy.player_in(batch), batch.scenario.decision_interval_s
-    player.reset(interval_s)
-    network, provider = np.indices(batch.rewards.shape)
-    is_present = provider < batch.present()[:, None]
-    for step in range(batch.steps_per_episode):
-        online, before = batch.observations[..., AT.online].astype(int), batch.trade()
-        actions = np.reshape(player.act(np.concatenate(batch.observations), np.concatenate(batch.masks)), (*provider.shape, -1))
-        batch.step(actions)
-        trade = batch.trade()
+    def begin(self, batch: "BatchedMarket", policy: str, first_episode: int) -> OnActions | None:
+        """Return what to call after each step of a new batch; None if it has none of these episodes."""
+        if first_episode >= self._episodes:
+            return None
+        self._batch, self._policy, self._first_episode = batch, policy, first_episode
+        self._step = 0
+        self._remember()
+        return self._add_step
+
+    def _remember(self) -> None:
+        self._online = self._batch.observations[..., AT.online].astype(int)
+        self._trade = self._batch.trade()
+
+    def _add_step(self, actions: np.ndarray) -> None:
+        """Add the step that the batch has just taken, for the providers that take part; after the last, add the requests."""
+        batch, trade = self._batch, self._batch.trade()
+        network, provider = np.indices(batch.rewards.shape)
         columns: dict[str, Any] = {
             "network": network,
-            "step": step,
-            "time_s": step * interval_s,
+            "step": self._step,
+            "time_s": self._step * batch.scenario.decision_interval_s,
             "provider": provider,
-            "online": online,
+            "online": self._online,
             **{f"{name}_level": actions[..., head] for head, name in enumerate(batch.action_names)},
             **({"markup": trade["markup"]} if batch.terms.payment else {}),
             "engine": np.take(STATE_NAMES, batch.engines()["power"]),
-            "sales": trade["sales"] - before["sales"],
-            "revenue": np.round(trade["revenue"] - before["revenue"], 6),
+            "sales": trade["sales"] - self._trade["sales"],
+            "revenue": np.round(trade["revenue"] - self._trade["revenue"], 6),
             "reward": batch.rewards,
             **batch.named_parts(),
+            "welfare": batch.rewards + batch.latency_penalties,
         }
-        yield {name: np.broadcast_to(values, provider.shape)[is_present] for name, values in columns.items()}
+        networks = self._episodes - self._first_episode
+        takes_part = (provider < batch.present()[:, None]) | (batch.rewards != 0.0)  # a team's reward reaches absent ones, too
+        is_kept = takes_part & (network < networks)
+        self._add("steps", {name: np.broadcast_to(values, provider.shape)[is_kept] for name, values in columns.items()})
+        self._remember()
+        self._step += 1
+        if self._step == batch.steps_per_episode:
+            log = batch.outcomes()
+            self._add("requests", _requests(log[log["network"] < networks], batch.scenario.horizon_s))
+
+    def _add(self, name: str, table: Columns) -> None:
+        episode = self._first_episode + table.pop("network")
+        self._parts[name].append({"policy": np.full(len(episode), self._policy, object), "episode": episode, **table})
+
+    def tables(self) -> dict[str, Columns]:
+        return {name: _concatenate(tables) for name, tables in self._parts.items()}
 
 
-def _requests(batch: "BatchedMarket") -> Columns:
-    log = batch.outcomes()
-    has_left = (log["buyer"] == 1) & (log["executor"] < 0)
+def record_tables(simulation: Simulation, policies: "Sequence[LoadedPolicy]", episodes: int, first_seed: int) -> dict[str, Columns]:
+    """Replay the first episodes of an evaluation of built-in or trained policies, and return the tables by name."""
+    recorder = TableRecorder(episodes)
+    for policy in policies:
+        policy.seek(networks=0, decisions=0)
+        run_seeds(simulation, policy, episodes, first_seed, on_batch=recorder.begin)
+    return recorder.tables()
+
+
+def _requests(log: np.ndarray, horizon_s: float) -> Columns:
+    has_left = (log["buyer"] == 1) & (log["seller"] < 0)
     return {name: log[name] for name in log.dtype.names or ()} | {
         **{name: np.where(np.isfinite(log[name]), log[name], np.nan) for name in ("latency_s", "ttft_s", "value")},
         "status": np.where(has_left, "left", np.take(_STATUS_NAMES, log["status"])),
         "tier": np.take(TIER_NAMES, log["tier"]),
         "attained": met_objectives(log).astype(int),
+        "due": due(log["arrival_s"], log["slo_s"], horizon_s).astype(int),
+        "turned_away": (has_left & (log["executor"] >= 0)).astype(int),
+        "executor": np.where(has_left, -1, log["executor"]),
     }
 
 

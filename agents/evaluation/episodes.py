@@ -29,6 +29,9 @@ if TYPE_CHECKING:  # policies and environments are slow to import, and wait unti
     from wwwserve.envs.batch import BatchedMarket
 
 Chosen = TypeVar("Chosen", bound=Simulation)
+OnActions = Callable[[np.ndarray], None]
+OnBatch = Callable[["BatchedMarket", str, int], OnActions | None]
+"""Gets a new batch, the name of its policy and the index of its first episode."""
 WEALTH_SAMPLES = 150
 _SETTINGS_OF_POLICY = {"paper": "market.paper_*", "paper_central": "market.central_usage_target", "tier_pools": "env.pool_shares"}
 _TABLE_ROW_BYTES = 1000
@@ -61,6 +64,8 @@ class Settings(Simulation):
     def policy_names(self) -> list[str]:
         if self.policies is not None:
             return self.policies
+        if self.env.buyers:  # a load balancer would sell nothing
+            return ["tuned_autoscaler", "pricing_rule", "always_on"]
         return (
             ["tuned_autoscaler", "hpa", "always_on"] if self.market.elastic else ["local_only", "paper", "paper_central", "central"]
         )
@@ -87,7 +92,7 @@ def run_episodes(
 
     errors   ConfigError for an episode without a due request, and for actions that the market refuses
     """
-    return _run_chunk(market, policy, first_seed, on_step, None)
+    return _evaluation_of(market, policy, play_episodes(market, policy, on_step), first_seed, None)
 
 
 def seed_chunks(simulation: Simulation, seeds: int) -> list[range]:
@@ -128,6 +133,11 @@ def check_tables(simulation: Simulation, episodes: int, key: str, seeds: int, po
 
 
 def make_batch(simulation: Simulation, policy: "LoadedPolicy", seed: int, chunk: range, *, record: bool) -> "BatchedMarket":
+    if simulation.env.limits.target_attainment and policy.overrides:
+        if policy.name == "local_only":
+            warn_once("env.limits.target_attainment: would make local_only trade, so nobody among it has a target")
+        elif any(override.name == "local_only" for override in policy.overrides.values()):
+            warn_once("env.limits.target_attainment: makes local_only trade among other policies; set it to null to stay alone")
     if (env := simulation.env.for_policy(policy.name)) is not simulation.env:
         simulation = Simulation(env=env, market=simulation.market)
     return simulation.batch(
@@ -142,13 +152,21 @@ def make_batch(simulation: Simulation, policy: "LoadedPolicy", seed: int, chunk:
 
 
 def run_seeds(
-    simulation: Simulation, policy: "LoadedPolicy", seeds: int, first_seed: int, on_step: Callable[[], None] | None = None
+    simulation: Simulation,
+    policy: "LoadedPolicy",
+    seeds: int,
+    first_seed: int,
+    on_step: Callable[[], None] | None = None,
+    on_batch: OnBatch | None = None,
 ) -> Evaluation:
     """Do what `run_episodes` does, chunk by chunk."""
     parts: list[Evaluation] = []
     for chunk in seed_chunks(simulation, seeds):
         first = parts[0] if parts else None
-        parts.append(_run_chunk(make_batch(simulation, policy, first_seed, chunk, record=True), policy, first_seed, on_step, first))
+        market = make_batch(simulation, policy, first_seed, chunk, record=True)
+        on_actions = on_batch(market, policy.name, chunk.start) if on_batch else None
+        parts.append(_evaluation_of(market, policy, play_episodes(market, policy, on_step, on_actions), first_seed, first))
+        del market  # before the next one takes its memory
     return replace(parts[0], seeds=seeds, played={policy.name: _join([part.played[policy.name] for part in parts])})
 
 
@@ -164,11 +182,10 @@ def _join(parts: Sequence[PolicyResult]) -> PolicyResult:
     )
 
 
-def _run_chunk(
-    market: "BatchedMarket", policy: "LoadedPolicy", first_seed: int, on_step: Callable[[], None] | None, first: Evaluation | None
+def _evaluation_of(
+    market: "BatchedMarket", policy: "LoadedPolicy", trajectory: "Trajectory", first_seed: int, first: Evaluation | None
 ) -> Evaluation:
     """See run_episodes; later chunks take the thresholds of the `first`."""
-    trajectory = play_episodes(market, policy, on_step)
     horizon_s = market.scenario.horizon_s
     outcomes = market.outcomes(copy=False) if horizon_s > DAY_S else market.outcomes()  # a user's market may lack the argument
     if not len(outcomes):
@@ -206,8 +223,10 @@ class Trajectory:
     unshaped_rewards: NDArray[np.float64] = field(default_factory=lambda: np.zeros(0))  # as `rewards`, without a reward function
 
 
-def play_episodes(market: "BatchedMarket", policy: "LoadedPolicy", on_step: Callable[[], None] | None = None) -> Trajectory:
-    """Run a policy for all providers of all networks for one episode."""
+def play_episodes(
+    market: "BatchedMarket", policy: "LoadedPolicy", on_step: Callable[[], None] | None = None, on_actions: OnActions | None = None
+) -> Trajectory:
+    """Run a policy for all providers of all networks for one episode; both callbacks follow each step."""
     policy.install(market)
     shape = (market.networks, market.providers, len(head_sizes(market.masks.shape[-1])))
     trajectory = Trajectory(
@@ -231,6 +250,8 @@ def play_episodes(market: "BatchedMarket", policy: "LoadedPolicy", on_step: Call
         if step % every == 0 or step == market.steps_per_episode:
             trajectory.times_s.append(step * market.scenario.decision_interval_s)
             trajectory.wealth.append(np.array(market.accounts()["wealth"]))
+        if on_actions is not None:
+            on_actions(np.reshape(actions, shape))
         if on_step is not None:
             on_step()
     return trajectory

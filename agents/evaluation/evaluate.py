@@ -16,11 +16,13 @@ import numpy as np
 
 from wwwserve import former_names
 from wwwserve.agents.atomic_io import write_results, write_whole
-from wwwserve.agents.evaluation.episode_tables import record_tables, write_tables
+from wwwserve.agents.evaluation.episode_tables import TableRecorder, write_tables
 from wwwserve.agents.evaluation.episodes import (
+    OnBatch,
     Settings,
     check_size,
     configure_for_policies,
+    make_batch,
     play_episodes,
     run_episodes,
     run_seeds,
@@ -61,13 +63,13 @@ def evaluate(
     """Evaluate every policy on the same seeds.
 
     make        make(networks=SEEDS, seed=FIRST_SEED, dispatch=DISPATCH) gives a batch that records requests and has no autoreset
-    policies    of wwwserve.agents.policies.policy.load, with different names
+    policies    of wwwserve.agents.policies.policy.load, with different names or folders
     seeds       episodes of each policy, >= 2
     first_seed  that no training run has used
     on_step     called after each step of each policy, for a progress bar
     errors      ConfigError for fewer than 2 seeds and for two policies of one name; others as in run_episodes
     """
-    _check(policies, seeds)
+    policies = _checked(policies, seeds)
     played = []
     for policy in policies:
         market = make(networks=seeds, seed=first_seed, dispatch=policy.dispatch)
@@ -75,23 +77,29 @@ def evaluate(
     return merge(played)
 
 
-def _check(policies: "Sequence[LoadedPolicy]", seeds: int) -> None:
+def _checked(policies: "Sequence[LoadedPolicy]", seeds: int) -> "list[LoadedPolicy]":
+    from wwwserve.agents.policies.policy import with_distinct_names
+
+    policies = with_distinct_names(policies)
     names = [policy.name for policy in policies]
     if not names or len(set(names)) < len(names):
         raise ConfigError(f"policies: must name at least one, such as paper, and each once, got {', '.join(names) or 'none'}")
     if seeds < 2:
         raise ConfigError(f"seeds: must be >= 2 for an interval, got {seeds}")
+    return policies
 
 
-def evaluate_in(simulation: Simulation, policies: "Sequence[LoadedPolicy]", seeds: int, first_seed: int) -> Evaluation:
+def evaluate_in(
+    simulation: Simulation, policies: "Sequence[LoadedPolicy]", seeds: int, first_seed: int, on_batch: OnBatch | None = None
+) -> Evaluation:
     """Evaluate policies in the market of `simulation`, in chunks of seeds and with a progress bar; the rest as in `evaluate`."""
-    _check(policies, seeds)
+    policies = _checked(policies, seeds)
     check_size(simulation, "seeds", seeds, len(policies))
     from wwwserve.envs.batch import announce_compilation
 
     announce_compilation()
     with progress_bar("evaluate", len(policies) * len(seed_chunks(simulation, seeds)) * simulation.env.steps) as advance:
-        return merge([run_seeds(simulation, policy, seeds, first_seed, advance) for policy in policies])
+        return merge([run_seeds(simulation, policy, seeds, first_seed, advance, on_batch) for policy in policies])
 
 
 def write(evaluation: Evaluation, folder: Path, **more: Any) -> list[Path]:
@@ -115,7 +123,7 @@ def record_gif(simulation: Simulation, policy: "LoadedPolicy", seed: int, path: 
 
     from wwwserve.envs.render import FRAMES_PER_S, Renderer
 
-    market = simulation.batch(seed=seed, dispatch=policy.dispatch, autoreset=False)
+    market = make_batch(simulation, policy, seed, range(1), record=False)
     renderer, frames = Renderer(market, "rgb_array"), []
     steps, every = itertools.count(1), math.ceil(market.steps_per_episode / GIF_FRAMES)
 
@@ -154,13 +162,14 @@ def _run(settings: Settings) -> None:
     if settings.env.front_door is None and any(policy.dispatch == "front_door" for policy in policies):
         print("a policy needs a target, so all but load balancers play behind one front door, with its rewards", file=sys.stderr)
         settings = replace(settings, env=replace(settings.env, front_door=FrontDoor()))
-    evaluation = evaluate_in(settings, policies, settings.seeds, settings.first_seed)
+    recorder = TableRecorder(settings.table_episodes)
+    evaluation = evaluate_in(settings, policies, settings.seeds, settings.first_seed, recorder.begin)
     show(ResultsTable(evaluation))
     folder = Path(settings.output) if settings.output else new_folder(f"runs/{settings.env.name}/evaluate")
     for path in write(evaluation, folder, config=asdict(settings), source=source()._asdict()):
         print(f"wrote {path}")
     if settings.table_episodes:
-        write_tables(record_tables(settings, policies, settings.table_episodes, settings.first_seed), folder)
+        write_tables(recorder.tables(), folder)
     if settings.gif:
         record_gif(settings, load(settings.policy_names[0], seed=settings.first_seed), settings.first_seed, Path(settings.gif))
         print(f"wrote {settings.gif}")

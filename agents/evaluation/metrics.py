@@ -84,9 +84,13 @@ METRICS: dict[str, Metric] = {
     "gini_wealth": Metric("0..1", "Gini coefficient of wealth (credit and stake) at the end; 0 = all equal", "neither"),
     "welfare": Metric("reward", "sum of all providers' rewards over the episode, without the latency term", "higher"),
     "unshaped_welfare": Metric("reward", "welfare by the weights of `env.reward`, even if a reward function is set", "higher"),
-    "price_of_anarchy": Metric("ratio", "welfare of `hindsight`, or else `central`, over the welfare of this market", "lower"),
+    "price_of_anarchy": Metric(
+        "ratio", "welfare of `hindsight`, or else `central`, over that of this market; none with paying users", "lower"
+    ),
     "score": Metric(
-        "ratio", "welfare from `tuned_autoscaler` (0) to `hindsight` (1), or else from `specialist` to `omniscient`", "higher"
+        "ratio",
+        "welfare from `tuned_autoscaler` (0) to `hindsight` (1), or else from `specialist` to `omniscient`; likewise",
+        "higher",
     ),
     "requests": Metric("requests", "requests due in the window: the denominator of the shares", "neither"),
 }
@@ -98,16 +102,17 @@ BUYER_METRICS = ("profit", "consumer_surplus", "demand_served", "total_surplus")
 TRAINING_METRICS: dict[str, Metric] = {
     "agent_steps": Metric("steps", "decisions of all providers so far: the x axis of every training curve", "neither"),
     "agent_steps_per_s": Metric("steps/s", "decisions per second of wall time, learning included", "higher"),
-    "reward_mean": Metric("reward", "mean reward of a provider's step", "higher"),
+    "reward_mean": Metric("reward", "mean reward of a provider's step; absent providers count", "higher"),
     "reward_attained": Metric("reward", "part of reward_mean for own requests attained", "higher"),
     "reward_missed": Metric("reward", "part of reward_mean for own requests missed (negative)", "higher"),
     "reward_wealth": Metric("reward", "part of reward_mean for the change of own wealth", "higher"),
     "reward_energy": Metric("reward", "part of reward_mean for tokens executed (negative)", "higher"),
     "reward_latency": Metric("reward", "part of reward_mean for the latency of own requests (negative)", "higher"),
     "reward_gpu": Metric("reward", "part of reward_mean for the cost of the own engine (negative); elastic markets only", "higher"),
+    "reward_shaping": Metric("reward", "what `env.reward.function` adds to these parts; only with such a function", "higher"),
     "markup": Metric("ratio", "mean markup of the committed engines; open market only, as are the next two", "neither"),
     "mean_price": Metric("credits", "mean payment for a request in the running episodes", "neither"),
-    "trade_share": Metric("share", "their requests that were bought from a peer", "neither"),
+    "trade_share": Metric("share", "their answers that were sold, to a peer or a paying user", "neither"),
     "wall_s": Metric("s", "wall time since training began", "lower"),
 }
 """Metrics of a training run, beside those that the learner itself reports."""

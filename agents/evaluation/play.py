@@ -10,6 +10,7 @@ import numpy as np
 from wwwserve.agents.evaluation import metrics
 from wwwserve.agents.evaluation.episodes import seed_chunks
 from wwwserve.agents.policies.policy import LoadedPolicy, load
+from wwwserve.conf.validation import warn_once
 from wwwserve.envs.config_files import Simulation
 from wwwserve.envs.env import MarketParallelEnv
 
@@ -27,7 +28,11 @@ class Episode:
         market, batch = self._market, self._batch
         while market.agents and market.batch is batch:
             cycles = market.cycles
-            yield market.actions_of(self._player.act(batch.observations[0], batch.masks[0]))
+            levels = np.asarray(self._player.act(batch.observations[0], batch.masks[0]))
+            selection = market.selection
+            if selection and (selection.levels(levels[:, selection.head_indices], batch.masks[0]) != levels).any():
+                warn_once(f"play: the environment's fixed levels, {selection.fixed}, override those of the policy")
+            yield market.actions_of(levels)
             if market.batch is batch and market.cycles != cycles + 1:
                 raise RuntimeError(f"play: call env.step(actions) once for each actions, got {market.cycles - cycles} calls")
             self._rewards += batch.rewards[0] + batch.latency_penalties[0]
@@ -80,7 +85,7 @@ def play(policy: str | Path | LoadedPolicy, env: Any, *, seed: int = 0, episode:
     if episode < 0:
         raise ValueError(f"play: episode must be >= 0, got {episode}")
     loaded = copy.deepcopy(policy) if isinstance(policy, LoadedPolicy) else load(policy, seed=seed)
-    simulation = Simulation(env=market.batch.scenario, market=market.batch.terms)
+    simulation = Simulation(env=market.own_batch.scenario.for_policy(loaded.name), market=market.own_batch.terms)
     batch = simulation.batch(seed=seed, first_network=episode, dispatch=loaded.dispatch, record=True, autoreset=False)
     loaded.install(batch)
     chunks = seed_chunks(simulation, episode + 1)

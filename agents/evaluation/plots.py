@@ -164,12 +164,12 @@ def _wealth(axes: Axes, evaluation: Evaluation, played: PolicyResult) -> None:
 
 
 def _trade(panels: list[Axes], evaluation: Evaluation) -> None:
-    """Box plots by policy: price and share of trade over episodes, and reward over the providers that had users."""
+    """Box plots by policy: price and share of trade over episodes, and reward over the active providers."""
     played = list(evaluation.played.values())
     samples = {
         "Price of a request (credits)": [one.metrics.get("price", np.zeros(0)) for one in played],
         "Share of requests executed by peers": [one.metrics["delegated_share"] for one in played],
-        "Reward of a provider": [one.providers["reward"][np.isfinite(one.providers["slo_attainment"])] for one in played],
+        "Reward of a provider": [one.providers["reward"][one.is_active] for one in played],
     }
     for axes, (title, values) in zip(panels, samples.items(), strict=True):
         axes.boxplot([one[np.isfinite(one)] for one in values], showfliers=False, medianprops={"color": RED})

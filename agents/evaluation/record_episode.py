@@ -99,13 +99,13 @@ def record_episode(setup: EpisodeSetup, policies: "Sequence[LoadedPolicy]") -> d
     returns  what the file holds, as plain values: demand (columns), providers, and for each policy its replays
     errors   ValueError when the demand differs between policies, which is a bug
     """
-    from wwwserve.agents.policies.policy import load
+    from wwwserve.agents.policies.policy import load, with_distinct_names
 
     if setup.scenario.buyers:
         warn_once("env.buyers: nodes have no paying users, so these requests come from each provider's own users")
         setup = replace(setup, scenario=replace(setup.scenario, buyers=None))
     first = play(setup, load("local_only"), replays=1) if not policies else None
-    played = {policy.name: play(setup, policy, replays=setup.replays) for policy in policies}
+    played = {policy.name: play(setup, policy, replays=setup.replays) for policy in with_distinct_names(policies)}
     lead = first or next(iter(played.values()))
     for name, found in played.items():
         _same_demand(lead["demand"], found["demand"], name)

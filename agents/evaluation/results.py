@@ -66,6 +66,12 @@ class PolicyResult:
     wealth: Array  # (times, seeds, providers) credits
     providers: Mapping[str, Array]  # accounts, counters and metrics of each at the end, name -> (seeds, providers)
 
+    @property
+    def is_active(self) -> NDArray[np.bool_]:
+        """Which providers had users or sales, or paid for a GPU while paying users bought elsewhere, (seeds, providers)."""
+        has_traded = (self.providers.get("sales", 0.0) > 0.0) | (self.providers.get("profit", 0.0) != 0.0)
+        return np.asarray(np.isfinite(self.providers["slo_attainment"]) | has_traded)
+
 
 @dataclass(frozen=True)
 class Evaluation:
@@ -137,17 +143,17 @@ class Evaluation:
     def price_of_anarchy(self, policy: str) -> Estimate | None:
         """Give the welfare of the scheduler `central` over that of `policy`; None without it, or when one is not above 0.
 
-        `hindsight` takes its place if it has played.
+        `hindsight` takes its place if it has played. With paying users there is none: welfare leaves out their surplus.
         """
         bound = HINDSIGHT if HINDSIGHT in self.played else BOUND
-        if bound not in self.played:
+        if bound not in self.played or self.has_buyers:
             return None
         return statistics.ratio_of_means(self.played[bound].metrics["welfare"], self.played[policy].metrics["welfare"])
 
     def score(self, policy: str) -> Estimate | None:
-        """Give the welfare on the scale of SCALE, or from BEST_RULE to `hindsight`; None where an end has not played."""
+        """Give the welfare on the scale of SCALE, or from BEST_RULE to `hindsight`; None without both, or with paying users."""
         scale = (BEST_RULE, HINDSIGHT) if HINDSIGHT in self.played else SCALE
-        if not set(scale) <= self.played.keys():
+        if not set(scale) <= self.played.keys() or self.has_buyers:
             return None
         return statistics.on_scale(*(self.played[name].metrics["welfare"] for name in (policy, *scale)))
 
@@ -172,10 +178,10 @@ class Evaluation:
         return ["policy", "metric", "unit", "point", "low", "high"], rows
 
     def provider_rows(self, policy: str) -> tuple[list[str], list[list[str | float]]]:
-        """Give the columns and rows of a table with every provider that had users or sales in each episode of the open market."""
+        """Give the columns and rows of a table with every provider that was active in each episode of the open market."""
         providers = self.played[policy].providers
         columns = ["reward", "earned", "sales", "revenue", "markup"]
-        seats = np.argwhere(np.isfinite(providers["slo_attainment"]) | (providers["sales"] > 0)).tolist()
+        seats = np.argwhere(self.played[policy].is_active).tolist()
         rows: list[list[str | float]] = [
             [episode, index, *(float(providers[name][episode, index]) for name in columns)] for episode, index in seats
         ]

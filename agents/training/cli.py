@@ -20,7 +20,7 @@ from wwwserve.agents.training.run import train
 from wwwserve.agents.training.run_config import RunConfig, announce_market, check_fits
 from wwwserve.conf import FOLDER, ConfigError
 from wwwserve.conf.command_line import parser
-from wwwserve.conf.compose import checked, configure, configure_each, force, key_of, options_of, readable, text_of
+from wwwserve.conf.compose import checked, configure, configure_each, force, options_of, readable, text_of
 from wwwserve.conf.run_folder import new_folder
 
 STOPPED = 130
@@ -79,7 +79,7 @@ def _sweep(overrides: Sequence[str]) -> list[str]:
 def resumed(overrides: Sequence[str]) -> list[str]:
     """Prepend the settings of the run that `resume=PATH` names; `overrides` take precedence.
 
-    errors   ConfigError when PATH does not exist, or was not started from the command line
+    errors   ConfigError when PATH does not exist, or its scenario's file is unknown
     """
     path = resume_path(overrides)
     if path is None:
@@ -87,10 +87,6 @@ def resumed(overrides: Sequence[str]) -> list[str]:
     if not path.exists():
         raise ConfigError(f"command line: resume must be a checkpoint or a run's folder, and {path} does not exist")
     folder = path if path.is_dir() else path.parent
-    is_from_python = (folder / "config.yaml").exists() and not (folder / ".hydra" / "overrides.yaml").exists()
-    if is_from_python and not {"env", "agents"} <= set(map(key_of, overrides)):
-        text = "has no .hydra/overrides.yaml, so its settings are unknown; name env, agents and the rest of its config.yaml"
-        raise ConfigError(f"command line: resume: {folder} {text}")
     return with_stored_settings(RunConfig, folder, overrides)
 
 

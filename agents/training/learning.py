@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import torch
 
 from wwwserve.agents.evaluation.plots import draw_curves
@@ -35,9 +36,12 @@ def learn(
     threads = torch.get_num_threads()
     if run.market.elastic and run.curve_seeds:
         interval_s = run.training_env.decision_interval_s
-        baselines = run.baselines[:2] if run.env.front_door else CURVE_BASELINES
+        baselines = run.baselines[:2] if run.env.front_door or run.env.buyers else CURVE_BASELINES
+        baselines = baselines[:1] if run.env.recorded else baselines
         simulation = Simulation(env=run.env.for_training(), market=run.market)
-        start["on_update"] = curve.LearningCurve(simulation, run.curve_seeds, baselines, interval_s, tracker, settings.steps)
+        start["on_update"] = curve.LearningCurve(
+            simulation, run.curve_seeds, baselines, interval_s, tracker, settings.steps, run.first_quote()
+        )
     try:
         trained = learner_of(settings)(batch, settings, tracker, folder=folder, probe=partial(_reward_parts, run, batch), **start)
         began_s = time.perf_counter()
@@ -54,16 +58,20 @@ def _reward_parts(run: RunConfig, batch: BatchedMarket) -> dict[str, float]:
     """Return the terms of the mean reward of the last step, and the state of trade in the open market."""
     terms = batch.reward_terms
     parts = {f"reward_{name}": float(terms[name].mean()) for name in terms.dtype.names or () if name != "gpu" or run.market.elastic}
-    return parts | _trade(getattr(batch, "batches", [batch])[0]) if batch.terms.payment else parts
+    if run.env.reward.function:
+        parts["reward_shaping"] = float(batch.rewards.mean()) - sum(parts.values())
+    return parts | _trade(batch) if batch.terms.payment else parts
 
 
 def _trade(batch: BatchedMarket) -> dict[str, float]:
-    trade = batch.trade()
+    batches = getattr(batch, "batches", [batch])  # of a mixture
+    trades = [one.trade() for one in batches]
+    trade = {name: np.hstack([one[name] for one in trades]) for name in trades[0]}
     is_selling = batch.observations[..., AT.online] * batch.observations[..., AT.committed]
     return {
         "markup": float((trade["markup"] * is_selling).sum() / max(is_selling.sum(), 1)),
         "mean_price": float(trade["revenue"].sum() / max(trade["sales"].sum(), 1)),
-        "trade_share": float(trade["sales"].sum() / max(batch.totals()["answered"].sum(), 1)),
+        "trade_share": float(trade["sales"].sum() / max(sum(one.totals()["answered"].sum() for one in batches), 1)),
     }
 
 

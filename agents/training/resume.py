@@ -8,7 +8,7 @@ from typing import Any
 
 import yaml
 
-from wwwserve.conf import YAML, read_yaml
+from wwwserve.conf import YAML, ConfigError, names, read_yaml
 from wwwserve.conf.compose import configure, key_of, quoted, text_of
 from wwwserve.conf.files import merge
 from wwwserve.conf.market_choice import kind_of_market
@@ -37,10 +37,19 @@ def with_stored_settings(kind: type[Any], folder: Path, overrides: Sequence[str]
         return lines
     stored = _stored_settings(folder)
     former, chosen = _stored_choices(folder, stored) | _choices(earlier), _choices(lines)
+    if not command_file.exists():
+        for group in sorted(stored.keys() & {"env", "agents"} - former.keys() - chosen.keys()):
+            rule = f"has no .hydra/overrides.yaml, and its {group}={stored[group].get('name')} is not in conf/{group}"
+            raise ConfigError(f"resume: {folder} {rule}; add {group}=FILE.yaml with the file of that run")
+        if "tracking" in stored and "tracking" not in given:
+            lines = [f"tracking={stored['tracking']['name']}", *lines]
     lines = [*(f"{group}={name}" for group, name in former.items() if group not in chosen), *lines]
     named = {"resume", "tracking", *skip, *map(key_of, lines)} - set(GROUPS)
+    if not command_file.exists() and "tracking" not in given:  # so that an offline run stays offline
+        named.remove("tracking")
     for group, name in chosen.items():
-        if name != former.get(group, name):
+        is_named_again = group != "market" and not command_file.exists()  # the loop below compares the stored names
+        if name != former.get(group, name) and not is_named_again:
             named.add(group)
         elif name.lower().endswith(YAML) and (group in given or group == "env"):  # the user may have edited or moved it
             named.update(_keys(read_yaml(Path(name)), group))
@@ -76,7 +85,8 @@ def _stored_choices(folder: Path, stored: Mapping[str, Any]) -> dict[str, str]:
         if choices.get("market") == "open" and not stored["market"].get("payment"):  # the default gave way to fixed prices
             choices["market"] = "elastic"
         return {group: choices[group] for group in GROUPS if group in choices}
-    return {"market": kind_of_market(stored["market"])} if "market" in stored else {}
+    named = {group: stored[group]["name"] for group in ("env", "agents") if stored.get(group, {}).get("name") in names(group)}
+    return named | ({"market": kind_of_market(stored["market"])} if "market" in stored else {})
 
 
 def _keys(values: Mapping[str, Any], prefix: str) -> Iterator[str]:
@@ -96,3 +106,5 @@ def _differences(stored: Any, today: Any, named: Collection[str], key: str = "")
     for name, value in stored.items():
         if name in today:
             yield from _differences(value, today[name], named, f"{key}.{name}" if key else name)
+        elif key.startswith(("env.workloads", "env.delay_s")):  # whose keys are the user's
+            yield from _differences(value, None, named, f"{key}.{name}")

@@ -9,7 +9,7 @@ import shlex
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import redirect_stdout, suppress
-from dataclasses import asdict, dataclass, fields
+from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -216,6 +216,7 @@ def tune(search: Search, overrides: Sequence[str], folder: Path | None = None) -
         trial.set_user_attr("drawn", drawn)
         judged = [f"eval_first_seed={search.validation_first_seed}", f"eval_seeds={search.validation_seeds}"]
         run = configure(RunConfig, [*overrides, *drawn, *judged])
+        run = replace(run, env=run.env.for_training())  # a search must not see the test days
         trial_folder = folder / f"trial_{trial.number:03}"
         trial_folder.mkdir(exist_ok=True)
         with (trial_folder / "output.txt").open("w", encoding="utf-8") as text, redirect_stdout(text):

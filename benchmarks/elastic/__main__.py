@@ -15,7 +15,9 @@ def main() -> None:
     parser = argparse.ArgumentParser("python -m benchmarks.elastic", description=__doc__)
     parts = parser.add_subparsers(dest="part", required=True)
     tuning = parts.add_parser("tune", help=tune.__doc__)
-    tuning.add_argument("names", nargs="*", help="autoscalers, constant or clock_only; default: all")
+    tuning.add_argument(
+        "names", nargs="*", help="autoscalers, constant or clock_only (default: all); or a benchmark, for its constants"
+    )
     tuning.add_argument("--trials", type=int, default=16, help="for each setting of an autoscaler")
     parts.add_parser("curve", help=experiments.curve.__doc__).add_argument("run", type=Path, help="folder of a training run")
     for name, measure in PARTS.items():

@@ -2,16 +2,21 @@
 
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, replace
+from functools import partial
 from itertools import product
 from typing import Any
 
 import numpy as np
 
+from benchmarks.published import settings_of
+from wwwserve.agents.benchmark.entries import among
 from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
 from wwwserve.agents.policies.autoscalers import AUTOSCALERS
 from wwwserve.agents.policies.policy import ConstantPolicy, LoadedPolicy, load
 from wwwserve.agents.policies.registry import OPEN_KINDS
+from wwwserve.conf import YAML
 from wwwserve.envs.config_files import Simulation, scenario, terms
+from wwwserve.market.action import LEVELS
 from wwwserve.market.observation import AT
 from wwwserve.market.power import RELEASE, START
 
@@ -74,12 +79,47 @@ def search(name: str, trials: int, welfare: Welfare | None = None, keys: Sequenc
     return highest, best
 
 
+def _best_constant(score: Callable[[tuple[int, ...]], float]) -> tuple[int, ...]:
+    """Try all levels of one head after the other, until no change of a single head improves the score."""
+    best: tuple[int, ...] = (4, 1, 4, 2)
+    previous = None
+    while best != previous:
+        previous = best
+        for head in reversed(range(len(best))):
+            best = max([best, *((*best[:head], level, *best[head + 1 :]) for level in range(LEVELS))], key=score)
+    return best
+
+
+def search_constants(benchmark: str) -> None:
+    """Print the best constant action of each task, and the best on average among those that all searches have tried or found."""
+    tasks = settings_of(benchmark).benchmark.tasks
+    scores: dict[str, dict[tuple[int, ...], float]] = {name: {} for name in tasks}
+
+    def score(name: str, levels: tuple[int, ...]) -> float:
+        if levels not in scores[name]:
+            task, policy = tasks[name], load("constant:{}-{}-{}-{}".format(*levels))
+            policy = among(policy, task.population, task.simulation.env.population) if task.others else policy
+            market = task.simulation.batch(networks=EPISODES, seed=SEED, autoreset=False)
+            scores[name][levels] = play_episodes(market, policy).rewards[:, : 1 if task.others else None].sum() / EPISODES
+        return scores[name][levels]
+
+    candidates = set()
+    for name in tasks:
+        best = _best_constant(partial(score, name))
+        candidates.add(best)
+        print(f"{benchmark}, {name}: {best} earns {score(name, best):.0f}", flush=True)
+    candidates |= set.intersection(*map(set, scores.values()))
+    print(f"{benchmark}, all tasks: {max(sorted(candidates), key=lambda levels: sum(score(name, levels) for name in tasks))}")
+
+
 def main(names: list[str], trials: int) -> None:
     welfare = _welfare_of()
     for name in names or [*AUTOSCALERS, "constant", "clock_only"]:
         if name == "constant":
             constants = ["constant:{}-{}-{}".format(*levels) for levels in product((0, 1, 3, 4), (1, 2, 3), (0, 3, 4))]
             print(name, max((welfare(load(one)), one) for one in constants), flush=True)
+        elif name in {"open", "strangers"} or name.endswith(YAML):
+            search_constants(name)
         elif name == "clock_only":
             tables = [one for one in product((2, 3, 4), repeat=4) if max(one) - min(one) <= 1]
             print(name, max((welfare(timetable(one)), one) for one in tables), flush=True)

@@ -3,9 +3,10 @@
 import numpy as np
 import pytest
 
-from wwwserve import ConfigError, load
-from wwwserve.agents.evaluation.episode_tables import record_tables, write_tables
+from wwwserve import ConfigError, LoadedPolicy, load
+from wwwserve.agents.evaluation.episode_tables import TableRecorder, record_tables, write_tables
 from wwwserve.agents.evaluation.episodes import Settings, configure_for_policies, run_seeds
+from wwwserve.agents.policies.policy import UniformPolicy
 
 
 def test_the_tables_add_up_to_the_evaluation(tmp_path):
@@ -19,6 +20,25 @@ def test_the_tables_add_up_to_the_evaluation(tmp_path):
         assert np.bincount(2 * steps["episode"] + steps["provider"], steps[name]) == pytest.approx(totals[name][:2].ravel())
     sold = requests[requests["status"] != "left"]
     assert np.bincount(2 * sold["episode"] + sold["seller"], sold["price"]) == pytest.approx(totals["revenue"][:2].ravel())
+
+
+class UnseededPrices:
+    observation_version = 5
+
+    def reset(self, decision_interval_s):
+        pass
+
+    def act(self, observation, mask):
+        return UniformPolicy(np.random.default_rng().integers(2**31)).act(observation, mask)
+
+
+def test_tables_are_of_the_scored_episodes_even_if_a_policy_cannot_repeat_them():
+    settings = configure_for_policies(Settings, ["env=tiny", "market=open", "env.reward.team_share=0.5"], "evaluate")
+    recorder, policy = TableRecorder(1), LoadedPolicy("own", "policy", "market", UnseededPrices())
+    metrics = run_seeds(settings, policy, 2, 7, on_batch=recorder.begin).played["own"].metrics
+    steps, requests = recorder.tables().values()
+    assert steps["welfare"].sum() == pytest.approx(metrics["welfare"][0])
+    assert requests["attained"][requests["due"] == 1].mean() == metrics["slo_attainment"][0]
 
 
 def test_tables_hold_only_evaluated_episodes():

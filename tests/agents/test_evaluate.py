@@ -2,6 +2,7 @@
 
 import json
 import re
+import shutil
 from collections.abc import Callable
 from dataclasses import asdict
 from functools import partial
@@ -177,3 +178,11 @@ def test_interpolated_policies_select_their_market(monkeypatch: pytest.MonkeyPat
     overrides = ["env=tiny", "env.name=provider", f"policies={policies}"]
     settings = episodes.configure_for_policies(episodes.Settings, overrides, "evaluate")
     assert (settings.policies, settings.market.payment) == (["ppo_provider"], "asks")
+
+
+@pytest.mark.e2e
+def test_policies_of_the_same_name_are_told_apart_by_their_folders(tmp_path: Path) -> None:
+    names = ["first/ppo", "second/ppo"]
+    folders = [str(shutil.copytree(Path(__file__).parents[2] / "policies_trained/ppo_provider", tmp_path / name)) for name in names]
+    assert main(["env=tiny", f"policies=[{','.join(folders)}]", "seeds=2", f"output={tmp_path}"]) == 0
+    assert list(json.loads((tmp_path / "evaluation.json").read_text())["policies"]) == names

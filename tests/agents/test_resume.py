@@ -71,3 +71,12 @@ def test_a_stored_section_that_is_null_by_default_is_restored(tmp_path: Path) ->
     first = configure(RunConfig, ["market=elastic", "env=tiny", "env.front_door.target_attainment=0.9"])
     (tmp_path / "config.yaml").write_text(yaml.safe_dump(asdict(first)))
     assert configure(RunConfig, ["env=tiny", f"resume={tmp_path}"]).env == first.env
+
+
+def test_a_run_from_python_keeps_its_scenario_learner_and_tracking(tmp_path: Path) -> None:
+    first = configure(
+        RunConfig, ["env=buyers", "market=fine-prices", "agents=mappo", "agents.heads=[price]", "tracking.mode=offline"]
+    )
+    (tmp_path / "config.yaml").write_text(yaml.safe_dump(asdict(first)))
+    for overrides in ([f"resume={tmp_path}"], resumed([f"resume={tmp_path}"])):
+        assert_has_stored_settings(configure(RunConfig, overrides), tmp_path)

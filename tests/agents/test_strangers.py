@@ -59,6 +59,13 @@ def test_an_entrant_is_compared_with_the_best_rule_of_its_population():
     assert "5 | 30 `always_on` | 20 (-10 [-10, -10])" in table
 
 
+def test_a_constant_that_beats_the_rules_is_the_baseline():
+    rewards = dict.fromkeys(entries.PROVIDER_RULES, 10) | {"local_only": 5, "constant:4-1-4-4": 30, "mine": 20}
+    played = {name: [{"welfare": [reward - 4, reward + 4]}] for name, reward in rewards.items()}
+    task = entries.Task("?", [], 2, others="cartel", best_constant="constant:4-1-4-4")
+    assert "30 `4-1-4-4` | 20 (-10 [-10, -10])" in reports.populations({"cartel": TaskResult(task, played)})
+
+
 def test_best_periods_match_an_exhaustive_search():
     gains = np.random.default_rng(0).normal(size=(30, 7))
     paths = np.array(list(product([False, True], repeat=7)))

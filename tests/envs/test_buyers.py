@@ -1,11 +1,15 @@
 """Paying users, who choose a provider by its ask or leave."""
 
+from dataclasses import replace
+
 import numpy as np
 import pytest
 
 from tests.envs.wwwserve.play import same
-from wwwserve import ConfigError, Simulation, load, mix_policies, scenario, terms
-from wwwserve.agents.evaluation.episodes import play_episodes, run_episodes
+from wwwserve import ConfigError, Simulation, load, market_v4, mix_policies, play, scenario, terms
+from wwwserve.agents.benchmark import entries
+from wwwserve.agents.evaluation.episodes import play_episodes, run_episodes, run_seeds
+from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.envs.config_files import with_overrides
 
 
@@ -120,3 +124,20 @@ def test_a_reward_function_looks_up_the_trade_of_each_step_across_resets():
         batch.step(np.array([[4, 1, 4, 1], [4, 1, 4, 3]]))
         assert batch.rewards == pytest.approx(steps[-1]["wealth"]) and batch.rewards == pytest.approx(steps[-1]["revenue"])
         assert steps[-1]["markup"].tolist() == [[1, 2]] and "sales" not in list(steps[-1])
+
+
+def test_evaluation_benchmark_and_play_agree_on_attainment_under_a_target():
+    made = game({"env.buyers.share": 0.5, "env.limits.target_attainment": 0.99})
+    simulation, policy = Simulation(env=made.scenario, market=made.terms), load("local_only")
+    attainment = run_seeds(simulation, policy, 1, FIRST_SEED).played[policy.name].metrics["slo_attainment"]
+    assert entries.play(simulation, policy, 1)["attainment"] == pytest.approx(attainment, abs=1e-4)
+    env = market_v4.parallel_env(made.scenario, market=made.terms)
+    episode = play(policy, env, seed=FIRST_SEED)
+    for actions in episode:
+        env.step(actions)
+    assert episode.metrics()["slo_attainment"] == attainment[0]
+
+
+def test_ratios_of_the_providers_welfare_are_left_out():
+    evaluation = run_episodes(game(networks=2), replace(load("constant:4-1-4-8"), name="hindsight"), 0)
+    assert evaluation.estimate("hindsight", "welfare").low > 0 and evaluation.price_of_anarchy("hindsight") is None
