@@ -1,6 +1,7 @@
 """How many tokens an honest engine can report for a request, judged by the request alone. Buyer and seller use the same bounds."""
 
 import base64
+import re
 import string
 import struct
 from collections.abc import Iterator
@@ -28,8 +29,13 @@ TEMPLATE_TOKENS = 64
 """Allowance for the markup of a chat or a tool call, which may differ between two hosts of a model."""
 UNSEEN_TOKENS = 1 << 17
 """Allowance for what nothing in the request bounds, such as a video."""
-_INSTRUCTION_TOKENS = 256
-"""Allowance for text that a template adds: a default system prompt, or instructions for tools or reranking."""
+_PREAMBLE_TOKENS, _LONG_PREAMBLE_TOKENS = 640, 1536
+"""Allowance for a template's default system prompt, and again for its instructions for tools; see benchmarks/chat_templates.py."""
+_HAS_LONG_PREAMBLE = re.compile("devstral|gigachat", re.IGNORECASE)
+_TOOL_TOKENS, _ARGUMENT_TOKENS = 80, 24
+"""Allowance for the markup of each. Many templates wrap every argument of an earlier tool call in XML."""
+_RERANK_TOKENS = 256
+"""Allowance for the instructions that come with each document."""
 _SPECIAL_TOKENS = 16
 """Allowance for the tokens of a sequence that have no text, such as its end."""
 _DROPPED_CALL_TOKENS = 512
@@ -137,11 +143,34 @@ def _batch_size(value: Any, *item_types: type) -> int:
 
 def _template_tokens(path: str, request: dict[str, Any]) -> int:
     if "messages" in request or path == RESPONSES:
-        instructions = 2 if _first(request, ("tools", "functions", "documents", "response_format")) else 1
-        return _batch_size(request.get("messages"), list) * instructions * _INSTRUCTION_TOKENS
+        return _chat_template_tokens(request)
     if documents := _first(request, _PAIRS[1]):
-        return _batch_size(documents, object) * _INSTRUCTION_TOKENS
+        return _batch_size(documents, object) * _RERANK_TOKENS
     return (_batch_size(_first(request, ("prompt", "input", "texts")), str, list) - 1) * _SPECIAL_TOKENS
+
+
+def _chat_template_tokens(request: dict[str, Any]) -> int:
+    model = request.get("model")
+    preamble = _LONG_PREAMBLE_TOKENS if isinstance(model, str) and _HAS_LONG_PREAMBLE.search(model) else _PREAMBLE_TOKENS
+    if extras := _first(request, ("tools", "functions", "documents", "response_format")):
+        preamble += _PREAMBLE_TOKENS + _batch_size(extras, object) * _TOOL_TOKENS
+    return _batch_size(request.get("messages"), list) * preamble + count_call_arguments(request) * _ARGUMENT_TOKENS
+
+
+def count_call_arguments(request: dict[str, Any]) -> int:
+    """Count the arguments of a chat's earlier tool calls, and one for each call's name, in OpenAI's and Anthropic's formats."""
+    count, below = 0, [_first(request, ("messages", "input"))]
+    while below:
+        match below.pop():
+            case {"arguments": str(text)}:
+                count += 1 + len(read_object(text.encode(errors="replace")))
+            case {"arguments": dict(arguments)} | {"input": dict(arguments)}:
+                count += 1 + len(arguments)
+            case dict(value):
+                below += value.values()
+            case list(value):
+                below += value
+    return count
 
 
 def _repeated_query(request: dict[str, Any]) -> list[Count]:

@@ -13,10 +13,10 @@ from live_bridge.api.proxy import EngineClient
 from live_bridge.api.request import BYTES_PER_TOKEN, PATHS, RESPONSES, RequestInfo, read_object
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.http.types import HttpError
-from live_bridge.trade.bounds import COUNT_FACTOR, TEMPLATE_TOKENS, Bounds, Count, count_dense_bytes, texts_in
+from live_bridge.trade.bounds import COUNT_FACTOR, TEMPLATE_TOKENS, Bounds, Count, count_call_arguments, count_dense_bytes, texts_in
 from live_bridge.trade.tokenizer import Tokenizer
 
-_MARKUP_TOKENS = 4
+_MARKUP_TOKENS = 8
 """Allowance for what a template puts around each text of a request, such as a role or a message."""
 _RESPLIT_FACTOR = 1.05
 """A model may generate a text in more tokens than its tokenizer splits it into."""
@@ -34,15 +34,42 @@ _TEXT = re.compile(
 _WORD = re.compile(rb" [A-Za-z]{1,20}")
 """An event with this text is one token."""
 _FINISHED = re.compile(rb'"finish_reason":\s*"|^data: ?\[DONE]|^event: ?(?:response.(?:in)?complete|message_delta)', re.MULTILINE)
-_PROMPT_FIELDS = "model", "prompt", "messages", "add_special_tokens", "chat_template", "chat_template_kwargs"
-_TEXT_FIELDS = "prompt", "messages", "input", "system", "instructions", "texts", "query"
-_UNCOUNTED_FIELDS = "tools", "functions", "documents", "response_format", "suffix", "prompt_embeds"
+_PROMPT_FIELDS = (
+    "model",
+    "prompt",
+    "messages",
+    "add_special_tokens",
+    "chat_template",
+    "chat_template_kwargs",
+    "add_generation_prompt",
+    "continue_final_message",
+)
+_TEXT_FIELDS = "prompt", "messages", "input", "system", "instructions", "texts", "query", "chat_template_kwargs"
+_UNCOUNTED_FIELDS = "tools", "functions", "documents", "response_format", "text", "output_config", "suffix", "prompt_embeds"
 """Engines add these to a prompt in different ways."""
 _WEIGHT = 0.1
 """Of one bill in its seller's moving average."""
 _NOISE = 0.1
 """Honest sellers get different texts, so a smaller excess is ignored."""
 _MAX_MODELS, _MAX_SELLERS = 256, 256
+
+
+def _tokenize_request(request: dict[str, Any]) -> dict[str, Any]:
+    """Rewrite a request as vLLM does before it applies the chat template. Its /tokenize leaves these steps out."""
+    body = {name: request[name] for name in _PROMPT_FIELDS if request.get(name) is not None}
+    if isinstance(body.get("messages"), list):
+        body["messages"] = [*map(_with_reasoning, body["messages"])]
+    effort, options = request.get("reasoning_effort"), body.get("chat_template_kwargs", {})
+    if effort is not None and isinstance(options, dict):
+        body["chat_template_kwargs"] = {"enable_thinking": effort != "none"} | options | {"reasoning_effort": effort}
+    return body
+
+
+def _with_reasoning(message: Any) -> Any:
+    match message:
+        case {"reasoning_content": str(text), **rest} if rest.get("reasoning") is None:
+            return rest | {"reasoning": text}
+    return message
 
 
 class TokenMeter:
@@ -87,14 +114,14 @@ class TokenMeter:
         except RecursionError:
             return
         is_plain = self._path.endswith("completions") and self._facts.choices == 1 and not extras
-        if is_plain and (count := await self._count_by_engine({name: request[name] for name in _PROMPT_FIELDS if name in request})):
+        if is_plain and (count := await self._count_by_engine(_tokenize_request(request))):
             limit = count + (TEMPLATE_TOKENS if self._path.endswith("chat/completions") else 0)
             self.prompt = Count(count, limit, limit)
             return
         texts = [*texts_in([request.get(name) for name in _TEXT_FIELDS]), *extras]
         if count := await self._count_by_file("\n".join(texts)):
             verified = count + _MARKUP_TOKENS * len(texts) + TEMPLATE_TOKENS
-            has_all_text = self._path in PATHS and not extras
+            has_all_text = self._path in PATHS and not extras and not count_call_arguments(request)
             limit = verified + self.bounds.template_tokens if has_all_text else max(verified, self.prompt.limit)
             self.prompt = Count(count, limit, verified)
 

@@ -85,7 +85,7 @@ CASES = {
     "hidden reasoning, stream": stream(question(include_reasoning=False, max_tokens=None), 12, 9000),
     "ignore_eos": chat(question(ignore_eos=True), 12, 2000),
     "long stop string": chat(question(stop=[TEXT]), 12, 220),
-    "default system prompt": chat(question(), 260),
+    "default system prompt": chat(question(), 530),
     "tools, 20 calls": chat(
         question(tools=TOOLS), 350, 400, "", tool_calls=[{"function": {"name": "now", "arguments": "{}"}}] * 20
     ),
