@@ -58,6 +58,12 @@ def test_an_unknown_size_gets_a_warning(model, caplog):
     assert "ignores 'compress_ratios' in" in caplog.text and "compress_ratios" in profile.source
 
 
+@pytest.mark.parametrize("description", ["h100:{}:tp=2:gpu_memory_utilization=0.87", "h200:{}"])
+def test_weights_that_barely_fit_get_a_warning_and_a_small_cache(model, caplog, description):
+    assert 64 <= load_profile(description.format(model(LLAMA_70B))).kv_blocks < 4000
+    assert "leave no KV cache" in caplog.text
+
+
 def test_more_gpus_and_smaller_weights_are_faster_and_leave_more_cache(model):
     two, four, fp8 = (load_profile(f"h200:{model(LLAMA_70B)}:{options}") for options in ("tp=2", "tp=4", "tp=2:quantization=fp8"))
     for faster in four, fp8:

@@ -148,13 +148,19 @@ def _capacity(description: str, gpu: Gpu, shape: ModelShape, options: Options) -
     token_bytes = _kv_bytes(shape, options)
     cache_bytes = usable_bytes - shape.total_bytes / options.tp
     state_bytes = shape.architecture.state_bytes / options.tp
+    min_bytes = 1024 * token_bytes + 2 * state_bytes
     if options.kv_tokens and shape.total_bytes < options.tp * memory_bytes:
         cache_bytes = options.kv_tokens * token_bytes
-    elif cache_bytes < 1024 * token_bytes + 2 * state_bytes:
+    elif cache_bytes < min_bytes:
         cause = f"{shape.total_bytes / _GIB:.0f} GiB of weights leave no KV cache on {options.tp} x {gpu.memory_gib:.0f} GiB"
         tp = next((tp for tp in (2, 4, 8, 16, 32) if tp > options.tp and shape.total_bytes < 0.9 * tp * usable_bytes), 64)
         question = "How many GPUs does one engine use, and is the model quantised?"
-        raise ConfigError(f"{description}: {cause}. {question} Add for example :tp={tp} or :quantization=int4")
+        advice = f"{question} Add for example :tp={tp} or :quantization=int4"
+        free_bytes = memory_bytes - shape.total_bytes / options.tp
+        if free_bytes <= 0.0:
+            raise ConfigError(f"{description}: {cause}. {advice}")
+        warn_once(f"{description}: by our estimate, {cause}. {advice}; if the engine starts, add :kv_tokens= from its log")
+        cache_bytes = max(free_bytes / 3.0, min_bytes)
     sequences = min(options.max_num_seqs or _MAX_BATCH, _MAX_BATCH)
     if state_bytes:
         sequences = min(sequences, max(int(0.5 * cache_bytes / state_bytes), 1))
