@@ -184,6 +184,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--since", metavar="YYYY-MM[-DD]", help="the first day or month, in UTC (default: all days)")
     parser.add_argument("--until", metavar="YYYY-MM[-DD]", help="the last day or month, which is included")
     parser.add_argument("--csv", action="store_true", help="print CSV instead of a table")
+    parser.add_argument("--excel", action="store_true", help="print CSV with the byte order mark that Excel needs to read UTF-8")
     control.add_node_arguments(parser)
 
 
@@ -218,7 +219,10 @@ def run(args: argparse.Namespace) -> int:
             statement = asyncio.run(_read(settings, data_dir, books, since, until))
         except (OSError, ChainError) as error:
             raise UserError(f"ledger: {error}; a statement needs the journal, including its archive") from None
-        (_print_csv if args.csv else _print_table)(statement, by)
+        if args.csv or args.excel:
+            _print_csv(statement, by, for_excel=args.excel)
+        else:
+            _print_table(statement, by)
     return 0
 
 
@@ -258,7 +262,7 @@ async def _read(settings: NodeSettings, data_dir: Path, books: Books, since: str
         return await sum_up(genesis, pages, read_view(await read_json(client, "GET", f"{url}{PREFIX}accounts", b""), genesis))
 
 
-def _print_csv(statement: Statement, by: Sequence[str]) -> None:
+def _print_csv(statement: Statement, by: Sequence[str], *, for_excel: bool) -> None:
     """A name that does not begin with a letter gets an apostrophe, so that no spreadsheet reads a formula or a number."""
     file = io.StringIO()
     writer = csv.writer(file, lineterminator="\n", quoting=csv.QUOTE_ALL)
@@ -271,7 +275,7 @@ def _print_csv(statement: Statement, by: Sequence[str]) -> None:
     text = file.getvalue()
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(encoding="utf-8")
-    sys.stdout.write(text if text.isascii() else f"\N{BYTE ORDER MARK}{text}")  # Excel reads UTF-8 only after that mark
+    sys.stdout.write(f"\N{BYTE ORDER MARK}{text}" if for_excel else text)
 
 
 def _print_table(statement: Statement, by: Sequence[str]) -> None:

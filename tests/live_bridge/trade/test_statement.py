@@ -82,7 +82,8 @@ async def test_expired_late_and_interrupted_purchases_and_a_gift(tmp_path, monke
     assert month == {"month": "1970-01"} | day
     with closing(Books(tmp_path)) as books:
         books.record_names([(peer.id, "Zürich")])
-    assert (await statement_of(tmp_path, capsys, "--by", "peer"))[-1]['\ufeff"peer"'].startswith("Zürich")
+    assert (await statement_of(tmp_path, capsys, "--by", "peer"))[-1]["peer"].startswith("Zürich")
+    assert (await statement_of(tmp_path, capsys, "--by", "peer", "--excel"))[-1]['\ufeff"peer"'].startswith("Zürich")
 
 
 @pytest.mark.parametrize("options", [["--until", "2030-13"], ["--since", "May"], ["--since", "2030-02", "--until", "2030-01-31"]])
