@@ -183,7 +183,7 @@ def read(args: argparse.Namespace, policies: Sequence[str] = ()) -> ClusterConfi
     errors += [(word, "must be node.KEY=VALUE, such as node.decision_interval_s=2") for word in mine if "=" not in word]
     if errors:
         raise ConfigError("\n".join(f"command line: {key} {rule}" for key, rule in errors))
-    pairs = [word.removeprefix(NODE_WORD).partition("=") for word in mine]
+    pairs = [word.removeprefix(NODE_WORD).partition("=") for word in mine if not _is_default_limit(word)]
     words = [*chosen, f"seed={args.seed}", f"load={args.load}", "stay=true", "warm_up=true"]
     words += [f"providers={nodes}"] if nodes is not None else []
     words += [f"profiles=[{','.join(_list(args.profiles))}]"] if args.profiles else []
@@ -205,7 +205,14 @@ def _without_slowdown(words: list[str]) -> list[str]:
 
 
 def given_settings(args: argparse.Namespace) -> dict[str, str]:
-    return dict(word.partition("=")[::2] for word in args.settings)
+    return dict(word.partition("=")[::2] for word in args.settings if not _is_default_limit(word))
+
+
+def _is_default_limit(word: str) -> bool:
+    """For a node, null asks for the default of these limits. A scenario would read it as no target, or refuse it."""
+    key, _, text = word.partition("=")
+    keys = (NODE_WORD + OF_LIMITS[name] for name in ("target_attainment", "headroom", "min_running"))
+    return key in keys and parse_value(key, text) is None
 
 
 def _policy_to_follow(policies: Sequence[str], urls: Sequence[str]) -> tuple[dict[str, str], Training | None]:

@@ -77,6 +77,11 @@ def test_nodes_and_simulated_providers_of_the_open_market_have_the_limits_of_ser
     assert node.capacity.miss_cost == served.miss_cost and node.engine.learn_profile
 
 
+@pytest.mark.parametrize("setting", ["target_attainment=null", "min_running=null", "headroom=~"])
+def test_null_for_a_limit_of_the_nodes_means_its_default(setting):
+    assert config_of(["ppo_provider"], *SHORT, f"node.capacity.{setting}") == config_of(["ppo_provider"], *SHORT)
+
+
 def test_a_goal_on_the_command_line_replaces_the_cost_of_a_miss(tmp_path):
     config = config_of(["ppo_elastic"], *SHORT, "node.capacity.miss_worth_s=5")
     nodes = nodes_of(config, config.simulate([]), tmp_path)
