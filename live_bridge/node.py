@@ -467,6 +467,7 @@ class Node:
             await self._network.drain(until)
         while self.runner.jobs and time.monotonic() < until:
             await asyncio.sleep(0.02)
+        self.completions.refuse_unanswered()
         self.dashboard.close()
         await server.drain(max(until - time.monotonic(), 0.1))
         if self._tasks:

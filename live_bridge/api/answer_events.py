@@ -12,7 +12,17 @@ from typing import Any
 
 import orjson
 
-from live_bridge.api.request import ALL_USAGE, KEEP_BYTES, LAST_USAGE, MESSAGES, NO_LAST_USAGE, NO_USAGE, RESPONSES, InFlightRequest
+from live_bridge.api.request import (
+    ALL_USAGE,
+    BYTES_PER_TOKEN,
+    KEEP_BYTES,
+    LAST_USAGE,
+    MESSAGES,
+    NO_LAST_USAGE,
+    NO_USAGE,
+    RESPONSES,
+    InFlightRequest,
+)
 from live_bridge.encoding import parse_json_or_none
 from live_bridge.former_names import restore_former_names
 
@@ -199,6 +209,8 @@ class AnswerEvents:
 
     def count(self, event: bytes) -> bytes:
         """Count the tokens of an event; return it as the client gets it."""
+        if self._job.tokens == 1 and len(event) <= ERROR_BYTES:  # the first token may have had an event of its own
+            self._job.event_tokens = _text_bytes(parse_json_or_none(_content(event))) // BYTES_PER_TOKEN
         is_amid = self._open and self._job.facts.choices == 1 and event.startswith(_UNFINISHED, event.rfind(b'"finish_reason"'))
         if is_amid and not self._closing and event.find(b'"usage"') < 0:  # nothing to read or to change, as usual
             self._job.tokens += not self._used
@@ -293,6 +305,15 @@ class AnswerEvents:
         """Return the event with a finish reason that has waited, if any, with further fields."""
         event, self._closing = self._closing, b""
         return _with_content(event, orjson.loads(_content(event)) | fields) if event and fields else event
+
+
+def _text_bytes(content: Any) -> int:
+    """Return the size of the new text in a parsed event of any API."""
+    match content:
+        case {"choices": [{"delta": delta} | {"text": delta}, *_]} | {"delta": delta}:
+            texts = [text for name, text in delta.items() if name not in {"type", "role"}] if isinstance(delta, dict) else [delta]
+            return max((len(text.encode(errors="replace")) for text in texts if isinstance(text, str)), default=0)
+    return 0
 
 
 def _usage_alone(event: bytes) -> dict[str, Any]:

@@ -163,6 +163,13 @@ class CompletionsHandler:
             send_error(response, 503, "this node is shutting down", "draining", [(b"retry-after", b"1")])
         return self._status.draining
 
+    def refuse_unanswered(self) -> None:
+        """At the end of a shutdown, send an error to each client whose answer has not begun, before its connection closes."""
+        text = "this node has shut down before it could answer (limits.shutdown_grace_s); send the request again"
+        for job in self._runner.jobs.values():
+            if isinstance(job.sink, ClientWriter) and not job.answerer:
+                _refuse(job, job.sink.response, 503, text, "draining", retry_after(1.0))
+
     def is_of_peers(self, model: str) -> bool:
         return self._models.is_of_peers(model)
 
@@ -289,7 +296,8 @@ class CompletionsHandler:
         event.engines, event.is_stored = job.engines, job.is_pinned and job.path in PATHS
         event.names_model = bool(facts.model)
         has_peers = runner.scheduler.peers_alive or job.only_at
-        if (len(runner.scheduler.engines) > 1 or (event.asks_quotes and has_peers)) and job.path in PATHS:
+        has_choice = len(runner.scheduler.engines) > 1 or (event.asks_quotes and has_peers)
+        if (has_choice or runner.scheduler.node.admission) and job.path in PATHS:
             job.turn = job.turn or self._conversations.turn_of(job.body, facts.prompt)
         if job.turn:
             event.session, event.shared_tokens, event.warm_host = job.turn.session, job.turn.shared_tokens, job.turn.host

@@ -18,7 +18,7 @@ from live_bridge.engine.pool import EnginePool
 from live_bridge.engine.speed import Served
 from live_bridge.http.client import ClientResponse, HttpClient
 from live_bridge.http.server import Response, error_body
-from live_bridge.http.types import JSON, ConnectFailed, Headers, HttpError, Request, header_of
+from live_bridge.http.types import JSON, ConnectFailed, ConnectionBroken, Headers, HttpError, Request, header_of
 from wwwserve.market.action import TIER_NAMES
 
 SUCCESS = "success"
@@ -31,8 +31,10 @@ INTERRUPTED = "interrupted"
 """The execution failed midway, and the client received an error."""
 BUSY = "busy"
 """The engine has refused the request because its queue is full. Nothing was executed, and the request waits again."""
-_BUSY_TEXT = b"try again later or on a different instance"
-"""In vLLM's 503 for --max-num-queued-reqs and --max-num-queued-tokens."""
+_BUSY_TEXT = re.compile(rb"try again later or on a different instance|ChatCompletionStreamResponse.{0,500}'code': 503")
+"""vLLM's 503 for --max-num-queued-reqs and --max-num-queued-tokens. A stream of /v1/messages only quotes its end."""
+_DROPPED = "dropped"
+"""A stream of /v1/responses has ended before any output, without an error. vLLM does that if its queue has just filled up."""
 MOST_BODY = 64 << 20
 """Maximum size of a page of the engine, and of text that a peer sends in one piece."""
 PAGE_S = 3.0
@@ -98,6 +100,10 @@ class ClientWriter:
         self._me = me
         self._now = now
         self._user = user or job
+
+    @property
+    def response(self) -> Response:
+        return self._response
 
     def for_duplicate(self, duplicate: InFlightRequest) -> "ClientWriter":
         """Allow a second execution to answer, too."""
@@ -449,6 +455,14 @@ class EngineClient:
             return await self._run(engine, job, sink, now)
 
     async def _run(self, engine: EngineMonitor, job: InFlightRequest, sink: ResponseWriter, now: Now) -> str:
+        """Send a dropped request again at once: an engine that is still busy then says so. The drop alone does not prove that."""
+        for _ in range(1 + _MOST_REFUSALS):
+            outcome = await self._run_once(engine, job, sink, now)
+            if outcome != _DROPPED:
+                return outcome
+        return FAILED_BEFORE_OUTPUT
+
+    async def _run_once(self, engine: EngineMonitor, job: InFlightRequest, sink: ResponseWriter, now: Now) -> str:
         body, usage = job.body, ALL_USAGE
         if job.facts.usage != ALL_USAGE and engine.adapter.counts_tokens:
             body, usage = ask_usage(body, job.facts.usage, self._stream_usage)
@@ -519,6 +533,8 @@ async def forward(reply: ClientResponse, job: InFlightRequest, sink: ResponseWri
         error = found
     except HttpError as broken:
         job.failure = f"engine: {broken}"
+        if stream and not stream.began and job.path == RESPONSES and isinstance(broken, ConnectionBroken):
+            return _DROPPED
         return await stream.cut(broken) if stream and stream.began else FAILED_BEFORE_OUTPUT
     answer = as_sent(error, status, headers) if error else (status, headers, body)
     if error is not None:  # what follows is as if the engine had answered with that status
@@ -540,7 +556,7 @@ async def forward(reply: ClientResponse, job: InFlightRequest, sink: ResponseWri
 
 def _note_failure(job: InFlightRequest, status: int, body: bytes, answer: tuple[int, Headers, bytes]) -> str:
     """Return the outcome of an engine's error that is not the client's fault."""
-    if status == 503 and _BUSY_TEXT in body and (job.facts.choices == 1 or job.refusals < _MOST_REFUSALS):
+    if _BUSY_TEXT.search(body) and (job.facts.choices == 1 or job.refusals < _MOST_REFUSALS):
         if job.facts.choices > 1:  # it may have more choices than the engine ever takes
             job.refusals += 1
         job.executions -= 1

@@ -423,6 +423,7 @@ class InFlightRequest:
     reported_cached: int | None = None  # prompt tokens that were cached, by the engine's count
     order: Costs | None = None  # once a peer is asked
     counted_after: int | None = None  # events before the engine's first count of tokens; until then, `tokens` counts events
+    event_tokens: int = 0  # in one event of its stream, judged by the length of the text; 0 = unknown
 
     @classmethod
     def of(cls, job_id: str, request: Request, facts: RequestInfo, arrived_s: float) -> "InFlightRequest":

@@ -148,6 +148,7 @@ class EngineManager:
             reserve_headroom=capacity.headroom or HEADROOM,
             own_tiers=[TIER_NAMES.index(settings.service_tier)] if settings.limits.reject_late else [],
             wakes_for_peers=True,
+            needs_evidence=bool(self._node.settings.admission),
         )
         self._runner.dispatch(limits)
 

@@ -42,10 +42,12 @@ class Job(Protocol):
     sink: Any
     tokens: int
     counted_after: int | None
+    event_tokens: int
     first_s: float
     cached_tokens: int
     engine: int
     is_answered: bool
+    is_complete: bool
     is_pinned: bool
 
     def take_assignment(self) -> bool: ...

@@ -18,6 +18,7 @@ class Stream(Protocol):
     facts: Any
     tokens: int
     counted_after: int | None
+    event_tokens: int
 
 
 class StreamProgress:
@@ -34,9 +35,15 @@ class StreamProgress:
             self._ratios.append(stream.tokens / events)
             self._tokens_per_event = max(median_low(self._ratios), 1.0)
 
+    def tokens_per_count(self, stream: Stream) -> float:
+        """Return the tokens that each of `stream.tokens` stands for. Until an answer has ended, its own text has to show that."""
+        if stream.counted_after is not None:
+            return 1.0
+        return self._tokens_per_event if self._ratios else max(stream.event_tokens, 1)
+
     def tokens(self, stream: Stream) -> int:
         """Return the engine's count if it has sent one, or else an estimate up to the answer's limit."""
         if stream.counted_after is not None:
             return stream.tokens
         limit: int = stream.facts.most
-        return max(min(round(self._tokens_per_event * stream.tokens), limit), stream.tokens)
+        return max(min(round(self.tokens_per_count(stream) * stream.tokens), limit), stream.tokens)

@@ -42,6 +42,7 @@ class Autoscaler:
         for engine in engines:
             engine.node.gpu = gpus.index(engine.gpu)
             engine.node.admission = self.limits.admission
+            engine.node.needs_evidence = int(self.limits.needs_evidence)
             engine.write_flags()
         models = (model for engine in engines for model in engine.models)
         self.all = FleetState(

@@ -10,8 +10,9 @@ from contextlib import contextmanager
 from copy import copy
 from typing import Any
 
+from live_bridge.scheduler.events import EngineProgress
 from live_bridge.scheduler.tables import SELF, EngineLoadEstimate
-from wwwserve.market import admission, capacity, membership, pacing, payment, pricing, protocol, provider, quotes
+from wwwserve.market import admission, capacity, membership, pacing, payment, pricing, protocol, provider, quotes, saturation
 from wwwserve.market.action import TIER_NAMES, TIERS
 from wwwserve.market.autoscaler import placement, reasons
 from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s
@@ -90,6 +91,12 @@ class OwnEngine:
         admission.relax_busy_limit(self.node)
         if self.node.admission:
             pacing.record_unread(self.node, self.load.unread(generated), now)
+
+    def record_progress(self, event: EngineProgress, last_read: int, answer_tokens: Sequence[float], now: float) -> None:
+        """`last_read` is the slot of that request, and `answer_tokens` the mean length of answers by tier."""
+        running = [self.world.request[r] for r in self.load.running]
+        read = list(self.load.running).index(last_read) + 1 if last_read in self.load.running else 0
+        saturation.record_progress(self.node, running, read, event.tokens, event.stream_tiers, answer_tokens, now)
 
     def readiness(self, now: float) -> int:
         """Return 0 for an engine that serves, and more the worse a place it is for a request."""

@@ -193,6 +193,16 @@ class EngineLoad:
 
 
 @dataclass(slots=True)
+class EngineProgress:
+    """What the running requests of an engine show, under admission control."""
+
+    engine: int
+    tokens: float | None  # that an answer has gained since the last such event, on average; None = unknown
+    last_read: str  # the latest request whose prompt no longer waits in the engine; empty = none
+    stream_tiers: Sequence[int]  # those with a running stream
+
+
+@dataclass(slots=True)
 class EngineSize:
     """The engine tells sizes that its profile has otherwise."""
 
@@ -307,6 +317,7 @@ class LimitsConfigured:
     reserve_headroom: float = 0.0
     own_tiers: Sequence[int] | None = None  # protected even before their first request; None = as up to release 0.6.0
     wakes_for_peers: bool = False  # for offers whose deadline a start would miss
+    needs_evidence: bool = False  # admission control follows `EngineProgress`; False = as up to release 0.7.0
 
 
 @dataclass(slots=True)
@@ -409,7 +420,7 @@ Event = (
     RequestArrived | OfferReceived | WorkReceived | OfferAnswered | ExecutorFailed | RequestFinished
     | EngineLoad | EngineSize | EngineMeasured | MetricsStale | EngineDown | EngineUp | Tick
     | EngineFailed | EngineAdded | EngineConfigured | EngineStarting | EngineStarted | EnginePaused | LimitsConfigured
-    | EngineStopped | EngineOverdue | PaymentRuleLoaded | PurchaseBlocked | EngineBusy | AdmissionDue
+    | EngineStopped | EngineOverdue | PaymentRuleLoaded | PurchaseBlocked | EngineBusy | AdmissionDue | EngineProgress
     | PolicyQueried | PolicyDecided | FallbackActive | QuoteRequested | QuotesReceived | QuoteFunctionLoaded
     | GossipRound | PeersUpdated | PeersHeard | PeerUnresponsive | PeerLeaving | PeerEvicted
     | BalancesUpdated | VoteReceived | DuelFinished | Message

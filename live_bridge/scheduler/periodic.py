@@ -8,10 +8,12 @@ from live_bridge.api.models import ModelCatalog
 from live_bridge.context import NodeContext
 from live_bridge.engine.load_reporter import LoadReporter
 from live_bridge.engine.pool import EnginePool
+from live_bridge.engine.sampler import ProgressSampler
 from live_bridge.former_names import former_arguments, restore_former_names
 from live_bridge.scheduler.events import EngineDown, EngineUp, FallbackActive, PolicyDecided, PolicyQueried, Tick
 from live_bridge.scheduler.policy_runner import PolicyDecision, Seen
 from live_bridge.scheduler.runner import SchedulerRunner
+from wwwserve.market import saturation
 from wwwserve.market.action import NO_LIMIT
 from wwwserve.market.autoscaler.demand import NO_DEMAND_TPS
 from wwwserve.market.market_config import OPEN_VERSION
@@ -65,11 +67,13 @@ class PeriodicTasks:
         self._settings = node.settings
         self._engines = engines
         self._reporters: dict[int, LoadReporter] = {}
+        self._samplers: dict[int, ProgressSampler] = {}
         self._ticked_s = node.runner.clock.now()
         self._counted: dict[str, int] = {}
         self._situation: object = None
         self._stirred_s = self._decided_s = self._ticked_s
         node.policy_runner.late = self._follow
+        node.runner.before_admission = self._sample_progress
         engines.when_down(self.look)
 
     async def tick(self) -> None:
@@ -79,6 +83,7 @@ class PeriodicTasks:
         counted = {job.id: job.tokens for job in runner.jobs.values() if job.facts.stream and job.tokens}
         talking = {job.engine for job in runner.jobs.values() if job.tokens > self._counted.get(job.id, 0) and not job.executor}
         self._counted = counted
+        self._sample_progress()
         self.look(talking=talking)
         span_s, self._ticked_s = now - self._ticked_s, now
         generated = dict(counted)
@@ -89,6 +94,19 @@ class PeriodicTasks:
                 if runner.scheduler.node.admission and job.facts.stream and not job.first_s:
                     generated[job.id] = 0
         runner.dispatch(Tick(span_s, generated))
+
+    def _sample_progress(self) -> None:
+        runner = self._runner
+        now = runner.clock.now()
+        for monitor, engine in zip(self._engines.monitors, runner.scheduler.engines, strict=False):
+            if not engine.node.needs_evidence or not (monitor.executions or engine.node.lag_s):
+                continue
+            sampler = self._samplers.get(monitor.index)
+            if sampler is None or sampler.monitor is not monitor:
+                sampler = self._samplers[monitor.index] = ProgressSampler(monitor)
+            runner.dispatch(sampler.sample(now))
+            if engine.node.queued and saturation.has_prefill_queue(engine.node, engine.load.profile):
+                sampler.scrape_if_silent(now)
 
     def look(self, *, talking: Container[int] | bool = False) -> None:
         """Report each engine's metrics to the scheduler, or that they are stale, or that it is down or up again.

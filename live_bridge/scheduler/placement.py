@@ -166,7 +166,8 @@ class Placement:
         """Put a request that its busy engine has refused back at the front of the queue, from where others may take it."""
         engine = self.engine_of(r)
         admission.record_busy(engine.node)
-        pacing.record_refusal(engine.node, engine.load.profile, self.world.request[r])
+        if not engine.node.needs_evidence:  # otherwise its removal has refunded it
+            pacing.record_refusal(engine.node, engine.load.profile, self.world.request[r])
         push_front(engine.world, SELF, r)
         for other in self.engines:
             self._steal(other, now)

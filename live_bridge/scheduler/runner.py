@@ -30,6 +30,8 @@ class SchedulerRunner:
         self.me = scheduler.config.me
         self.clock = clock
         self.jobs: dict[str, InFlightRequest] = {}
+        self.before_admission: Callable[[], None] = lambda: None
+        """Called before held requests are considered again, to report fresh measurements."""
         self._log = log
         self._failed = failed
         self._serial = 0
@@ -89,6 +91,7 @@ class SchedulerRunner:
     def _admit_later(self, command: on.AdmitLater) -> None:
         def admit() -> None:
             if self.jobs:  # otherwise the node may have shut down
+                self.before_admission()
                 self.dispatch(on.AdmissionDue())
 
         asyncio.get_running_loop().call_later(self.clock.to_wall_seconds(command.delay_s), admit)

@@ -15,10 +15,33 @@ from live_bridge.scheduler import events as on
 from live_bridge.scheduler.autoscaler import Autoscaler
 from live_bridge.scheduler.engines import OwnEngine, OwnEngines
 from live_bridge.scheduler.placement import Placement
-from live_bridge.scheduler.tables import OWN_MODEL, SELF, EngineLoadEstimate, FairQueue, PeerTable, dequeue, drop_late, push_fairly
+from live_bridge.scheduler.tables import (
+    OWN_MODEL,
+    SELF,
+    EngineLoadEstimate,
+    FairQueue,
+    PeerTable,
+    dequeue,
+    drop_late,
+    order_deferred,
+    push_fairly,
+)
 from live_bridge.scheduler.user_quote import NamedQuote
 from wwwserve.former_names import grown_from
-from wwwserve.market import admission, capacity, forecast, membership, pacing, payment, power, protocol, provider, quotes, selection
+from wwwserve.market import (
+    admission,
+    capacity,
+    forecast,
+    membership,
+    pacing,
+    payment,
+    power,
+    protocol,
+    provider,
+    quotes,
+    saturation,
+    selection,
+)
 from wwwserve.market.action import LEVELS, TIERS
 from wwwserve.market.autoscaler import decide, demand, reasons
 from wwwserve.market.duel import ABSTAIN, DUEL, FOR_A, FOR_B, PENDING
@@ -144,6 +167,7 @@ class Scheduler:
         self.seen = np.empty((0, 0)), np.empty((0, 0))  # the latest observation of the policy
         self._answer_tokens = [0.0] * TIERS  # mean length of answers, by service tier; 0 = none yet
         self._shares = [FairQueue() for _ in range(TIERS)]
+        self._deferred_shares = [FairQueue() for _ in range(TIERS)]  # among the requests that are set back
         self._reserve()
         self._use_paper_rules(0.0)
         protocol.write_heartbeat(w, SELF, 0.0, config.incarnation * membership.INCARNATION)  # the node's first gossip record
@@ -185,6 +209,8 @@ class Scheduler:
             case on.EngineBusy(request):
                 self._remove(self.slots[request])
                 self.placement.requeue(self.slots[request], now)
+            case on.EngineProgress(index, _, last_read):
+                self.engines[index].record_progress(event, self.slots.get(last_read, NONE), self._answer_tokens, now)
             case on.EngineAdded(index, profile):
                 self.placement.add_engine(index, EngineProfile(**profile), self.slots.values())
             case on.LimitsConfigured():
@@ -398,6 +424,8 @@ class Scheduler:
             push_fairly(engine.world, r, tags)
         if self._is_full(record.tier):
             last = engine.node.queue_tail[record.tier]
+            if engine.node.needs_evidence and engine.node.tier_set_back[record.tier]:
+                last = max(last, engine.node.set_back_tail[record.tier], key=self._shares[record.tier].open_requests_of)
             return [self._reject(last if self.world.request[last].origin == SELF else r)]
         out = self._reject_late(engine, now, r) if record.placed else []  # otherwise it may still be offered to peers
         if engine.node.power == provider.RELEASED:
@@ -579,6 +607,7 @@ class Scheduler:
         record, node = self.world.request[r], engine.node
         if record.state == RUNNING:
             engine.load.ended(r)
+            saturation.record_removal(node, engine.load.profile, record)
             node.tier_running[record.tier] -= 1
         elif record.state == QUEUED:
             dequeue(engine.world, r)
@@ -598,9 +627,7 @@ class Scheduler:
         is_paid = answered and latency_s <= record.deadline_s - record.arrival_s  # the price of a late answer is refunded
         if answered and tokens:
             self._record_answer(r, event, now, is_own=is_own)
-        if r in self._shares[record.tier].tags:
-            used = tokens or (int(record.generated) if record.state == RUNNING else 0)  # the latter is an estimate
-            self._shares[record.tier].end(r, record.prompt_tokens + used if record.state in {RUNNING, REMOTE} else 0)
+        self._correct_charges(r, event)
         self._remove(r)
         out: list[on.Command] = []
         if record.origin != SELF:
@@ -627,6 +654,17 @@ class Scheduler:
             out += self.guard.record_end(able, now - latency_s, now, missed=missed)
         self._close(r)
         return out + self.placement.settle(now) if engine.gpu and not engine.has_work else out
+
+    def _correct_charges(self, r: int, event: on.RequestFinished) -> None:
+        """Replace the estimates of an ended request by the work that was done."""
+        record = self.world.request[r]
+        if record.unread_tokens and (event.answered or event.tokens):
+            saturation.record_prefill(self.placement.engine_of(r).node, record)
+        if r in self._shares[record.tier].tags:
+            used = event.tokens or (int(record.generated) if record.state == RUNNING else 0)  # the latter is an estimate
+            has_run = record.state in {RUNNING, REMOTE} and not record.unread_tokens
+            for shares in self._shares, self._deferred_shares:
+                shares[record.tier].end(r, record.prompt_tokens + used if has_run else 0)
 
     def _record_answer(self, r: int, event: on.RequestFinished, now: float, *, is_own: bool) -> None:
         record = self.world.request[r]
@@ -754,6 +792,7 @@ class Scheduler:
         for engine in self.engines:
             if protocol.review_queue(engine.world, SELF, now):
                 self._restore_order(now)
+            order_deferred(engine.world, self._shares, self._deferred_shares, now)
             protocol.admit_to_engine(engine.world, SELF, now)
         if not self.providers.is_plain:
             self.providers.age(span_s)
@@ -885,6 +924,7 @@ class Scheduler:
                 engine = self.placement.engine_of(r)
                 engine.load.started(r)
                 self._shares[w.request[r].tier].start(r)
+                self._deferred_shares[w.request[r].tier].start(r)
                 if w.request[r].session and len(self.engines) > 1:
                     self.providers.remember(w.request[r].session, engine)
                 out.append(on.RunOnEngine(self._ids[r], engine.index) if engine.index else on.RunLocally(self._ids[r]))

@@ -6,7 +6,7 @@ import string
 from collections import Counter
 from collections.abc import Container, Sequence
 from functools import cached_property
-from itertools import takewhile
+from itertools import pairwise, takewhile
 from typing import Any
 
 from wwwserve.market import linked_list, membership, prefix_cache
@@ -322,6 +322,13 @@ class FairQueue:
         """By key. It is derived once, since the state in earlier event logs lacks it."""
         return dict(Counter(key for key, _ in self._expected.values()))
 
+    def key_and_tokens(self, r: int) -> tuple[str, float]:
+        return self._expected[r]
+
+    def open_requests_of(self, r: int) -> int:
+        """Count the open requests of a request's key; 0 if it has no key."""
+        return self.open_requests[self._expected[r][0]] if r in self.tags else 0
+
     def arrive(self, r: int, key: str, tokens: float) -> None:
         """Tag request `r` of a key, which is expected to use `tokens`."""
         self.tags[r] = max(self._now, self._used.get(key, 0.0))
@@ -349,6 +356,32 @@ def dequeue(w: Any, r: int) -> None:
     while following != r:
         previous, following = following, w.request[following].next
     drop_queue(w, SELF, r, previous)
+
+
+def order_deferred(w: World, shares: Sequence[FairQueue], deferred_shares: Sequence[FairQueue], now: float) -> None:
+    """Sort each tier's deferred requests: those past their deadline, local users fairly by API key, then peers.
+
+    They have fair queues of their own, since timely requests start out of order and move the virtual time far ahead.
+    """
+    node, request = w.node[SELF], w.request
+    for tier, deferred in enumerate(deferred_shares):
+        if not (node.needs_evidence and node.tier_set_back[tier]):
+            continue
+        previous = last_before(node, tier, 1)
+        r = node.queue_head if previous == NONE else request[previous].next
+        ranks = {}
+        for _ in range(node.tier_set_back[tier]):
+            if r not in deferred.tags and r in shares[tier].tags:
+                deferred.arrive(r, *shares[tier].key_and_tokens(r))
+            ranks[r] = request[r].deadline_s >= now, request[r].origin != SELF, deferred.tags.get(r, 0.0)
+            r = request[r].next
+        lane = sorted(ranks, key=ranks.__getitem__)
+        node.set_back_tail[tier] = lane[-1]
+        for before, after in pairwise([previous, *lane, r]):
+            if before == NONE:
+                node.queue_head = after
+            else:
+                request[before].next = after
 
 
 def push_fairly(w: Any, r: int, tags: dict[int, float]) -> None:

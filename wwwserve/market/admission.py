@@ -7,7 +7,7 @@ source   SCORPIO (arXiv 2505.23022) limits the batch by TPOT; Niyama (arXiv 2503
 
 import math
 
-from wwwserve.market import engine_model, pacing
+from wwwserve.market import engine_model, pacing, saturation
 from wwwserve.market.action import TIERS
 from wwwserve.market.jit import jit
 from wwwserve.market.provider import RELEASED, Provider, up_to
@@ -26,6 +26,10 @@ _COMPARED = 256
 """Most requests among which the next is chosen."""
 _SPARE_USAGE = 0.8
 """Share of the KV cache and of the places up to which an engine has spare capacity."""
+_RESERVED_S = 2.0
+"""Time after the last timely request for which the rest is kept free for further ones."""
+_PREFILL_POLL_S, _LAG_POLL_S = 0.05, 0.2
+"""Time after which the evidence for holding a request is measured again."""
 
 
 def admission_mode(is_on: bool | None, *, has_token_objectives: bool, rejects: bool) -> int:
@@ -52,6 +56,8 @@ def assess(world: Tables, host: int, request: Request) -> None:
         slack_s = max(slack_s - busy_s, 0.1 * slack_s)
     if request.stall_s + idle_s < request.ttft_slo_s:
         slack_s = min(slack_s, 0.9 * (request.ttft_slo_s - request.stall_s - idle_s))
+    if node.needs_evidence == 1 and not saturation.is_overloaded(node, request.arrival_s):  # an estimate alone defers nothing
+        slack_s = max(slack_s, _AMPLE_SLACK * min(request.deadline_s - request.arrival_s, request.ttft_slo_s or math.inf))
     request.start_by_s = request.arrival_s + slack_s
 
 
@@ -80,6 +86,7 @@ def _following(world: Tables, host: int, previous: int) -> int:
 def _set_back(world: Tables, host: int, index: int, now: float) -> None:
     node, request = world.node[host], world.request[index]
     node.set_backs += 1
+    node.set_back_s = now
     request.set_back = 1
     request.start_by_s = request.deadline_s
     if node.admission == REJECT and request.origin == host and node.power < RELEASED:
@@ -139,7 +146,8 @@ def choose(world: Tables, host: int, now: float) -> tuple[int, int]:
         oldest = _following(world, host, previous)
         if oldest == index or _is_overdue(world, host, world.request[oldest], now):
             return oldest, previous
-    if world.request[index].origin == host and _slack_left(world.request[index], now) >= _IN_ORDER:
+    keeps_up = node.needs_evidence == 1 and not saturation.is_overloaded(node, now)
+    if world.request[index].origin == host and (keeps_up or _slack_left(world.request[index], now) >= _IN_ORDER):
         return index, NONE
     best, before_best, highest = index, NONE, (False, -math.inf)
     previous = NONE
@@ -157,20 +165,65 @@ def choose(world: Tables, host: int, now: float) -> tuple[int, int]:
 
 @jit
 def delay_s(world: Tables, host: int, request: Request, now: float) -> float:
-    """How long the chosen request still has to wait: 0 to start it, and infinite until another one ends."""
+    """How long the chosen request still has to wait: 0 to start it, and infinite until another one ends.
+
+    It waits only while the engine is full, and no longer than the pace asks. A simulated provider reads its engine's state.
+    A node only estimates that state, so its measurements have to confirm it.
+    """
     node, engine, profile = world.node[host], world.engine[host], world.profile[host]
     if up_to(node.tier_running, TIERS - 1) == 0:
         return 0.0
+    paced_s = _paced_delay_s(world, host, request, now)
+    is_earlier_release = engine.observed == 1 and node.needs_evidence == 0  # its event logs must replay
+    if _outranks_batch(node, request) and not is_earlier_release:
+        return 0.0
+    if node.needs_evidence == 0:
+        return paced_s
+    if saturation.has_prefill_queue(node, profile):
+        return min(paced_s, _PREFILL_POLL_S)
+    takes_reserved_place = (
+        request.set_back == 1 and now < node.timely_start_s + _RESERVED_S and not _has_spare_place(world, host, request)
+    )
+    if node.is_lagging == 1 or takes_reserved_place:
+        return min(paced_s, _LAG_POLL_S)
+    return 0.0
+
+
+@jit
+def _outranks_batch(node: Provider, request: Request) -> bool:
+    """Whether most of the batch is less urgent. Then it is those tiers that have to wait until the batch is fast enough."""
+    return 2 * up_to(node.tier_running, request.tier) < up_to(node.tier_running, TIERS - 1)
+
+
+@jit
+def _has_spare_place(world: Tables, host: int, request: Request) -> bool:
+    engine, profile = world.engine[host], world.profile[host]
+    usage = (engine.blocks_used + engine_model.blocks_for(request.prompt_tokens)) / profile.kv_blocks
+    return bool(engine.waiting == 0 and max(usage, engine.running / profile.max_num_seqs) <= _SPARE_USAGE)
+
+
+@jit
+def _paced_delay_s(world: Tables, host: int, request: Request, now: float) -> float:
+    node, engine, profile = world.node[host], world.engine[host], world.profile[host]
     alone_s = pacing.idle_step_s(node, profile, request.prompt_tokens)
     if alone_s < pacing.pace_s(node, profile, request.tier) < pacing.step_s(node, engine, profile, 1, request.prompt_tokens):
         return math.inf
     burst_s = pacing.burst_s(node, profile, request)
     if request.set_back == 1 and not _is_overdue(world, host, request, now):
-        usage = (engine.blocks_used + engine_model.blocks_for(request.prompt_tokens)) / profile.kv_blocks
-        if engine.waiting > 0 or max(usage, engine.running / profile.max_num_seqs) > _SPARE_USAGE:
+        if not _has_spare_place(world, host, request):
             return math.inf
         burst_s *= 0.25
     return max(node.backlog_s - burst_s, 0.0) / node.prefill_share
+
+
+@jit
+def record_start(world: Tables, host: int, request: Request, now: float) -> None:
+    node = world.node[host]
+    pacing.record_start(node, world.engine[host], world.profile[host], request, now)
+    if node.needs_evidence == 1:
+        saturation.record_start(node, request, cached_at(world, host, request))
+    if request.set_back == 0:
+        node.timely_start_s = now
 
 
 def record_busy(node: Provider) -> None:

@@ -96,7 +96,7 @@ def _start(w: quotes.Tables, g: int, r: int, now: float) -> None:
     request.state = RUNNING
     node.tier_running[request.tier] += 1
     if node.admission:
-        pacing.record_start(node, engine, profile, request, now)
+        admission.record_start(w, g, request, now)
     if engine.observed == 1:
         engine_model.expect_start(engine, profile, request)
         send(w, node.network, now, START, r, g)

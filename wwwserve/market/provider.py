@@ -133,6 +133,15 @@ class Admission:
     pace_error: float  # logarithm of measured time over the profile's
     paced_answers: int  # in that average
     busy_at: int  # a real engine has refused to hold this many requests; 0 = it has not
+    # see saturation.py
+    needs_evidence: int  # 1: its engine's record is an estimate; 0 in the simulator, and in event logs up to 0.7.0
+    unread_tokens: int  # of prompts that wait for their prefill in the engine
+    read_tokens: float  # of recent prefills; fades
+    lag_s: float  # by which the streams are behind their objectives
+    is_lagging: int
+    sampled_s: float
+    set_back_s: float  # when a request was last set back
+    timely_start_s: float  # when a request that was not set back last started
 
 
 class Reserve:

@@ -121,6 +121,9 @@ class Request(EngineRequest):
     first_batch: Int32  # requests in the engine then; 0 = not recorded
     first_kv_tokens: Int32
     prefilled: float  # `Provider.prefilled` then
+    unread_tokens: Int32  # its part of `Provider.unread_tokens`
+    decoding_s: float  # measured since its prefill
+    decoded: float  # tokens in that time
 
 
 REQUEST_STATE = dtype_of(Request)

@@ -21,6 +21,7 @@ from tests.live_bridge.real_nodes import (
     Engine,
     RunningNodes,
     Script,
+    broken_off,
     origin_and_executor,
     running_nodes,
     silent,
@@ -262,6 +263,30 @@ async def test_a_full_queue_of_vllm_means_busy_and_not_failed(tmp_path: Path, at
         code, body, _ = await nodes.ask(at, stream=True)
         assert code == 200 and b"error" not in body and len(engine.asked) == 5
         assert await nodes.metric('wwwserve_retries_total{after="local"}', 1) == 0
+
+
+async def test_busy_inside_a_stream_of_messages_or_responses_is_no_failure(tmp_path: Path) -> None:
+    quoted = (
+        "2 validation errors for ChatCompletionStreamResponse: input_value={'error': {'message': 'Th...am': None, 'code': 503}}"
+    )
+    dropped = broken_off(0, event(type="response.created"))
+    busy = status(503, b'{"error":{"message":"Please try again later or on a different instance."}}')
+    refusals = {
+        "/v1/messages": [sent(event(type="error", error={"type": "internal_error", "message": quoted}))] * 4,
+        "/v1/responses": [dropped, dropped, busy] * 2,
+    }
+
+    async def in_turn(request: Request, response: Response) -> None:
+        scripts = refusals[request.path]
+        await (scripts.pop(0) if scripts else stream())(request, response)
+
+    async with Engine(in_turn) as engine, running_nodes(tmp_path, [engine], tick_s=0.1) as nodes:
+        for path in refusals:
+            code, body, _ = await nodes.ask(path=path, stream=True, store=False)
+            assert code == 200 and b"error" not in body
+        assert await nodes.metric('wwwserve_retries_total{after="local"}') == 0
+        engine.script = dropped
+        assert (await nodes.ask(path="/v1/responses", stream=True, store=False))[0] == 502
 
 
 @pytest.mark.parametrize("stream_usage", ["final", "continuous"])

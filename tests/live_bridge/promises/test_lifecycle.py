@@ -380,3 +380,17 @@ def test_a_node_of_an_earlier_run_is_found_again_by_its_peers_though_it_has_foun
             assert await ids(nodes) == [me, *others]
 
     asyncio.run(scene())
+
+
+@pytest.mark.promise("R9")
+async def test_requests_that_still_wait_at_the_end_of_a_shutdown_get_an_error(tmp_path: Path) -> None:
+    settings = {"limits": {"shutdown_grace_s": 0.2}, "engine": {"max_num_seqs": 1}}
+    async with Engine(stream(hold=asyncio.Event())) as engine, running_nodes(tmp_path, [engine], **settings) as nodes:
+        answers = asyncio.gather(*(nodes.ask(stream=is_streamed) for is_streamed in (True, False) * 4))
+
+        async def have_arrived() -> bool:
+            return (nodes.data_dirs[0] / "event_log.jsonl").read_text().count('"RequestArrived"') == 8
+
+        await nodes.until(have_arrived)
+        assert await nodes.tell(0, signal.SIGTERM) == 0
+        assert all("draining" in str(body) for _, body, _ in await answers)

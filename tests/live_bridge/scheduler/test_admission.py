@@ -8,9 +8,10 @@ from functools import partial
 import pytest
 
 from live_bridge.config import load_profile, load_terms
+from live_bridge.engine.speed import COSTS
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
-from wwwserve.market import engine_model
+from wwwserve.market import engine_model, pacing
 from wwwserve.market.admission import OFF, REJECT, WAIT
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.profile import to_record
@@ -33,25 +34,30 @@ class Node:
         self.now, self.engine_next_s = 0.0, engine_model.NEVER
         self.requests, self.arrivals, self.timers, self.refused = [], [], [], []
         self.running, self.order, self.random = {}, itertools.count(), random.Random(0)
-        self.busy = 0
-        self.tell(on.LimitsConfigured(1, 0.8, 300.0, 6, False, admission=mode))
+        self.busy = self.sampled = 0
+        self.ttft_s, self.tpot_s = ttft_s, tpot_s
+        self.tell(on.LimitsConfigured(1, 0.8, 300.0, 6, False, admission=mode, needs_evidence=mode != OFF))
         self.tell(on.PolicyDecided(4, 1, 4))
         self.tick()
 
     def at(self, time_s, work):
         heapq.heappush(self.timers, (time_s, next(self.order), work))
 
-    def send(self, rate, span_s, *, tier=FLEX, is_patient=True, client=""):
+    def send(self, rate, span_s, *, tier=FLEX, is_patient=True, client="", prompt=1000, output=200, forecast=0):
         first, time_s = len(self.requests), self.now
         for index in range(first, first + int(rate * span_s)):
             [request] = allocate_records(engine_model.REQUEST, 1)
-            request.prompt_tokens, request.output_tokens = self.random.randint(500, 1500), self.random.randint(100, 300)
+            request.prompt_tokens = self.random.randint(prompt // 2, 3 * prompt // 2)
+            request.output_tokens = self.random.randint(output // 2, 3 * output // 2)
             request.finish_s = engine_model.NEVER
             time_s += self.random.expovariate(rate)
             self.requests.append(request)
             self.arrivals.append(time_s)
-            prompt = int(self.estimate * request.prompt_tokens)
-            self.at(time_s, partial(self.tell, on.RequestArrived(str(index), tier, prompt, 200, [], client, is_patient)))
+            estimate = int(self.estimate * request.prompt_tokens)
+            self.at(
+                time_s,
+                partial(self.tell, on.RequestArrived(str(index), tier, estimate, forecast or output, [], client, is_patient)),
+            )
         return range(first, len(self.requests))
 
     def tell(self, event):
@@ -61,7 +67,7 @@ class Node:
                 case on.RunLocally(request):
                     self.at(self.now, partial(self.start, int(request)))
                 case on.AdmitLater(delay_s):
-                    self.at(self.now + delay_s, partial(self.tell, on.AdmissionDue()))
+                    self.at(self.now + delay_s, self.admit)
                 case on.Reject(request) | on.Fail(request):
                     self.refused.append(command)
                     self.tell(on.RequestFinished(request, False, 0.0))
@@ -92,7 +98,19 @@ class Node:
         request = self.requests[index]
         return self.engine.iteration - request.joined if request.first_token_s < self.now else 0
 
+    def sample(self):
+        engine_model.advance(self.engine, self.profile, self.requests, self.now)
+        tokens, self.sampled = self.engine.iteration - self.sampled, self.engine.iteration
+        last_read = next((str(index) for index in reversed(self.running) if self.requests[index].first_token_s <= self.now), "")
+        if self.scheduler.node.admission:
+            self.tell(on.EngineProgress(0, tokens, last_read, [PRIORITY, FLEX]))
+
+    def admit(self):
+        self.sample()
+        self.tell(on.AdmissionDue())
+
     def tick(self):
+        self.sample()
         self.tell(on.Tick(1.0, {str(index): self.generated(index) for index in self.running}))
         self.at(self.now + 1.0, self.tick)
 
@@ -108,8 +126,8 @@ class Node:
         return {index: self.requests[index].first_token_s - self.arrivals[index] for index in answered}
 
     def in_time(self, indices):
-        prompt = (self.requests[index] for index, ttft_s in self.ttfts_s(indices).items() if ttft_s <= 4.0)
-        return sum(one.finish_s - one.first_token_s <= 0.1 * (one.output_tokens - 1) for one in prompt)
+        prompt = (self.requests[index] for index, ttft_s in self.ttfts_s(indices).items() if ttft_s <= self.ttft_s)
+        return sum(one.finish_s - one.first_token_s <= self.tpot_s * (one.output_tokens - 1) for one in prompt)
 
 
 def test_without_admission_control_an_overload_makes_most_requests_late():
@@ -137,7 +155,7 @@ def test_nothing_is_set_back_below_capacity():
 def test_a_request_that_has_yielded_for_its_slo_gets_a_turn_and_the_others_stay_in_time():
     node = Node(slo_s=40.0)
     sent = node.send(14, 100)
-    late_s = [ttft_s for ttft_s in node.play(90.0).ttfts_s(sent).values() if ttft_s > 5.0]
+    late_s = [ttft_s for ttft_s in node.play(100.0).ttfts_s(sent).values() if ttft_s > 5.0]
     assert len(late_s) > 20 and 40.0 < late_s[0] < 43.0
     assert node.play().in_time(sent[-14 * 30 :]) > 0.85 * 30 * CAPACITY
     assert len(node.ttfts_s(sent)) == len(sent)
@@ -199,3 +217,68 @@ def test_requests_wait_for_a_busy_engine_without_flooding_it(mode):
     assert len(node.play().ttfts_s(sent)) == len(sent)
     assert 0 < node.busy < len(sent) / 2
     assert node.scheduler.node.busy_at == 0
+
+
+WRONG_ESTIMATES = {
+    "whole profile": lambda node: node.tell(on.EngineMeasured({name: 5 * getattr(PROFILE, name) for name in COSTS})),
+    "step": lambda node: node.tell(on.EngineMeasured({"weight_read_s": 0.09})),
+    "prefill": lambda node: node.tell(on.EngineMeasured({"token_s": 30 * PROFILE.token_s})),
+    "fixed prefill time": lambda node: node.tell(on.EngineMeasured({"prefill_fixed_s": 3.9})),
+    "attention": lambda node: node.tell(on.EngineMeasured({"prefill_attention_s": 2e-6})),
+    "batch": lambda node: node.tell(on.EngineMeasured({"sequence_s": 0.02})),
+    "KV reads": lambda node: node.tell(on.EngineMeasured({"kv_read_s": 100 * PROFILE.kv_read_s})),
+    "prompt tokens": lambda node: setattr(node, "estimate", 8.0),
+    "learned tokens per byte": lambda node: pacing.record_prompt(node.scheduler.node, 100_000, 400_000),
+    "learned speed": lambda node: setattr(node.scheduler.node, "pace_error", 1.5),
+    "answer length": lambda node: setattr(node, "send", partial(node.send, forecast=8000)),
+}
+
+
+@pytest.mark.parametrize("estimate", WRONG_ESTIMATES)
+def test_a_wrong_estimate_holds_no_request_while_the_engine_has_room(estimate):
+    node = Node(REJECT)
+    WRONG_ESTIMATES[estimate](node)
+    sent = node.send(6, 8, output=400)
+    assert node.play(30.0).in_time(sent) == len(sent)
+    assert max(node.ttfts_s(sent).values()) < 1.0
+
+
+def test_a_burst_that_the_streams_can_make_up_for_is_not_paced():
+    node = Node(tpot_s=0.03)
+    sent = node.send(500, 0.1, output=800)
+    assert node.play(40.0).in_time(sent) == len(sent)
+
+
+@pytest.mark.parametrize("ending", [on.RequestFinished("huge", False, 0.0), on.EngineBusy("huge")], ids=["ended", "busy"])
+def test_a_prompt_that_the_engine_never_read_is_refunded(ending):
+    node = Node()
+    node.tell(on.RequestArrived("0", FLEX, 100, 100))
+    record = node.scheduler.node
+    before = record.backlog_s, record.prefilled, record.unread_tokens
+    assert on.RunLocally("huge") in node.scheduler.handle(on.RequestArrived("huge", FLEX, 200_000, 20), 0.0)
+    node.tell(ending)
+    assert (record.backlog_s, record.prefilled, record.unread_tokens) == pytest.approx(before)
+
+
+def test_urgent_requests_do_not_wait_for_a_slow_batch_of_a_lower_tier():
+    node = Node(ttft_s=0.0, tpot_s=0.0)
+    node.scheduler.config = node.scheduler.config._replace(tpot_s=(0.02, 0.0, 0.0))
+    node.send(40, 2, prompt=2000, output=2000)
+    sent = node.play(15.0).send(2, 4, tier=PRIORITY, prompt=200)
+    assert [ttft_s < 0.5 for ttft_s in node.play(35.0).ttfts_s(sent).values()] == [True] * len(sent)
+
+
+def test_api_keys_take_turns_among_deferred_requests():
+    node = Node(cap=4)
+    large = node.send(100, 1, client="large", prompt=200)
+    small = node.play(2.0).send(20, 1, client="small", prompt=200)
+    node.play(45.0)
+    assert len(node.ttfts_s(small)) == len(small) <= len(node.ttfts_s(large)) < 0.6 * len(large)
+
+
+def test_a_full_queue_rejects_a_deferred_request_of_the_api_key_that_fills_it():
+    node = Node(cap=1)
+    node.scheduler.config = node.scheduler.config._replace(max_waiting=9)
+    large = node.send(10, 1, client="large", output=4000)
+    node.play(8.5).send(100, 0.03, client="small")
+    assert [int(one.request) in large for one in node.play(9.0).refused] == [True] * 3

@@ -1,0 +1,118 @@
+"""Measured evidence that an engine is full, without which admission control holds no request. Nothing here reads a profile's speed.
+
+An engine is full while its streams lag behind their objectives, or while more prompts wait for their prefill than keep it busy.
+"""
+
+import math
+from collections.abc import Container, Sequence
+
+from wwwserve.market import pacing
+from wwwserve.market.jit import jit
+from wwwserve.market.profile import EngineProfile
+from wwwserve.market.provider import Provider
+from wwwserve.market.queues import Request
+
+_WINDOW_STEPS, _WINDOW_S = 2, 0.25
+"""An engine stays busy with the prompt tokens of this many steps, plus those that it has prefilled within this time."""
+_MIN_LAG_S = 0.5
+"""Lag that is no evidence: tokens arrive in bursts."""
+_MAX_LAG_S = 5.0
+"""Older lag is forgotten: the answers that had it have ended."""
+_SHORT_ANSWER = 0.5
+"""Share of its forecast at which an answer may already end."""
+_RECOVERABLE = 0.3
+"""Share of its remaining time that an answer can make up for, once prefills pause."""
+_AT_RISK = 0.1
+"""Share of a tier's answers that have to be further behind than that."""
+_OVERLOAD_S = 2.0
+_AIM = 0.85
+"""Share of the allowed time per token up to which streams show that the engine has room."""
+
+
+@jit
+def has_prefill_queue(node: Provider, profile: EngineProfile) -> bool:
+    return node.unread_tokens > _WINDOW_STEPS * profile.max_num_batched_tokens + node.read_tokens
+
+
+@jit
+def is_overloaded(node: Provider, now: float) -> bool:
+    """Whether deferred requests wait, or one was just deferred or rejected."""
+    return node.yielding > 0 or (node.set_backs > 0 and now < node.set_back_s + _OVERLOAD_S)
+
+
+@jit
+def record_start(node: Provider, request: Request, cached: int) -> None:
+    request.decoding_s = request.decoded = 0.0
+    request.unread_tokens = max(request.prompt_tokens - cached, 1)
+    node.unread_tokens += request.unread_tokens
+
+
+def record_prefill(node: Provider, request: Request) -> None:
+    """Record that the engine has read a prompt."""
+    node.read_tokens += request.unread_tokens
+    node.unread_tokens -= request.unread_tokens
+    request.unread_tokens = 0
+
+
+def record_removal(node: Provider, profile: EngineProfile, request: Request) -> None:
+    """Refund the prefill of a request that leaves the engine unread: refused, failed or cancelled."""
+    if request.unread_tokens:
+        pacing.record_refusal(node, profile, request)
+        node.unread_tokens -= request.unread_tokens
+        request.unread_tokens = 0
+
+
+def record_progress(
+    node: Provider,
+    running: Sequence[Request],
+    read: int,
+    tokens: float | None,
+    stream_tiers: Container[int],
+    means: Sequence[float],
+    now: float,
+) -> None:
+    """Update the lag, and drop the estimated backlog that it does not confirm.
+
+    running        the oldest first; the engine has read the prompts of the first `read`
+    tokens         that an answer has gained since the last call; None = unknown
+    stream_tiers   those with a running stream: `tpot_s` protects no other request
+    means          measured length of answers by tier; 0 = none yet
+    """
+    span_s = now - node.sampled_s
+    node.sampled_s = now
+    node.read_tokens *= math.exp(-span_s / _WINDOW_S)
+    answers = [request for request in running if not request.unread_tokens]
+    if tokens is None or not answers:
+        node.lag_s = 0.0
+        node.is_lagging = 0
+    else:
+        _update_lag(node, answers, span_s, tokens, stream_tiers, means)
+    for request in running[:read]:
+        record_prefill(node, request)
+    unread_s = sum(request.stall_s for request in running if request.unread_tokens)
+    node.backlog_s = min(pacing.backlog_s(node, now), node.lag_s + unread_s)
+    node.paced_s = now
+
+
+def _update_lag(
+    node: Provider, answers: Sequence[Request], span_s: float, tokens: float, stream_tiers: Container[int], means: Sequence[float]
+) -> None:
+    """The batch lags if it is too slow now, and either answers are about to miss their objectives or requests are deferred."""
+    strictest_s, is_at_risk = math.inf, False
+    for tier in {request.tier for request in answers}:
+        members = [request for request in answers if request.tier == tier]
+        longest = max(request.generated for request in members)
+        pace_s = (node.tier_slo_s[tier] or max(node.tier_slo_s)) / max(longest, means[tier], 1.0)
+        if tier in stream_tiers and node.tier_tpot_s[tier]:
+            pace_s = min(pace_s, node.tier_tpot_s[tier])
+        strictest_s = min(strictest_s, pace_s)
+        behind = 0
+        for request in members:
+            request.decoding_s += span_s
+            request.decoded += tokens
+            remaining = max(_SHORT_ANSWER * request.forecast_tokens - request.decoded, 0.0)
+            if request.decoding_s > pace_s * (_AIM * request.decoded + _RECOVERABLE * remaining):
+                behind += 1
+        is_at_risk = is_at_risk or behind >= _AT_RISK * len(members)
+    node.lag_s = min(max(node.lag_s + span_s - _AIM * strictest_s * tokens, 0.0), _MAX_LAG_S)
+    node.is_lagging = int(node.lag_s > _MIN_LAG_S and (is_at_risk or is_overloaded(node, node.sampled_s)))
