@@ -11,6 +11,7 @@ from benchmarks import figures, routing
 from benchmarks.collusion import report as collusion
 from benchmarks.elastic import report as elastic
 from benchmarks.fleets import report as fleets
+from benchmarks.harm import report as harm
 from benchmarks.markets import report as markets
 from benchmarks.measure import ROOT
 from benchmarks.published import LEARNED, SETTINGS, Found, benchmark, kept, settings_of
@@ -123,6 +124,7 @@ WRITERS: dict[str, Callable[[], str]] = {
 TABLES: dict[str, Callable[[Found], str]] = {
     "scale": scale.table,
     "routing": routing.table,
+    "harm": harm.table,
     "deviation": elastic.deviation,
     "markets": markets.table,
     "economics": markets.economics,
