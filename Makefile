@@ -105,8 +105,10 @@ llama: ## llama.cpp's server for tests, by micromamba, unless it is installed
 ollama: ## Ollama for tests, likewise
 	command -v ollama .venv-ollama/bin/ollama || micromamba create -qy -p "$(CURDIR)/.venv-ollama" -c conda-forge 'ollama=*=cpu*'
 
-prometheus: ## Prometheus for tests, likewise
+prometheus: ## Prometheus for tests, likewise, and promtool from Debian's package: conda-forge's lacks it
 	command -v prometheus .venv-prometheus/bin/prometheus || micromamba create -qy -p "$(CURDIR)/.venv-prometheus" -c conda-forge prometheus
+	command -v promtool .venv-prometheus/bin/promtool || (cd .venv-prometheus && (apt-get download promtool || apt-get download prometheus) \
+		&& dpkg -x prom*.deb debian && mv debian/usr/bin/promtool bin/) || echo "make: install promtool to test deploy/alerts.yaml" >&2
 
 clients: $(CLIENTS_VENV)/.clients ## programs that chat with a node in tests, in an environment of their own, as users install them
 

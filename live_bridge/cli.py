@@ -88,7 +88,7 @@ JOBS = {
     ),
     "ledger": Command(
         "live_bridge.ledger.cli",
-        "serve a standalone ledger, audit one, copy one, list its accounts, or send credit",
+        "serve a standalone ledger, audit one, copy one, list its accounts, send credit, or settle debts",
         ("live_bridge ledger audit .live_bridge/ledger.sqlite", "live_bridge ledger backup .live_bridge monday"),
     ),
     "keys": Command(

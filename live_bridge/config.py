@@ -16,7 +16,7 @@ from wwwserve.agents.policies.registry import TARGET_POLICY, sets_prices
 from wwwserve.conf import COMMAND_LINE, FOLDER, ConfigError, Layers, flatten, load, read_yaml, validate
 from wwwserve.conf import parse_value as parse_value  # noqa: PLC0414 - programs import it from here
 from wwwserve.conf.market_choice import MarketChoice, choose_market, kind_of_market
-from wwwserve.market.action import TIER_NAMES
+from wwwserve.market.action import PRICE_LEVELS, TIER_NAMES
 from wwwserve.market.admission import admission_mode
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
 from wwwserve.market.autoscaler.state import NO_LIMITS
@@ -232,6 +232,7 @@ class TradeSettings:
     min_price: list[TokenPrice] = field(default_factory=list)
     max_price: list[TokenPrice] = field(default_factory=list)
     budget_per_day: Annotated[float, Range(0.0, 1e12, "credits")] | None = None
+    max_owed: Annotated[float, Range(0.0, 1e12, "credits")] | None = None
 
     def __post_init__(self) -> None:
         for key, prices in (("price and min_price", self.price + self.min_price), ("max_price", self.max_price)):
@@ -594,6 +595,7 @@ def _stored_market(folder: Path, default: str) -> str | None:
 def _default_policy(settings: NodeSettings, terms: MarketConfig) -> str:
     """Return the policy of the first row that applies, or else that of conf/live/node.yaml."""
     rows = (
+        (terms.payment and settings.capacity.miss_cost and terms.markups != PRICE_LEVELS, PROVIDER_POLICY),  # it sets no prices
         (terms.payment and settings.capacity.miss_cost, OPEN_POLICY),
         (settings.may_release, settings.capacity.default_policy),
         (not terms.quote_peers, "policies_trained/ppo_wwwserve"),

@@ -8,7 +8,7 @@ import secrets
 import signal
 import time
 from collections.abc import Awaitable, Callable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
 from ssl import SSLContext
@@ -30,7 +30,8 @@ from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
 from live_bridge.identity import load
-from live_bridge.ledger.chain import Genesis
+from live_bridge.ledger.chain import MICROSECONDS, ChainError, Genesis
+from live_bridge.ledger.credit import CreditLines
 from live_bridge.ledger.store import StoreError
 from live_bridge.ledger.wallet import Wallet
 from live_bridge.observability.dashboard import DashboardStream
@@ -54,6 +55,7 @@ from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
 from live_bridge.scheduler.user_quote import load_payment_rule, register
 from live_bridge.trade.accountant import SAVE_S, Accountant
 from live_bridge.trade.books import Books
+from live_bridge.trade.credit_monitor import UPDATE_S
 from wwwserve.conf import ConfigError
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.market_config import PAYMENT_RULES
@@ -334,7 +336,9 @@ class Node:
         """Build the parts that need the ledger: they answer peers and execute the scheduler's other commands."""
         engine_client, models, wallet, peer_client = self.engine_client, self.models, self.wallet, self._peer_client
         self.messenger = Messenger(node, peer_client)
-        self.delegation_server = DelegationServer(node, engine_client, wallet, models, self._books)
+        self.delegation_server = DelegationServer(
+            node, engine_client, wallet, models, self._books, self._accountant.credit.receivable
+        )
         seller = self.delegation_server.seller
         self.membership = Membership(node, peer_client, wallet, models, (self._network or self).address, seller)
         self.judge_server = JudgeServer(node, self.delegation_server, engine_client, models)
@@ -372,6 +376,7 @@ class Node:
             (self.settings.tick_s, self.node_status.sample),
             (self.gossip_s, self.membership.round),
             (self.gossip_s, self.membership.read_ledger),
+            (max(2 * self.gossip_s, UPDATE_S * self.clock.time_scale), self._update_credit),
             (AGAIN_S, self._reconnect),
             (PAGE_S * self.clock.time_scale, self._publish_status),
             (MODELS_S * self.clock.time_scale, self._read_models),
@@ -442,6 +447,13 @@ class Node:
     async def _warn_of_unused_limits(self) -> None:
         self._accountant.warn_of_unused_limits(self.models.own)
 
+    async def _update_credit(self) -> None:
+        credit = self._network.credit if self._network else None
+        with suppress(OSError, ChainError):  # `read_ledger` reports an outage
+            lines = await credit.lines() if credit else CreditLines(self.genesis)
+            max_owed = self.delegation_server.seller.limits.max_owed
+            self._accountant.credit.update(lines, self.wallet.ledger.now_us() / MICROSECONDS, max_owed)
+
     async def _execute(self, command: object) -> str:
         """Execute a command of the operator."""
         match command:
@@ -452,6 +464,12 @@ class Node:
                     raise UserError("market: work in a pool is free, so it has no statement; `live_bridge usage` shows its tokens")
                 await self._accountant.save()
                 return "" if self.ledger.routes and self.settings.is_closed_to_peers else self.ledger.url or self.address
+            case ["credits_per_unit"]:
+                return str(self._accountant.report()["credits_per_unit"])
+            case ["line" | "confirm", *_] if self._network:
+                if self._network.credit is None:
+                    raise UserError("market: work in a pool is free, so it has no credit to limit or settle")
+                return await self._network.credit.execute(command)
         if self._network is None:
             raise UserError(control.no_node(self._data_dir, is_invite_only=True))
         return await self._network.admin.execute(command)

@@ -76,6 +76,7 @@ trade:
   min_price: []                               # the least that the policy may ask, likewise
   max_price: []                               # the most that this node pays, likewise; empty = at most the market's miss_price per request
   budget_per_day: null                        # credits that this node may spend per day (UTC, wall clock); null = no limit
+  max_owed: null                              # credits owed to this node at which it stops selling until a settlement; null = no limit
 api:
   keys_file: null                             # file of API keys, made by `live_bridge keys add`; null = no key needed
   default_max_tokens: 1024                    # limit that forecasts, prices and API keys assume for a request that states none

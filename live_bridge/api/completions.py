@@ -54,6 +54,7 @@ from live_bridge.peers.fields import WEB_SEARCH
 from live_bridge.scheduler.events import EngineBusy, ExecutorFailed, PurchaseBlocked, RequestArrived, RequestFinished
 from live_bridge.scheduler.state_machine import EXPECTED_LATE, QUEUE_FULL, TOO_LATE
 from live_bridge.trade.asks import Ask
+from live_bridge.trade.sale import MAX_OWED
 from wwwserve.market import payment, provider
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.deadlines import meets_token_objectives
@@ -411,6 +412,8 @@ class CompletionsHandler:
             return REJECTED
         if kind == FAIL and (outcome := self._refuse_for_price(job, response)):
             return outcome
+        if MAX_OWED in refusals:
+            text += "; a peer has reached its trade.max_owed, and sells again once it is paid: see `live_bridge ledger settle`"
         if OTHER_TERMS in refusals:
             text += "; a peer has another `market` than this node, or one of them has not restarted since an amendment"
         if refusals and refusals <= {RESTRICTED, TOO_LARGE, TOO_SLOW}:

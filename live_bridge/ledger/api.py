@@ -5,6 +5,7 @@ GET  accounts       balances of all accounts, signed, with the head of the journ
                     ?since=CURSOR: only those that have changed since the answer with this `cursor`; 0 = all
 GET  head           the genesis (network, key, terms) and the last entry
 GET  entries        ?from=HEIGHT&limit=N: entries of the journal
+                    ?signer=ID&sequence=FIRST&limit=N: instead those of one signer, by sequence number
 """
 
 from collections.abc import Callable
@@ -22,7 +23,7 @@ from live_bridge.ledger.changes import AccountChanges
 from live_bridge.ledger.client import PREFIX
 from live_bridge.ledger.local import LocalLedger
 from live_bridge.ledger.store import StoreError
-from live_bridge.ledger.transactions import Transaction, TransactionError, decode
+from live_bridge.ledger.transactions import LARGEST, Transaction, TransactionError, decode
 
 MAX_TRANSACTIONS = 1000
 MOST_ENTRIES = 1000
@@ -103,7 +104,11 @@ class LedgerApi:
         asked = parse_qs(request.query)
         first = _number(asked, "from", 0, 2**62)
         most = _number(asked, "limit", MOST_ENTRIES, MOST_ENTRIES)
-        return {"entries": [to_json(entry) for entry in await self._ledger.store.journal(first, most)]}
+        if "signer" in asked:
+            entries = await self._ledger.store.signed_by(asked["signer"][-1], _number(asked, "sequence", 0, LARGEST), most)
+        else:
+            entries = await self._ledger.store.journal(first, most)
+        return {"entries": [to_json(entry) for entry in entries]}
 
 
 def _number(asked: dict[str, list[str]], name: str, usual: int, most: int) -> int:

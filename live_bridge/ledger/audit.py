@@ -4,7 +4,9 @@ A ledger can stall, but not forge: every transaction carries the signature of th
 of the one before, and every result follows from the rules. Receipts name entries, so that a rewritten journal can be proven.
 """
 
+from collections import Counter
 from collections.abc import Callable, Coroutine, Mapping
+from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 import orjson
@@ -12,10 +14,11 @@ import orjson
 from live_bridge.http.client import HttpClient
 from live_bridge.ledger.chain import ChainEntry, ChainError, Genesis, from_json, genesis_entry, hash_chained, read_genesis
 from live_bridge.ledger.client import PREFIX, read_json, read_view
+from live_bridge.ledger.credit import CreditLines
 from live_bridge.ledger.local import with_unbonded_stake
 from live_bridge.ledger.rules import LedgerRules
 from live_bridge.ledger.store import OPEN, DamagedArchiveError, MemoryStore, State, Store
-from live_bridge.ledger.transactions import TransactionError, check, decode, encode
+from live_bridge.ledger.transactions import Confirm, Line, Pay, Settle, Transaction, TransactionError, check, decode, encode
 
 PAGE = 500
 """Entries per read."""
@@ -42,11 +45,24 @@ class AuditReport(NamedTuple):
     digest: str  # of the last entry: an auditor who keeps it can detect a rewritten journal later
 
 
+@dataclass
+class Totals:
+    """The entries that have moved credit, and their amounts, by kind: settle (trade), pay, confirm and line."""
+
+    counts: Counter[str] = field(default_factory=Counter)
+    micro: Counter[str] = field(default_factory=Counter)
+
+    def add(self, kind: str, amount_micro: int) -> None:
+        if amount_micro:
+            self.counts[kind] += 1
+            self.micro[kind] += amount_micro
+
+
 class Auditor:
     """Replays a journal, entry by entry."""
 
-    def __init__(self, first: ChainEntry) -> None:
-        """Start with entry 0.
+    def __init__(self, first: ChainEntry, totals: Totals | None = None) -> None:
+        """Start with entry 0; later ones are added to `totals`.
 
         errors   AuditFailure
         """
@@ -60,6 +76,8 @@ class Auditor:
         self._store.begin(first)
         self._book = LedgerRules(self.genesis)
         self._last = first
+        self._lines = CreditLines(self.genesis)
+        self._totals = totals or Totals()
 
     def take(self, entry: ChainEntry) -> None:
         """Verify one entry.
@@ -81,6 +99,18 @@ class Auditor:
         made = self._store.since(height)
         if made != [entry]:
             raise AuditFailure(height, f"entry {height}: does not follow from the rules: {_difference(entry, made)}")
+        if transactions and entry.accepted and entry.reason != "late":
+            self._count(height, transactions[0].signed)
+
+    def _count(self, height: int, transaction: Transaction) -> None:
+        terms = transaction.terms
+        if isinstance(terms, Settle | Pay | Confirm):
+            self._totals.add(transaction.kind, terms.amount_micro)
+        elif isinstance(terms, Line):
+            self._totals.add(transaction.kind, terms.change_micro)
+            self._lines.add(terms)
+            if self._lines.line_micro(terms.member) < 0:
+                raise AuditFailure(height, f"entry {height}: lowers the line of {terms.member} below zero")
 
     def transactions(self, entry: ChainEntry) -> tuple[Any, ...]:
         try:
@@ -102,7 +132,7 @@ class Auditor:
         errors   AuditFailure when they differ
         """
         state = self.state()
-        minted = self.genesis.endowment_micro * len(state.rows)
+        minted = sum(self._lines.minted_micro(row.account) for row in state.rows)
         owned = sum(sum(row[1:5]) for row in state.rows)
         if owned != minted:
             raise AuditFailure(None, f"accounts: {minted} micro-credits were minted, and {owned} are there")
@@ -119,13 +149,13 @@ class Auditor:
         )  # fmt: skip
 
 
-async def audit_store(store: Store) -> AuditReport:
+async def audit_store(store: Store, totals: Totals | None = None) -> AuditReport:
     """Verify a ledger's journal, and that its tables follow from it.
 
     errors   AuditFailure, StoreError
     """
     await store.head()  # there is a journal
-    auditor = Auditor((await store.journal(0, 1))[0])  # before the tables are read: another version of the ledger has others
+    auditor = Auditor((await store.journal(0, 1))[0], totals)  # before the tables are read: another version has others
     state = await store.state()
     try:
         await _replay(auditor, store.journal, state.head)
@@ -137,7 +167,7 @@ async def audit_store(store: Store) -> AuditReport:
     return auditor.verdict()
 
 
-async def audit_url(client: HttpClient, url: str) -> AuditReport:
+async def audit_url(client: HttpClient, url: str, totals: Totals | None = None) -> AuditReport:
     """Verify the journal of a remote ledger; needs no special access.
 
     errors   AuditFailure, HttpError
@@ -148,7 +178,7 @@ async def audit_url(client: HttpClient, url: str) -> AuditReport:
         return [from_json(each) for each in value["entries"]]
 
     try:
-        auditor = Auditor((await pages(0, 1))[0])
+        auditor = Auditor((await pages(0, 1))[0], totals)
         view = read_view(await read_json(client, "GET", f"{url}{PREFIX}accounts", b""), auditor.genesis)
         await _replay(auditor, pages, view.head)
     except (ChainError, KeyError, IndexError, TypeError) as error:

@@ -150,7 +150,7 @@ class Genesis(NamedTuple):
 
     @property
     def endowment_micro(self) -> int:
-        """Return the credits minted for each new account; there are no others."""
+        """Return the credits minted for each new account. Only a change of its line adds or removes any."""
         return self.initial_credit_micro + self.initial_stake_micro
 
     def at_us(self, unix_s: float) -> int:

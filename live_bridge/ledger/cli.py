@@ -1,4 +1,4 @@
-"""`live_bridge ledger`: serve a standalone ledger, audit one, copy one, list its accounts, or send credit."""
+"""`live_bridge ledger`: serve a standalone ledger, audit one, copy one, list its accounts, send credit, or settle debts."""
 
 import argparse
 import asyncio
@@ -16,8 +16,9 @@ from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
 from live_bridge.http.types import HttpError
 from live_bridge.identity import load
+from live_bridge.ledger import credit_cli
 from live_bridge.ledger.api import LedgerApi
-from live_bridge.ledger.audit import AuditFailure, AuditReport, audit_store, audit_url
+from live_bridge.ledger.audit import AuditFailure, AuditReport, Totals, audit_store, audit_url
 from live_bridge.ledger.chain import Balances, ChainError, read_genesis
 from live_bridge.ledger.client import PREFIX, LedgerClient, read_json, read_view
 from live_bridge.ledger.local import FILE, KEY, open_ledger, with_unbonded_stake
@@ -25,6 +26,7 @@ from live_bridge.ledger.rules import REASONS
 from live_bridge.ledger.sqlite import SqliteStore, archive_files, archive_of, backup, copy_file
 from live_bridge.ledger.store import Store, StoreError
 from live_bridge.ledger.transactions import Pay, TransactionSigner
+from live_bridge.network import releases
 from live_bridge.peers.gossip import INFO
 from live_bridge.tools.doctor import node_url
 from live_bridge.trade import books
@@ -44,7 +46,9 @@ DRAIN_S = 5.0
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    jobs = parser.add_subparsers(dest="ledger_job", required=True, metavar="serve | audit | accounts | backup | pay")
+    jobs = parser.add_subparsers(
+        dest="ledger_job", required=True, metavar="serve | audit | accounts | backup | pay | settle | confirm | line"
+    )
     serve = jobs.add_parser("serve", help="run a standalone ledger for nodes whose ledger.url is its address")
     serve.add_argument("--config", type=Path, metavar="FILE", help="YAML file of settings that differ from conf/live/node.yaml")
     for option, key in OPTIONS.items():
@@ -68,6 +72,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     pay.add_argument("--config", type=Path, metavar="FILE", help="settings of the paying node")
     pay.add_argument("--data-dir", metavar="FOLDER", help="holds its node.key (default: the setting data_dir)")
     pay.add_argument("--url", help="of the paying node; without invites, of any node (default: ledger.url, or else `listen`)")
+    credit_cli.add_commands(jobs)
 
 
 def run(args: argparse.Namespace) -> int:
@@ -76,6 +81,7 @@ def run(args: argparse.Namespace) -> int:
     errors   UserError, ConfigError, IdentityError
     """
     jobs = {"serve": _serve, "audit": _audit, "accounts": _accounts, "backup": _backup, "pay": _pay}
+    jobs |= {"settle": credit_cli.settle, "confirm": credit_cli.confirm, "line": credit_cli.line}
     try:
         return asyncio.run(jobs[args.ledger_job](args))
     except (StoreError, ChainError, HttpError) as error:
@@ -125,8 +131,9 @@ async def _store(where: str) -> Store:
 
 
 async def _audit(args: argparse.Namespace) -> int:
+    totals = Totals()
     try:
-        verdict = await _proved(args.where)
+        verdict = await _proved(args.where, totals)
     except AuditFailure as finding:
         sys.stderr.write(f"{args.where}: {finding}\n")
         return 1
@@ -135,20 +142,23 @@ async def _audit(args: argparse.Namespace) -> int:
         f"{args.where}: {verdict.entries} entries, {verdict.accounts} accounts, {minted:.6f} credits minted and all there, "
         f"{verdict.open_holds} open holds; chain, signatures, rules and balances are good; head {verdict.digest}"
     )
+    if totals.counts["confirm"] or totals.counts["line"]:
+        for kind, label in (("settle", "trades"), ("pay", "transfers"), ("confirm", "settlements"), ("line", "changes of lines")):
+            _say(f"{label}: {totals.counts[kind]}, {totals.micro[kind] / MICRO:.6f} credits")
     return 0
 
 
-async def _proved(where: str) -> AuditReport:
+async def _proved(where: str, totals: Totals) -> AuditReport:
     if where.startswith(("http://", "https://")):
         async with HttpClient() as client:
-            return await audit_url(client, where.rstrip("/"))
+            return await audit_url(client, where.rstrip("/"), totals)
     store = await _store(where)
     try:
         if isinstance(store, SqliteStore):
             sound = await store.integrity()
             if sound != "ok":
                 raise AuditFailure(None, f"the file is damaged: {sound}")
-        return await audit_store(store)
+        return await audit_store(store, totals)
     finally:
         await store.close()
 
@@ -186,7 +196,7 @@ async def _backup(args: argparse.Namespace) -> int:
     for target in (to, args.to / books.FILE):
         if target.exists():
             raise UserError(f"{target}: already exists; name a new folder")
-    names = KEY, "node.key", "members", "invited", NETWORK_FILE, TERMS_FILE, QUOTES_MARK
+    names = KEY, "node.key", "members", "invited", releases.FILE, NETWORK_FILE, TERMS_FILE, QUOTES_MARK
     keys = {file.parent / name: args.to / name for name in names if (file.parent / name).is_file()}
     archived = {source: archive_of(to) / source.name for source in archive_files(file)}
     for source, target in (keys | archived).items():

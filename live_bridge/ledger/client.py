@@ -16,6 +16,7 @@ from live_bridge.ledger.chain import (
     CHANGES,
     HEAD,
     Balances,
+    ChainEntry,
     ChainError,
     Genesis,
     TransactionReceipt,
@@ -225,6 +226,12 @@ async def read_json(client: HttpClient, method: str, url: str, body: bytes) -> A
         return orjson.loads(whole)
     except orjson.JSONDecodeError as error:
         raise ChainError(f"{url}: the response is not JSON: {error}") from None
+
+
+async def read_signed_by(client: HttpClient, url: str, signer: str, sequence: int, limit: int) -> list[ChainEntry]:
+    """See Store.signed_by. A ledger up to release 0.7.0 ignores `signer`, so `from` makes it return nothing."""
+    query = f"signer={signer}&sequence={sequence}&limit={limit}&from={2**62}"
+    return [from_json(entry) for entry in (await read_json(client, "GET", f"{url}{PREFIX}entries?{query}", b""))["entries"]]
 
 
 def read_view(value: Any, genesis: Genesis, since: str = "") -> View:

@@ -180,6 +180,11 @@ class PostgresStore:
                 for row in await db.fetch("SELECT * FROM journal WHERE place >= $1 ORDER BY place LIMIT $2", first, most)
             ]
 
+    async def signed_by(self, signer: str, sequence: int, limit: int) -> list[ChainEntry]:
+        query = "SELECT * FROM journal WHERE account = $1 AND sequence >= $2 ORDER BY sequence LIMIT $3"
+        async with self._transaction(readonly=True) as db:
+            return [entry_from(row) for row in await db.fetch(query, signer, sequence, limit)]
+
     async def state(self) -> State:
         async with self._transaction(isolation="repeatable_read", readonly=True) as db:
             last = last_entry(await db.fetchrow(LAST), self._source)

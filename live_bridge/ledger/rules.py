@@ -1,6 +1,7 @@
 """Applies verified transactions to a batch by the rules of market/ledger.py and market/duel.py. Uses no clock, file or key.
 
-This module checks permissions; the rules move the money. A rejected transaction moves nothing and stays rejected.
+This module checks permissions; the rules move the money. A rejected transaction moves nothing and stays rejected,
+except for CREDIT_KINDS: a settlement that fails must not use up its reference.
 """
 
 from collections.abc import Callable, Sequence
@@ -19,12 +20,15 @@ from live_bridge.ledger.chain import (
     receipt_of,
     refusal,
 )
-from live_bridge.ledger.store import EXPIRED, OPEN, SETTLED, Account, Batch, HoldRow, balances
+from live_bridge.ledger.store import EXPIRED, OPEN, SETTLED, Account, Batch, HoldRow, balances, record_of, row_of
 from live_bridge.ledger.transactions import (
+    CREDIT_KINDS,
     VERDICTS,
+    Confirm,
     Deliver,
     Duel,
     Hold,
+    Line,
     Open,
     Pay,
     Settle,
@@ -49,6 +53,8 @@ REASONS = {
     "sequence_used": "the account has used this sequence number for another transaction",
     "to_itself": "payer and payee are the same account",
     "unknown_payee": "the payee has no account",
+    "unknown_member": "the member has no account",
+    "not_the_keeper": "only the ledger's key changes a line of credit",
     "insufficient_credit": "the account's free credit is less",
     "insufficient_stake": "the account's stake is less",
     "hold_exists": "this hold_id was used before",
@@ -82,6 +88,7 @@ class LedgerRules:
         self._apply: dict[type, Callable[[Batch, str, Any], str]] = {
             Open: self._open, Pay: self._pay, Hold: self._hold, Settle: self._settle,
             Deliver: self._deliver, Stake: self._stake, Unstake: self._unstake, Duel: self._duel,
+            Line: self._line, Confirm: self._confirm,
         }  # fmt: skip
 
     def apply(self, batch: Batch, transactions: Sequence[VerifiedTransaction]) -> list[TransactionReceipt]:
@@ -109,14 +116,19 @@ class LedgerRules:
             if earlier.transaction_id == checked.transaction_id:
                 return receipt_of(earlier)
             return refusal(checked.transaction_id.hex(), account, "sequence_used")
-        if account not in batch.money and transaction.kind != "open":
+        if account not in batch.money and transaction.kind not in ("open", "line"):
             return refusal(checked.transaction_id.hex(), account, "no_account")
+        if transaction.kind in CREDIT_KINDS and (reason := self._credit_refusal(batch, account, transaction.terms)):
+            return refusal(checked.transaction_id.hex(), account, reason)
         if account in batch.money:  # also for rejected transactions: balances must follow from the journal alone
             _mature(batch, account)
-        batch.touched_accounts.add(account)
         reason = self._apply[type(transaction.terms)](batch, account, transaction.terms)
+        after = NOTHING  # the ledger's key has no account
+        if account in batch.money:
+            batch.touched_accounts.add(account)
+            after = balances(batch.money[account])
         head = batch.place + 1, batch.at_us, account, transaction.sequence, checked.transaction_id, checked.body
-        entry = ChainEntry(*head, reason in _ACCEPTED, reason, balances(batch.money[account]), b"")
+        entry = ChainEntry(*head, reason in _ACCEPTED, reason, after, b"")
         return receipt_of(self._append(batch, entry))
 
     def _append(self, batch: Batch, unsealed: ChainEntry) -> ChainEntry:
@@ -140,6 +152,31 @@ class LedgerRules:
             return "insufficient_credit"
         batch.touched_accounts.add(terms.payee)
         return ""
+
+    def _credit_refusal(self, batch: Batch, account: str, terms: Any) -> str:
+        """Check a Line or Confirm without changing the batch, since no entry would explain that change."""
+        if isinstance(terms, Line):
+            if account != self.genesis.domain.ledger:
+                return "not_the_keeper"
+            member, debited, amount_micro = terms.member, terms.member, -terms.change_micro
+        else:
+            if account == terms.payer:
+                return "to_itself"
+            member, debited, amount_micro = terms.payer, account, terms.amount_micro
+        if member not in batch.money:
+            return "unknown_member"
+        copy = record_of(row_of(debited, batch.money[debited]))
+        rules.release_unbonded(copy, batch.at_us / MICROSECONDS)
+        return "insufficient_credit" if copy.credit_micro < amount_micro else ""
+
+    def _line(self, batch: Batch, account: str, terms: Line) -> str:
+        _mature(batch, terms.member)
+        batch.money[terms.member].credit_micro += terms.change_micro
+        batch.touched_accounts.add(terms.member)
+        return ""
+
+    def _confirm(self, batch: Batch, account: str, terms: Confirm) -> str:
+        return self._pay(batch, account, Pay(terms.payer, terms.amount_micro))
 
     def _hold(self, batch: Batch, account: str, terms: Hold) -> str:
         if terms.hold_id in batch.holds:

@@ -35,7 +35,7 @@ from live_bridge.ledger.store import (
     holds_of,
     record_of,
 )
-from live_bridge.ledger.transactions import VerifiedTransaction
+from live_bridge.ledger.transactions import CREDIT_KINDS, VerifiedTransaction
 
 BUSY_S = 30.0
 """Timeout for the file's lock; a batch takes milliseconds."""
@@ -131,6 +131,7 @@ _DUE = "SELECT 1 FROM holds WHERE state = 0 AND expires_us <= ? LIMIT 1"
 _USED = (  # the requested rows come first, so that SQLite looks each of them up instead of scanning the journal
     "WITH asked (who, number) AS (VALUES {}) SELECT journal.* FROM asked CROSS JOIN journal ON account = who AND sequence = number"
 )
+_KEPT_BODIES = tuple(b'{"kind":"%b"' % kind.encode() for kind in CREDIT_KINDS)
 _CHUNKS = (64, 8, 1)
 """Rows per statement: each statement releases the GIL once."""
 
@@ -302,6 +303,10 @@ class SqliteStore:
         rows = self._fetch("SELECT * FROM journal WHERE place >= ? ORDER BY place LIMIT ?", first, most)
         return [entry_from(row) for row in rows]
 
+    async def signed_by(self, signer: str, sequence: int, limit: int) -> list[ChainEntry]:
+        query = "SELECT * FROM journal WHERE account = ? AND sequence >= ? ORDER BY sequence LIMIT ?"
+        return [entry_from(row) for row in await self._run(self._reader, self._fetch, query, signer, sequence, limit)]
+
     async def state(self) -> State:
         return await self._run(self._reader, self._state)
 
@@ -368,7 +373,7 @@ class SqliteStore:
             if _pragma(self._db, "user_version") == count:
                 rows = self._db.execute(f"SELECT * {where} ORDER BY place").fetchall()
                 self._db.execute(f"DELETE {where}")
-                self._save("journal", [entry_row(entry_from(row)._replace(body=b"")) for row in rows])
+                self._save("journal", [entry_row(_stripped(entry_from(row))) for row in rows])
                 self._db.execute(f"PRAGMA user_version = {count + 1}")
                 self._db.execute("COMMIT")
 
@@ -403,6 +408,11 @@ class SqliteStore:
         self._db.close()
         self._view.close()
         os.close(self._turn)
+
+
+def _stripped(entry: ChainEntry) -> ChainEntry:
+    """Lines of credit and settlements stay whole, so that nodes read them without the archive."""
+    return entry if entry.body.startswith(_KEPT_BODIES) else entry._replace(body=b"")
 
 
 def _connect(path: Path) -> sqlite3.Connection:

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, Protocol
 import orjson
 
 from live_bridge.ledger.chain import Balances, ChainEntry, TransactionReceipt
-from live_bridge.ledger.transactions import Deliver, Duel, Hold, Pay, Settle, VerifiedTransaction
+from live_bridge.ledger.transactions import Confirm, Deliver, Duel, Hold, Line, Pay, Settle, VerifiedTransaction
 from wwwserve.market.jit import record_class
 from wwwserve.market.ledger import ACCOUNT
 
@@ -118,6 +118,10 @@ def accounts_of(transactions: Iterable[VerifiedTransaction], holds: Mapping[str,
         terms = transaction.signed.terms
         if isinstance(terms, (Pay, Hold)):
             names.add(terms.payee)
+        elif isinstance(terms, Line):
+            names.add(terms.member)
+        elif isinstance(terms, Confirm):
+            names.add(terms.payer)
         elif isinstance(terms, Duel):
             names |= {terms.executor_a, terms.executor_b, *(vote.judge for vote in terms.judges)}
     return names
@@ -175,6 +179,12 @@ class Store(Protocol):
 
     async def journal(self, first: int, most: int) -> list[ChainEntry]:
         """Read up to `most` entries from height `first` on."""
+
+    async def signed_by(self, signer: str, sequence: int, limit: int) -> list[ChainEntry]:
+        """Read up to `limit` entries of one signer, in the order of their sequence numbers, from `sequence` on.
+
+        Archived entries lack their transactions, except for CREDIT_KINDS.
+        """
 
     async def state(self) -> State:
         """Read everything."""
@@ -262,6 +272,10 @@ class MemoryStore:
 
     async def journal(self, first: int, most: int) -> list[ChainEntry]:
         return self._journal[first : first + most]
+
+    async def signed_by(self, signer: str, sequence: int, limit: int) -> list[ChainEntry]:
+        keys = sorted(key for key in self._used if key[0] == signer and key[1] >= sequence)
+        return [self._used[key] for key in keys[:limit]]
 
     def since(self, place: int) -> list[ChainEntry]:
         """Read the entries from `place` on, synchronously."""

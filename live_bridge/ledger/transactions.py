@@ -23,6 +23,11 @@ VOTE = "wwwserve/1/vote"
 LARGEST = 2**63 - 1
 LONGEST_TTL_US = 10**15
 MOST_JUDGES = 3
+MAX_LINE_MICRO = 10**15
+MAX_REFERENCE = 140
+"""Characters, as in a SEPA transfer."""
+FIRST_CONFIRM_SEQUENCE = 2**62
+"""Above the sequence numbers that follow the wall clock."""
 VERDICTS = {"A": FOR_A, "B": FOR_B, "abstain": ABSTAIN}
 """Verdict of a judge -> vote in market/duel.py."""
 
@@ -134,7 +139,32 @@ class Duel:
     judges: tuple[Vote, ...]
 
 
-Terms = Open | Pay | Hold | Settle | Deliver | Stake | Unstake | Duel
+@dataclass(frozen=True, slots=True)
+class Line:
+    """Change an account's line of credit and its free credit alike, so that its debt stays. The ledger's key signs it."""
+
+    member: str
+    change_micro: int
+
+
+@dataclass(frozen=True, slots=True)
+class Confirm:
+    """Record a settlement: the signer has received money outside the ledger, and returns that much credit to the payer."""
+
+    payer: str
+    amount_micro: int
+    reference: str
+
+    @property
+    def sequence(self) -> int:
+        """The only sequence number that it may have, so that each reference of a payer counts once."""
+        digest = hashlib.sha256(canonical_bytes(self.payer, self.reference.encode().lower())).digest()
+        return FIRST_CONFIRM_SEQUENCE + int.from_bytes(digest) % FIRST_CONFIRM_SEQUENCE
+
+
+Terms = Open | Pay | Hold | Settle | Deliver | Stake | Unstake | Duel | Line | Confirm
+CREDIT_KINDS = "line", "confirm"
+"""Releases up to 0.7.0 cannot read these. They enter the journal only if they are accepted."""
 KINDS: dict[str, type[Terms]] = {kind.__name__.lower(): kind for kind in get_args(Terms)}
 _SIGNED: dict[str, type[Delivery | Deadline]] = {"delivery": Delivery, "deadline": Deadline}
 """The payee's signature and what it covers."""
@@ -212,6 +242,8 @@ class TransactionSigner:
         """Sign a transaction with the next sequence number."""
         if isinstance(terms, Open):
             return self._signed(terms, 0)
+        if isinstance(terms, Confirm):
+            return self._signed(terms, terms.sequence)
         self._sequence += 1
         return self._signed(terms, self._sequence)
 
@@ -334,6 +366,8 @@ _SHAPES: dict[str, tuple[Callable[[Any], bool], str]] = {
     "public": _KEY, "signature": _SIGNATURE, "sequence": _NUMBER, "payee": _ID, "amount_micro": _whole(1), "hold_id": _TAG,
     "ttl_us": _whole(1, LONGEST_TTL_US), "purpose": _TAG, "request": _TAG, "tokens": _NUMBER, "digest": _KEY, "duel_id": _ID,
     "executor_a": _ID, "executor_b": _ID, "hold_a": _TAG, "hold_b": _TAG, "judge": _ID, "until_us": _NUMBER,
+    "member": _ID, "change_micro": _whole(-MAX_LINE_MICRO, MAX_LINE_MICRO), "payer": _ID,
+    "reference": _text(rf"[^\x00-\x1f\x7f-\x9f\ud800-\udfff]{{1,{MAX_REFERENCE}}}", f"1 to {MAX_REFERENCE} printable characters"),
     "verdict": _text("|".join(VERDICTS), f"one of {', '.join(VERDICTS)}"),
 }  # fmt: skip
 _OR_NOTHING: dict[tuple[type, str], tuple[Callable[[Any], bool], str]] = {(Settle, "amount_micro"): _NUMBER}
@@ -357,6 +391,9 @@ def validate(transaction: Transaction) -> None:
             "malformed", f"sequence: 0 is for open, and open has no other; got {transaction.sequence} for {transaction.kind}"
         )
     _prove(transaction.terms, _CHECKS[type(transaction.terms)])
+    if isinstance(transaction.terms, Confirm) and transaction.sequence != transaction.terms.sequence:
+        rule = f"must be {transaction.terms.sequence} for this payer and reference"
+        raise TransactionError("malformed", f"sequence: {rule}, got {transaction.sequence}")
     for name, form in _SIGNED.items():
         if (proof := getattr(transaction.terms, name, None)) is not None:
             _prove(proof, _CHECKS[form])

@@ -76,11 +76,8 @@ class Admin:
             raise UserError(f"only the keeper changes the members and terms; run this command on {roster.label(roster.keeper)}")
 
     def _other_member(self, name: str) -> str:
-        """Find a member by id or name. Ids come first: members choose their own names."""
         self._require_keeper()
-        members = self._mesh.roster.members
-        matches = [key for key in members if len(name) >= 8 and key.startswith(name)]
-        matches = matches or [key for key, member in members.items() if name and member.name == name]
+        matches = self._mesh.roster.find(name, self._mesh.roster.members)
         if len(matches) != 1:
             raise UserError(f"MEMBER must match one member, got {name!r}, which matches {len(matches)}; see `live_bridge members`")
         if matches[0] == self._mesh.me:
@@ -117,21 +114,26 @@ class Admin:
         notes = [f"the ledger keeps {', '.join(f'{key} {value:g}' for key, value in kept.items())}"] if kept else []
         if terms == roster.terms:
             return "\n".join(["nothing has changed", *notes])
-        obstacles = [*filter(None, await asyncio.gather(*map(self._obstacle, sorted(roster.members.keys() - {self._mesh.me}))))]
+        others = sorted(roster.members.keys() - {self._mesh.me})
+        obstacles = [*filter(None, await asyncio.gather(*(self._obstacle(member, terms) for member in others)))]
         if obstacles and not is_forced:
             raise UserError(f"nothing has changed: {'; '.join(obstacles)}. With --force, they cannot trade until then")
         self._mesh.amend(terms=terms)
         advice = "restart each member, this one too, without a `market` setting; until then it keeps the old terms"
         return "\n".join([f"amended: {changes(roster.terms, terms)}", *notes, *obstacles, advice])
 
-    async def _obstacle(self, member: str) -> str:
+    async def _obstacle(self, member: str, terms: dict[str, Any]) -> str:
         """Say why a member may be unable to follow an amendment; empty if it can."""
         label = self._mesh.roster.label(member)
         try:
             with await asyncio.wait_for(self._client.request("GET", url_of(member) + AMENDABLE, address=member), _COPY_S) as reply:
-                return "" if reply.status == 200 else f"{label} runs release 0.5.0 or older, so upgrade it"
+                if reply.status != 200:
+                    return f"{label} runs release 0.5.0 or older, so upgrade it"
         except OSError:
             return f"{label} does not answer, so start it"
+        if (newer := sorted(terms.keys() & {"price_levels", "markup_s"})) and not self._mesh.releases.is_current(member):
+            return f"{label} runs release 0.7.0 or older, which may be unable to read {' and '.join(newer)}, so upgrade it"
+        return ""
 
     async def _take_over(self, *, is_forced: bool) -> str:
         mesh, roster = self._mesh, self._mesh.roster

@@ -47,6 +47,10 @@ def _are_transactions_of(member: str, body: bytes) -> bool:
     return False
 
 
+def _has_settlement(request: Request) -> bool:
+    return request.method == "POST" and any(one.get("kind") == "confirm" for one in orjson.loads(request.body)["transactions"])
+
+
 class Gate:
     def __init__(
         self, mesh: Mesh, client: MemberClient, custody: Custody | None, admin: Admin, router: Router, api_keys: ApiKeys | None
@@ -99,6 +103,8 @@ class Gate:
             self._admin.key_fetched.set()
         elif request.method == "POST" and not _are_transactions_of(member, request.body):
             send_error(response, 403, "a member submits only the transactions of its own account", "not_a_member")
+        elif _has_settlement(request) and (obstacle := self._mesh.releases.obstacle(self._mesh.roster)):
+            send_error(response, 409, obstacle, "member_too_old")
         else:
             try:
                 await custody.api.handle(request, response)

@@ -8,6 +8,7 @@ import asyncio
 import logging
 import secrets
 import ssl
+from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
 from tempfile import NamedTemporaryFile
@@ -60,11 +61,13 @@ class Hello(BaseModel):
     public: str = ""
     signature: str = ""
     knows_prices: bool = False  # releases up to 0.5.0 cannot read the terms of the open market
+    knows_settlements: bool = False  # those up to 0.7.0 cannot read lines of credit, settlements, or a list among the terms
 
 
 class Welcome(BaseModel):
     roster: Roster | None = None
     refusal: str = ""
+    knows_settlements: bool = False
 
 
 def server_context(identity: Identity, data_dir: Path) -> ssl.SSLContext:
@@ -89,7 +92,9 @@ def _owner(certificate: bytes) -> str:
     return node_id(key.public_bytes_raw()) if isinstance(key, Ed25519PublicKey) else ""
 
 
-async def call(identity: Identity, peer: str, hello: Hello, **where: Any) -> tuple[Connection, Roster]:
+async def call(
+    identity: Identity, peer: str, hello: Hello, on_welcome: Callable[[Welcome], None] = lambda _: None, **where: Any
+) -> tuple[Connection, Roster]:
     """Connect to `peer`; return the connection and the peer's roster, which is not yet verified.
 
     where    host and port, or sock
@@ -110,21 +115,22 @@ async def call(identity: Identity, peer: str, hello: Hello, **where: Any) -> tup
     try:
         async with asyncio.timeout(TIMEOUT_S):
             signature = identity.sign(_HELLO, canonical_bytes(peer, await socket.recv())).hex()
-            own = {"public": identity.public.hex(), "signature": signature, "knows_prices": True}
+            own = {"public": identity.public.hex(), "signature": signature, "knows_prices": True, "knows_settlements": True}
             await socket.send(hello.model_copy(update=own).model_dump_json())
-            return socket, _roster_in(await socket.recv())
+            return socket, _roster_in(await socket.recv(), on_welcome)
     except BaseException:
         socket.transport.abort()
         raise
 
 
-def _roster_in(message: str | bytes) -> Roster:
+def _roster_in(message: str | bytes, on_welcome: Callable[[Welcome], None]) -> Roster:
     try:
         welcome = Welcome.model_validate_json(message)
     except ValidationError:
         raise ValueError("its answer cannot be read; do both nodes run the same release?") from None
     if welcome.roster is None:
         raise RefusedError("".join(filter(str.isprintable, welcome.refusal[:300])))
+    on_welcome(welcome)
     return welcome.roster
 
 

@@ -20,6 +20,7 @@ from live_bridge.network.handshake import FAILURES, Hello, RefusedError, Welcome
 from live_bridge.network.invites import ASK_AGAIN, Invites
 from live_bridge.network.link import HTTP, Link
 from live_bridge.network.relay import TUNNEL, Pipe, Relay
+from live_bridge.network.releases import MemberReleases
 from live_bridge.network.roster import MAX_MEMBERS, ForkError, Roster
 from live_bridge.network.strangers import Caller, Strangers
 from live_bridge.peers.client import AddressPolicy, parse
@@ -37,6 +38,14 @@ async def locate(address: str, allowed_networks: Sequence[str]) -> dict[str, Any
     url = f"https://{address}"
     resolved = await AddressPolicy([*_NETWORKS, *allowed_networks], 1, handshake.TIMEOUT_S).resolve(url)
     return {"host": resolved.ip, "port": parse(url).port}
+
+
+def _too_old_for(terms: dict[str, Any], hello: Hello) -> str:
+    if "payment" in terms and not hello.knows_prices:
+        return "release 0.5.0 or older, which lacks this network's market=open"
+    if "price_levels" in terms and not hello.knows_settlements:
+        return "release 0.7.0 or older, which cannot read this network's price_levels"
+    return ""
 
 
 class Mesh:
@@ -58,6 +67,7 @@ class Mesh:
         self._data_dir = Path(settings.data_dir)
         self.roster = Roster.load(self._data_dir)
         self.invites = Invites(self._data_dir)
+        self.releases = MemberReleases(self._data_dir, self.me)
         self._relay = Relay(settings.members.relay_mbps * 1e6 / 8)
         self._links: dict[str, list[Link]] = {}
         self._dials: dict[tuple[str, bool], asyncio.Task[Link | Exception]] = {}
@@ -146,7 +156,8 @@ class Mesh:
             peer, hello = await handshake.identify(connection, self.me)
             try:
                 self._admit(peer, hello)
-                welcome = Welcome(roster=self.roster)
+                self.releases.record(peer, hello.knows_settlements)
+                welcome = Welcome(roster=self.roster, knows_settlements=True)
             except WriteError as error:
                 self._warn(f"node {peer[:8]} cannot join: {error}")
                 welcome = Welcome(refusal="the keeper cannot write to its data_dir; use the same token again once it has room")
@@ -162,8 +173,8 @@ class Mesh:
     def _admit(self, peer: str, hello: Hello) -> None:
         if hello.roster:  # it may have joined since this node last heard from the keeper
             self._adopt(hello.roster)
-        if "payment" in self.roster.terms and not hello.knows_prices:
-            text = f"{self.roster.label(peer)} runs release 0.5.0 or older, which lacks this network's market=open; upgrade it"
+        if release := _too_old_for(self.roster.terms, hello):
+            text = f"{self.roster.label(peer)} runs {release}; upgrade it"
             if peer in self.roster.members:
                 self._warn(text)
             raise UserError(text)
@@ -293,7 +304,10 @@ class Mesh:
         await tunnel.socket.close()
 
     async def _call(self, peer: str, **where: Any) -> Link:
-        connection, roster = await handshake.call(self._identity, peer, Hello(roster=self.roster), **where)
+        def record_release(welcome: Welcome) -> None:
+            self.releases.record(peer, welcome.knows_settlements)
+
+        connection, roster = await handshake.call(self._identity, peer, Hello(roster=self.roster), record_release, **where)
         link = Link(connection, is_caller=True, is_direct="host" in where)
         try:
             self._adopt(roster)

@@ -18,6 +18,7 @@ from live_bridge.ledger.client import LedgerClient, read_json
 from live_bridge.ledger.wallet import Wallet
 from live_bridge.network.admin import Admin, changes
 from live_bridge.network.client import KEEPER, MemberAddresses, MemberClient, url_of
+from live_bridge.network.credit_commands import CreditCommands
 from live_bridge.network.custody import Custody
 from live_bridge.network.gate import ENTRY, Gate, MemberConnection
 from live_bridge.network.handshake import RefusedError
@@ -54,6 +55,7 @@ class Network:
         self._client = MemberClient(mesh)
         self._custody = None if is_pool(terms) else Custody(node, mesh, self._client, self._warn)
         self.admin = Admin(mesh, self._client, self._custody)
+        self.credit = CreditCommands(node.identity, mesh, self._client, self._custody) if self._custody else None
         self._account_at = ""  # the keeper that has confirmed this node's account
         self._server: HttpServer | None = None
         self.address = url_of(mesh.me)

@@ -1,5 +1,6 @@
 """The signed list of a network's members. Its keeper, at first the founder, signs it and runs the ledger."""
 
+from collections.abc import Collection
 from pathlib import Path
 from typing import Annotated, Any, Self
 
@@ -43,13 +44,15 @@ class Grant(BaseModel, frozen=True):
         return node_id(bytes.fromhex(self.public))
 
 
-def _signed_term(value: float | str) -> str:
+def _signed_term(value: float | str | list[float]) -> str:
+    if isinstance(value, list):
+        return " ".join(["list", *map(_signed_term, value)])
     return f"text {value}" if isinstance(value, str) else float(value).hex()
 
 
 class Roster(BaseModel, frozen=True):
     network: str
-    terms: dict[str, int | float | str]
+    terms: dict[str, int | float | str | list[float]]
     time_scale: float
     members: Annotated[dict[NodeId, Member], Field(max_length=MAX_MEMBERS)]
     grants: Annotated[list[Grant], Field(min_length=1)]
@@ -73,6 +76,11 @@ class Roster(BaseModel, frozen=True):
     def label(self, member: str) -> str:
         name = self.members[member].name if member in self.members else ""
         return f"{name} ({member[:8]})" if name else member[:8]
+
+    def find(self, name: str, ids: Collection[str]) -> list[str]:
+        """Return those of `ids` that match an id's beginning or a name. Ids come first: members choose their own names."""
+        matches = [key for key in ids if len(name) >= 8 and key.startswith(name)]
+        return matches or [key for key, member in self.members.items() if name and member.name == name and key in ids]
 
     def amended(self, keeper: Identity, successor: str | None = None, **changes: Any) -> Self:
         """Sign the next version."""

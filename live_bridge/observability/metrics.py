@@ -41,6 +41,7 @@ KEPT = {
     "over_budget": "over the budget",
     "above_max_price": "above the maximum price",
     "above_miss_price": "costlier than a miss",
+    "max_owed": "peers await a settlement",
     "other_terms": "peers have other terms",
     "restricted_field": "restricted field",
     "too_large": "too large for peers",
@@ -261,6 +262,11 @@ class NodeMetrics:
         self._queue = gauge("wwwserve_requests_waiting", "Requests that wait in the node for the engine or for a peer.")
         self._credit = gauge("wwwserve_credit_balance", "Free credit, as last read from the ledger.")
         self._stake = gauge("wwwserve_staked_credits", "Staked credit, as last read from the ledger.")
+        self._line = gauge("wwwserve_credit_line", "The node's line of credit.")
+        self._owed = gauge("wwwserve_credit_owed", "Credits that the node is owed; negative if it owes.")
+        self._days_left = gauge("wwwserve_credit_days_left", "Days until credit runs out; +Inf if the node earns what it spends.")
+        self._days_left.set(float("inf"))
+        self._target = gauge("wwwserve_slo_target_ratio", "The node's target for SLO attainment; 0 without one.")
         self._up = gauge(
             "wwwserve_engine_up", "1 while any engine answers, or would start for a request; wwwserve_engine_state tells of each."
         )
@@ -370,9 +376,15 @@ class NodeMetrics:
         self._up.set(float(alive))
         self._age.set(age_s)
 
+    def credit_line(self, line: float, owed: float, days_left: float) -> None:
+        self._line.set(line)
+        self._owed.set(owed)
+        self._days_left.set(days_left)
+
     def render(self, levels: GaugeValues) -> bytes:
         """Return all metrics in Prometheus' text format."""
         self._engines.report = levels.fleet
+        self._target.set((levels.fleet.get("target") or {}).get("attainment", 0.0))
         self._in_flight.set(levels.in_flight)
         self._queue.set(levels.queued)
         self._credit.set(levels.credit_micro * MICRO)

@@ -36,7 +36,7 @@ MOST_LATENCIES = 2000
 MOST_DECISIONS, MOST_DUELS, MOST_EVENTS, MOST_MODELS = 20, 10, 30, 8
 LONGEST_EVENT = 200
 _LOW_CREDIT = 0.1
-"""Share of the initial credit below which a node warns."""
+"""Share of its line of credit below which a node warns."""
 _WARN_S = 600.0
 _MAX_FIELDS = 100
 _LOG = logging.getLogger(__name__)
@@ -206,7 +206,7 @@ def _attainment(totals: dict[str, int]) -> float | None:
 def credit_advice(account: str, balances: dict[str, float]) -> str:
     return (
         f"the node has {balances['credit']:g} credits left to pay peers ({balances['stake']:g} are staked); "
-        f"send it credit with `live_bridge ledger pay {account[:8]} CREDITS`, or run your own nodes with market=pool"
+        f"see `live_bridge ledger settle`, send it credit with `ledger pay {account[:8]} CREDITS`, or use market=pool"
     )
 
 
@@ -260,7 +260,8 @@ class NodeStatus:
         price = max(payment.reserve_micro(terms, int(node.mean_prompt), int(node.mean_forecast), k) for k in range(len(TIER_NAMES)))
         if not price or not scheduler.peers.with_status(membership.ALIVE) or self.is_ledger_away:
             return "ok"
-        return "exhausted" if credit < price else "low" if credit < _LOW_CREDIT * terms.initial_credit_micro else "ok"
+        line = self._trade().get("line", scheduler.config.terms.initial_credit)
+        return "exhausted" if credit < price else "low" if credit < _LOW_CREDIT * line * MICRO else "ok"
 
     def lack_of_credit(self) -> str:
         return credit_advice(self._runner.me, self._balances(0))
@@ -425,6 +426,7 @@ class NodeStatus:
         scheduler = self._runner.scheduler
         totals = self.totals()
         now = self._runner.clock.now()
+        trade = self._trade()
         me = {
             "id": self._runner.me,
             "name": self._name,
@@ -433,11 +435,12 @@ class NodeStatus:
             "time_scale": self._runner.clock.time_scale,
             "draining": self.draining,
             "credit_status": self._credit(),
+            "credit": {key: trade.get(key) for key in ("line", "owed", "max_owed", "days_left", "warn_days")},
             "uptime_s": now,
             "kept": [[KEPT[reason], count] for reason, count in self._kept.most_common()],
             "tiers": self.tiers(),
             "day": self._day.series(),
-            "trade": self._trade() if scheduler.config.terms.payment else None,
+            "trade": trade if scheduler.config.terms.payment else None,
             "has_duels": scheduler.config.terms.duel_rate > 0.0,
             "reward": self._reward(),
             **self._engines(),

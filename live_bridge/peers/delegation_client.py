@@ -74,6 +74,7 @@ from live_bridge.trade.bounds import bounds_of
 from live_bridge.trade.buyer import Buyer
 from live_bridge.trade.counts import TokenMeter
 from live_bridge.trade.purchase import Order, Purchase
+from live_bridge.trade.sale import MAX_OWED
 from live_bridge.trade.tokenizer import Tokenizers
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.engine_model import BLOCK_TOKENS
@@ -250,7 +251,7 @@ class DelegationClient:
             job.refused_fields |= names
             job.replies[peer] = RESTRICTED
         else:
-            job.replies[peer] = refusal if refusal in (TOO_LARGE, TOO_SLOW, NO_ENGINE, OTHER_TERMS) else otherwise
+            job.replies[peer] = refusal if refusal in (TOO_LARGE, TOO_SLOW, NO_ENGINE, OTHER_TERMS, MAX_OWED) else otherwise
         return job.replies[peer] != otherwise
 
     def may_go_to(self, job: InFlightRequest, peer: str) -> bool:

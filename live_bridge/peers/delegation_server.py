@@ -38,12 +38,13 @@ from live_bridge.trade.asks import Ask, Coverage, Offer, charges_for_tokens, fix
 from live_bridge.trade.billing import CANCELLED, Progress
 from live_bridge.trade.books import Books
 from live_bridge.trade.bounds import bounds_of
-from live_bridge.trade.sale import Sale, Sales
+from live_bridge.trade.sale import MAX_OWED, Sale, Sales
 from live_bridge.trade.seller import Seller
 from wwwserve.market import provider
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.state import HOUR_S
 from wwwserve.market.engine_model import BLOCK_TOKENS
+from wwwserve.market.market_config import MICRO
 
 MOST_TOKENS = 10_000_000
 ENVELOPE_BYTES = 65_536
@@ -85,8 +86,16 @@ class DelegationServer:
     """The executor's side of delegated requests."""
 
     def __init__(
-        self, node: NodeContext, engine_client: EngineClient, wallet: Wallet, models: ModelCatalog, books: Books | None = None
+        self,
+        node: NodeContext,
+        engine_client: EngineClient,
+        wallet: Wallet,
+        models: ModelCatalog,
+        books: Books | None = None,
+        receivable: Callable[[], float] = float,
     ) -> None:
+        """`receivable` returns the credits that this node is owed."""
+        self._receivable = receivable
         self.seller = Seller(node.settings.trade, node.runner, node.identity, books or Books())
         self._runner = node.runner
         self._identity = node.identity
@@ -188,6 +197,8 @@ class DelegationServer:
             return {"refusal": reading.NO_ENGINE}
         if self._is_cold(offer) and self._abandoned_starts() >= MAX_ABANDONED_STARTS:
             return {"refusal": reading.NO_ENGINE}
+        if self._is_at_max_owed():
+            return {"refusal": MAX_OWED}
         if fields := self._not_allowed(offer, offer.fields):
             return {"refusal": reading.RESTRICTED, "fields": fields}
         fits = (
@@ -204,6 +215,12 @@ class DelegationServer:
         ):
             return {"refusal": reading.TOO_SLOW}
         return {}
+
+    def _is_at_max_owed(self) -> bool:
+        limit = self.seller.limits.max_owed
+        if limit is None or self._books is None:  # work in a pool is free
+            return False
+        return self._receivable() + self._sales.unbilled_micro() / MICRO >= limit
 
     def _is_cold(self, offer: Offer) -> bool:
         """Return whether the work would start an engine."""

@@ -12,6 +12,7 @@ from live_bridge.context import NodeContext
 from live_bridge.engine.controller import EngineController
 from live_bridge.engine.fleet import EngineManager
 from live_bridge.trade.buyer import Buyer
+from live_bridge.trade.credit_monitor import CreditMonitor
 from wwwserve.conf import suggest
 from wwwserve.market.autoscaler.state import HOUR_S
 from wwwserve.market.market_config import MICRO
@@ -31,6 +32,8 @@ def unused_limits(
     """
     if no_trade and limits.budget_per_day is not None:
         yield f"trade.budget_per_day is unused, since {no_trade}"
+    if (no_trade or no_sales) and limits.max_owed is not None:
+        yield f"trade.max_owed is unused, since {no_trade or no_sales}"
     selling = own, "engine", no_trade or no_sales, {price.model for price in (*limits.price, *limits.min_price)}
     buying = of_peers, "peer", no_trade, {price.model for price in limits.max_price}
     for key, (models, server, reason, priced) in {"price": selling, "min_price": selling, "max_price": buying}.items():
@@ -50,6 +53,7 @@ class Accountant:
         self._fleet = fleet
         self._buyer = buyer
         self._books = buyer.books
+        self.credit = CreditMonitor(node, buyer.books)
         self._counted_s: WeakKeyDictionary[EngineController, float] = WeakKeyDictionary()
         self._unsaved: defaultdict[str, float] = defaultdict(float)  # credits by model
         self._unused: set[str] = set()
@@ -102,6 +106,8 @@ class Accountant:
             "payment": self._node.runner.scheduler.config.terms.payment,
             "spent_today": self._books.spent_today_micro() / MICRO,
             "budget_per_day": self._buyer.limits.budget_per_day,
+            "max_owed": self._buyer.limits.max_owed,
+            **self.credit.report(),
             "credits_per_unit": self._credits_per_unit,
             "markup": posted.markup if posted else None,
             "output_price": posted.by_model[0][1] if posted and posted.by_model else None,

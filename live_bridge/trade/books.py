@@ -31,10 +31,12 @@ CREATE TABLE IF NOT EXISTS free_trades (
 ) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS spending (day TEXT PRIMARY KEY, micro INTEGER) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS gpu_costs (day TEXT, model TEXT, credits REAL, PRIMARY KEY (day, model)) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS net_spending (hour INTEGER PRIMARY KEY, credits REAL);
 CREATE TABLE IF NOT EXISTS names (peer TEXT PRIMARY KEY, name TEXT) WITHOUT ROWID;
 """
 _ADD_SPENDING = "INSERT INTO spending VALUES (?, ?) ON CONFLICT (day) DO UPDATE SET micro = micro + excluded.micro"
 _ADD_GPU_COST = "INSERT INTO gpu_costs VALUES (?, ?, ?) ON CONFLICT (day, model) DO UPDATE SET credits = credits + excluded.credits"
+_ADD_NET_SPENDING = "INSERT INTO net_spending VALUES (?, ?) ON CONFLICT (hour) DO UPDATE SET credits = credits + excluded.credits"
 _ADD_TRADE = "INSERT OR IGNORE INTO trades VALUES (?, ?, ?, ?, ?)"
 _ADD_FREE_TRADE = """
 INSERT INTO free_trades VALUES (?, ?, ?, ?, 1, ?, ?, ?) ON CONFLICT (day, model, peer, is_sale) DO UPDATE SET
@@ -177,6 +179,15 @@ class Books:
     def gpu_costs(self) -> list[tuple[str, str, float]]:
         """Return day, model and credits."""
         return self._db.execute("SELECT * FROM gpu_costs").fetchall()
+
+    def add_net_spending(self, hour: int, amount: float, *, keep_hours: int) -> bool:
+        """Add to an hour of the ledger's clock. Hours in its future are from another ledger, and are dropped with the old ones."""
+        prune = "DELETE FROM net_spending WHERE hour NOT BETWEEN ? AND ?", (hour - keep_hours, hour + 1)
+        return self._write((_ADD_NET_SPENDING, (hour, amount)), prune)
+
+    def net_spending(self) -> dict[int, float]:
+        """Return credits spent minus earned, by hour."""
+        return dict(self._db.execute("SELECT * FROM net_spending"))
 
     def record_names(self, names: Iterable[tuple[str, str]]) -> None:
         self._write(*(("REPLACE INTO names VALUES (?, ?)", pair) for pair in set(names) - self.names().items()))

@@ -4,6 +4,7 @@ import asyncio
 import heapq
 from collections.abc import Callable
 from enum import Enum, auto
+from weakref import WeakSet
 
 from live_bridge.api.proxy import FAILED_BEFORE_OUTPUT
 from live_bridge.ledger.local import Ledger
@@ -16,6 +17,8 @@ from wwwserve.market.market_config import MICRO
 
 HOLD_LEFT_S = 10.0
 """Minimum remaining lifetime (market seconds) of an escrow when the work arrives, so that it does not expire unpaid."""
+MAX_OWED = "max_owed"
+"""A seller's refusal until the next settlement: it has reached its trade.max_owed."""
 NEVER_US = 10**18 - 1
 """The deadline that a seller signs for work that has none."""
 
@@ -114,8 +117,14 @@ class Sales:
         self._on_cancel = on_cancel
         self._reserved: dict[str, tuple[Sale, asyncio.TimerHandle]] = {}
         self._used = UsedEscrows()
+        self._sales: WeakSet[Sale] = WeakSet()  # also those that run
+
+    def unbilled_micro(self) -> int:
+        """Return the most that reserved and running sales can earn."""
+        return sum(sale.ask.max_micro for sale in self._sales if sale.state is not SaleState.SETTLED)
 
     def reserve(self, sale: Sale, wait_s: float) -> None:
+        self._sales.add(sale)
         self._reserved[sale.offer.id] = sale, asyncio.get_running_loop().call_later(wait_s, self.cancel, sale.offer.id)
 
     def reserved(self, buyer: str, work_id: str) -> Sale | None:

@@ -2,14 +2,14 @@
 
 import argparse
 import asyncio
-import csv
-import io
 import re
 import sys
 from collections import Counter, defaultdict
-from collections.abc import Sequence
-from contextlib import closing
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, closing
+from dataclasses import dataclass
 from datetime import date
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -23,24 +23,38 @@ from live_bridge.http.client import HttpClient
 from live_bridge.identity import load, node_id
 from live_bridge.ledger.audit import PAGE, Pages
 from live_bridge.ledger.chain import MICROSECONDS, ChainEntry, ChainError, Genesis, from_json, read_genesis
-from live_bridge.ledger.client import PREFIX, read_json, read_view
+from live_bridge.ledger.client import PREFIX, read_json, read_signed_by, read_view
+from live_bridge.ledger.credit import SignedBy
 from live_bridge.ledger.local import FILE, View, with_unbonded_stake
 from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.ledger.wallet import RENEWED
+from live_bridge.tables import csv_text, print_csv, print_table, printable
 from live_bridge.trade.asks import Usage
 from live_bridge.trade.books import Books, day_of
 from wwwserve.market.market_config import MICRO
 
 KEYS = ("day", "model", "peer")
 COUNTS = ("sold", "bought", "prompt_tokens", "cached_tokens", "output_tokens")
-MONEY = ("earned", "spent", "penalties", "gpu_cost", "net", "transfers", "unverified")
-_LAST_DAY = "9999-12-31"
+MONEY = ("earned", "spent", "penalties", "gpu_cost", "net", "transfers", "unverified", "settlements")
+LAST_DAY = "9999-12-31"
+
+
+@dataclass(frozen=True)
+class Journal:
+    genesis: Genesis
+    view: View
+    pages: Pages
+    signed_by: SignedBy
+
+
+def ledger_day(genesis: Genesis, at_us: int) -> str:
+    return day_of(genesis.founded_us / MICROSECONDS + at_us / genesis.speed_micro)
 
 
 class Statement:
     """Sums of COUNTS and MONEY (micro-credits) by KEYS. A request counts on the day (UTC) on which it began."""
 
-    def __init__(self, account: str, genesis: Genesis, books: Books, since: str = "", until: str = _LAST_DAY) -> None:
+    def __init__(self, account: str, genesis: Genesis, books: Books, since: str = "", until: str = LAST_DAY) -> None:
         self._account = account
         self._genesis = genesis
         self._books = books
@@ -97,21 +111,24 @@ class Statement:
         return self._reconcile(view.head.at_us, sum(view.accounts[self._account]))
 
     def _day(self, at_us: int) -> str:
-        return day_of(self._genesis.founded_us / MICROSECONDS + at_us / self._genesis.speed_micro)
+        return ledger_day(self._genesis, at_us)
 
     def _add(self, entry: ChainEntry, transaction: dict[str, Any]) -> None:
         kind, terms = transaction["kind"], transaction.get("terms", {})
         is_payer = entry.account == self._account
         change_micro = terms.get("amount_micro", 0) * (-1 if is_payer else 1)
-        if kind in {"hold", "pay"} and (is_payer or terms["payee"] == self._account):
-            day, peer = self._day(entry.at_us), terms["payee"] if is_payer else entry.account
+        credited = terms.get("payer" if kind == "confirm" else "payee")  # a settlement returns credit to the payer of the money
+        if kind in {"hold", "pay", "confirm"} and (is_payer or credited == self._account):
+            day, peer = self._day(entry.at_us), credited if is_payer else entry.account
             if kind == "hold":
                 self._holds[terms["hold_id"]] = day, peer
             else:
-                self.sums[day, "", peer]["transfers"] += change_micro
+                self.sums[day, "", peer]["transfers" if kind == "pay" else "settlements"] += change_micro
                 self._expect(change_micro)
         elif kind == "hold":
             self._others_holds.add(terms["hold_id"])
+        elif kind == "line" and terms["member"] == self._account:
+            self._expect(terms["change_micro"])
         elif kind == "settle":
             self._settle(entry, terms, change_micro)
         elif kind == "duel" and self._account.encode() in entry.body:
@@ -172,7 +189,7 @@ class Statement:
         rows = []
         for group, sums in sorted(groups.items()):
             sums["net"] = sums["earned"] - sums["spent"] - sums["penalties"] - sums["gpu_cost"]
-            texts = ["".join(filter(str.isprintable, label)) for label in group]
+            texts = [printable(label) for label in group]
             rows.append([*texts, *(str(sums[name]) for name in COUNTS), *(f"{sums[name] / MICRO:.6f}" for name in MONEY)])
         return rows
 
@@ -181,11 +198,15 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--by", default=",".join(KEYS), metavar="KEY,KEY", help="what to group by: day, month, model, peer (default: %(default)s)"
     )
-    parser.add_argument("--since", metavar="YYYY-MM[-DD]", help="the first day or month, in UTC (default: all days)")
-    parser.add_argument("--until", metavar="YYYY-MM[-DD]", help="the last day or month, which is included")
+    add_period_arguments(parser)
     parser.add_argument("--csv", action="store_true", help="print CSV instead of a table")
     parser.add_argument("--excel", action="store_true", help="print CSV with the byte order mark that Excel needs to read UTF-8")
     control.add_node_arguments(parser)
+
+
+def add_period_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--since", metavar="YYYY-MM[-DD]", help="the first day or month, in UTC (default: all days)")
+    parser.add_argument("--until", metavar="YYYY-MM[-DD]", help="the last day or month, which is included")
 
 
 def _parse_day(option: str, text: str, day_of_month: str) -> str:
@@ -200,20 +221,30 @@ def _parse_day(option: str, text: str, day_of_month: str) -> str:
         ) from None
 
 
+def parse_period(args: argparse.Namespace) -> tuple[str, str]:
+    since = _parse_day("--since", args.since, "01") if args.since else ""
+    until = _parse_day("--until", args.until, "31") if args.until else LAST_DAY
+    if until < since:
+        raise UserError(f"command line: --until must not be before --since {args.since}, got {args.until}; swap them")
+    return since, until
+
+
+def node_folder(args: argparse.Namespace, settings: NodeSettings) -> Path:
+    data_dir = Path(args.data_dir or settings.data_dir)
+    if not (data_dir / "node.key").is_file():
+        raise UserError(f"{data_dir}/node.key: does not exist; name the node's folder by --data-dir, or its settings by --config")
+    return data_dir
+
+
 def run(args: argparse.Namespace) -> int:
     by = args.by.split(",")
     if not set(by) <= {"month", *KEYS}:
         raise UserError(
             f"command line: --by must list some of month, {', '.join(KEYS)}, got {args.by!r}; write it as --by day,peer"
         )
-    since = _parse_day("--since", args.since, "01") if args.since else ""
-    until = _parse_day("--until", args.until, "31") if args.until else _LAST_DAY
-    if until < since:
-        raise UserError(f"command line: --until must not be before --since {args.since}, got {args.until}; swap them")
+    since, until = parse_period(args)
     settings = node_settings(args.config, {})
-    data_dir = Path(args.data_dir or settings.data_dir)
-    if not (data_dir / "node.key").is_file():
-        raise UserError(f"{data_dir}/node.key: does not exist; name the node's folder by --data-dir, or its settings by --config")
+    data_dir = node_folder(args, settings)
     with closing(Books(data_dir)) as books:
         try:
             statement = asyncio.run(_read(settings, data_dir, books, since, until))
@@ -227,16 +258,18 @@ def run(args: argparse.Namespace) -> int:
 
 
 async def _read(settings: NodeSettings, data_dir: Path, books: Books, since: str, until: str) -> Statement:
-    """Read the journal through the running node, or else from its data folder."""
     account = load(data_dir / "node.key").id
-
-    async def sum_up(genesis: Genesis, pages: Pages, view: View) -> Statement:
-        if account not in view.accounts:
+    async with open_journal(settings, data_dir) as journal:
+        if account not in journal.view.accounts:
             raise UserError(f"ledger: has no account {account[:8]}; start the node of {data_dir}, which opens it")
-        statement = Statement(account, genesis, books, since, until)
-        await statement.read(pages, view)
-        return statement
+        statement = Statement(account, journal.genesis, books, since, until)
+        await statement.read(journal.pages, journal.view)
+    return statement
 
+
+@asynccontextmanager
+async def open_journal(settings: NodeSettings, data_dir: Path) -> AsyncIterator[Journal]:
+    """Read the journal through the running node, or else from its data folder."""
     try:
         url = await control.command(data_dir, "ledger_url")
     except UserError:
@@ -249,9 +282,10 @@ async def _read(settings: NodeSettings, data_dir: Path, books: Books, since: str
         try:
             head, rows, _ = await store.holdings(0)
             view = View(head, head.at_us, with_unbonded_stake(rows, head.at_us))
-            return await sum_up(read_genesis((await store.journal(0, 1))[0].body), store.journal, view)
+            yield Journal(read_genesis((await store.journal(0, 1))[0].body), view, store.journal, store.signed_by)
         finally:
             await store.close()
+        return
     async with HttpClient(trust=certificates(settings)[1]) as client:
 
         async def pages(first: int, count: int) -> list[ChainEntry]:
@@ -259,31 +293,22 @@ async def _read(settings: NodeSettings, data_dir: Path, books: Books, since: str
             return [from_json(entry) for entry in page["entries"]]
 
         genesis = read_genesis((await pages(0, 1))[0].body)
-        return await sum_up(genesis, pages, read_view(await read_json(client, "GET", f"{url}{PREFIX}accounts", b""), genesis))
+        view = read_view(await read_json(client, "GET", f"{url}{PREFIX}accounts", b""), genesis)
+        yield Journal(genesis, view, pages, partial(read_signed_by, client, url))
 
 
 def _print_csv(statement: Statement, by: Sequence[str], *, for_excel: bool) -> None:
-    """A name that does not begin with a letter gets an apostrophe, so that no spreadsheet reads a formula or a number."""
-    file = io.StringIO()
-    writer = csv.writer(file, lineterminator="\n", quoting=csv.QUOTE_ALL)
-    writer.writerow([*by, *COUNTS, *MONEY])
-    for row in statement.rows(by):
-        for column, key in enumerate(by):
-            if key in ("model", "peer") and row[column] and not row[column][0].isalpha():
-                row[column] = f"'{row[column]}"
-        writer.writerow(row)
-    text = file.getvalue()
-    if isinstance(sys.stdout, io.TextIOWrapper):
-        sys.stdout.reconfigure(encoding="utf-8")
-    sys.stdout.write(f"\N{BYTE ORDER MARK}{text}" if for_excel else text)
+    head = [*by, *COUNTS, *MONEY]
+    rows = [
+        [csv_text(cell) if key in ("model", "peer") else cell for key, cell in zip(head, row, strict=True)]
+        for row in statement.rows(by)
+    ]
+    print_csv([head, *rows], has_byte_order_mark=for_excel)
 
 
 def _print_table(statement: Statement, by: Sequence[str]) -> None:
     head = [*by, *(name.removesuffix("_tokens") for name in COUNTS), *MONEY]
     totals = [["total", *[" "] * (len(by) - 1), *row] for row in statement.rows(())]
     rows = [[cell or "-" for cell in row] for row in (head, *statement.rows(by), *totals)]
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    for row in rows:
-        cells = [cell.ljust(widths[column]) if column < len(by) else cell.rjust(widths[column]) for column, cell in enumerate(row)]
-        sys.stdout.write("  ".join(cells) + "\n")
+    print_table(rows, text_columns=len(by))
     sys.stdout.write(f"balance in the ledger, with stake and escrow: {statement.balance_micro / MICRO:.6f} credits\n")

@@ -11,9 +11,11 @@ from hypothesis import strategies as st
 from live_bridge.ledger.store import MemoryStore
 from live_bridge.ledger.transactions import (
     KINDS,
+    Confirm,
     Duel,
     Hold,
     LedgerDomain,
+    Line,
     Open,
     Pay,
     Settle,
@@ -45,7 +47,7 @@ def one_of_each() -> list[Transaction]:
         ANN.write(terms)
         for terms in (
             Open(), Pay(BOB.identity.id, 5), hold(BOB, "h1"), paid(BOB, "h1", until_s=5), Settle("h1", 0, 0, None),
-            delivered("h1"), Stake(7), Unstake(3),
+            delivered("h1"), Stake(7), Unstake(3), Line(BOB.identity.id, -4), Confirm(BOB.identity.id, 6, "Zürich 1"),
             duel_of(ANN, BOB, CAT, [(DAN, "A"), (EVE, "abstain")]),
         )
     ]  # fmt: skip

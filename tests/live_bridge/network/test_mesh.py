@@ -4,7 +4,7 @@ import asyncio
 import errno
 import os
 import time
-from contextlib import AsyncExitStack, closing
+from contextlib import AsyncExitStack, closing, nullcontext
 from dataclasses import replace
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
@@ -13,22 +13,25 @@ import orjson
 import pytest
 
 from live_bridge import cli
-from live_bridge.config import node_settings
+from live_bridge.config import PROVIDER_POLICY, TERMS_FILE, load_terms, node_settings
 from live_bridge.errors import UserError
 from live_bridge.http.server import HttpServer
 from live_bridge.http.types import Request
 from live_bridge.identity import Identity, IdentityError, load
+from live_bridge.ledger.chain import LEDGER_TERMS
 from live_bridge.network import handshake, link, relay, strangers
+from live_bridge.network.admin import Admin
 from live_bridge.network.client import KEEPER, MemberClient
 from live_bridge.network.custody import LEDGER_KEY
 from live_bridge.network.gate import ENTRY, Gate, MemberConnection
 from live_bridge.network.joining import enrol
 from live_bridge.network.mesh import Mesh, locate
+from live_bridge.network.releases import MemberReleases
 from live_bridge.network.roster import Member
 from live_bridge.observability.json_logs import redact
 from live_bridge.tools.local_cluster import reserve_ports
 from tests.live_bridge.http.raw_sockets import until
-from wwwserve.conf import ConfigError
+from wwwserve.conf import ConfigError, names
 
 EVE = Identity(b"e" * 32)
 
@@ -51,10 +54,10 @@ class Members(AsyncExitStack):
     def invite(self, valid_s: float = 600.0):
         return self.keeper.invites.issue(self.keeper.roster, time.time(), valid_s)
 
-    async def add(self, name: str, token: str = "", *, is_public: bool = False, relay_mbps: float = 100) -> Mesh:
+    async def add(self, name: str, token: str = "", *, is_public: bool = False, relay_mbps: float = 100, **more) -> Mesh:
         address = f"127.0.0.1:{reserve_ports(1)[0]}" if is_public or not self.keeper else None
         values = {"data_dir": str(self.folder / name), "members.address": address, "members.relay_mbps": relay_mbps}
-        settings = node_settings(None, values | {"join": [token or self.invite().encode()] if self.keeper else []})
+        settings = node_settings(None, values | more | {"join": [token or self.invite().encode()] if self.keeper else []})
         await enrol(settings)
         mesh = Mesh(settings, load(self.folder / name / "node.key"), lambda _: Echo(), Mock(), Mock())
         self.push_async_callback(mesh.close)
@@ -322,3 +325,31 @@ async def test_pages_are_for_the_own_host() -> None:
     response = Mock(ended=False)  # `doctor` beside a node that listens on one address of its host
     response.connection.transport.get_extra_info = {"peername": ("10.0.0.8", 1), "sockname": ("10.0.0.8", 2)}.get
     assert not await gate.intercept(Request("GET", "/status", "", [], b""), response) and not response.send.called
+
+
+@pytest.mark.parametrize("market", sorted(set(names("market")) - {"paper_duels", "reference_code"}))  # no node runs these
+async def test_every_market_survives_an_invite_and_an_amendment(tmp_path: Path, market: str) -> None:
+    terms, folder = load_terms(market), tmp_path / "ann"
+    other = replace(load_terms("pool" if market == "pool" else "fine-prices"), gossip_s=7.0)
+    async with Members(tmp_path) as members:
+        keeper, ann = await members.add("keeper", market=market), await members.add("ann")
+        assert load_terms(str(folder / TERMS_FILE)) == terms
+        policy = node_settings(None, {"data_dir": str(folder)}).policy
+        assert market != "fine-prices" or policy == PROVIDER_POLICY, "the usual default refuses other levels of price"
+        client = Mock(request=AsyncMock(return_value=nullcontext(Mock(status=200))))
+        admin = Admin(keeper, client, None if market == "pool" else Mock())
+        await until(lambda: keeper.link_to(ann.me))
+        for wanted in (other, terms):
+            await admin.execute(["amend", orjson.loads(orjson.dumps(wanted)), False])
+            await until(lambda: ann.roster == keeper.roster)
+            await enrol(node_settings(None, {"data_dir": str(folder)}))
+            assert load_terms(str(folder / TERMS_FILE)) == replace(wanted, **{key: getattr(terms, key) for key in LEDGER_TERMS})
+
+
+async def test_both_ends_of_a_link_remember_the_others_release_across_a_restart(tmp_path: Path) -> None:
+    async with Members(tmp_path) as members:
+        keeper, ann = await members.add("keeper"), await members.add("ann")
+        for name, mesh in (("keeper", keeper), ("ann", ann)):
+            assert not MemberReleases(tmp_path / name, mesh.me).obstacle(mesh.roster)
+        keeper.releases.record(ann.me, knows_settlements=False)
+        assert ann.me[:8] in MemberReleases(tmp_path / "keeper", keeper.me).obstacle(keeper.roster)

@@ -22,6 +22,7 @@ def test_a_takeover_convinces_a_member_that_missed_the_naming_and_outranks_the_f
     "forged",
     [
         NAMED.amended(BOB),
+        NAMED.amended(ANN, terms={"price_levels": [1, 2]}).model_copy(update={"terms": {"price_levels": [1, 3]}}),
         NAMED.amended(EVE, successor=""),
         NAMED.amended(EVE, grants=[Grant.sign(EVE, "")]),
         TAKEN.amended(ANN, successor=""),

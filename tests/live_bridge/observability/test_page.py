@@ -330,6 +330,9 @@ def test_a_failure_of_the_policy_and_low_credit_are_alarms_in_words(browser):
         await until(page, "document.querySelectorAll('.pill.alarm, .failure').length === 0")
         feed.publish(small(me={**small()["me"], "credit_status": "low"}))
         await until(page, "document.querySelector('.pill.alarm')?.textContent === 'credit is low'")
+        feed.publish(small(me={**small()["me"], "credit": {"line": 500, "owed": -300, "days_left": 2.5, "warn_days": 7}}))
+        await until(page, "document.querySelector('.pill.alarm')?.textContent === 'credit runs out in 2.5 days'")
+        assert "owes 300" in await page.inner_text("#credit")
 
     look(browser, scene, small(decisions=[failed], me={**small()["me"], "controller": "paper"}))
 

@@ -74,7 +74,7 @@ async def test_expired_late_and_interrupted_purchases_and_a_gift(tmp_path, monke
 
     [day] = await statement_of(tmp_path, capsys, "--by", "day")
     assert day.pop("day") == "1970-01-12"
-    assert [*map(float, day.values())] == [0, 2, 60, 32, 10, 0.0, 0.34, -0.1, 2.0, -2.24, 500.0, 0.0]
+    assert [*map(float, day.values())] == [0, 2, 60, 32, 10, 0.0, 0.34, -0.1, 2.0, -2.24, 500.0, 0.0, 0.0]
     assert ("'=1+1", f"'@bob ({peer.id[:8]})") in [(row["model"], row["peer"]) for row in await statement_of(tmp_path, capsys)]
     assert await statement_of(tmp_path, capsys, "--since", "1970-01-13") == []
     assert await statement_of(tmp_path, capsys, "--until", "1970-01-11") == []

@@ -97,7 +97,8 @@ class Traders:
         node = self._node(SELLER, settings, directory=Mock(get=lambda _: None), spawn=self.spawn)
         models = Mock(own={"m": {}}, context=lambda _: CONTEXT)
         engine_client = Mock(run=self._run_engine, adapter=Mock(kind="vllm"))
-        self.server = DelegationServer(node, engine_client, self.wallets[1], models, self.sellers_books)
+        self.receivable = 0.0
+        self.server = DelegationServer(node, engine_client, self.wallets[1], models, self.sellers_books, lambda: self.receivable)
         self.start_buyer()
 
     def _node(self, identity, settings, **parts):

@@ -1,0 +1,70 @@
+"""Reads lines of credit and settlements. They need no table: the journal's index finds them by signer and sequence number."""
+
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable
+
+import orjson
+
+from live_bridge.ledger.chain import ChainEntry, Genesis
+from live_bridge.ledger.transactions import FIRST_CONFIRM_SEQUENCE, LARGEST, Confirm, Line, Terms, decode
+from wwwserve.market.market_config import MICRO
+
+SignedBy = Callable[[str, int, int], Awaitable[list[ChainEntry]]]
+"""See Store.signed_by."""
+_PAGE = 500
+
+
+def format_credits(micro: int) -> str:
+    """Write an amount exactly, so that it can be copied into a command."""
+    return f"{micro / MICRO:.6f}".rstrip("0").rstrip(".")
+
+
+def _terms(entry: ChainEntry) -> Terms | None:
+    return decode(orjson.loads(entry.body)).terms if entry.body else None
+
+
+async def _entries(signed_by: SignedBy, signer: str, sequence: int) -> AsyncIterator[ChainEntry]:
+    while True:
+        page = await signed_by(signer, sequence, _PAGE)
+        for entry in page:
+            yield entry
+        if len(page) < _PAGE or page[-1].sequence == LARGEST:
+            return
+        sequence = page[-1].sequence + 1
+
+
+async def settlements_of(payee: str, signed_by: SignedBy) -> AsyncIterator[tuple[ChainEntry, Confirm]]:
+    """Yield the payments that an account has confirmed, in no particular order."""
+    async for entry in _entries(signed_by, payee, FIRST_CONFIRM_SEQUENCE):
+        terms = _terms(entry)
+        if isinstance(terms, Confirm):
+            yield entry, terms
+
+
+class CreditLines:
+    """Each account's line: the initial credit plus the keeper's changes."""
+
+    def __init__(self, genesis: Genesis) -> None:
+        self._genesis = genesis
+        self._changes: Counter[str] = Counter()
+        self.sequence = 0  # of the latest change
+
+    def add(self, change: Line) -> None:
+        self._changes[change.member] += change.change_micro
+
+    async def read(self, signed_by: SignedBy, head: int | None = None) -> None:
+        """Add the changes since the last call, up to the journal's entry `head`."""
+        async for entry in _entries(signed_by, self._genesis.domain.ledger, self.sequence + 1):
+            if head is not None and entry.place > head:
+                continue
+            self.sequence = entry.sequence
+            terms = _terms(entry)
+            if isinstance(terms, Line):
+                self.add(terms)
+
+    def line_micro(self, account: str) -> int:
+        return self._genesis.initial_credit_micro + self._changes[account]
+
+    def minted_micro(self, account: str) -> int:
+        """Return the balance, with stake and escrow, at which an account neither owes nor is owed."""
+        return self.line_micro(account) + self._genesis.initial_stake_micro

@@ -1,0 +1,121 @@
+"""`live_bridge ledger settle`, `confirm` and `line`."""
+
+import argparse
+import sys
+import unicodedata
+from contextlib import closing, suppress
+from dataclasses import astuple, fields
+from pathlib import Path
+
+from live_bridge import control
+from live_bridge.config import NETWORK_FILE, default_miss_cost, load_terms, node_settings
+from live_bridge.errors import UserError
+from live_bridge.ledger.transactions import MAX_LINE_MICRO, MAX_REFERENCE
+from live_bridge.network.roster import Roster
+from live_bridge.tables import csv_text, print_csv, print_table, printable
+from live_bridge.trade.books import Books
+from live_bridge.trade.debts import Payment, Position, plan_payments, read_debts
+from live_bridge.trade.statement import add_period_arguments, node_folder, open_journal, parse_period
+from wwwserve.market.market_config import MICRO
+
+_COLUMNS = ["payer", "payee", "credits", "currency"]
+
+
+def add_commands(jobs: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
+    member = "a name, or at least 8 characters of an id"
+    parser = jobs.add_parser("settle", help="show who owes whom, in credits and currency; it changes nothing")
+    add_period_arguments(parser)
+    parser.add_argument("--rate", type=float, metavar="CREDITS", help="per unit of currency (default: the node's, usually 400)")
+    parser.add_argument("--csv", action="store_true", help="print the payments that are due as CSV")
+    parser.add_argument("--excel", action="store_true", help="as --csv, with the byte order mark that Excel needs for UTF-8")
+    control.add_node_arguments(parser)
+    parser = jobs.add_parser("confirm", help="on the payee's node: record a payment in money, which restores the payer's credit")
+    parser.add_argument("payer", metavar="PAYER", help=member)
+    parser.add_argument("credits", type=float, metavar="CREDITS", help="what the payment is worth in credits, not in currency")
+    parser.add_argument("--reference", required=True, metavar="TEXT", help="such as an invoice number; it counts once per payer")
+    control.add_node_arguments(parser)
+    parser = jobs.add_parser("line", help="on the keeper: set a member's line of credit")
+    parser.add_argument("member", metavar="MEMBER", help=member)
+    parser.add_argument("credits", type=float, metavar="CREDITS", help="the new line")
+    control.add_node_arguments(parser)
+
+
+def _to_micro(argument: str, amount: float, minimum: str = "0.000001") -> int:
+    if not float(minimum) <= amount <= MAX_LINE_MICRO / MICRO:
+        raise UserError(f"command line: {argument} must be between {minimum} and {MAX_LINE_MICRO // MICRO:,}, got {amount:g}")
+    return round(amount * MICRO)
+
+
+async def _send(args: argparse.Namespace, *command: object) -> int:
+    data_dir = node_folder(args, node_settings(args.config, {}))
+    if not (data_dir / NETWORK_FILE).exists():
+        raise UserError(
+            f"{data_dir}: `ledger {command[0]}` needs an invite-only network, since anybody can open an account in others; "
+            "restart the first node with --public HOST:PORT and invite the rest, or return credit with `live_bridge ledger pay`"
+        )
+    sys.stdout.write(await control.command(data_dir, *command) + "\n")
+    return 0
+
+
+async def line(args: argparse.Namespace) -> int:
+    return await _send(args, "line", args.member, _to_micro("CREDITS", args.credits, "0"))
+
+
+async def confirm(args: argparse.Namespace) -> int:
+    reference = unicodedata.normalize("NFC", " ".join(args.reference.split()))
+    if not (1 <= len(reference) <= MAX_REFERENCE and reference.isprintable()):
+        raise UserError(
+            f"command line: --reference must be 1 to {MAX_REFERENCE} printable characters, got {args.reference!r}; "
+            "use the number of the invoice or bank transfer"
+        )
+    return await _send(args, "confirm", args.payer, _to_micro("CREDITS", args.credits), reference)
+
+
+async def settle(args: argparse.Namespace) -> int:
+    since, until = parse_period(args)
+    settings = node_settings(args.config, {})
+    data_dir = node_folder(args, settings)
+    rate = await _nodes_rate(args.config, data_dir) if args.rate is None else _to_micro("--rate", args.rate) / MICRO
+    async with open_journal(settings, data_dir) as journal:
+        positions, confirmed = await read_debts(journal, since, until)
+    due = plan_payments({account: position.owed for account, position in positions.items()})
+    labels = _labels(data_dir, [*positions])
+
+    def amounts(payment: Payment) -> list[str]:
+        return [f"{payment.amount_micro / MICRO:.6f}", f"{payment.amount_micro / MICRO / rate:.2f}"]
+
+    if args.csv or args.excel:
+        rows = [[csv_text(labels[one.payer]), csv_text(labels[one.payee]), *amounts(one)] for one in due]
+        print_csv([_COLUMNS, *rows], has_byte_order_mark=args.excel)
+        return 0
+    rows = [[labels[account], *(f"{micro / MICRO:.6f}" for micro in astuple(one))] for account, one in positions.items()]
+    print_table([["member", *(field.name for field in fields(Position))], *sorted(rows)], text_columns=1)
+    if confirmed:
+        sys.stdout.write("\nconfirmed so far:\n")
+        rows = [[one.day, printable(one.reference), labels[one.payer], labels[one.payee], *amounts(one)] for one in confirmed]
+        print_table([["day", "reference", *_COLUMNS], *rows], text_columns=4)
+    if due:
+        sys.stdout.write(f"\ndue, at {rate:g} credits per unit of currency:\n")
+        print_table([_COLUMNS, *([labels[one.payer], labels[one.payee], *amounts(one)] for one in due)], text_columns=2)
+        sys.stdout.write("once paid, the payee runs `live_bridge ledger confirm PAYER CREDITS --reference TEXT`\n")
+    else:
+        sys.stdout.write("\nnothing is due\n")
+    return 0
+
+
+async def _nodes_rate(config: Path | None, data_dir: Path) -> float:
+    """Return the credits per unit of currency by the running node, or else by its settings."""
+    with suppress(UserError):
+        return float(await control.command(data_dir, "credits_per_unit"))
+    settings = node_settings(config, {"data_dir": str(data_dir)})
+    terms = load_terms(settings.market)
+    return terms.miss_price / (settings.capacity.miss_cost or default_miss_cost(terms))
+
+
+def _labels(data_dir: Path, accounts: list[str]) -> dict[str, str]:
+    """The books also know the names of removed members."""
+    with closing(Books(data_dir)) as books:
+        names = books.names()
+    if (data_dir / NETWORK_FILE).exists():
+        names |= {key: member.name for key, member in Roster.load(data_dir).members.items()}
+    return {key: f"{printable(names[key])} ({key[:8]})" if names.get(key) else key for key in accounts}

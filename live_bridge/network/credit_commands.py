@@ -1,0 +1,132 @@
+"""`ledger line` and `ledger confirm`, as the running node executes them. Both are safe to repeat."""
+
+from functools import partial
+
+import orjson
+
+from live_bridge.errors import UserError
+from live_bridge.http.types import JSON
+from live_bridge.identity import Identity
+from live_bridge.ledger.chain import ChainError, TransactionReceipt
+from live_bridge.ledger.client import ANSWER_S, MOST_BYTES, PREFIX, read_json, read_signed_by, read_view
+from live_bridge.ledger.credit import CreditLines, format_credits, settlements_of
+from live_bridge.ledger.local import View
+from live_bridge.ledger.rules import REASONS
+from live_bridge.ledger.transactions import Confirm, Line, Transaction, TransactionSigner, encode
+from live_bridge.network.client import KEEPER, MemberClient
+from live_bridge.network.custody import Custody
+from live_bridge.network.mesh import Mesh
+
+
+class CreditCommands:
+    def __init__(self, identity: Identity, mesh: Mesh, client: MemberClient, custody: Custody) -> None:
+        self._identity = identity
+        self._mesh = mesh
+        self._client = client
+        self._custody = custody
+        self._signed_by = partial(read_signed_by, client, KEEPER)
+        self._keeper = ""
+        self._lines: CreditLines | None = None
+
+    async def lines(self) -> CreditLines:
+        """Return the current lines. After a takeover they are read again, since the successor may lack the last change."""
+        if self._lines is None or self._keeper != self._mesh.roster.keeper:
+            self._lines = CreditLines(self._custody.genesis)
+            self._keeper = self._mesh.roster.keeper
+        await self._lines.read(self._signed_by)
+        return self._lines
+
+    async def execute(self, command: object) -> str:
+        try:
+            match command:
+                case ["line", str(name), int(line_micro)]:
+                    return await self._set_line(name, line_micro)
+                case ["confirm", str(name), int(amount_micro), str(reference)]:
+                    return await self._confirm(name, amount_micro, reference)
+        except (OSError, ChainError) as error:
+            raise UserError(f"ledger: {error}; repeat the command when the keeper answers: it counts only once") from None
+        raise UserError("the running node does not know this command; restart it with this release")
+
+    async def _read(self) -> tuple[View, CreditLines]:
+        genesis = self._custody.genesis
+        view = read_view(await read_json(self._client, "GET", f"{KEEPER}{PREFIX}accounts", b""), genesis)
+        lines = CreditLines(genesis)
+        await lines.read(self._signed_by, view.head.place)
+        return view, lines
+
+    def _account(self, argument: str, name: str, view: View) -> str:
+        """A removed member keeps its account and its debt, but only its id finds it."""
+        matches = self._mesh.roster.find(name, view.accounts)
+        if len(matches) != 1:
+            raise UserError(
+                f"command line: {argument} must match one account, got {name!r}, which matches {len(matches)}; "
+                "use the id that `live_bridge ledger settle` shows"
+            )
+        return matches[0]
+
+    async def _set_line(self, name: str, line_micro: int) -> str:
+        roster, ledger = self._mesh.roster, self._custody.ledger
+        if ledger is None:
+            raise UserError(f"only the keeper changes a line of credit; run this command on {roster.label(roster.keeper)}")
+        view, lines = await self._read()
+        member = self._account("MEMBER", name, view)
+        label, former_micro = roster.label(member), lines.line_micro(member)
+        if line_micro == former_micro:
+            return f"the line of {label} is {format_credits(line_micro)} credits already"
+        if obstacle := self._mesh.releases.obstacle(roster):
+            raise UserError(obstacle)
+        signer = TransactionSigner(ledger.identity, ledger.domain, lines.sequence)  # of two concurrent changes, one fails
+        receipt = await ledger.submit(signer.write(Line(member, line_micro - former_micro)))
+        if receipt.code == "insufficient_credit":
+            used_micro = former_micro - (await ledger.accounts())[member].credit_micro
+            raise UserError(
+                f"command line: CREDITS must cover the {format_credits(used_micro)} that {label} has spent, staked or put in "
+                f"escrow, got {format_credits(line_micro)}; lower the line that far now, and further after a settlement"
+            )
+        if not receipt.accepted:
+            raise UserError("ledger: another line has changed at the same time; repeat the command")
+        return f"changed the line of {label} from {format_credits(former_micro)} to {format_credits(line_micro)} credits"
+
+    async def _confirm(self, name: str, amount_micro: int, reference: str) -> str:
+        roster = self._mesh.roster
+        view, lines = await self._read()
+        if not self._mesh.releases.is_current(roster.keeper):
+            raise UserError(
+                f"nothing was written: the keeper {roster.label(roster.keeper)} runs release 0.7.0 or older; upgrade it"
+            )
+        payer = self._account("PAYER", name, view)
+        transaction = TransactionSigner(self._identity, self._custody.genesis.domain).write(Confirm(payer, amount_micro, reference))
+        receipt = await self._submit(transaction)
+        if not receipt.accepted:
+            raise UserError(await self._explain(receipt, transaction.sequence, amount_micro, view))
+        payment = f"{reference!r}: {format_credits(amount_micro)} credits from {roster.label(payer)}"
+        if receipt.place <= view.head.place:
+            return f"already confirmed {payment}; nothing has changed"
+        debt_micro = lines.minted_micro(payer) - sum(view.accounts[payer]) - amount_micro
+        return f"confirmed {payment}, who {'now owes' if debt_micro >= 0 else 'is now owed'} {format_credits(abs(debt_micro))}"
+
+    async def _submit(self, transaction: Transaction) -> TransactionReceipt:
+        """Send it apart from the node's payments, which a refusal by the keeper must not delay."""
+        url, body = f"{KEEPER}{PREFIX}transactions", b'{"transactions":[%b]}' % encode(transaction)
+        with await self._client.request("POST", url, JSON, body, first_byte_timeout_s=ANSWER_S) as reply:
+            answer = orjson.loads(await reply.body(MOST_BYTES))
+        if reply.status != 200:
+            raise (UserError if reply.status == 409 else ChainError)(answer["error"]["message"])
+        return TransactionReceipt(**answer["receipts"][0])
+
+    async def _explain(self, receipt: TransactionReceipt, sequence: int, amount_micro: int, view: View) -> str:
+        me = self._identity.id
+        if receipt.code == "to_itself":
+            return "command line: PAYER must be another member, got this node; run the command on the node that was paid"
+        if receipt.code == "insufficient_credit":
+            return (
+                f"command line: CREDITS must be at most this node's free credit, {format_credits(view.accounts[me].credit_micro)}, "
+                f"got {format_credits(amount_micro)}; confirm a part now, or ask the keeper for a higher line"
+            )
+        async for entry, earlier in settlements_of(me, self._signed_by):
+            if entry.sequence == sequence:
+                return (
+                    f"command line: --reference must be new for this payer, but {earlier.reference!r} has confirmed "
+                    f"{format_credits(earlier.amount_micro)} credits; give a further payment its own reference"
+                )
+        return f"ledger: refuses the settlement: {REASONS.get(receipt.code, receipt.code)}"

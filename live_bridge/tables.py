@@ -1,0 +1,32 @@
+"""Prints tables and CSV whose cells may hold text that a peer has chosen."""
+
+import csv
+import io
+import sys
+from collections.abc import Sequence
+
+
+def printable(text: str) -> str:
+    return "".join(filter(str.isprintable, text))
+
+
+def csv_text(text: str) -> str:
+    """Text that does not begin with a letter gets an apostrophe, so that no spreadsheet reads a formula or a number."""
+    return f"'{text}" if text and not text[0].isalpha() else text
+
+
+def print_csv(rows: Sequence[Sequence[str]], *, has_byte_order_mark: bool) -> None:
+    """Print UTF-8, which Excel recognises only by the byte order mark."""
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(encoding="utf-8")
+    if has_byte_order_mark:
+        sys.stdout.write("\N{BYTE ORDER MARK}")
+    csv.writer(sys.stdout, lineterminator="\n", quoting=csv.QUOTE_ALL).writerows(rows)
+
+
+def print_table(rows: Sequence[Sequence[str]], *, text_columns: int) -> None:
+    """Align the first `text_columns` to the left, and the numbers after them to the right."""
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    for row in rows:
+        cells = [(cell.ljust if column < text_columns else cell.rjust)(widths[column]) for column, cell in enumerate(row)]
+        sys.stdout.write("  ".join(cells) + "\n")

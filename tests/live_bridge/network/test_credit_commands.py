@@ -1,0 +1,83 @@
+"""Settlement between node processes."""
+
+import asyncio
+import signal
+
+import pytest
+
+from live_bridge import control
+from live_bridge.cli import main
+from live_bridge.http.client import HttpClient
+from live_bridge.tools.local_cluster import node, reserve_ports
+from tests.live_bridge.forked_nodes import ForkedCluster
+from tests.live_bridge.ledger.conftest import postgres  # noqa: F401 - a fixture
+from tests.live_bridge.peers.test_released import command  # noqa: F401 - a fixture
+from tests.live_bridge.real_nodes import NEVER, PATIENCE_S, Engine, RunningNodes, market_file, steady
+from tests.live_bridge.trade.test_real_nodes import REQUEST, answers, settled
+
+KEEPER, ANN = range(2)
+
+
+@pytest.mark.e2e
+@pytest.mark.parametrize("command", ["5e71136"], indirect=True)
+async def test_a_capped_seller_sells_again_after_an_upgrade_and_a_settlement(tmp_path, command, postgres, capsys):  # noqa: F811
+    async def run(at, *args, status=0):
+        assert await asyncio.to_thread(main, [*args, "--data-dir", str(folders[at])]) == status, capsys.readouterr()
+        return "".join(capsys.readouterr())
+
+    async def buys():
+        return (await nodes.ask(ANN, **REQUEST | {"max_tokens": 5}))[0] == 200
+
+    async with (
+        HttpClient() as client,
+        ForkedCluster(client, ready_s=PATIENCE_S, stop_s=10.0) as cluster,
+        Engine(model="own") as own,
+        Engine(answers(), "m") as engine,
+    ):
+        ports, folders = reserve_ports(3), [tmp_path / name / "data" for name in ("keeper", "ann")]
+        values = {
+            "engine": {"url": engine.url},
+            "policy": NEVER,
+            "members": {"address": f"127.0.0.1:{ports[2]}"},
+            "market": str(market_file(tmp_path, defaults=["open"], **steady()["terms"])),
+            "ledger": {"storage": "postgres", "dsn": postgres},
+            "trade": {"price": [{"prompt": 0, "output": 2000}], "max_owed": 0.005},
+        }
+        keeper = node("keeper", tmp_path / "keeper", ports[0], values)
+        await cluster.start([keeper])
+        invite = await control.command(folders[KEEPER], "invite", 600.0)
+        ann = node("ann", tmp_path / "ann", ports[1], {"engine": {"url": own.url}, "policy": NEVER, "join": [invite]})
+        await cluster.start([ann._replace(words=(*command, *ann.words[3:]))])
+        nodes = RunningNodes([keeper, ann], folders, cluster, client)
+        await nodes.until(buys)
+        balances = await settled(nodes)
+
+        confirm = "ledger", "confirm", "ann", "0.01", "--reference", "May"
+        for args in (confirm, ("ledger", "line", "ann", "900"), ("members", "amend", "fine-prices")):
+            error = await run(KEEPER, *args, status=2)
+            assert "ann (" in error and "0.7.0" in error
+        assert await settled(nodes) == balances
+
+        await nodes.tell(ANN, signal.SIGTERM)
+        await nodes.revive(ANN)
+        await nodes.know_each_other()
+        status, answer, _ = await nodes.ask(ANN, **REQUEST)
+        assert status == 503 and "trade.max_owed" in answer["error"]["message"]
+        assert "only the keeper" in await run(ANN, "ledger", "line", "ann", "900", status=2)
+        await nodes.tell(ANN, signal.SIGKILL)
+        assert "to 900 credits" in await run(KEEPER, "ledger", "line", "ann", "900")
+        assert (await run(KEEPER, *confirm)).endswith("now owes 0\n")
+        await nodes.tell(KEEPER, signal.SIGKILL)
+        await nodes.revive(KEEPER)
+        assert "already confirmed" in await run(KEEPER, *confirm)
+        assert "has confirmed 0.01" in await run(KEEPER, "ledger", "confirm", "ann", "2", "--reference", "May", status=2)
+        await nodes.revive(ANN)
+        assert "nothing is due" in await run(ANN, "ledger", "settle")
+        await nodes.until(buys)
+        await settled(nodes)
+
+        account = (await nodes.get("/status", ANN))["id"]
+        await run(KEEPER, "members", "remove", "ann")
+        await run(KEEPER, "ledger", "confirm", account, "0.01", "--reference", "write-off")
+        assert await asyncio.to_thread(main, ["ledger", "audit", postgres]) == 0
+        assert "settlements: 2, 0.020000 credits" in capsys.readouterr().out
