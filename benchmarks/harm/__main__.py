@@ -17,7 +17,7 @@ DRAWN = 12
 
 def main() -> int:
     parser = command_line("harm", __doc__, f"only {len(QUICK)} short situations")
-    parser.add_argument("--seed", type=int, default=100, help="of the traffic and the first drawn situation (default: %(default)s)")
+    parser.add_argument("--seed", type=int, default=200, help="of the traffic and the first drawn situation (default: %(default)s)")
     parser.add_argument("--paced", metavar="URL", help=f"play five situations on a running vLLM, paced like {A100}")
     args = parser.parse_args()
     situations = NAMED | dict(map(draw, range(args.seed, args.seed + DRAWN)))

@@ -73,7 +73,11 @@ class Users:
         prompt_field, limit_fields = PATHS[flow.route]
         for _ in range(flow.turns):
             tokens = round(chance.uniform(0.5, 1.5) * flow.output)
-            body = {"model": MODEL, prompt_field: messages if prompt_field == "messages" else text, "stream": flow.stream}
+            body: dict[str, Any] = {
+                "model": MODEL,
+                prompt_field: messages if prompt_field == "messages" else text,
+                "stream": flow.stream,
+            }
             body |= dict.fromkeys(limit_fields[:1], tokens) | ({"service_tier": flow.tier} if flow.tier else {})
             with suppress(TimeoutError):
                 async with asyncio.timeout(flow.cancel_s):
@@ -104,7 +108,7 @@ class Users:
 async def _running_node(situation: Situation, engine_url: str, *, admission: bool) -> AsyncIterator[Node]:
     """Start a new node, which has measured nothing yet. Its policy decides once, before the traffic."""
     with tempfile.TemporaryDirectory() as folder:
-        values = {"data_dir": folder, "listen": "127.0.0.1:0", "engine.url": engine_url, "log.level": "error"}
+        values: dict[str, Any] = {"data_dir": folder, "listen": "127.0.0.1:0", "engine.url": engine_url, "log.level": "error"}
         values |= {"policy": "local_only", "decision_interval_s": 3600, **OBJECTIVES, **situation.settings}
         values |= {"limits.admission": True} if admission else {"limits.admission": False, "limits.reject_set_back": False}
         if situation.believed is not None:

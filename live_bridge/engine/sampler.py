@@ -55,7 +55,7 @@ class ProgressSampler:
             self._tokens_per_s = None
         elif load.read_s > before.read_s:
             request_s = 0.5 * (before.running + load.running) * (load.read_s - before.read_s)
-            self._tokens_per_s = max(load.tokens - before.tokens, 0.0) / request_s
+            self._tokens_per_s = max(load.tokens - before.tokens, 0.0) / request_s or None  # some count only finished answers
 
     def _count_read(self, jobs: list[Job], now: float) -> int:
         """Engines read prompts in order, so count up to the latest request that has a token or is not known to wait."""

@@ -184,7 +184,7 @@ def delay_s(world: Tables, host: int, request: Request, now: float) -> float:
     takes_reserved_place = (
         request.set_back == 1 and now < node.timely_start_s + _RESERVED_S and not _has_spare_place(world, host, request)
     )
-    if node.is_lagging == 1 or takes_reserved_place:
+    if saturation.must_catch_up(node, request, now) or takes_reserved_place:
         return min(paced_s, _LAG_POLL_S)
     return 0.0
 
@@ -192,7 +192,7 @@ def delay_s(world: Tables, host: int, request: Request, now: float) -> float:
 @jit
 def _outranks_batch(node: Provider, request: Request) -> bool:
     """Whether most of the batch is less urgent. Then it is those tiers that have to wait until the batch is fast enough."""
-    return 2 * up_to(node.tier_running, request.tier) < up_to(node.tier_running, TIERS - 1)
+    return bool(2 * up_to(node.tier_running, request.tier) < up_to(node.tier_running, TIERS - 1))
 
 
 @jit

@@ -115,7 +115,7 @@ def _admissible(engine, profile, requests):
 
 
 @jit
-def decode_s(profile, decodes, kv_tokens):
+def decode_s(profile: EngineProfile, decodes: float, kv_tokens: float) -> float:
     """Duration (s) of an iteration that only decodes; `kv_tokens` counts the tokens it adds."""
     return (
         max(profile.weight_read_s, profile.compute_fixed_s + profile.token_s * decodes)

@@ -138,7 +138,7 @@ class Admission:
     unread_tokens: int  # of prompts that wait for their prefill in the engine
     read_tokens: float  # of recent prefills; fades
     lag_s: float  # by which the streams are behind their objectives
-    is_lagging: int
+    is_at_risk: int  # 1: answers are about to miss their objectives
     sampled_s: float
     set_back_s: float  # when a request was last set back
     timely_start_s: float  # when a request that was not set back last started

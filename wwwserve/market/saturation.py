@@ -18,6 +18,10 @@ _MIN_LAG_S = 0.5
 """Lag that is no evidence: tokens arrive in bursts."""
 _MAX_LAG_S = 5.0
 """Older lag is forgotten: the answers that had it have ended."""
+_MAX_MARGIN_S = 1.5
+"""An answer that is this far ahead of its objective survives the prefills that the engine already has."""
+_MILD_LAG_S, _MILD_QUEUE = 1.5, 3
+"""Below this lag, this many waiting requests are a chance cluster: holding them causes more misses than it prevents."""
 _SHORT_ANSWER = 0.5
 """Share of its forecast at which an answer may already end."""
 _RECOVERABLE = 0.3
@@ -41,15 +45,24 @@ def is_overloaded(node: Provider, now: float) -> bool:
 
 
 @jit
+def must_catch_up(node: Provider, request: Request, now: float) -> bool:
+    """Whether the answers lag too much to admit a request. A timely one waits only to save them from a miss."""
+    if request.set_back == 1:
+        return node.lag_s > _MIN_LAG_S
+    is_mild = node.lag_s < _MILD_LAG_S and node.queued <= _MILD_QUEUE and not is_overloaded(node, now)
+    return node.lag_s > _MIN_LAG_S and node.is_at_risk == 1 and not is_mild
+
+
+@jit
 def record_start(node: Provider, request: Request, cached: int) -> None:
     request.decoding_s = request.decoded = 0.0
     request.unread_tokens = max(request.prompt_tokens - cached, 1)
     node.unread_tokens += request.unread_tokens
 
 
-def record_prefill(node: Provider, request: Request) -> None:
-    """Record that the engine has read a prompt."""
-    node.read_tokens += request.unread_tokens
+def record_prefill(node: Provider, request: Request, within_s: float = 0.0) -> None:
+    """Record that the engine has read a prompt, at some time in the last `within_s`."""
+    node.read_tokens += request.unread_tokens * _WINDOW_S / max(within_s, _WINDOW_S)
     node.unread_tokens -= request.unread_tokens
     request.unread_tokens = 0
 
@@ -84,11 +97,10 @@ def record_progress(
     answers = [request for request in running if not request.unread_tokens]
     if tokens is None or not answers:
         node.lag_s = 0.0
-        node.is_lagging = 0
     else:
         _update_lag(node, answers, span_s, tokens, stream_tiers, means)
     for request in running[:read]:
-        record_prefill(node, request)
+        record_prefill(node, request, span_s)
     unread_s = sum(request.stall_s for request in running if request.unread_tokens)
     node.backlog_s = min(pacing.backlog_s(node, now), node.lag_s + unread_s)
     node.paced_s = now
@@ -97,7 +109,6 @@ def record_progress(
 def _update_lag(
     node: Provider, answers: Sequence[Request], span_s: float, tokens: float, stream_tiers: Container[int], means: Sequence[float]
 ) -> None:
-    """The batch lags if it is too slow now, and either answers are about to miss their objectives or requests are deferred."""
     strictest_s, is_at_risk = math.inf, False
     for tier in {request.tier for request in answers}:
         members = [request for request in answers if request.tier == tier]
@@ -111,8 +122,9 @@ def _update_lag(
             request.decoding_s += span_s
             request.decoded += tokens
             remaining = max(_SHORT_ANSWER * request.forecast_tokens - request.decoded, 0.0)
-            if request.decoding_s > pace_s * (_AIM * request.decoded + _RECOVERABLE * remaining):
+            margin_s = min((1.0 - _AIM) * pace_s * request.decoded, _MAX_MARGIN_S)
+            if request.decoding_s + margin_s > pace_s * (request.decoded + _RECOVERABLE * remaining):
                 behind += 1
         is_at_risk = is_at_risk or behind >= _AT_RISK * len(members)
     node.lag_s = min(max(node.lag_s + span_s - _AIM * strictest_s * tokens, 0.0), _MAX_LAG_S)
-    node.is_lagging = int(node.lag_s > _MIN_LAG_S and (is_at_risk or is_overloaded(node, node.sampled_s)))
+    node.is_at_risk = int(is_at_risk)

@@ -55,6 +55,8 @@ def test_without_streams_the_metrics_show_speed_and_waiting_prompts():
     assert sampler.sample(1.0).last_read == "b"
     sampler.monitor.load = lambda: load._replace(read_s=2.0, tokens=160.0)
     assert sampler.sample(2.0).tokens == 30
+    sampler.monitor.load = lambda: load._replace(read_s=3.0, tokens=160.0)
+    assert sampler.sample(3.0).tokens is None
 
 
 def test_without_metrics_a_silent_stream_is_no_lasting_evidence():

@@ -282,3 +282,9 @@ def test_a_full_queue_rejects_a_deferred_request_of_the_api_key_that_fills_it():
     large = node.send(10, 1, client="large", output=4000)
     node.play(8.5).send(100, 0.03, client="small")
     assert [int(one.request) in large for one in node.play(9.0).refused] == [True] * 3
+
+
+def test_a_chance_cluster_near_capacity_costs_no_request():
+    node = Node(ttft_s=2.0, tpot_s=0.05)
+    sent = node.send(2.3, 30, prompt=3000, output=600)
+    assert node.play(80.0).in_time(sent) == len(sent)
