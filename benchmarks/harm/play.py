@@ -53,9 +53,12 @@ class _InlineLoop(VirtualLoop):
 
 
 class Users:
-    def __init__(self, client: HttpClient, node_url: str, settings: NodeSettings, token: str) -> None:
-        """`token` is a text that the engine counts as one token."""
-        self._client, self._node_url, self._settings, self._token = client, node_url, settings, token
+    def __init__(self, client: HttpClient, node_url: str, settings: NodeSettings, *, is_paced: bool) -> None:
+        self._client, self._node_url, self._settings = client, node_url, settings
+        self._token = " ab" if is_paced else " abc"
+        self._fields: dict[str, Any] = {"model": MODEL}
+        if is_paced:  # the fake engine reaches `max_tokens` without this, which tells the node the length
+            self._fields["ignore_eos"] = True
         self._clock = Clock(source=asyncio.get_running_loop().time)
         self._ends_s: list[float] = []
         self._attained = 0
@@ -73,11 +76,7 @@ class Users:
         prompt_field, limit_fields = PATHS[flow.route]
         for _ in range(flow.turns):
             tokens = round(chance.uniform(0.5, 1.5) * flow.output)
-            body: dict[str, Any] = {
-                "model": MODEL,
-                prompt_field: messages if prompt_field == "messages" else text,
-                "stream": flow.stream,
-            }
+            body = self._fields | {prompt_field: messages if prompt_field == "messages" else text, "stream": flow.stream}
             body |= dict.fromkeys(limit_fields[:1], tokens) | ({"service_tier": flow.tier} if flow.tier else {})
             with suppress(TimeoutError):
                 async with asyncio.timeout(flow.cancel_s):
@@ -127,9 +126,9 @@ async def _running_node(situation: Situation, engine_url: str, *, admission: boo
             signal.raise_signal(signal.SIGTERM)
 
 
-async def play(situation: Situation, engine_url: str, token: str, seed: int, *, admission: bool) -> Score:
+async def play(situation: Situation, engine_url: str, seed: int, *, admission: bool, is_paced: bool = False) -> Score:
     async with _running_node(situation, engine_url, admission=admission) as node, HttpClient() as client:
-        return await Users(client, node.address, node.settings, token).play(situation.flows, seed)
+        return await Users(client, node.address, node.settings, is_paced=is_paced).play(situation.flows, seed)
 
 
 def play_on_fake_engine(situation: Situation, seed: int, *, admission: bool) -> Score:
@@ -139,7 +138,7 @@ def play_on_fake_engine(situation: Situation, seed: int, *, admission: bool) -> 
         server = HttpServer(fake.handle, Limits(max_connections=32768))
         port = await server.listen("127.0.0.1", 0)
         try:
-            return await play(situation, f"http://127.0.0.1:{port}", " abc", seed, admission=admission)
+            return await play(situation, f"http://127.0.0.1:{port}", seed, admission=admission)
         finally:
             server.close()
             fake.engine.close()
@@ -154,6 +153,6 @@ def play_on_paced_vllm(situation: Situation, seed: int, url: str, *, admission: 
             with await client.request("POST", f"{url}/reset_prefix_cache") as reply:
                 if reply.status != 200:
                     raise SystemExit(f"--paced: {url}/reset_prefix_cache must answer 200, got {reply.status}; name a paced vLLM")
-        return await play(situation, url, " ab", seed, admission=admission)
+        return await play(situation, url, seed, admission=admission, is_paced=True)
 
     return run_loop(run())
