@@ -22,7 +22,7 @@ def state(observation: np.ndarray) -> tuple[int, ...]:
 
 
 game = {"env.buyers.choice": hotelling, "market.price_levels": MARKUPS.tolist(), "market.markup_s": 0}
-env = market_v4.parallel_env("buyers", providers=2, heads=["price"], entries=["markup", "peers_markup"], overrides=game)
+env = market_v4.parallel_env(scenario="buyers", providers=2, heads=["price"], entries=["markup", "peers_markup"], overrides=game)
 tables = {agent: np.zeros([len(MARKUPS)] * 3) for agent in env.possible_agents}
 random, prices = np.random.default_rng(0), []
 for episode in range(EPISODES):
@@ -31,7 +31,7 @@ for episode in range(EPISODES):
     while env.agents:
         values = {agent: table[state(observations[agent])] for agent, table in tables.items()}
         actions = {agent: random.integers(len(row)) if random.random() < epsilon else row.argmax() for agent, row in values.items()}
-        observations, rewards, *_ = env.step(actions)
+        observations, rewards = env.step(actions)[:2]
         for agent, action in actions.items():
             target = rewards[agent] + 0.95 * tables[agent][state(observations[agent])].max()
             values[agent][action] += 0.1 * (target - values[agent][action])

@@ -32,8 +32,10 @@ class LearningCurve:
         tracker: Tracker,
         steps: int = 0,
         quote: QuoteFunction | None = None,
+        points: int | None = None,
     ) -> None:
-        """`steps` are the agent-steps of the whole run; without them, every call logs a point."""
+        """`steps` are the agent-steps of the whole run; without them, every call logs a point. `points` are evenly spaced."""
+        self._points = points
         self._quote = quote or QuoteFunction()
         self._steps, self._due = steps, 0
         self._simulation, self._episodes, self._interval_s, self._tracker = simulation, episodes, interval_s, tracker
@@ -43,9 +45,7 @@ class LearningCurve:
         if trained.steps < self._due:
             return
         span = min(self._steps, DENSE_STEPS) if trained.steps < DENSE_STEPS else self._steps
-        spacing = max(span // POINTS, 1)
-        if self._simulation.env.recorded:
-            spacing = max(self._steps // RECORDED_POINTS, 1)
+        spacing = max(self._steps // self._points if self._points else span // POINTS, 1)
         self._due = min((trained.steps // spacing + 1) * spacing, self._steps)
         welfare = self._welfare(replace(playable(trained.policy, SEED, self._interval_s), quote=self._quote))
         self._tracker.log({"curve/welfare": welfare, **self._baselines}, trained.steps)

@@ -36,11 +36,12 @@ def learn(
     threads = torch.get_num_threads()
     if run.market.elastic and run.curve_seeds:
         interval_s = run.training_env.decision_interval_s
-        baselines = run.baselines[:2] if run.env.front_door or run.env.buyers else CURVE_BASELINES
+        baselines = run.baselines[:2] if run.env.front_door or run.env.buyers else list(CURVE_BASELINES)
         baselines = baselines[:1] if run.env.recorded else baselines
+        points = curve.RECORDED_POINTS if run.env.recorded else None
         simulation = Simulation(env=run.env.for_training(), market=run.market)
         start["on_update"] = curve.LearningCurve(
-            simulation, run.curve_seeds, baselines, interval_s, tracker, settings.steps, run.first_quote()
+            simulation, run.curve_seeds, baselines, interval_s, tracker, settings.steps, run.first_quote(), points
         )
     try:
         trained = learner_of(settings)(batch, settings, tracker, folder=folder, probe=partial(_reward_parts, run, batch), **start)

@@ -84,7 +84,7 @@ def tabular_runs(game: Game, names: Sequence[str], runs: int, stem: Path) -> dic
 
 def study(sellers: int, given: argparse.Namespace) -> dict[str, Any]:
     overrides = [*TRAINING, f"env.providers.0.count={sellers}", f"agents.steps={sellers * given.decisions}", *given.overrides]
-    runs = [configure(RunConfig, [*overrides, f"seed={seed}"]) for seed in range(given.seeds)]
+    runs = [configure(RunConfig, [*overrides, f"seed={seed}"]) for seed in range(max(given.seeds, 1))]
     if runs[0].env.steps < CUT_STEP + RESPONSE_STEPS.stop:
         raise ConfigError(f"env.horizon_s: must cover {CUT_STEP + RESPONSE_STEPS.stop} steps, got {runs[0].env.steps}; raise it")
     game = Game(runs[0], given.episodes)
@@ -97,9 +97,10 @@ def study(sellers: int, given: argparse.Namespace) -> dict[str, Any]:
     market = {
         "training": shlex.join(["wwwserve", "train", *overrides]),
         "rules": cached(stem / "rules", inputs, partial(measure_rules, game)),
-        "runs": [trained(f"seed-{run.seed}", run) for run in runs],
-        "team": trained("team", configure(RunConfig, [*overrides, "env.reward.team_share=1"])),
     }
+    if given.seeds:
+        market["runs"] = [trained(f"seed-{run.seed}", run) for run in runs]
+        market["team"] = trained("team", configure(RunConfig, [*overrides, "env.reward.team_share=1"]))
     if not given.runs or sellers > q_learning.MAX_SELLERS:
         print(f"{sellers} sellers: no Q-learners, which need --runs and at most {q_learning.MAX_SELLERS} sellers", file=sys.stderr)
         return market
@@ -118,7 +119,7 @@ def main(arguments: Sequence[str]) -> int:
     parser.add_argument("overrides", nargs="*", metavar="KEY=VALUE", help="settings of train.py, such as agents.gamma=0.99")
     parser.add_argument("--sellers", type=int, nargs="+", default=[2, 3, 4], help="default: 2 3 4")
     parser.add_argument("--runs", type=int, default=20, help="of each kind of Q-learner; 0 = none; default: %(default)s")
-    parser.add_argument("--seeds", type=int, default=5, help="PPO runs of each market; default: %(default)s")
+    parser.add_argument("--seeds", type=int, default=5, help="PPO runs of each market; 0 = none; default: %(default)s")
     parser.add_argument("--decisions", type=int, default=81_920, help="of each seller in a PPO run; default: %(default)s")
     parser.add_argument("--episodes", type=int, default=16, help="of each measurement; default: %(default)s")
     parser.add_argument("--output", type=Path, default=Path("runs/collusion"), help="default: %(default)s")
@@ -126,7 +127,7 @@ def main(arguments: Sequence[str]) -> int:
     for name, value in {
         "sellers": min(given.sellers),
         "runs": given.runs or 2,
-        "seeds": given.seeds,
+        "seeds": given.seeds or 2,
         "episodes": given.episodes,
     }.items():
         if value < 2:

@@ -51,8 +51,9 @@ def _cells(market: Results, runs: Sequence[Results]) -> list[str]:
 def table(results: Results) -> str:
     rows = []
     for sellers, market in results["markets"].items():
-        rows.append([f"**{sellers} learners**, {len(market['runs'])} runs", *_cells(market, market["runs"])])
-        rows.append([f"{sellers} learners who share profits", *_cells(market, [market["team"]])])
+        if "runs" in market:
+            rows.append([f"**{sellers} learners**, {len(market['runs'])} runs", *_cells(market, market["runs"])])
+            rows.append([f"{sellers} learners who share profits", *_cells(market, [market["team"]])])
         rows += [[f"{sellers}, {name} rule", *_cells(market, [rule])] for name, rule in market["rules"].items()]
     heads = ["sellers", "markup", "profit index", "response to a cut, %", "gain of a best response"]
     return f"{markdown(heads, rows)}\n\n`{results['command']}`"
@@ -62,7 +63,8 @@ def _learners(market: Results) -> Iterator[tuple[str, Results, Sequence[Results]
     """Yield the name, the market and the runs of each kind of seller."""
     for name, runs in market.get("tabular", {}).items():
         yield name, market, runs
-    yield "PPO", market, market["runs"]
+    if "runs" in market:
+        yield "PPO", market, market["runs"]
     for share, scarce in market.get("scarce", {}).items():
         if "tabular" in scarce:
             yield f"Q-learning, {share} GPU", scarce, scarce["tabular"]["Q-learning"]
@@ -80,7 +82,8 @@ def learners_table(results: Results) -> str:
             punishing = (_column(runs, "response")[:, RESPONSE_STEPS.index(1)] < -0.05).sum()
             gain = cell(estimate(_column(runs, "cut_gain"), mean), "+z.2f")
             rows.append([f"{sellers}, {name}", converged, _index(market, runs), f"{punishing} of {len(runs)}", gain])
-    return markdown(["sellers", "converged", "profit index", "runs that punish", "gain of the cut, credits"], rows)
+    heads = ["sellers", "converged", "profit index", "runs that punish", "gain of the cut, credits"]
+    return f"{markdown(heads, rows)}\n\n`{results['command']}`"
 
 
 def scarcity_table(results: Results) -> str:
@@ -92,6 +95,11 @@ def scarcity_table(results: Results) -> str:
             indices = [_index(market, market["tabular"][name]) if "tabular" in market else "-" for name in names]
             rows.append([f"{sellers}, {share} GPU each", markups, cell(estimate(one - zero, mean), "z.1f"), *indices])
     return markdown(["sellers", "competitive to monopoly markup", "a seller's gain from monopoly, credits", *names], rows)
+
+
+def joined(results: Results, other: Results) -> Results:
+    """Add the learners that another study has measured in the same markets and episodes."""
+    return {"markets": {sellers: other["markets"].get(sellers, {}) | market for sellers, market in results["markets"].items()}}
 
 
 def draw(results: Results, figure: Figure) -> None:
