@@ -89,13 +89,17 @@ def wealth(figure: Figure) -> None:
     figure.axes[0].legend(frameon=False, fontsize=8)
 
 
+def learned_prices(figure: Figure) -> None:
+    collusion.draw(collusion.joined(published.kept("simulator/collusion-tabular"), published.kept("simulator/collusion")), figure)
+
+
 DRAWINGS: dict[str, tuple[Callable[[Figure], None], tuple[float, float]]] = {
     "settings": (settings, (15, 3.8)),
     "quality": (quality, (15, 3.4)),
     "over_time": (over_time, (10, 3.4)),
     "credits": (wealth, (10, 3.4)),
     "wave": (lambda figure: markets.draw_wave(published.kept("simulator/markets-economics"), figure), markets.WAVE_SIZE),
-    "collusion": (lambda figure: collusion.draw(published.kept("simulator/collusion"), figure), collusion.SIZE),
+    "collusion": (learned_prices, collusion.SIZE),
     "fleets": (lambda figure: fleets.draw_frontier(published.kept("simulator/fleets"), figure), fleets.FRONTIER_SIZE),
     "fleet_day": (lambda figure: fleets.draw_episode(published.kept("simulator/fleets-recorded"), figure), fleets.EPISODE_SIZE),
     "scale": (lambda figure: scale.draw(figure, published.kept("live/scale")), scale.SIZE),

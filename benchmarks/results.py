@@ -117,6 +117,7 @@ def gains() -> str:
 
 WRITERS: dict[str, Callable[[], str]] = {
     "headline": elastic.headline,
+    "strangers": elastic.strangers,
     "gains": gains,
     "scheduling": scheduling,
     "misbehaviour": misbehaviour,
@@ -129,6 +130,8 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "markets": markets.table,
     "economics": markets.economics,
     "collusion": collusion.table,
+    "q_learners": collusion.learners_table,
+    "scarcity": collusion.scarcity_table,
     "fleets": fleets.table,
     "each_fleet": fleets.fleet_table,
     "live_fleets": fleets.live_table,

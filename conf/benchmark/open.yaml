@@ -4,10 +4,10 @@ report: elastic
 seeds: 5
 learners:
   ppo: [agents=ppo]
-policies: [ppo_provider, pricing_rule, always_on, hpa, least_requests, paper, random]
+policies: [ppo_provider, pricing_rule, always_on, hpa, least_requests, paper, random, "constant:4-1-4"]  # the last is the best at the flat price
 tasks:
   default:
     question: Which GPUs should run, and at what price, while demand rises and falls?
     set: [env=wwwserve, market=open]
-    best_constant: "constant:4-1-4"  # the best at the flat price
+    best_constant: "constant:4-1-2-0"  # python -m benchmarks.elastic tune open
     episodes: 128
