@@ -83,7 +83,7 @@ def test_the_manuals_new_observation_entry_is_seen_and_older_policies_still_play
     file.write_text(re.sub(r"out\[PRICE_AT.runway.*\n", rf"\g<0>    {value}\n", text))
     program = """
 from wwwserve import market_v4, play
-env = market_v4.parallel_env("tiny")
+env = market_v4.parallel_env("tiny", decision_interval_s=20)
 for policy in ("ppo_provider", "ppo_elastic", "pricing_rule"):
     seen = env.step(next(iter(play(policy, env))))[0]["provider_0"]
     assert seen.shape == (107,) and seen[-1] > 0
