@@ -178,7 +178,7 @@ def test_commands_name_modules_that_exist(page: str) -> None:
 def test_every_page_is_found_from_the_index_and_in_the_site() -> None:
     pages = {path.relative_to(DOCS).as_posix() for path in DOCS.rglob("*.md")}
     assert pages - {"index.md"} <= {link.partition("#")[0] for link in LINK.findall(prose("docs/index.md"))}
-    assert pages == set(re.findall(r'"([\w/]+\.md)"', (ROOT / "zensical.toml").read_text(encoding="utf-8")))
+    assert pages == set(re.findall(r'"([\w/]+\.md)" }', (ROOT / "zensical.toml").read_text(encoding="utf-8")))
 
 
 @pytest.mark.e2e
