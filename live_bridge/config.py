@@ -22,6 +22,7 @@ from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
 from wwwserve.market.autoscaler.state import NO_LIMITS
 from wwwserve.market.market_config import MarketConfig, Positive, Range, Seconds
 from wwwserve.market.profile import EngineProfile
+from wwwserve.reserve_model import FORMULA, LEARNED, ReserveModel, load_reserve
 
 DEFAULTS = "conf/live/node.yaml"
 NETWORK = re.compile(r"[A-Za-z0-9._-]{1,64}")
@@ -190,6 +191,7 @@ class CapacitySettings:
     miss_cost: Annotated[float, Range(1e-18, 1e18, "in the currency of cost_per_hour")] | None = None
     markup: Annotated[float, Range(0.0, 1.0, "")] | None = None
     headroom: Annotated[float, Range(0.1, 100.0, "ratio")] | None = None
+    reserve: str | None = None
 
     def __post_init__(self) -> None:
         target = self.target_attainment
@@ -203,6 +205,8 @@ class CapacitySettings:
             )
         if self.headroom and not self.target:
             raise ValueError(f"headroom needs a target, got {self.headroom:g}; set target_attainment, or leave it out")
+        if self.reserve and not self.target:
+            raise ValueError(f"reserve needs a target, got {self.reserve}; set target_attainment, or leave it out")
         if self.miss_cost is not None and self.miss_worth_s:
             raise ValueError(f"miss_cost must be left out where miss_worth_s is set, got {self.miss_cost:g}; keep one of them")
 
@@ -210,6 +214,10 @@ class CapacitySettings:
     def target(self) -> float:
         """The target in force; 0 = none."""
         return self.target_attainment or (0.0 if self.miss_worth_s or self.miss_cost else TARGET_ATTAINMENT)
+
+    def load_reserve(self) -> ReserveModel | None:
+        """An owner who has only set the formula's `headroom` keeps the formula."""
+        return load_reserve("capacity.reserve", self.reserve or (FORMULA if self.headroom else LEARNED))
 
     @property
     def default_policy(self) -> str:
@@ -555,6 +563,8 @@ def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettin
     settings = replace(settings, market=node_market(settings, chosen).name)
     terms = validate(MarketConfig, *load("market", settings.market))
     settings = replace(settings, capacity=_capacity_of(settings, terms, chosen))
+    if settings.capacity.reserve:
+        settings.capacity.load_reserve()  # refuse a wrong folder before an engine starts, or a reload takes effect
     if "policy" not in chosen:
         settings = replace(settings, policy=_default_policy(settings, terms))
     if "decision_interval_s" not in chosen and (settings.may_release or settings.capacity.miss_cost):

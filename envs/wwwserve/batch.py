@@ -20,6 +20,7 @@ from numpy.typing import NDArray
 from wwwserve.conf import ConfigError, import_named
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs import memory, tables
+from wwwserve.envs.reserve import ReserveSizer
 from wwwserve.envs.scenario import Scenario, check, warn_if_superseded
 from wwwserve.envs.state import NETWORK_SIM, REQUEST_LOG, REWARD_TERMS, STATE, STEP_TRADE, World, allocate
 from wwwserve.envs.step import PARTS, first_illegal_action, replace_masked, reset_networks, step_networks
@@ -36,6 +37,7 @@ from wwwserve.market.protocol import SPARE
 from wwwserve.market.quote_function import Offer, QuoteError, QuoteFunction, UserFunction, checked_call, compile_function
 from wwwserve.market.quotes import QuoteFeatures
 from wwwserve.market.rng import derive_key
+from wwwserve.reserve_model import load_reserve
 from wwwserve.reward_parts import RewardParts
 
 COUNTERS = ("offers_made", "offers_accepted", "offers_received", "offers_declined", "duels_won", "duels_lost")
@@ -125,6 +127,8 @@ class BatchedMarket:
         rules: list[Any] = [reset_networks, step_networks, first_illegal_action]
         self._reset_networks, self._step_networks, self._first_illegal_action = map(compile_rule, rules) if compiled else rules
         self._replace_masked = compile_rule(replace_masked) if compiled else replace_masked
+        self._reserve = load_reserve("env.limits.reserve", scenario.limits.reserve)
+        self._sizer = ReserveSizer(networks * self.providers, is_compiled=compiled) if self._reserve else None
         function = scenario.reward.function
         self._reward_function = (
             import_named("env.reward.function", function) if function and isinstance(function, str) else function
@@ -326,6 +330,8 @@ class BatchedMarket:
         else:
             for done in [self._pool.submit(self._step_share, first, last, flat) for first, last in self._shares]:
                 done.result()
+        if self._sizer and self._reserve:
+            self._sizer.size(self.world, self._reserve)
         self._warn_of_full_tables()
         if self._watches_caches:
             self._warn_of_full_caches()

@@ -24,6 +24,7 @@ def set_limits(world: SimTables, index: int, spec: ProviderSpec) -> None:
     if setting.front_door == 0:
         node.target = setting.target_attainment
         node.headroom = setting.floor_headroom
+        node.keeps_headroom = int(node.headroom != reserve.HEADROOM)
 
 
 @jit

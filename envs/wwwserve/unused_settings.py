@@ -5,7 +5,9 @@ from collections.abc import Iterator
 from wwwserve.conf.unused import Unused
 from wwwserve.envs.scenario import Group, Scenario
 from wwwserve.market.action import TIER_NAMES
+from wwwserve.market.autoscaler.reserve import HEADROOM
 from wwwserve.market.market_config import MarketConfig
+from wwwserve.reserve_model import FORMULA
 
 _DUELS = ("market.*judge*", "market.*slash_per_mille", "market.duel_timeout_s", "env.max_duels", "env.duel_slots")
 _VOTES = ("env.*.coalition", "env.low_effort.quality")
@@ -29,6 +31,8 @@ def unused_settings(env: Scenario, market: MarketConfig) -> Iterator[Unused]:
         yield ("env.mix_s",), "where each provider has one workload; add another to env.providers.N.workloads"
     for name in env.workloads.keys() - {name for group in env.providers for name in group.workloads}:
         yield (f"env.workloads.{name}",), f"while no provider has this workload; add {name} to env.providers.N.workloads"
+    if env.limits.reserve != FORMULA and env.limits.headroom == HEADROOM:
+        yield ("env.limits.headroom",), "on a learned reserve at its default; any other value is a lower bound"
     if env.reward.function:
         yield ("env.reward.credit", "env.reward.token_cost"), "on the rewards of env.reward.function; apply the weight there"
     for index, group in enumerate(env.providers):

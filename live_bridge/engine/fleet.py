@@ -20,12 +20,15 @@ from live_bridge.engine.driver import EngineDriver
 from live_bridge.engine.learner import ProfileLearner, learns
 from live_bridge.engine.monitor import EngineMonitor, Job, monitor_of
 from live_bridge.engine.pool import EnginePool
+from live_bridge.engine.reserve import LearnedReserve
 from live_bridge.engine.state_file import StateFile
 from live_bridge.engine.states import SERVING, Wanted
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
+from live_bridge.observability.capacity import capacity_report
 from live_bridge.scheduler import events as on
+from live_bridge.scheduler.engines import OwnEngine
 from live_bridge.scheduler.periodic import every
 from wwwserve.conf import suggest
 from wwwserve.market.action import TIER_NAMES
@@ -34,6 +37,7 @@ from wwwserve.market.autoscaler.reserve import HEADROOM
 from wwwserve.market.autoscaler.state import HOUR_S
 from wwwserve.market.capacity import LOT_SPREAD
 from wwwserve.market.queues import NONE
+from wwwserve.reserve_model import FORMULA
 
 LOG = logging.getLogger(__name__)
 _POLL_S = 0.05
@@ -59,6 +63,7 @@ class EngineManager:
         self._capacity, self._shared_gpus = node.settings.capacity, node.settings.shared_gpus
         self._state_file = StateFile(Path(node.settings.data_dir))
         self._description = DescriptionFile(Path(node.settings.data_dir))
+        self._reserve = LearnedReserve(node.runner, Path(node.settings.data_dir), self._tell)
         self._told: dict[int, on.EngineConfigured] = {}
         self._alias_errors: list[str] = []
         self._bill = Bill()
@@ -86,6 +91,10 @@ class EngineManager:
             raise UserError("\n".join(errors))
         self._set_limits(self._node.settings)
         self._run(self.engines, self._node.settings)
+        self._reserve.restore(self._providers())
+
+    def _providers(self) -> dict[str, OwnEngine]:
+        return {engine.settings.label: engine.provider for engine in self.engines}
 
     async def until_one_is_launched(self) -> None:
         """Wait for the first engine, if the node launches all that should run.
@@ -148,8 +157,18 @@ class EngineManager:
             reserve_headroom=capacity.headroom or HEADROOM,
             own_tiers=[TIER_NAMES.index(settings.service_tier)] if settings.limits.reject_late else [],
             wakes_for_peers=True,
+            keeps_headroom=capacity.headroom is not None,
             needs_evidence=bool(self._node.settings.admission),
         )
+        self._reserve.model = capacity.load_reserve() if limits.reserve_target else None
+        if capacity.reserve not in {None, FORMULA} and not limits.reserve_target:
+            self._tell("capacity.reserve has no effect: only a provider that trades has one; set market=open", logging.WARNING)
+        if capacity.headroom and capacity.headroom < 1.0:
+            self._tell(
+                f"capacity.headroom is a factor, so {capacity.headroom:g} runs less capacity than the demand needs; "
+                f"for {100.0 * capacity.headroom:g} % more, write {1.0 + capacity.headroom:g}",
+                logging.WARNING,
+            )
         self._runner.dispatch(limits)
 
     def _run(self, added: list[EngineController], settings: NodeSettings) -> None:
@@ -268,6 +287,7 @@ class EngineManager:
         self.describe()
         self._check_target()
         self._check_objectives()
+        self._reserve.tick(self._providers())
         self._state_file.save(self.engines)
         for engine in [engine for engine in self.engines if engine.settings.can_restart]:
             await engine.driver.tidy()
@@ -340,11 +360,13 @@ class EngineManager:
 
     def report(self) -> dict[str, Any]:
         """Return the engines' part of GET /status; costs are in the currency of `cost_per_hour`."""
-        target = self._runner.scheduler.guard.limits.target_attainment
+        guard = self._runner.scheduler.guard
+        target = guard.limits.target_attainment
         return {
             "engines": [*map(_report, self.engines)],
             "cost": asdict(self._bill) | {"dry_run": self._capacity.dry_run},
             "target": {"attainment": target, "note": self._target_note} if target else None,
+            "capacity": capacity_report([*self._providers().values()], guard.fleets, self._reserve.fallback),
             "miss_cost": self._capacity.miss_cost,
         }
 

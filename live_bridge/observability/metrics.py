@@ -68,6 +68,11 @@ _OF_ENGINES = (
     (CounterMetricFamily, "starts", "starts", "Starts of an engine by the node, also failed and aborted ones."),
     (CounterMetricFamily, "failures", "failures", "Failed starts and stops, and crashes of an engine that the node restarts."),
 )
+_OF_CAPACITY = {
+    "demand": "Capacity that the current demand takes, in average engines of the market or the fleet.",
+    "required": "Capacity that the market's reserve or the fleet's floor requires, likewise.",
+    "running": "Capacity that serves or starts, likewise.",
+}
 
 
 class Usage(NamedTuple):
@@ -143,6 +148,11 @@ class _Engines(Collector):
             family = kind(f"wwwserve_engine_{name}", meaning, labels=("engine",))
             for engine in engines:
                 family.add_metric((engine["name"],), engine.get(key, 0))
+            families.append(family)
+        for key, meaning in _OF_CAPACITY.items():
+            family = GaugeMetricFamily(f"wwwserve_capacity_{key}_engines", meaning, labels=("scope", "models"))
+            for row in self.report.get("capacity", ()):
+                family.add_metric((row["scope"], ",".join(row["models"])), row[key])
             families.append(family)
         spent = CounterMetricFamily("wwwserve_engine_cost", "Cost of all engines by cost_per_hour.", cost.get("spent", 0.0))
         always_on = CounterMetricFamily("wwwserve_engine_always_on_cost", "The same without releases.", cost.get("always_on", 0.0))

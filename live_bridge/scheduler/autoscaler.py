@@ -3,13 +3,13 @@
 import math
 import statistics
 from collections.abc import Sequence
-from dataclasses import replace
 
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.engines import OwnEngine
+from live_bridge.scheduler.replayed_limits import limits_in_force
 from live_bridge.scheduler.tables import SELF
 from wwwserve.market import capacity, payment, power, protocol
-from wwwserve.market.autoscaler import decide, demand, reasons, reserve, state
+from wwwserve.market.autoscaler import decide, demand, forecast, reasons, reserve, state
 from wwwserve.market.autoscaler.state import NO_LIMITS, FleetState
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.membership import Member
@@ -60,6 +60,7 @@ class Autoscaler:
         for node in self.all.node:  # gossip does not tell the models of one node apart
             node.target = self.limits.reserve_target if len(self.all.replicas) <= 1 and not node.on_demand else 0.0
             node.headroom = self.limits.reserve_headroom
+            node.keeps_headroom = int(self.limits.keeps_headroom)
             if not node.target:
                 node.in_reserve = node.must_start = 0
         unused, self.fleets = self.fleets, []
@@ -135,7 +136,8 @@ class Autoscaler:
             self._keep_reserve(engine, now)
         if self.limits.is_provider:
             self._begin_episode(span_s, now)
-            self.fleets = [fleet._replace(limits=self._limits_in_force(fleet, now)) for fleet in self.fleets]
+        if self.limits.is_provider and not self.limits.reserve_target:
+            self.fleets = [one._replace(limits=limits_in_force(self.limits, self._engines, one.demand, now)) for one in self.fleets]
         if not self._is_left_to_policy:
             decide.relieve_queues(self.all, since_s=now - span_s, now=now)
         for fleet in self.fleets if span_s > 0.0 else ():
@@ -149,16 +151,8 @@ class Autoscaler:
     def wake(self, engine: OwnEngine, now: float) -> None:
         """Start a released engine for a peer's next requests. Offers are free, so this pauses if no work follows."""
         if engine.node.power == RELEASED and not engine.gpu and now >= engine.next_wake_s:
-            engine.next_wake_s = now + engine.node.start_s + reserve.IDLE_S
+            engine.next_wake_s = now + engine.node.start_s + forecast.IDLE_S
             self.propose(engine, reasons.SOUGHT, now)
-
-    def _limits_in_force(self, fleet: FleetState, now: float) -> on.LimitsConfigured:
-        """Replay the default node of release 0.6.0, whose target only watched for misses while several peers traded."""
-        engine, *others = self._engines
-        is_default = not others and engine.world.terms[0].payment_rule and self.limits == replace(self.limits, **NO_LIMITS)
-        if is_default and not self.limits.reserve_target and demand.trusts_market(fleet.demand, engine.node, now):
-            return replace(self.limits, target_attainment=0.0)
-        return self.limits
 
     def sellers(self, now: float) -> list[Member]:
         """Return the peers to count on. It is only known whether one has any of the node's models, so all engines need the same."""
@@ -180,8 +174,7 @@ class Autoscaler:
     def _is_left_to_policy(self) -> bool:
         """Whether the node is one provider as in the simulator, for which a waiting request does not commit the engine at once."""
         fleet = self.fleet_of(self._engines) or self.all
-        is_simulated = not fleet.limits.target_attainment or fleet.node[0].target > 0.0
-        return fleet.is_provider and is_simulated and len(self._engines) == 1
+        return fleet.is_provider and len(self._engines) == 1 and not state.has_floor(fleet)
 
     @property
     def awaits_demand(self) -> bool:
@@ -209,8 +202,8 @@ class Autoscaler:
         elif before == RELEASED and engine.gpu:
             return []  # it waits for its turn
         elif before == RELEASED:
-            if node.withdrawn and is_needed and not self._is_left_to_policy:
-                self.propose(engine, reasons.WAITING, now)
+            if not self._is_left_to_policy:
+                decide.start_for_queue(self.fleet_of([engine]) or self.all, engine.index, may_buy=False, now=now)
             self._keep_reserve(engine, now)
             if not node.withdrawn or (is_needed and not node.target) or self.limits.is_dry_run:
                 power.begin_start(node, ready_s=math.inf, now=now)

@@ -122,18 +122,12 @@ class OwnEngine:
     def quote(self, record: Any, now: float) -> tuple[float, float]:
         return placement.bid(self.world, SELF, record, bool(self.load.running), now)
 
-    def crowds_out(
-        self, record: Any, slo_s: Sequence[float], sellers: Sequence[membership.Member], tiers: Sequence[int] = ()
-    ) -> bool:
-        """Return whether a peer's request would leave no room for own users, present or in `tiers`, whom no seller would serve."""
-        node, profile = self.node, self.load.profile
-        for tier in range(TIERS):
-            output = node.shape_output[tier] or (node.tier_output[tier] if tier in tiers else 0.0)
-            is_expected = tier in tiers and output * decode_s(profile, 1, 1) < capacity.BUDGET * slo_s[tier]
-            is_unserved = (is_expected or node.tier_rate[tier] > pricing.IDLE_RATE) and not any(row.hosts[tier] for row in sellers)
-            if is_unserved and capacity.would_violate_own_slo(node, self.load.record, profile, record, output, slo_s[tier]):
-                return True
-        return False
+    def protected_output(self, tier: int, slo_s: float, sellers: Sequence[membership.Member], *, is_expected: bool) -> float:
+        """Return the answer length of a tier's local users, present or expected, if no seller would serve them; otherwise 0."""
+        output: float = self.node.shape_output[tier] or (self.node.tier_output[tier] if is_expected else 0.0)
+        is_attainable = output * decode_s(self.load.profile, 1, 1) < capacity.BUDGET * slo_s
+        has_users = (is_expected and is_attainable) or self.node.tier_rate[tier] > pricing.IDLE_RATE
+        return output if has_users and not any(row.hosts[tier] for row in sellers) else 0.0
 
     @contextmanager
     def at_market_cost(self) -> Iterator[None]:

@@ -318,6 +318,23 @@ class LimitsConfigured:
     own_tiers: Sequence[int] | None = None  # protected even before their first request; None = as up to release 0.6.0
     wakes_for_peers: bool = False  # for offers whose deadline a start would miss
     needs_evidence: bool = False  # admission control follows `EngineProgress`; False = as up to release 0.7.0
+    keeps_headroom: bool = False  # as in the provider's record
+
+
+@dataclass(slots=True)
+class ReserveSized:
+    """The outputs of the learned reserve; without any, the formula applies."""
+
+    engine: int
+    outputs: Sequence[float]
+
+
+@dataclass(slots=True)
+class ReserveRestored:
+    """The history of the learned reserve from before a restart."""
+
+    engine: int
+    history: dict[str, Any]
 
 
 @dataclass(slots=True)
@@ -423,7 +440,7 @@ Event = (
     | EngineStopped | EngineOverdue | PaymentRuleLoaded | PurchaseBlocked | EngineBusy | AdmissionDue | EngineProgress
     | PolicyQueried | PolicyDecided | FallbackActive | QuoteRequested | QuotesReceived | QuoteFunctionLoaded
     | GossipRound | PeersUpdated | PeersHeard | PeerUnresponsive | PeerLeaving | PeerEvicted
-    | BalancesUpdated | VoteReceived | DuelFinished | Message
+    | BalancesUpdated | VoteReceived | DuelFinished | ReserveSized | ReserveRestored | Message
 )  # fmt: skip
 
 

@@ -8,7 +8,7 @@ from live_bridge.scheduler.autoscaler import Autoscaler
 from live_bridge.scheduler.engines import TIE_BREAK, OwnEngine, OwnEngines
 from live_bridge.scheduler.tables import SELF
 from wwwserve.market import admission, engine_model, pacing, protocol, provider
-from wwwserve.market.autoscaler import decide, placement, reasons
+from wwwserve.market.autoscaler import decide, learned, placement, reasons
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.queues import NONE, push_front, send
 
@@ -39,6 +39,11 @@ class Placement:
                 load.read(0, 0, 0.0)
                 protocol.admit_to_engine(engine.world, SELF, now)
                 return []
+            case on.ReserveSized(_, outputs):
+                learned.apply_outputs(node, outputs, now)
+            case on.ReserveRestored(_, history):
+                for name, saved in history.items():
+                    setattr(node, name, copy(saved))
             case on.EngineSize(kv_blocks, context_tokens):
                 load.profile.kv_blocks, engine.context_tokens = kv_blocks, context_tokens
                 self.world.net[0].max_prompt = max(one.context_tokens for one in self.engines)

@@ -720,7 +720,7 @@ class Scheduler:
         taken = may_vote if offer.is_vote else protocol.consider_offer(w, SELF, r, now)
         if not taken and offer.is_only_here and self._has_room(r, now, has_deadline=offer.has_deadline):
             taken, node.offers_declined = True, node.offers_declined - 1
-        if taken and self._crowds_out(r, offer, now):
+        if taken and self._would_violate_own_slo(r, offer, now):
             taken = False
             node.offers_declined += 1
         if not taken:
@@ -741,7 +741,7 @@ class Scheduler:
         count_queued(node, record, 1)
         return [*out, on.Accept(offer.request)]
 
-    def _crowds_out(self, r: int, offer: on.OfferReceived, now: float) -> bool:
+    def _would_violate_own_slo(self, r: int, offer: on.OfferReceived, now: float) -> bool:
         """Protect the own users where `quotes.admits_peer` cannot: without a reserve, or against a peer that lacks the model."""
         limits, engine, record = self.guard.limits, self.placement.engine_of(r), self.world.request[r]
         if not limits.protects_users or offer.is_vote or (engine.node.target and not offer.is_only_here):
@@ -750,7 +750,9 @@ class Scheduler:
         others = [row for row in sellers if row is not self.world.row[record.origin]]
         answered = (tier for tier in range(TIERS) if self.node.tier_answers[tier])
         tiers = [] if limits.own_tiers is None else [*limits.own_tiers, *answered]
-        return engine.crowds_out(record, self.config.slo_s, others, tiers)
+        slo_s = self.config.slo_s
+        outputs = [engine.protected_output(tier, slo_s[tier], others, is_expected=tier in tiers) for tier in range(TIERS)]
+        return capacity.would_violate_own_slo(engine.node, engine.load.record, engine.load.profile, record, outputs, slo_s)
 
     def _has_room(self, r: int, now: float, *, has_deadline: bool) -> bool:
         """Return whether the engine has a place for a request and would answer in time, whatever levels the policy has chosen."""

@@ -31,7 +31,9 @@ from wwwserve.conf.validation import warn_once
 from wwwserve.former_names import grown_from
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
+from wwwserve.market.autoscaler.reserve import HEADROOM
 from wwwserve.market.autoscaler.state import NO_LIMITS
+from wwwserve.reserve_model import LEARNED
 
 FAKE_TIME_SCALE = 20.0
 """Default market seconds per wall-clock second with fake engines."""
@@ -53,7 +55,7 @@ BESIDE = {"VLLM_ENABLE_V1_MULTIPROCESSING": "0"}
 OF_ENGINES = {"profiles": "profile", "costs_per_hour": "cost_per_hour"}
 """Settings of `wwwserve record`, and those of an entry of --engines that they list."""
 OF_LIMITS = {
-    **{key: f"capacity.{key}" for key in ("target_attainment", "headroom", *NO_LIMITS)},
+    **{key: f"capacity.{key}" for key in ("target_attainment", "headroom", "reserve", *NO_LIMITS)},
     "learn_profile": "engine.learn_profile",
     "admission": "limits.admission",
     "reject_set_back": "limits.reject_set_back",
@@ -262,9 +264,12 @@ def _limits_of_serve(env: dict[str, Any], given: dict[str, str]) -> list[str]:
     has_other_goal = {"node.capacity.miss_worth_s", "node.capacity.miss_cost"} & given.keys() and "target_attainment" not in limits
     if env.get("front_door") or has_other_goal or given.get("env.limits.target_attainment") == "null":
         return []
+    has_own_limits = (env.get("limits") or {}).get("target_attainment")
+    if not (has_own_limits or "headroom" in limits or "env.limits.headroom" in given):
+        limits.setdefault("reserve", LEARNED)
     if "target_attainment" in limits:
         limits.setdefault("min_running", "1")
-    elif not (env.get("limits") or {}).get("target_attainment"):
+    elif not has_own_limits:
         limits["target_attainment"] = str(TARGET_ATTAINMENT)
     return [f"env.limits.{key}={value}" for key, value in limits.items() if f"env.limits.{key}" not in given]
 
@@ -387,6 +392,8 @@ def _limits_of(spec: ProviderSpec, episode: Episode) -> dict[str, Any]:
     settings = {OF_LIMITS.get(key, key): value for key, value in limits.items()}
     if "target_attainment" in limits:
         settings |= {"capacity.miss_cost": episode.reward.miss_cost, "capacity.markup": spec.markup}
+    if "reserve" in limits and limits["headroom"] == HEADROOM:  # on a node, it would count as the owner's lower bound
+        del settings["capacity.headroom"]
     return settings
 
 

@@ -71,13 +71,21 @@ def has_users(node: Provider, tier: int) -> bool:
 
 @jit
 def would_violate_own_slo(
-    node: Provider, engine: Engine, profile: EngineProfile, request: Request, output: float, slo_s: float
+    node: Provider, engine: Engine, profile: EngineProfile, request: Request, outputs: Sequence[float], slo_s: Sequence[float]
 ) -> bool:
-    """Whether one more of the peers' requests would make the batch too slow for an own answer of `output` tokens."""
+    """Whether one more of the peers' requests would make the batch too slow for local users.
+
+    outputs   tokens of their answers by tier; 0 = the tier needs no protection
+    """
+    if node.delegated_in <= 0 or max(outputs) == 0.0:
+        return False
     added = engine.waiting + node.queued - node.yielding + 1
     step_s: float = decode_s(profile, engine.running + added, engine.kv_tokens + added * request.prompt_tokens)
     step_s += (node.delegated_in + 1) * prefill_s(profile, 0.0, request.prompt_tokens) / max(request.forecast_tokens, 1)
-    return node.delegated_in > 0 and output * step_s > BUDGET * slo_s
+    for tier in range(TIERS):
+        if outputs[tier] * step_s > BUDGET * slo_s[tier]:
+            return True
+    return False
 
 
 @jit

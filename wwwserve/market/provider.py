@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import Annotated
 
 from wwwserve.market.action import FIXED_PRICE, PARTICIPATION_FIELDS, PRICE_LEVELS, TIERS, Participation
+from wwwserve.market.autoscaler.reserve_state import Reserve
 from wwwserve.market.decoding import Engine
 from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s, estimate_completion_after_s, estimate_queue_delay_s, kv_cache_usage
 from wwwserve.market.jit import dtype_of, hot, jit
@@ -142,29 +143,6 @@ class Admission:
     sampled_s: float
     set_back_s: float  # when a request was last set back
     timely_start_s: float  # when a request that was not set back last started
-
-
-class Reserve:
-    """The part of a provider's record that autoscaler/reserve.py keeps; all zero unless it trades under a target."""
-
-    target: float  # for attainment
-    headroom: float
-    in_reserve: int  # 1: it may neither release its engine nor stop selling
-    must_host: Annotated[list[int], TIERS]  # 1: while it is in the reserve
-    must_start: int
-    trusted_pace_s: float  # duration of a reference step at the start, or when its engine last proved slower
-    slow_until_s: float  # until when its caution stays at the maximum after that
-    caution: float  # doublings of the reserve, after misses of its own users
-    reserve_s: float  # time of the latest survey
-    market_age_s: float  # for which the market has had demand; 0 = it is idle
-    market_idle_s: float  # since the demand last showed a request
-    latest_tps: float  # demand of all
-    fast_tps: float  # and two averages of it
-    slow_tps: float
-    peak_needed_tps: float  # recent peak of the reserve
-    gap_s: float  # for which the engines that serve or start have fallen short of it
-    released_seen: int  # engines of the market that are withdrawn
-    settled_s: float  # when that number changed
 
 
 class Provider(Participation, Capacity, InFleet, Trade, Admission, Reserve):

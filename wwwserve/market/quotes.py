@@ -405,6 +405,12 @@ def _is_serving(world: Tables, host: int) -> bool:
 
 
 @jit
+def _protected_output(node: provider.Provider, tier: int) -> float:
+    is_only_host = node.sellers[tier] == 0 and node.tier_slo_s[tier] > 0.0 and capacity.has_users(node, tier)
+    return node.shape_output[tier] if is_only_host else 0.0
+
+
+@jit
 def admits_peer(world: Tables, host: int, request: Request, now: float) -> bool:
     """Whether the owner's limits leave room for a peer's request. Own users who were set back come before new conversations."""
     node, engine, profile = world.node[host], world.engine[host], world.profile[host]
@@ -414,13 +420,8 @@ def admits_peer(world: Tables, host: int, request: Request, now: float) -> bool:
     if node.admission:
         has_backlog = provider.up_to(node.tier_set_back, request.tier) > 0 and warm_host(request) != host
         return not has_backlog and pacing.has_room_for_peer(node, engine, profile, request, now)
-    for tier in range(TIERS):
-        is_only_host = node.sellers[tier] == 0 and node.tier_slo_s[tier] > 0.0 and capacity.has_users(node, tier)
-        if is_only_host and capacity.would_violate_own_slo(
-            node, engine, profile, request, node.shape_output[tier], node.tier_slo_s[tier]
-        ):
-            return False
-    return True
+    outputs = _protected_output(node, 0), _protected_output(node, 1), _protected_output(node, 2)
+    return not capacity.would_violate_own_slo(node, engine, profile, request, outputs, node.tier_slo_s)
 
 
 @jit

@@ -41,6 +41,7 @@ def node_settings(fleet: Fleet, row: Row) -> dict[str, Any]:
     """A dry run that the operator has set stays one."""
     settings = merge(row.fleet_of(fleet).node_settings, {"policy": row.policy, "capacity": {"target_attainment": fleet.target}})
     settings["capacity"].pop("miss_worth_s", None)
+    settings["capacity"].pop("reserve", None)
     settings["capacity"].pop("miss_cost", None)  # it would make the node a provider, which the twin is not
     if row.policy != "always_on":
         settings["decision_interval_s"] = INTERVAL_S

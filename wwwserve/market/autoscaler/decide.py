@@ -4,13 +4,14 @@ import math
 from collections.abc import MutableSequence, Sequence
 
 from wwwserve.market import pricing
-from wwwserve.market.action import LEVELS, TIERS
-from wwwserve.market.autoscaler import demand, reasons, reserve, state
+from wwwserve.market.action import LEVELS
+from wwwserve.market.autoscaler import demand, reasons, routing, state
+from wwwserve.market.autoscaler.reserve_state import DEFERRED_PATIENCE
 from wwwserve.market.autoscaler.state import HOUR_S, FleetState, Limits, Outcomes
 from wwwserve.market.jit import jit
 from wwwserve.market.power import RELEASE, START
-from wwwserve.market.provider import RELEASED, STARTING, Provider, up_to
-from wwwserve.market.queues import NONE
+from wwwserve.market.provider import RELEASED, STARTING, Provider
+from wwwserve.market.queues import NONE, Request
 
 KEEP_S = 60.0
 """Time for which an engine is kept after its start, and after the node's: the policy has to see the demand first."""
@@ -55,7 +56,7 @@ def verdict(fleet: FleetState, index: int, proposal: int, now: float) -> int:
     if node.lacks_sellers == 1:
         return reasons.NO_SELLER
     # 5. ceiling
-    if demand.is_needless(fleet, node):
+    if demand.has_no_demand(fleet, node):
         return reasons.NO_DEMAND
     # 6. policy
     return proposal
@@ -136,6 +137,25 @@ def start_all(fleet: FleetState, reason: int, now: float) -> None:
 
 
 @jit
+def _patience_s(node: Provider, request: Request) -> float:
+    """A start cannot save a deferred request, so under the learned reserve it waits longer for a seller."""
+    is_patient = request.set_back == 1 and node.is_learned == 1 and not node.disabled & DEFERRED_PATIENCE
+    return max(node.slo_s, _PATIENCE_S) if is_patient else _PATIENCE_S
+
+
+@jit
+def start_for_queue(fleet: FleetState, index: int, may_buy: bool, now: float) -> None:
+    """Commit a withdrawn engine for which a request waits. A provider that may buy first offers it to peers for a while."""
+    node = fleet.node[index]
+    if node.withdrawn == 0 or node.queue_head == NONE:
+        return
+    head = fleet.request[node.queue_head]
+    has_no_seller = node.power == RELEASED and (node.peers_alive == 0 or head.origin != index)
+    if not may_buy or has_no_seller or now - head.arrival_s >= _patience_s(node, head):
+        decide(fleet, index, reasons.WAITING, now)
+
+
+@jit
 def relieve_queues(fleet: FleetState, since_s: float, now: float) -> None:
     """Start one more engine for each queue whose head has waited since `since_s`, unless one is starting."""
     for index in fleet.members:
@@ -209,15 +229,8 @@ def keep_reserve(fleet: FleetState, index: int, now: float) -> None:
     node = fleet.node[index]
     if node.withdrawn == 1 and node.must_start == 1:
         decide(fleet, index, reasons.RESERVE, now)
-    elif node.withdrawn == 1 and node.queue_head != NONE:
-        head = fleet.request[node.queue_head]
-        has_no_alternative = node.power == RELEASED and (node.peers_alive == 0 or head.origin != index)
-        if has_no_alternative or now - head.arrival_s >= _PATIENCE_S:
-            decide(fleet, index, reasons.WAITING, now)
-    if node.in_reserve == 1 and node.paper_rules == 0:
-        hosts_nothing = up_to(node.hosts, TIERS - 1) == 0
-        for tier in range(TIERS):
-            node.hosts[tier] = 1 if hosts_nothing else max(node.hosts[tier], node.must_host[tier])
+    start_for_queue(fleet, index, may_buy=True, now=now)
+    routing.keep_selling(node)
 
 
 @jit
@@ -281,31 +294,11 @@ def level_in_force(node: Provider, level: int) -> int:
 
 
 @jit
-def _keep_level(mask: MutableSequence[int], head: int, count: int, kept: int) -> None:
-    if count > 0 and mask[head * LEVELS + kept] == 1:
-        for level in range(count):
-            mask[head * LEVELS + level] = int(level == kept)
-
-
-@jit
-def _keep_levels_of_always_on(mask: MutableSequence[int]) -> None:
-    """Other levels of forward, commit and price steer requests away from the best quote."""
-    prices = len(mask) - 3 * LEVELS
-    _keep_level(mask, 1, LEVELS, 1)
-    _keep_level(mask, 2, LEVELS, LEVELS - 1)
-    _keep_level(mask, 3, prices, prices // 2)
-
-
-@jit
 def write_mask(mask: MutableSequence[int], fleet: FleetState, index: int, now: float) -> None:
     """Forbid a release that `decide` would refuse, and all but the start of a released engine that has to run."""
     node = fleet.node[index]
     if node.online == 1 and node.target > 0.0:
-        mask[LEVELS] = 1 - mask[LEVELS + 1]  # it may not refuse to buy
-        for level in range(LEVELS):
-            mask[level] = int(reserve.may_accept(node, level))
-        if reserve.is_cautious(node) and node.in_reserve == 1 and node.withdrawn == 0:
-            _keep_levels_of_always_on(mask)
+        routing.write_mask(mask, node)
     if node.online == 0 or node.releasable == 0:
         return
     reason = verdict(fleet, index, reasons.POLICY_RELEASE, now)

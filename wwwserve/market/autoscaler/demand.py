@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from wwwserve.market import capacity, pricing
 from wwwserve.market.action import TIERS
-from wwwserve.market.autoscaler import reserve, state
+from wwwserve.market.autoscaler import forecast, state
 from wwwserve.market.autoscaler.state import HOUR_S, MINUTES, RECENT_MINUTES, FleetDemand, FleetState, Limits
 from wwwserve.market.decoding import BLOCK_TOKENS
 from wwwserve.market.engine_model import decode_s, prefill_s
@@ -35,7 +35,7 @@ _MARGIN_EXPONENT = 0.2
 """Of the worth of a miss in the floor: 32x the worth doubles it."""
 _EXCESS_MISSES = 5.0
 """Beyond the allowed ones, with all engines serving, that show a target to be out of reach. One is forgotten each minute."""
-_MAX_CAUTION_TO_BUY = 1.0
+MAX_CAUTION_TO_BUY = 1.0
 """Peers count as capacity until misses have doubled their worth: what they publish is not verified."""
 _FULL = 0.99
 """KV usage from which a peer has no room."""
@@ -223,36 +223,28 @@ def peers_share(fleet: FleetState, sellers: Sequence[Member]) -> float:
     own_tps = sum(fleet.node[index].capacity_tps for index in fleet.members if fleet.node[index].down == 0)
     tiers = [tier for tier in range(TIERS) if fleet.demand.tier_rate[tier] > pricing.IDLE_RATE or fleet.demand.arrivals[tier]]
     is_covered = all(any(row.hosts[tier] for row in sellers) for tier in tiers)
-    if not own_tps or not is_covered or fleet.demand.caution >= _MAX_CAUTION_TO_BUY:
+    if not own_tps or not is_covered or fleet.demand.caution >= MAX_CAUTION_TO_BUY:
         return 0.0
     return sum(row.capacity_tps for row in sellers if any(row.hosts[tier] for tier in tiers)) / own_tps
-
-
-def trusts_market(demand: FleetDemand, node: Provider, now: float) -> bool:
-    """Whether the limits of the training suffice for a provider's only engine: several peers trade, and have not let it down."""
-    is_busy = node.peers_alive + node.peers_withdrawn > 1 and sum(node.market_demand) > NO_DEMAND_TPS
-    return is_busy and demand.caution < _MAX_CAUTION_TO_BUY and not state.has_started(node, count=2, now=now)
 
 
 @jit
 def floor(fleet: FleetState) -> float:
     """The share of the goodput below which no policy can go."""
     demand = fleet.demand
-    if fleet.limits.target_attainment == 0.0 or not is_in_use(demand):
-        return 0.0
-    if len(fleet.members) == 1 and fleet.node[0].target > 0.0:  # the market's reserve is its floor
+    if not state.has_floor(fleet) or not is_in_use(demand):
         return 0.0
     needed = fleet.limits.floor_headroom * margin(demand, fleet.limits) * demand.recent_peak
     return math.inf if demand.is_unreachable == 1 else needed - demand.peers_share
 
 
 @jit
-def is_needless(fleet: FleetState, node: Provider) -> bool:
+def has_no_demand(fleet: FleetState, node: Provider) -> bool:
     """Under a target, no policy starts an engine without demand. A provider's has seen no idle market, and keeps none either."""
     if fleet.limits.target_attainment == 0.0:
         return False
     if node.target > 0.0:
-        return reserve.is_idle(node)
+        return forecast.is_idle(node)
     if fleet.is_provider and up_to(node.market_demand, TIERS - 1) > NO_DEMAND_TPS:
         return False
     if node.withdrawn == 1:

@@ -77,6 +77,12 @@ class FleetState(NamedTuple):
 
 
 @jit
+def has_floor(fleet: FleetState) -> bool:
+    """Whether the floor keeps a fleet's target. For a provider's only engine the reserve does, and for several engines both do."""
+    return fleet.limits.target_attainment > 0.0 and not (len(fleet.members) == 1 and fleet.node[0].target > 0.0)
+
+
+@jit
 def able_for(able: Mapping[int, Sequence[int]] | None, request: int, members: Sequence[int]) -> Sequence[int]:
     if able is None:  # numba drops the other branch only if this is an argument
         return members

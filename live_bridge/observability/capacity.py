@@ -1,0 +1,29 @@
+"""Demand, required capacity and running capacity under a target, for /status, /metrics and the dashboard."""
+
+from collections.abc import Sequence
+from typing import Any
+
+from live_bridge.scheduler.engines import OwnEngine
+from wwwserve.market.autoscaler import demand, state
+from wwwserve.reserve_model import FORMULA, LEARNED
+
+
+def capacity_report(engines: Sequence[OwnEngine], fleets: Sequence[state.FleetState], fallback: str | None) -> list[dict[str, Any]]:
+    """Return a row for the market's reserve, and one for the floor of each fleet. The unit is the goodput of an average engine."""
+    rows = []
+    if provider := next((engine for engine in engines if engine.node.target and engine.node.market_engines), None):
+        node = provider.node
+        shares = [tps / node.total_tps for tps in (node.load_tps, node.required_tps, node.running_tps)]
+        rule = LEARNED if node.is_learned else FORMULA
+        rows.append({"scope": "market", "rule": rule, "note": fallback} | _in_engines([provider], node.market_engines, shares))
+    for fleet in filter(state.has_floor, fleets):
+        members = [engine for engine in engines if engine.index in fleet.members]
+        shares = [fleet.demand.load, min(max(demand.floor(fleet), 0.0), 1.0), demand.committed_share(fleet)]
+        count = sum(not engine.node.down for engine in members)
+        rows.append({"scope": "fleet", "rule": "floor", "note": None} | _in_engines(members, count, shares))
+    return rows
+
+
+def _in_engines(engines: Sequence[OwnEngine], count: int, shares: Sequence[float]) -> dict[str, Any]:
+    amounts = {key: round(count * share, 3) for key, share in zip(("demand", "required", "running"), shares, strict=True)}
+    return {"models": sorted({model for engine in engines for model in engine.models}), "total": count, **amounts}

@@ -1,0 +1,62 @@
+"""The part of a provider's record that the market's reserve keeps; all zero unless it trades under a target."""
+
+from typing import Annotated
+
+from wwwserve.market.action import TIERS
+
+LOAD_WINDOWS_S = 60.0, 240.0, 900.0, 3600.0
+OUTCOME_WINDOWS_S = 120.0, 900.0, 7200.0
+PEAK_WINDOWS_S = 1800.0, 14400.0
+"""Time constants of the history."""
+OUTPUT_NAMES = "load", "formula", "hysteresis"
+"""What the learned reserve scales."""
+ORDER_REVERSAL, SLOW_ENGINE_HOLD, FORCED_ROUTING, MISS_FEEDBACK, DISTRUST, DEFERRED_PATIENCE = 1, 2, 4, 8, 16, 32
+"""Mechanisms, as bits of `Reserve.disabled`."""
+
+
+class History:
+    """What the learned reserve remembers. Loads are in average engines, so that they stay valid when a peer joins or leaves."""
+
+    history_s: float  # time that it covers
+    unrecorded_s: float  # since its latest entry
+    mean_load: Annotated[list[float], len(LOAD_WINDOWS_S)]
+    peak_load: Annotated[list[float], len(PEAK_WINDOWS_S)]
+    load_spread: float  # mean distance of the shortest average from that of 15 minutes
+    peak_rise: float  # of the average of 4 minutes over that of 15
+    mean_usage: float  # KV caches in use in the market
+    mean_wait_s: float  # at peers that sell
+    recent_ended: Annotated[list[float], len(OUTCOME_WINDOWS_S)]  # local users' requests
+    recent_missed: Annotated[list[float], len(OUTCOME_WINDOWS_S)]
+    missed_utilization: float  # sum of the market's utilization at each miss of the longest window
+    scale: Annotated[list[float], len(OUTPUT_NAMES)]  # logarithms of the factors in force
+
+
+class Reserve(History):
+    target: float  # for attainment
+    headroom: float
+    in_reserve: int  # 1: it may neither release its engine nor stop selling
+    must_host: Annotated[list[int], TIERS]  # 1: while it is in the reserve
+    must_start: int
+    trusted_pace_s: float  # duration of a reference step at the start, or when its engine last proved slower
+    slow_until_s: float  # until when its caution stays at the maximum after that
+    caution: float  # doublings of the reserve, after misses of its own users
+    reserve_s: float  # time of the latest survey
+    market_age_s: float  # for which the market has had demand; 0 = it is idle
+    market_idle_s: float  # since the demand last showed a request
+    latest_tps: float  # demand of all
+    fast_tps: float  # and two averages of it
+    slow_tps: float
+    peak_needed_tps: float  # recent peak of the reserve
+    gap_s: float  # for which the engines that serve or start have fallen short of it
+    released_seen: int  # engines of the market that are withdrawn
+    settled_s: float  # when that number changed
+    market_engines: int  # of this model, the own one included
+    total_tps: float  # their goodput
+    running_tps: float  # of those that sell or start
+    load_tps: float  # goodput that the present demand takes
+    growth: float  # of that load within a cold start, as a share of it
+    required_tps: float  # the reserve
+    is_learned: int  # 1: `scale` sizes the reserve; 0: the formula does
+    sized_s: float  # when the learned reserve was last queried
+    keeps_headroom: int  # 1: the owner has set `headroom`, so the formula is a lower bound
+    disabled: int  # mechanisms that an ablation turns off (benchmarks.reserve)
