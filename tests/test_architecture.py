@@ -34,6 +34,7 @@ PROGRAMS = {
     "wwwserve.agents.policies.list_policies": {"envs"},
     "wwwserve.agents.policies.policy": {"envs"},  # for the type checker only
     "wwwserve.agents.policies.selection_layers": {"envs"},
+    **{f"wwwserve.agents.reserve.{name}": {"envs"} for name in ("checks", "episode", "markets", "objective", "run")},
     "wwwserve.agents.training.curve": {"envs"},
     "wwwserve.agents.training.imitation": {"envs"},
     "wwwserve.agents.training.learners": {"envs"},

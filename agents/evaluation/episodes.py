@@ -167,10 +167,10 @@ def run_seeds(
         on_actions = on_batch(market, policy.name, chunk.start) if on_batch else None
         parts.append(_evaluation_of(market, policy, play_episodes(market, policy, on_step, on_actions), first_seed, first))
         del market  # before the next one takes its memory
-    return replace(parts[0], seeds=seeds, played={policy.name: _join([part.played[policy.name] for part in parts])})
+    return replace(parts[0], seeds=seeds, played={policy.name: join_results([part.played[policy.name] for part in parts])})
 
 
-def _join(parts: Sequence[PolicyResult]) -> PolicyResult:
+def join_results(parts: Sequence[PolicyResult]) -> PolicyResult:
     return replace(
         parts[0],
         metrics={name: np.concatenate([part.metrics[name] for part in parts]) for name in parts[0].metrics},

@@ -16,7 +16,7 @@ from wwwserve.agents.git_info import source
 from wwwserve.agents.signals import interrupt_on_sigterm
 from wwwserve.agents.training.result import METRICS, Result
 from wwwserve.agents.training.run_config import RunConfig, check_fits, keep_shipped_policy
-from wwwserve.agents.training.settings import Learner
+from wwwserve.agents.training.settings import Learner, ReserveLearner
 from wwwserve.agents.training.tracker import Run, Tracker
 from wwwserve.agents.training.tracking import MetricsFile, WatchedTracker, open_tracker
 from wwwserve.conf.run_folder import new_folder
@@ -83,7 +83,7 @@ def _open_tracker(run: RunConfig, folder: Path, resumed_id: str | None) -> Track
     about = Run(
         name=f"{run.title}_s{run.seed}",
         group=run.env.name,
-        job_type="train" if isinstance(run.agents, Learner) else "eval",
+        job_type="train" if isinstance(run.agents, Learner | ReserveLearner) else "eval",
         tags=(run.env.name, run.agents.name),
         config=asdict(run),
         source=source(),

@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Annotated, cast
 from wwwserve.agents.evaluation.episodes import check_tables
 from wwwserve.agents.evaluation.metrics import BUYER_METRICS, METRICS, RELATIVE
 from wwwserve.agents.policies.registry import ELASTIC_KINDS, FLEET_KINDS, KINDS, OPEN_KINDS, check_markups, folder_of, read_card
+from wwwserve.agents.reserve.checks import check_training
 from wwwserve.agents.training.resume import resume_path, with_stored_settings
-from wwwserve.agents.training.settings import Agents, Learner, MappoLearner, QuoteSearch, Tracking
+from wwwserve.agents.training.settings import Agents, Learner, MappoLearner, QuoteSearch, ReserveLearner, Tracking
 from wwwserve.conf import read_yaml
 from wwwserve.conf.command_line import market_of
 from wwwserve.conf.market_choice import kind_of_market
@@ -100,6 +101,8 @@ class RunConfig(Simulation):
         for key, function in (("reward.function", env.reward.function), ("buyers.choice", env.buyers and env.buyers.choice)):
             if function and not isinstance(function, str):
                 raise ValueError(f"env.{key} must be package.module:name, which a run can record, got {function!r}")
+        if isinstance(self.agents, ReserveLearner):
+            check_training(env, self.agents, self.resume)
         if env.recorded and isinstance(self.agents, Learner):
             Simulation(env=env.for_training(), market=self.market)  # checks the training days
 
@@ -131,7 +134,7 @@ class RunConfig(Simulation):
         yield from super().unused_settings()
         agents = self.agents
         if not isinstance(agents, Learner):
-            yield ("mixture", "output", "quote_search"), f"with agents={agents.name}, which does not learn; use agents=ppo"
+            yield _unused_without_policy(agents)
             return
         if self.curve_seeds and not self.market.elastic:
             yield ("curve_seeds",), "where GPUs are free, since only elastic markets have a learning curve; use market=open"
@@ -250,6 +253,12 @@ class RunConfig(Simulation):
         start = self.agents.warm_start if isinstance(self.agents, Learner) else None
         start = (self.quote_search and self.quote_search.start) or start
         return QuoteFunction(load(start).quote.weights) if start else QuoteFunction()
+
+
+def _unused_without_policy(agents: Agents) -> Unused:
+    if isinstance(agents, ReserveLearner):
+        return ("mixture", "quote_search", "curve_seeds", "table_episodes"), "on the training of a reserve; remove it"
+    return ("mixture", "output", "quote_search"), f"with agents={agents.name}, which does not learn; use agents=ppo"
 
 
 def announce_market(run: RunConfig, overrides: Sequence[str], *, is_resumed: bool) -> None:

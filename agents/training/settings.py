@@ -11,16 +11,22 @@ from pydantic import Field
 
 from wwwserve.agents.policies.registry import ELASTIC_KINDS, FLEET_KINDS, HINDSIGHT, KINDS, OPEN_KINDS
 from wwwserve.market.action import LEVELS
+from wwwserve.market.autoscaler.learned import INPUT_NAMES
+from wwwserve.market.autoscaler.reserve_state import OUTPUT_NAMES
 from wwwserve.market.market_config import MarketConfig, Range
 
 Share = Annotated[float, Range(0, 1, "share")]
 Level = Annotated[int, Range(0, LEVELS - 1, "")]
+Target = Annotated[float, Range(0.5, 0.9999, "share")]
+Noise = Annotated[float, Range(0.01, 10, "")]
 COPIES = 4
 Layers = tuple[Annotated[int, Range(1, 4096, "units")], ...]
 if TYPE_CHECKING:  # it follows tables, which a type checker cannot read
     _BaselineName = str
+    _RuleWeights = dict[str, dict[str, float]]
 else:
     _BaselineName = Literal[*KINDS, *ELASTIC_KINDS, *FLEET_KINDS, *OPEN_KINDS]
+    _RuleWeights = dict[Literal[*OUTPUT_NAMES], dict[Literal[*INPUT_NAMES, "bias"], float]]
 
 
 @dataclass(frozen=True)
@@ -169,6 +175,39 @@ class MappoLearner(Learner):
 
 
 @dataclass(frozen=True)
+class ReserveLearner:
+    """PPO of Stable-Baselines3 for the size of the market's reserve."""
+
+    name: Literal["ppo_reserve"]
+    demand: str
+    providers: str
+    markets: Annotated[int, Range(1, 4096, "markets")]
+    synthetic_share: Share
+    synthetic_weight: Share
+    targets: tuple[Target, Target]
+    miss_weight: Annotated[float, Range(0, 1e6, "")]
+    synthetic_miss_weight: Annotated[float, Range(0, 1e6, "")]
+    start_weight: Annotated[float, Range(0, 1e6, "minutes")]
+    steps: Annotated[int, Range(1, 10**12, "minutes")]
+    rollout: Annotated[int, Range(2, 65_536, "minutes")]
+    epochs: Annotated[int, Range(1, 1000, "")]
+    learning_rate: Annotated[float, Range(1e-9, 1, "")]
+    gamma: Annotated[float, Range(0, 0.999, "")]
+    gae_lambda: Share
+    noise: tuple[Noise, Noise]
+    hidden: Layers
+    rule: _RuleWeights
+    margin: _RuleWeights
+
+    def is_synthetic(self, slot: int) -> bool:
+        return slot < self.synthetic_share * self.markets
+
+    @property
+    def market_weights(self) -> list[float]:
+        return [self.synthetic_weight if self.is_synthetic(slot) else 1.0 for slot in range(self.markets)]
+
+
+@dataclass(frozen=True)
 class QuoteSearch:
     """Evolution strategies for the quote function, after a learner has trained the levels."""
 
@@ -216,7 +255,7 @@ class LocalTracking:
     name: Literal["tensorboard", "none"]
 
 
-Agents = Annotated[SB3Learner | RecurrentLearner | MappoLearner | Baseline | Fixed, Field(discriminator="name")]
+Agents = Annotated[SB3Learner | RecurrentLearner | MappoLearner | ReserveLearner | Baseline | Fixed, Field(discriminator="name")]
 """One file of conf/agents; its `name` says which kind it is."""
 Tracking = Annotated[Wandb | LocalTracking, Field(discriminator="name")]
 """One file of conf/tracking."""

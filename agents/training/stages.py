@@ -19,7 +19,7 @@ from wwwserve.agents.policies.registry import folder_of, member_folder, policy_f
 from wwwserve.agents.training.baselines import evaluating_baselines
 from wwwserve.agents.training.result import Result
 from wwwserve.agents.training.run_config import RunConfig
-from wwwserve.agents.training.settings import Fixed, Learner, Wandb
+from wwwserve.agents.training.settings import Fixed, Learner, ReserveLearner, Wandb
 from wwwserve.agents.training.tracker import Tracker
 from wwwserve.conf import names
 from wwwserve.conf.run_folder import new_folder
@@ -34,6 +34,10 @@ def learn_export_evaluate(
 ) -> Result:
     """The whole run: make the environment, learn, export, evaluate."""
     write_whole(folder / "config.yaml", yaml.safe_dump(asdict(run), sort_keys=False).encode())
+    if isinstance(run.agents, ReserveLearner):
+        from wwwserve.agents.reserve.run import train_reserve  # loads torch
+
+        return train_reserve(run, run.agents, folder, tracker, command)
     policy, steps, wall_s = None, 0, 0.0
     if isinstance(run.agents, Learner):
         from wwwserve.agents.policies.export import add_scores  # only a learner needs torch

@@ -1,0 +1,1 @@
+"""Training of the learned reserve: `wwwserve train preset=reserve`."""

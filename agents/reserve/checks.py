@@ -1,0 +1,25 @@
+"""Refuses settings with which no reserve can be trained, before torch is loaded."""
+
+from wwwserve.agents.policies.registry import find, read_card
+from wwwserve.agents.training.settings import ReserveLearner
+from wwwserve.envs.recorded import days
+from wwwserve.envs.scenario import Scenario, require
+from wwwserve.market.autoscaler.learned import INTERVAL_S
+
+
+def check_training(env: Scenario, settings: ReserveLearner, resume: str | None) -> None:
+    """Raises ValueError."""
+    require(not resume, f"resume must be null for a reserve, which has no checkpoints, got {resume}; start the run again")
+    require(bool(env.limits.target_attainment), "env.limits.target_attainment must be set, got null; use preset=reserve")
+    interval_s = env.decision_interval_s
+    require(INTERVAL_S % interval_s == 0.0, f"env.decision_interval_s must divide {INTERVAL_S:g}, got {interval_s:g}; try 20")
+    is_generated = not env.recorded and all(group.demand.schedule and not group.demand.trace for group in env.providers)
+    require(is_generated, f"env must have neither recorded demand nor a trace, got {env.name}; name your counts in agents.demand")
+    folder = find(settings.providers).folder
+    rule = f"must be one trained policy without memory, got {settings.providers}; try ppo_provider_v2"
+    require(folder is not None and not {"memory", "members"} & read_card(folder).keys(), f"agents.providers {rule}")
+    for split in ("train", "test"):
+        try:
+            require(any(day.counts.any() for day in days(settings.demand, split)), f"its {split} days have no requests")
+        except ValueError as error:
+            raise ValueError(f"agents.demand cannot be used: {error}") from None

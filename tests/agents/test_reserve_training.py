@@ -1,0 +1,32 @@
+"""`wwwserve train preset=reserve`."""
+
+import pytest
+
+from wwwserve.agents.training.run import train
+from wwwserve.agents.training.run_config import RunConfig
+from wwwserve.conf import ConfigError, read_yaml
+from wwwserve.conf.compose import configure
+from wwwserve.reserve_model import CARD_FILE, load_reserve
+
+
+@pytest.mark.e2e
+def test_an_owner_trains_and_exports_a_reserve_on_their_own_counts(tmp_path):
+    counts = tmp_path / "counts.csv"
+    counts.write_text("t_s,requests\n" + "".join(f"{60 * minute},{50 + minute}\n" for minute in range(30)))
+    settings = [f"agents.demand={counts}", "agents.markets=2", "agents.steps=700", "eval_seeds=2", f"output={tmp_path / 'out'}"]
+    result = train(configure(RunConfig, ["preset=reserve", "tracking=none", *settings]), tmp_path / "run")
+    assert result.policy == tmp_path / "out" / "ppo_reserve"
+    assert load_reserve("reserve", str(result.policy)).layers[-1][-1].all()  # its bias began at 0
+    card = read_yaml(result.policy / CARD_FILE)
+    assert card["days"] == ["counts, day 0"]
+    assert card["scores"]["this reserve"]["gpu_cost"] <= card["scores"]["always_on"]["gpu_cost"] == 1.0
+    assert "train/gpu_cost" in (tmp_path / "run" / "metrics.csv").read_text()
+
+
+@pytest.mark.parametrize(
+    "setting",
+    ["agents.demand=missing.csv", "agents.providers=hpa", "env.limits.target_attainment=null", "env.decision_interval_s=40"],
+)
+def test_a_setting_that_cannot_train_is_refused_by_its_key(setting):
+    with pytest.raises(ConfigError, match=setting.partition("=")[0].rpartition(".")[2]):
+        configure(RunConfig, ["preset=reserve", setting])
