@@ -1,0 +1,1 @@
+"""The learned reserve beside the formula, a tuned rule and an ordinary autoscaler."""

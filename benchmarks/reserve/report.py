@@ -1,0 +1,98 @@
+"""Tables and figures of the results of `python -m benchmarks.reserve`."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import numpy as np
+from matplotlib.figure import Figure
+
+from wwwserve.agents.benchmark.reports import markdown
+from wwwserve.agents.evaluation.plots import BLUE, GREEN, INK, ORANGE, RED
+from wwwserve.agents.evaluation.statistics import cell, estimate, mean
+
+Results = Mapping[str, Any]
+DAY_SIZE, FRONTIER_SIZE = (8.0, 4.4), (7.0, 3.8)
+_BASELINE = "always_on"
+_COLORS = {"learned": BLUE, "rule": GREEN, "formula": ORANGE, "hpa": RED, _BASELINE: INK}
+_LABELS = {"learned": "learned reserve", "rule": "rule tuned by Optuna", "hpa": "Kubernetes' HPA", _BASELINE: "always on"}
+
+
+def _label(contender: str) -> str:
+    return _LABELS.get(contender, contender.replace("seed_", "learned, seed "))
+
+
+def _against(scores: Results, contender: str, reference: str) -> np.ndarray:
+    """Return differences in attainment, GPU cost and starts: (3, markets)."""
+    return np.transpose([np.subtract(score, scores[reference][market]) for market, score in scores[contender].items()])
+
+
+def _with_interval(values: np.ndarray, form: str) -> str:
+    return cell(estimate(values, mean), form) if len(values) > 4 else f"{values.mean():{form}}"
+
+
+def table(results: Results, cases: Sequence[str] = ("days", "steep hours")) -> str:
+    rows = []
+    for case in cases:
+        for index, contender in enumerate(name for name in results[case] if name != _BASELINE):
+            lost = -_against(results[case], contender, _BASELINE)[0]
+            _, cost, starts = np.transpose([*results[case][contender].values()])
+            within = f"{(lost <= 1.0).sum()}, {(lost <= 2.0).sum()} of {len(lost)}"
+            figures = f"{lost.max():.1f}", _with_interval(cost, ".3f"), f"{starts.mean():.1f}"
+            rows.append(["" if index else case, _label(contender), within, *figures])
+    return markdown(["markets", "", "within 1, 2 points", "most points lost", "GPU cost", "starts per engine"], rows)
+
+
+def stress_table(results: Results) -> str:
+    return table(results, ("slow engines", "per-client days", "late wave", "step", "late step"))
+
+
+def savings(results: Results) -> str:
+    rule, formula = (_with_interval(_against(results["days"], other, "learned")[1], ".3f") for other in ("rule", "formula"))
+    return (
+        f"Paired by market, the learned reserve's GPU cost on days is {formula} below the formula's, and {rule} below the rule's."
+    )
+
+
+def ablation_table(results: Results) -> str:
+    days, hours = results["ablation on days"], results["ablation on hours"]
+    rows = []
+    for name in (name for name in days if name not in {_BASELINE, "learned"}):
+        attained, cost, starts = _against(days, name, "learned")
+        on_hours = _against(hours, name, "learned")
+        on_days = f"{attained.mean():+.2f}", f"{cost.mean():+.3f}", f"{starts.mean():+.1f}"
+        rows.append([name, *on_days, _with_interval(on_hours[0], "+.2f"), f"{on_hours[1].mean():+.3f}"])
+    return markdown(["without", "days: attainment", "cost", "starts", "hours: attainment", "cost"], rows)
+
+
+def live_table(results: Results) -> str:
+    worlds = {world: results[world] for world in ("simulated", "live")}
+    rows = [[world, f"{one['slo_attainment']:.1%}", f"{one['gpu_cost']:.3f}"] for world, one in worlds.items()]
+    return markdown([f"{results['requests']:,} requests", "attainment", "GPU cost"], rows)
+
+
+def draw_day(results: Results, figure: Figure) -> None:
+    demand, *engines = figure.subplots(3, 1, sharex=True)
+    requests = np.array(results["timeline"]["formula"]["requests"])
+    hours = np.linspace(0.0, 24.0, len(requests))
+    demand.plot(hours, requests / 2.0, color=INK, linewidth=0.8)
+    demand.set(ylabel="requests/min", ylim=(0, None), xlim=(0, 24), xticks=range(0, 25, 3))
+    for axes, (name, line) in zip(engines, results["timeline"].items(), strict=True):
+        axes.fill_between(hours, line["running"], step="pre", color=_COLORS[name], linewidth=0.0)
+        axes.set_title(f"{_label(name)}: {24.0 * np.mean(line['running']):.0f} GPU hours", loc="left", fontsize=10)
+        axes.set(ylabel="running GPUs", ylim=(0, None))
+    engines[-1].set_xlabel("hour")
+
+
+def draw_frontier(results: Results, figure: Figure) -> None:
+    axes = figure.subplots()
+    cases = {"0.97": results["target 0.97"], "0.99": results["days"], "0.999": results["target 0.999"]}
+    markets = cases["0.97"][_BASELINE]
+    for name in results["days"]:
+        targets = [target for target, scores in cases.items() if name in scores] if name != _BASELINE else ["0.99"]
+        attained, cost, _ = np.mean([[cases[target][name][market] for market in markets] for target in targets], axis=1).T
+        color = _COLORS.get(name, BLUE)
+        axes.plot(cost, attained, "o-" if name in _COLORS else "x", color=color, label=_label(name))
+        for target, point in zip(targets if len(targets) > 1 else (), zip(cost, attained, strict=True), strict=False):
+            axes.annotate(target, point, xytext=(4, -10), textcoords="offset points", color=color, fontsize=8)
+    axes.set(xlabel="GPU cost, as a share of always on", ylabel="SLO attainment, %")
+    axes.legend(frameon=False, fontsize=8, loc="lower right")
