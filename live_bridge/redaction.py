@@ -9,7 +9,7 @@ from live_bridge.errors import without_invites
 WITHHELD = "[withheld]"
 _NAME = r"(?:(?<![a-z])(?<!per.)token|(?:api|access|secret|private)[-_]?key|passw(?:or)?d|secret|credentials?)"
 _VALUE = r"""(?:"[^"]+"|'[^']+'|\[[^\[\]]+\]|[^\s'",\]}]+)"""
-_FLAG = rf"(?<![\w-])--[\w-]{{0,64}}{_NAME}"
+_FLAG = rf"(?<![\w-])--[\w.-]{{0,128}}{_NAME}"
 _SEPARATOR = r"""(?:['"]?,\s*|\s+)"""
 _SECRETS = [
     re.compile(pattern, re.IGNORECASE)
@@ -46,6 +46,6 @@ def _redact_arguments(args: Sequence[Any]) -> Iterator[Any]:
         if is_secret and not name.startswith("--"):
             yield WITHHELD
             continue
-        is_named = re.fullmatch(rf"[\w-]*{_NAME}", name, re.IGNORECASE) is not None
+        is_named = re.fullmatch(rf"[\w.-]*{_NAME}", name, re.IGNORECASE) is not None
         is_secret = is_named and name.startswith("--") and not equals
         yield f"{name}={WITHHELD}" if is_named and equals else without_secrets(arg)

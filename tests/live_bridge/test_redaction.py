@@ -20,6 +20,7 @@ SECRET = "s3cr3t"
     [
         "--hf-token s3cr3t",
         "--hf_token=s3cr3t",
+        "--model-loader-extra-config.s3_secret_access_key s3cr3t",
         "--api-key first s3cr3t",
         "--password 'two s3cr3t'",
         "env HF_TOKEN=s3cr3t",
