@@ -188,6 +188,7 @@ def with_column(name, cells, separator=",", output=200):
 @pytest.mark.parametrize(
     ("name", "cells"),
     [
+        ("durationMs", ["14900"]),
         ("duration_ms", ["14,900", "14.900", "14 900", "14\u202f900", "14'900", "14.900,0", "14,900.0", "14900 ms", "14.9 s"]),
         ("Latency (seconds)", ["14,900", "14.900", "14,9", "1.49E+01"]),
         ("latency", ["14.9s", "14,900 ms", "0:00:14,9", "00:14.900", "0m14.9s"]),

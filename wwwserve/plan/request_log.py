@@ -50,6 +50,11 @@ _MAX_SILENCE_S = 600.0
 """An engine that answers nothing for longer, while the others have plenty to do, counts as stopped."""
 
 
+def _letters(column: str) -> str:
+    """What durationMs, duration_ms and Duration (ms) have in common."""
+    return traces.plain_name(column).replace("_", "")
+
+
 class _Log:
     """A table that is read from top to bottom."""
 
@@ -78,8 +83,8 @@ class _Log:
 
     def column(self, *names: str | None) -> int | None:
         """The index of the first of these columns that exists. The header of a JSON file grows while it is read."""
-        known = [traces.plain_name(name) for name in self._header]
-        return next((known.index(plain) for name in names if name and (plain := traces.plain_name(name)) in known), None)
+        known = [*map(_letters, self._header)]
+        return next((known.index(plain) for name in names if name and (plain := _letters(name)) in known), None)
 
     def _cells(self, rows: list[Row], index: int | None) -> list[str]:
         return [""] * len(rows) if index is None else [row[index].strip() if index < len(row) else "" for _, row in rows]
@@ -157,8 +162,8 @@ class _Log:
     def _cached_tokens(self, rows: list[Row]) -> np.ndarray:
         """Read them from columns at any depth, or from LiteLLM's metadata; -1 = not stated."""
         tokens = np.full(len(rows), -1.0)
-        for index, name in enumerate(map(traces.plain_name, self._header)):
-            if name.endswith(("shared_tokens", *_CACHED_COLUMNS)):
+        for index, name in enumerate(map(_letters, self._header)):
+            if name.endswith(tuple(map(_letters, ("shared_tokens", *_CACHED_COLUMNS)))):
                 counts = log_numbers.counts(self._cells(rows, index))
                 self._note_unread(rows, index, np.isnan(counts))
                 tokens = np.fmax(tokens, counts)
