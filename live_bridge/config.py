@@ -16,6 +16,7 @@ from wwwserve.agents.policies.registry import TARGET_POLICY, sets_prices
 from wwwserve.conf import COMMAND_LINE, FOLDER, ConfigError, Layers, flatten, load, read_yaml, validate
 from wwwserve.conf import parse_value as parse_value  # noqa: PLC0414 - programs import it from here
 from wwwserve.conf.market_choice import MarketChoice, choose_market, kind_of_market
+from wwwserve.conf.validation import warn_once
 from wwwserve.market.action import PRICE_LEVELS, TIER_NAMES
 from wwwserve.market.admission import admission_mode
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
@@ -24,6 +25,7 @@ from wwwserve.market.market_config import MarketConfig, Positive, Range, Seconds
 from wwwserve.market.profile import EngineProfile
 from wwwserve.reserve_model import FORMULA, LEARNED, ReserveModel, load_reserve
 
+_IMPLAUSIBLE_TPOT_S = 5.0
 DEFAULTS = "conf/live/node.yaml"
 NETWORK = re.compile(r"[A-Za-z0-9._-]{1,64}")
 QUOTES_MARK = "quotes"
@@ -505,6 +507,8 @@ class NodeSettings:
         for tier, key in product(TIER_NAMES, ("ttft_s", "tpot_s")):
             if (got := getattr(getattr(self, key), tier)) and got > (getattr(self.slo_s, tier) or 0.0):
                 raise ValueError(f"{key}.{tier} must be at most slo_s.{tier}, which must be set, got {got:g}; both are in seconds")
+            if key == "tpot_s" and got and got >= _IMPLAUSIBLE_TPOT_S:
+                warn_once(f"tpot_s.{tier} is in seconds per token, got {got:g}; for {got:g} ms, write {got / 1000.0:g}")
         if self.limits.reject_set_back and not self.admission:
             raise ValueError("limits.reject_set_back must be false without admission control, got true; set limits.admission=true")
 
@@ -549,8 +553,10 @@ def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettin
     layers = Layers(defaults(), DEFAULTS)
     if file is not None:
         layers.add_file(file)
+    layers.spread(("ttft_s", "tpot_s"), like="slo_s")
     for key, value in overrides.items():
         layers.override(key, value, merges=True)
+        layers.spread(("ttft_s", "tpot_s"), like="slo_s")
     settings = layers.check(NodeSettings)
     chosen = given_keys(file, overrides)
     if settings.engines and (single := sorted(chosen & {"engine.url", "engine.name", "engine.replicas"})):

@@ -12,11 +12,11 @@ slo_s:                                        # latency targets by service tier
   priority: 35                                # s from arrival to the last token; null = this tier is not offered
   default: null                               # s, likewise
   flex: 300                                   # s, likewise; urgent tiers are served first
-ttft_s:                                       # objectives for the time to the first token by service tier
+ttft_s:                                       # objectives for the time to the first token by service tier, or one number for all
   priority: null                              # s to a stream's first token, for admission, routing and metrics; null = no objective
   default: null                               # s, likewise
   flex: null                                  # s, likewise
-tpot_s:                                       # objectives for the time per output token by service tier
+tpot_s:                                       # objectives for the time per output token by service tier, or one number for all
   priority: null                              # s per further token, on average; null = no objective
   default: null                               # s, likewise
   flex: null                                  # s, likewise

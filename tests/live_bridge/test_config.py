@@ -302,3 +302,13 @@ def test_a_file_whose_only_value_is_zero_or_empty_is_reloaded(tmp_path, limit, b
     read_settings = serve.settings_reader(parser.parse_args(["--config", str(file)]))
     file.write_text(f"trade: {{{limit}}}")
     assert read_settings().trade.budget_per_day == budget
+
+
+def test_one_objective_applies_to_all_offered_tiers():
+    ttft_s = node_settings(None, {"slo_s.default": None, "ttft_s": 2, "ttft_s.flex": 9}).ttft_s
+    assert (ttft_s.priority, ttft_s.default, ttft_s.flex) == (2.0, None, 9.0)
+
+
+def test_a_tpot_that_looks_like_milliseconds_gets_a_warning(capsys):
+    assert node_settings(None, {"tpot_s.flex": 51}).tpot_s.flex == 51.0
+    assert "write 0.051" in capsys.readouterr().err

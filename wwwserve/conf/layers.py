@@ -1,6 +1,6 @@
 """Combines settings from files and the command line, and tracks the source of each value."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -34,6 +34,13 @@ class Layers:
     def override(self, key: str, value: Any, *, merges: bool = False) -> None:
         self._values = with_value(self._values, key, value, merges=merges)
         self.note_source(key, COMMAND_LINE)
+
+    def spread(self, keys: Iterable[str], like: str) -> None:
+        """Let a single number stand for each entry that is set in the mapping `like`."""
+        for key in keys:
+            value, entries = self._values[key], self._values[like]
+            if isinstance(value, int | float) and isinstance(entries, dict):
+                self._values = self._values | {key: {name: value if entry else None for name, entry in entries.items()}}
 
     def note_source(self, key: str, source: str, prefix: str = "") -> None:
         """Record where a value comes from; `source` writes its keys without `prefix`."""
