@@ -125,3 +125,10 @@ def test_a_gated_model_is_read_once_with_the_token(tmp_path, monkeypatch):
         read_shape("org/other")
     write_model(tmp_path / "wwwserve_models/org/other", LLAMA_8B)  # as release 0.6.0 kept it
     assert read_shape("org/other").source == "config.json"
+
+
+def test_headers_that_could_not_be_read_are_asked_for_again(tmp_path, monkeypatch):
+    answers = [checkpoint.Checkpoint({}), checkpoint.Checkpoint({}, 9.0, 8.0)]
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    monkeypatch.setattr(checkpoint, "_from_hub", lambda _: answers.pop(0))
+    assert [checkpoint._from_cache_or_hub.__wrapped__("org/flaky").layer_bytes for _ in range(3)] == [0.0, 8.0, 8.0]

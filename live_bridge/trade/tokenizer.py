@@ -87,7 +87,9 @@ class Tokenizers:
             if (own := self.folder / model.lstrip("/") / _FILE).is_file():
                 return own.resolve()
             home = os.environ.get("HF_HOME") or Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache", "huggingface")
-            cache = Path(os.environ.get("HF_HUB_CACHE") or Path(home, "hub")).expanduser()
+            cache = Path(
+                os.environ.get("HF_HUB_CACHE") or os.environ.get("HUGGINGFACE_HUB_CACHE") or Path(home, "hub")
+            ).expanduser()
             revisions = cache.glob(f"models--{model.replace('/', '--')}/snapshots/*/{_FILE}")
             return max(revisions, key=lambda file: file.stat().st_mtime, default=None)
         return None

@@ -94,7 +94,9 @@ def _from_cache_or_hub(name: str) -> Checkpoint:
     if local and local.layer_bytes:
         return local
     with suppress(OSError, ValueError, TypeError):
-        return Checkpoint(**json.loads(kept.read_bytes()))
+        local = Checkpoint(**json.loads(kept.read_bytes()))
+        if local.layer_bytes:  # otherwise the headers could not be read then
+            return local
     try:
         checkpoint = _from_hub(name)
     except ConfigError:
@@ -116,6 +118,8 @@ def _from_hub(name: str) -> Checkpoint:
         cause = "the hub has no config.json for it; check the name"
     except errors.OfflineModeIsEnabled:
         cause = "HF_HUB_OFFLINE is set; unset it"
+    except ImportError:
+        cause = "a SOCKS proxy needs the package socksio; install it, unset ALL_PROXY and HTTPS_PROXY"
     except errors.HfHubHTTPError as error:
         cause = f"the hub answers with status {error.response.status_code}; check the name, set HF_TOKEN for a gated model"
     except (OSError, errors.HTTPError) as error:

@@ -45,8 +45,10 @@ async def test_doubled_counts_are_corrected_or_marked_as_unverified(tmp_path, mo
         buyer._LOG.warning.assert_called_once()
 
 
-def test_tokenizers_are_found_in_the_hugging_face_cache_and_nowhere_outside(tmp_path, monkeypatch):
-    monkeypatch.setenv("HF_HUB_CACHE", str(tmp_path / "hub"))
+@pytest.mark.parametrize("variable", ["HF_HUB_CACHE", "HUGGINGFACE_HUB_CACHE"])
+def test_tokenizers_are_found_in_the_hugging_face_cache_and_nowhere_outside(tmp_path, monkeypatch, variable):
+    monkeypatch.delenv("HF_HUB_CACHE", raising=False)
+    monkeypatch.setenv(variable, str(tmp_path / "hub"))
     for folder in ("hub/models--org--name/snapshots/abc", "outside", "own/models/local"):
         save_tokenizer(tmp_path / folder)
     available = Tokenizers(tmp_path / "own")
