@@ -175,6 +175,11 @@ class EngineSettings:
         return self.label if self.kind == "fake" else url
 
     @property
+    def inherited_key(self) -> bytes:
+        """The API key that vLLM takes from the environment of the node that starts it."""
+        return os.environb.get(b"VLLM_API_KEY", b"").strip() if self.is_launched or self.start_command else b""
+
+    @property
     def label(self) -> str:
         """The name by which commands, metrics and messages know it."""
         address = self.url.partition("//")[2].rstrip("/").removesuffix("/v1")

@@ -2,14 +2,12 @@
 
 import argparse
 import gc
-import resource
 from collections.abc import Callable
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from live_bridge.config import FIRST, NodeSettings, given_keys, node_market, node_settings, setting_docs
-from live_bridge.event_loop import run_loop
+from live_bridge.event_loop import raise_open_file_limit, run_loop
 from wwwserve.conf import ConfigError, flatten, parse_value, read_yaml
 
 OPTIONS = {
@@ -112,10 +110,7 @@ def run(args: argparse.Namespace) -> int:
         settings = node_settings(args.config, overrides(args))  # with the network's terms
     market = node_market(settings, given_keys(args.config, overrides(args)))
     node = Node(settings, settings_reader(args), market.reason)
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    needed = 2 * settings.limits.max_connections  # most shells allow 1,024 files, and a request takes two
-    with suppress(ValueError, OSError):
-        resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, needed) if hard == resource.RLIM_INFINITY else hard, hard))
+    raise_open_file_limit(2 * settings.limits.max_connections)  # a request takes two
     gc.freeze()  # exclude loaded modules from garbage collection
     gc.set_threshold(*COLLECT)
     return run_loop(node.run())

@@ -428,7 +428,8 @@ def engine_key(settings: NodeSettings) -> Headers:
     """
     path = settings.engine.api_key_file
     if path is None:
-        return []
+        inherited = settings.engine.inherited_key
+        return [(b"authorization", b"Bearer " + inherited)] if inherited else []
     try:
         key = Path(path).read_text(encoding="ascii").strip()
     except (OSError, UnicodeDecodeError) as error:

@@ -82,10 +82,16 @@ def _address(url: str) -> list[str]:
 
 def environment_of(args: Sequence[str]) -> dict[str, str]:
     """Return the variables for a command. If it runs in a Python environment, that leads the PATH: vLLM calls its `ninja`."""
+    variables = dict(os.environ)
+    toolkit = variables.get("CUDA_HOME") or variables.get("CUDA_PATH")
+    if not shutil.which(
+        "nvcc", path=f"{toolkit}/bin" if toolkit else os.pathsep.join([*os.get_exec_path(), "/usr/local/cuda/bin"])
+    ):
+        variables.setdefault("VLLM_USE_FLASHINFER_SAMPLER", "0")  # vLLM would fail to compile it, after loading the model
     for folder in (Path(arg).parent for arg in args):
         if folder.name == "bin" and any(os.access(folder.parent / mark, os.F_OK) for mark in ("pyvenv.cfg", "conda-meta")):
-            return os.environ | {"PATH": os.pathsep.join([str(folder.absolute()), *os.get_exec_path()])}
-    return dict(os.environ)
+            return variables | {"PATH": os.pathsep.join([str(folder.absolute()), *os.get_exec_path()])}
+    return variables
 
 
 def launch_args(engine: EngineSettings) -> list[str]:

@@ -13,11 +13,10 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any, NamedTuple, get_args
 
-import uvloop
-
 from live_bridge.clock import Clock
 from live_bridge.engine.adapters import ADAPTERS
 from live_bridge.engine.prometheus import MetricsError
+from live_bridge.event_loop import run_loop
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import Headers
 from live_bridge.redaction import without_secrets
@@ -189,7 +188,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Run the calibration; return 1 when the engine cannot be measured, or has changed during the measurement."""
     try:
-        found, source = uvloop.run(_run(args))
+        found, source = run_loop(_run(args))
     except (ProbeError, MetricsError, OSError) as error:
         sys.stderr.write(f"live_bridge calibrate: {without_secrets(str(error))}\n")
         return 1

@@ -135,14 +135,14 @@ class Steps:
         for name in ("--max-num-seqs", "--max-num-batched-tokens"):
             if value := option(engine.command, name):
                 args.append(f"{name}={value:.0f}")
-        if server.engine.api_key_file:
-            args.append(f"--key-file={server.engine.api_key_file}")
+        if server.engine.api_key_file or server.engine.inherited_key:
+            args.append(f"--key-file={server.engine.api_key_file or '/dev/stdin'}")
         log = profile.with_suffix(".log")
         with log.open("wb") as output:
             command = sys.executable, "-m", "live_bridge", "calibrate", *args
-            process = await asyncio.create_subprocess_exec(*command, stdout=output, stderr=output)
+            process = await asyncio.create_subprocess_exec(*command, stdin=asyncio.subprocess.PIPE, stdout=output, stderr=output)
         try:
-            await process.wait()
+            await process.communicate(server.engine.inherited_key)
         finally:
             if process.returncode is None:
                 process.terminate()

@@ -14,7 +14,8 @@ import pytest
 
 from live_bridge import factory
 from live_bridge.config import node_settings
-from live_bridge.engine.process import EngineProcess, LaunchError, command
+from live_bridge.engine.monitor import engine_key
+from live_bridge.engine.process import EngineProcess, LaunchError, command, environment_of
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import Response
@@ -205,3 +206,19 @@ def test_the_words_of_vllm() -> None:
     for url in ("https://127.0.0.1:1", "127.0.0.1:80", "http://127.0.0.1:1/v1"):
         with pytest.raises(LaunchError, match="must be http://HOST:PORT"):
             command(sys.executable, "m", url, [])
+
+
+def test_the_flashinfer_sampler_is_turned_off_only_without_nvcc(tmp_path, monkeypatch):
+    monkeypatch.setenv("CUDA_HOME", str(tmp_path))
+    monkeypatch.delenv("VLLM_USE_FLASHINFER_SAMPLER", raising=False)
+    assert environment_of(["vllm"])["VLLM_USE_FLASHINFER_SAMPLER"] == "0"
+    (tmp_path / "bin").mkdir()
+    (tmp_path / "bin" / "nvcc").touch(0o755)
+    assert "VLLM_USE_FLASHINFER_SAMPLER" not in environment_of(["vllm"])
+
+
+def test_only_an_engine_that_the_node_starts_gets_the_key_in_its_environment(monkeypatch):
+    monkeypatch.setenv("VLLM_API_KEY", "key")
+    engine = {"engine.kind": "vllm", "engine.url": "http://127.0.0.1:8000"}
+    assert engine_key(node_settings(None, engine)) == []
+    assert engine_key(node_settings(None, engine | {"engine.launch_command": ["true"]})) == [(b"authorization", b"Bearer key")]
