@@ -23,7 +23,7 @@ from live_bridge.redaction import without_secrets
 from live_bridge.tools.calibration import load_test
 from live_bridge.tools.calibration.load_test import LatencySummary, TimedRequest
 from live_bridge.tools.calibration.probe import MIN_BATCHED_TOKENS, MOST_PLACES, HttpProbe, Probe, ProbeError
-from live_bridge.tools.calibration.sweep import Coefficients, Limits, decode_step, fit, measure
+from live_bridge.tools.calibration.sweep import AsyncLimits, Coefficients, Limits, decode_step, fit, measure, run_together
 from wwwserve.market.profile import EngineProfile
 
 DRIFT = 0.1
@@ -111,6 +111,7 @@ async def calibrate(probe: Probe, limits: Limits, plan: Plan, tell: Callable[[st
     begun_s = time.time()
     training = await load_test.load(probe, _draw(plan, rate, plan.loaded_s, limits, 1)[:MAX_FITTED])
     fitted_s = (begun_s, time.time())
+    limits = load_test.with_scheduling(idle, limits, training)
     cost, loss = load_test.fit(idle, limits, decodes, training)
     tell(f"fitted {len(training)} requests; held-out run: {plan.held_out_s:g} s")
     judged = await load_test.load(probe, _draw(plan, rate, plan.held_out_s, limits, 2))
@@ -139,6 +140,8 @@ def profile_text(found: Calibration, quality: float, title: str, source: str) ->
     error = _clamped("error", found.error)
     values |= {"quality": quality, "provenance": "measured", "error": float(f"{error:.2g}")}
     lines = [f"{f'{name}: {values[name]}':<31} # {meaning}" for name, meaning in MEANINGS.items()]
+    if isinstance(found.limits, AsyncLimits):
+        lines.append(f"{'async_scheduling: 1':<31} # an iteration is planned when the one before it starts")
     return "\n".join([f"# {title}", *lines, f"source: {json.dumps(source)}"]) + "\n"
 
 
@@ -227,6 +230,8 @@ async def _run(args: argparse.Namespace) -> tuple[Calibration, str]:
         if kv_blocks is None:
             raise ProbeError(f"{args.url}: does not report the size of its KV cache; give --kv-blocks from the engine's log")
         max_num_seqs = min(args.max_num_seqs or await probe.places(), MOST_PLACES)
+        if args.max_num_seqs and not await run_together(probe, max_num_seqs):
+            max_num_seqs = min(max_num_seqs, await probe.places())
         batched_tokens = args.max_num_batched_tokens or await probe.batched_tokens(context)
         if batched_tokens is None:
             _tell(f"{args.url}: does not count its iterations; assuming --max-num-batched-tokens {MIN_BATCHED_TOKENS}")

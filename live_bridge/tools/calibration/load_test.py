@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from live_bridge.tools.calibration.probe import Probe, Timing
-from live_bridge.tools.calibration.sweep import Coefficients, Decode, Limits
+from live_bridge.tools.calibration.sweep import AsyncLimits, Coefficients, Decode, Limits
 from wwwserve.market import engine_model
 from wwwserve.market.jit import allocate_records
 
@@ -78,6 +78,7 @@ def record_of(cost: Coefficients, limits: Limits) -> Any:
     for name, value in {**cost._asdict(), **limits._asdict()}.items():
         if name != "context":
             setattr(record, name, value)
+    record.async_scheduling = int(isinstance(limits, AsyncLimits))
     return record
 
 
@@ -98,6 +99,21 @@ def predict(cost: Coefficients, limits: Limits, run: Sequence[Timing]) -> tuple[
     first = np.array([request.first_token_s for request in requests])
     last = np.array([request.finish_s for request in requests])
     return first - sent + cost.http_overhead_s, last - sent + cost.http_overhead_s
+
+
+def with_scheduling(cost: Coefficients, limits: Limits, run: Sequence[Timing]) -> Limits:
+    """Choose the scheduling that explains the first tokens of a run: planning ahead delays them only while the engine is busy."""
+    measured_s = np.array([timing.ttft_s for timing in run])
+
+    def error(candidate: Limits) -> float:
+        return min(float(np.abs(np.log(predict(one, candidate, run)[0] / measured_s)).mean()) for one in _splits(cost))
+
+    return min(Limits(*limits), AsyncLimits(*limits), key=error)
+
+
+def _splits(cost: Coefficients) -> list[Coefficients]:
+    overhead_s = cost.http_overhead_s
+    return [cost._replace(prefill_fixed_s=share * overhead_s, http_overhead_s=(1.0 - share) * overhead_s) for share in SHARES]
 
 
 def fit(cost: Coefficients, limits: Limits, decodes: Sequence[Decode], run: Sequence[Timing]) -> tuple[Coefficients, float]:
@@ -125,13 +141,7 @@ def fit(cost: Coefficients, limits: Limits, decodes: Sequence[Decode], run: Sequ
         error += 0.5 * np.mean(np.abs(np.log(steps) - decode))
         return float(error + NEARNESS * np.mean(np.abs(point - idle)))
 
-    starts = [
-        _logarithms(
-            cost._replace(prefill_fixed_s=share * cost.http_overhead_s, http_overhead_s=(1.0 - share) * cost.http_overhead_s)
-        )
-        for share in SHARES
-    ]
-    point = min(starts, key=loss)
+    point = min(map(_logarithms, _splits(cost)), key=loss)
     for edge in (0.2, 0.1):  # restart with a new simplex after the first one has converged
         corners = np.vstack([point, point + edge * np.eye(len(point))])
         options = {"initial_simplex": corners, "maxfev": EVALUATIONS, "fatol": 1e-5, "xatol": np.inf}

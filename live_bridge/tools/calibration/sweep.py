@@ -54,6 +54,10 @@ class Limits(NamedTuple):
     context: int  # tokens of prompt and answer
 
 
+class AsyncLimits(Limits):
+    """Those of an engine that plans each iteration one step ahead, as vLLM does on a GPU."""
+
+
 async def measure(probe: Probe, limits: Limits, tell: Callable[[str], None]) -> tuple[list[Prefill], list[Decode]]:
     """Measure prefill for several prompt lengths, and decoding for several batch sizes and contexts."""
     await probe.ask(64, 8)  # the first request includes one-time initialisation
@@ -71,6 +75,12 @@ async def measure(probe: Probe, limits: Limits, tell: Callable[[str], None]) -> 
             decodes.append(await decode_step(probe, batch, prompt))
             tell(f"decode of {batch} x {decodes[-1].kv_tokens / batch:.0f} tokens: {decodes[-1].step_s * 1e3:.2f} ms")
     return prefills, decodes
+
+
+async def run_together(probe: Probe, batch: int) -> bool:
+    """Whether so many short requests run at once. The states of recurrent layers can leave room for fewer than the flags say."""
+    timings = await asyncio.gather(*(probe.ask(16, DECODE_TOKENS) for _ in range(batch)))
+    return max(timing.token_s[0] for timing in timings) <= min(timing.token_s[-1] for timing in timings)
 
 
 def batches(max_num_seqs: int) -> list[int]:

@@ -16,7 +16,18 @@ from live_bridge.tools.calibration import cli as command
 from live_bridge.tools.calibration import load_test
 from live_bridge.tools.calibration.cli import Calibration, Plan, calibrate, profile_text, report_json, report_text
 from live_bridge.tools.calibration.probe import Timing
-from live_bridge.tools.calibration.sweep import Coefficients, Decode, Limits, Prefill, batches, decode_step, fit, together
+from live_bridge.tools.calibration.sweep import (
+    AsyncLimits,
+    Coefficients,
+    Decode,
+    Limits,
+    Prefill,
+    batches,
+    decode_step,
+    fit,
+    run_together,
+    together,
+)
 from tests.live_bridge.engine.virtual_clock import run as run_virtually
 from wwwserve.market.profile import EngineProfile
 
@@ -52,6 +63,7 @@ PLAN = Plan(share=0.6, loaded_s=45.0, held_out_s=30.0, mean_prompt=120.0, mean_o
 
 def profile_of(cost: Coefficients, limits: Limits) -> EngineProfile:
     sizes = {name: getattr(limits, name) for name in ("kv_blocks", "max_num_seqs", "max_num_batched_tokens")}
+    sizes["async_scheduling"] = int(isinstance(limits, AsyncLimits))
     return EngineProfile(**cost._asdict(), **sizes, quality=0.0, provenance="derived", error=0.0, source="a test")
 
 
@@ -97,6 +109,19 @@ def test_a_known_engine_is_found_again(cost: Coefficients) -> None:
     for prompt in (100, 500, 1500):
         first_s, true_s = (ttft_alone(values, prompt) for values in (out.cost, cost))
         assert first_s == pytest.approx(true_s, rel=0.06)
+
+
+def test_planning_a_step_ahead_is_not_taken_for_overhead() -> None:
+    out = found(LINEAR, AsyncLimits(*LIMITS), PLAN._replace(loaded_s=15.0, held_out_s=5.0))
+    assert "async_scheduling: 1" in profile_text(out, 0.0, "", "")
+    assert out.cost.http_overhead_s == pytest.approx(LINEAR.http_overhead_s, rel=0.2)
+
+
+def test_fewer_places_than_stated_are_noticed() -> None:
+    async def main() -> list[bool]:
+        return [await run_together(EngineProbe(LINEAR, LIMITS), batch) for batch in (8, 9)]
+
+    assert run_virtually(main()) == [True, False]
 
 
 def ttft_alone(cost: Coefficients, prompt: int) -> float:
