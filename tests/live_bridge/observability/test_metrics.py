@@ -217,8 +217,9 @@ def test_every_query_of_the_dashboard_names_metrics_and_labels_that_a_node_shows
     metrics.request("success", 1.0, 0.1, 2.0, "flex", Usage("alice", "small", 5, 7, is_delegated=False))
     figures = dict.fromkeys(("running", "waiting", "kv_usage", "requests", "running_s", "starts", "failures"), 0)
     engines = [{"name": "gpu", "state": "serving", "models": ["small"], **figures}]
+    capacity = [{"scope": "market", "models": ["m"], "demand": 1.0, "required": 1.2, "running": 2.0}]
     labels = {}
-    for key in samples(metrics, GaugeValues(0, 0, 0, 0, {}, {"engines": engines})):
+    for key in samples(metrics, GaugeValues(0, 0, 0, 0, {}, {"engines": engines, "capacity": capacity})):
         labels.setdefault(key[0], set()).update(name for name, _ in key[1:])
     dashboard = json.loads(DASHBOARD.read_text(encoding="utf-8"))
     found = list(targets(dashboard["panels"]))
