@@ -99,7 +99,7 @@ class RouterWithHpa:
         self._engines = []
         for number, (entry, profile) in enumerate(zip(entries, map(load_profile, PROFILES), strict=True)):
             places = min(profile.max_num_seqs, BLOCK_TOKENS * profile.kv_blocks / size.sum())
-            step_s = decode_s(profile, places, places * (size[0] + size[1] / 2))  # type: ignore[no-untyped-call]
+            step_s = decode_s(profile, places, places * (size[0] + size[1] / 2))
             token_cost = profile.cost_per_hour * step_s / places
             process = EngineProcess(entry["launch_command"], entry["url"], folder / f"{number}.log", {})
             self._engines.append((token_cost, places, profile.cost_per_hour, process))

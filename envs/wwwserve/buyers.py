@@ -102,9 +102,15 @@ def _is_open(node: provider.Provider, tier: int) -> bool:
 
 @jit
 def _record_unmet_demand(world: SimTables, request: SimRequest, now: float) -> None:
-    """Show a user who was turned away to the limits and policies that start engines, as a miss of its origin."""
+    """Show a user who was turned away to the limits and policies that start engines, as a miss of its origin.
+
+    Under a target, the users who are served already enlarge the reserve, so this is needed only while nobody sells.
+    """
     origin = world.node[request.origin]
-    if origin.target > 0.0 or origin.releasable == 1 or origin.peers_withdrawn > 0:
+    sells = origin.power == provider.SERVING and origin.hosts[request.tier] == 1
+    if origin.target > 0.0 and (sells or origin.sellers[request.tier] > 0):
+        return
+    if origin.releasable == 1 or origin.peers_withdrawn > 0:
         provider.record_arrival(origin, request.prompt_tokens, request.forecast_tokens, request.tier)
         limits.record_end(world, request.origin, True, now)
 
