@@ -22,4 +22,4 @@ rule:                       # the network learns a correction to this; weights b
   formula: {bias: -0.9, new_history: 1.1, trend_4m: 0.3, output: -0.2}
   hysteresis: {bias: 0.2}
 margin:                     # added to the rule after the training; both were chosen by hand, on training days
-  load: {bias: -0.32, output: 0.15, shared_prompt: 0.35, new_history: 0.15}
+  load: {bias: -0.85, output: 0.3, shared_prompt: 0.5, missed_2h: 0.35, new_history: 0.35}

@@ -1,5 +1,5 @@
 reserve_version: 1
-sha256: 18e337b7b03c7b8eb20874908eb16d4a8577faf4d2986a25a5e00c8a6e2941a6
+sha256: 7584795bfca6b4680acc0e67a9a4bb7521b71eac4ccd9b2d82ba9535899a7db8
 name: ppo_reserve
 command: wwwserve train preset=reserve seed=0 eval_seeds=2
 training:
@@ -29,7 +29,7 @@ training:
     formula: {bias: -0.9, new_history: 1.1, trend_4m: 0.3, output: -0.2}
     hysteresis: {bias: 0.2}
   margin:
-    load: {bias: -0.32, output: 0.15, shared_prompt: 0.35, new_history: 0.15}
+    load: {bias: -0.85, output: 0.3, shared_prompt: 0.5, missed_2h: 0.35, new_history: 0.35}
 days: ['azure2024_code, day 0', 'azure2024_code, day 1', 'azure2024_code, day 2',
   'azure2024_code, day 3', 'azure2024_conv, day 0', 'azure2024_conv, day 1', 'azure2024_conv,
     day 2', 'servegen_m_large, day 1', 'servegen_m_large, day 2', 'servegen_m_large,

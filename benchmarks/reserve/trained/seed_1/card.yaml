@@ -1,5 +1,5 @@
 reserve_version: 1
-sha256: a19fa97f2c4d7700494b47f55c50aff906ae60541c892fabed8fda3aa3f9aeea
+sha256: bc131b19e08b0449b57338191fd29beccd1e11f052bfa99580e07dca95d9ca7e
 name: ppo_reserve
 command: wwwserve train preset=reserve seed=1 eval_seeds=2
 training:
@@ -29,7 +29,7 @@ training:
     formula: {bias: -0.9, new_history: 1.1, trend_4m: 0.3, output: -0.2}
     hysteresis: {bias: 0.2}
   margin:
-    load: {bias: -0.32, output: 0.15, shared_prompt: 0.35, new_history: 0.15}
+    load: {bias: -0.85, output: 0.3, shared_prompt: 0.5, missed_2h: 0.35, new_history: 0.35}
 days: ['azure2024_code, day 0', 'azure2024_code, day 1', 'azure2024_code, day 2',
   'azure2024_code, day 3', 'azure2024_conv, day 0', 'azure2024_conv, day 1', 'azure2024_conv,
     day 2', 'servegen_m_large, day 1', 'servegen_m_large, day 2', 'servegen_m_large,

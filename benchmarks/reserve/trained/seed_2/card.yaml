@@ -1,5 +1,5 @@
 reserve_version: 1
-sha256: a6bc09589f696102ee536590d630700a537f359511e0ef7fd4f15196498b3443
+sha256: aaccb31ddda04c209cf5a1b8f05de4dbf8d0002f91f81cd2d840aea1f57b9697
 name: ppo_reserve
 command: wwwserve train preset=reserve seed=2 eval_seeds=2
 training:
@@ -29,7 +29,7 @@ training:
     formula: {bias: -0.9, new_history: 1.1, trend_4m: 0.3, output: -0.2}
     hysteresis: {bias: 0.2}
   margin:
-    load: {bias: -0.32, output: 0.15, shared_prompt: 0.35, new_history: 0.15}
+    load: {bias: -0.85, output: 0.3, shared_prompt: 0.5, missed_2h: 0.35, new_history: 0.35}
 days: ['azure2024_code, day 0', 'azure2024_code, day 1', 'azure2024_code, day 2',
   'azure2024_code, day 3', 'azure2024_conv, day 0', 'azure2024_conv, day 1', 'azure2024_conv,
     day 2', 'servegen_m_large, day 1', 'servegen_m_large, day 2', 'servegen_m_large,
