@@ -12,6 +12,7 @@ from benchmarks import published
 from benchmarks.collusion import report as collusion
 from benchmarks.fleets import report as fleets
 from benchmarks.markets import report as markets
+from benchmarks.reserve import report as reserve
 from benchmarks.scale import report as scale
 from wwwserve.agents.benchmark.reports import REPORTS
 from wwwserve.agents.evaluation.metrics import TIME_BINS
@@ -102,6 +103,8 @@ DRAWINGS: dict[str, tuple[Callable[[Figure], None], tuple[float, float]]] = {
     "collusion": (learned_prices, collusion.SIZE),
     "fleets": (lambda figure: fleets.draw_frontier(published.kept("simulator/fleets"), figure), fleets.FRONTIER_SIZE),
     "fleet_day": (lambda figure: fleets.draw_episode(published.kept("simulator/fleets-recorded"), figure), fleets.EPISODE_SIZE),
+    "reserve_day": (lambda figure: reserve.draw_day(published.kept("simulator/reserve"), figure), reserve.DAY_SIZE),
+    "reserve": (lambda figure: reserve.draw_frontier(published.kept("simulator/reserve"), figure), reserve.FRONTIER_SIZE),
     "scale": (lambda figure: scale.draw(figure, published.kept("live/scale")), scale.SIZE),
 }
 UNPUBLISHED = ("learners", "speed", "elastic", "prices", "populations")

@@ -15,6 +15,7 @@ from benchmarks.harm import report as harm
 from benchmarks.markets import report as markets
 from benchmarks.measure import ROOT
 from benchmarks.published import LEARNED, SETTINGS, Found, benchmark, kept, settings_of
+from benchmarks.reserve import report as reserve
 from benchmarks.scale import report as scale
 from wwwserve.agents.benchmark.reports import REPORTS, markdown
 from wwwserve.agents.evaluation.statistics import cell
@@ -132,6 +133,11 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "collusion": collusion.table,
     "q_learners": collusion.learners_table,
     "scarcity": collusion.scarcity_table,
+    "reserve": reserve.table,
+    "reserve_savings": reserve.savings,
+    "reserve_stress": reserve.stress_table,
+    "reserve_ablation": reserve.ablation_table,
+    "reserve_live": reserve.live_table,
     "fleets": fleets.table,
     "each_fleet": fleets.fleet_table,
     "live_fleets": fleets.live_table,

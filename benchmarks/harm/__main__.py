@@ -30,6 +30,8 @@ def main() -> int:
     results = {"commit": source().commit, "seed": args.seed, "situations": pairs}
     for name in names:
         pairs[name] = {side: asdict(play(situations[name], args.seed, admission=side == "on")) for side in ("off", "on")}
+        if args.paced and not pairs[name]["off"]["throughput"]:
+            parser.error(f"--paced: {args.paced} must serve the model `paced`, but answered no request; see docs/engines.md")
         print(f"{len(pairs)} of {len(names)}: {name}: {pairs[name]}", file=sys.stderr)
     print(table(results))
     report("harm", results, args.json)

@@ -16,7 +16,7 @@ engine_slowdown: 1          # true time of an iteration over what providers beli
 engine_slowdown_spread: 1   # each episode draws that up to this factor off
 max_in_flight: null         # requests per engine beyond which a load balancer rejects, like vLLM's --max-num-queued-reqs
 buyers: null                # paying users, who choose a provider by its price or leave; docs/pricing_game.md
-limits:                     # of each provider's owner, as on a node; docs/limits.md
+limits:                     # of each provider's owner, as on a node; docs/capacity.md
   target_attainment: null   # share of requests in time; 0.99 is a trading node's default; null = none, and none of the next six
   headroom: 1.1             # goodput that the market keeps running, over its forecast demand
   min_running: 0            # 1 = the engine is never released

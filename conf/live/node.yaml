@@ -35,7 +35,7 @@ engine:
   profile: l4_qwen3_8b                        # first guess of the engine's speed and size: a name in conf/serving, a YAML file, or GPU:MODEL
   learn_profile: true                         # correct the profile by the requests that the engine serves, and keep it in data_dir
   stream_usage: final                         # token counts that the node asks for in a stream: final | continuous (in each event) | none
-  api_key_file: null                          # file with the API key that the engine asks for
+  api_key_file: null                          # file with the API key that the engine asks for; null = VLLM_API_KEY, for an engine that the node starts
   metrics_interval_s: 1                       # s (wall clock) between readings of the engine's metrics
   metrics_max_age_s: 5                        # s (wall clock) after which a reading is no longer used
   connect_timeout_s: 5                        # s (wall clock) to connect
