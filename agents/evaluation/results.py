@@ -102,6 +102,11 @@ class Evaluation:
         return any("profit" in one.metrics for one in self.played.values())
 
     @property
+    def _omits_surplus(self) -> bool:
+        """Whether paying users have a surplus, which welfare leaves out."""
+        return any(np.any(one.metrics.get("consumer_surplus", 0.0)) for one in self.played.values())
+
+    @property
     def is_shaped(self) -> bool:
         """Whether a reward function has changed the welfare."""
         return any(
@@ -146,14 +151,14 @@ class Evaluation:
         `hindsight` takes its place if it has played. With paying users there is none: welfare leaves out their surplus.
         """
         bound = HINDSIGHT if HINDSIGHT in self.played else BOUND
-        if bound not in self.played or self.has_buyers:
+        if bound not in self.played or self._omits_surplus:
             return None
         return statistics.ratio_of_means(self.played[bound].metrics["welfare"], self.played[policy].metrics["welfare"])
 
     def score(self, policy: str) -> Estimate | None:
         """Give the welfare on the scale of SCALE, or from BEST_RULE to `hindsight`; None without both, or with paying users."""
         scale = (BEST_RULE, HINDSIGHT) if HINDSIGHT in self.played else SCALE
-        if not set(scale) <= self.played.keys() or self.has_buyers:
+        if not set(scale) <= self.played.keys() or self._omits_surplus:
             return None
         return statistics.on_scale(*(self.played[name].metrics["welfare"] for name in (policy, *scale)))
 
