@@ -30,6 +30,7 @@ def test_learners_come_before_baselines() -> None:
         "recurrent_ppo",
         "mappo",
         "league",
+        "ppo_reserve",
     ]
     assert "tuned_autoscaler" in baselines
 

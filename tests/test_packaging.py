@@ -72,7 +72,9 @@ def wheel(request: pytest.FixtureRequest, source: Path) -> zipfile.ZipFile:
 
 def test_a_wheel_holds_all_packages_with_their_data_and_the_licence(wheel: zipfile.ZipFile, source: Path) -> None:
     files = {Path(folder, file) for top in OURS for folder, _, names in os.walk(source / top, followlinks=True) for file in names}
-    expected = {path.relative_to(source).as_posix() for path in files if path.suffix in {".py", ".yaml", ".csv", ".html", ".onnx"}}
+    expected = {
+        path.relative_to(source).as_posix() for path in files if path.suffix in {".py", ".yaml", ".csv", ".html", ".onnx", ".npz"}
+    }
     found = {name for name in wheel.namelist() if ".dist-info/" not in name} - {
         "wwwserve.pth",
         "hydra_plugins/wwwserve_subfolders.py",
@@ -97,6 +99,8 @@ for job in cli.JOBS.values():
 from wwwserve.agents.evaluation import record_episode
 from wwwserve.agents.policies.policy import load
 load("ppo_wwwserve")
+from wwwserve.reserve_model import load_reserve
+assert load_reserve("capacity.reserve", "learned")
 sys.exit(record_episode.main(["env=tiny", "policies=[]", "out=episode.json"]) or not cli.__file__.startswith(sys.argv[1]))
 """
     words = [str(tmp_path), " ".join(modules.get(name, name.replace("-", "_")) for name in missing)]

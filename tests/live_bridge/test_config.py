@@ -309,6 +309,6 @@ def test_one_objective_applies_to_all_offered_tiers():
     assert (ttft_s.priority, ttft_s.default, ttft_s.flex) == (2.0, None, 9.0)
 
 
-def test_a_tpot_that_looks_like_milliseconds_gets_a_warning(capsys):
+def test_a_tpot_that_looks_like_milliseconds_gets_a_warning(caplog):
     assert node_settings(None, {"tpot_s.flex": 51}).tpot_s.flex == 51.0
-    assert "write 0.051" in capsys.readouterr().err
+    assert "write 0.051" in caplog.text

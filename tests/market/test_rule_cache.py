@@ -27,6 +27,6 @@ def test_a_damaged_cache_is_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyP
 
 def test_the_cache_key_covers_the_simulators_rules_and_no_wrapper() -> None:
     source = Path(step.__file__)
-    keyed = {path.stem for path in _with_imports(source)}
+    keyed = {path.stem for entry in (source, source.with_name("reserve.py")) for path in _with_imports(entry)}
     assert keyed >= {"state", "scenario", *(path.stem for path in source.parent.glob("*.py") if "@jit" in path.read_text())}
     assert not keyed & {"env", "gym", "sb3", "batch", "spaces", "render", "config_files"}

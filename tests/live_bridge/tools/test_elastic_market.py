@@ -73,6 +73,7 @@ def test_nodes_and_simulated_providers_of_the_open_market_have_the_limits_of_ser
     served = node_settings(None, {"market": "open", "engine.kind": "fake", "engine.release": "sleep"} | given).capacity
     for key in ("target_attainment", "min_attainment", "all_on_s", "max_starts_per_hour"):
         assert getattr(node.capacity, key) == episode.places[0].limits[key] == getattr(served, key)
+    assert (node.capacity.reserve, node.capacity.headroom, episode.places[0].limits["reserve"]) == ("learned", None, "learned")
     assert node.capacity.min_running == episode.places[0].limits["min_running"] == (1 if given else 0)
     assert node.capacity.miss_cost == served.miss_cost and node.engine.learn_profile
 

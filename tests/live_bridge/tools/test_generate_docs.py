@@ -109,7 +109,7 @@ def test_the_pages_name_commands_at_all() -> None:
 def test_a_command_of_the_pages_is_one_that_is_taken(page: str, words: list[str]) -> None:
     parser = argparse.ArgumentParser(exit_on_error=False)
     importlib.import_module(JOBS[words[0]].module).add_arguments(parser)
-    args = parser.parse_args(words[1:])
+    args = parser.parse_args(["1.5" if word == "$credits" else word for word in words[1:]])
     if words[0] == "serve":
         args.config = None  # the page shows that file, and another test reads it
         args.join = ["wws1_..." if one.startswith("$(live_bridge invite") else one for one in args.join or ()]
