@@ -1,6 +1,7 @@
 """`live_bridge doctor` names each thing that is wrong, and the way out; docs/monitoring.md runs it on real nodes."""
 
 import time
+from email.utils import formatdate
 from pathlib import Path
 from typing import Any
 
@@ -45,6 +46,7 @@ async def test_each_check_says_what_to_do(
     url = f"http://127.0.0.1:{await server.listen('127.0.0.1', 0)}"
     fast_s = time.time() + 60.0
     monkeypatch.setattr(time, "time", lambda: fast_s)
+    monkeypatch.setattr("live_bridge.http.server.formatdate", lambda usegmt: formatdate(fast_s - 60.0, usegmt=usegmt))
     settings = {
         "engine.url": url,
         "engine.kind": "vllm",
