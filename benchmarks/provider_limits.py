@@ -15,6 +15,7 @@ from typing import Any
 import numpy as np
 
 from benchmarks.measure import command_line, report, show
+from live_bridge.engine.reserve import query_reserve
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.policy_runner import ask, load_policy, player_of
 from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
@@ -25,11 +26,13 @@ from live_bridge.tools.scenario import Episode
 from wwwserve.agents.evaluation import statistics
 from wwwserve.conf import validate
 from wwwserve.market import engine_model, ledger, membership, payment
+from wwwserve.market.autoscaler import learned
 from wwwserve.market.autoscaler.state import HOUR_S, NO_LIMITS
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.market_config import MICRO, MarketConfig
 from wwwserve.market.profile import EngineProfile, to_record
 from wwwserve.market.provider import RELEASED
+from wwwserve.reserve_model import FORMULA, load_reserve
 
 FIRST_SEED = 100
 """Lower seeds guided the rules."""
@@ -56,6 +59,7 @@ class VirtualNode:
         self.engine_next_s = engine_model.NEVER
         cost_per_s = self.profile.cost_per_hour / (HOUR_S * episode.reward.miss_cost)
         limits = getattr(spec, "limits", {}) or NO_LIMITS | {"target_attainment": 0.0, "headroom": 0.0}
+        self.reserve = load_reserve("env.limits.reserve", limits.get("reserve", FORMULA))
         target = limits["target_attainment"]
         self.tell(
             on.LimitsConfigured(
@@ -128,6 +132,8 @@ class VirtualNode:
         ledger.release_unbonded(self.account, self.market.now)
         self.tell(on.EngineLoad(self.engine.running, self.engine.waiting, engine_model.kv_cache_usage(self.engine, self.timings)))
         self.tell(on.Tick(self.market.episode.tick_s, {}))
+        if self.reserve and learned.is_due(self.scheduler.node, self.market.now):
+            self.tell(query_reserve(self.reserve, self.scheduler.engines[0]))
         if self.scheduler.node.power != RELEASED:
             self.market.dollars += self.market.episode.tick_s * self.profile.cost_per_hour / HOUR_S
 

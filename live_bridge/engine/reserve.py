@@ -63,10 +63,7 @@ class LearnedReserve:
         now = self._runner.clock.now()
         due = [engine for engine in engines.values() if learned.is_due(engine.node, now)]
         for engine in due:
-            inputs = [0.0] * len(learned.INPUT_NAMES)
-            learned.write_inputs(inputs, engine.node)
-            outputs = self.model(np.array(inputs)).tolist()
-            self._runner.dispatch(on.ReserveSized(engine.index, outputs if all(map(math.isfinite, outputs)) else []))
+            self._runner.dispatch(query_reserve(self.model, engine))
         if nodes := [engine.node for engine in engines.values() if engine.node.target]:
             self._announce(nodes[0], was_queried=any(engine.node is nodes[0] for engine in due))
         if any(not engine.node.unrecorded_s for engine in due):  # an idle market adds nothing
@@ -89,6 +86,13 @@ class LearnedReserve:
         if fallback != self.fallback:
             self._tell(f"reserve: using the formula, since {fallback}" if fallback else "reserve: using the learned reserve", level)
         self.fallback = fallback
+
+
+def query_reserve(model: ReserveModel, engine: OwnEngine) -> on.ReserveSized:
+    inputs = [0.0] * len(learned.INPUT_NAMES)
+    learned.write_inputs(inputs, engine.node)
+    outputs = model(np.array(inputs)).tolist()
+    return on.ReserveSized(engine.index, outputs if all(map(math.isfinite, outputs)) else [])
 
 
 def _checked(history: Mapping[str, Any]) -> dict[str, Any]:
