@@ -171,7 +171,7 @@ class LedgerRules:
 
     def _line(self, batch: Batch, account: str, terms: Line) -> str:
         _mature(batch, terms.member)
-        batch.money[terms.member].credit_micro += terms.change_micro
+        rules.change_line(batch.money[terms.member], terms.change_micro)
         batch.touched_accounts.add(terms.member)
         return ""
 

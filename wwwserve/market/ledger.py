@@ -43,6 +43,11 @@ def open_account(account, credit, stake):
     account.tranches = 0
 
 
+def change_line(account: Account, change_micro: int) -> None:
+    """Raise or lower a line of credit, which creates or removes as much free credit."""
+    account.credit_micro += change_micro
+
+
 @jit
 def pay(accounts, payer, payee, amount):
     """Move credit from one account to another, or refuse.
