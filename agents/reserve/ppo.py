@@ -146,4 +146,6 @@ def learn(sampler: MarketSampler, settings: ReserveLearner, seed: int, log: Log)
     )
     learner.set_logger(Logger(None, []))  # its default makes a temporary folder
     learner.policy.log_std.requires_grad = False
-    return _reserve_of(learner.learn(settings.steps, _Rollouts(env, settings, log)), env.reserve.rule + linear_rule(settings.margin))
+    return _reserve_of(
+        learner.learn(settings.steps, _Rollouts(env, settings, log)), env.reserve.rule + linear_rule(settings.margin)
+    )

@@ -64,7 +64,8 @@ _LATE_STEP = {
     "env.providers.0.demand.schedule": [[10_800, 2, 2], [12_000, 6, 6]],
 }
 CASES = {
-    "days": Case(DAYS, _ALL),
+    "days": Case(DAYS),
+    "five days": Case(LIGHT_DAYS, _ALL),
     "steep hours": Case(HOURS, _ALL, episodes=8),
     "slow engines": Case(DAYS, ("learned",), _SLOW),
     "per-client days": Case(sorted(HERE.glob("clients/*.yaml"))),

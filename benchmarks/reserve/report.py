@@ -30,7 +30,7 @@ def _with_interval(values: np.ndarray, form: str) -> str:
     return cell(estimate(values, mean), form) if len(values) > 4 else f"{values.mean():{form}}"
 
 
-def table(results: Results, cases: Sequence[str] = ("days", "steep hours")) -> str:
+def table(results: Results, cases: Sequence[str] = ("days", "five days", "steep hours")) -> str:
     rows = []
     for case in cases:
         for index, contender in enumerate(name for name in results[case] if name != _BASELINE):
@@ -51,17 +51,6 @@ def savings(results: Results) -> str:
     return (
         f"Paired by market, the learned reserve's GPU cost on days is {formula} below the formula's, and {rule} below the rule's."
     )
-
-
-def ablation_table(results: Results) -> str:
-    days, hours = results["ablation on days"], results["ablation on hours"]
-    rows = []
-    for name in (name for name in days if name not in {_BASELINE, "learned"}):
-        attained, cost, starts = _against(days, name, "learned")
-        on_hours = _against(hours, name, "learned")
-        on_days = f"{attained.mean():+.2f}", f"{cost.mean():+.3f}", f"{starts.mean():+.1f}"
-        rows.append([name, *on_days, _with_interval(on_hours[0], "+.2f"), f"{on_hours[1].mean():+.3f}"])
-    return markdown(["without", "days: attainment", "cost", "starts", "hours: attainment", "cost"], rows)
 
 
 def live_table(results: Results) -> str:
@@ -85,9 +74,9 @@ def draw_day(results: Results, figure: Figure) -> None:
 
 def draw_frontier(results: Results, figure: Figure) -> None:
     axes = figure.subplots()
-    cases = {"0.97": results["target 0.97"], "0.99": results["days"], "0.999": results["target 0.999"]}
+    cases = {"0.97": results["target 0.97"], "0.99": results["five days"], "0.999": results["target 0.999"]}
     markets = cases["0.97"][_BASELINE]
-    for name in results["days"]:
+    for name in cases["0.99"]:
         targets = [target for target, scores in cases.items() if name in scores] if name != _BASELINE else ["0.99"]
         attained, cost, _ = np.mean([[cases[target][name][market] for market in markets] for target in targets], axis=1).T
         color = _COLORS.get(name, BLUE)
