@@ -65,10 +65,11 @@ def draw_day(results: Results, figure: Figure) -> None:
     hours = np.linspace(0.0, 24.0, len(requests))
     demand.plot(hours, requests / 2.0, color=INK, linewidth=0.8)
     demand.set(ylabel="requests/min", ylim=(0, None), xlim=(0, 24), xticks=range(0, 25, 3))
+    most = max(max(line["running"]) for line in results["timeline"].values())
     for axes, (name, line) in zip(engines, results["timeline"].items(), strict=True):
         axes.fill_between(hours, line["running"], step="pre", color=_COLORS[name], linewidth=0.0)
         axes.set_title(f"{_label(name)}: {24.0 * np.mean(line['running']):.0f} GPU hours", loc="left", fontsize=10)
-        axes.set(ylabel="running GPUs", ylim=(0, None))
+        axes.set(ylabel="running GPUs", ylim=(0, most), yticks=range(0, most + 1, 2))
     engines[-1].set_xlabel("hour")
 
 
@@ -84,4 +85,4 @@ def draw_frontier(results: Results, figure: Figure) -> None:
         for target, point in zip(targets if len(targets) > 1 else (), zip(cost, attained, strict=True), strict=False):
             axes.annotate(target, point, xytext=(4, -10), textcoords="offset points", color=color, fontsize=8)
     axes.set(xlabel="GPU cost, as a share of always on", ylabel="SLO attainment, %")
-    axes.legend(frameon=False, fontsize=8, loc="lower right")
+    axes.legend(frameon=False, fontsize=8, loc="center right")
