@@ -136,6 +136,7 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "reserve": reserve.table,
     "reserve_savings": reserve.savings,
     "reserve_stress": reserve.stress_table,
+    "reserve_ablation": reserve.ablation_table,
     "reserve_live": reserve.live_table,
     "fleets": fleets.table,
     "each_fleet": fleets.fleet_table,

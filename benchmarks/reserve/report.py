@@ -46,6 +46,10 @@ def stress_table(results: Results) -> str:
     return table(results, ("slow engines", "per-client days", "late wave", "step", "late step"))
 
 
+def ablation_table(results: Results) -> str:
+    return table(results, ("ablation on days", "ablation on hours"))
+
+
 def savings(results: Results) -> str:
     rule, formula = (_with_interval(_against(results["days"], other, "learned")[1], ".3f") for other in ("rule", "formula"))
     return (
