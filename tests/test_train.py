@@ -132,7 +132,7 @@ def test_the_whole_config_is_printed_on_request(tmp_path: Path) -> None:
     [(group, file.stem) for group in ("agents", "tracking") for file in sorted((FOLDER / group).glob("*.yaml"))],
 )
 def test_every_shipped_choice_is_good(group: str, option: str) -> None:
-    env = "env=fleets" if option == "ppo_fleet" else "env=tiny"
+    env = {"ppo_fleet": "env=fleets", "ppo_reserve": "preset=reserve"}.get(option, "env=tiny")
     assert getattr(configure(program.RunConfig, [env, f"{group}={option}"]), group).name == option
 
 
