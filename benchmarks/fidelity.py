@@ -22,7 +22,7 @@ from wwwserve.market.jit import allocate_records
 from wwwserve.market.profile import EngineProfile, to_record
 
 _DATA = Path(__file__).with_name("fidelity_data")
-_PAGE = Path(__file__).parents[1] / "docs" / "serving.md"
+_PAGE = Path(__file__).parents[1] / "docs" / "leaderboard.md"
 _MARKS = ("<!-- fidelity: written by `python -m benchmarks.fidelity` -->\n", "<!-- end of fidelity -->\n")
 _METRICS = ("throughput, output tokens/s", "TPOT, ms", "TTFT, ms")
 _SEEDS = 5

@@ -10,7 +10,6 @@ from matplotlib.figure import Figure
 
 from benchmarks import published
 from benchmarks.collusion import report as collusion
-from benchmarks.fleets import report as fleets
 from benchmarks.markets import report as markets
 from benchmarks.reserve import report as reserve
 from benchmarks.scale import report as scale
@@ -101,8 +100,6 @@ DRAWINGS: dict[str, tuple[Callable[[Figure], None], tuple[float, float]]] = {
     "credits": (wealth, (10, 3.4)),
     "wave": (lambda figure: markets.draw_wave(published.kept("simulator/markets-economics"), figure), markets.WAVE_SIZE),
     "collusion": (learned_prices, collusion.SIZE),
-    "fleets": (lambda figure: fleets.draw_frontier(published.kept("simulator/fleets"), figure), fleets.FRONTIER_SIZE),
-    "fleet_day": (lambda figure: fleets.draw_episode(published.kept("simulator/fleets-recorded"), figure), fleets.EPISODE_SIZE),
     "reserve_day": (lambda figure: reserve.draw_day(published.kept("simulator/reserve"), figure), reserve.DAY_SIZE),
     "reserve": (lambda figure: reserve.draw_frontier(published.kept("simulator/reserve"), figure), reserve.FRONTIER_SIZE),
     "scale": (lambda figure: scale.draw(figure, published.kept("live/scale")), scale.SIZE),

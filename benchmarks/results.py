@@ -5,7 +5,7 @@ python -m benchmarks.results     write the pages' tables, and the pictures in do
 
 import argparse
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
 from benchmarks import figures, routing
 from benchmarks.collusion import report as collusion
@@ -20,14 +20,7 @@ from benchmarks.scale import report as scale
 from wwwserve.agents.benchmark.reports import REPORTS, markdown
 from wwwserve.agents.evaluation.statistics import cell
 
-PAGES = (
-    *(
-        ROOT / "docs" / f"{page}.md"
-        for page in ("results", "prices", "paper", "leaderboard", "trust", "fleets", "calibration", "legacy")
-    ),
-    ROOT / "docs" / "collusion.md",
-    ROOT / "README.md",
-)
+PAGES = (*(ROOT / "docs" / f"{page}.md" for page in ("leaderboard", "results", "paper", "pricing_game")), ROOT / "README.md")
 FIGURES = ROOT / "docs" / "figures"
 ENTRANTS = ("local_only", "paper", "paper_central", "least_requests", "specialist", LEARNED)
 """The rows of `scheduling`. The files in benchmarks/results have all entrants and metrics."""
@@ -116,32 +109,67 @@ def gains() -> str:
     )
 
 
+def live_fleets() -> str:
+    """Write the largest differences between a node and the simulator."""
+    runs = [run for name in ("fleets-live", "fleets-live-slow") for run in kept(f"simulator/{name}")["fleets"].values()]
+    attainment, cost = (
+        max(abs(run["node"][key] - run["simulator"][key]) for run in runs) for key in ("slo_attainment", "gpu_cost")
+    )
+    return (
+        f"In {len(runs)} fleets of fake engines, one episode each, a node is within "
+        f"{100 * attainment:.1f} points of the simulator's "
+        f"attainment, and {cost:.2f} of its GPU cost (`python -m benchmarks.fleets.live [SCENARIO ...] --time-scale 12`)."
+    )
+
+
+def excerpt(text: str, rows: str, without: Collection[str]) -> str:
+    """Shorten the table in a text to the rows that match a pattern, without the named columns."""
+    lines = [line for line in text.splitlines() if line.startswith("|")]
+    heads, _, *body = ([part.strip() for part in line.split("|")[1:-1]] for line in lines)
+    columns = [index for index, head in enumerate(heads) if head not in without]
+    shown = [[row[index] for index in columns] for row in body if re.search(rows, " ".join(row))]
+    return text.replace("\n".join(lines), markdown([heads[index] for index in columns], shown))
+
+
 WRITERS: dict[str, Callable[[], str]] = {
     "headline": elastic.headline,
     "strangers": elastic.strangers,
     "gains": gains,
+    "live_fleets": live_fleets,
     "scheduling": scheduling,
     "misbehaviour": misbehaviour,
 }
 TABLES: dict[str, Callable[[Found], str]] = {
     "scale": scale.table,
     "routing": routing.table,
-    "harm": harm.table,
+    "harm": harm.summary,
     "deviation": elastic.deviation,
     "markets": markets.table,
-    "economics": markets.economics,
     "collusion": collusion.table,
     "q_learners": collusion.learners_table,
     "scarcity": collusion.scarcity_table,
     "reserve": reserve.table,
     "reserve_savings": reserve.savings,
     "reserve_stress": reserve.stress_table,
-    "reserve_ablation": reserve.ablation_table,
+    "reserve_ablation": reserve.ablation_summary,
     "reserve_live": reserve.live_table,
     "fleets": fleets.table,
     "each_fleet": fleets.fleet_table,
-    "live_fleets": fleets.live_table,
 }
+_FLEET_DETAILS = ("points lost, mean", "the rule's at this attainment", "starts per engine and hour, most")
+EXCERPTS: dict[str, tuple[str, Collection[str]]] = {
+    "benchmark: elastic": ("`ppo(_long|_cooperative)?`", ("attainment", "GPU cost", "runs above it")),
+    "benchmark: ceiling": ("hindsight|ppo", ("attainment", "GPU cost", "runs above it")),
+    "markets: simulator/markets": ("^(?!`ppo_selfish)", ()),
+    "reserve_stress: simulator/reserve": ("", ("within 1, 2 points", "starts per engine")),
+    "fleets: simulator/fleets": ("tuned|ppo_fleet_v2|target_rule(:1.25)?`|clairvoyant|fixed_fleet", _FLEET_DETAILS),
+    "fleets: simulator/fleets-drawn": ("ppo_fleet_v2|target_rule`", _FLEET_DETAILS),
+    "each_fleet: simulator/fleets-recorded": ("", ("`ppo_fleet`",)),
+    "collusion: simulator/collusion": ("learners", ()),
+    "routing: live/routing-vllm": ("", ("SLO attainment", "mean TTFT, s")),
+    "scale: live/scale": ("busy node: (%|memory|event)|attainment|simulator|lost", ()),
+}
+"""By mark: the rows of a benchmark's table that the manual shows, and the columns that it omits."""
 KINDS = "|".join(["benchmark", *WRITERS, *TABLES])
 MARK = re.compile(rf"<!-- (?P<kind>{KINDS})(?:: (?P<name>[\w/-]+))? -->\n.*?<!-- end -->", re.DOTALL)
 
@@ -160,6 +188,8 @@ def fill(page: str) -> str:
             text = REPORTS[settings_of(name).benchmark.report].table(benchmark(name))
         else:
             text = TABLES[kind](kept(name)) if name else WRITERS[kind]()
+        if selection := EXCERPTS.get(f"{kind}: {name}"):
+            text = excerpt(text, *selection)
         mark = match[0].partition("\n")[0]
         return f"{mark}\n{text}\n\n<!-- end -->"
 

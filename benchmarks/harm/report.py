@@ -27,6 +27,18 @@ def harm(pair: Pair) -> float:
     return max(losses)
 
 
+def summary(results: Mapping[str, Any]) -> str:
+    situations = results["situations"]
+    attainment, throughput = zip(*map(changes, situations.values()), strict=True)
+    off, on = (situations["overload"][side]["attainment"] for side in ("off", "on"))
+    return (
+        f"In {len(situations)} situations, attainment changes by "
+        f"{100 * min(attainment):+z.1f} to {100 * max(attainment):+z.1f} points, "
+        f"and throughput by {min(throughput):+z.1%} to {max(throughput):+z.1%}. "
+        f"In an overload, attainment goes from {off:.1%} to {on:.1%}."
+    )
+
+
 def table(results: Mapping[str, Any]) -> str:
     rows = []
     for name, pair in sorted(results["situations"].items(), key=lambda item: -harm(item[1])):

@@ -1,4 +1,4 @@
-"""Makes the figures of docs/plan.md, and prints them as JSON."""
+"""Measures `wwwserve plan` for docs/leaderboard.md, and prints them as JSON."""
 
 import argparse
 import json

@@ -1,4 +1,8 @@
-"""Compares the weights that a model's config implies with its published size. docs/serving.md names the sources."""
+"""Compares the weights that a model's config implies with its published size.
+
+Published sizes are those of the checkpoints, and for Llama those in vLLM's logs:
+https://github.com/llm-d-incubation/llm-d-planner/tree/fbd6851/accuracy/results
+"""
 
 import json
 from pathlib import Path

@@ -37,7 +37,7 @@ def table(results: Results, cases: Sequence[str] = ("days", "five days", "steep 
             lost = -_against(results[case], contender, _BASELINE)[0]
             _, cost, starts = np.transpose([*results[case][contender].values()])
             within = f"{(lost <= 1.0).sum()}, {(lost <= 2.0).sum()} of {len(lost)}"
-            figures = f"{lost.max():.1f}", _with_interval(cost, ".3f"), f"{starts.mean():.1f}"
+            figures = f"{lost.max():z.1f}", _with_interval(cost, ".3f"), f"{starts.mean():.1f}"
             rows.append(["" if index else case, _label(contender), within, *figures])
     return markdown(["markets", "", "within 1, 2 points", "most points lost", "GPU cost", "starts per engine"], rows)
 
@@ -46,8 +46,14 @@ def stress_table(results: Results) -> str:
     return table(results, ("slow engines", "per-client days", "late wave", "step", "late step"))
 
 
-def ablation_table(results: Results) -> str:
-    return table(results, ("ablation on days", "ablation on hours"))
+def ablation_summary(results: Results) -> str:
+    lines = ["These markets stay within a point of always on if one mechanism at a time is turned off:", ""]
+    for case in ("days", "hours"):
+        scores = results[f"ablation on {case}"]
+        within = {name: (_against(scores, name, _BASELINE)[0] >= -1.0).sum() for name in scores if name != _BASELINE}
+        changed = ", ".join(f"{count} without {name}" for name, count in within.items() if count != within["learned"])
+        lines.append(f"- On {case}: {within['learned']} of {len(scores['learned'])} with all mechanisms; {changed or 'no change'}.")
+    return "\n".join(lines)
 
 
 def savings(results: Results) -> str:

@@ -45,7 +45,7 @@ A *tier* is a request's urgency: priority, default or flex. A *place* is the roo
   its requests to peers, finishes its running work, and then stops paying. The engine starts again at level 4, or when no peer
   takes one of the provider's requests.
 * **Price.** The agent's markup moves a quarter of the way to this level in 20 s. It asks that markup times the request's cost,
-  plus the congestion that the request causes. See docs/prices.md, and docs/pricing_game.md for other levels and paying users.
+  plus the congestion that the request causes. See docs/market.md, and docs/pricing_game.md for other levels and paying users.
 
 All agents act at once. In the AEC API they act in turn, and the market advances after the last one. With `actions="flat"`, an
 action is the number 125 * accept + 25 * forward + 5 * commit + price.
@@ -181,7 +181,7 @@ An id never changes: the same seed and actions give the same rewards in every re
 
 * v4: the market that this page describes (`market="open"`)
 * v3: the earlier name of `wwwserve/fleet-v0`, one operator's fleet. The agents are the engines of one node, and an action decides
-  only whether an engine runs. See docs/fleets.md
+  only whether an engine runs. See docs/policies.md
 * v2: every request costs 0.5 credits; three heads, and 95 entries in the observation (`market="elastic"`)
 * v1: engines are free and always run (`market="quotes"`). See docs/legacy.md for v1 and v0
 * v0: no quotes (`market="wwwserve"`). `wwwserve.parallel_env()` defaults to this version, with a warning
@@ -295,7 +295,8 @@ class MarketView:
         if fixed_tables:
             chosen = replace(chosen, request_slots=None, duel_slots=None)
         profiles = config_files.profiles(chosen.profile_names)
-        self.batch = BatchedMarket(chosen, terms, profiles, networks=1, autoreset=False)
+        shows_buyers = bool(render_mode and chosen.buyers)
+        self.batch = BatchedMarket(chosen, terms, profiles, networks=1, autoreset=False, record=shows_buyers)
         if terms.quote_peers > 0:
             version = 4 if terms.payment else 1 + terms.elastic
             self.metadata = self.metadata | {"name": f"wwwserve_market_v{3 if chosen.front_door else version}"}

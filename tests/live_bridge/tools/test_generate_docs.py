@@ -113,7 +113,7 @@ def test_a_command_of_the_pages_is_one_that_is_taken(page: str, words: list[str]
     if words[0] == "serve":
         args.config = None  # the page shows that file, and another test reads it
         args.join = ["wws1_..." if one.startswith("$(live_bridge invite") else one for one in args.join or ()]
-        if page in ("algorithm.md", "README.md"):  # they train their policies first
+        if page in ("algorithm.md", "train.md", "README.md"):  # they train their policies first
             args.policy = "ppo_provider"
         node_settings(None, overrides(args))
 
