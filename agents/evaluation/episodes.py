@@ -272,6 +272,7 @@ def _measure(
     trade = market.trade() if getattr(getattr(market, "terms", None), "payment", None) else {}
     if getattr(market.scenario, "buyers", None):
         trade["profit"] = market.profits()
+    present = market.present() if hasattr(market, "present") else np.full(market.networks, market.providers)
     found: list[dict[str, float]] = []
     curves, latencies, each, times = [], [], [], []
     for n, requests in enumerate(np.split(outcomes, np.searchsorted(outcomes["network"], range(1, market.networks)))):
@@ -280,7 +281,7 @@ def _measure(
         times.append(metrics.latency_over_time(mine, horizon))
         counts = {name: values[n] for name, values in counters.items()}
         economy = metrics.measure_market(
-            wealth=accounts["wealth"][n],
+            wealth=accounts["wealth"][n, : present[n]],
             rewards=trajectory.rewards[n],
             counters=counts,
             unshaped_rewards=trajectory.unshaped_rewards[n],
@@ -291,7 +292,7 @@ def _measure(
             | metrics.measure_engines({name: values[n] for name, values in engines.items()})
         )
         if trade:
-            rewards = trajectory.rewards[n, : market.present()[n]]
+            rewards = trajectory.rewards[n, : present[n]]
             found[-1] |= metrics.measure_trade({name: values[n] for name, values in trade.items()}, rewards)
         if "profit" in trade:
             found[-1] |= metrics.measure_buyers(

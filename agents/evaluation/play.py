@@ -55,7 +55,7 @@ class Episode:
         return (
             metrics.measure(metrics.placed(outcomes, horizon_s), horizon_s=horizon_s)
             | metrics.measure_market(
-                wealth=batch.accounts()["wealth"][0],
+                wealth=batch.accounts()["wealth"][0, : batch.present()[0]],
                 rewards=self._rewards,
                 counters=counters,
                 unshaped_rewards=self._unshaped_rewards,

@@ -186,3 +186,9 @@ def test_policies_of_the_same_name_are_told_apart_by_their_folders(tmp_path: Pat
     folders = [str(shutil.copytree(Path(__file__).parents[2] / "policies_trained/ppo_provider", tmp_path / name)) for name in names]
     assert main(["env=tiny", f"policies=[{','.join(folders)}]", "seeds=2", f"output={tmp_path}"]) == 0
     assert list(json.loads((tmp_path / "evaluation.json").read_text())["policies"]) == names
+
+
+def test_absent_providers_do_not_count_in_the_gini_of_wealth(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert play("paper").played["paper"].metrics["gini_wealth"].all()
+    monkeypatch.setattr(SmallMarket, "present", lambda market: np.ones(market.networks, int), raising=False)
+    assert not play("paper").played["paper"].metrics["gini_wealth"].any()
