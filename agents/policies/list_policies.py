@@ -9,12 +9,17 @@ import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from wwwserve.agents.evaluation.results import show
 from wwwserve.agents.evaluation.statistics import Estimate, estimate
 from wwwserve.agents.policies.policy import load_trained
 from wwwserve.agents.policies.registry import CARD_FILE, FOLDER, PolicyError, read_card, trained
+from wwwserve.conf import ConfigError, validate
+from wwwserve.conf.files import scenario_for
+
+if TYPE_CHECKING:
+    from wwwserve.envs.config_files import Simulation
 
 METRIC = "slo_attainment"
 PURPOSES = {
@@ -75,18 +80,12 @@ def verify(entry: Entry) -> str:
     errors    PolicyError when the file is damaged or of another layout, or when the score is not that of the card
     """
     from wwwserve.agents.evaluation.evaluate import run_episodes
-    from wwwserve.conf.files import scenario_for
-    from wwwserve.envs import config_files
 
     if entry.score is None:
         raise PolicyError(f"{entry.folder / CARD_FILE}: has no {METRIC} in {entry.home}; train it again, which evaluates it")
     first_seed, seeds = entry.card["seeds"]["evaluation"]
     who = load_trained(entry.folder, sample_seed=first_seed)
-    has_quotes = entry.card["config"].get("market", {}).get("quote_peers")
-    terms = config_files.terms("elastic" if who.observation_version > 2 else "quotes" if has_quotes else "wwwserve")
-    if payment := entry.card["config"].get("market", {}).get("payment"):
-        terms = replace(config_files.terms("open"), payment=payment)
-    market = config_files.Simulation(env=config_files.scenario(scenario_for(entry.home, terms.elastic == 1)), market=terms)
+    market = _simulation(entry, who.observation_version)
     batch = market.batch(networks=seeds, seed=first_seed, record=True, autoreset=False)
     found = estimate(run_episodes(batch, who, first_seed).played[who.name].metrics[METRIC])
     summary = f"{METRIC} {_shown(found)} over {seeds} episodes, the card says {_shown(entry.score)}"
@@ -95,6 +94,22 @@ def verify(entry: Entry) -> str:
             f"{entry.folder}: {summary}: not the policy, scenario or market of its card; train it again: {entry.card['reproduce']}"
         )
     return summary
+
+
+def _simulation(entry: Entry, observation_version: int) -> "Simulation":
+    """Return the scenario and the market on a card. If it only names its scenario, return those of conf."""
+    from wwwserve.envs import config_files
+
+    env, market = (entry.card["config"].get(group, {}) for group in ("env", "market"))
+    if "providers" in env and market:
+        try:
+            return validate(config_files.Simulation, {"env": env, "market": market}, str(entry.folder / CARD_FILE))
+        except ConfigError as error:
+            raise PolicyError(str(error)) from None
+    terms = config_files.terms("elastic" if observation_version > 2 else "quotes" if market.get("quote_peers") else "wwwserve")
+    if payment := market.get("payment"):
+        terms = replace(config_files.terms("open"), payment=payment)
+    return config_files.Simulation(env=config_files.scenario(scenario_for(entry.home, terms.elastic == 1)), market=terms)
 
 
 def main(words: Sequence[str]) -> int:

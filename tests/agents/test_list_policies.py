@@ -1,6 +1,7 @@
 """The zoo lists what is shipped, and notices a policy that is not as its card says."""
 
 from collections.abc import Callable
+from dataclasses import asdict
 from pathlib import Path
 
 import pytest
@@ -8,6 +9,7 @@ import yaml
 
 from wwwserve.agents.policies import list_policies
 from wwwserve.agents.policies.registry import CARD_FILE, FOLDER, POLICY_FILE, ROOT, PolicyError
+from wwwserve.envs.config_files import scenario, terms
 
 SHIPPED = ROOT / FOLDER
 
@@ -67,6 +69,15 @@ def test_a_card_that_boasts_is_caught(boasting: Path) -> None:
     (entry,) = list_policies.entries(boasting.parent)
     with pytest.raises(PolicyError, match=r"not the policy, scenario or market of its card; train it again: python train\.py"):
         list_policies.verify(entry)
+
+
+def test_the_evaluation_follows_the_overrides_on_the_card(boasting: Path) -> None:
+    (entry,) = list_policies.entries(boasting.parent)
+    entry.card["config"].update(env=asdict(scenario("tiny")), market=asdict(terms()))
+    for workload in entry.card["config"]["env"]["workloads"].values():
+        workload["slo_s"] = 0.01
+    entry.card["scores"]["tiny"]["slo_attainment"]["tiny"] = [0.0, 0.0, 0.0]
+    assert "over 5 episodes" in list_policies.verify(entry)
 
 
 def test_a_card_without_a_score_at_home_is_refused(boasting: Path) -> None:
