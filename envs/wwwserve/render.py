@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from numpy.typing import NDArray
 
+from wwwserve.conf.validation import warn_once
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.snapshot import Snapshot
 from wwwserve.envs.state import NETWORK_SIM, REQUEST_SIM
@@ -88,13 +89,14 @@ class Renderer:
         batch = self.batch
         node, engine = self._rows("node", PROVIDER, batch.providers), self._rows("engine", ENGINE, batch.providers)
         seen = batch.observations[0]
-        attained, missed = self._due
-        due = np.append(attained + missed, self._due.sum())
+        now_s = float(self._rows("net", NETWORK_SIM, 1)[0]["step"]) * batch.scenario.decision_interval_s
+        attained, missed = self._due + self._buyers_due(now_s)
+        due = np.append(attained + missed, (attained + missed).sum())
         met = np.append(attained, attained.sum())
         attainment = np.divide(met, due, out=np.full(len(due), np.nan), where=due > LEAST_DUE)
         return Snapshot(
             title=batch.scenario.name,
-            now_s=float(self._rows("net", NETWORK_SIM, 1)[0]["step"]) * batch.scenario.decision_interval_s,
+            now_s=now_s,
             horizon_s=batch.scenario.horizon_s,
             online=node["online"] == 1,
             load=seen[:, AT.work_ahead].copy(),
@@ -109,6 +111,23 @@ class Renderer:
             flows=self._flows(),
             power=node["power"] if batch.terms.elastic else None,
         )
+
+    def _buyers_due(self, now_s: float) -> NDArray[np.float64]:
+        """Count paying users as the metrics do: at their seller, or at their origin if turned away, and not if they left."""
+        due = np.zeros_like(self._due)
+        if not self.batch.scenario.buyers:
+            return due
+        try:
+            rows = self.batch.outcomes(copy=False)
+        except ValueError as error:
+            warn_once(f"render: attainment leaves out env.buyers, since {error}")
+            return due
+        age_s = now_s - rows["arrival_s"] - np.minimum(rows["latency_s"], rows["slo_s"])
+        counts = (rows["network"] == 0) & (rows["buyer"] == 1) & (rows["executor"] >= 0) & (age_s >= 0.0)
+        rows = rows[counts]
+        is_missed = rows["price"] == 0.0  # a user pays only for an answer that meets its objectives
+        np.add.at(due, (is_missed.astype(int), rows["executor"]), np.exp(-age_s[counts] / MEMORY_S))
+        return due
 
     def _rows(self, table: str, dtype: np.dtype, count: int) -> NDArray[Any]:
         return to_array(getattr(self.batch.world, table)[:count], dtype)

@@ -6,6 +6,8 @@ import numpy as np
 import pytest
 
 from tests.envs.wwwserve.play import Players, make
+from wwwserve.agents.evaluation.metrics import met_objectives
+from wwwserve.envs.env import parallel_env
 from wwwserve.envs.render import Renderer, Snapshot, text
 from wwwserve.envs.render_image import BAD, GOOD, PAPER, draw
 
@@ -111,3 +113,15 @@ def test_the_terminal_shows_the_table_and_is_left_in_order(capsys: pytest.Captur
 def test_an_unknown_mode_is_refused() -> None:
     with pytest.raises(ValueError, match="render_mode must be one of ansi, human, rgb_array or None, got 'depth'"):
         Renderer(make("tiny"), "depth")
+
+
+def test_attainment_counts_paying_users_who_did_not_leave() -> None:
+    env = parallel_env(scenario="buyers", market="open", render_mode="ansi", overrides={"env.buyers.share": 1.0})
+    env.reset(seed=0)
+    for _ in range(10):
+        actions = np.full((env.batch.providers, 4), 2)
+        env.batch.replace_masked(actions)
+        env.batch.step(actions)
+    rows = env.batch.outcomes()
+    ended = rows[(rows["executor"] >= 0) & (rows["status"] > 0)]
+    assert Renderer(env.batch, "ansi").scene().market_attainment == pytest.approx(met_objectives(ended).mean(), abs=0.05)
