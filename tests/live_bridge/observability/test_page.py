@@ -203,11 +203,13 @@ def test_long_latencies_and_large_sums_fit_their_tiles(browser):
         latency_s={"p50": 182.4, "p95": 992.8, "mean": 4000.0},
         nodes=[{**ann, "credit": 1_234_567.0, "stake": 654_321.0}, ben],
         totals={**small()["totals"], "arrived": 12_345_678, "in_flight": 12_345},
+        me=small()["me"] | {"target": {"attainment": 0.9966, "note": None}},
+        attainment=0.998,
     )
 
     async def scene(page, feed, address):
         assert (await page.locator(".tile .value").all_text_contents())[1] == "182 s / 993 s"
-        for width, height in ((1280, 800), (390, 844)):
+        for width, height in ((1300, 800), (1280, 800), (390, 844)):
             await page.set_viewport_size({"width": width, "height": height})
             wide = "[...document.querySelectorAll('.tile .value')].filter((one) => one.scrollWidth > one.clientWidth)"
             assert await page.evaluate(f"{wide}.map((one) => one.textContent)") == []
