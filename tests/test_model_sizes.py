@@ -1,6 +1,8 @@
 """The sizes of models: by their configs, by their checkpoints, and from a stand-in hub."""
 
 import json
+import subprocess
+import sys
 import threading
 from functools import partial
 from http.server import HTTPServer, SimpleHTTPRequestHandler
@@ -132,3 +134,13 @@ def test_headers_that_could_not_be_read_are_asked_for_again(tmp_path, monkeypatc
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     monkeypatch.setattr(checkpoint, "_from_hub", lambda _: answers.pop(0))
     assert [checkpoint._from_cache_or_hub.__wrapped__("org/flaky").layer_bytes for _ in range(3)] == [0.0, 8.0, 8.0]
+
+
+def test_a_socks_proxy_without_its_package_is_named(tmp_path):
+    """The hub's client reads the proxy once per process, and fails before it connects."""
+    program = "import sys; sys.modules['socksio'] = None; from wwwserve.conf.model_shape import read_shape; read_shape('org/m')"
+    with HTTPServer(("127.0.0.1", 0), GatedHub) as server:
+        address = f"127.0.0.1:{server.server_port}"
+        variables = {"ALL_PROXY": f"socks5://{address}", "HF_ENDPOINT": f"http://{address}", "XDG_CACHE_HOME": str(tmp_path)}
+        done = subprocess.run([sys.executable, "-c", program], env=variables, capture_output=True, text=True, check=False)
+    assert "ConfigError: org/m: is no file, and a SOCKS proxy needs the package socksio" in done.stderr
