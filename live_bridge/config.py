@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 from live_bridge.engine.adapters import ADAPTERS
+from live_bridge.engine.vllm_args import with_scheduler_args
 from live_bridge.training_terms import RewardWeights, training_of
 from wwwserve.agents.policies.registry import TARGET_POLICY, sets_prices
 from wwwserve.conf import COMMAND_LINE, FOLDER, ConfigError, Layers, flatten, load, read_yaml, validate
@@ -682,10 +683,13 @@ def load_profile(name: str) -> EngineProfile:
 def engine_profile(settings: EngineSettings) -> EngineProfile:
     """Load the profile of the node's engine, with the limits of a batch that it runs with."""
     profile = load_profile(settings.profile)
-    limits = profile.max_num_seqs, profile.max_num_batched_tokens
     if not settings.profile.endswith(".yaml"):  # those are measured
-        limits = ADAPTERS[settings.kind].batch_limits(settings.profile.partition("_")[0]) or limits
-    seqs, tokens = settings.max_num_seqs or limits[0], settings.max_num_batched_tokens or limits[1]
+        limits = ADAPTERS[settings.kind].batch_limits(settings.profile.partition("_")[0])
+        if limits:
+            profile = replace(profile, max_num_seqs=limits[0], max_num_batched_tokens=limits[1])
+        profile = with_scheduler_args(profile, [*settings.launch_command, *settings.launch_args])
+    seqs = settings.max_num_seqs or profile.max_num_seqs
+    tokens = settings.max_num_batched_tokens or profile.max_num_batched_tokens
     return replace(profile, max_num_seqs=seqs, max_num_batched_tokens=tokens)
 
 

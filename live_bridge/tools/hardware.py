@@ -1,16 +1,15 @@
 """The devices that an installation of vLLM can use, and the share of them that each engine gets."""
 
 import json
-import math
 import os
 import shutil
 import subprocess
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from itertools import pairwise
 from pathlib import Path
 
+from live_bridge.engine.vllm_args import option, option_text
 from live_bridge.errors import UserError
 from wwwserve.conf import ConfigError
 from wwwserve.conf.checkpoint import read_checkpoint
@@ -46,7 +45,6 @@ _MAY_SHRINK_WEIGHTS = (
     *("--quantization", "-q", "--cpu-offload", "--offload", "--language-model-only"),
     *("--revision", "--load-format", "--hf-overrides", "--config"),
 )
-_SUFFIXES = {"k": 1e3, "m": 1e6, "g": 1e9, "K": 2**10, "M": 2**20, "G": 2**30}
 
 
 @dataclass(frozen=True)
@@ -191,21 +189,6 @@ def nvidia_gpus() -> dict[str, Gpu]:
     return gpus
 
 
-def _option_text(args: Sequence[object], *names: str) -> str:
-    parts = [part for arg in args for part in str(arg).split("=", 1)]
-    values = [value for name, value in pairwise(parts) if name.replace("_", "-") in names]
-    return values[-1] if values else ""
-
-
-def option(args: Sequence[object], *names: str) -> float | None:
-    """Return the last value of a numeric option of vLLM, such as 0.5 or 8K; None if it is missing, or -1 or `auto`."""
-    text = _option_text(args, *names)
-    with suppress(ValueError):
-        value = float(text[:-1]) * _SUFFIXES[text[-1]] if text[-1:] in _SUFFIXES else float(text)
-        return value if 0.0 <= value < math.inf else None
-    return None
-
-
 def memory_share(args: Sequence[object]) -> float:
     return option(args, "--gpu-memory-utilization") or MEMORY_UTILIZATION
 
@@ -219,7 +202,7 @@ def gpus_per_engine(args: Sequence[object]) -> int:
 
 def select_devices(visible: tuple[Gpu, ...], args: Sequence[str]) -> tuple[Gpu, ...]:
     """Apply --device-ids, which holds UUIDs, or positions among the GPUs that an engine sees. Raises UserError."""
-    text = _option_text(args, "--device-ids")
+    text = option_text(args, "--device-ids")
     if not text or not visible:
         return visible
     known = {key: gpu for position, gpu in enumerate(visible) for key in (str(position), gpu.uuid) if key}

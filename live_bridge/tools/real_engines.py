@@ -12,6 +12,7 @@ from live_bridge.config import NodeSettings, node_settings
 from live_bridge.engine.driver import SLEEP_ADVICE, EngineDriver
 from live_bridge.engine.monitor import monitor_of
 from live_bridge.engine.process import check_paced, launch_args
+from live_bridge.engine.vllm_args import option
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.ledger.client import read_json
@@ -114,7 +115,7 @@ def prepare(config: ClusterConfig, episode: Episode) -> ClusterConfig:
     entries = [engine_of(config, i) for i in range(len(episode.places))]
     engines = [settings_of(entry, config.overrides, Path()).engine for entry in entries]
     for engine in engines:
-        _check_context(hardware.option([*engine.launch_command, *engine.launch_args], "--max-model-len"), episode)
+        _check_context(option([*engine.launch_command, *engine.launch_args], "--max-model-len"), episode)
         if engine.release == "sleep" and not (engine.can_restart or engine.is_fake):
             check_sleep_mode(engine.url)
     for python in {engine.python for engine in engines if engine.kind == "paced"}:
@@ -136,7 +137,7 @@ def prepare(config: ClusterConfig, episode: Episode) -> ClusterConfig:
             )
         hardware.select_devices(placement.gpus, args)
         host.check_memory(config.launch_model, args, placement)
-        share = [] if hardware.option(args, "--gpu-memory-utilization") else placement.args
+        share = [] if option(args, "--gpu-memory-utilization") else placement.args
         placed.append({"kind": engine.kind, "url": engine.url, "launch_command": [*placement.prefix, *launch_args(engine), *share]})
     return config._replace(engines=tuple(placed), launch_model=None)
 

@@ -2,7 +2,7 @@
 
 import difflib
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated, Any, Literal
@@ -82,6 +82,7 @@ class Options:
     max_num_seqs: Annotated[int, Field(ge=1, le=1_000_000)] | None = None
     max_num_batched_tokens: Annotated[int, Field(ge=256, le=1_000_000)] | None = None
     batch: Annotated[int, Field(ge=1, le=_MAX_BATCH)] | None = None  # not vLLM's: the batch size at which experts are timed
+    kv_cache_memory_bytes: Annotated[int, Field(ge=1)] | None = None  # on each GPU
 
 
 def is_description(name: str) -> bool:
@@ -91,6 +92,12 @@ def is_description(name: str) -> bool:
 def with_model(description: str, change: Callable[[str], str]) -> str:
     """Change the MODEL of a description, as to resolve a relative path."""
     return _DESCRIPTION.sub(lambda match: f"{match['gpu']}:{change(match['model'])}{match['options']}", description)
+
+
+def with_options(description: str, options: Mapping[str, object]) -> str:
+    """Set options of a description, in place of those that it has."""
+    kept = [part for part in description.split(":") if "=" not in part or part.partition("=")[0] not in options]
+    return ":".join([*kept, *(f"{key}={value}" for key, value in options.items())])
 
 
 def absolute(description: str) -> str:
@@ -151,6 +158,8 @@ def _capacity(description: str, gpu: Gpu, shape: ModelShape, options: Options) -
     min_bytes = 1024 * token_bytes + 2 * state_bytes
     if options.kv_tokens and shape.total_bytes < options.tp * memory_bytes:
         cache_bytes = options.kv_tokens * token_bytes
+    elif options.kv_cache_memory_bytes and shape.total_bytes < options.tp * memory_bytes:
+        cache_bytes = max(options.kv_cache_memory_bytes, min_bytes)
     elif cache_bytes < min_bytes:
         cause = f"{shape.total_bytes / _GIB:.0f} GiB of weights leave no KV cache on {options.tp} x {gpu.memory_gib:.0f} GiB"
         tp = next((tp for tp in (2, 4, 8, 16, 32) if tp > options.tp and shape.total_bytes < 0.9 * tp * usable_bytes), 64)

@@ -13,16 +13,18 @@ from live_bridge.clock import Clock
 from live_bridge.config import load_profile
 from live_bridge.engine.paced.pace import Pace
 from live_bridge.engine.process import EngineProcess, check_paced, command, paced_command
+from live_bridge.engine.vllm_args import flags, option, option_text, with_scheduler_args
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.redaction import without_secrets
 from live_bridge.tools.calibration.probe import HttpProbe
-from live_bridge.tools.hardware import Gpu, Hardware, Placement, gpus_per_engine, memory_share, option, select_devices
+from live_bridge.tools.hardware import Gpu, Hardware, Placement, gpus_per_engine, memory_share, select_devices
 from live_bridge.tools.local_cluster import reserve_ports
 from live_bridge.tools.real_engines import POLL_S, Server, settings_of
 from wwwserve.conf import ConfigError
-from wwwserve.conf.roofline import GPUS
-from wwwserve.market.profile import EngineProfile
+from wwwserve.conf.roofline import GPUS, is_description, with_options
+from wwwserve.conf.validation import warn_once
+from wwwserve.market.profile import MAX_BATCH, EngineProfile
 
 CONTEXT = 2048
 """Tokens of a prompt and its answer."""
@@ -35,6 +37,14 @@ CORE_COST_PER_HOUR = 0.05
 """Dollars; an assumption."""
 _PARTIAL_GPU = re.compile(r"\b(MIG|GRID|Laptop)\b|-\d+[ABCQ]$")
 """Names of slices, virtual GPUs and mobile chips, which contain the name of a whole card."""
+_QUANTIZED_AT_LOAD = {"fp8": "fp8", "bitsandbytes": "int4"}
+"""By the first word of --quantization. Other methods name the format that the checkpoint has."""
+_NOT_ESTIMATED = (
+    *("--pipeline-parallel", "-pp", "--data-parallel", "-dp", "--prefill-context", "-pcp", "--decode-context", "-dcp"),
+    *("--enable-expert-parallel", "-ep", "--spec", "-sc", "--enforce-eager", "--cpu-offload", "--offload", "--dtype"),
+    *("--no-enable-chunked-prefill", "--hf-overrides", "--revision", "--config"),
+)
+"""Beginnings of the flags whose effect only a calibration shows."""
 TIMEOUT_S = 3600
 """Of a start, which may download the model, and of a stop, which may wait for a start on the same GPU."""
 
@@ -119,14 +129,15 @@ def described(names: Sequence[str], count: int | None, args: Sequence[str], fold
     for number, port in enumerate(reserve_ports(count or max(len(names), 2))):
         name = names[number % len(names)]
         settings = _switched(f"http://127.0.0.1:{port}", folder, number)
-        engines.append(Engine(name, settings, [], context, load_profile(name).cost_per_hour, description=name, args=all_args))
+        engine = Engine(name, settings, [], context, description=name, args=all_args)
+        engines.append(replace(engine, usual_cost_per_hour=estimated_profile(engine).cost_per_hour))
     return engines
 
 
 def paced(engine: Engine, python: str, overrides: dict[str, Any]) -> Engine:
     """Run a described engine as paced vLLM. Nodes and simulator still get only its calibration. Raises LaunchError."""
     settings = settings_of({"kind": "paced", "url": engine.settings["url"]}, overrides, Path()).engine
-    pace = Pace(load_profile(engine.description), settings.paced_slowdown, settings.paced_noise)
+    pace = Pace(estimated_profile(engine), settings.paced_slowdown, settings.paced_noise)
     label = f"vLLM {check_paced(python)}, paced like {engine.description}"
     launch = paced_command(python, pace, settings.url, engine.args)
     return replace(engine, label=label, identity=[label, repr(pace), engine.args], command=launch)
@@ -136,8 +147,33 @@ def estimated_profile(engine: Engine) -> EngineProfile:
     """Return what its calibration is expected to find. Raises ConfigError."""
     if not engine.description:
         raise ConfigError(f"the speed of {engine.label} is unknown")
-    profile = load_profile(engine.description)
-    return replace(profile, max_num_seqs=int(option(engine.args, "--max-num-seqs") or profile.max_num_seqs))
+    name, args = engine.description, engine.args
+    if unknown := [flag for flag in flags(args) if flag.startswith(_NOT_ESTIMATED)]:
+        warn_once(f"--vllm-args: the estimate does not model {', '.join(unknown)}; only a calibration on GPUs measures that")
+    options = _model_options(args)
+    places = MAX_BATCH
+    if is_description(name):
+        profile = load_profile(with_options(name, options | {"max_num_seqs": int(option(args, "--max-num-seqs") or places)}))
+        places = profile.max_num_seqs  # recurrent states may leave fewer than the flag says
+    else:
+        profile = load_profile(name)
+        if options:
+            warn_once(f"--vllm-args: the profile {name} is fixed, and ignores {', '.join(options)}; use --profiles GPU:MODEL")
+    profile = with_scheduler_args(profile, args)
+    return replace(profile, max_num_seqs=min(profile.max_num_seqs, places))
+
+
+def _model_options(args: Sequence[str]) -> dict[str, object]:
+    """Translate the arguments whose effect depends on the model into options of a description."""
+    gpus = gpus_per_engine(args)
+    options = {
+        "tp": gpus if gpus > 1 else None,
+        "quantization": _QUANTIZED_AT_LOAD.get(option_text(args, "--quantization", "-q").partition("_")[0]),
+        "kv_cache_dtype": option_text(args, "--kv-cache-dtype"),
+        "kv_cache_memory_bytes": int(option(args, "--kv-cache-memory-bytes", "--kv-cache-memory") or 0),
+        "gpu_memory_utilization": option(args, "--gpu-memory-utilization"),
+    }
+    return {key: value for key, value in options.items() if value}
 
 
 def _description(model: str, placement: Placement, args: Sequence[str]) -> str:
