@@ -30,6 +30,8 @@ DRIFT = 0.1
 """Maximum change of the decode step during the measurement; a larger one makes the results invalid."""
 MAX_FITTED = 1000
 """Requests of the fitted run. The fit simulates them a thousand times, and a fast GPU serves a hundred per second."""
+ERRORS = {"latency": "latency", "first_token": "first token", "capacity": "capacity"}
+"""The held-out errors, and their headings."""
 MEANINGS = {
     "weight_read_s": "s, floor of an iteration",
     "compute_fixed_s": "s, fixed part of a compute-bound iteration",
@@ -81,19 +83,18 @@ class Calibration(NamedTuple):
     fitted_s: tuple[float, float]  # when the fitted run began and ended, s since 1970
 
     @property
-    def error(self) -> float:
-        """Return the largest error on the held-out run: latency, first token, and capacity."""
+    def errors(self) -> dict[str, float]:
+        """The held-out errors, as predicted over measured minus 1, by the keys of ERRORS."""
         seen = self.held_out.error
-        return max(
-            abs(value)
-            for value in (
-                seen.latency_mean_s,
-                seen.latency_p50_s,
-                seen.latency_p99_s,
-                seen.ttft_mean_s,
-                self.burst.error.makespan_s,
-            )
-        )
+        return {
+            "latency": max(seen.latency_mean_s, seen.latency_p50_s, seen.latency_p99_s, key=abs),
+            "first_token": seen.ttft_mean_s,
+            "capacity": 1.0 / (1.0 + self.burst.error.makespan_s) - 1.0,
+        }
+
+    @property
+    def error(self) -> float:
+        return max(map(abs, self.errors.values()))
 
 
 async def calibrate(probe: Probe, limits: Limits, plan: Plan, tell: Callable[[str], None]) -> Calibration:
@@ -155,7 +156,8 @@ def report_text(found: Calibration) -> str:
     table = [f"{name:<24}{measured:>10}{predicted:>10}{error:>9}" for name, measured, predicted, error in rows]
     seen = found.held_out.error
     first = f"time to first token, held out: mean {seen.ttft_mean_s:+.1%}, p50 {seen.ttft_p50_s:+.1%}, p99 {seen.ttft_p99_s:+.1%}"
-    return "\n".join([*table, first, f"decode step from beginning to end: {found.drift:+.1%}"])
+    errors = ", ".join(f"{ERRORS[key]} {error:+.1%}" for key, error in found.errors.items())
+    return "\n".join([*table, first, f"held-out errors: {errors}", f"decode step from beginning to end: {found.drift:+.1%}"])
 
 
 def report_json(found: Calibration, source: str) -> dict[str, Any]:
@@ -163,7 +165,7 @@ def report_json(found: Calibration, source: str) -> dict[str, Any]:
         name: {"requests": run.requests, **{part: getattr(run, part)._asdict() for part in ("measured", "predicted", "error")}}
         for name, run in (("fitted", found.fitted), ("held_out", found.held_out), ("burst", found.burst))
     }
-    numbers = {name: getattr(found, name) for name in ("idle_error", "fit_loss", "rate", "drift", "fitted_s", "error")}
+    numbers = {name: getattr(found, name) for name in ("idle_error", "fit_loss", "rate", "drift", "fitted_s", "error", "errors")}
     return {"source": source, "cost": found.cost._asdict(), "limits": found.limits._asdict(), **numbers, "runs": runs}
 
 
