@@ -13,5 +13,6 @@ costs_per_hour: [] # dollars that each engine costs in an elastic market, in tur
 load: 1            # times the scenario's rates of arrival
 stay: false        # true: all providers are there from the first moment to the last
 warm_up: false     # true: in an elastic market, each engine first runs for its own users until the second decision, as a node's does
+history: false     # true: a learned reserve begins with the history of earlier episodes, in which all engines ran
 pace: null         # JSON file [[1, 1.2], ...]: how many times longer than by its profile an iteration takes, a row a decision, a number a provider
 out: null          # FILE.json to write; null = runs/ENV/record_episode/TIME/episode.json

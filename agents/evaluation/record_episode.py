@@ -8,7 +8,9 @@ import json
 import math
 import sys
 from collections.abc import Iterator, Mapping, Sequence
+from copy import copy
 from dataclasses import asdict, dataclass, field, replace
+from itertools import cycle
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -26,10 +28,13 @@ from wwwserve.conf.validation import warn_once
 from wwwserve.envs.config_files import profiles as load_profiles
 from wwwserve.envs.scenario import Group, Scenario, check
 from wwwserve.envs.unused_settings import unused_settings
-from wwwserve.market.jit import to_array
+from wwwserve.market.autoscaler.learned import MIN_HISTORY_S
+from wwwserve.market.autoscaler.reserve_state import History
+from wwwserve.market.jit import dtype_of, to_array
 from wwwserve.market.market_config import MICRO, MarketConfig, Range, put
 from wwwserve.market.power import WARM_UP_ACTION
 from wwwserve.market.profile import EngineProfile, HourlyCost
+from wwwserve.reserve_model import FORMULA
 
 if TYPE_CHECKING:
     from wwwserve.agents.policies.policy import LoadedPolicy
@@ -50,6 +55,8 @@ DETAILS = ("session", "shared_tokens", "ttft_slo_s", "tpot_slo_s")
 COSTS = ("weight_read_s", "compute_fixed_s", "token_s", "sequence_s", "kv_read_s", "prefill_fixed_s", "prefill_attention_s")
 """Of a profile: what grows with the duration of an iteration."""
 RESULT_FIELDS = ("executor", "latency_s", "ttft_s", "status")
+HISTORY_SEED, MAX_HISTORY_EPISODES = 4_000_000, 6
+"""Of the episodes that give a learned reserve its history, which is thus the same for all seeds and policies."""
 
 
 @dataclass(frozen=True)
@@ -69,6 +76,7 @@ class Settings:
     out: str | None
     costs_per_hour: list[HourlyCost] = field(default_factory=list)
     warm_up: bool = False
+    history: bool = False
 
     def __post_init__(self) -> None:
         if len(set(self.policies)) < len(self.policies):
@@ -91,6 +99,7 @@ class EpisodeSetup:
     replays: int
     pace: NDArray[np.float64] | None = None  # (decisions, providers) duration of an iteration, over that of the profile
     warm_up: bool = False  # until the second decision, each engine runs for its own users alone
+    histories: Sequence[Mapping[str, Any]] = ()  # with which each provider's learned reserve begins
 
 
 def record_episode(setup: EpisodeSetup, policies: "Sequence[LoadedPolicy]") -> dict[str, Any]:
@@ -212,11 +221,40 @@ def _make_networks(setup: EpisodeSetup, dispatch: str, replays: int) -> "Batched
         put(batch.world.net[n], "base_key", derive_key(setup.seed, 0))
         put(batch.world.net[n], "episode", 0)
     batch.reset()
+    restore_histories(batch, setup.histories)
     for g in range(batch.providers, replays * batch.providers):
         draws = _value(batch.world.node[g], "draws")
         for purpose in (MARKET, GOSSIP):
             draws[purpose] = g // batch.providers * STRIDE
     return batch
+
+
+def earlier_histories(setup: EpisodeSetup) -> list[dict[str, Any]]:
+    """Play episodes with all engines on until the learned reserve has enough history; none if they record too little."""
+    from wwwserve.agents.policies.policy import load
+    from wwwserve.envs.state import PROVIDER
+
+    policy = load("always_on")
+    batch = _make_networks(replace(setup, seed=HISTORY_SEED), policy.dispatch, 1)
+    policy.install(batch)
+    player = policy.player_in(batch)
+    for _ in range(MAX_HISTORY_EPISODES):
+        player.reset(setup.scenario.decision_interval_s)
+        for _ in range(batch.steps_per_episode):
+            batch.step(player.act(batch.observations[0], batch.masks[0]))
+        nodes = to_array(batch.world.node, PROVIDER)
+        histories = [{name: node[name].tolist() for name in dtype_of(History).names or ()} for node in nodes]
+        if nodes["history_s"].min() >= MIN_HISTORY_S:
+            return histories
+        batch.reset()
+        restore_histories(batch, histories)
+    return []
+
+
+def restore_histories(batch: "BatchedMarket", histories: Sequence[Mapping[str, Any]]) -> None:
+    for node, history in zip(batch.world.node, cycle(histories)):
+        for name, value in history.items():
+            put(node, name, copy(value))
 
 
 def _places(batch: "BatchedMarket", setup: EpisodeSetup) -> list[dict[str, Any]]:
@@ -251,6 +289,7 @@ def _places(batch: "BatchedMarket", setup: EpisodeSetup) -> list[dict[str, Any]]
                 "slowdown": 1.0 + float(_value(batch.world.engine[p], "slowdown")),
                 "limits": _limits(setup.scenario, group),
             }
+            | ({"history": setup.histories[p]} if setup.histories else {})
         )
     return out
 
@@ -332,7 +371,10 @@ def prepare(settings: Settings) -> EpisodeSetup:
     except ValueError as error:
         raise ConfigError(f"conf/env/{scenario.name}.yaml: {error}") from None
     pace = None if settings.pace is None else read_pace(settings.pace, (scenario.steps, scenario.population))
-    return EpisodeSetup(scenario, settings.market, profiles, settings.seed, settings.replays, pace, settings.warm_up)
+    setup = EpisodeSetup(scenario, settings.market, profiles, settings.seed, settings.replays, pace, settings.warm_up)
+    if settings.history and settings.policies and scenario.limits.target_attainment and scenario.limits.reserve != FORMULA:
+        return replace(setup, histories=earlier_histories(setup))
+    return setup
 
 
 def read_pace(file: str, shape: tuple[int, int]) -> NDArray[np.float64]:

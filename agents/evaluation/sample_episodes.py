@@ -12,7 +12,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from wwwserve.agents.evaluation.record_episode import EpisodeSetup, Settings, prepare
+from wwwserve.agents.evaluation.record_episode import EpisodeSetup, Settings, prepare, restore_histories
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.policies.rules import within_mask
 from wwwserve.conf import ConfigError
@@ -23,7 +23,7 @@ from wwwserve.market.power import WARM_UP_ACTION
 
 
 def make_batch(setup: EpisodeSetup, policy: LoadedPolicy, episodes: int) -> BatchedMarket:
-    return BatchedMarket(
+    batch = BatchedMarket(
         replace(setup.scenario, buyers=None).for_policy(policy.name),  # nodes have no paying users
         setup.terms,
         setup.profiles,
@@ -33,6 +33,8 @@ def make_batch(setup: EpisodeSetup, policy: LoadedPolicy, episodes: int) -> Batc
         autoreset=False,
         threads=os.cpu_count() or 1,
     )
+    restore_histories(batch, setup.histories)
+    return batch
 
 
 def totals(batch: BatchedMarket, policy: LoadedPolicy, *, warm_up: bool) -> dict[str, list[float]]:
@@ -58,7 +60,7 @@ def totals(batch: BatchedMarket, policy: LoadedPolicy, *, warm_up: bool) -> dict
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Print the reward of a request and the totals of each policy, as one line of JSON."""
+    """Print the reward of a request, the target and the totals of each policy, as one line of JSON."""
     episodes, *overrides = arguments
     try:
         settings = read_settings(Settings, overrides, "record_episode")
@@ -68,7 +70,8 @@ def main(arguments: Sequence[str]) -> int:
     except ConfigError as error:
         print(error, file=sys.stderr)
         return 2
-    print(json.dumps({"slo_met": setup.scenario.reward.slo_met, "played": played}))
+    target = setup.scenario.limits.target_attainment
+    print(json.dumps({"slo_met": setup.scenario.reward.slo_met, "target": target, "played": played}))
     return 0
 
 

@@ -1,7 +1,8 @@
 """Tells the operator of an engine's starts and stops, and in a dry run of those that the node leaves out."""
 
+from collections import Counter
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from live_bridge.clock import Clock
 from live_bridge.engine.states import SERVING, STARTING, STOPPING, Observed
@@ -21,6 +22,8 @@ class ChangeLog:
     last_start: Change | None = None
     last_stop: Change | None = None
     dry_run_state: Observed = SERVING  # where a dry run would have taken the engine
+    starts_by: Counter[str] = field(default_factory=Counter)  # by what decided them
+    releases_by: Counter[str] = field(default_factory=Counter)
 
     def announce(self, verb: str, reason: str, *, dry_run: bool = False) -> Change:
         self.tell(f"{verb}: {reason}")

@@ -268,6 +268,7 @@ class EngineController:
         self._entered_s = self._changed_s = self._clock.now()
         if state is STARTING:
             self.starts += 1
+            self.changes.starts_by["restart" if self._cause else self.provider.decider()] += 1
             self._is_failing &= self._failed_starts > 0  # requests wait for the first restart after a crash
             self.changes.last_start = self.changes.announce(
                 "starts", self._cause or self.provider.explain() or "it was not running"
@@ -277,6 +278,8 @@ class EngineController:
             self._failed_starts += former is STARTING and (has_failed or took_s > self._overdue_s)
             if former is SERVING and not has_failed:
                 self._backoff_s = FIRST_RETRY_S
+            if self.wanted is Wanted.RELEASED and former is not UNKNOWN:
+                self.changes.releases_by[self.provider.decider()] += 1
             reason = self._cause or self.provider.explain()
             self.changes.last_stop = (
                 Change(self._entered_s, reason) if former is UNKNOWN else self.changes.announce("stops", reason)

@@ -367,6 +367,7 @@ class EngineManager:
             "cost": asdict(self._bill) | {"dry_run": self._capacity.dry_run},
             "target": {"attainment": target, "note": self._target_note} if target else None,
             "capacity": capacity_report([*self._providers().values()], guard.fleets, self._reserve.fallback),
+            "learned_reserve_s": self._reserve.applied_s,
             "miss_cost": self._capacity.miss_cost,
         }
 
@@ -403,6 +404,8 @@ def _report(engine: EngineController) -> dict[str, Any]:
         "kv_usage": 0.0 if provider.load.is_down else min(load.blocks_used / provider.load.profile.kv_blocks, 1.0),
         "requests": engine.monitor.requests,
         "starts": engine.starts,
+        "starts_by": dict(engine.changes.starts_by),
+        "releases_by": dict(engine.changes.releases_by),
         "failures": engine.failures,
         "start_s": engine.start_s or None,
         "last_start": engine.changes.last_start and asdict(engine.changes.last_start),

@@ -33,6 +33,9 @@ class LearnedReserve:
         self.model: ReserveModel | None = None
         self.fallback: str | None = None
         """Why the formula applies in place of the model."""
+        self.applied_s = 0.0
+        """Time for which the model has sized the reserve."""
+        self._ticked_s = 0.0
         self._runner = runner
         self._path = data_dir / HISTORY_FILE
         self._tell = tell
@@ -61,6 +64,9 @@ class LearnedReserve:
                     self._runner.dispatch(on.ReserveSized(engine.index, []))
             return
         now = self._runner.clock.now()
+        if any(engine.node.is_learned for engine in engines.values()):
+            self.applied_s += now - self._ticked_s
+        self._ticked_s = now
         due = [engine for engine in engines.values() if learned.is_due(engine.node, now)]
         for engine in due:
             self._runner.dispatch(query_reserve(self.model, engine))
@@ -68,7 +74,7 @@ class LearnedReserve:
             self._announce(nodes[0], was_queried=any(engine.node is nodes[0] for engine in due))
         if any(not engine.node.unrecorded_s for engine in due):  # an idle market adds nothing
             histories = {name: {key: getattr(engine.node, key) for key in _SHAPES} for name, engine in engines.items()}
-            write_private(self._path, orjson.dumps({"saved_s": time.time(), "engines": histories}).decode())
+            save_histories(self._path.parent, histories)
 
     def _announce(self, node: Any, *, was_queried: bool) -> None:
         level = logging.INFO
@@ -86,6 +92,10 @@ class LearnedReserve:
         if fallback != self.fallback:
             self._tell(f"reserve: using the formula, since {fallback}" if fallback else "reserve: using the learned reserve", level)
         self.fallback = fallback
+
+
+def save_histories(data_dir: Path, histories: Mapping[str, Mapping[str, Any]]) -> None:
+    write_private(data_dir / HISTORY_FILE, orjson.dumps({"saved_s": time.time(), "engines": histories}).decode())
 
 
 def query_reserve(model: ReserveModel, engine: OwnEngine) -> on.ReserveSized:

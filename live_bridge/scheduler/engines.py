@@ -14,7 +14,7 @@ from live_bridge.scheduler.events import EngineProgress
 from live_bridge.scheduler.tables import SELF, EngineLoadEstimate
 from wwwserve.market import admission, capacity, membership, pacing, payment, pricing, protocol, provider, quotes, saturation
 from wwwserve.market.action import TIER_NAMES, TIERS
-from wwwserve.market.autoscaler import placement, reasons
+from wwwserve.market.autoscaler import placement, reasons, reserve
 from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.profile import EngineProfile
@@ -29,6 +29,9 @@ _USUAL_TOKENS = 500
 """Length of prompt and answer for posted prices, until the engine has seen a request."""
 TIE_BREAK = 1e-6
 """Relative difference in cost by which equal engines have an order."""
+
+POLICY, LEARNED_RESERVE, FORMULA_RESERVE = "policy", "learned reserve", "formula"
+"""What decides starts and releases, beside the fixed limits."""
 
 
 class OwnEngine:
@@ -59,10 +62,29 @@ class OwnEngine:
         """Whether requests run here or wait in its queue. An offer that a peer has not paid for is no work."""
         return bool(self.load.running) or self.node.queue_head != NONE
 
+    @property
+    def _reason(self) -> int:
+        is_forced = self.node.withdrawn and self.node.power == provider.STARTING
+        return reasons.WAITING if is_forced else int(self.node.reason)
+
+    def decider(self) -> str:
+        """Name what has just started or released it. A reserve releases nothing itself: it allows the policy to."""
+        node, reason = self.node, self._reason
+        rule = LEARNED_RESERVE if node.is_learned else FORMULA_RESERVE
+        if node.is_learned and node.keeps_headroom:
+            rule += " with capacity.headroom"
+        if reason == reasons.POLICY_RELEASE and node.target:
+            return f"{POLICY}, allowed by the {rule}"
+        if reason in (reasons.POLICY_START, reasons.POLICY_RELEASE):
+            return POLICY
+        if reason == reasons.RESERVE:
+            is_alone = reserve.distrusts_peers(node) or (node.must_start and not node.gap_s)
+            return "fixed limit: it counts on no peer" if is_alone else rule
+        return "operator" if reason in (reasons.UNCHANGED, reasons.RESUMED) else f"fixed limit: {self.explain()}"
+
     def explain(self) -> str:
         """Tell the operator why it was last started or released."""
-        is_forced = self.node.withdrawn and self.node.power == provider.STARTING
-        text = reasons.TEXTS[reasons.WAITING if is_forced else self.node.reason]
+        text = reasons.TEXTS[self._reason]
         return "paused" if self.is_paused else text.format(gpu=self.gpu, idle_s=self.idle_s)
 
     def write_flags(self) -> None:

@@ -17,6 +17,7 @@ import yaml
 from live_bridge.config import EngineSettings, defaults, load_profile, load_terms
 from live_bridge.engine.adapters import ADAPTERS
 from live_bridge.engine.driver import SLEEP_ADVICE
+from live_bridge.engine.reserve import save_histories
 from live_bridge.http.client import HttpClient
 from live_bridge.redaction import without_secrets
 from live_bridge.tools.local_cluster import NodeProcess, node, reserve_ports
@@ -382,6 +383,9 @@ def write_node_configs(stage: ClusterConfig, episode: Episode, policy: str, fold
             values["engine"] = {"cost_per_hour": spec.profile["cost_per_hour"]} | values["engine"] | {"release": release}
         for key, value in (_limits_of(spec, episode) | stage.overrides).items():
             values = with_value(values, key, value)
+        if history := getattr(spec, "history", None):
+            (node_folder / "data").mkdir(mode=0o700, exist_ok=True)
+            save_histories(node_folder / "data", {_settings_of(values["engine"]).label: history})
         out.append(node(f"node-{i}", node_folder, ports[i], values, BESIDE if stage.launch_model else {}))
     return out
 

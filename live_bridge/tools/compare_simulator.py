@@ -324,8 +324,8 @@ def run_result(
     levels = np.sum([state.levels(then.actions, prices) for then, state in zip(before, after, strict=True)], axis=0)
     actions = levels if levels.any() else None
     counters = {
-        name: [state.counters[name] - then.counters[name] for then, state in zip(before, after, strict=True)]
-        for name in after[0].counters
+        name: [state.counters.get(name, 0) - then.counters.get(name, 0) for then, state in zip(before, after, strict=True)]
+        for name in dict.fromkeys(name for state in after for name in state.counters)
     }
     pairs = list(zip(before, after, strict=True))
     costs = EngineCosts(*([getattr(state, name) - getattr(then, name) for then, state in pairs] for name in EngineCosts._fields))

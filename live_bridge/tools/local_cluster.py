@@ -344,6 +344,10 @@ def _state(content: dict[str, Any]) -> NodeState:
     if not content.get("engines"):
         return state
     engine, cost = content["engines"][0], content["cost"]
+    for kind in ("starts_by", "releases_by"):
+        state.counters.update({f"{kind}.{decider}": count for decider, count in engine.get(kind, {}).items()})
+    if learned_s := content.get("learned_reserve_s"):
+        state.counters["learned_reserve_s"] = round(learned_s)
     return state._replace(
         engine_state=engine["state"], starts=engine["starts"], dollars=cost["spent"], always_on_dollars=cost["always_on"]
     )

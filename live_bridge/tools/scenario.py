@@ -112,12 +112,14 @@ class NamedProviderSpec(ProviderSpec):
     model: str | None = None  # that it serves
     named_model: str | None = None  # that its users' requests name
     slowdown: float = 1.0  # true time of a step over that of its profile
+    history: dict[str, Any] | None = None  # with which its learned reserve begins
     limits: dict[str, Any]  # those of the scenario that are in force; under admission control also ttft_s.TIER and tpot_s.TIER
 
 
 def _provider(values: Mapping[str, Any]) -> ProviderSpec:
     spec = NamedProviderSpec(**{name: values[name] for name in ProviderSpec._fields if name in values})
     spec.limits = values.get("limits", {})
+    spec.history = values.get("history")
     spec.slowdown = values.get("slowdown", 1.0)
     if values.get("named_model"):
         spec.model = values["model"] and quote(values["model"], safe="")  # a fake engine's model is the name of a file

@@ -90,3 +90,11 @@ def test_the_default_is_learned_unless_the_owner_has_set_headroom(capacity, is_l
 def test_a_misspelt_reserve_is_refused_with_the_settings():
     with pytest.raises(ConfigError, match=r"capacity\.reserve: must be formula, learned, or a folder .* got learnt"):
         node_settings(None, {"market": "open", "capacity.reserve": "learnt"})
+
+
+def test_a_switch_is_attributed_to_the_reserve_in_force(tmp_path):
+    node = LearnedNode(tmp_path)
+    node.runs_after(600, demand=400.0)
+    assert (node.engines["a"].decider(), node.reserve.applied_s) == ("policy, allowed by the formula", 0.0)
+    node.runs_after(300, demand=400.0)
+    assert node.engines["a"].decider() == "learned reserve" and 150 < node.reserve.applied_s < 300
