@@ -87,16 +87,24 @@ def run(args: argparse.Namespace) -> int:
     if lag := lag_warning(experiment.folder.glob("engine-*.log")):
         notes.append(lag)
     summary = Summary(_command(args), labels, experiment.costs_per_hour, notes=notes, is_paced=args.engine == "paced", **results)
-    content = {key: getattr(summary, key) for key in ("verdict", "is_predicted", "break_even_per_hour")} | asdict(summary)
+    content = {key: getattr(summary, key) for key in ("verdict", "is_predicted", "break_even_per_hour", "decisions")}
+    content |= asdict(summary)
     page = report.html(summary)
     (args.out / "check.json").write_text(json.dumps(content, indent=1) + "\n", encoding="utf-8")
     (args.out / "report.html").write_text(page, encoding="utf-8")
     print("", report.IS_BETTER, summary.headline, *summary.findings(), sep="\n")
     print("", report.IS_PREDICTED, summary.prediction, *summary.prediction_errors(), sep="\n")
+    print("", report.WHO_DECIDED, *_aligned(summary.decision_table()), *summary.reserve_notes(), sep="\n")
     print(f"wrote {args.out / 'report.html'}", flush=True)
     if not args.no_wandb:
         print(report.log_to_wandb(summary, page, experiment.folder))
     return 0
+
+
+def _aligned(rows: list[list[str]]) -> Iterator[str]:
+    width = max(len(row[0]) for row in rows)
+    for name, *cells in rows:
+        yield name.ljust(width) + "".join(cell.rjust(len(heading) + 2) for heading, cell in zip(rows[0][1:], cells, strict=True))
 
 
 def _set_up(args: argparse.Namespace) -> Experiment:

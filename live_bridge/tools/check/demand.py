@@ -3,7 +3,7 @@
 import math
 from bisect import bisect
 from collections.abc import Mapping
-from statistics import harmonic_mean
+from statistics import fmean, harmonic_mean
 from typing import Any
 
 from live_bridge.config import ELASTIC_INTERVAL_S
@@ -58,6 +58,11 @@ def scenario(profiles: Mapping[str, EngineProfile], context: int, horizon_s: flo
         "workloads": workloads,
         "providers": providers,
     }
+
+
+def mean_rps(scenario: Mapping[str, Any]) -> float:
+    """Return the requests per second of an average provider, over an episode."""
+    return float((HIGH + LOW) / 2 * fmean(provider["demand"]["schedule"][0][1] for provider in scenario["providers"]))
 
 
 def _answer_s(profile: EngineProfile, tokens: int) -> float:

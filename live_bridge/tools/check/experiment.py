@@ -2,9 +2,11 @@
 
 import argparse
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from statistics import fmean
+from typing import Any
 
 import yaml
 
@@ -14,13 +16,23 @@ from live_bridge.tools import cluster_config
 from live_bridge.tools.check import demand
 from live_bridge.tools.check.engines import Engine
 from live_bridge.tools.cluster_config import ClusterConfig
-from live_bridge.training_terms import training_of
+from live_bridge.training_terms import RewardWeights, training_of
 from wwwserve.conf import parse_value
+from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
+from wwwserve.market.autoscaler.learned import MIN_HISTORY_S
 
 FIRST_SEED = 5_000_000
 """Beyond the seeds of training and evaluation."""
 USUAL_SWEEP_S, USUAL_OVERHEAD_S = 360.0, 50.0
 """For the estimate of the duration: a calibration's fixed part with the sizing, and the work around a run."""
+OWN_HISTORY_S = 2 * MIN_HISTORY_S
+"""From this length, the learned reserve collects its history as the demand falls. Shorter episodes begin with a simulated one."""
+MISS_SHARE, MAX_TARGET = 0.02, 0.999
+TARGET_RULE = (
+    f"Unless you set env.limits.target_attainment, it is the lowest from {TARGET_ATTAINMENT:.0%} to {MAX_TARGET:.1%} "
+    f"whose allowed misses cost at most {MISS_SHARE:.0%} of the rent of all engines."
+)
+_TARGET_KEYS = "env.limits.target_attainment=", "node.capacity.target_attainment="
 
 
 @dataclass(frozen=True)
@@ -37,13 +49,16 @@ class Experiment:
     retries: int = 1
     settings: Sequence[str] = ()  # KEY=VALUE, as for `compare`
 
+    def _given(self, key: str) -> float | None:
+        """Return a setting that is a number >= 0. The simulator reports any other value."""
+        texts = [setting.partition("=")[2] for setting in self.settings if setting.startswith(f"{key}=")]
+        value = parse_value(key, texts[-1]) if texts else None
+        return float(value) if isinstance(value, int | float) and 0 <= value < math.inf else None
+
     @property
     def decision_interval_s(self) -> float:
-        key = "env.decision_interval_s"
-        texts = [setting.partition("=")[2] for setting in self.settings if setting.startswith(f"{key}=")]
-        given_s = parse_value(key, texts[-1]) if texts else None
-        if isinstance(given_s, int | float) and 0 < given_s < math.inf:  # the simulator reports any other value
-            return float(given_s)
+        if given_s := self._given("env.decision_interval_s"):
+            return given_s
         training = training_of(self.policies[0])
         return float(training.env["decision_interval_s"] if training else ELASTIC_INTERVAL_S)
 
@@ -67,7 +82,22 @@ class Experiment:
         for name, content in (("scenario", scenario), ("engines", entries)):
             write_private(folder / f"{name}.yaml", yaml.safe_dump(content, sort_keys=False))
             args.append(f"--{name}={folder / name}.yaml")
-        return read_cluster([*args, *self.settings], self.policies)
+        if episode_s < OWN_HISTORY_S:
+            args.append("history=true")
+        config = read_cluster([*args, *self.settings], self.policies)
+        if any(setting.startswith(_TARGET_KEYS) for setting in self.settings):
+            return config
+        key = _TARGET_KEYS[0]  # present only in markets whose nodes have a target
+        overrides = (f"{key}{self._target(scenario)}" if one.startswith(key) else one for one in config.scenario)
+        return config._replace(scenario=tuple(overrides))
+
+    def _target(self, scenario: Mapping[str, Any]) -> float:
+        """Apply TARGET_RULE."""
+        given = {name: self._given(f"env.reward.{name}") for name in RewardWeights._fields}
+        reward = scenario.get("reward", {}) | {name: value for name, value in given.items() if value is not None}
+        all_missed_per_hour = 3600 * self.load * demand.mean_rps(scenario) * RewardWeights.of(reward).miss_cost
+        allowed = MISS_SHARE * fmean(self.costs_per_hour) / max(all_missed_per_hour, 1e-9)
+        return min(max(round(1.0 - allowed, 4), TARGET_ATTAINMENT), MAX_TARGET)
 
 
 def read_cluster(args: Sequence[str], policies: Sequence[str]) -> ClusterConfig:

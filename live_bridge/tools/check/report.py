@@ -3,11 +3,12 @@
 import io
 from collections.abc import Iterable, Sequence
 from html import escape
-from itertools import product
+from itertools import product, repeat
 from pathlib import Path
 
 from matplotlib.figure import Figure
 
+from live_bridge.tools.calibration.cli import ERRORS
 from live_bridge.tools.check import sizing
 from live_bridge.tools.check.power import interval
 from live_bridge.tools.check.steps import MAX_DRIFT, REPLAYS
@@ -15,6 +16,7 @@ from live_bridge.tools.check.summary import METRICS, ROLES, WORLDS, Summary
 from live_bridge.tools.report import finish_wandb, start_wandb
 
 IS_BETTER, IS_PREDICTED = "Is the policy better?", "Did the simulator predict this run?"
+WHO_DECIDED = "What decided the starts and releases?"
 COLOURS = {"policy": "#0072b2", "baseline": "#777777"}
 _HEAD = """<!doctype html>
 <html lang="en">
@@ -50,6 +52,7 @@ def html(summary: Summary) -> str:
             f"Weights of the welfare: +{reward['slo_met']:g} for a request in time, -{reward['slo_missed']:g} for a miss, and "
             f"-{reward['gpu_cost']:g} for a dollar of an elastic market."
         ),
+        "Held-out errors are simulated over measured, minus 1. That of latency is the largest of mean, median and p99.",
         f"Brackets are Student's 95% intervals over paired episodes. A simulated value is the mean of {REPLAYS} replays.",
         (
             f"Drift is the largest change of an engine's decode step, before or after a run. Above {MAX_DRIFT:.0%}, the run is "
@@ -65,6 +68,9 @@ def html(summary: Summary) -> str:
 <ul>{_each("li", summary.prediction_errors())}</ul>
 {_table(summary.table())}
 {_figure(summary)}
+<h2>{WHO_DECIDED}</h2>
+{_table(summary.decision_table())}
+<ul>{_each("li", summary.reserve_notes())}</ul>
 <h2>Runs, in their order ({summary.label("real")} / simulated)</h2>
 {_table(_runs(summary))}
 {_size(summary)}
@@ -98,10 +104,12 @@ def _runs(summary: Summary) -> list[list[str]]:
 
 
 def _engines(summary: Summary) -> list[list[str]]:
-    rows = [["engine", "$ per hour", "start (s)", "decode step (ms)", "held-out error"]]
+    rows = [["engine", "$ per hour", "start (s)", "decode step (ms)", "held-out error", *(f"of {name}" for name in ERRORS.values())]]
     measured = (summary.calibration[key] for key in ("start_s", "step_s", "error"))
     for label, cost, start_s, step_s, error in zip(summary.engines, summary.costs_per_hour, *measured, strict=True):
         rows.append([label, f"{cost:.2f}", f"{start_s:.0f}", f"{1e3 * step_s:.1f}", f"{error:.0%}"])
+    for row, errors in zip(rows[1:], summary.calibration.get("errors") or repeat({}), strict=False):
+        row.extend(f"{errors[key]:+z.1%}" if key in errors else "-" for key in ERRORS)
     return rows
 
 

@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 import yaml
 
-from live_bridge.tools.check.experiment import Experiment
+from live_bridge.tools.check.experiment import TARGET_RULE, Experiment
 from live_bridge.tools.check.power import power
 from live_bridge.tools.scenario import EpisodeError
 
@@ -44,6 +44,11 @@ class Design:
     gain: float  # this and the next two: policy minus baseline, as the mean of the simulated episodes
     attainment_gain: float
     dollars_gain: float
+    target: float | None = None  # attainment
+
+    @property
+    def target_note(self) -> str:
+        return f"The target attainment is {self.target:.2%}. {TARGET_RULE}" if self.target else "There is no target attainment."
 
     @property
     def is_decisive(self) -> bool:
@@ -113,8 +118,9 @@ def _design(experiment: Experiment, start_s: float, episode_s: float, samples: S
     def design(episodes: int) -> Design:
         hours = experiment.hours(episodes, episode_s, start_s)
         chance = power(gains["welfare"], episodes, samples["slo_met"])
-        means = (float(values.mean()) for values in gains.values())
-        return Design(episodes, episode_s, hours, hours * sum(experiment.costs_per_hour), chance, *means)
+        gain, attainment, dollars = (float(values.mean()) for values in gains.values())
+        rent = hours * sum(experiment.costs_per_hour)
+        return Design(episodes, episode_s, hours, rent, chance, gain, attainment, dollars, samples.get("target"))
 
     counts = [experiment.episodes] if experiment.episodes else list(EPISODES)
     if experiment.episode_s:  # it will not be declined, so it has to fit
@@ -154,9 +160,10 @@ def choose(experiment: Experiment, designs: Sequence[Design]) -> Design:
 
 
 def table(designs: Sequence[Design]) -> list[list[str]]:
-    rows = [["episode (s)", "welfare gain", "attainment (points)", "episodes", "hours", "rent ($)", "chance"]]
+    rows = [["episode (s)", "target", "welfare gain", "attainment (points)", "episodes", "hours", "rent ($)", "chance"]]
     for one in designs:
-        prediction = [f"{one.episode_s:g}", f"{one.gain:+z,.0f}", f"{100 * one.attainment_gain:+z.1f}"]
+        target = f"{one.target:.2%}" if one.target else "none"
+        prediction = [f"{one.episode_s:g}", target, f"{one.gain:+z,.0f}", f"{100 * one.attainment_gain:+z.1f}"]
         rows.append([*prediction, str(one.episodes), f"{one.hours:.1f}", f"{one.dollars:,.2f}", f"{one.power:.0%}"])
     return rows
 
@@ -168,7 +175,7 @@ def announce(experiment: Experiment, designs: Sequence[Design]) -> Design:
     for row in rows:
         print("".join(cell.rjust(len(heading) + 2) for heading, cell in zip(rows[0], row, strict=True)), flush=True)
     design = choose(experiment, designs)
-    print(f"Plan: {design}.", flush=True)
+    print(design.target_note, f"Plan: {design}.", sep="\n", flush=True)
     if not design.is_decisive:
         print(f"That is below {TARGET_POWER:.0%}. Without --episodes and --episode-s, check sizes itself.", flush=True)
     return design

@@ -18,6 +18,7 @@ from typing import Any
 
 from live_bridge.config import load_profile
 from live_bridge.engine.log_files import last_lines
+from live_bridge.engine.vllm_args import option
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.private_files import write_private
@@ -25,8 +26,7 @@ from live_bridge.tools import compare_simulator
 from live_bridge.tools.calibration.sweep import decode_step
 from live_bridge.tools.check import demand, sizing
 from live_bridge.tools.check.engines import Engine, probe_of
-from live_bridge.tools.check.experiment import Experiment, read_cluster
-from live_bridge.tools.hardware import option
+from live_bridge.tools.check.experiment import MISS_SHARE, Experiment, read_cluster
 from live_bridge.tools.metric_diff import numbers
 from live_bridge.tools.real_engines import Server, settings_of
 from live_bridge.tools.scenario import FAILED, Episode, RunResult
@@ -59,7 +59,7 @@ class Steps:
         terms = [experiment.settings, *filter(None, map(training_of, experiment.policies))]
         named = [*self._profiles(calibration), *(setting.partition("=")[2] for setting in experiment.settings)]
         files = [*(_digest(Path(name)) for name in named if os.path.isfile(name)), *_module_digests(str(terms))]  # noqa: PTH113 - never raises
-        inputs = [calibration, terms, files, experiment.costs_per_hour, experiment.load]
+        inputs = [calibration, terms, files, experiment.costs_per_hour, experiment.load, MISS_SHARE]
         candidates = await self._candidates(calibration, inputs)
         design = sizing.announce(experiment, candidates)
         runs = []
@@ -123,6 +123,7 @@ class Steps:
             "start_s": starts_s,
             "step_s": [mean(pair) for pair in zip(before, after, strict=True)],
             "error": [load_profile(str(file)).error for file in files],
+            "errors": [_held_out_errors(file.with_suffix(".json")) for file in files],
             "drift": drift(before, after),
         }
 
@@ -130,6 +131,7 @@ class Steps:
         """Run `live_bridge calibrate`, in a process of its own, since its fit would block the timing of the others."""
         span_s = self._experiment.calibration_s
         args = [server.monitor.root, f"--out={profile}", f"--context={engine.context}", "--load=0.5"]
+        args += [f"--report={profile.with_suffix('.json')}"]
         args += [f"--loaded-s={span_s}", f"--held-out-s={span_s / 3}", f"--mean-prompt={demand.MEAN_PROMPT}"]
         args += [f"--mean-output={min(4 * span_s, 240)}"]  # answers must be short beside the run
         for name in ("--max-num-seqs", "--max-num-batched-tokens"):
@@ -168,6 +170,10 @@ class Steps:
             "reward": episode.reward._asdict() | {"function": getattr(episode.reward, "function", None)},
             "real": real,
             "simulated": simulated,
+            "starts_by": _by_decider(live.result, "starts_by."),
+            "releases_by": _by_decider(live.result, "releases_by."),
+            "learned_share": mean(live.result.counters.get("learned_reserve_s", [0])) / episode.horizon_s,
+            "history_s": (getattr(episode.places[0], "history", None) or {}).get("history_s", 0.0),
             "failures": Counter(outcome.why for outcome in live.outcomes if outcome.why),
             "fallbacks": 0 if live.result.actions is None else live.ruled,
             "audit_error": live.audit.error if live.audit else "",
@@ -229,6 +235,14 @@ def _module_digests(text: str) -> list[str]:
 
 def _digest(file: Path) -> str:
     return hashlib.sha256(file.read_bytes()).hexdigest()
+
+
+def _held_out_errors(report: Path) -> dict[str, float]:
+    return dict(json.loads(report.read_text(encoding="utf-8"))["errors"]) if report.exists() else {}
+
+
+def _by_decider(result: RunResult, prefix: str) -> dict[str, int]:
+    return {name.removeprefix(prefix): sum(counts) for name, counts in result.counters.items() if name.startswith(prefix)}
 
 
 def _metrics(results: Sequence[RunResult], episode: Episode) -> dict[str, float]:

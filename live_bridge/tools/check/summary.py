@@ -10,6 +10,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from live_bridge.scheduler.engines import FORMULA_RESERVE, LEARNED_RESERVE, POLICY
 from live_bridge.tools.check.power import VERDICTS, interval, verdicts
 from live_bridge.tools.check.sizing import Design
 from live_bridge.tools.check.steps import MAX_DRIFT
@@ -133,6 +134,8 @@ class Summary:
 
     def findings(self) -> Iterator[str]:
         yield self._price()
+        if self.design:
+            yield self.design.target_note
         for role in ROLES:
             requests = sum(run["requests"] for run in self.runs if run["role"] == role)
             failed, starts = (self.values(role, "real", metric).sum() for metric in ("failed", "starts"))
@@ -149,6 +152,32 @@ class Summary:
             yield f"An engine's decode step changed by {self.calibration['drift']:+.0%} during its calibration."
         if function := self.runs[0]["reward"]["function"]:
             yield f"Welfare is that of {function}, applied to the mean step of a run. The break-even price uses the weights."
+
+    @property
+    def decisions(self) -> dict[str, dict[str, Counter[str]]]:
+        """The starts and the releases of real engines in all episodes: by role, kind and decider."""
+
+        def total(role: str, key: str) -> Counter[str]:
+            return sum((Counter(run.get(key)) for run in self.runs if run["role"] == role), Counter[str]())
+
+        return {role: {kind: total(role, f"{kind}_by") for kind in ("starts", "releases")} for role in ROLES}
+
+    def decision_table(self) -> list[list[str]]:
+        columns = [(f"{self.name(role)}: {kind}", counts) for role in ROLES for kind, counts in self.decisions[role].items()]
+        deciders = {POLICY, LEARNED_RESERVE, FORMULA_RESERVE}.union(*(counts for _, counts in columns))
+        rows = [[decider, *(str(counts[decider]) for _, counts in columns)] for decider in sorted(deciders, reverse=True)]
+        return [["decided by", *(heading for heading, _ in columns)], *rows]
+
+    def reserve_notes(self) -> Iterator[str]:
+        share = mean(run.get("learned_share", 0.0) for run in self.runs if run["role"] == "policy")
+        yield f"On the nodes of {self.name('policy')}, the learned reserve was in force for {share:.0%} of the time."
+        if history_s := self.runs[0].get("history_s"):
+            yield (
+                f"On nodes and in the simulator, it begins each run with the same simulated history: {history_s / 60:.0f} minutes "
+                "of earlier waves with all engines on. As after a restart, the formula applies until it has seen the demand."
+            )
+        elif share:
+            yield "It begins each run without a history, so the formula applies at first. history=true gives it a simulated one."
 
     def _price(self) -> str:
         price = self.break_even_per_hour

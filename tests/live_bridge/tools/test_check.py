@@ -5,13 +5,14 @@ import json
 import shutil
 import signal
 import sys
-from unittest.mock import Mock, patch
+from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 
+from benchmarks.plan.latency import LLAMA_8B
 from live_bridge import cli
 from live_bridge.clock import Clock
-from live_bridge.config import load_profile
+from live_bridge.config import engine_profile, load_profile, node_settings
 from live_bridge.scheduler.periodic import every
 from live_bridge.tools import compare_simulator
 from live_bridge.tools.calibration import sweep
@@ -106,6 +107,31 @@ def test_an_engine_is_described_by_its_share_of_the_gpus(tmp_path):
     host = Hardware(sys.executable, "0", "cuda", (Gpu("0", gpu_host.CARD), Gpu("1", gpu_host.CARD)))
     first, _ = engines.to_launch(host, ["m"], None, ["-tp", "2"], tmp_path)
     assert first.description == "h100:m:tp=2:gpu_memory_utilization=0.45"
+
+
+@pytest.mark.parametrize(
+    ("args", "field", "ratio"),
+    [
+        ("--max-num-seqs 1024", "max_num_seqs", 4),
+        ("--max_num_batched_tokens=4K", "max_num_batched_tokens", 0.5),
+        ("--no-async-scheduling", "async_scheduling", 0),
+        ("--kv-cache-dtype fp8", "kv_blocks", 2),
+        ("--kv-cache-memory-bytes 28G", "kv_blocks", 0.5),
+        ("--gpu-memory-utilization 0.57", "kv_blocks", 0.5),
+        ("-q fp8", "weight_read_s", 0.63),
+        ("-tp 2", "cost_per_hour", 2),
+    ],
+)
+def test_an_estimate_follows_the_arguments_of_vllm(tmp_path, args, field, ratio):
+    (tmp_path / "config.json").write_text(json.dumps(LLAMA_8B))
+    pair = (engines.described([f"h100:{tmp_path}:tp=1"], 1, given, tmp_path)[0] for given in ([], args.split()))
+    usual, changed = (getattr(engines.estimated_profile(engine), field) for engine in pair)
+    assert changed / usual == pytest.approx(ratio, rel=0.03)
+
+
+def test_a_node_takes_its_batch_size_from_the_arguments_of_vllm():
+    settings = node_settings(None, {"engine.launch_model": "m", "engine.launch_args": ["--max-num-seqs", "7"]})
+    assert engine_profile(settings.engine).max_num_seqs == 7
 
 
 def test_answers_fit_the_context():
@@ -260,6 +286,23 @@ def test_the_report_has_the_paired_interval_and_the_break_even_price():
     page = report.html(summary_of([10, 20, 30, 40], failures={"<b>": 1}))
     assert "+25.0 [+4.5, +45.5]" in page  # 3.182 x 12.91 / 2 = 20.5
     assert "vanishes at $1.50" in page and "<b>" not in page
+
+
+def test_the_report_sums_the_decisions_and_separates_the_held_out_errors():
+    summary = summary_of([10, 11], starts_by={"learned reserve": 2})
+    summary.calibration["errors"] = [{"latency": 0.01, "first_token": -0.2, "capacity": 0.03}]
+    page = report.html(summary)
+    assert "<td>learned reserve</td><td>4</td><td>0</td>" in page and "<td>+1.0%</td><td>-20.0%</td><td>+3.0%</td>" in page
+
+
+@pytest.mark.slow
+async def test_a_short_episode_runs_the_learned_reserve_and_counts_its_decisions(tmp_path, monkeypatch):
+    monkeypatch.setattr(compare_simulator, "LocalCluster", ForkedCluster)
+    monkeypatch.setattr(Steps, "_decode_steps_s", AsyncMock(return_value=[1.0]))
+    monkeypatch.setattr(Steps, "_profiles", lambda *_: ["a100_qwen3_32b"] * 2)
+    plan = experiment(tmp_path, policies=("ppo_provider_v2", "always_on"), load=0.2)
+    run = await Steps(plan, None)._play({"step_s": [1.0]}, "ppo_provider_v2", 0, 300.0, tmp_path)
+    assert run["learned_share"] > 0.4 and run["releases_by"] and sum(run["starts_by"].values()) == run["real"]["starts"]
 
 
 @pytest.mark.slow

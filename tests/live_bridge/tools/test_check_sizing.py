@@ -8,7 +8,7 @@ import pytest
 from scipy import stats
 
 from live_bridge import cli
-from live_bridge.tools.check import engines, sizing
+from live_bridge.tools.check import demand, engines, sizing
 from live_bridge.tools.check.experiment import Experiment
 from live_bridge.tools.check.power import power, verdicts
 from live_bridge.tools.metric_diff import numbers
@@ -110,3 +110,21 @@ def test_a_dry_run_needs_only_a_description_of_the_engines(tmp_path, monkeypatch
         == 0
     )
     assert text in capsys.readouterr().out and not any(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize(
+    ("cost", "settings", "target"),
+    [
+        (45.0, [], 0.995),  # 36,000 misses an hour would cost $180
+        (45.0, ["env.reward.slo_missed=3"], 0.9975),
+        (900.0, [], 0.99),
+        (1.0, [], 0.999),
+        (1.0, ["node.capacity.target_attainment=0.95"], 0.95),
+    ],
+)
+def test_the_target_follows_from_the_price_of_a_miss_unless_it_is_set(tmp_path, monkeypatch, cost, settings, target):
+    monkeypatch.setattr(demand, "mean_rps", lambda _: 10.0)
+    settings = ["env.reward.gpu_cost=400", "env.reward.slo_missed=1", *settings]
+    profiles = ["l4_qwen3_8b"] * 2
+    experiment = Experiment(POLICIES, engines.described(profiles, None, [], tmp_path), [cost] * 2, tmp_path, settings=settings)
+    assert f"env.limits.target_attainment={target}" in experiment.cluster(profiles, 0, 600.0, tmp_path).scenario
