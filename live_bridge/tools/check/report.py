@@ -104,7 +104,9 @@ def _runs(summary: Summary) -> list[list[str]]:
 
 
 def _engines(summary: Summary) -> list[list[str]]:
-    rows = [["engine", "$ per hour", "start (s)", "decode step (ms)", "held-out error", *(f"of {name}" for name in ERRORS.values())]]
+    rows = [
+        ["engine", "$ per hour", "start (s)", "decode step (ms)", "held-out error", *(f"of {name}" for name in ERRORS.values())]
+    ]
     measured = (summary.calibration[key] for key in ("start_s", "step_s", "error"))
     for label, cost, start_s, step_s, error in zip(summary.engines, summary.costs_per_hour, *measured, strict=True):
         rows.append([label, f"{cost:.2f}", f"{start_s:.0f}", f"{1e3 * step_s:.1f}", f"{error:.0%}"])
