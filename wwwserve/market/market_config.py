@@ -101,7 +101,7 @@ class MarketConfig:
     elastic: Switch = 0  # engines cost money, commit level 0 releases them, and forecasts know only recent answers
     observation_version: Annotated[int, Range(2, 5, "version")] = 2  # 3 adds engine state, cost and goodput, and 5 prices
     payment: str | None = None  # payment rule of the open market, by name or as package.module:function; null = fixed prices
-    miss_price: Credits = 2.0  # what a miss costs a buyer, and the most that it pays under a payment rule
+    miss_price: Credits = 2.0  # what a miss costs a buyer, and the cap on asks under a payment rule
     wait_for_start: Switch = 0  # a request that has waited for its engine's start is answered late instead of dropped
     price_levels: list[float] | None = None  # rising markups of the price head; null = PRICE_LEVELS
     markup_s: Seconds = MARKUP_S  # time constant with which a markup follows its level; 0 = at once

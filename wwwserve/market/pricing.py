@@ -15,6 +15,8 @@ IDLE_RATE = 1e-4
 """Requests per s below which a tier has no users; the average falls that low three minutes after a single request."""
 _UNUSED_TIER_SHARE = 0.001
 _MAX_LOAD = 100.0
+_EXPENSIVE_MARKUP = 5.0
+"""Halfway between the two highest of PRICE_LEVELS."""
 
 
 @jit
@@ -69,6 +71,12 @@ def survey(
     node.cost_advantage = min(max(advantage, 1.0 / MAX_COST_ADVANTAGE), MAX_COST_ADVANTAGE)
     node.peers_markup = markups / selling_tps if selling_tps > 0.0 else 0.0
     node.market_load = min(capacity.load(node.market_demand, node.committed_tps, node.goodput_tps, 1.0), _MAX_LOAD)
+
+
+@jit
+def has_expensive_peers(node: Provider) -> bool:
+    """Whether the limits let a buyer avoid its peers' prices. Never under the formula, whose released logs replay exactly."""
+    return node.is_learned == 1 and node.peers_markup >= _EXPENSIVE_MARKUP
 
 
 @jit

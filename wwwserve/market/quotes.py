@@ -8,7 +8,7 @@ import math
 from collections.abc import Sequence
 from typing import Annotated, NamedTuple, Protocol
 
-from wwwserve.market import capacity, deadlines, engine_model, pacing, payment, provider
+from wwwserve.market import capacity, deadlines, engine_model, pacing, payment, pricing, provider
 from wwwserve.market.action import TIERS
 from wwwserve.market.decoding import BLOCK_TOKENS, Engine
 from wwwserve.market.duel import Duel
@@ -482,7 +482,9 @@ def bid(world: Tables, host: int, request: Request, now: float) -> tuple[float, 
 @jit
 def price_weight(node: provider.Provider) -> float:
     """What a price counts for a buyer. At full weight, it would risk one miss in ten to save a tenth of `miss_price`."""
-    return min(20.0 * (1.0 - node.target), 1.0) if node.target > 0.0 else 1.0
+    if node.target == 0.0 or pricing.has_expensive_peers(node):
+        return 1.0
+    return min(20.0 * (1.0 - node.target), 1.0)
 
 
 @jit

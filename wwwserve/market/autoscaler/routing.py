@@ -5,7 +5,8 @@ from collections.abc import MutableSequence
 from wwwserve.market.action import ALL_TIERS, LEVELS, TIERS
 from wwwserve.market.autoscaler.reserve_state import FORCED_ROUTING
 from wwwserve.market.jit import jit
-from wwwserve.market.provider import Provider, up_to
+from wwwserve.market.pricing import has_expensive_peers
+from wwwserve.market.provider import SERVING, Provider, up_to
 
 _USED_TIER_SHARE = 0.001
 _CAUTIOUS = 0.25
@@ -71,7 +72,9 @@ def _keep_levels_of_always_on(mask: MutableSequence[int]) -> None:
 
 @jit
 def write_mask(mask: MutableSequence[int], node: Provider) -> None:
-    mask[LEVELS] = 1 - mask[LEVELS + 1]  # it may not refuse to buy
+    may_refuse_to_buy = has_expensive_peers(node) and node.power == SERVING and not is_cautious(node)
+    if not may_refuse_to_buy:
+        mask[LEVELS] = 1 - mask[LEVELS + 1]
     for level in range(LEVELS):
         mask[level] = int(may_accept(node, level))
     if is_cautious(node) and node.in_reserve == 1 and node.withdrawn == 0:
