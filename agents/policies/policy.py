@@ -246,7 +246,8 @@ def without_release(act: Callable[[np.ndarray, np.ndarray], Actions], observatio
     older_mask[:, 2 * LEVELS + RELEASE] = 1
     levels = np.array(act(np.ascontiguousarray(observation[:, :OBSERVATION_SIZE]), older_mask))
     if levels.shape == (len(observation), HEADS):  # the market refuses any other
-        levels[(levels[:, 2] == RELEASE) & (observation[:, AT.online] > 0.0), 2] = RELEASE + 1
+        releases = (levels[:, 2] == RELEASE) & (observation[:, AT.online] > 0.0)
+        levels[releases, 2] = RELEASE + 1 + older_mask[releases, 2 * LEVELS + RELEASE + 1 : 3 * LEVELS].argmax(axis=1)
     return levels
 
 
