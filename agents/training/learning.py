@@ -14,6 +14,7 @@ from wwwserve.agents.evaluation.plots import draw_curves
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.export import Origin
 from wwwserve.agents.policies.lineup import export_trained
+from wwwserve.agents.policies.rules import unsquash
 from wwwserve.agents.training import curve
 from wwwserve.agents.training.learners import learner_of
 from wwwserve.agents.training.loop import Trained
@@ -23,7 +24,7 @@ from wwwserve.agents.training.settings import Learner
 from wwwserve.agents.training.tracker import Tracker
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.config_files import Simulation
-from wwwserve.market.observation import AT
+from wwwserve.market.observation import AT, PRICE_AT
 from wwwserve.market.quote_function import QuoteFunction
 
 CURVE_BASELINES = ("tuned_autoscaler", "hpa", "always_on")
@@ -43,8 +44,9 @@ def learn(
         start["on_update"] = curve.LearningCurve(
             simulation, run.curve_seeds, baselines, interval_s, tracker, settings.steps, run.first_quote(), points
         )
+    probe = partial(_observed_state, batch) if run.drawn_markets else partial(_reward_parts, run, batch)
     try:
-        trained = learner_of(settings)(batch, settings, tracker, folder=folder, probe=partial(_reward_parts, run, batch), **start)
+        trained = learner_of(settings)(batch, settings, tracker, folder=folder, probe=probe, **start)
         began_s = time.perf_counter()
         quote = run.learn_quote(trained, os.cpu_count() or 1)
     finally:  # a run that is stopped has its curves, too
@@ -62,6 +64,15 @@ def _reward_parts(run: RunConfig, batch: BatchedMarket) -> dict[str, float]:
     if run.env.reward.function:
         parts["reward_shaping"] = float(batch.rewards.mean()) - sum(parts.values())
     return parts | _trade(batch) if batch.terms.payment else parts
+
+
+def _observed_state(batch: BatchedMarket) -> dict[str, float]:
+    is_selling = batch.observations[..., AT.committed]
+    markups = unsquash(batch.observations[..., PRICE_AT.markup], 2.0)
+    return {
+        "markup": float((markups * is_selling).sum() / max(is_selling.sum(), 1)),
+        "running_share": float(is_selling.sum() / batch.observations[..., AT.online].sum()),
+    }
 
 
 def _trade(batch: BatchedMarket) -> dict[str, float]:

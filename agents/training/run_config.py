@@ -11,7 +11,7 @@ from wwwserve.agents.evaluation.metrics import BUYER_METRICS, METRICS, RELATIVE
 from wwwserve.agents.policies.registry import ELASTIC_KINDS, FLEET_KINDS, KINDS, OPEN_KINDS, check_markups, folder_of, read_card
 from wwwserve.agents.reserve.checks import check_training
 from wwwserve.agents.training.resume import resume_path, with_stored_settings
-from wwwserve.agents.training.settings import Agents, Learner, MappoLearner, QuoteSearch, ReserveLearner, Tracking
+from wwwserve.agents.training.settings import Agents, DrawnMarkets, Learner, MappoLearner, QuoteSearch, ReserveLearner, Tracking
 from wwwserve.conf import read_yaml
 from wwwserve.conf.command_line import market_of
 from wwwserve.conf.market_choice import kind_of_market
@@ -54,6 +54,7 @@ class RunConfig(Simulation):
     curve_seeds: Annotated[int, Range(0, 100_000, "seeds")] = 0
     sweep_metric: str | None = None
     table_episodes: Annotated[int, Range(0, 100_000, "episodes")] = 0
+    drawn_markets: DrawnMarkets | None = None
 
     @staticmethod
     def complete_overrides(overrides: Sequence[str]) -> Sequence[str]:
@@ -206,6 +207,7 @@ class RunConfig(Simulation):
 
     def training_batch(self, seed: int, threads: int) -> "BatchedMarket":
         """Make the networks in which the learner learns."""
+        from wwwserve.agents.training.drawn_markets import DrawnBatch
         from wwwserve.envs.batch import announce_compilation
         from wwwserve.envs.mixture import Mixture
 
@@ -213,12 +215,26 @@ class RunConfig(Simulation):
         if self.agents.warm_start and (folder := folder_of(self.agents.warm_start)):
             check_markups(f"agents.warm_start: {folder.name}", read_card(folder), self.market)
         announce_compilation()
+        if self.drawn_markets:
+            template = self._template_of(self.drawn_markets)
+            drawn = DrawnBatch(template, self.drawn_markets, self.agents.networks, self.agents.same_demand, seed)
+            return cast("BatchedMarket", drawn)
         batches = self._batches(
             networks=self.agents.networks, seed=seed, stagger=True, copies=self.agents.same_demand, threads=threads
         )
         for batch in batches:
             batch.set_quote(self.first_quote())
         return cast("BatchedMarket", Mixture(batches)) if self.mixture else batches[0]
+
+    def _template_of(self, drawn: DrawnMarkets) -> Simulation:
+        env = scenario(drawn.scenario)
+        env = replace(
+            env,
+            limits=replace(env.limits, reserve=drawn.reserve),
+            reward=replace(self.env.reward, gpu_cost_spread=1.0),
+            decision_interval_s=self.training_env.decision_interval_s,
+        )
+        return Simulation(env=env, market=self.market)
 
     def learn_quote(self, trained: "Trained", threads: int) -> QuoteFunction:
         """Learn the quote function that goes with trained levels, if the market has quotes."""

@@ -208,6 +208,25 @@ class ReserveLearner:
 
 
 @dataclass(frozen=True)
+class DrawnMarkets:
+    """Markets of a training in place of `env`; conf/preset/provider_v3.yaml explains the fields."""
+
+    scenario: str
+    reserve: str
+    demand: str
+    synthetic_share: Share
+    opponents: tuple[str, ...]
+    opponent_share: Share
+    short_share: Share
+    short_hours: Annotated[float, Range(0.01, 1000, "hours")]
+    short_premium: Annotated[float, Range(0, 1e6, "")]
+    fair_markup: Annotated[float, Range(0.01, 1e6, "")]
+    gpu_weight: Annotated[float, Range(0, 1e6, "")]
+    miss_weight: Annotated[float, Range(0, 1e6, "")]
+    start_weight: Annotated[float, Range(0, 1e6, "minutes")]
+
+
+@dataclass(frozen=True)
 class QuoteSearch:
     """Evolution strategies for the quote function, after a learner has trained the levels."""
 

@@ -1,0 +1,157 @@
+"""Markets in which a provider learns under its owner's limits: each episode draws hardware, a day, opponents and credit."""
+
+from dataclasses import replace
+
+import numpy as np
+from numpy.typing import NDArray
+
+from wwwserve.agents.policies.policy import load
+from wwwserve.agents.reserve.markets import HOUR_S, MarketSampler
+from wwwserve.agents.training.settings import DrawnMarkets
+from wwwserve.envs import tables
+from wwwserve.envs.batch import BatchedMarket
+from wwwserve.envs.config_files import Simulation
+from wwwserve.envs.recorded import days
+from wwwserve.envs.scenario import Endowment, Scenario
+from wwwserve.market.market_config import MICRO
+
+_RECORDED_HOURS, _SYNTHETIC_HOURS = (2.0, 6.0), (0.3, 1.5)
+_AMPLE_HOURS = 30.0, 3000.0
+"""Initial credit of most providers, in hours of their GPU."""
+_GPU_COST_FACTORS = 0.3, 1.5
+_USUAL_RATE = 4.0
+"""Requests per s. A busier market takes longer to simulate, and is drawn that much less often."""
+_UNDERCUT = 0.6
+"""Share of the peers' markup that is always fair: about the next price level below it."""
+
+
+def rewarded_share(markup: NDArray[np.float64], peers_markup: NDArray[np.float64], fair_markup: float) -> NDArray[np.float64]:
+    """Return the share of a seller's revenue that counts. Beyond a fair markup, asking more earns less reward."""
+    return np.minimum(np.maximum(fair_markup, _UNDERCUT * peers_markup) / markup, 1.0) ** 1.5
+
+
+def _draw_scenario(sampler: MarketSampler, is_synthetic: bool) -> Scenario:
+    draw, hours = (sampler.synthetic, _SYNTHETIC_HOURS) if is_synthetic else (sampler.recorded, _RECORDED_HOURS)
+    while True:
+        env = draw(int(sampler.random.integers(len(sampler.template.env.providers))), sampler.log_uniform(*hours))
+        rate = tables.mean_requests(env, sampler.template.profiles) / env.horizon_s
+        if sampler.random.random() * rate < _USUAL_RATE and rate > 0.0:
+            return replace(env, reward=replace(env.reward, gpu_cost=env.reward.gpu_cost * sampler.log_uniform(*_GPU_COST_FACTORS)))
+
+
+def _with_credit(env: Scenario, sampler: MarketSampler, settings: DrawnMarkets) -> tuple[Scenario, float]:
+    """Return the scenario with some providers short of credit, and the initial credit of the others."""
+    [group] = env.providers
+    ample_hours = sampler.log_uniform(*_AMPLE_HOURS)
+    short_hours = settings.short_hours * sampler.log_uniform(0.05, 3.0)
+    count = int(sampler.random.binomial(group.count, settings.short_share))
+    short = [replace(group, count=count, endowment=Endowment(short_hours / ample_hours))] if count else []
+    ample = [replace(group, count=group.count - count)] if count < group.count else []
+    cost_per_hour = group.cost_per_hour or sampler.template.profiles[group.profiles[0]].cost_per_hour
+    return replace(env, providers=short + ample), min(ample_hours * cost_per_hour * env.reward.gpu_cost, 1e8)
+
+
+class _Episode:
+    """Copies of one market that meet the same requests. `learners` are the providers that no opponent controls."""
+
+    def __init__(self, sampler: MarketSampler, settings: DrawnMarkets, copies: int, is_synthetic: bool) -> None:
+        random = sampler.random
+        self._settings = settings
+        env, credit = _with_credit(_draw_scenario(sampler, is_synthetic), sampler, settings)
+        terms = replace(sampler.template.market, initial_credit=round(credit))
+        profiles = {name: sampler.template.profiles[name] for name in env.profile_names}
+        seed = int(random.integers(1_000_000))
+        self.batch = BatchedMarket(env, terms, profiles, networks=copies, copies=copies, seed=seed, autoreset=False)
+        self.learners = np.arange(env.population)
+        self._opponent = None
+        if settings.opponents and env.population > 1 and random.random() < settings.opponent_share:
+            count = random.choice([1, random.integers(1, env.population), env.population - 1])
+            self.learners = random.permutation(self.learners)[:count]
+            self._opponent = load(str(random.choice(settings.opponents)), seed=seed).player_in(self.batch)
+            self._opponent.reset(env.decision_interval_s)
+        self._cost_per_s = env.reward.gpu_cost * self.batch.world.driver["dollars_per_s"].reshape(copies, -1)
+
+    def step(self, actions: NDArray[np.int64]) -> NDArray[np.float64]:
+        """Take the levels of the learners, and return their rewards over the cost of their running GPUs."""
+        batch = self.batch
+        if self._opponent:
+            rows = batch.rewards.size
+            levels = np.array(self._opponent.act(batch.observations.reshape(rows, -1), batch.masks.reshape(rows, -1)))
+            levels = levels.reshape(*batch.rewards.shape, -1)
+            levels[:, self.learners] = actions
+            actions = levels
+        before = self._totals()
+        batch.step(actions)
+        rewards = self._rewards(*(self._totals() - before))
+        return np.asarray(rewards / (self._cost_per_s * batch.scenario.decision_interval_s))[:, self.learners]
+
+    def _totals(self) -> NDArray[np.float64]:
+        world = self.batch.world
+        return np.reshape([world.node["starts"], world.driver["revenue_micro"] / MICRO], (2, *self.batch.rewards.shape))
+
+    def _rewards(self, starts: NDArray[np.float64], revenue: NDArray[np.float64]) -> NDArray[np.float64]:
+        """Credit is worth more when it is short, since the day on which it runs out lies beyond the discount's horizon."""
+        batch, settings, weights = self.batch, self._settings, self.batch.scenario.reward
+        parts = batch.named_parts()
+        hours = batch.world.account["credit_micro"].reshape(starts.shape) / (MICRO * HOUR_S * self._cost_per_s)
+        credit_worth = weights.credit + settings.short_premium / (1.0 + (hours / settings.short_hours) ** 2)
+        misses = settings.miss_weight * (weights.slo_met + weights.slo_missed) * parts["missed"]
+        markup, peers_markup = (batch.world.node[name].reshape(starts.shape) for name in ("markup", "peers_markup"))
+        earned = parts["wealth"] - revenue * (1.0 - rewarded_share(markup, peers_markup, settings.fair_markup))
+        gpu = settings.gpu_weight * weights.gpu_cost * parts["dollars"] + 60.0 * settings.start_weight * starts * self._cost_per_s
+        return np.asarray(credit_worth * earned - misses - gpu)
+
+
+class DrawnBatch:
+    """The part of BatchedMarket's interface that learners use. The learners of a network come first; other rows look offline."""
+
+    autoreset = True
+
+    def __init__(self, template: Simulation, settings: DrawnMarkets, networks: int, copies: int, seed: int) -> None:
+        self.networks, self.copies, self.terms = networks, copies, template.market
+        self.providers = max(group.count for group in template.env.providers)
+        self._settings = settings
+        self._sampler = MarketSampler(template, days(settings.demand, "train"), seed)
+        self.reset()
+
+    def reset(self, seed: int | None = None) -> None:
+        if seed is not None:
+            self._sampler.random = np.random.default_rng(seed)
+        self._episodes = [self._begin(slot) for slot in range(self.networks // self.copies)]
+        first = self._episodes[0].batch
+        shape = self.networks, self.providers
+        self.observations = np.zeros((*shape, first.observation_size), np.float32)
+        self.final_observations = self.observations.copy()
+        self.masks = np.ones((*shape, first.masks.shape[-1]), np.int8)
+        self.rewards = np.zeros(shape)
+        self.truncated = np.zeros(self.networks, np.bool_)
+        for slot in range(len(self._episodes)):
+            self._observe(slot)
+
+    def _begin(self, slot: int) -> _Episode:
+        is_synthetic = (slot + 0.5) * self.copies < self._settings.synthetic_share * self.networks
+        return _Episode(self._sampler, self._settings, self.copies, is_synthetic)
+
+    def _rows(self, slot: int) -> tuple[slice, slice]:
+        return slice(slot * self.copies, (slot + 1) * self.copies), slice(len(self._episodes[slot].learners))
+
+    def _observe(self, slot: int) -> None:
+        episode = self._episodes[slot]
+        self.observations[self._rows(slot)] = episode.batch.observations[:, episode.learners]
+        self.masks[self._rows(slot)] = episode.batch.masks[:, episode.learners]
+
+    def step(self, actions: NDArray[np.int64]) -> None:
+        self.rewards[:] = 0.0
+        for slot, episode in enumerate(self._episodes):
+            networks, learners = self._rows(slot)
+            self.rewards[networks, learners] = episode.step(actions[networks, learners])
+            self.truncated[networks] = episode.batch.truncated
+            self._observe(slot)
+            if episode.batch.truncated[0]:
+                self.final_observations[networks] = self.observations[networks]
+                self.observations[networks] = 0.0
+                self._episodes[slot] = self._begin(slot)
+                self._observe(slot)
+
+    def close(self) -> None:
+        self._episodes.clear()

@@ -1,0 +1,36 @@
+# @package _global_
+# The training of ppo_provider_v3: python train.py preset=provider_v3 [drawn_markets.demand=counts.csv]
+defaults:
+  - override /env: markets
+  - override /agents: maskable_ppo
+
+name: ppo_provider_v3
+curve_seeds: 0
+eval_seeds: 8
+drawn_markets:          # the final evaluation plays env instead, which has no limits
+  scenario: reserve     # each episode draws one of its groups, and has its limits
+  reserve: learned      # or formula, or the folder of a trained one
+  demand: bundled       # recorded days: bundled, one bundled recording, or your CSV file of counts
+  synthetic_share: 0.2  # of the markets, under steep waves and sudden steps instead
+  opponents: ["constant:4-1-4-4", "constant:4-1-4-4", "constant:4-1-0-4", "constant:4-1-4-1"]  # expensive and cheap peers
+  opponent_share: 0.45  # of the markets, in which one of them controls some providers
+  short_share: 0.12     # of the providers, which begin short of credit
+  short_hours: 3        # credit is short if it is worth less than this time of the own GPU
+  short_premium: 3      # extra worth of the last credit
+  fair_markup: 1.4      # asking more, unless peers do, lowers the reward; without this, markups rise and idle GPUs keep running
+  gpu_weight: 1.25      # factor on the cost of the own GPU
+  miss_weight: 1        # factor on the cost of a local user's miss
+  start_weight: 2       # minutes of its GPU that a start costs, beside the time that it takes
+agents:
+  warm_start: ppo_provider
+  hidden: [96, 96]
+  networks: 192
+  steps: 7_000_000
+  rollout: 24
+  minibatch: 10_000
+  learning_rate: 0.0035
+  gamma: 0.97
+  gae_lambda: 0.85
+  ent_coef: 0.003
+  reward_scale: 0.03
+  balance: true
