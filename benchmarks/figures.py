@@ -89,17 +89,13 @@ def wealth(figure: Figure) -> None:
     figure.axes[0].legend(frameon=False, fontsize=8)
 
 
-def learned_prices(figure: Figure) -> None:
-    collusion.draw(collusion.joined(published.kept("simulator/collusion-tabular"), published.kept("simulator/collusion")), figure)
-
-
 DRAWINGS: dict[str, tuple[Callable[[Figure], None], tuple[float, float]]] = {
     "settings": (settings, (15, 3.8)),
     "quality": (quality, (15, 3.4)),
     "over_time": (over_time, (10, 3.4)),
     "credits": (wealth, (10, 3.4)),
     "wave": (lambda figure: markets.draw_wave(published.kept("simulator/markets-economics"), figure), markets.WAVE_SIZE),
-    "collusion": (learned_prices, collusion.SIZE),
+    "collusion": (lambda figure: collusion.draw(published.kept("simulator/collusion"), figure), collusion.SIZE),
     "reserve_day": (lambda figure: reserve.draw_day(published.kept("simulator/reserve"), figure), reserve.DAY_SIZE),
     "reserve": (lambda figure: reserve.draw_frontier(published.kept("simulator/reserve"), figure), reserve.FRONTIER_SIZE),
     "scale": (lambda figure: scale.draw(figure, published.kept("live/scale")), scale.SIZE),

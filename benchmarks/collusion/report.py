@@ -97,11 +97,6 @@ def scarcity_table(results: Results) -> str:
     return markdown(["sellers", "competitive to monopoly markup", "a seller's gain from monopoly, credits", *names], rows)
 
 
-def joined(results: Results, other: Results) -> Results:
-    """Add the learners that another study has measured in the same markets and episodes."""
-    return {"markets": {sellers: other["markets"].get(sellers, {}) | market for sellers, market in results["markets"].items()}}
-
-
 def draw(results: Results, figure: Figure) -> None:
     panels = figure.subplots(2, len(results["markets"]), sharey="row", squeeze=False)
     for (above, below), (sellers, market) in zip(panels.T, results["markets"].items(), strict=True):
