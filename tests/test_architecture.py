@@ -36,6 +36,7 @@ PROGRAMS = {
     "wwwserve.agents.policies.selection_layers": {"envs"},
     **{f"wwwserve.agents.reserve.{name}": {"envs"} for name in ("checks", "episode", "markets", "objective", "run")},
     "wwwserve.agents.training.curve": {"envs"},
+    "wwwserve.agents.training.drawn_markets": {"envs"},
     "wwwserve.agents.training.imitation": {"envs"},
     "wwwserve.agents.training.learners": {"envs"},
     "wwwserve.agents.training.learning": {"envs"},

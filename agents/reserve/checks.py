@@ -1,7 +1,7 @@
-"""Refuses settings with which no reserve can be trained, before torch is loaded."""
+"""Refuses settings with which no training on drawn markets can run, before torch is loaded."""
 
 from wwwserve.agents.policies.registry import find, read_card
-from wwwserve.agents.training.settings import ReserveLearner
+from wwwserve.agents.training.settings import DrawnMarkets, ReserveLearner
 from wwwserve.envs.recorded import days
 from wwwserve.envs.scenario import Scenario, require
 from wwwserve.market.autoscaler.learned import INTERVAL_S
@@ -13,13 +13,27 @@ def check_training(env: Scenario, settings: ReserveLearner, resume: str | None) 
     require(bool(env.limits.target_attainment), "env.limits.target_attainment must be set, got null; use preset=reserve")
     interval_s = env.decision_interval_s
     require(INTERVAL_S % interval_s == 0.0, f"env.decision_interval_s must divide {INTERVAL_S:g}, got {interval_s:g}; try 20")
-    is_generated = not env.recorded and all(group.demand.schedule and not group.demand.trace for group in env.providers)
-    require(is_generated, f"env must have neither recorded demand nor a trace, got {env.name}; name your counts in agents.demand")
     folder = find(settings.providers).folder
     rule = f"must be one trained policy without memory, got {settings.providers}; try ppo_provider_v2"
     require(folder is not None and not {"memory", "members"} & read_card(folder).keys(), f"agents.providers {rule}")
+    _check_demand("env", env, "agents.demand", settings.demand)
+
+
+def check_drawn_markets(env: Scenario, settings: DrawnMarkets) -> None:
+    """Raises ValueError."""
+    rule = f"must have limits.target_attainment, got {env.name}; try reserve"
+    require(bool(env.limits.target_attainment), f"drawn_markets.scenario {rule}")
+    for name in settings.opponents:
+        rule = f"must be policies of single providers, got {name}; try constant:4-1-4-4"
+        require(find(name)[:2] == ("policy", "market"), f"drawn_markets.opponents {rule}")
+    _check_demand("drawn_markets.scenario", env, "drawn_markets.demand", settings.demand)
+
+
+def _check_demand(env_key: str, env: Scenario, key: str, source: str) -> None:
+    is_generated = not env.recorded and all(group.demand.schedule and not group.demand.trace for group in env.providers)
+    require(is_generated, f"{env_key} must have neither recorded demand nor a trace, got {env.name}; name your counts in {key}")
     for split in ("train", "test"):
         try:
-            require(any(day.counts.any() for day in days(settings.demand, split)), f"its {split} days have no requests")
+            require(any(day.counts.any() for day in days(source, split)), f"its {split} days have no requests")
         except ValueError as error:
-            raise ValueError(f"agents.demand cannot be used: {error}") from None
+            raise ValueError(f"{key} cannot be used: {error}") from None

@@ -67,7 +67,9 @@ class _Episode:
         if settings.opponents and env.population > 1 and random.random() < settings.opponent_share:
             count = random.choice([1, random.integers(1, env.population), env.population - 1])
             self.learners = random.permutation(self.learners)[:count]
-            self._opponent = load(str(random.choice(settings.opponents)), seed=seed).player_in(self.batch)
+            opponent = load(str(random.choice(settings.opponents)), seed=seed)
+            opponent.attach(self.batch)
+            self._opponent = opponent.player_in(self.batch)
             self._opponent.reset(env.decision_interval_s)
         self._cost_per_s = env.reward.gpu_cost * self.batch.world.driver["dollars_per_s"].reshape(copies, -1)
 

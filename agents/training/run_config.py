@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, cast
 from wwwserve.agents.evaluation.episodes import check_tables
 from wwwserve.agents.evaluation.metrics import BUYER_METRICS, METRICS, RELATIVE
 from wwwserve.agents.policies.registry import ELASTIC_KINDS, FLEET_KINDS, KINDS, OPEN_KINDS, check_markups, folder_of, read_card
-from wwwserve.agents.reserve.checks import check_training
+from wwwserve.agents.reserve.checks import check_drawn_markets, check_training
 from wwwserve.agents.training.resume import resume_path, with_stored_settings
 from wwwserve.agents.training.settings import Agents, DrawnMarkets, Learner, MappoLearner, QuoteSearch, ReserveLearner, Tracking
 from wwwserve.conf import read_yaml
@@ -79,6 +79,8 @@ class RunConfig(Simulation):
         check_tables(self, self.table_episodes, "eval_seeds", self.eval_seeds, 1)
         self._check_scenario()
         self._check_selection()
+        if self.drawn_markets:
+            self._check_drawn_markets(self.drawn_markets)
         if self.seed == self.eval_first_seed:
             raise ValueError(f"seed must differ from eval_first_seed, got {self.seed} for both")
         if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]*", self.title):
@@ -118,6 +120,20 @@ class RunConfig(Simulation):
             Selection(SIZE_BY_VERSION[version], self.market.markups, agents.heads, agents.fixed_levels, agents.entries)
         except ValueError as error:
             raise ValueError(f"agents.{error}") from None
+
+    def _check_drawn_markets(self, drawn: DrawnMarkets) -> None:
+        conflicts = {
+            "mixture": self.mixture,
+            "agents.independent": self.is_independent,
+            f"agents={self.agents.name}": self.agents.name not in {"ppo", "maskable_ppo", "recurrent_ppo"},
+            "env.reward.function": self.env.reward.function,
+            "env.reward.team_share": self.env.reward.team_share,
+            "market.payment=null": not self.market.payment,
+        }
+        for key, value in conflicts.items():
+            if value:
+                raise ValueError(f"{key} does not work beside drawn_markets; remove it, or set drawn_markets=null")
+        check_drawn_markets(scenario(drawn.scenario), drawn)
 
     def _check_independent(self) -> None:
         conflicts = {

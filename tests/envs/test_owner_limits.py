@@ -11,6 +11,7 @@ from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, run_s
 from wwwserve.agents.policies.policy import load, mix_policies
 from wwwserve.conf import ConfigError
 from wwwserve.envs.config_files import scenario, terms
+from wwwserve.market.action import LEVELS
 from wwwserve.market.provider import RELEASED, SERVING, STARTING
 
 EAGER = "benchmarks.markets.limits:Eager"
@@ -96,3 +97,17 @@ def test_admission_control_beats_a_cap_in_an_overload_and_recovers(name):
     node = play("always_on", {"front_door": {}, "limits": {"admission": True}})
     assert node["goodput"] > play("least_requests", {"max_in_flight": 64})["goodput"] > 0.4 * node["offered"]
     assert node["afterwards"] > 0.97
+
+
+@pytest.mark.parametrize(("reserve", "price", "may_refuse"), [("learned", 4, True), ("learned", 3, False), ("formula", 4, False)])
+def test_only_the_learned_reserve_lets_a_provider_refuse_expensive_peers(reserve, price, may_refuse):
+    policy = load(f"constant:4-1-4-{price}")
+    batch = make_batch(market("12-reasoning", **{"env.limits.reserve": reserve}), policy, 0, range(1), record=False)
+    allowed = []
+    play_episodes(batch, policy, lambda: allowed.append(batch.masks[..., LEVELS].any()))
+    assert any(allowed) == may_refuse
+
+
+@pytest.mark.parametrize("policy", ["paper", "ppo_general"])
+def test_older_policies_stay_within_the_limits(policy):
+    assert means(market("12-reasoning", **{"env.engine_slowdown": 1.3}), policy)["gpu_cost"] == pytest.approx(1.0)

@@ -1,0 +1,49 @@
+"""The markets of preset=provider_v3."""
+
+import numpy as np
+import pytest
+
+from wwwserve.agents.policies.rules import within_mask
+from wwwserve.agents.training.drawn_markets import rewarded_share
+from wwwserve.agents.training.run_config import RunConfig
+from wwwserve.conf import ConfigError
+from wwwserve.conf.compose import configure
+from wwwserve.market.observation import AT, PRICE_AT
+
+
+def run_of(*overrides):
+    return configure(RunConfig, ["preset=provider_v3", "agents.networks=2", *overrides])
+
+
+def test_a_learner_meets_its_opponents_until_another_market_is_drawn():
+    settings = "opponent_share=1", "opponents=['constant:4-1-4-4']", "synthetic_share=1", "short_share=1", "short_hours=0.1"
+    batch = run_of(*(f"drawn_markets.{one}" for one in settings)).training_batch(0, 1)
+    first = batch.observations.copy()
+    is_learner = first[..., AT.online] > 0
+    assert first[is_learner][:, PRICE_AT.runway].max() < 0.95
+    while not batch.truncated.any():
+        batch.step(within_mask(np.array([4, 1, 4, 0]), batch.masks.reshape(-1, 20)).reshape(2, -1, 4))
+        assert batch.rewards[is_learner].all() and not batch.rewards[~is_learner].any()
+    last = batch.final_observations[is_learner]
+    assert last[:, PRICE_AT.peers_markup].mean() > last[:, PRICE_AT.markup].mean()
+    assert not np.array_equal(batch.observations, first) and np.array_equal(*batch.observations)
+
+
+@pytest.mark.parametrize(("peers_markup", "best"), [(0.0, 1.1), (2.0, 1.1), (6.5, 3.6)])
+def test_a_high_markup_is_rewarded_only_among_peers_who_ask_more(peers_markup, best):
+    markups = np.array([0.6, 1.1, 2.0, 3.6, 6.5])
+    assert markups[np.argmax(markups * rewarded_share(markups, np.array(peers_markup), 1.2))] == best
+
+
+@pytest.mark.parametrize(
+    ("setting", "error"),
+    [
+        ("drawn_markets.demand=missing.csv", "demand cannot be used: missing.csv"),
+        ("drawn_markets.opponents=[hpa]", "opponents must be policies of single providers, got hpa"),
+        ("drawn_markets.scenario=waves", "scenario must have limits.target_attainment"),
+        ("mixture=[waves-chat]", "mixture does not work beside drawn_markets"),
+    ],
+)
+def test_unusable_settings_are_refused_before_the_training(setting, error):
+    with pytest.raises(ConfigError, match=error):
+        run_of(setting)
