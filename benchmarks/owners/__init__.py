@@ -1,0 +1,1 @@
+"""What an owner gains by joining a market, under the limits of a trading node."""

@@ -1,0 +1,87 @@
+"""Scores providers under the learned reserve, on recorded days and among strangers. It continues the file of --json."""
+
+import json
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from benchmarks.markets.limits import FIRST_SEED, simulation_of
+from benchmarks.measure import command_line
+from benchmarks.owners import report
+from benchmarks.reserve.cases import LIGHT_DAYS, RESERVE
+from wwwserve.agents.atomic_io import write_whole
+from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
+from wwwserve.agents.git_info import source
+from wwwserve.agents.policies.policy import LoadedPolicy, load, mix_policies
+from wwwserve.envs.config_files import scenario
+
+GOUGER = "constant:4-1-4-4"
+POLICIES = {
+    report.SHIPPED: report.SHIPPED,
+    **{folder.name: str(folder) for folder in sorted(Path(__file__).parent.glob("trained/*"))},
+    "ppo_provider_v2": "ppo_provider_v2",
+    **{name: f"benchmarks.owners.rules:{name}" for name in ("MakeOrBuy", "MarkupThreshold")},
+}
+CONSTANTS = GOUGER, "constant:4-1-4-3", "constant:4-1-4-2", "constant:4-1-2-3"
+_RULES = "undercutter", "cartel", "free_rider", "always_on", "retaliator"
+POPULATIONS = {**{name: (name,) for name in _RULES}, "mix": _RULES}
+
+
+def _lineup(first: str, others: tuple[str, ...], providers: int) -> LoadedPolicy:
+    seats = {0: first} | {seat: others[seat % len(others)] for seat in range(1, providers)}
+    overrides = {seat: load(name, seed=FIRST_SEED + 1) for seat, name in seats.items() if name != others[0]}
+    return mix_policies(load(others[0], seed=FIRST_SEED), overrides, providers)
+
+
+@cache
+def _play_day(market: Path, first: str, others: str) -> dict[str, Any]:
+    """Rewards are over the cost of the owner's GPU always on. Credit does not run out."""
+    simulation = simulation_of(scenario(str(market)), {RESERVE: "learned", "market.initial_credit": 100_000_000})
+    policy = _lineup(first, (others,), simulation.env.population)
+    batch = make_batch(simulation, policy, FIRST_SEED, range(1), record=False)
+    trajectory = play_episodes(batch, policy)
+    engines = batch.engines()
+    return {
+        "rewards": trajectory.unshaped_rewards[0] / (simulation.env.reward.gpu_cost * engines["always_on_dollars"][0]),
+        "attainment": trajectory.outcomes[..., 0].sum() / trajectory.outcomes.sum(),
+        "gpu_cost": engines["dollars"].sum() / engines["always_on_dollars"].sum(),
+    }
+
+
+def on_day(market: Path, policy: str) -> dict[str, Any]:
+    alone = _play_day(market, "local_only", "local_only")["rewards"]
+    usual = _play_day(market, policy, policy)
+    return {
+        "attainment": round(usual["attainment"], 5),
+        "gpu_cost": round(usual["gpu_cost"], 3),
+        "gains": (usual["rewards"] - alone).round(3).tolist(),
+        "gain_among_gougers": round(_play_day(market, policy, GOUGER)["rewards"][0] - alone[0], 3),
+    }
+
+
+def among(others: tuple[str, ...], policy: str, episodes: int) -> list[float]:
+    """Return the first provider's reward in each episode of the default scenario."""
+    simulation = simulation_of(scenario("waves"), {RESERVE: "learned"})
+    lineup = _lineup(policy, others, simulation.env.population)
+    batch = make_batch(simulation, lineup, FIRST_SEED, range(episodes), record=False)
+    return list(np.round(play_episodes(batch, lineup).unshaped_rewards[:, 0], 1))
+
+
+def main() -> None:
+    args = command_line("owners", __doc__, "one day, and 2 episodes of each population instead of 24").parse_args()
+    results = json.loads(args.json.read_bytes()) if args.json and args.json.exists() else {"days": {}, "strangers": {}}
+    days, episodes = (LIGHT_DAYS[:1], 2) if args.quick else (LIGHT_DAYS, 24)
+    for name in [name for name in (*POLICIES, *CONSTANTS) if name not in results["strangers"]]:
+        policy = POLICIES.get(name, name)
+        if name in POLICIES:
+            results["days"][name] = {market.stem: on_day(market, policy) for market in days}
+        results["strangers"][name] = {title: among(others, policy, episodes) for title, others in POPULATIONS.items()}
+        if args.json:
+            write_whole(args.json, f"{json.dumps(results | source()._asdict())}\n".encode())
+    print(report.days_table(results), report.strangers_table(results), sep="\n\n")
+
+
+if __name__ == "__main__":
+    main()
