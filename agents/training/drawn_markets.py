@@ -15,7 +15,7 @@ from wwwserve.envs.recorded import days
 from wwwserve.envs.scenario import Endowment, Scenario
 from wwwserve.market.market_config import MICRO
 
-_RECORDED_HOURS, _SYNTHETIC_HOURS = (2.0, 6.0), (0.3, 1.5)
+_RECORDED_HOURS, _SYNTHETIC_HOURS = (1.0, 4.0), (0.3, 1.5)
 _AMPLE_HOURS = 30.0, 3000.0
 """Initial credit of most providers, in hours of their GPU."""
 _GPU_COST_FACTORS = 0.3, 1.5
@@ -65,7 +65,7 @@ class _Episode:
         self.learners = np.arange(env.population)
         self._opponent = None
         if settings.opponents and env.population > 1 and random.random() < settings.opponent_share:
-            count = random.choice([1, random.integers(1, env.population), env.population - 1])
+            count = random.choice([1, 1, max(env.population // 3, 1), env.population - 1])
             self.learners = random.permutation(self.learners)[:count]
             opponent = load(str(random.choice(settings.opponents)), seed=seed)
             opponent.attach(self.batch)
@@ -99,7 +99,8 @@ class _Episode:
         credit_worth = weights.credit + settings.short_premium / (1.0 + (hours / settings.short_hours) ** 2)
         misses = settings.miss_weight * (weights.slo_met + weights.slo_missed) * parts["missed"]
         markup, peers_markup = (batch.world.node[name].reshape(starts.shape) for name in ("markup", "peers_markup"))
-        earned = parts["wealth"] - revenue * (1.0 - rewarded_share(markup, peers_markup, settings.fair_markup))
+        spent = (revenue - parts["wealth"]) * np.maximum(peers_markup / settings.expensive_markup, 1.0)
+        earned = revenue * rewarded_share(markup, peers_markup, settings.fair_markup) - spent
         gpu = settings.gpu_weight * weights.gpu_cost * parts["dollars"] + 60.0 * settings.start_weight * starts * self._cost_per_s
         return np.asarray(credit_worth * earned - misses - gpu)
 

@@ -221,6 +221,7 @@ class DrawnMarkets:
     short_hours: Annotated[float, Range(0.01, 1000, "hours")]
     short_premium: Annotated[float, Range(0, 1e6, "")]
     fair_markup: Annotated[float, Range(0.01, 1e6, "")]
+    expensive_markup: Annotated[float, Range(0.01, 1e6, "")]
     gpu_weight: Annotated[float, Range(0, 1e6, "")]
     miss_weight: Annotated[float, Range(0, 1e6, "")]
     start_weight: Annotated[float, Range(0, 1e6, "minutes")]

@@ -12,25 +12,26 @@ drawn_markets:          # the final evaluation plays env instead, which has no l
   reserve: learned      # or formula, or the folder of a trained one
   demand: bundled       # recorded days: bundled, one bundled recording, or your CSV file of counts
   synthetic_share: 0.2  # of the markets, under steep waves and sudden steps instead
-  opponents: ["constant:4-1-4-4", "constant:4-1-4-4", "constant:4-1-0-4", "constant:4-1-4-1"]  # expensive and cheap peers
-  opponent_share: 0.45  # of the markets, in which one of them controls some providers
+  opponents: ["constant:4-1-4-4", "constant:4-1-4-4", "constant:4-1-4-4", "constant:4-1-0-4", "constant:4-1-4-1"]
+  opponent_share: 0.55  # of the markets, in which one of these expensive or cheap peers controls some providers
   short_share: 0.12     # of the providers, which begin short of credit
   short_hours: 3        # credit is short if it is worth less than this time of the own GPU
   short_premium: 3      # extra worth of the last credit
   fair_markup: 1.4      # asking more, unless peers do, lowers the reward; without this, markups rise and idle GPUs keep running
-  gpu_weight: 1.25      # factor on the cost of the own GPU
+  expensive_markup: 2   # purchases count extra by the factor by which peers ask more
+  gpu_weight: 1.15      # factor on the cost of the own GPU
   miss_weight: 1        # factor on the cost of a local user's miss
-  start_weight: 2       # minutes of its GPU that a start costs, beside the time that it takes
+  start_weight: 3       # minutes of its GPU that a start costs, beside the time that it takes
 agents:
   warm_start: ppo_provider
   hidden: [96, 96]
   networks: 192
-  steps: 7_000_000
+  steps: 6_000_000
   rollout: 24
   minibatch: 10_000
-  learning_rate: 0.0035
+  learning_rate: 0.0025
   gamma: 0.97
-  gae_lambda: 0.85
-  ent_coef: 0.003
+  gae_lambda: 0.92
+  ent_coef: 0.008
   reward_scale: 0.03
   balance: true
