@@ -133,7 +133,6 @@ def excerpt(text: str, rows: str, without: Collection[str]) -> str:
 
 WRITERS: dict[str, Callable[[], str]] = {
     "headline": elastic.headline,
-    "strangers": elastic.strangers,
     "gains": gains,
     "live_fleets": live_fleets,
     "scheduling": scheduling,

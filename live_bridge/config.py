@@ -47,8 +47,8 @@ ELASTIC_POLICY, ELASTIC_INTERVAL_S = "ppo_fleet", 20.0
 """The default policy in place of TARGET_POLICY with `capacity.miss_worth_s`; the decision interval of both."""
 PROVIDER_POLICY = "ppo_selfish"
 """The default policy with `capacity.miss_cost` in a market with fixed prices."""
-OPEN_POLICY = "ppo_provider_v2"
-"""The default policy of a provider in the open market, and of `live_bridge up`."""
+OPEN_POLICY, OPEN_POLICY_WITHOUT_TARGET = "ppo_provider_v3", "ppo_provider_v2"
+"""The default policy of a provider in the open market, and of `live_bridge up`. The first relies on the limits of a target."""
 if TYPE_CHECKING:  # these types follow tables, which a type checker cannot read
     EngineKind = str
     Tier = str
@@ -618,7 +618,8 @@ def _default_policy(settings: NodeSettings, terms: MarketConfig) -> str:
     """Return the policy of the first row that applies, or else that of conf/live/node.yaml."""
     rows = (
         (terms.payment and settings.capacity.miss_cost and terms.markups != PRICE_LEVELS, PROVIDER_POLICY),  # it sets no prices
-        (terms.payment and settings.capacity.miss_cost, OPEN_POLICY),
+        (terms.payment and settings.capacity.miss_cost and settings.capacity.target, OPEN_POLICY),
+        (terms.payment and settings.capacity.miss_cost, OPEN_POLICY_WITHOUT_TARGET),
         (settings.may_release, settings.capacity.default_policy),
         (not terms.quote_peers, "policies_trained/ppo_wwwserve"),
     )

@@ -1,7 +1,7 @@
-"""The README's tables, and that of a search for deviations."""
+"""The README's table, and that of a search for deviations."""
 
 from benchmarks.published import Found, benchmark
-from wwwserve.agents.benchmark.reports import baselines_of, lead, markdown
+from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.statistics import cell
 
 HEADLINE = {
@@ -21,16 +21,6 @@ def headline() -> str:
     names = sorted(HEADLINE, key=lambda name: -result.column(name).mean())
     rows = [[HEADLINE[name], *(format(result.column(name, key).mean(), form) for key, form in forms.items())] for name in names]
     return markdown(["default scenario", "SLO attainment", "GPU cost", "welfare"], rows)
-
-
-def strangers() -> str:
-    results, columns = benchmark("strangers"), []
-    for result in results.values():
-        names = {"staying alone": "local_only", **baselines_of(result), "`ppo_provider`": "ppo_provider"}
-        rewards = {label: f"{result.column(name).mean():,.0f}" for label, name in names.items()}
-        point, low, high = lead(result, "ppo_provider")
-        columns.append(rewards | {"its lead, 95 % interval": f"{point:+.0f} ±{(high - low) / 2:.0f}"})
-    return markdown(["among", *results], [[label, *(column[label] for column in columns)] for label in columns[0]])
 
 
 def deviation(found: Found) -> str:
