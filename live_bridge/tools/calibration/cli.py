@@ -94,7 +94,8 @@ class Calibration(NamedTuple):
 
     @property
     def error(self) -> float:
-        return max(map(abs, self.errors.values()))
+        """The largest held-out error of a duration. That of the capacity would be at most 1 for any underestimate."""
+        return max(abs(self.errors["latency"]), abs(self.errors["first_token"]), abs(self.burst.error.makespan_s))
 
 
 async def calibrate(probe: Probe, limits: Limits, plan: Plan, tell: Callable[[str], None]) -> Calibration:
