@@ -8,6 +8,7 @@ import pytest
 from scipy import stats
 
 from live_bridge import cli
+from live_bridge.config import OPEN_POLICY
 from live_bridge.tools.check import demand, engines, sizing
 from live_bridge.tools.check.experiment import Experiment
 from live_bridge.tools.check.power import power, verdicts
@@ -101,7 +102,7 @@ async def test_sizing_measures_the_welfare_that_a_run_reports(tmp_path, monkeypa
 
 
 @pytest.mark.e2e
-@pytest.mark.parametrize(("baseline", "text"), [("always_on", "Plan: "), (POLICIES[0], "Would decline")])
+@pytest.mark.parametrize(("baseline", "text"), [("always_on", "Plan: "), (OPEN_POLICY, "Would decline")])
 def test_a_dry_run_needs_only_a_description_of_the_engines(tmp_path, monkeypatch, capsys, baseline, text):
     monkeypatch.setattr(sizing, "SAMPLES", 8)
     monkeypatch.setattr(sizing, "LENGTHS_S", [1200])
