@@ -23,9 +23,12 @@ def check_drawn_markets(env: Scenario, settings: DrawnMarkets) -> None:
     """Raises ValueError."""
     rule = f"must have limits.target_attainment, got {env.name}; try reserve"
     require(bool(env.limits.target_attainment), f"drawn_markets.scenario {rule}")
-    for name in settings.opponents:
-        rule = f"must be policies of single providers, got {name}; try constant:4-1-4-4"
-        require(find(name)[:2] == ("policy", "market"), f"drawn_markets.opponents {rule}")
+    for key in ("opponents", "env_opponents"):
+        for name in getattr(settings, key):
+            rule = f"must be policies of single providers, got {name}; try constant:4-1-4-4"
+            require(find(name)[:2] == ("policy", "market"), f"drawn_markets.{key} {rule}")
+    shares = settings.env_share + settings.synthetic_share
+    require(shares <= 1.0, f"drawn_markets.env_share and synthetic_share must add up to at most 1, got {shares:g}; lower one")
     _check_demand("drawn_markets.scenario", env, "drawn_markets.demand", settings.demand)
 
 

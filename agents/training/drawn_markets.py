@@ -1,5 +1,6 @@
 """Markets in which a provider learns under its owner's limits: each episode draws hardware, a day, opponents and credit."""
 
+import math
 from dataclasses import replace
 
 import numpy as np
@@ -14,6 +15,7 @@ from wwwserve.envs.config_files import Simulation
 from wwwserve.envs.recorded import days
 from wwwserve.envs.scenario import Endowment, Scenario
 from wwwserve.market.market_config import MICRO
+from wwwserve.market.observation import AT
 
 _RECORDED_HOURS, _SYNTHETIC_HOURS = (1.0, 4.0), (0.3, 1.5)
 _AMPLE_HOURS = 30.0, 3000.0
@@ -21,13 +23,16 @@ _AMPLE_HOURS = 30.0, 3000.0
 _GPU_COST_FACTORS = 0.3, 1.5
 _USUAL_RATE = 4.0
 """Requests per s. A busier market takes longer to simulate, and is drawn that much less often."""
-_UNDERCUT = 0.6
-"""Share of the peers' markup that is always fair: about the next price level below it."""
+_LEARNER_SHARES = 0.01, 0.25, 0.4, 1.0
+"""Of the providers beside one opponent, rounded up."""
+_SEEDS = 1_000_000
+_UNDERCUT = 0.7
+"""Share of the peers' markup that is always fair: it covers the next price level below it."""
 
 
-def rewarded_share(markup: NDArray[np.float64], peers_markup: NDArray[np.float64], fair_markup: float) -> NDArray[np.float64]:
-    """Return the share of a seller's revenue that counts. Beyond a fair markup, asking more earns less reward."""
-    return np.minimum(np.maximum(fair_markup, _UNDERCUT * peers_markup) / markup, 1.0) ** 1.5
+def overcharge(markup: NDArray[np.float64], peers_markup: NDArray[np.float64], fair_markup: float) -> NDArray[np.float64]:
+    """Return the factor by which a seller asks more than is fair, or else 1."""
+    return np.maximum(markup / np.maximum(fair_markup, _UNDERCUT * peers_markup), 1.0)
 
 
 def _draw_scenario(sampler: MarketSampler, is_synthetic: bool) -> Scenario:
@@ -51,27 +56,38 @@ def _with_credit(env: Scenario, sampler: MarketSampler, settings: DrawnMarkets) 
     return replace(env, providers=short + ample), min(ample_hours * cost_per_hour * env.reward.gpu_cost, 1e8)
 
 
+def _among_strangers(settings: DrawnMarkets) -> DrawnMarkets:
+    """Return the settings for episodes of `env`, which always have opponents and count money at face value."""
+    return replace(
+        settings,
+        opponents=settings.env_opponents,
+        opponent_share=1.0,
+        short_premium=0.0,
+        fair_markup=math.inf,
+        expensive_markup=math.inf,
+        gpu_weight=1.0,
+        start_weight=0.0,
+        release_weight=0.0,
+    )
+
+
 class _Episode:
     """Copies of one market that meet the same requests. `learners` are the providers that no opponent controls."""
 
-    def __init__(self, sampler: MarketSampler, settings: DrawnMarkets, copies: int, is_synthetic: bool) -> None:
-        random = sampler.random
-        self._settings = settings
-        env, credit = _with_credit(_draw_scenario(sampler, is_synthetic), sampler, settings)
-        terms = replace(sampler.template.market, initial_credit=round(credit))
-        profiles = {name: sampler.template.profiles[name] for name in env.profile_names}
-        seed = int(random.integers(1_000_000))
-        self.batch = BatchedMarket(env, terms, profiles, networks=copies, copies=copies, seed=seed, autoreset=False)
-        self.learners = np.arange(env.population)
+    def __init__(self, batch: BatchedMarket, settings: DrawnMarkets, random: np.random.Generator) -> None:
+        self.batch, self._settings = batch, settings
+        env = batch.scenario
+        self.learners = np.flatnonzero(batch.observations[0, :, AT.online])
         self._opponent = None
-        if settings.opponents and env.population > 1 and random.random() < settings.opponent_share:
-            count = random.choice([1, 1, max(env.population // 3, 1), env.population - 1])
+        if settings.opponents and len(self.learners) > 1 and random.random() < settings.opponent_share:
+            count = math.ceil(random.choice(_LEARNER_SHARES) * (len(self.learners) - 1))
             self.learners = random.permutation(self.learners)[:count]
-            opponent = load(str(random.choice(settings.opponents)), seed=seed)
+            opponent = load(str(random.choice(settings.opponents)), seed=int(random.integers(_SEEDS)))
             opponent.attach(self.batch)
             self._opponent = opponent.player_in(self.batch)
             self._opponent.reset(env.decision_interval_s)
-        self._cost_per_s = env.reward.gpu_cost * self.batch.world.driver["dollars_per_s"].reshape(copies, -1)
+        self._gpu_cost = batch.world.net["gpu_cost"][:, None]
+        self._cost_per_s = self._gpu_cost * batch.world.driver["dollars_per_s"].reshape(batch.rewards.shape)
 
     def step(self, actions: NDArray[np.int64]) -> NDArray[np.float64]:
         """Take the levels of the learners, and return their rewards over the cost of their running GPUs."""
@@ -84,25 +100,30 @@ class _Episode:
             actions = levels
         before = self._totals()
         batch.step(actions)
-        rewards = self._rewards(*(self._totals() - before))
-        return np.asarray(rewards / (self._cost_per_s * batch.scenario.decision_interval_s))[:, self.learners]
+        return self._rewards(*(self._totals() - before))[:, self.learners]
 
     def _totals(self) -> NDArray[np.float64]:
         world = self.batch.world
         return np.reshape([world.node["starts"], world.driver["revenue_micro"] / MICRO], (2, *self.batch.rewards.shape))
 
     def _rewards(self, starts: NDArray[np.float64], revenue: NDArray[np.float64]) -> NDArray[np.float64]:
-        """Credit is worth more when it is short, since the day on which it runs out lies beyond the discount's horizon."""
+        """Short credit is priced in now, since the day on which it runs out lies beyond the discount's horizon."""
         batch, settings, weights = self.batch, self._settings, self.batch.scenario.reward
         parts = batch.named_parts()
+        node = batch.world.node.reshape(starts.shape)
         hours = batch.world.account["credit_micro"].reshape(starts.shape) / (MICRO * HOUR_S * self._cost_per_s)
-        credit_worth = weights.credit + settings.short_premium / (1.0 + (hours / settings.short_hours) ** 2)
+        shortage = np.exp(-hours / settings.short_hours)
+        own_excess = overcharge(node["markup"], node["peers_markup"], settings.fair_markup)
+        peers_excess = np.maximum(node["peers_markup"] / settings.expensive_markup, 1.0)
+
+        earned = weights.credit * (revenue / own_excess - (revenue - parts["wealth"]) * peers_excess)
         misses = settings.miss_weight * (weights.slo_met + weights.slo_missed) * parts["missed"]
-        markup, peers_markup = (batch.world.node[name].reshape(starts.shape) for name in ("markup", "peers_markup"))
-        spent = (revenue - parts["wealth"]) * np.maximum(peers_markup / settings.expensive_markup, 1.0)
-        earned = revenue * rewarded_share(markup, peers_markup, settings.fair_markup) - spent
-        gpu = settings.gpu_weight * weights.gpu_cost * parts["dollars"] + 60.0 * settings.start_weight * starts * self._cost_per_s
-        return np.asarray(credit_worth * earned - misses - gpu)
+        gpu = settings.gpu_weight * self._gpu_cost * parts["dollars"] + 60.0 * settings.start_weight * starts * self._cost_per_s
+        profit = (1.0 + settings.short_premium * shortage) * earned - misses - gpu
+
+        exposure = np.maximum(shortage, 1.0 - 1.0 / peers_excess)
+        penalties = settings.release_weight * exposure * node["withdrawn"] + settings.overcharge_weight * np.log(own_excess)
+        return np.asarray(profit / (self._cost_per_s * batch.scenario.decision_interval_s) - penalties)
 
 
 class DrawnBatch:
@@ -110,10 +131,12 @@ class DrawnBatch:
 
     autoreset = True
 
-    def __init__(self, template: Simulation, settings: DrawnMarkets, networks: int, copies: int, seed: int) -> None:
+    def __init__(
+        self, template: Simulation, given: Simulation, settings: DrawnMarkets, networks: int, copies: int, seed: int
+    ) -> None:
         self.networks, self.copies, self.terms = networks, copies, template.market
-        self.providers = max(group.count for group in template.env.providers)
-        self._settings = settings
+        self.providers = max(given.env.population, *(group.count for group in template.env.providers))
+        self._given, self._settings = given, settings
         self._sampler = MarketSampler(template, days(settings.demand, "train"), seed)
         self.reset()
 
@@ -132,8 +155,19 @@ class DrawnBatch:
             self._observe(slot)
 
     def _begin(self, slot: int) -> _Episode:
-        is_synthetic = (slot + 0.5) * self.copies < self._settings.synthetic_share * self.networks
-        return _Episode(self._sampler, self._settings, self.copies, is_synthetic)
+        sampler, settings = self._sampler, self._settings
+        position = (slot + 0.5) * self.copies / self.networks
+        if position < settings.env_share:
+            env, terms, profiles = self._given.env, self.terms, self._given.profiles
+            settings = _among_strangers(settings)
+        else:
+            is_synthetic = position < settings.env_share + settings.synthetic_share
+            env, credit = _with_credit(_draw_scenario(sampler, is_synthetic), sampler, settings)
+            terms = replace(self.terms, initial_credit=round(credit))
+            profiles = {name: sampler.template.profiles[name] for name in env.profile_names}
+        seed = int(sampler.random.integers(_SEEDS))
+        batch = BatchedMarket(env, terms, profiles, networks=self.copies, copies=self.copies, seed=seed, autoreset=False)
+        return _Episode(batch, settings, sampler.random)
 
     def _rows(self, slot: int) -> tuple[slice, slice]:
         return slice(slot * self.copies, (slot + 1) * self.copies), slice(len(self._episodes[slot].learners))

@@ -128,6 +128,8 @@ class RunConfig(Simulation):
             f"agents={self.agents.name}": self.agents.name not in {"ppo", "maskable_ppo", "recurrent_ppo"},
             "env.reward.function": self.env.reward.function,
             "env.reward.team_share": self.env.reward.team_share,
+            "env.reward.latency": self.env.reward.latency,
+            "env.reward.token_cost": self.env.reward.token_cost,
             "market.payment=null": not self.market.payment,
         }
         for key, value in conflicts.items():
@@ -233,7 +235,8 @@ class RunConfig(Simulation):
         announce_compilation()
         if self.drawn_markets:
             template = self._template_of(self.drawn_markets)
-            drawn = DrawnBatch(template, self.drawn_markets, self.agents.networks, self.agents.same_demand, seed)
+            given = Simulation(env=replace(self.training_env.for_training(), limits=template.env.limits), market=self.market)
+            drawn = DrawnBatch(template, given, self.drawn_markets, self.agents.networks, self.agents.same_demand, seed)
             return cast("BatchedMarket", drawn)
         batches = self._batches(
             networks=self.agents.networks, seed=seed, stagger=True, copies=self.agents.same_demand, threads=threads

@@ -225,6 +225,10 @@ class DrawnMarkets:
     gpu_weight: Annotated[float, Range(0, 1e6, "")]
     miss_weight: Annotated[float, Range(0, 1e6, "")]
     start_weight: Annotated[float, Range(0, 1e6, "minutes")]
+    release_weight: Annotated[float, Range(0, 1e6, "")]
+    overcharge_weight: Annotated[float, Range(0, 1e6, "")]
+    env_share: Share
+    env_opponents: tuple[str, ...]
 
 
 @dataclass(frozen=True)

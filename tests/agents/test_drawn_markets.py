@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from wwwserve.agents.policies.rules import within_mask
-from wwwserve.agents.training.drawn_markets import rewarded_share
+from wwwserve.agents.training.drawn_markets import overcharge
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
@@ -16,7 +16,8 @@ def run_of(*overrides):
 
 
 def test_a_learner_meets_its_opponents_until_another_market_is_drawn():
-    settings = "opponent_share=1", "opponents=['constant:4-1-4-4']", "synthetic_share=1", "short_share=1", "short_hours=0.1"
+    settings = "opponent_share=1", "opponents=['constant:4-1-4-4']", "synthetic_share=1", "env_share=0"
+    settings += "short_share=1", "short_hours=0.1"
     batch = run_of(*(f"drawn_markets.{one}" for one in settings)).training_batch(0, 1)
     first = batch.observations.copy()
     is_learner = first[..., AT.online] > 0
@@ -32,7 +33,18 @@ def test_a_learner_meets_its_opponents_until_another_market_is_drawn():
 @pytest.mark.parametrize(("peers_markup", "best"), [(0.0, 1.1), (2.0, 1.1), (6.5, 3.6)])
 def test_a_high_markup_is_rewarded_only_among_peers_who_ask_more(peers_markup, best):
     markups = np.array([0.6, 1.1, 2.0, 3.6, 6.5])
-    assert markups[np.argmax(markups * rewarded_share(markups, np.array(peers_markup), 1.2))] == best
+    assert markups[overcharge(markups, np.array(peers_markup), 1.2) == 1.0].max() == best
+
+
+def test_episodes_of_env_have_limits_and_count_money_at_face_value():
+    batch = run_of("drawn_markets.env_share=1", "drawn_markets.synthetic_share=0").training_batch(0, 1)
+    [episode] = batch._episodes
+    for _ in range(5):
+        batch.step(within_mask(np.array([4, 1, 4, 4]), batch.masks.reshape(-1, 20)).reshape(2, -1, 4))
+    parts = {name: episode.batch.named_parts()[name][:, episode.learners] for name in ("wealth", "missed")}
+    gpu = -episode.batch.reward_terms["gpu"][:, episode.learners]
+    assert episode.batch.scenario.limits.reserve == "learned" and parts["wealth"].any()
+    assert batch.rewards[:, : gpu.shape[1]] * gpu == pytest.approx(parts["wealth"] - 2 * parts["missed"] - gpu, abs=1e-3)
 
 
 @pytest.mark.parametrize(
@@ -41,6 +53,8 @@ def test_a_high_markup_is_rewarded_only_among_peers_who_ask_more(peers_markup, b
         ("drawn_markets.demand=missing.csv", "demand cannot be used: missing.csv"),
         ("drawn_markets.opponents=[hpa]", "opponents must be policies of single providers, got hpa"),
         ("drawn_markets.scenario=waves", "scenario must have limits.target_attainment"),
+        ("drawn_markets.env_share=1", "env_share and synthetic_share must add up to at most 1"),
+        ("+env.reward.latency=1", "env.reward.latency does not work beside drawn_markets"),
         ("mixture=[waves-chat]", "mixture does not work beside drawn_markets"),
     ],
 )
