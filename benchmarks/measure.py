@@ -15,6 +15,8 @@ from typing import Any, NamedTuple
 from rich.console import Console
 from rich.table import Table
 
+from wwwserve.agents.git_info import source
+
 ROOT = Path(__file__).parent.parent
 WIDTH = 110
 
@@ -114,8 +116,8 @@ def show(title: str, columns: Sequence[str], rows: Sequence[Sequence[str]]) -> N
 
 
 def report(name: str, figures: Mapping[str, Any], path: Path | None = None) -> None:
-    """Print the figures of a benchmark as its last line, in JSON, with how busy the machine was; keep the line in `path` too."""
-    line = json.dumps({"benchmark": name, "cpus": os.cpu_count(), "load": list(os.getloadavg()), **figures})
+    """Print the figures of a benchmark as its last line, in JSON, with the commit and the machine's load; `path` gets a copy."""
+    line = json.dumps({"benchmark": name, "cpus": os.cpu_count(), "load": list(os.getloadavg()), **source()._asdict(), **figures})
     if path is not None:
         path.write_text(line + "\n", encoding="utf-8")
     print(line)

@@ -23,6 +23,7 @@ from typing import Any
 import uvloop
 
 from benchmarks.gateway import stub_engine
+from benchmarks.measure import report
 from live_bridge import control
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
@@ -150,8 +151,8 @@ class Soak:
                     flush=True,
                 )
 
-    async def run(self) -> dict[str, bool]:
-        """Return the result of each check; a failed audit raises."""
+    async def run(self) -> dict[str, Any]:
+        """Return the counts, and the result of each check; a failed audit raises."""
         url = self._nodes["keeper"].url
         initial = await wealth_of(self._client, url)
         await asyncio.gather(self._settle_in_rounds(initial), *(self._send_requests() for _ in range(CLIENTS)))
@@ -162,18 +163,27 @@ class Soak:
             async for _, terms in settlements_of(self._ids[payee], partial(read_signed_by, self._client, url))
         ]
         totals = Totals()
-        report = await audit_url(self._client, url, totals)
-        print(f"the audit passes: {report.entries} entries, {report.open_holds} open holds")
+        audit = await audit_url(self._client, url, totals)
+        print(f"the audit passes: {audit.entries} entries, {audit.open_holds} open holds")
         for kind, label in (("settle", "paid requests"), ("confirm", "settlements")):
             print(f"{totals.counts[kind]} {label}: {totals.micro[kind] / MICRO:.6f} credits")
-        return {
+        checks = {
             "each settlement is recorded once": sorted(recorded) == sorted(self._confirmed),
             "no node has logged an error": not any('"level":"error"' in one.log.read_text() for one in self._nodes.values()),
             "memory levels off": all(map(levels_off, self._memory_mb.values())),
         }
+        return {
+            "checks": checks,
+            "requests": self._statuses[200],
+            "bought": self._bought,
+            "kills": len(KILLS),
+            "confirmed": len(self._confirmed),
+            "recorded": len(recorded),
+            "memory_mb": {name: [round(one, 1) for one in samples] for name, samples in self._memory_mb.items()},
+        }
 
 
-async def soak(folder: Path, requests: int, bought_share: float, dsn: str | None) -> dict[str, bool]:
+async def soak(folder: Path, requests: int, bought_share: float, dsn: str | None) -> dict[str, Any]:
     engine = HttpServer(stub_engine.answer)
     port = await engine.listen("127.0.0.1", 0)
     try:
@@ -190,12 +200,14 @@ def main() -> int:
     parser.add_argument("--requests", type=int, default=200_000, metavar="N", help="answered requests (default: %(default)s)")
     parser.add_argument("--bought", type=float, default=0.2, metavar="SHARE", help="share of them (default: %(default)s)")
     parser.add_argument("--dsn", help="an empty PostgreSQL database for the ledger (default: SQLite)")
+    parser.add_argument("--json", type=Path, metavar="PATH", help="keep the last line here too")
     args = parser.parse_args()
     with scratch_folder() as folder:
-        checks = uvloop.run(soak(folder, args.requests, args.bought, args.dsn))
-    for name, has_passed in checks.items():
+        result = uvloop.run(soak(folder, args.requests, args.bought, args.dsn))
+    for name, has_passed in result["checks"].items():
         print(f"{name}: {'yes' if has_passed else 'NO'}")
-    return 0 if all(checks.values()) else 1
+    report("soak", result, args.json)
+    return 0 if all(result["checks"].values()) else 1
 
 
 if __name__ == "__main__":

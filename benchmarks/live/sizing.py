@@ -19,7 +19,6 @@ from live_bridge.tools.check.experiment import Experiment
 from live_bridge.tools.check.power import Array, verdicts
 from wwwserve.agents.evaluation.record_episode import STRIDE, EpisodeSetup, Settings, prepare
 from wwwserve.agents.evaluation.sample_episodes import make_batch, totals
-from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.policy import load
 from wwwserve.conf.command_line import read_settings
 from wwwserve.market.queues import GOSSIP, MARKET
@@ -79,7 +78,7 @@ def main() -> None:
         rows.append({"engines": count, "start_s": start_s} | row)
         print(f"| {count} | {start_s:g} | {(DECLINED if 'declined' in row else PLANNED).format(**row)} |", flush=True)
     figures = {"profile": args.profile, "policies": POLICIES, "episodes": args.episodes, "rows": rows}
-    report("live.sizing", figures | source()._asdict(), args.json)
+    report("live.sizing", figures, args.json)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Scores providers under the learned reserve, on recorded days and among strangers. It continues the file of --json."""
+"""Scores providers under the learned reserve, on recorded days, over a week and among strangers. It continues --json."""
 
 import json
 from functools import cache
@@ -10,12 +10,13 @@ import numpy as np
 from benchmarks.markets.limits import FIRST_SEED, simulation_of
 from benchmarks.measure import command_line
 from benchmarks.owners import report
-from benchmarks.reserve.cases import LIGHT_DAYS, RESERVE
+from benchmarks.reserve.cases import DAYS, LIGHT_DAYS, RESERVE
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.policy import LoadedPolicy, load, mix_policies
 from wwwserve.envs.config_files import scenario
+from wwwserve.market.market_config import MICRO
 
 GOUGER = "constant:4-1-4-4"
 POLICIES = {
@@ -27,6 +28,9 @@ POLICIES = {
 CONSTANTS = GOUGER, "constant:4-1-4-3", "constant:4-1-4-2", "constant:4-1-2-3"
 _RULES = "undercutter", "cartel", "free_rider", "always_on", "retaliator"
 POPULATIONS = {**{name: (name,) for name in _RULES}, "mix": _RULES}
+_DAY_S, _SHARE_S = 86_400, 28_800
+_LINE_DOLLARS = 125
+"""Worth of a node's initial credit."""
 
 
 def _lineup(first: str, others: tuple[str, ...], providers: int) -> LoadedPolicy:
@@ -61,6 +65,30 @@ def on_day(market: Path, policy: str) -> dict[str, Any]:
     }
 
 
+def over_days(market: Path, policy: str, days: int) -> dict[str, list[Any]]:
+    """Repeat a market's day without settlement. Returns each day's attainment, and the free credit at its end in dollars."""
+    env = scenario(str(market))
+    rates = env.providers[0].demand.schedule[0][1:]
+    settings = {
+        **dict.fromkeys(("env.horizon_s", "env.arrivals_until_s", "env.mix_s"), days * _DAY_S),
+        "env.providers.0.demand.schedule": [[end_s, *rates] for end_s in range(_SHARE_S, days * _DAY_S + 1, _SHARE_S)],
+        "market.initial_credit": _LINE_DOLLARS * env.reward.gpu_cost,
+        RESERVE: "learned",
+    }
+    loaded = load(policy, seed=FIRST_SEED)
+    batch = make_batch(simulation_of(env, settings), loaded, FIRST_SEED, range(1), record=False)
+    outcomes, credit_micro = [], []
+
+    def record() -> None:
+        outcomes.append(batch.reward_parts[0, :, :2].sum(axis=0))
+        credit_micro.append(batch.world.account["credit_micro"].copy())
+
+    play_episodes(batch, loaded, record)
+    attained, missed = np.reshape(outcomes, (days, -1, 2)).sum(axis=1).T
+    dollars = np.reshape(credit_micro, (days, -1, env.population))[:, -1] / (MICRO * env.reward.gpu_cost)
+    return {"attainment": (attained / (attained + missed)).round(5).tolist(), "credit": dollars.round(1).tolist()}
+
+
 def among(others: tuple[str, ...], policy: str, episodes: int) -> list[float]:
     """Return the first provider's reward in each episode of the default scenario."""
     simulation = simulation_of(scenario("waves"), {RESERVE: "learned"})
@@ -71,16 +99,18 @@ def among(others: tuple[str, ...], policy: str, episodes: int) -> list[float]:
 
 def main() -> None:
     args = command_line("owners", __doc__, "one day, and 2 episodes of each population instead of 24").parse_args()
-    results = json.loads(args.json.read_bytes()) if args.json and args.json.exists() else {"days": {}, "strangers": {}}
+    results = json.loads(args.json.read_bytes()) if args.json and args.json.exists() else {"days": {}, "week": {}, "strangers": {}}
     days, episodes = (LIGHT_DAYS[:1], 2) if args.quick else (LIGHT_DAYS, 24)
     for name in [name for name in (*POLICIES, *CONSTANTS) if name not in results["strangers"]]:
         policy = POLICIES.get(name, name)
         if name in POLICIES:
             results["days"][name] = {market.stem: on_day(market, policy) for market in days}
+        if name in {report.SHIPPED, "ppo_provider_v2"}:
+            results["week"][name] = over_days(DAYS[9], policy, 1 if args.quick else 7)
         results["strangers"][name] = {title: among(others, policy, episodes) for title, others in POPULATIONS.items()}
         if args.json:
             write_whole(args.json, f"{json.dumps(results | source()._asdict())}\n".encode())
-    print(report.days_table(results), report.strangers_table(results), sep="\n\n")
+    print(report.days_table(results), report.week_table(results), report.strangers_table(results), sep="\n\n")
 
 
 if __name__ == "__main__":

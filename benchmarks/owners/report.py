@@ -30,6 +30,14 @@ def days_table(results: Mapping[str, Any]) -> str:
     return markdown(["five days", "attainment", "GPU cost", "owners who lose", "among gougers"], sorted(rows))
 
 
+def week_table(results: Mapping[str, Any]) -> str:
+    rows = []
+    for name, week in results["week"].items():
+        rows.append([f"`{name}`: credit, $", *(f"{min(day):.0f} to {max(day):.0f}" for day in week["credit"])])
+        rows.append(["attainment", *(f"{day:.1%}" for day in week["attainment"])])
+    return markdown(["day", *map(str, range(1, len(rows[0])))], rows)
+
+
 def strangers_table(results: Mapping[str, Any]) -> str:
     """Average each episode over the populations, and show only the best constant."""
     rewards = {name: np.mean([*populations.values()], axis=0) for name, populations in results["strangers"].items()}

@@ -9,6 +9,7 @@ from typing import Any
 
 import numpy as np
 
+from benchmarks.measure import report
 from benchmarks.plan import latency, logs, prometheus, round_trip, safety
 from wwwserve.plan import node_folder
 from wwwserve.plan.cli import TRAIN_S
@@ -37,6 +38,7 @@ def main() -> None:
     parser.add_argument("--format", choices=["csv", "npy"], default="csv", help="scale: of the log (default: %(default)s)")
     parser.add_argument("--seconds", type=float, default=TRAIN_S, help="train: of learning (default: %(default)g)")
     parser.add_argument("--fleets", nargs="+", default=logs.FLEETS, help="train: names in benchmarks/fleets/scenarios")
+    parser.add_argument("--json", type=Path, metavar="PATH", help="keep the result here too")
     args = parser.parse_args()
     folder = args.folder.absolute()
     folder.mkdir(parents=True, exist_ok=True)
@@ -49,7 +51,10 @@ def main() -> None:
         "scale": lambda: logs.scale(folder, args.days, args.format),
         "train": lambda: {name: logs.train(folder, name, args.seconds) for name in args.fleets},
     }
-    print(json.dumps(experiments[args.experiment](), indent=2))
+    figures = experiments[args.experiment]()
+    print(json.dumps(figures, indent=2))
+    if args.json:
+        report(f"plan {args.experiment}", {"figures": figures}, args.json)
 
 
 if __name__ == "__main__":

@@ -19,7 +19,6 @@ from live_bridge.tools.load_generator import LoadGenerator
 from live_bridge.tools.local_cluster import LocalCluster, scratch_folder, state_of, states_of, wealth_of
 from live_bridge.tools.metric_diff import numbers
 from live_bridge.tools.scenario import Episode
-from wwwserve.agents.git_info import source
 
 POLICY = "ppo_provider_v2"
 REPLAYS = 10
@@ -72,7 +71,7 @@ def main() -> None:
     simulated = {key: float(np.mean([replay[key] for replay in replays])) for key in ("slo_attainment", "gpu_cost")}
     with scratch_folder() as folder:
         live = run_loop(play(config, episode, folder))
-    report("reserve.live", {"requests": len(episode.demand), "simulated": simulated, "live": live, **source()._asdict()}, args.json)
+    report("reserve.live", {"requests": len(episode.demand), "simulated": simulated, "live": live}, args.json)
 
 
 if __name__ == "__main__":
