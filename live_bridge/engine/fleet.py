@@ -360,10 +360,10 @@ class EngineManager:
 
     def report(self) -> dict[str, Any]:
         """Return the engines' part of GET /status; costs are in the currency of `cost_per_hour`."""
-        guard = self._runner.scheduler.guard
+        guard, now = self._runner.scheduler.guard, self._runner.clock.now()
         target = guard.limits.target_attainment
         return {
-            "engines": [*map(_report, self.engines)],
+            "engines": [_report(engine) | {"why_running": guard.why_running(engine.provider, now)} for engine in self.engines],
             "cost": asdict(self._bill) | {"dry_run": self._capacity.dry_run},
             "target": {"attainment": target, "note": self._target_note} if target else None,
             "capacity": capacity_report([*self._providers().values()], guard.fleets, self._reserve.fallback),

@@ -98,6 +98,25 @@ class Autoscaler:
     def may_release(self, engine: OwnEngine, now: float) -> bool:
         return decide.verdict(self.fleet_of([engine]) or self.all, engine.index, reasons.POLICY_RELEASE, now) < 0
 
+    def why_running(self, engine: OwnEngine, now: float) -> str | None:
+        """Tell the operator what keeps an engine on now, which may differ from what started it; None if it is not wanted."""
+        node = engine.node
+        if node.withdrawn or engine.is_paused:
+            return None
+        reason = decide.verdict(self.fleet_of([engine]) or self.all, engine.index, reasons.POLICY_RELEASE, now)
+        if reason == reasons.HELD and now < node.keep_until_s:
+            return f"a safety limit holds it for another {math.ceil(node.keep_until_s - now)} s"
+        if reason == reasons.HELD:
+            is_at_limit = state.has_started(node, self.limits.max_starts_per_hour, now)
+            return "capacity.max_starts_per_hour" if is_at_limit else "it has just started, or does not answer"
+        if reason == reasons.RESERVE and engine.counts_on_no_peer:
+            return "it counts on no peer"
+        if reason > 0:
+            return reasons.TEXTS[reason]
+        if node.on_demand:
+            return "it runs on demand"
+        return "the market has had no demand yet" if self.awaits_demand else "the policy has not released it"
+
     def apply(self, actions: Sequence[Sequence[int]], now: float) -> None:
         """Put a decision in force. Until it has seen demand, a provider runs its engines for its own users, as in training."""
         if self.awaits_demand or (self.limits.is_provider and now < self._begun_s + FIRST_DEMAND_S):

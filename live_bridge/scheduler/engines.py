@@ -63,6 +63,10 @@ class OwnEngine:
         return bool(self.load.running) or self.node.queue_head != NONE
 
     @property
+    def counts_on_no_peer(self) -> bool:
+        return reserve.distrusts_peers(self.node) or bool(self.node.must_start and not self.node.gap_s)
+
+    @property
     def _reason(self) -> int:
         is_forced = self.node.withdrawn and self.node.power == provider.STARTING
         return reasons.WAITING if is_forced else int(self.node.reason)
@@ -78,8 +82,7 @@ class OwnEngine:
         if reason in (reasons.POLICY_START, reasons.POLICY_RELEASE):
             return POLICY
         if reason == reasons.RESERVE:
-            is_alone = reserve.distrusts_peers(node) or (node.must_start and not node.gap_s)
-            return "fixed limit: it counts on no peer" if is_alone else rule
+            return "fixed limit: it counts on no peer" if self.counts_on_no_peer else rule
         return "operator" if reason in (reasons.UNCHANGED, reasons.RESUMED) else f"fixed limit: {self.explain()}"
 
     def explain(self) -> str:

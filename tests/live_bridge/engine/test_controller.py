@@ -49,6 +49,18 @@ async def test_a_start_that_is_overdue_by_its_history_gets_a_stand_in(tmp_path):
         assert "overdue" in node.report("last_start")["twin"]["reason"]
 
 
+@in_virtual_time
+async def test_the_status_says_what_keeps_an_engine_running_now(tmp_path):
+    async with virtual_node(tmp_path, Machine("a"), **EAGER | {"max_starts_per_hour": 1}, miss_worth_s=5) as node:
+        assert node.report("why_running") == {"a": "the policy has not released it"}
+        await release_all(node)
+        assert node.report("why_running") == {"a": None}
+        await node.ask()
+        assert node.report("why_running")["a"].startswith("a safety limit holds it for another")
+        await asyncio.sleep(300.0)
+        assert node.report("why_running") == {"a": "capacity.max_starts_per_hour"}
+
+
 @pytest.mark.parametrize("faults", [["under way"] * 9, ["refused"] * 3], ids=["already starting", "still stopping"])
 @in_virtual_time
 async def test_a_request_waits_for_an_engine_whose_start_command_fails_for_a_while(tmp_path, faults):
