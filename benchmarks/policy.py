@@ -13,7 +13,6 @@ import numpy as np
 from benchmarks.measure import ROOT, command_line, report, show
 from wwwserve.agents.policies.policy import OnnxPolicy
 from wwwserve.agents.policies.registry import CARD_FILE, FOLDER
-from wwwserve.market.action import MASK_SIZE
 from wwwserve.market.observation import SIZE_BY_VERSION
 
 
@@ -30,7 +29,7 @@ def latency_us(call: Callable[[], object], count: int) -> dict[str, float]:
 def latencies(folder: Path, count: int) -> dict[str, dict[str, float]]:
     sampling, greedy = OnnxPolicy(folder), OnnxPolicy(folder, sample_seed=None)
     observation = np.random.default_rng(0).random((1, SIZE_BY_VERSION[greedy.observation_version]), np.float32)
-    mask = np.ones((1, MASK_SIZE), np.int8)
+    mask = np.ones_like(greedy.logits(observation), np.int8)
     calls: dict[str, Callable[[], object]] = {
         "ONNX forward": partial(greedy.logits, observation),
         "act, greedy": partial(greedy.act, observation, mask),

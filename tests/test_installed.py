@@ -63,12 +63,13 @@ def test_a_project_of_its_own_plays_trains_evaluates_and_serves(programs: Path, 
         (tmp_path / name).write_text("")
     assert run(tmp_path, programs / "python", "-c", PROGRAM.format(folder=str(tmp_path))).startswith(str(programs.parent))
     check_q_learning(programs / "python", tmp_path)
-    run(tmp_path, programs / "wwwserve", "train", "env=tiny", "agents.steps=800", "eval_seeds=2", "tracking=none", "output=mine")
-    assert (tmp_path / "mine" / "ppo_tiny" / "policy.onnx").is_file()
-    policies = "policies=[mine/ppo_tiny,ppo_provider]"
+    short = "env.horizon_s=300", "env.arrivals_until_s=300", "agents.steps=800", "eval_seeds=2"
+    run(tmp_path, programs / "wwwserve", "train", "env=recorded", *short, "name=own", "tracking=none", "output=mine")
+    assert (tmp_path / "mine" / "own" / "policy.onnx").is_file()
+    policies = "policies=[mine/own,ppo_provider]"
     run(tmp_path, programs / "wwwserve", "evaluate", policies, "env=paper-1", "seeds=2", "output=found")  # from a subfolder
     assert json.loads((tmp_path / "found" / "evaluation.json").read_text())
-    node = [str(programs / "live_bridge"), "serve", "--engine", "fake", "--policy", "mine/ppo_tiny", "market=open", "time_scale=20"]
+    node = [str(programs / "live_bridge"), "serve", "--engine", "fake", "--policy", "mine/own", "market=open", "time_scale=20"]
     with serve(*node, folder=tmp_path) as url:
         with urlopen(f"{url}/v1/models") as reply:
             model = json.load(reply)["data"][0]["id"]

@@ -69,15 +69,18 @@ def _quiet(capsys: pytest.CaptureFixture[str]) -> Iterator[None]:
     ],
 )
 def test_a_scenario_passes_pettingzoos_own_tests(name: str) -> None:
-    parallel_api_test(parallel_env(name, max_cycles=12), num_cycles=30)
-    parallel_api_test(parallel_env(name, max_cycles=4, actions="flat"), num_cycles=30)
-    api_test(env(name, max_cycles=5, **PLAIN), num_cycles=12)
-    parallel_seed_test(partial(parallel_env, name))
-    seed_test(lambda: env(name, max_cycles=12), num_cycles=8)
-    seed_test(lambda: env(name, max_cycles=12, **PLAIN), num_cycles=8)
-    max_cycles_test(types.SimpleNamespace(env=partial(env, name), parallel_env=partial(parallel_env, name)))
-    render_test(lambda **arguments: env(name, **arguments))
-    state_test(env(name, max_cycles=5), parallel_env(name), num_cycles=5)
+    scenario = config_files.scenario(name)
+    market = {"market": "open"} if scenario.limits.target_attainment else {"market": "elastic"} if scenario.front_door else {}
+    by_turns, parallel = partial(env, name, **market), partial(parallel_env, name, **market)
+    parallel_api_test(parallel(max_cycles=12), num_cycles=30)
+    parallel_api_test(parallel(max_cycles=4, actions="flat"), num_cycles=30)
+    api_test(by_turns(max_cycles=5, **PLAIN), num_cycles=12)
+    parallel_seed_test(parallel)
+    seed_test(lambda: by_turns(max_cycles=12), num_cycles=8)
+    seed_test(lambda: by_turns(max_cycles=12, **PLAIN), num_cycles=8)
+    max_cycles_test(types.SimpleNamespace(env=by_turns, parallel_env=parallel))
+    render_test(by_turns)
+    state_test(by_turns(max_cycles=5), parallel(), num_cycles=5)
 
 
 @pytest.mark.parametrize("arguments", [{}, {"actions": "flat"}, {"mask": "info"}])
