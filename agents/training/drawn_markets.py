@@ -121,7 +121,7 @@ class _Episode:
         gpu = settings.gpu_weight * self._gpu_cost * parts["dollars"] + 60.0 * settings.start_weight * starts * self._cost_per_s
         profit = (1.0 + settings.short_premium * shortage) * earned - misses - gpu
 
-        exposure = np.maximum(shortage, 1.0 - 1.0 / peers_excess)
+        exposure = np.maximum(peers_excess - 2.0, 0.0)
         penalties = settings.release_weight * exposure * node["withdrawn"] + settings.overcharge_weight * np.log(own_excess)
         return np.asarray(profit / (self._cost_per_s * batch.scenario.decision_interval_s) - penalties)
 

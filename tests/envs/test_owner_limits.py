@@ -108,6 +108,18 @@ def test_only_the_learned_reserve_lets_a_provider_refuse_expensive_peers(reserve
     assert any(allowed) == may_refuse
 
 
+@pytest.mark.parametrize(("reserve", "hours", "all_run"), [("learned", 1, True), ("learned", 100, False), ("formula", 1, False)])
+def test_the_learned_reserve_runs_an_engine_before_its_credit_is_gone(reserve, hours, all_run):
+    settings = {"env.limits.reserve": reserve, "env.providers.0.cost_per_hour": 1, "env.reward.gpu_cost": 400}
+    policy = load("constant:4-1-0-0")
+    batch = make_batch(
+        market("12-reasoning", **settings, **{"market.initial_credit": 400 * hours}), policy, 0, range(1), record=False
+    )
+    withdrawn = []
+    play_episodes(batch, policy, lambda: withdrawn.append(batch.world.node["withdrawn"].any()))
+    assert any(withdrawn[len(withdrawn) // 2 :]) != all_run
+
+
 @pytest.mark.parametrize("policy", ["paper", "ppo_general"])
 def test_older_policies_stay_within_the_limits(policy):
     assert means(market("12-reasoning", **{"env.engine_slowdown": 1.3}), policy)["gpu_cost"] == pytest.approx(1.0)

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from wwwserve.market import capacity, engine_model, membership, payment, pricing, provider, selection
-from wwwserve.market.autoscaler import merit_order
+from wwwserve.market.autoscaler import merit_order, reserve
 from wwwserve.market.jit import hot, jit
 from wwwserve.market.queues import GOSSIP, MARKET, NONE, next_uniform
 from wwwserve.market.quotes import Tables
@@ -69,7 +69,8 @@ def survey_capacity(world: Tables, index: int, now: float) -> None:
         pricing.survey(node, world.row, index * providers, providers, index - node.first, markup_range)
     if node.target > 0.0:
         price_micro = payment.reserve_micro(world.terms[0], int(node.mean_prompt), int(node.mean_forecast), 1)
-        can_pay = world.account[index].credit_micro >= price_micro
+        kept_micro = reserve.kept_credit_micro(node, terms.miss_price_micro) if terms.payment_rule else 0
+        can_pay = world.account[index].credit_micro >= max(price_micro, kept_micro)
         peers = range(index * providers, (index + 1) * providers)
         merit_order.survey(node, world.profile[index], world.row, peers, peer_row(world, index, index), can_pay, now)
 

@@ -21,6 +21,8 @@ _DISTRUST, _MAX_CAUTION = 2.0, 3.0
 """From the first, a provider counts on no peer: gossiped values are not verified."""
 _SLOWDOWN, _SLOW_HOLD_S = 1.15, 300.0
 """An engine that proves this much slower than believed casts doubt on all goodput for this long, before any request misses."""
+_START_RUNWAY_S, _RELEASE_RUNWAY_S = 7200.0, 10_800.0
+"""Credit, in time of the provider's engine, below which that starts, and from which it may be released again."""
 
 
 @jit
@@ -34,6 +36,13 @@ def record_outcome(node: Provider, missed: bool) -> None:
 @jit
 def distrusts_peers(node: Provider) -> bool:
     return node.caution >= _DISTRUST and not node.disabled & DISTRUST
+
+
+@jit
+def kept_credit_micro(node: Provider, miss_price_micro: int) -> int:
+    """The credit that is kept for peaks which the engine cannot serve. None under the formula, whose logs replay exactly."""
+    runway_s = _START_RUNWAY_S if node.withdrawn == 1 else _RELEASE_RUNWAY_S
+    return int(runway_s * node.cost_per_s * miss_price_micro) if node.is_learned == 1 else 0
 
 
 @jit
