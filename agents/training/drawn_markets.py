@@ -116,7 +116,7 @@ class _Episode:
         own_excess = overcharge(node["markup"], node["peers_markup"], settings.fair_markup)
         peers_excess = np.maximum(node["peers_markup"] / settings.expensive_markup, 1.0)
 
-        earned = weights.credit * (revenue / own_excess - (revenue - parts["wealth"]) * peers_excess)
+        earned = weights.credit * peers_excess * (parts["wealth"] - revenue + revenue / own_excess)
         misses = settings.miss_weight * (weights.slo_met + weights.slo_missed) * parts["missed"]
         gpu = settings.gpu_weight * self._gpu_cost * parts["dollars"] + 60.0 * settings.start_weight * starts * self._cost_per_s
         profit = (1.0 + settings.short_premium * shortage) * earned - misses - gpu

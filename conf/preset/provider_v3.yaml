@@ -18,9 +18,9 @@ drawn_markets:          # the final evaluation plays only env, without limits
   short_hours: 3        # credit is short if it is worth less than this time of the own GPU
   short_premium: 3      # extra worth of the last credit
   fair_markup: 1.4      # asking more, unless peers do, adds no reward; without this, markups rise and idle GPUs keep running
-  overcharge_weight: 1  # penalty, in running GPUs, on the logarithm of the markup over the fair one
-  expensive_markup: 2   # purchases count extra by the factor by which peers ask more
-  release_weight: 1     # penalty, in running GPUs, on a released one, times the part of that factor above 2
+  overcharge_weight: 1.2  # penalty, in running GPUs, on the logarithm of the markup over the fair one
+  expensive_markup: 2   # sales and purchases count extra by the factor by which peers ask more
+  release_weight: 1.5   # penalty, in running GPUs, on a released one, times the part of that factor above 2
   gpu_weight: 1.3       # factor on the cost of the own GPU
   miss_weight: 1        # factor on the cost of a local user's miss
   start_weight: 3       # minutes of its GPU that a start costs, beside the time that it takes
