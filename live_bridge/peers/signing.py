@@ -165,7 +165,7 @@ class ReplayCache:
         if generation.reply_bytes + size > self._bounds.replies_bytes:
             return
         generation.reply_bytes += size
-        entry.reply = reply
+        entry.reply = reply._replace(body=bytes(memoryview(reply.body)))  # a copy: orjson's output holds a buffer of 4 KB
         headers = [[name.decode("latin-1"), value.decode("latin-1")] for name, value in reply.headers]
         self._write(generation, orjson.dumps([key.hex(), reply.status, headers, b64encode(reply.body).decode()]))
 

@@ -2,6 +2,7 @@
 
 import os
 import random
+import tracemalloc
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -529,3 +530,14 @@ def test_a_reply_that_could_not_be_written_takes_no_later_message_with_it(tmp_pa
 def test_a_start_with_a_wrong_clock_that_got_no_message_leaves_no_time_behind(tmp_path: Path) -> None:
     ReplayCache(tmp_path, BOUNDS, NOW + 3600).close()
     assert ReplayCache(tmp_path, BOUNDS, NOW).floor_s == NOW
+
+
+def test_a_stored_reply_takes_little_more_memory_than_its_length():
+    cache = ReplayCache(None, BOUNDS, NOW)
+    tracemalloc.start()
+    for number in range(1000):
+        cache.add(b"sender", b"%d" % number, b"digest", NOW)
+        cache.keep(b"%d" % number, Reply(200, [], orjson.dumps({"number": number})))
+    held_bytes, _ = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    assert cache.find(b"7").reply.body == b'{"number":7}' and held_bytes < 1000 * 1000
