@@ -8,6 +8,7 @@ if __name__ == "__main__":
     with explained("train.py"):
         from wwwserve.agents.training import cli
 
+        sys.path.append("")  # finds a user's modules in the current folder, as `wwwserve train` does
         cli.main(command="python train.py")
 else:  # `import train`
     from wwwserve.agents.training import run

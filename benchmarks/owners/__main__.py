@@ -98,14 +98,14 @@ def among(others: tuple[str, ...], policy: str, episodes: int) -> list[float]:
 
 
 def main() -> None:
-    args = command_line("owners", __doc__, "one day, and 2 episodes of each population instead of 24").parse_args()
+    args = command_line("owners", __doc__, "one day, and 2 episodes of each population instead of 16").parse_args()
     results = json.loads(args.json.read_bytes()) if args.json and args.json.exists() else {"days": {}, "week": {}, "strangers": {}}
-    days, episodes = (LIGHT_DAYS[:1], 2) if args.quick else (LIGHT_DAYS, 24)
+    days, episodes = (LIGHT_DAYS[:1], 2) if args.quick else (LIGHT_DAYS, 16)
     for name in [name for name in (*POLICIES, *CONSTANTS) if name not in results["strangers"]]:
         policy = POLICIES.get(name, name)
         if name in POLICIES:
             results["days"][name] = {market.stem: on_day(market, policy) for market in days}
-        if name in {report.SHIPPED, "ppo_provider_v2"}:
+        if name == report.SHIPPED:
             results["week"][name] = over_days(DAYS[9], policy, 1 if args.quick else 7)
         results["strangers"][name] = {title: among(others, policy, episodes) for title, others in POPULATIONS.items()}
         if args.json:
