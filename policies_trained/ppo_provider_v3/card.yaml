@@ -1,10 +1,10 @@
 format: 1
 name: ppo_provider_v3
 reproduce: wwwserve train preset=provider_v3 seed=0 tracking=none output=runs/seed_0
-commit: e4d564c29c1d072d3dd0fe50866cea3cff0adf21
+commit: fdc40c1dba5422f0d04975110f0bf1dc86ef9d13
 dirty: false
-policy_sha256: dfde4fcf08e3d2a13836bc4297695ff5f3cb46d463e7b7a33cae3ed488c2124e
-training: {agent_steps: 6064128, wall_s: 377.6}
+policy_sha256: fa080c1348efce1a66e11436ff2e27c30b450bf7ad83a14426597cf0530e8200
+training: {agent_steps: 6064128, wall_s: 1084.9}
 wandb: null
 seeds:
   train: 0
@@ -12,7 +12,7 @@ seeds:
 scores:
   markets:
     slo_attainment:
-      ppo_provider_v3: [0.900309, 0.81015, 0.936459]
+      ppo_provider_v3: [0.9643, 0.874932, 0.990099]
       pricing_rule: [0.972339, 0.861775, 0.983525]
       tuned_autoscaler: [0.963669, 0.877268, 0.988673]
       merit_order: [0.958907, 0.845601, 0.982065]
@@ -25,7 +25,7 @@ scores:
       paper: [0.828451, 0.71193, 0.894891]
       random: [0.819388, 0.69745, 0.894245]
     latency_s_mean:
-      ppo_provider_v3: [74.9179, 56.155, 87.9171]
+      ppo_provider_v3: [72.1415, 54.6349, 85.232]
       pricing_rule: [69.2338, 52.3011, 94.0753]
       tuned_autoscaler: [73.6226, 49.0739, 85.9896]
       merit_order: [71.7834, 51.2089, 100.76]
@@ -38,7 +38,7 @@ scores:
       paper: [75.3016, 52.5466, 82.7986]
       random: [82.2671, 57.2082, 99.3587]
     latency_s_p50:
-      ppo_provider_v3: [34.3492, 30.876, 48.2659]
+      ppo_provider_v3: [29.2456, 26.5457, 43.7148]
       pricing_rule: [29.6881, 26.2461, 45.9667]
       tuned_autoscaler: [29.091, 26.8791, 42.4043]
       merit_order: [28.9083, 27.0475, 45.9778]
@@ -51,7 +51,7 @@ scores:
       paper: [36.8127, 32.5909, 47.1552]
       random: [38.66, 34.7252, 50.6702]
     latency_s_p95:
-      ppo_provider_v3: [147.985, 122.227, 172.649]
+      ppo_provider_v3: [170.521, 127.497, 204.908]
       pricing_rule: [157.653, 120.745, 230.961]
       tuned_autoscaler: [173.15, 112.28, 209.497]
       merit_order: [155.46, 112.207, 425.839]
@@ -64,7 +64,7 @@ scores:
       paper: [119.299, 94.2201, 143.722]
       random: [150.663, 114.944, 190.351]
     ttft_s_mean:
-      ppo_provider_v3: [22.057, 10.6187, 33.6902]
+      ppo_provider_v3: [19.8327, 8.982, 30.868]
       pricing_rule: [19.7884, 9.43286, 42.4056]
       tuned_autoscaler: [19.5232, 9.52477, 30.5849]
       merit_order: [23.3636, 9.95008, 46.793]
@@ -77,7 +77,7 @@ scores:
       paper: [21.0115, 7.94557, 39.3516]
       random: [27.3476, 12.9, 47.5809]
     goodput_rps:
-      ppo_provider_v3: [1.91005, 1.03075, 3.49071]
+      ppo_provider_v3: [2.00117, 1.09924, 3.66283]
       pricing_rule: [2.00445, 1.07096, 3.67013]
       tuned_autoscaler: [2.00865, 1.10626, 3.68778]
       merit_order: [2.00313, 1.05017, 3.6823]
@@ -90,7 +90,7 @@ scores:
       paper: [1.78973, 1.0664, 3.04402]
       random: [1.77673, 1.01436, 3.03387]
     delegated_share:
-      ppo_provider_v3: [0.651525, 0.447102, 0.716363]
+      ppo_provider_v3: [0.621979, 0.432249, 0.672707]
       pricing_rule: [0.598258, 0.385312, 0.683835]
       tuned_autoscaler: [0.671557, 0.434673, 0.758483]
       merit_order: [0.56462, 0.306924, 0.670714]
@@ -103,7 +103,7 @@ scores:
       paper: [0.00751406, 0.000191168, 0.018209]
       random: [0.452188, 0.31485, 0.534738]
     unfinished_share:
-      ppo_provider_v3: [0.0, 0.0, 0.0017888]
+      ppo_provider_v3: [0.0, 0.0, 5.5322e-05]
       pricing_rule: [0.0, 0.0, 0.000720492]
       tuned_autoscaler: [0.0, 0.0, 0.0]
       merit_order: [0.0, 0.0, 0.00029217]
@@ -116,7 +116,7 @@ scores:
       paper: [0.000305351, 0.0, 0.00135692]
       random: [0.000168091, 0.0, 0.00060465]
     welfare:
-      ppo_provider_v3: [1407.88, -566.961, 3419.92]
+      ppo_provider_v3: [1842.73, -545.072, 3960.53]
       pricing_rule: [1947.09, -737.589, 4434.74]
       tuned_autoscaler: [2216.33, -173.553, 4253.54]
       merit_order: [1638.32, -622.494, 3732.3]
@@ -129,7 +129,7 @@ scores:
       paper: [-1305.09, -3952.25, 1609.57]
       random: [-973.443, -3436.48, 1793.55]
     latency_s_p99:
-      ppo_provider_v3: [889.229, 176.064, 1628.37]
+      ppo_provider_v3: [865.792, 177.52, 1585.77]
       pricing_rule: [810.013, 154.528, 1627.43]
       tuned_autoscaler: [773.247, 151.984, 1544.45]
       merit_order: [887.243, 170.355, 1658.81]
@@ -146,7 +146,7 @@ scores:
     price_of_anarchy: {ppo_provider_v3: null, pricing_rule: null, tuned_autoscaler: null, merit_order: null, hpa: null, knative: null,
       idle_timeout: null, always_on: null, least_requests: null, 'constant:4-1-4': null, paper: null, random: null}
     gpu_cost:
-      ppo_provider_v3: [0.731546, 0.616165, 0.844188]
+      ppo_provider_v3: [0.925376, 0.726799, 0.991713]
       pricing_rule: [0.864779, 0.710589, 0.991852]
       tuned_autoscaler: [0.799378, 0.62694, 1.0]
       merit_order: [0.873461, 0.710438, 0.999732]
@@ -280,7 +280,7 @@ config:
     learning_rate: 0.0025
     schedule: linear
     gamma: 0.97
-    gae_lambda: 0.92
+    gae_lambda: 0.9
     clip: 0.2
     ent_coef: 0.008
     max_grad_norm: 0.5
@@ -319,14 +319,18 @@ config:
     scenario: reserve
     reserve: learned
     demand: bundled
-    synthetic_share: 0.2
+    synthetic_share: 0.12
     opponents: ['constant:4-1-4-4', 'constant:4-1-4-4', 'constant:4-1-4-4', 'constant:4-1-0-4', 'constant:4-1-4-1']
     opponent_share: 0.55
-    short_share: 0.12
+    short_share: 0.08
     short_hours: 3.0
     short_premium: 3.0
     fair_markup: 1.4
     expensive_markup: 2.0
-    gpu_weight: 1.15
+    gpu_weight: 1.3
     miss_weight: 1.0
     start_weight: 3.0
+    release_weight: 1.5
+    overcharge_weight: 1.2
+    env_share: 0.17
+    env_opponents: ['constant:4-1-4-4', 'constant:4-1-4-4', 'constant:4-1-4-3', 'constant:4-1-4-2', pricing_rule]
