@@ -15,7 +15,6 @@ from benchmarks.harm import report as harm
 from benchmarks.live import report as live
 from benchmarks.markets import report as markets
 from benchmarks.measure import ROOT
-from benchmarks.owners import report as owners
 from benchmarks.published import LEARNED, SETTINGS, Found, benchmark, kept, settings_of
 from benchmarks.reserve import report as reserve
 from benchmarks.scale import report as scale
@@ -154,11 +153,6 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "reserve_stress": reserve.stress_table,
     "reserve_ablation": reserve.ablation_summary,
     "reserve_live": reserve.live_table,
-    "owners": owners.days_table,
-    "owners_week": owners.week_table,
-    "owners_strangers": owners.strangers_table,
-    "speed": summaries.speed,
-    "gateway": summaries.gateway,
     "soak": summaries.soak,
     "forecast": summaries.forecast,
     "plan_latency": summaries.plan_latency,

@@ -3,28 +3,11 @@
 from benchmarks.published import Found
 
 
-def speed(result: Found) -> str:
-    _, (steps, _, _), (ratio, low, high) = result["interfaces"]["ParallelEnv"]
-    return (
-        f"With 8 agents, it then makes **{round(steps, -3):,.0f} agent-steps per CPU second, {ratio:.1f}x as many as PettingZoo's "
-        f"`simple_spread_v4`**\n({low:.1f}x to {high:.1f}x in pairs on a busy core; "
-        "`python -m benchmarks.simulator --quick --part speed`)."
-    )
-
-
-def gateway(result: Found) -> str:
-    cpu_ms, ratio = result["found"]["node"]["c=32"]["cpu_us"] / 1000, result["beside"]["c=32"]
-    return (
-        f"With 32 connections, a node spends {cpu_ms:.2f} ms of CPU per request, {ratio:.1f}x as much as vllm-router "
-        "(`python -m benchmarks.gateway --quick`)."
-    )
-
-
 def soak(result: Found) -> str:
     memory = ", ".join(f"{name} {mb[len(mb) // 2]:.0f} to {mb[-1]:.0f}" for name, mb in result["memory_mb"].items())
     return (
-        f"Over {result['requests']:,} requests ({result['bought']:,} bought) and {result['kills']} kills, the audit passed, and the "
-        f"journal recorded {result['recorded']} of {result['confirmed']} settlements.\n"
+        f"Over {result['requests']:,} requests ({result['bought']:,} bought) and {result['kills']} kills, the audit passed, "
+        f"and the journal recorded {result['recorded']} of {result['confirmed']} settlements.\n"
         f"Memory in the second half, in MB: {memory}. "
         f"The check that it levels off {'passes' if result['checks']['memory levels off'] else '**fails**'}."
     )
