@@ -4,6 +4,7 @@ The market is that of v2, and the scenario the default one with 8 providers. The
 (package mpe2) with as many agents, stepped in the same run.
 """
 
+import argparse
 import sys
 import tempfile
 from collections.abc import Callable
@@ -116,16 +117,15 @@ def network_bytes() -> float:
 
 def main() -> None:
     parser = command_line("simulator", __doc__, "fewer and shorter repeats")
-    parser.add_argument("--part", choices=("speed", "first", "memory"), help="only this part; `first` just takes a first step")
+    parser.add_argument("--part", choices=("first", "memory"), help=argparse.SUPPRESS)
     args = parser.parse_args()
     if not COMPILED:
         parser.exit(1, f"{parser.prog}: needs compiled rules; unset RULES\n")
     batched(default_scenario(), 1)()
     if args.part == "memory":
         print(network_bytes())
-    elif args.part != "first":
-        figures = speeds(3, 1.0) if args.quick else speeds(9, 3.0)
-        report("simulator", figures if args.part else figures | in_new_processes(), args.json)
+    elif not args.part:
+        report("simulator", (speeds(3, 1.0) if args.quick else speeds(9, 3.0)) | in_new_processes(), args.json)
 
 
 if __name__ == "__main__":

@@ -67,7 +67,6 @@ def _among_strangers(settings: DrawnMarkets) -> DrawnMarkets:
         expensive_markup=math.inf,
         gpu_weight=1.0,
         start_weight=0.0,
-        release_weight=0.0,
     )
 
 
