@@ -43,8 +43,6 @@ MAX_GROWTH = 0.0075
 """Of a node's memory in five rounds."""
 OUTPUT_PRICE = 1000
 PATIENCE_S = 300.0
-ESCROW_TTL_S = 120.0
-"""A seller remembers each escrow for this long, so its memory could not level off within a run at the default of 900 s."""
 
 
 def levels_off(memory_mb: list[float]) -> bool:
@@ -75,13 +73,12 @@ class Soak:
                 "engine": {"url": engine_url, "aliases": [name]},
                 "policy": "constant:4-0-4-2",
                 "members": {"address": f"127.0.0.1:{public}"},
-                "ledger": {"escrow_ttl_s": ESCROW_TTL_S},
                 "trade": {"price": [{"prompt": 0, "output": OUTPUT_PRICE}]},
             }
             if name != "keeper":
                 settings["join"] = [await self._command("keeper", "invite", PATIENCE_S)]
             elif dsn:
-                settings["ledger"] |= {"storage": "postgres", "dsn": dsn}
+                settings["ledger"] = {"storage": "postgres", "dsn": dsn}
             self._nodes[name] = node(name, self._folder / name, port, settings)
             await self._cluster.start([self._nodes[name]])
             self._ids[name] = (await state_of(self._client, self._nodes[name].url)).id

@@ -98,9 +98,9 @@ def among(others: tuple[str, ...], policy: str, episodes: int) -> list[float]:
 
 
 def main() -> None:
-    args = command_line("owners", __doc__, "one day, and 2 episodes of each population instead of 16").parse_args()
+    args = command_line("owners", __doc__, "one day, and 2 episodes of each population instead of 24").parse_args()
     results = json.loads(args.json.read_bytes()) if args.json and args.json.exists() else {"days": {}, "week": {}, "strangers": {}}
-    days, episodes = (LIGHT_DAYS[:1], 2) if args.quick else (LIGHT_DAYS, 16)
+    days, episodes = (LIGHT_DAYS[:1], 2) if args.quick else (LIGHT_DAYS, 24)
     for name in [name for name in (*POLICIES, *CONSTANTS) if name not in results["strangers"]]:
         policy = POLICIES.get(name, name)
         if name in POLICIES:
