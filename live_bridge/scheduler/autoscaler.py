@@ -99,16 +99,16 @@ class Autoscaler:
         return decide.verdict(self.fleet_of([engine]) or self.all, engine.index, reasons.POLICY_RELEASE, now) < 0
 
     def why_running(self, engine: OwnEngine, now: float) -> str | None:
-        """Tell the operator what keeps an engine on now, which may differ from what started it; None if it is not wanted."""
+        """Tell the operator what keeps an engine on now, which may differ from what started it; None if nothing does."""
         node = engine.node
-        if node.withdrawn or engine.is_paused:
+        if node.withdrawn or node.down or node.power == RELEASED:
             return None
         reason = decide.verdict(self.fleet_of([engine]) or self.all, engine.index, reasons.POLICY_RELEASE, now)
         if reason == reasons.HELD and now < node.keep_until_s:
             return f"a safety limit holds it for another {math.ceil(node.keep_until_s - now)} s"
         if reason == reasons.HELD:
             is_at_limit = state.has_started(node, self.limits.max_starts_per_hour, now)
-            return "capacity.max_starts_per_hour" if is_at_limit else "it has just started, or does not answer"
+            return "capacity.max_starts_per_hour" if is_at_limit else "it has just started"
         if reason == reasons.RESERVE and engine.counts_on_no_peer:
             return "it counts on no peer"
         if reason > 0:

@@ -209,3 +209,12 @@ def test_a_seller_keeps_room_for_its_users_before_their_first_request_and_after_
     for number in range(4):
         node.handle(on.OfferReceived(f"ann.{number}", "ann", PATIENT, 4000, 50, 200.0, is_vote=False, is_only_here=True), now)
     assert node.node.delegated_in == (4 if is_full else 1)
+
+
+def test_an_engine_that_is_down_has_no_reason_to_run():
+    provider = Provider()
+    guard = provider.scheduler.guard
+    [engine] = guard._engines
+    assert guard.why_running(engine, provider.now) == "the market has had no demand yet"
+    engine.set_availability(provider.now, answers=False, is_paused=False)
+    assert guard.why_running(engine, provider.now) is None
