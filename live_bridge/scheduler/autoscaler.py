@@ -63,6 +63,7 @@ class Autoscaler:
             node.keeps_headroom = int(self.limits.keeps_headroom)
             if not node.target:
                 node.in_reserve = node.must_start = 0
+                node.credit_shortage = 0.0
         unused, self.fleets = self.fleets, []
         for members in self._groups() if self.limits.target_attainment else ():
             kept = next((one for one in unused if not members.isdisjoint(one.members)), None)
@@ -110,7 +111,7 @@ class Autoscaler:
             is_at_limit = state.has_started(node, self.limits.max_starts_per_hour, now)
             return "capacity.max_starts_per_hour" if is_at_limit else "it has just started"
         if reason == reasons.RESERVE and engine.counts_on_no_peer:
-            return "it counts on no peer"
+            return "its credit is short" if reserve.is_short_of_credit(node) else "it counts on no peer"
         if reason > 0:
             return reasons.TEXTS[reason]
         if node.on_demand:

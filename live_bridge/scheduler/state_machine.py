@@ -474,7 +474,7 @@ class Scheduler:
         w, record, quoted = self.world, self.world.request[r], self._quoted.get(r, {})
         costs = {
             index: quotes.believed_cost(w.reputation[index], quoted[index], record.bidder_offers[slot], now)
-            + quotes.price_weight(self.node) * self._in_misses(record.ask[slot])
+            + quotes.purchase_weight(self.node) * self._in_misses(record.ask[slot])
             for slot, index in enumerate(record.bidder[: record.bidders])
             if index in quoted and index in candidates and w.row[index].status == membership.ALIVE
         }

@@ -12,6 +12,7 @@ from wwwserve.agents.policies.policy import load, mix_policies
 from wwwserve.conf import ConfigError
 from wwwserve.envs.config_files import scenario, terms
 from wwwserve.market.action import LEVELS
+from wwwserve.market.market_config import MICRO
 from wwwserve.market.provider import RELEASED, SERVING, STARTING
 
 EAGER = "benchmarks.markets.limits:Eager"
@@ -108,16 +109,35 @@ def test_only_the_learned_reserve_lets_a_provider_refuse_expensive_peers(reserve
     assert any(allowed) == may_refuse
 
 
-@pytest.mark.parametrize(("reserve", "hours", "all_run"), [("learned", 1, True), ("learned", 100, False), ("formula", 1, False)])
-def test_the_learned_reserve_runs_an_engine_before_its_credit_is_gone(reserve, hours, all_run):
+def with_credit(policy, reserve, line_hours, left_hours):
+    """A market in which credit is counted in hours of a provider's engine."""
     settings = {"env.limits.reserve": reserve, "env.providers.0.cost_per_hour": 1, "env.reward.gpu_cost": 400}
+    simulation = market("12-reasoning", **settings, **{"market.initial_credit": 400 * line_hours})
+    batch = make_batch(simulation, policy, 0, range(1), record=False)
+    batch.world.account["credit_micro"] = 400 * left_hours * MICRO
+    return batch
+
+
+@pytest.mark.parametrize(
+    ("reserve", "line_hours", "left_hours", "all_run"),
+    [("learned", 100, 5, True), ("learned", 100, 20, False), ("learned", 5, 5, False), ("formula", 100, 5, False)],
+)
+def test_the_learned_reserve_runs_an_engine_before_its_credit_is_gone(reserve, line_hours, left_hours, all_run):
     policy = load("constant:4-1-0-0")
-    batch = make_batch(
-        market("12-reasoning", **settings, **{"market.initial_credit": 400 * hours}), policy, 0, range(1), record=False
-    )
+    batch = with_credit(policy, reserve, line_hours, left_hours)
     withdrawn = []
     play_episodes(batch, policy, lambda: withdrawn.append(batch.world.node["withdrawn"].any()))
     assert any(withdrawn[len(withdrawn) // 2 :]) != all_run
+
+
+def test_a_running_provider_buys_less_when_its_credit_is_short():
+    def traded(left_hours):
+        policy = load("constant:4-1-4-2")
+        batch = with_credit(policy, "learned", 100, left_hours)
+        play_episodes(batch, policy)
+        return batch.world.driver["revenue_micro"].sum()
+
+    assert 0 < traded(left_hours=3) < 0.85 * traded(left_hours=20)
 
 
 @pytest.mark.parametrize("policy", ["paper", "ppo_general"])

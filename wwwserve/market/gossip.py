@@ -69,8 +69,9 @@ def survey_capacity(world: Tables, index: int, now: float) -> None:
         pricing.survey(node, world.row, index * providers, providers, index - node.first, markup_range)
     if node.target > 0.0:
         price_micro = payment.reserve_micro(world.terms[0], int(node.mean_prompt), int(node.mean_forecast), 1)
-        kept_micro = reserve.kept_credit_micro(node, terms.miss_price_micro) if terms.payment_rule else 0
-        can_pay = world.account[index].credit_micro >= max(price_micro, kept_micro)
+        credit_micro = world.account[index].credit_micro
+        reserve.record_credit(node, credit_micro, terms)
+        can_pay = credit_micro >= price_micro and not reserve.is_short_of_credit(node)
         peers = range(index * providers, (index + 1) * providers)
         merit_order.survey(node, world.profile[index], world.row, peers, peer_row(world, index, index), can_pay, now)
 

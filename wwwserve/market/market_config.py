@@ -166,6 +166,7 @@ def _field_kinds() -> dict[str, type]:
 class Terms(MarketConfig):
     """The type of a TERMS record in the annotations of rules, where money is in micro-credits."""
 
+    initial_credit_micro: int
     min_stake_micro: int
     miss_price_micro: int
     judge_fee_micro: int

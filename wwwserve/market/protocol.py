@@ -315,7 +315,7 @@ def _take_cheapest(world: quotes.Tables, origin: int, request: Request, now: flo
         reputation = world.reputation[peer_row(world, origin, request.bidder[slot])]
         price = request.ask[slot] / miss_price
         request.quote[slot] = max(request.quote[slot], price)  # a low quote cannot hide a high ask
-        cost = quotes.price_weight(world.node[origin]) * price + quotes.believed_cost(
+        cost = quotes.purchase_weight(world.node[origin]) * price + quotes.believed_cost(
             reputation, request.quote[slot] - price, request.bidder_offers[slot], now
         )
         runner_up = min(runner_up, max(cost, least))

@@ -76,6 +76,8 @@ _HERD_MARKUP = 0.04
 _TOLERATED = 0.1
 """Share of unannounced late answers that forecast errors explain."""
 _FORGIVE_S = 300.0
+_SHORTAGE_WEIGHT = 3.0
+"""Extra weight of a price for a buyer whose credit is almost gone."""
 
 
 class QuoteFeatures(NamedTuple):
@@ -485,6 +487,12 @@ def price_weight(node: provider.Provider) -> float:
     if node.target == 0.0 or pricing.has_expensive_peers(node):
         return 1.0
     return min(20.0 * (1.0 - node.target), 1.0)
+
+
+@jit
+def purchase_weight(node: provider.Provider) -> float:
+    """What a peer's price counts for a buyer. The shorter its credit, the likelier a miss that a purchase has to prevent."""
+    return price_weight(node) + _SHORTAGE_WEIGHT * node.credit_shortage
 
 
 @jit

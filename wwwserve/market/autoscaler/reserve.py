@@ -8,6 +8,7 @@ import math
 from wwwserve.market.autoscaler import learned
 from wwwserve.market.autoscaler.reserve_state import DISTRUST, MISS_FEEDBACK, SLOW_ENGINE_HOLD
 from wwwserve.market.jit import jit
+from wwwserve.market.market_config import Terms
 from wwwserve.market.provider import Provider
 
 HEADROOM = 1.1
@@ -21,8 +22,10 @@ _DISTRUST, _MAX_CAUTION = 2.0, 3.0
 """From the first, a provider counts on no peer: gossiped values are not verified."""
 _SLOWDOWN, _SLOW_HOLD_S = 1.15, 300.0
 """An engine that proves this much slower than believed casts doubt on all goodput for this long, before any request misses."""
-_START_RUNWAY_S, _RELEASE_RUNWAY_S = 7200.0, 10_800.0
-"""Credit, in time of the provider's engine, below which that starts, and from which it may be released again."""
+_KEPT_RUNWAY_S, _KEPT_SHARE = 12 * 3600.0, 0.5
+"""The credit that a provider keeps for peaks: this time of its engine, but at most this share of the initial credit."""
+_START_SHORTAGE = 1 / 3
+"""Share of that credit which a provider with a released engine may spend."""
 
 
 @jit
@@ -39,10 +42,18 @@ def distrusts_peers(node: Provider) -> bool:
 
 
 @jit
-def kept_credit_micro(node: Provider, miss_price_micro: int) -> int:
-    """The credit that is kept for peaks which the engine cannot serve. None under the formula, whose logs replay exactly."""
-    runway_s = _START_RUNWAY_S if node.withdrawn == 1 else _RELEASE_RUNWAY_S
-    return int(runway_s * node.cost_per_s * miss_price_micro) if node.is_learned == 1 else 0
+def record_credit(node: Provider, credit_micro: int, terms: Terms) -> None:
+    """Write `credit_shortage`. It is 0 under the formula, whose released logs replay exactly."""
+    runway_micro = _KEPT_RUNWAY_S * node.cost_per_s * terms.miss_price_micro
+    kept_micro = min(runway_micro, _KEPT_SHARE * terms.initial_credit_micro)
+    is_short = node.is_learned == 1 and terms.payment_rule > 0 and credit_micro < kept_micro
+    node.credit_shortage = 1.0 - credit_micro / kept_micro if is_short else 0.0
+
+
+@jit
+def is_short_of_credit(node: Provider) -> bool:
+    """Whether a provider has to run its engine, so that the rest of its credit pays for peaks."""
+    return node.credit_shortage > (_START_SHORTAGE if node.withdrawn == 1 else 0.0)
 
 
 @jit

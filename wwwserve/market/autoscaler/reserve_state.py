@@ -40,6 +40,7 @@ class Reserve(History):
     trusted_pace_s: float  # duration of a reference step at the start, or when its engine last proved slower
     slow_until_s: float  # until when its caution stays at the maximum after that
     caution: float  # doublings of the reserve, after misses of its own users
+    credit_shortage: float  # share that is spent of the credit which it keeps for peaks
     reserve_s: float  # time of the latest survey
     market_age_s: float  # for which the market has had demand; 0 = it is idle
     market_idle_s: float  # since the demand last showed a request
