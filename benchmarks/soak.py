@@ -3,6 +3,9 @@
 Each node serves local users. The payer also buys from the other two, on a line that lasts for a fifth of the run. Each
 settlement is confirmed twice, and each `kill -9` comes within 0.1 s of the start of one. Exits with status 1 unless the audit
 passes, the journal has each settlement once, and memory levels off. Needs Linux.
+
+Memory can level off only in a long run: sellers remember each escrow for 15 minutes, and the keeper's archive begins after
+about 34,000 purchases.
 """
 
 import argparse
@@ -15,9 +18,7 @@ import sys
 import time
 from collections import Counter
 from functools import partial
-from itertools import pairwise
 from pathlib import Path
-from statistics import median
 from typing import Any
 
 import uvloop
@@ -39,15 +40,15 @@ PAYEES = "keeper", "seller"
 CLIENTS, ROUNDS = 48, 100
 KILLS = {5: "keeper", 10: "payer", 15: "keeper", 20: "payer", 25: "keeper", 30: "payer"}
 """By round. They come early, so that a leak has time to show."""
-MAX_GROWTH = 0.0075
-"""Of a node's memory in five rounds."""
+MAX_GROWTH = 0.01
+"""Of a node's peak memory in the last quarter of the run."""
 OUTPUT_PRICE = 1000
 PATIENCE_S = 300.0
 
 
-def levels_off(memory_mb: list[float]) -> bool:
-    """Judge the last 40 rounds by their median growth: the keeper takes about 10 MB once, when its ledger begins to archive."""
-    return median(after / before - 1 for before, after in pairwise(memory_mb[-41::5])) <= MAX_GROWTH
+def final_growth(memory_mb: list[float]) -> float:
+    """Return the share by which the peak has risen in the last quarter."""
+    return max(memory_mb) / max(memory_mb[: 3 * len(memory_mb) // 4]) - 1
 
 
 class Soak:
@@ -98,8 +99,9 @@ class Soak:
                 self._retries += 1
                 await asyncio.sleep(0.5)
 
-    async def _send_requests(self) -> None:
+    async def _send_requests(self, mean_pause_s: float) -> None:
         while self._statuses[200] < self._requests:
+            await asyncio.sleep(self._random.uniform(0.0, 2.0 * mean_pause_s))
             is_bought = self._random.random() < self._bought_share
             model = self._random.choice(PAYEES if is_bought else tuple(self._nodes))  # named after the node that serves it
             url = f"{self._nodes['payer' if is_bought else model].url}/v1/chat/completions"
@@ -151,11 +153,12 @@ class Soak:
                     flush=True,
                 )
 
-    async def run(self) -> dict[str, Any]:
+    async def run(self, minutes: float) -> dict[str, Any]:
         """Return the counts, and the result of each check; a failed audit raises."""
         url = self._nodes["keeper"].url
         initial = await wealth_of(self._client, url)
-        await asyncio.gather(self._settle_in_rounds(initial), *(self._send_requests() for _ in range(CLIENTS)))
+        mean_pause_s = 60.0 * minutes * CLIENTS / self._requests
+        await asyncio.gather(self._settle_in_rounds(initial), *(self._send_requests(mean_pause_s) for _ in range(CLIENTS)))
         print(f"statuses (0 = no answer): {dict(self._statuses)}; {len(KILLS)} kills, {self._retries} retried commands", flush=True)
         recorded = [
             (payee, terms.reference, terms.amount_micro)
@@ -170,7 +173,7 @@ class Soak:
         checks = {
             "each settlement is recorded once": sorted(recorded) == sorted(self._confirmed),
             "no node has logged an error": not any('"level":"error"' in one.log.read_text() for one in self._nodes.values()),
-            "memory levels off": all(map(levels_off, self._memory_mb.values())),
+            "memory levels off": max(map(final_growth, self._memory_mb.values())) <= MAX_GROWTH,
         }
         return {
             "checks": checks,
@@ -183,14 +186,14 @@ class Soak:
         }
 
 
-async def soak(folder: Path, requests: int, bought_share: float, dsn: str | None) -> dict[str, Any]:
+async def soak(folder: Path, requests: int, bought_share: float, minutes: float, dsn: str | None) -> dict[str, Any]:
     engine = HttpServer(stub_engine.answer)
     port = await engine.listen("127.0.0.1", 0)
     try:
         async with HttpClient() as client, LocalCluster(client, ready_s=PATIENCE_S, stop_s=10.0) as cluster:
             network = Soak(client, cluster, folder, requests, bought_share)
             await network.start(f"http://127.0.0.1:{port}", dsn)
-            return await network.run()
+            return await network.run(minutes)
     finally:
         engine.close()
 
@@ -198,12 +201,13 @@ async def soak(folder: Path, requests: int, bought_share: float, dsn: str | None
 def main() -> int:
     parser = argparse.ArgumentParser("python -m benchmarks.soak", description=__doc__)
     parser.add_argument("--requests", type=int, default=200_000, metavar="N", help="answered requests (default: %(default)s)")
-    parser.add_argument("--bought", type=float, default=0.2, metavar="SHARE", help="share of them (default: %(default)s)")
+    parser.add_argument("--bought", type=float, default=0.3, metavar="SHARE", help="share of them (default: %(default)s)")
+    parser.add_argument("--minutes", type=float, default=40.0, metavar="N", help="least duration (default: %(default)g)")
     parser.add_argument("--dsn", help="an empty PostgreSQL database for the ledger (default: SQLite)")
     parser.add_argument("--json", type=Path, metavar="PATH", help="keep the last line here too")
     args = parser.parse_args()
     with scratch_folder() as folder:
-        result = uvloop.run(soak(folder, args.requests, args.bought, args.dsn))
+        result = uvloop.run(soak(folder, args.requests, args.bought, args.minutes, args.dsn))
     for name, has_passed in result["checks"].items():
         print(f"{name}: {'yes' if has_passed else 'NO'}")
     report("soak", result, args.json)
