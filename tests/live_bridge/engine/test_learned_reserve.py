@@ -12,7 +12,9 @@ from live_bridge.observability.capacity import capacity_report
 from live_bridge.observability.metrics import GaugeValues, NodeMetrics
 from live_bridge.scheduler import events as on
 from tests.live_bridge.scheduler.test_reserve import Node
+from tests.live_bridge.schedulers import STAKE
 from wwwserve.conf import ConfigError
+from wwwserve.market.market_config import MICRO
 from wwwserve.reserve_model import ReserveModel, linear_rule
 
 
@@ -98,3 +100,19 @@ def test_a_switch_is_attributed_to_the_reserve_in_force(tmp_path):
     assert (node.engines["a"].decider(), node.reserve.applied_s) == ("policy, allowed by the formula", 0.0)
     node.runs_after(300, demand=400.0)
     assert node.engines["a"].decider() == "learned reserve" and 150 < node.reserve.applied_s < 300
+
+
+def test_an_engine_starts_when_credit_is_short_and_says_so(tmp_path):
+    node = LearnedNode(tmp_path, bias=0.0)
+
+    def runs_with(credit):
+        node.tell(on.BalancesUpdated([["me", credit * MICRO, STAKE, 0, 0]]))
+        node.scheduler.node.rate_fast = 1.0  # it has users
+        return node.runs_after(120)
+
+    node.tell(on.BalancesUpdated([["me", 50_000 * MICRO, STAKE, 0, 0]]))
+    assert not node.runs_after(1800)
+    assert not runs_with(credit=7000) and runs_with(credit=5000)  # 12 hours of its engine cost 8,640
+    assert runs_with(credit=7000) and runs_with(credit=7000)
+    assert node.scheduler.guard.why_running(node.engines["a"], node.now) == "its credit is short"
+    assert not runs_with(credit=9000)
