@@ -3,6 +3,7 @@
 import argparse
 import json
 import os
+import platform
 import re
 import statistics
 import subprocess
@@ -115,9 +116,17 @@ def show(title: str, columns: Sequence[str], rows: Sequence[Sequence[str]]) -> N
     Console(width=WIDTH).print(table)
 
 
+def processor() -> str:
+    """Name the CPU and its cores."""
+    info = Path("/proc/cpuinfo")
+    match = re.search(r"^model name\s*: (.+)", info.read_text(encoding="utf-8"), re.MULTILINE) if info.exists() else None
+    return f"{os.cpu_count()} x {match[1] if match else platform.machine()}"
+
+
 def report(name: str, figures: Mapping[str, Any], path: Path | None = None) -> None:
     """Print the figures of a benchmark as its last line, in JSON, with the commit and the machine's load; `path` gets a copy."""
-    line = json.dumps({"benchmark": name, "cpus": os.cpu_count(), "load": list(os.getloadavg()), **source()._asdict(), **figures})
+    machine = {"host": processor(), "cpus": os.cpu_count(), "load": list(os.getloadavg())}
+    line = json.dumps({"benchmark": name, **machine, **source()._asdict(), **figures})
     if path is not None:
         path.write_text(line + "\n", encoding="utf-8")
     print(line)

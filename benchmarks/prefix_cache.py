@@ -15,6 +15,7 @@ import numpy as np
 
 from benchmarks.gateway import servers
 from benchmarks.live import engines
+from benchmarks.measure import report
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.config_files import profiles, scenario, terms
 from wwwserve.envs.scenario import Demand
@@ -75,18 +76,29 @@ async def real(rounds: Rounds, url: str) -> float:
     return float(hits / queries)
 
 
-def compare(folder: Path) -> None:
+def compare(folder: Path) -> dict[int, dict[str, float]]:
+    """Return the hit rates by the number of sessions."""
     [args, _] = engines.commands(None, engines.INTERPRETER, folder).values()
     blocks = 1 + KV_TOKENS // REAL_BLOCK_TOKENS  # one is reserved
     cache = f"--block-size={REAL_BLOCK_TOKENS}", f"--num-gpu-blocks-override={blocks}"
+    rates = {}
     with servers.running([*args, *cache, "--port={port}"]) as engine:
         for count in (3, 6, 12):
             rounds = conversations(count)
             ours = simulated(rounds, folder / f"{count}.csv")
-            print(f"{count} sessions: hit rate {asyncio.run(real(rounds, engine.url)):.3f} in vLLM, {ours:.3f} simulated")
+            theirs = asyncio.run(real(rounds, engine.url))
+            print(f"{count} sessions: hit rate {theirs:.3f} in vLLM, {ours:.3f} simulated")
+            rates[count] = {"vllm": theirs, "simulated": ours}
+    return rates
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser("python -m benchmarks.prefix_cache", description=__doc__)
+    parser.add_argument("--json", type=Path, metavar="PATH", help="keep the last line here too")
+    args = parser.parse_args()
+    with tempfile.TemporaryDirectory() as folder:
+        report("prefix_cache", {"hit_rates": compare(Path(folder))}, args.json)
 
 
 if __name__ == "__main__":
-    argparse.ArgumentParser("python -m benchmarks.prefix_cache", description=__doc__).parse_args()
-    with tempfile.TemporaryDirectory() as temporary:
-        compare(Path(temporary))
+    main()

@@ -1,13 +1,12 @@
 """vLLM servers side by side: each on a GPU or a core of its own, or on one GPU that they share."""
 
-import os
 import subprocess
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import cache
 from pathlib import Path
 
-from benchmarks.measure import ROOT
+from benchmarks.measure import ROOT, processor
 from live_bridge.engine.process import EngineProcess
 from live_bridge.http.client import HttpClient
 from live_bridge.tools import hardware
@@ -33,8 +32,7 @@ def host() -> str:
     """Name the GPUs that vLLM uses, or the CPU and its cores."""
     if INTERPRETER.is_file() and (gpus := detect(str(INTERPRETER)).gpus):
         return ", ".join(gpu.name for gpu in gpus)
-    lines = Path("/proc/cpuinfo").read_text(encoding="utf-8").splitlines()
-    return f"{os.cpu_count()} x {next(line.partition(': ')[2] for line in lines if line.startswith('model name'))}"
+    return processor()
 
 
 def download(model: str, interpreter: Path = INTERPRETER) -> str:

@@ -6,7 +6,7 @@ from typing import Any
 
 from benchmarks.measure import command_line
 from benchmarks.reserve import report
-from benchmarks.reserve.cases import BASELINE, CASES, CONTENDERS, DAYS, score, timeline
+from benchmarks.reserve.cases import BASELINE, CASES, CONTENDERS, DAYS, SHIPPED, score, timeline
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.git_info import source
 
@@ -29,7 +29,7 @@ def main() -> None:
                     _save(results, args.json)
         print(report.table(results, [name]), flush=True)
     if "days" in args.cases and not (args.contenders or args.quick):
-        results["timeline"] = {name: timeline(PLOTTED, CONTENDERS[name]) for name in ("formula", "learned")}
+        results["timeline"] = {contender.reserve: timeline(PLOTTED, contender) for contender in SHIPPED.values()}
         _save(results, args.json)
 
 

@@ -41,7 +41,8 @@ TRAINED = {folder.name: Contender(str(folder)) for folder in sorted(HERE.glob("t
 """The other training seeds, and the rule of tune.py."""
 CONTENDERS = {"learned": Contender(), **TRAINED, "formula": Contender("formula"), **ABLATIONS}
 CONTENDERS |= {policy: Contender("formula", policy) for policy in ("hpa", BASELINE)}
-CONTENDERS["default"] = Contender(policy="ppo_provider_v3")
+SHIPPED = {"default_formula": Contender("formula", "ppo_provider_v3"), "default": Contender(policy="ppo_provider_v3")}
+CONTENDERS |= SHIPPED
 _ALL = ("learned", *TRAINED, "formula", "hpa")
 _WITH_TARGET = "learned", "rule", "formula"
 
@@ -65,9 +66,9 @@ _LATE_STEP = {
     "env.providers.0.demand.schedule": [[10_800, 2, 2], [12_000, 6, 6]],
 }
 CASES = {
-    "days": Case(DAYS, (*_WITH_TARGET, "default")),
+    "days": Case(DAYS, (*_WITH_TARGET, *SHIPPED)),
     "five days": Case(LIGHT_DAYS, _ALL),
-    "steep hours": Case(HOURS, _ALL, episodes=8),
+    "steep hours": Case(HOURS, (*_ALL, *SHIPPED), episodes=8),
     "slow engines": Case(DAYS, ("learned",), _SLOW),
     "per-client days": Case(sorted(HERE.glob("clients/*.yaml"))),
     "step": Case([SCENARIOS.parent / "step.yaml"], episodes=4),

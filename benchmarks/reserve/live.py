@@ -11,6 +11,7 @@ import numpy as np
 
 from benchmarks.measure import report
 from live_bridge.clock import Clock
+from live_bridge.config import OPEN_POLICY
 from live_bridge.event_loop import run_loop
 from live_bridge.http.client import HttpClient
 from live_bridge.tools import cluster_config
@@ -20,12 +21,11 @@ from live_bridge.tools.local_cluster import LocalCluster, scratch_folder, state_
 from live_bridge.tools.metric_diff import numbers
 from live_bridge.tools.scenario import Episode
 
-POLICY = "ppo_provider_v2"
 REPLAYS = 10
 
 
 async def play(config: cluster_config.ClusterConfig, episode: Episode, folder: Path) -> dict[str, Any]:
-    members = cluster_config.write_node_configs(config, episode, POLICY, folder)
+    members = cluster_config.write_node_configs(config, episode, OPEN_POLICY, folder)
     urls = [member.url for member in members]
     victim = members[-1]
     async with HttpClient() as client, LocalCluster(client, ready_s=config.ready_s, stop_s=cluster_config.STOP_S) as cluster:
@@ -65,9 +65,9 @@ def main() -> None:
     parser.add_argument("--json", type=Path, metavar="PATH", help="keep the last line here too")
     parser.set_defaults(scenario=str(Path(__file__).with_name("morning.yaml")), time_scale=10.0)
     args = parser.parse_args()
-    config = cluster_config.read(args, [POLICY])
-    episode = config.simulate([POLICY], REPLAYS)
-    replays = [numbers(result, episode) for result in episode.played[POLICY]]
+    config = cluster_config.read(args, [OPEN_POLICY])
+    episode = config.simulate([OPEN_POLICY], REPLAYS)
+    replays = [numbers(result, episode) for result in episode.played[OPEN_POLICY]]
     simulated = {key: float(np.mean([replay[key] for replay in replays])) for key in ("slo_attainment", "gpu_cost")}
     with scratch_folder() as folder:
         live = run_loop(play(config, episode, folder))

@@ -15,6 +15,7 @@ from pathlib import Path
 import uvloop
 import yaml
 
+from benchmarks.measure import report
 from benchmarks.scale.hosts import REGIONS, Host, World, isolate
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
@@ -157,6 +158,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(COMMAND, description=__doc__, epilog="It needs root on Linux, and over a minute per run.")
     parser.add_argument("--quick", action="store_true", help="only join and trade")
     parser.add_argument("--runs", type=int, default=1, choices=range(1, 21), metavar="1..20")
+    parser.add_argument("--json", type=Path, metavar="PATH", help="keep all runs here")
     args = parser.parse_args()
     try:
         isolate(NEEDS)
@@ -166,6 +168,8 @@ def main() -> None:
     for key in runs[0]:
         values = [run[key] for run in runs]
         print(f"{key:<20} {statistics.median(values):<10.5g} [{min(values):.5g}, {max(values):.5g}]")
+    if args.json:
+        report("scale.nat", {"runs": runs}, args.json)
 
 
 if __name__ == "__main__":
