@@ -16,6 +16,7 @@ from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.policy import LoadedPolicy, load, mix_policies
 from wwwserve.envs.config_files import scenario
+from wwwserve.market.action import LEVELS
 from wwwserve.market.market_config import MICRO
 
 GOUGER = "constant:4-1-4-4"
@@ -25,7 +26,9 @@ POLICIES = {
     "ppo_provider_v2": "ppo_provider_v2",
     **{name: f"benchmarks.owners.rules:{name}" for name in ("MakeOrBuy", "MarkupThreshold")},
 }
-CONSTANTS = GOUGER, "constant:4-1-4-3", "constant:4-1-4-2", "constant:4-1-2-3"
+_NEIGHBOURS = (pattern.format(level) for pattern in ("{}-1-4-4", "4-{}-4-4", "4-1-{}-4", "4-1-4-{}") for level in range(LEVELS))
+CONSTANTS = tuple(dict.fromkeys(f"constant:{levels}" for levels in (*_NEIGHBOURS, "4-1-2-3")))
+"""The best constant among strangers without limits, those that differ from it in one level, and the best for the mix."""
 _RULES = "undercutter", "cartel", "free_rider", "always_on", "retaliator"
 POPULATIONS = {**{name: (name,) for name in _RULES}, "mix": _RULES}
 _DAY_S, _SHARE_S = 86_400, 28_800
