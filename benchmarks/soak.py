@@ -24,7 +24,7 @@ from typing import Any
 import uvloop
 
 from benchmarks.gateway import stub_engine
-from benchmarks.measure import report
+from benchmarks.measure import report, resident_bytes
 from live_bridge import control
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
@@ -144,8 +144,8 @@ class Soak:
                 if number in KILLS:
                     group.create_task(self._kill(KILLS[number]))
             for name, pid in self._cluster.pids().items():
-                pages = int(Path(f"/proc/{pid}/statm").read_text(encoding="ascii").split()[1])
-                self._memory_mb.setdefault(name, []).append(pages * os.sysconf("SC_PAGE_SIZE") / 1e6)
+                # without mapped files, which the kernel may evict at any time
+                self._memory_mb.setdefault(name, []).append(resident_bytes("RssAnon", pid) / 1e6)
             if number % 5 == 0:
                 memory = ", ".join(f"{name} {samples[-1]:.1f} MB" for name, samples in self._memory_mb.items())
                 print(
