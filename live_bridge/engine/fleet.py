@@ -362,6 +362,8 @@ class EngineManager:
         """Return the engines' part of GET /status; costs are in the currency of `cost_per_hour`."""
         guard, now = self._runner.scheduler.guard, self._runner.clock.now()
         target = guard.limits.target_attainment
+        for engine in self.engines:
+            engine.count()
         return {
             "engines": [_report(engine) | {"why_running": guard.why_running(engine.provider, now)} for engine in self.engines],
             "cost": asdict(self._bill) | {"dry_run": self._capacity.dry_run},

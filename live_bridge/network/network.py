@@ -164,7 +164,7 @@ class Network:
                 node.runner.dispatch(PeerLeaving(peer))
             self._tell(f"{former.label(peer)} was removed")
         for peer in roster.members.keys() - former.members.keys():
-            self._tell(f"{roster.label(peer)} has joined")
+            self._tell(f"{roster.label(peer)} has become a member")
         me = self._mesh.me
         if roster.keeper == me and roster.members[me].address != former.members[me].address and len(roster.members) > 1:
             self._warn(f"the keeper's address is now {roster.members[me].address}; members that stay without a link must {_REJOIN}")

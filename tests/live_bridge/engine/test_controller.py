@@ -61,6 +61,14 @@ async def test_the_status_says_what_keeps_an_engine_running_now(tmp_path):
         assert node.report("why_running") == {"a": "capacity.max_starts_per_hour"}
 
 
+@in_virtual_time
+async def test_the_running_time_is_current_between_probes(tmp_path):
+    async with virtual_node(tmp_path, Machine("a")) as node:
+        before_s = node.report("running_s")["a"]
+        await asyncio.sleep(10.123)
+        assert node.report("running_s")["a"] - before_s == pytest.approx(10.123)
+
+
 @pytest.mark.parametrize("faults", [["under way"] * 9, ["refused"] * 3], ids=["already starting", "still stopping"])
 @in_virtual_time
 async def test_a_request_waits_for_an_engine_whose_start_command_fails_for_a_while(tmp_path, faults):
