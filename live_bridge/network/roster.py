@@ -78,8 +78,8 @@ class Roster(BaseModel, frozen=True):
         return f"{name} ({member[:8]})" if name else member[:8]
 
     def find(self, name: str, ids: Collection[str]) -> list[str]:
-        """Return those of `ids` that match an id's beginning or a name. Ids come first: members choose their own names."""
-        matches = [key for key in ids if len(name) >= 8 and key.startswith(name)]
+        """Return those of `ids` that match an id's beginning, a label or a name. Names come last: members choose them."""
+        matches = [key for key in ids if (len(name) >= 8 and key.startswith(name)) or name == self.label(key)]
         return matches or [key for key, member in self.members.items() if name and member.name == name and key in ids]
 
     def amended(self, keeper: Identity, successor: str | None = None, **changes: Any) -> Self:

@@ -37,3 +37,9 @@ def test_only_the_keeper_signs_and_only_its_successor_replaces_it(forged: Roster
 def test_a_takeover_by_a_dismissed_successor_is_a_fork() -> None:
     with pytest.raises(ForkError):
         TAKEN.supersedes(NAMED.amended(ANN, successor=EVE.id))
+
+
+def test_a_member_is_found_by_the_label_that_commands_print() -> None:
+    label = f"ann ({ANN.id[:8]})"
+    roster = FIRST.amended(ANN, members={ANN.id: Member(name="ann", address=""), EVE.id: Member(name=label, address="")})
+    assert roster.label(ANN.id) == label and roster.find(label, roster.members) == [ANN.id]
