@@ -8,6 +8,7 @@ from typing import Any
 
 from live_bridge.config import FIRST, NodeSettings, given_keys, node_market, node_settings, setting_docs
 from live_bridge.event_loop import raise_open_file_limit, run_loop
+from live_bridge.memory import releasing_memory
 from wwwserve.conf import ConfigError, flatten, parse_value, read_yaml
 
 OPTIONS = {
@@ -113,4 +114,4 @@ def run(args: argparse.Namespace) -> int:
     raise_open_file_limit(2 * settings.limits.max_connections)  # a request takes two
     gc.freeze()  # exclude loaded modules from garbage collection
     gc.set_threshold(*COLLECT)
-    return run_loop(node.run())
+    return run_loop(releasing_memory(node.run()))
