@@ -15,6 +15,7 @@ from benchmarks.harm import report as harm
 from benchmarks.live import report as live
 from benchmarks.markets import report as markets
 from benchmarks.measure import ROOT
+from benchmarks.owners import report as owners
 from benchmarks.published import LEARNED, SETTINGS, Found, benchmark, kept, settings_of
 from benchmarks.reserve import report as reserve
 from benchmarks.scale import report as scale
@@ -138,6 +139,8 @@ WRITERS: dict[str, Callable[[], str]] = {
     "live_fleets": live_fleets,
     "scheduling": scheduling,
     "misbehaviour": misbehaviour,
+    "model_weights": summaries.model_weights,
+    "limits": summaries.limits,
 }
 TABLES: dict[str, Callable[[Found], str]] = {
     "scale": scale.table,
@@ -149,6 +152,7 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "q_learners": collusion.learners_table,
     "scarcity": collusion.scarcity_table,
     "reserve": reserve.table,
+    "reserve_headline": reserve.headline,
     "reserve_savings": reserve.savings,
     "reserve_stress": reserve.stress_table,
     "reserve_ablation": reserve.ablation_summary,
@@ -157,6 +161,16 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "forecast": summaries.forecast,
     "plan_latency": summaries.plan_latency,
     "plan_quantised": summaries.plan_quantised,
+    "plan_safety": summaries.plan_safety,
+    "plan_scale": summaries.plan_scale,
+    "prefix_cache": summaries.prefix_cache,
+    "simulator": summaries.simulator,
+    "gateway": summaries.gateway,
+    "nat": summaries.nat,
+    "whole_episode": summaries.whole_episode,
+    "owners": owners.days_table,
+    "week": owners.week_table,
+    "owners_among_strangers": owners.strangers_table,
     "check": live.check_tables,
     "sizing": live.sizing_table,
     "fleets": fleets.table,

@@ -26,5 +26,8 @@ def check_tables(results: Mapping[str, Any]) -> str:
 
 def sizing_table(results: Mapping[str, Any]) -> str:
     forms = {"engines": "", "start_s": "g", "hours": ".1f", "power": ".0%", "better": ".0%", "false_winners": ".1%"}
-    rows = [[format(row[key], form) if key in row else "declines" for key, form in forms.items()] for row in results["rows"]]
-    return markdown(["engines", "start (s)", "hours", "stated chance", '"better"', "false winners"], rows)
+    rows = [
+        [format(row[key], form) if key in row else "declines" if key == "hours" else "-" for key, form in forms.items()]
+        for row in results["rows"]
+    ]
+    return markdown([f"`{results['profile']}` engines", "start (s)", "hours", "stated chance", '"better"', "false winners"], rows)

@@ -75,7 +75,7 @@ capacity:
 trade:
   price: []                                   # credits per million tokens that this node charges, such as [{model: NAME, prompt: 20, output: 80}]; an entry without model is for all others; empty = the policy sets them
   min_price: []                               # the least that the policy may ask, likewise
-  max_price: []                               # the most that this node pays, likewise; empty = at most the market's miss_price per request
+  max_price: []                               # the most that this node pays, likewise; empty = the market's miss_price per request, unless only peers serve it and it has no deadline
   budget_per_day: null                        # credits that this node may spend per day (UTC, wall clock); null = no limit
   max_owed: null                              # credits owed to this node at which it stops selling until a settlement; null = no limit
 api:
