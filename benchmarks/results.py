@@ -185,6 +185,8 @@ EXCERPTS: dict[str, tuple[str, Collection[str]]] = {
     "fleets: simulator/fleets": ("tuned|ppo_fleet_v2|target_rule(:1.25)?`|clairvoyant|fixed_fleet", _FLEET_DETAILS),
     "fleets: simulator/fleets-drawn": ("ppo_fleet_v2|target_rule`", _FLEET_DETAILS),
     "each_fleet: simulator/fleets-recorded": ("", ("`ppo_fleet`",)),
+    "benchmark: strangers": ("", ("`ppo_provider:x-x-4`", "`ppo_provider_v2`")),
+    "q_learners: simulator/collusion": ("^(?!.*GPU)", ()),
     "collusion: simulator/collusion": ("learners", ()),
     "routing: live/routing-vllm": ("", ("SLO attainment", "mean TTFT, s")),
     "scale: live/scale": ("busy node: (%|memory|event)|attainment|simulator|lost", ()),

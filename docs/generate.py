@@ -79,9 +79,8 @@ def terms_table() -> str:
 
 TABLES: dict[str, Mapping[str, Callable[[], str]]] = {
     "commands.md": {program: partial(commands_table, program) for program in ("wwwserve", "live_bridge")},
-    "scenario_reference.md": {"keys": scenario_tables},
+    "scenario_reference.md": {"keys": scenario_tables, "terms": terms_table},
     "metrics.md": {"metrics": metrics_table},
-    "market.md": {"terms": terms_table},
     "node_reference.md": NODE_TABLES,
 }
 """By page and name: what goes between the comments `NAME: written by ...` and `end of NAME`."""
