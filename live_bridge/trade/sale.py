@@ -17,6 +17,8 @@ from wwwserve.market.market_config import MICRO
 
 HOLD_LEFT_S = 10.0
 """Minimum remaining lifetime (market seconds) of an escrow when the work arrives, so that it does not expire unpaid."""
+MAX_ESCROW_AGE_S = 900
+"""Wall-clock seconds for which a new escrow can buy work. The buyer chooses its expiry, so that cannot bound a seller's memory."""
 MAX_OWED = "max_owed"
 """A seller's refusal until the next settlement: it has reached its trade.max_owed."""
 NEVER_US = 10**18 - 1
@@ -88,7 +90,7 @@ class Sale:
 
 
 class UsedEscrows:
-    """Escrows that have paid for work here; each is remembered until it expires."""
+    """Escrows that have paid for work here; each is remembered for as long as it could buy work."""
 
     def __init__(self) -> None:
         self._ids: set[str] = set()
@@ -161,4 +163,7 @@ class Sales:
         lapses_us, now_us = sale.held_us + hold.ttl_us, self._ledger.now_us()
         if lapses_us < now_us + HOLD_LEFT_S * 1e6:
             return f"the hold lapses in {(lapses_us - now_us) / 1e6:g} s, it must last for {HOLD_LEFT_S:g} s"
-        return "" if self._used.add(hold.hold_id, lapses_us, now_us) else "the hold has paid for other work already"
+        usable_until_us = min(lapses_us, sale.held_us + MAX_ESCROW_AGE_S * self._ledger.genesis.speed_micro)
+        if usable_until_us <= now_us:
+            return f"the hold is older than {MAX_ESCROW_AGE_S} s; make a new one"
+        return "" if self._used.add(hold.hold_id, usable_until_us, now_us) else "the hold has paid for other work already"
