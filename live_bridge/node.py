@@ -250,7 +250,9 @@ class Node:
             self.runner.scheduler.peers.is_member,
             self.metrics.refused,
         )
-        self.node_status = NodeStatus(self.runner, self.directory, self.policy_runner, self.history, self.metrics, self.name)
+        self.node_status = NodeStatus(
+            self.runner, self.directory, self.policy_runner, self.history, self.metrics, self.name, settings.market
+        )
         return NodeContext(
             settings=settings,
             name=self.name,

@@ -5,8 +5,10 @@ In a snapshot, times are market seconds, money is credits, and shares lie in [0,
 
 import logging
 import math
+import shlex
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Sequence
+from pathlib import Path
 from typing import Any, NamedTuple
 
 from live_bridge.former_names import former_arguments
@@ -220,6 +222,7 @@ class NodeStatus:
         history: History,
         metrics: NodeMetrics,
         name: str,
+        market: str = "",
     ) -> None:
         self._runner = runner
         self._metrics = metrics
@@ -228,6 +231,7 @@ class NodeStatus:
         self.is_ledger_away = False
         self._history = history
         self._name = name
+        self._market_setting = shlex.quote(f"market={Path(market).name}") if market else ""  # for a node that joins by URL
         self._arrived = self._delegated = self._for_others = 0
         self._results: defaultdict[tuple[str, int], int] = defaultdict(int)  # by result and service tier
         self.actions: Counter[str] = Counter()
@@ -441,6 +445,7 @@ class NodeStatus:
             "tiers": self.tiers(),
             "day": self._day.series(),
             "trade": trade if scheduler.config.terms.payment else None,
+            "market_setting": self._market_setting,
             "has_duels": scheduler.config.terms.duel_rate > 0.0,
             "reward": self._reward(),
             **self._engines(),

@@ -392,11 +392,12 @@ def test_curves_are_drawn_and_can_be_read_at_any_point(browser):
 
 def test_an_empty_market_says_so_and_how_to_begin(browser):
     empty = Demo(1, clock=FakeClock(3.0)).snapshot()
+    empty["me"] |= {"market_setting": "market=open"}
 
     async def scene(page, feed, address):
         veil = await page.evaluate("document.querySelector('#veil').innerText")
         assert "This node is alone, and no request has arrived yet." in veil
-        assert "live_bridge serve --join http://10.0.0.2:9000" in veil
+        assert "live_bridge serve --join http://10.0.0.2:9000 --engine URL market=open" in veil
         assert f"curl {address}v1/completions" in veil
         body = await page.evaluate("document.body.innerText")
         for content in ("no request was due yet", "no answer in the last 5 min", "Nothing has happened yet"):
