@@ -30,6 +30,8 @@ class LearningProgress:
     def __init__(self, name: str, done: int, total: int, stream: TextIO | None = None) -> None:
         self._name, self._total = name, total
         self._stream = stream or sys.stderr
+        self._first_step = self._last_step = done
+        self._spent_s = 0.0
         self._last_line_s = -LINE_EVERY_S
         self._bar: Progress | None = None
         if self._stream.isatty() and parent_process() is None:  # bars of runs side by side would overwrite each other
@@ -74,11 +76,14 @@ class LearningProgress:
         if self._bar:
             self._bar.update(self._task, completed=min(done, self._total), rate=rate)
             return
+        self._spent_s += (done - self._last_step) / max(steps_per_s, 1e-9)
+        self._last_step = done
         now_s = time.monotonic()
         if done < self._total and now_s - self._last_line_s < LINE_EVERY_S:
             return
         self._last_line_s = now_s
-        left = timedelta(seconds=round(max(0, self._total - done) / max(steps_per_s, 1e-9)))
+        mean_step_s = self._spent_s / max(done - self._first_step, 1)  # an iteration with an evaluation is far slower
+        left = timedelta(seconds=round(max(0, self._total - done) * mean_step_s))
         self._stream.write(f"{self._name}: {done:,} of {self._total:,} agent-steps  {rate}  {left} left\n")
         self._stream.flush()
 

@@ -32,3 +32,12 @@ def test_the_time_left_follows_a_total_that_a_time_limit_has_lowered() -> None:
         progress.expect(700)
         progress.show(100, 10.0, 0.0)
     assert "100 of 700" in stream.getvalue() and "0:01:00 left" in stream.getvalue()
+
+
+def test_the_time_left_follows_the_mean_rate_since_the_resume(monkeypatch):
+    monkeypatch.setattr("wwwserve.agents.progress.LINE_EVERY_S", 0.0)
+    stream = io.StringIO()
+    with LearningProgress("ppo", 5000, 7000, stream) as progress:
+        progress.show(5900, 100.0, 0.0)
+        progress.show(6000, 5.0, 0.0)
+    assert stream.getvalue().endswith("0:00:29 left\n")
