@@ -294,7 +294,7 @@ def _check_votes(duel: Duel, domain: LedgerDomain, name: str) -> None:
 
 def encode(transaction: Transaction) -> bytes:
     """Encode a transaction as canonical JSON."""
-    return orjson.dumps(transaction)
+    return bytes(memoryview(orjson.dumps(transaction)))  # a copy: orjson's output holds 4 KB, and an audit keeps every entry
 
 
 def decode(value: Any) -> Transaction:

@@ -2,6 +2,7 @@
 
 import asyncio
 import sqlite3
+import tracemalloc
 from functools import cache
 from pathlib import Path
 
@@ -264,3 +265,17 @@ async def test_receipts_prove_that_a_journal_was_rewritten() -> None:
         rewritten = await ledger.store.journal(told.place, 1)
     assert told.digest != rewritten[0].digest.hex()
     assert (await store.journal(told.place, 1))[0].digest.hex() == told.digest
+
+
+async def test_an_audit_holds_less_than_2_kb_per_entry():
+    store = MemoryStore()
+    async with ledger_on(store) as ledger:
+        ann, bob = await opened(ledger, 2)
+        await accepted(ledger, ann, *[Pay(bob.identity.id, 1)] * 200)
+        tracemalloc.start()
+        try:
+            report = await audit_store(store)
+            _, peak_bytes = tracemalloc.get_traced_memory()
+        finally:
+            tracemalloc.stop()
+    assert peak_bytes < 2000 * report.entries
