@@ -17,7 +17,7 @@ from wwwserve.market.market_config import MICRO
 
 HOLD_LEFT_S = 10.0
 """Minimum remaining lifetime (market seconds) of an escrow when the work arrives, so that it does not expire unpaid."""
-MAX_ESCROW_AGE_S = 900
+MAX_ESCROW_AGE_S = 300
 """Wall-clock seconds for which a new escrow can buy work. The buyer chooses its expiry, so that cannot bound a seller's memory."""
 MAX_OWED = "max_owed"
 """A seller's refusal until the next settlement: it has reached its trade.max_owed."""

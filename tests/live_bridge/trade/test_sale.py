@@ -32,4 +32,4 @@ async def test_an_escrow_that_expires_late_is_forgotten_and_still_pays_only_once
         new = await wallet.hold(seller.id, 5, "work", "r1")
         assert refusal(new) == ""
         assert sales._used._ids == {new.hold_id}
-        assert refusal(old) == "the hold is older than 900 s; make a new one"
+        assert refusal(old) == "the hold is older than 300 s; make a new one"
