@@ -4,8 +4,8 @@ Each node serves local users. The payer also buys from the other two, on a line 
 settlement is confirmed twice, and each `kill -9` comes within 0.1 s of the start of one. Exits with status 1 unless the audit
 passes, the journal has each settlement once, and memory levels off. Needs Linux.
 
-Memory can level off only in a long run: sellers remember each escrow for 15 minutes, and the keeper's archive begins after
-about 34,000 purchases.
+Memory can level off only in a long run: sellers remember each escrow for 5 minutes, the keeper's archive begins after about
+34,000 purchases, SQLite's caches fill slowly, and a node's first rotation of its event log takes a few MB.
 """
 
 import argparse
@@ -200,9 +200,9 @@ async def soak(folder: Path, requests: int, bought_share: float, minutes: float,
 
 def main() -> int:
     parser = argparse.ArgumentParser("python -m benchmarks.soak", description=__doc__)
-    parser.add_argument("--requests", type=int, default=200_000, metavar="N", help="answered requests (default: %(default)s)")
+    parser.add_argument("--requests", type=int, default=500_000, metavar="N", help="answered requests (default: %(default)s)")
     parser.add_argument("--bought", type=float, default=0.3, metavar="SHARE", help="share of them (default: %(default)s)")
-    parser.add_argument("--minutes", type=float, default=40.0, metavar="N", help="least duration (default: %(default)g)")
+    parser.add_argument("--minutes", type=float, default=60.0, metavar="N", help="least duration (default: %(default)g)")
     parser.add_argument("--dsn", help="an empty PostgreSQL database for the ledger (default: SQLite)")
     parser.add_argument("--json", type=Path, metavar="PATH", help="keep the last line here too")
     args = parser.parse_args()
