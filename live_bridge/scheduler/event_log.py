@@ -67,7 +67,8 @@ class EventLog:
 
     def _append(self, line: list[Any] | dict[str, Any]) -> None:
         raw = orjson.dumps(line, option=orjson.OPT_APPEND_NEWLINE)
-        if raw.find(b"null") >= 0 and orjson.loads(raw) != line:  # for bytes, `in` is slower
+        is_header = isinstance(line, dict)  # parsing it would make another copy of the node's whole state
+        if is_header or (raw.find(b"null") >= 0 and orjson.loads(raw) != line):  # for bytes, `in` is slower
             _refuse_lost_numbers(line, line)
         self._held += raw
 
