@@ -13,10 +13,13 @@ from wwwserve.agents.benchmark.reports import markdown
 
 def soak(result: Found) -> str:
     memory = ", ".join(f"{name} {max(mb):.0f} MB ({final_growth(mb):+.1%})" for name, mb in result["memory_mb"].items())
+    quarters = {name: np.median(np.reshape(mb, (4, -1)), axis=1) for name, mb in result["memory_mb"].items()}
+    medians = ", ".join(f"{name} {mb[2]:.1f} and {mb[3]:.1f} MB" for name, mb in quarters.items())
     return (
         f"Over {result['requests']:,} requests ({result['bought']:,} bought) and {result['kills']} kills, the audit passed, "
         f"and the journal recorded {result['recorded']} of {result['confirmed']} settlements.\n"
-        f"Peak anonymous memory, and its growth in the last quarter: {memory}."
+        f"Peak anonymous memory, and its growth in the last quarter: {memory}.\n"
+        f"Medians of the last two quarters: {medians}."
     )
 
 
