@@ -34,3 +34,8 @@ def parse_json_or_none(raw: bytes | str) -> Any:
         return orjson.loads(raw)
     except orjson.JSONDecodeError:
         return None
+
+
+def shrink_to_fit(data: bytes) -> bytes:
+    """Copy bytes that will be kept: even a short output of orjson holds a buffer of 4 KB."""
+    return bytes(memoryview(data))

@@ -9,6 +9,7 @@ from typing import Any
 
 import orjson
 
+from live_bridge.encoding import shrink_to_fit
 from live_bridge.identity import node_id
 from live_bridge.ledger.chain import (
     MICROSECONDS,
@@ -105,7 +106,7 @@ class LedgerRules:
             rules.settle(batch.money, hold.origin, hold.payee, hold.held_micro, 0)
             _end(batch, hold._replace(state=EXPIRED, ended_us=batch.at_us))
             batch.touched_accounts.add(hold.origin)
-        body = orjson.dumps({"kind": "expire", "holds": sorted(batch.due)})
+        body = shrink_to_fit(orjson.dumps({"kind": "expire", "holds": sorted(batch.due)}))
         batch.due = []
         self._append(batch, ChainEntry(batch.place + 1, batch.at_us, "", batch.place + 1, b"", body, True, "", NOTHING, b""))
 

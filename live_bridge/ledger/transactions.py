@@ -13,7 +13,7 @@ from typing import Any, NamedTuple, get_args
 
 import orjson
 
-from live_bridge.encoding import canonical_bytes
+from live_bridge.encoding import canonical_bytes, shrink_to_fit
 from live_bridge.identity import ID_BYTES, Identity, node_id, verify
 from live_bridge.peers.framing import Deadline, Delivery
 from wwwserve.market.duel import ABSTAIN, FOR_A, FOR_B
@@ -294,7 +294,7 @@ def _check_votes(duel: Duel, domain: LedgerDomain, name: str) -> None:
 
 def encode(transaction: Transaction) -> bytes:
     """Encode a transaction as canonical JSON."""
-    return bytes(memoryview(orjson.dumps(transaction)))  # a copy: orjson's output holds 4 KB, and an audit keeps every entry
+    return shrink_to_fit(orjson.dumps(transaction))
 
 
 def decode(value: Any) -> Transaction:

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import orjson
 
-from live_bridge.encoding import canonical_bytes
+from live_bridge.encoding import canonical_bytes, shrink_to_fit
 from live_bridge.http.types import JSON, Headers, Request
 from live_bridge.identity import ID_BYTES, KEY_BYTES, SIGNATURE_BYTES, Identity, node_id, verify
 
@@ -165,7 +165,7 @@ class ReplayCache:
         if generation.reply_bytes + size > self._bounds.replies_bytes:
             return
         generation.reply_bytes += size
-        entry.reply = reply._replace(body=bytes(memoryview(reply.body)))  # a copy: orjson's output holds a buffer of 4 KB
+        entry.reply = reply._replace(body=shrink_to_fit(reply.body))
         headers = [[name.decode("latin-1"), value.decode("latin-1")] for name, value in reply.headers]
         self._write(generation, orjson.dumps([key.hex(), reply.status, headers, b64encode(reply.body).decode()]))
 

@@ -268,10 +268,12 @@ async def test_receipts_prove_that_a_journal_was_rewritten() -> None:
 
 
 async def test_an_audit_holds_less_than_2_kb_per_entry():
-    store = MemoryStore()
-    async with ledger_on(store) as ledger:
+    store, wall = MemoryStore(), FakeWallClock()
+    async with ledger_on(store, wall) as ledger:
         ann, bob = await opened(ledger, 2)
-        await accepted(ledger, ann, *[Pay(bob.identity.id, 1)] * 200)
+        for number in range(100):
+            await accepted(ledger, ann, hold(bob, f"h{number}", ttl_s=60))
+            wall.s += 61  # its expiry is an entry too
         tracemalloc.start()
         try:
             report = await audit_store(store)
