@@ -178,3 +178,10 @@ def test_a_picture_shows_something(tmp_path: Path) -> None:
         with Image.open(path) as picture:
             assert len(np.unique(np.asarray(picture))) > 20, path.name
         assert (ROOT / "docs" / "figures" / path.name).is_file()
+
+
+def test_the_readme_quotes_the_stored_costs_of_the_reserve() -> None:
+    costs = {f"{np.mean([cost for _, cost, _ in markets.values()]):.0%}" for markets in kept("simulator/reserve")["days"].values()}
+    for paragraph in results.MARK.sub("", (ROOT / "README.md").read_text("utf-8")).split("\n\n"):
+        if "`python -m benchmarks.reserve`" in paragraph:
+            assert set(re.findall(r"[\d.]+%", paragraph)) <= costs, "put other figures between the marks of `make results`"
