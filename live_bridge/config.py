@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 from live_bridge.engine.adapters import ADAPTERS
 from live_bridge.engine.vllm_args import with_scheduler_args
-from live_bridge.training_terms import RewardWeights, training_of
+from live_bridge.training_terms import DEFAULT_RATE, training_of
 from wwwserve.agents.policies.registry import TARGET_POLICY, sets_prices
 from wwwserve.conf import COMMAND_LINE, FOLDER, ConfigError, Layers, flatten, load, read_yaml, validate
 from wwwserve.conf import parse_value as parse_value  # noqa: PLC0414 - programs import it from here
@@ -233,6 +233,10 @@ class CapacitySettings:
         return PROVIDER_POLICY if self.miss_cost else ELASTIC_POLICY if self.miss_worth_s else TARGET_POLICY
 
 
+class DerivedCapacity(CapacitySettings):
+    """Its `miss_cost` comes from the policy, not from the owner."""
+
+
 @dataclass(frozen=True)
 class TokenPrice:
     prompt: Annotated[float, Range(0.0, 1e9, "credits per million tokens")]
@@ -309,6 +313,7 @@ class LedgerSettings:
     dsn: str | None
     escrow_ttl_s: Positive
     follow: bool = False
+    credits_per_unit: Annotated[float, Range(1e-18, 1e18, "credits per unit of currency")] | None = None
 
 
 @dataclass(frozen=True)
@@ -626,10 +631,9 @@ def _default_policy(settings: NodeSettings, terms: MarketConfig) -> str:
     return next((policy for applies, policy in rows if applies), settings.policy)
 
 
-def default_miss_cost(terms: MarketConfig) -> float:
-    """Return the cost of a miss, in the currency of `cost_per_hour`, at which a credit is worth as much as in training."""
-    weights = RewardWeights()
-    return max(terms.miss_price, 1e-9) * weights.credit / weights.gpu_cost
+def default_miss_cost(terms: MarketConfig, credits_per_unit: float = DEFAULT_RATE) -> float:
+    """Return what the market's `miss_price` is worth in the currency of `cost_per_hour`."""
+    return max(terms.miss_price, 1e-9) / credits_per_unit
 
 
 def _capacity_of(settings: NodeSettings, terms: MarketConfig, chosen: Container[str]) -> CapacitySettings:
@@ -639,11 +643,12 @@ def _capacity_of(settings: NodeSettings, terms: MarketConfig, chosen: Container[
     """
     capacity = settings.capacity
     if terms.elastic and not (capacity.miss_worth_s or capacity.miss_cost):
+        derived = DerivedCapacity(**asdict(capacity))
         training = training_of(settings.policy) if "policy" in chosen else None
         if training and training.is_elastic and training.is_selfish:
-            capacity = replace(capacity, miss_cost=training.weights.miss_cost, target_attainment=capacity.target)
+            capacity = replace(derived, miss_cost=training.weights.miss_cost, target_attainment=capacity.target)
         elif terms.payment and ("policy" not in chosen or sets_prices(settings.policy)):
-            capacity = replace(capacity, miss_cost=default_miss_cost(terms), target_attainment=capacity.target)
+            capacity = replace(derived, miss_cost=default_miss_cost(terms), target_attainment=capacity.target)
     if not capacity.miss_cost or settings.capacity.target_attainment or len(settings.per_engine()) > 1:
         return capacity
     lifted: dict[str, Any] = {"min_running": 0} if capacity.target else NO_LIMITS

@@ -56,6 +56,7 @@ from live_bridge.scheduler.user_quote import load_payment_rule, register
 from live_bridge.trade.accountant import SAVE_S, Accountant
 from live_bridge.trade.books import Books
 from live_bridge.trade.credit_monitor import UPDATE_S
+from live_bridge.trade.rate_follower import REFRESH_S, RateFollower
 from wwwserve.conf import ConfigError
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.market_config import PAYMENT_RULES
@@ -163,6 +164,7 @@ class Node:
                 )
                 self._absent = [] if self._network else load_known_peers(self._data_dir) + absent
                 ledger = await self._connect_ledger(node, peers[0]["ledger"] if peers else None)
+                await self._refresh_rate()
                 wallet.set_result(self.wallet)
                 self._build_peer_api(node, ledger)
                 await self._join(peers)
@@ -271,6 +273,7 @@ class Node:
         engine = self.settings.engine
         self.fleet = EngineManager(node, self.client, self._failed)
         self._cleanup.push_async_callback(self.fleet.close)
+        self._rate = RateFollower(node, self.fleet)
         self.engines = self.fleet.pool
         await self.fleet.open()
         self.engine_url = self.engines.first.root
@@ -299,6 +302,7 @@ class Node:
         audits = ModelAudits(node, self.engine_client, self.models) if self.settings.audits.share else None
         self._books = Books(self._data_dir)
         self._cleanup.callback(self._books.close)
+        self._books.check()
         self.delegation_client = self._classes.delegation_client(
             node, self._peer_client, wallet, audits, self._books, self.engine_client
         )
@@ -379,6 +383,7 @@ class Node:
             (self.gossip_s, self.membership.round),
             (self.gossip_s, self.membership.read_ledger),
             (max(2 * self.gossip_s, UPDATE_S * self.clock.time_scale), self._update_credit),
+            (REFRESH_S * self.clock.time_scale, self._refresh_rate),
             (AGAIN_S, self._reconnect),
             (PAGE_S * self.clock.time_scale, self._publish_status),
             (MODELS_S * self.clock.time_scale, self._read_models),
@@ -433,6 +438,7 @@ class Node:
             LOG.warning("not reloaded", extra={"reason": str(error)})
             return
         self.delegation_client.buyer.limits = self.delegation_server.seller.limits = fresh.trade
+        self._rate.configure(fresh)
         of_engines = await self.fleet.reload(fresh, self._read_models)
         self.policy_runner.take(policy)
         self._use_quote_function()
@@ -448,6 +454,10 @@ class Node:
 
     async def _warn_of_unused_limits(self) -> None:
         self._accountant.warn_of_unused_limits(self.models.own)
+
+    async def _refresh_rate(self) -> None:
+        if not is_pool(self.runner.scheduler.config.terms):
+            await self._rate.refresh(self.wallet.ledger)
 
     async def _update_credit(self) -> None:
         credit = self._network.credit if self._network else None
@@ -467,8 +477,11 @@ class Node:
                 await self._accountant.save()
                 return "" if self.ledger.routes and self.settings.is_closed_to_peers else self.ledger.url or self.address
             case ["credits_per_unit"]:
-                return str(self._accountant.report()["credits_per_unit"])
-            case ["line" | "confirm", *_] if self._network:
+                await self._refresh_rate()
+                return str(self.fleet.credits_per_unit)
+            case ["address"]:
+                return self.address
+            case ["line" | "confirm" | "payout" | "rate", *_] if self._network:
                 if self._network.credit is None:
                     raise UserError("market: work in a pool is free, so it has no credit to limit or settle")
                 return await self._network.credit.execute(command)

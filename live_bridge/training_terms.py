@@ -9,6 +9,8 @@ from wwwserve.conf import load, names, validate
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.observation import FLEET_VERSION
 
+DEFAULT_RATE = 400.0
+"""Credits per unit of currency, as in the default reward."""
 MAX_NAMED = 4
 """Terms that a message names."""
 _FIRST_NAMED = ("payment", "elastic", "quote_peers")
@@ -23,7 +25,7 @@ class RewardWeights(NamedTuple):
     slo_missed: float = 1.0
     credit: float = 1.0
     token_cost: float = 0.0
-    gpu_cost: float = 400.0
+    gpu_cost: float = DEFAULT_RATE
 
     @classmethod
     def of(cls, reward: Mapping[str, Any]) -> Self:

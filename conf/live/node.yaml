@@ -63,7 +63,7 @@ engine:
 capacity:
   target_attainment: null                     # share of requests that meet their objectives, for which the node runs the cheapest engines; null = 0.99
   miss_worth_s: null                          # s of an average engine's time that one missed objective is worth, instead of a target and its floor
-  miss_cost: null                             # of a missed objective, in the currency of cost_per_hour: the node is a provider of an elastic market; if you set it, there is no default target; null = as in the training of a selfish policy, if it and the node have an elastic market; 0.005 in market=open
+  miss_cost: null                             # of a missed objective, in the currency of cost_per_hour: the node is a provider of an elastic market; if you set it, there is no default target; null = as in the training of a selfish policy, if it and the node have an elastic market; miss_price at the network's rate in market=open
   markup: null                                # share by which such a provider raises the cost that it publishes, so that equal engines have an order; null = random, up to 0.2
   headroom: null                              # goodput that runs under a target, over the recent peak or a market's forecast; raise it against sudden steps; null = 1.2, and 1.1 for a market
   reserve: null                               # what sizes the market's reserve on a provider: formula, learned, or the folder of a trained one; a headroom that you set stays a lower bound; null = learned, or formula if you set headroom
@@ -106,6 +106,7 @@ ledger:
   dsn: null                                   # address of the PostgreSQL server
   escrow_ttl_s: 900                           # s after which credit in escrow for work that never came is refunded
   follow: false                               # keep a verified copy of an invite-only network's ledger; its successor always does
+  credits_per_unit: null                      # rate of credits to the currency of cost_per_hour, for a node that creates a network; null = 400, or miss_price over a capacity.miss_cost that you set
 duels:
   judging_enabled: true                       # judge duels of peers with the engine's model; very small models cannot tell which answer is better
 limits:

@@ -11,7 +11,15 @@ from pathlib import Path
 from typing import Any
 
 from live_bridge.clock import Clock
-from live_bridge.config import RELOADED_OF_ENGINE, EngineSettings, NodeSettings, default_miss_cost, engine_profile, load_profile
+from live_bridge.config import (
+    RELOADED_OF_ENGINE,
+    DerivedCapacity,
+    EngineSettings,
+    NodeSettings,
+    default_miss_cost,
+    engine_profile,
+    load_profile,
+)
 from live_bridge.context import NodeContext
 from live_bridge.engine.billing import Bill
 from live_bridge.engine.controller import EngineController
@@ -30,6 +38,7 @@ from live_bridge.observability.capacity import capacity_report
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.engines import OwnEngine
 from live_bridge.scheduler.periodic import every
+from live_bridge.training_terms import DEFAULT_RATE
 from wwwserve.conf import suggest
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.demand import FLOOR_HEADROOM
@@ -67,6 +76,7 @@ class EngineManager:
         self._told: dict[int, on.EngineConfigured] = {}
         self._alias_errors: list[str] = []
         self._bill = Bill()
+        self.credits_per_unit = DEFAULT_RATE
         self._drawn_markup = random.uniform(0.0, LOT_SPREAD)  # noqa: S311 - no secret
         self._target_note: str | None = None
         self._unattainable: set[tuple[str, str]] = set()  # engines and objectives that have had their warning
@@ -159,6 +169,7 @@ class EngineManager:
             wakes_for_peers=True,
             keeps_headroom=capacity.headroom is not None,
             needs_evidence=bool(self._node.settings.admission),
+            ignores_outliers=True,
         )
         self._reserve.model = capacity.load_reserve() if limits.reserve_target else None
         if capacity.reserve not in {None, FORMULA} and not limits.reserve_target:
@@ -241,7 +252,15 @@ class EngineManager:
     @property
     def miss_cost(self) -> float:
         """What the market's `miss_price` is worth in the currency of `cost_per_hour`."""
-        return self._capacity.miss_cost or default_miss_cost(self._runner.scheduler.config.terms)
+        return default_miss_cost(self._runner.scheduler.config.terms, self.credits_per_unit)
+
+    @property
+    def _own_miss_cost(self) -> float | None:
+        """What a miss costs the owner. Where providers set prices, that follows the network's rate unless the owner sets it."""
+        capacity = self._capacity
+        if isinstance(capacity, DerivedCapacity) and self._runner.scheduler.config.terms.payment:
+            return self.miss_cost
+        return capacity.miss_cost
 
     def describe(self) -> None:
         """Tell the scheduler what has changed of the engines' settings, start times and models."""
@@ -251,7 +270,7 @@ class EngineManager:
                 self._tell(error, logging.ERROR)
         self._alias_errors = errors
         mean = statistics.fmean(engine.settings.cost_per_hour for engine in self.engines) or 1.0
-        miss_cost_per_hour = HOUR_S * (self._capacity.miss_cost or 0.0) or mean * (self._capacity.miss_worth_s or 1.0)
+        miss_cost_per_hour = HOUR_S * (self._own_miss_cost or 0.0) or mean * (self._capacity.miss_worth_s or 1.0)
         markup = self._drawn_markup if self._capacity.markup is None else self._capacity.markup
         for engine in self._exits:
             others = [one for one in self._exits if one is not engine and one.settings.gpu is not None]
@@ -370,7 +389,7 @@ class EngineManager:
             "target": {"attainment": target, "note": self._target_note} if target else None,
             "capacity": capacity_report([*self._providers().values()], guard.fleets, self._reserve.fallback),
             "learned_reserve_s": self._reserve.applied_s,
-            "miss_cost": self._capacity.miss_cost,
+            "miss_cost": self._own_miss_cost,
         }
 
     def _tell(self, text: str, level: int = logging.INFO) -> None:

@@ -48,6 +48,7 @@ class LedgerApi:
             ("POST", "transactions"): self._transactions,
             ("GET", "accounts"): self._accounts,
             ("GET", "head"): self._head,
+            ("GET", "rate"): self._rate,
             ("GET", "entries"): self._journal,
         }
 
@@ -98,7 +99,11 @@ class LedgerApi:
 
     async def _head(self, request: Request) -> dict[str, Any]:
         genesis = genesis_entry(self._ledger.genesis).body.decode()
-        return {"genesis": genesis, "head": to_json(await self._ledger.store.head())}
+        answer = {"genesis": genesis, "head": to_json(await self._ledger.store.head())}
+        return answer | ({"write_error": self._ledger.write_error} if self._ledger.write_error else {})
+
+    async def _rate(self, request: Request) -> dict[str, Any]:
+        return self._ledger.rate.model_dump()
 
     async def _journal(self, request: Request) -> dict[str, Any]:
         asked = parse_qs(request.query)

@@ -18,7 +18,7 @@ from live_bridge.ledger.credit import CreditLines
 from live_bridge.ledger.local import with_unbonded_stake
 from live_bridge.ledger.rules import LedgerRules
 from live_bridge.ledger.store import OPEN, DamagedArchiveError, MemoryStore, State, Store
-from live_bridge.ledger.transactions import Confirm, Line, Pay, Settle, Transaction, TransactionError, check, decode, encode
+from live_bridge.ledger.transactions import Confirm, Line, Pay, Payout, Settle, Transaction, TransactionError, check, decode, encode
 
 PAGE = 500
 """Entries per read."""
@@ -106,6 +106,8 @@ class Auditor:
         terms = transaction.terms
         if isinstance(terms, Settle | Pay | Confirm):
             self._totals.add(transaction.kind, terms.amount_micro)
+        elif isinstance(terms, Payout):
+            self._totals.add("confirm", terms.amount_micro)
         elif isinstance(terms, Line):
             self._totals.add(transaction.kind, terms.change_micro)
             self._lines.add(terms)

@@ -9,6 +9,7 @@ import time
 from pathlib import Path
 from typing import Any
 
+from live_bridge import control
 from live_bridge.config import NETWORK_FILE, QUOTES_MARK, TERMS_FILE, NodeSettings, is_url, node_settings
 from live_bridge.errors import UserError
 from live_bridge.factory import certificates, limits_of
@@ -16,7 +17,7 @@ from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
 from live_bridge.http.types import HttpError
 from live_bridge.identity import load
-from live_bridge.ledger import credit_cli
+from live_bridge.ledger import credit_cli, rate
 from live_bridge.ledger.api import LedgerApi
 from live_bridge.ledger.audit import AuditFailure, AuditReport, Totals, audit_store, audit_url
 from live_bridge.ledger.chain import Balances, ChainError, read_genesis
@@ -63,15 +64,19 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         asked.add_argument(
             "where", metavar="FILE_OR_URL", help="DATA_DIR/ledger.sqlite, http://HOST:PORT, or postgresql://USER@HOST/NAME"
         )
-    copy = jobs.add_parser("backup", help="copy a ledger with its keys, also while its node runs; a node can start on the copy")
-    copy.add_argument("where", type=Path, metavar="DATA_DIR", help="folder of the ledger, or its file ledger.sqlite")
+    copy = jobs.add_parser(
+        "backup", help="copy a node's keys, books and any ledger, also while it runs; a node can start on the copy"
+    )
+    copy.add_argument("where", type=Path, metavar="DATA_DIR", help="folder of the node, or its file ledger.sqlite")
     copy.add_argument("to", type=Path, metavar="NEW_FOLDER", help="receives the copy, and is a complete data_dir")
     pay = jobs.add_parser("pay", help="send credit from a node's account to another one")
     pay.add_argument("payee", metavar="ACCOUNT", help="id of the receiving node, or its first 8 characters or more")
     pay.add_argument("credits", type=float, metavar="CREDITS")
     pay.add_argument("--config", type=Path, metavar="FILE", help="settings of the paying node")
     pay.add_argument("--data-dir", metavar="FOLDER", help="holds its node.key (default: the setting data_dir)")
-    pay.add_argument("--url", help="of the paying node; without invites, of any node (default: ledger.url, or else `listen`)")
+    pay.add_argument(
+        "--url", help="of the paying node; without invites, of any node (default: the node that runs on the data folder)"
+    )
     credit_cli.add_commands(jobs)
 
 
@@ -189,14 +194,15 @@ async def _balances(where: str) -> dict[str, Balances]:
 
 async def _backup(args: argparse.Namespace) -> int:
     file, to = args.where / FILE if args.where.is_dir() else args.where, args.to / FILE
-    if not file.is_file():
+    is_member = (args.where / "node.key").is_file() and not (args.where / KEY).exists()
+    if not (file.is_file() or is_member):
         raise UserError(
             f"{file}: does not exist; a PostgreSQL ledger is copied by pg_dump, and others are in their node's data_dir"
         )
     for target in (to, args.to / books.FILE):
         if target.exists():
             raise UserError(f"{target}: already exists; name a new folder")
-    names = KEY, "node.key", "members", "invited", releases.FILE, NETWORK_FILE, TERMS_FILE, QUOTES_MARK
+    names = KEY, "node.key", "members", "invited", releases.FILE, rate.FILE, NETWORK_FILE, TERMS_FILE, QUOTES_MARK
     keys = {file.parent / name: args.to / name for name in names if (file.parent / name).is_file()}
     archived = {source: archive_of(to) / source.name for source in archive_files(file)}
     for source, target in (keys | archived).items():
@@ -205,8 +211,12 @@ async def _backup(args: argparse.Namespace) -> int:
     args.to.mkdir(parents=True, exist_ok=True, mode=0o700)
     for source, target in keys.items():
         copy_file(source, target)
-    await asyncio.to_thread(backup, file, to)
+    if file.is_file():
+        await asyncio.to_thread(backup, file, to)
     await asyncio.to_thread(books.backup, file.parent, args.to)  # after the ledger, so that they describe all its trades
+    if not file.is_file():
+        _say(f"{args.to}: holds this node's key, membership and books; its balance is in the keeper's ledger")
+        return 0
     store = SqliteStore(to, make=False)
     try:
         _say(f"{to}: {(await store.head()).place + 1} entries; `live_bridge ledger audit {to}` verifies them")
@@ -227,7 +237,7 @@ async def _pay(args: argparse.Namespace) -> int:
     async with HttpClient(trust=certificates(settings)[1]) as client:
         url, network = settings.ledger.url, settings.network
         if args.url or url is None:
-            info = await read_json(client, "GET", (args.url or node_url(settings)).rstrip("/") + INFO, b"")
+            info = await read_json(client, "GET", (args.url or await _address_of(key.parent, settings)).rstrip("/") + INFO, b"")
             url, network = info["ledger"], info["network"]
             if info.get("invite_only") and info["id"] != load(key).id:
                 raise UserError(f"{url}: is another member, and pays only from its own account; name the paying node by --url")
@@ -253,6 +263,16 @@ async def _pay(args: argparse.Namespace) -> int:
         raise UserError(f"{url}: refuses to pay {args.credits:g} credits: {REASONS.get(receipt.code, receipt.code)}; {left}")
     _say(f"paid {args.credits:g} credits to {payees[0]}; {left}")
     return 0
+
+
+async def _address_of(data_dir: Path, settings: NodeSettings) -> str:
+    """Return the URL of the node that runs on a folder. If none does, only its own settings may name one."""
+    try:
+        return await control.command(data_dir, "address")
+    except UserError:
+        if data_dir.resolve() != Path(settings.data_dir).resolve() and (data_dir / NETWORK_FILE).exists():
+            raise
+    return node_url(settings)
 
 
 def _say(line: str) -> None:

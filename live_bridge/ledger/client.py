@@ -27,6 +27,7 @@ from live_bridge.ledger.chain import (
     view_payload,
 )
 from live_bridge.ledger.local import View
+from live_bridge.ledger.rate import SignedRate
 from live_bridge.ledger.store import StoreError
 from live_bridge.ledger.transactions import Transaction, TransactionError, encode, transaction_id, validate
 
@@ -102,6 +103,12 @@ class LedgerClient:
         done.add_done_callback(self._open.discard)
         self._waiting.put_nowait(_Waiting(transaction, done, time.monotonic() + self._patience_s))
         return await done
+
+    async def read_rate(self) -> SignedRate:
+        rate = SignedRate.model_validate(await read_json(self._client, "GET", f"{self._url}{PREFIX}rate", b""))
+        if not rate.is_signed_by(bytes.fromhex(self.genesis.public)):
+            raise ChainError(f"{self._url}: the rate is not signed by this network's ledger")
+        return rate
 
     async def accounts(self) -> dict[str, Balances]:
         """See Ledger. Only changes cross the network, unless the ledger is of release 0.1.0.

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 import orjson
 
 from live_bridge.ledger.chain import ChainEntry, Genesis
-from live_bridge.ledger.transactions import FIRST_CONFIRM_SEQUENCE, LARGEST, Confirm, Line, Terms, decode
+from live_bridge.ledger.transactions import FIRST_CONFIRM_SEQUENCE, LARGEST, Confirm, Line, Payout, Terms, decode
 from wwwserve.market.market_config import MICRO
 
 SignedBy = Callable[[str, int, int], Awaitable[list[ChainEntry]]]
@@ -41,13 +41,23 @@ async def settlements_of(payee: str, signed_by: SignedBy) -> AsyncIterator[tuple
             yield entry, terms
 
 
+async def settlements_for(payee: str, genesis: Genesis, signed_by: SignedBy) -> list[tuple[ChainEntry, Confirm]]:
+    """Return those payments, and the payouts that the keeper has confirmed in the payee's place."""
+    settlements = [settlement async for settlement in settlements_of(payee, signed_by)]
+    async for entry in _entries(signed_by, genesis.domain.ledger, 0):
+        terms = _terms(entry)
+        if isinstance(terms, Payout) and terms.payee == payee:
+            settlements.append((entry, Confirm(terms.payer, terms.amount_micro, terms.reference)))
+    return settlements
+
+
 class CreditLines:
     """Each account's line: the initial credit plus the keeper's changes."""
 
     def __init__(self, genesis: Genesis) -> None:
         self._genesis = genesis
         self._changes: Counter[str] = Counter()
-        self.sequence = 0  # of the latest change
+        self.sequence = 0  # the latest of the ledger's key
 
     def add(self, change: Line) -> None:
         self._changes[change.member] += change.change_micro

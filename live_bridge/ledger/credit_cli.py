@@ -1,6 +1,7 @@
 """`live_bridge ledger settle`, `confirm` and `line`."""
 
 import argparse
+import math
 import sys
 import unicodedata
 from contextlib import closing, suppress
@@ -8,16 +9,21 @@ from dataclasses import astuple, fields
 from pathlib import Path
 
 from live_bridge import control
-from live_bridge.config import NETWORK_FILE, default_miss_cost, load_terms, node_settings
+from live_bridge.config import NETWORK_FILE, node_settings
 from live_bridge.errors import UserError
+from live_bridge.identity import load
+from live_bridge.ledger.chain import ChainError
+from live_bridge.ledger.credit import format_credits
+from live_bridge.ledger.rate import SignedRate, own_rate
 from live_bridge.ledger.transactions import MAX_LINE_MICRO, MAX_REFERENCE
 from live_bridge.network.roster import Roster
 from live_bridge.tables import csv_text, print_csv, print_table, printable
 from live_bridge.trade.books import Books
-from live_bridge.trade.debts import Payment, Position, plan_payments, read_debts
-from live_bridge.trade.statement import add_period_arguments, node_folder, open_journal, parse_period
+from live_bridge.trade.debts import Payment, Position, format_money, plan_payments, read_debts, unpaid_by_day
+from live_bridge.trade.statement import LAST_DAY, add_period_arguments, node_folder, open_journal, parse_period
 from wwwserve.market.market_config import MICRO
 
+_PAYOUT = "the keeper runs `live_bridge ledger confirm PAYER CREDITS --reference TEXT --payee ID`"
 _COLUMNS = ["payer", "payee", "credits", "currency"]
 
 
@@ -25,7 +31,7 @@ def add_commands(jobs: "argparse._SubParsersAction[argparse.ArgumentParser]") ->
     member = "a name, or at least 8 characters of an id"
     parser = jobs.add_parser("settle", help="show who owes whom, in credits and currency; it changes nothing")
     add_period_arguments(parser)
-    parser.add_argument("--rate", type=float, metavar="CREDITS", help="per unit of currency (default: the node's, usually 400)")
+    parser.add_argument("--rate", type=float, metavar="CREDITS", help="per unit of currency (default: the network's rate)")
     parser.add_argument("--csv", action="store_true", help="print the payments that are due as CSV")
     parser.add_argument("--excel", action="store_true", help="as --csv, with the byte order mark that Excel needs for UTF-8")
     control.add_node_arguments(parser)
@@ -33,6 +39,8 @@ def add_commands(jobs: "argparse._SubParsersAction[argparse.ArgumentParser]") ->
     parser.add_argument("payer", metavar="PAYER", help=member)
     parser.add_argument("credits", type=float, metavar="CREDITS", help="what the payment is worth in credits, not in currency")
     parser.add_argument("--reference", required=True, metavar="TEXT", help="such as an invoice number; it counts once per payer")
+    parser.add_argument("--payee", metavar="ID", help="on the keeper: confirm for a member that was removed")
+    parser.add_argument("--force", action="store_true", help="confirm more than the payer owes, such as an advance")
     control.add_node_arguments(parser)
     parser = jobs.add_parser("line", help="on the keeper: set a member's line of credit")
     parser.add_argument("member", metavar="MEMBER", help=member)
@@ -46,14 +54,18 @@ def _to_micro(argument: str, amount: float, minimum: str = "0.000001") -> int:
     return round(amount * MICRO)
 
 
-async def _send(args: argparse.Namespace, *command: object) -> int:
+def _member_folder(args: argparse.Namespace) -> Path:
     data_dir = node_folder(args, node_settings(args.config, {}))
     if not (data_dir / NETWORK_FILE).exists():
         raise UserError(
-            f"{data_dir}: `ledger {command[0]}` needs an invite-only network, since anybody can open an account in others; "
+            f"{data_dir}: `ledger {args.ledger_job}` needs an invite-only network, since anybody can open an account in others; "
             "restart the first node with --public HOST:PORT and invite the rest, or return credit with `live_bridge ledger pay`"
         )
-    sys.stdout.write(await control.command(data_dir, *command) + "\n")
+    return data_dir
+
+
+async def _send(args: argparse.Namespace, *command: object) -> int:
+    sys.stdout.write(await control.command(_member_folder(args), *command) + "\n")
     return 0
 
 
@@ -68,21 +80,65 @@ async def confirm(args: argparse.Namespace) -> int:
             f"command line: --reference must be 1 to {MAX_REFERENCE} printable characters, got {args.reference!r}; "
             "use the number of the invoice or bank transfer"
         )
-    return await _send(args, "confirm", args.payer, _to_micro("CREDITS", args.credits), reference)
+    amount_micro = _to_micro("CREDITS", args.credits)
+    try:
+        warning = "" if args.force else await _check_amount(args, amount_micro, reference)
+    except (OSError, ChainError) as error:
+        raise UserError(
+            f"ledger: {error}; repeat the command when the keeper answers, or add --force if its archive is elsewhere. "
+            f"If this node was removed, {_PAYOUT}"
+        ) from None
+    if args.payee:
+        await _send(args, "payout", args.payer, amount_micro, reference, args.payee)
+    else:
+        await _send(args, "confirm", args.payer, amount_micro, reference)
+    sys.stderr.write(warning)
+    return 0
+
+
+async def _check_amount(args: argparse.Namespace, amount_micro: int, reference: str) -> str:
+    """Refuse more than the payer owes for any period. Return a warning if it is more than the payee is owed."""
+    data_dir = _member_folder(args)
+    rate = float(await control.command(data_dir, "credits_per_unit"))
+    least_micro = amount_micro - 0.01 * rate * MICRO  # a transfer is rounded
+    roster = Roster.load(data_dir)
+    async with open_journal(node_settings(args.config, {}), data_dir) as journal:
+        positions, confirmed = await read_debts(journal, "", LAST_DAY)
+        payer = roster.account("PAYER", args.payer, positions)
+        payee = roster.account("--payee", args.payee or load(data_dir / "node.key").id, positions)
+        if payer == payee or any((one.payer, one.payee, one.reference) == (payer, payee, reference) for one in confirmed):
+            return ""  # the node explains these
+        debt, claim = -positions[payer].owed, positions[payee].owed
+        if debt < least_micro and -min(await unpaid_by_day(journal, payer, -debt)) < least_micro:
+            raise UserError(
+                f"command line: CREDITS must be at most the {format_credits(max(debt, 0))} that {roster.label(payer)} owes, got "
+                f"{format_credits(amount_micro)} ({format_money(amount_micro, rate)} in currency); take the amount from "
+                "`live_bridge ledger settle`, or add --force for an advance"
+            )
+        if claim < least_micro and max(await unpaid_by_day(journal, payee, claim)) < least_micro:
+            return (
+                f"warning: that is more than the {format_credits(max(claim, 0))} credits that {roster.label(payee)} was owed; "
+                f"if it is a mistake, {roster.label(payer)} confirms the difference back\n"
+            )
+    return ""
 
 
 async def settle(args: argparse.Namespace) -> int:
     since, until = parse_period(args)
     settings = node_settings(args.config, {})
     data_dir = node_folder(args, settings)
-    rate = await _nodes_rate(args.config, data_dir) if args.rate is None else _to_micro("--rate", args.rate) / MICRO
+    agreed = await _network_rate(args.config, data_dir)
+    rate = agreed if args.rate is None else _to_micro("--rate", args.rate) / MICRO
+    if not math.isclose(rate, agreed, rel_tol=1e-5):
+        sys.stderr.write(f"warning: --rate is {rate:g}, but the other members see amounts at the network's rate of {agreed:g}\n")
     async with open_journal(settings, data_dir) as journal:
         positions, confirmed = await read_debts(journal, since, until)
-    due = plan_payments({account: position.owed for account, position in positions.items()})
+    planned = plan_payments({account: position.owed for account, position in positions.items()})
+    due = [payment for payment in planned if float(format_money(payment.amount_micro, rate))]
     labels = _labels(data_dir, [*positions])
 
     def amounts(payment: Payment) -> list[str]:
-        return [f"{payment.amount_micro / MICRO:.6f}", f"{payment.amount_micro / MICRO / rate:.2f}"]
+        return [f"{payment.amount_micro / MICRO:.6f}", format_money(payment.amount_micro, rate)]
 
     if args.csv or args.excel:
         rows = [[csv_text(labels[one.payer]), csv_text(labels[one.payee]), *amounts(one)] for one in due]
@@ -94,22 +150,27 @@ async def settle(args: argparse.Namespace) -> int:
         sys.stdout.write("\nconfirmed so far:\n")
         rows = [[one.day, printable(one.reference), labels[one.payer], labels[one.payee], *amounts(one)] for one in confirmed]
         print_table([["day", "reference", *_COLUMNS], *rows], text_columns=4)
+    if len(due) < len(planned):
+        sys.stdout.write("\npayments that round to 0.00 are carried forward\n")
     if due:
         sys.stdout.write(f"\ndue, at {rate:g} credits per unit of currency:\n")
         print_table([_COLUMNS, *([labels[one.payer], labels[one.payee], *amounts(one)] for one in due)], text_columns=2)
         sys.stdout.write("once paid, the payee runs `live_bridge ledger confirm PAYER CREDITS --reference TEXT`\n")
+        if (data_dir / NETWORK_FILE).exists():
+            for payee in sorted({payment.payee for payment in due} - Roster.load(data_dir).members.keys()):
+                sys.stdout.write(f"{labels[payee]} was removed, so {_PAYOUT}\n")
     else:
         sys.stdout.write("\nnothing is due\n")
     return 0
 
 
-async def _nodes_rate(config: Path | None, data_dir: Path) -> float:
-    """Return the credits per unit of currency by the running node, or else by its settings."""
+async def _network_rate(config: Path | None, data_dir: Path) -> float:
+    """Return the credits per unit of currency by the running node, or else by its folder."""
     with suppress(UserError):
         return float(await control.command(data_dir, "credits_per_unit"))
-    settings = node_settings(config, {"data_dir": str(data_dir)})
-    terms = load_terms(settings.market)
-    return terms.miss_price / (settings.capacity.miss_cost or default_miss_cost(terms))
+    if stored := SignedRate.load(data_dir):
+        return stored.credits_per_unit
+    return own_rate(node_settings(config, {"data_dir": str(data_dir)}), with_policy=True)
 
 
 def _labels(data_dir: Path, accounts: list[str]) -> dict[str, str]:

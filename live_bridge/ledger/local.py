@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import math
+import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -11,6 +12,7 @@ from pathlib import Path
 from typing import NamedTuple, Protocol, Self
 
 from live_bridge.config import NodeSettings, load_terms
+from live_bridge.errors import UserError
 from live_bridge.identity import Identity, load
 from live_bridge.ledger.chain import (
     MICROSECONDS,
@@ -26,9 +28,11 @@ from live_bridge.ledger.chain import (
     same_ledger,
     sign_receipt,
 )  # fmt: skip
+from live_bridge.ledger.rate import SignedRate, rate_of_ledger
 from live_bridge.ledger.rules import LedgerRules
 from live_bridge.ledger.store import AccountRow, MemoryStore, Store, StoreError, balances, record_of
 from live_bridge.ledger.transactions import LedgerDomain, Transaction, TransactionError, VerifiedTransaction, check
+from live_bridge.training_terms import DEFAULT_RATE
 from wwwserve.market.ledger import release_unbonded
 from wwwserve.market.market_config import MarketConfig
 
@@ -42,6 +46,8 @@ NEW_KEY = "ledger.key.new"
 """The key until the ledger has its first entry: a start that fails before that can be repeated."""
 TICK_S = 1.0
 """Wall-clock seconds between checks for expired holds."""
+_WRITE_ERROR_S = 30.0
+"""Wall-clock seconds for which a failed write is reported. Wallets repeat theirs, so a lasting fault stays visible."""
 _LOG = logging.getLogger(__name__)
 
 
@@ -55,6 +61,9 @@ class Ledger(Protocol):
 
     async def accounts(self) -> dict[str, Balances]:
         """Read all accounts."""
+
+    async def read_rate(self) -> SignedRate:
+        """Read the network's rate of credits to money."""
 
     def now_us(self) -> int:
         """Return the time of the ledger's clock, on which deadlines and escrows run: market microseconds since the genesis."""
@@ -117,9 +126,12 @@ class LocalLedger:
         self.store = store
         self.genesis = genesis
         self.identity = identity
+        self.rate = SignedRate.sign(identity, DEFAULT_RATE)
         self._book = LedgerRules(genesis)
         self._unix_s = unix_s
         self._count = count
+        self._write_error = ""
+        self._write_failed_s = -math.inf
         self._waiting: asyncio.Queue[_Submission] = asyncio.Queue()
         self._ready: asyncio.Queue[list[_Submission]] = asyncio.Queue(AHEAD)
         self._open: set[asyncio.Future[list[TransactionReceipt]]] = set()
@@ -159,6 +171,11 @@ class LocalLedger:
         """Return the domain in which transactions of this ledger are valid."""
         return self.genesis.domain
 
+    @property
+    def write_error(self) -> str:
+        """Why the latest transactions could not be stored; empty if they were."""
+        return self._write_error if time.monotonic() - self._write_failed_s < _WRITE_ERROR_S else ""
+
     def now_us(self) -> int:
         return self.genesis.at_us(self._unix_s())
 
@@ -186,6 +203,9 @@ class LocalLedger:
 
     async def accounts(self) -> dict[str, Balances]:
         return (await self.view()).accounts
+
+    async def read_rate(self) -> SignedRate:
+        return self.rate
 
     async def view(self) -> View:
         """Read all accounts and the head of the journal."""
@@ -258,10 +278,14 @@ class LocalLedger:
             try:
                 receipts = iter(await self.store.write(valid, self.now_us, self._book.apply) if valid else ())
             except StoreError as error:
+                self._write_error = str(error)
+                self._write_failed_s = time.monotonic()
                 for each in group:
                     if not each.done.done():
                         each.done.set_exception(StoreError(f"{error}; the result of the transaction is unknown: send it again"))
                 continue
+            if valid:
+                self._write_error = ""
             for each in group:
                 answer = [next(receipts) if isinstance(result, VerifiedTransaction) else result for result in each.checked]
                 if not each.done.done():
@@ -338,6 +362,11 @@ async def open_ledger(settings: NodeSettings, unix_s: Callable[[], float], count
     is_kept = settings.ledger.storage != "memory"
     identity = load(key if had_one else new_key)
     ledger = await start_ledger(settings, identity, unix_s, count, creates=not (had_one and is_kept))
+    try:
+        ledger.rate = rate_of_ledger(settings, identity, is_new=not (had_one and is_kept))
+    except UserError:
+        await ledger.close()
+        raise
     if is_kept and not had_one:
         with suppress(FileNotFoundError):  # another process has started on this folder at the same time
             new_key.rename(key)

@@ -32,6 +32,7 @@ from live_bridge.ledger.transactions import (
     Line,
     Open,
     Pay,
+    Payout,
     Settle,
     Side,
     Stake,
@@ -55,7 +56,7 @@ REASONS = {
     "to_itself": "payer and payee are the same account",
     "unknown_payee": "the payee has no account",
     "unknown_member": "the member has no account",
-    "not_the_keeper": "only the ledger's key changes a line of credit",
+    "not_the_keeper": "only the ledger's key changes a line of credit, or records a payout",
     "insufficient_credit": "the account's free credit is less",
     "insufficient_stake": "the account's stake is less",
     "hold_exists": "this hold_id was used before",
@@ -89,7 +90,7 @@ class LedgerRules:
         self._apply: dict[type, Callable[[Batch, str, Any], str]] = {
             Open: self._open, Pay: self._pay, Hold: self._hold, Settle: self._settle,
             Deliver: self._deliver, Stake: self._stake, Unstake: self._unstake, Duel: self._duel,
-            Line: self._line, Confirm: self._confirm,
+            Line: self._line, Confirm: self._confirm, Payout: self._payout,
         }  # fmt: skip
 
     def apply(self, batch: Batch, transactions: Sequence[VerifiedTransaction]) -> list[TransactionReceipt]:
@@ -117,7 +118,7 @@ class LedgerRules:
             if earlier.transaction_id == checked.transaction_id:
                 return receipt_of(earlier)
             return refusal(checked.transaction_id.hex(), account, "sequence_used")
-        if account not in batch.money and transaction.kind not in ("open", "line"):
+        if account not in batch.money and transaction.kind not in ("open", "line", "payout"):
             return refusal(checked.transaction_id.hex(), account, "no_account")
         if transaction.kind in CREDIT_KINDS and (reason := self._credit_refusal(batch, account, transaction.terms)):
             return refusal(checked.transaction_id.hex(), account, reason)
@@ -155,16 +156,17 @@ class LedgerRules:
         return ""
 
     def _credit_refusal(self, batch: Batch, account: str, terms: Any) -> str:
-        """Check a Line or Confirm without changing the batch, since no entry would explain that change."""
+        """Check one of CREDIT_KINDS without changing the batch, since no entry would explain that change."""
+        if isinstance(terms, Line | Payout) and account != self.genesis.domain.ledger:
+            return "not_the_keeper"
         if isinstance(terms, Line):
-            if account != self.genesis.domain.ledger:
-                return "not_the_keeper"
             member, debited, amount_micro = terms.member, terms.member, -terms.change_micro
         else:
-            if account == terms.payer:
+            member, amount_micro = terms.payer, terms.amount_micro
+            debited = terms.payee if isinstance(terms, Payout) else account
+            if debited == member:
                 return "to_itself"
-            member, debited, amount_micro = terms.payer, account, terms.amount_micro
-        if member not in batch.money:
+        if member not in batch.money or debited not in batch.money:
             return "unknown_member"
         copy = record_of(row_of(debited, batch.money[debited]))
         rules.release_unbonded(copy, batch.at_us / MICROSECONDS)
@@ -178,6 +180,11 @@ class LedgerRules:
 
     def _confirm(self, batch: Batch, account: str, terms: Confirm) -> str:
         return self._pay(batch, account, Pay(terms.payer, terms.amount_micro))
+
+    def _payout(self, batch: Batch, account: str, terms: Payout) -> str:
+        _mature(batch, terms.payee)
+        batch.touched_accounts.add(terms.payee)
+        return self._pay(batch, terms.payee, Pay(terms.payer, terms.amount_micro))
 
     def _hold(self, batch: Batch, account: str, terms: Hold) -> str:
         if terms.hold_id in batch.holds:

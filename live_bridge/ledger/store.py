@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, Protocol
 import orjson
 
 from live_bridge.ledger.chain import Balances, ChainEntry, TransactionReceipt
-from live_bridge.ledger.transactions import Confirm, Deliver, Duel, Hold, Line, Pay, Settle, VerifiedTransaction
+from live_bridge.ledger.transactions import Confirm, Deliver, Duel, Hold, Line, Pay, Payout, Settle, VerifiedTransaction
 from wwwserve.market.jit import record_class
 from wwwserve.market.ledger import ACCOUNT
 
@@ -122,6 +122,8 @@ def accounts_of(transactions: Iterable[VerifiedTransaction], holds: Mapping[str,
             names.add(terms.member)
         elif isinstance(terms, Confirm):
             names.add(terms.payer)
+        elif isinstance(terms, Payout):
+            names |= {terms.payer, terms.payee}
         elif isinstance(terms, Duel):
             names |= {terms.executor_a, terms.executor_b, *(vote.judge for vote in terms.judges)}
     return names

@@ -162,9 +162,19 @@ class Confirm:
         return FIRST_CONFIRM_SEQUENCE + int.from_bytes(digest) % FIRST_CONFIRM_SEQUENCE
 
 
-Terms = Open | Pay | Hold | Settle | Deliver | Stake | Unstake | Duel | Line | Confirm
-CREDIT_KINDS = "line", "confirm"
-"""Releases up to 0.7.0 cannot read these. They enter the journal only if they are accepted."""
+@dataclass(frozen=True, slots=True)
+class Payout:
+    """Record a settlement for a payee who was removed, and so cannot confirm it. The ledger's key signs it."""
+
+    payee: str
+    payer: str
+    amount_micro: int
+    reference: str
+
+
+Terms = Open | Pay | Hold | Settle | Deliver | Stake | Unstake | Duel | Line | Confirm | Payout
+CREDIT_KINDS = "line", "confirm", "payout"
+"""Releases up to 0.7.0 cannot read these, and 0.8.0 no payout. They enter the journal only if they are accepted."""
 KINDS: dict[str, type[Terms]] = {kind.__name__.lower(): kind for kind in get_args(Terms)}
 _SIGNED: dict[str, type[Delivery | Deadline]] = {"delivery": Delivery, "deadline": Deadline}
 """The payee's signature and what it covers."""

@@ -10,6 +10,7 @@ from live_bridge.config import is_pool
 from live_bridge.errors import UserError
 from live_bridge.former_names import NEWER_TERMS
 from live_bridge.ledger.chain import LEDGER_TERMS
+from live_bridge.ledger.credit import format_credits
 from live_bridge.network.client import KEEPER, MemberClient, url_of
 from live_bridge.network.custody import Custody
 from live_bridge.network.joining import roster_terms
@@ -42,7 +43,7 @@ class Admin:
                 self._require_keeper()
                 return self._mesh.invites.issue(self._mesh.roster, time.time(), valid_s).encode()
             case ["remove", str(name)]:
-                return self._remove(self._other_member(name))
+                return await self._remove(self._other_member(name))
             case ["successor", str(name)]:
                 return await self._name_successor(self._other_member(name))
             case ["amend", dict(terms), bool(is_forced)]:
@@ -84,11 +85,20 @@ class Admin:
             raise UserError(f"MEMBER must not be the keeper itself, got {name!r}; to leave, let a successor take over")
         return matches[0]
 
-    def _remove(self, member: str) -> str:
+    async def _remove(self, member: str) -> str:
         roster = self._mesh.roster
         others = {key: entry for key, entry in roster.members.items() if key != member}
         self._mesh.amend(members=others, successor="" if member == roster.successor else None)
-        return f"removed {roster.label(member)}"
+        removed = f"removed {roster.label(member)}"
+        owed_micro = await self._custody.owed_micro(member) if self._custody else 0
+        if owed_micro > 0:
+            return (
+                f"{removed}, who is still owed {format_credits(owed_micro)} credits; `live_bridge ledger settle` lists who pays. "
+                f"Record each payment here, with `live_bridge ledger confirm PAYER CREDITS --reference TEXT --payee {member[:8]}`"
+            )
+        if owed_micro < 0:
+            return f"{removed}, who still owes {format_credits(-owed_micro)} credits; `live_bridge ledger settle` lists to whom"
+        return removed
 
     async def _name_successor(self, member: str) -> str:
         label = self._mesh.roster.label(member)

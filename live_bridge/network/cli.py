@@ -16,16 +16,22 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "member", nargs="?", metavar="MEMBER|MARKET", help="a name, at least 8 characters of an id, or the YAML file of a market"
     )
-    parser.add_argument(
-        "--force", action="store_true", help="take over although the keeper still answers, or amend although a member cannot follow"
-    )
+    parser.add_argument("--rate", type=float, metavar="CREDITS", help="with amend: the network's credits per unit of currency")
+    forced = "take over although the keeper still answers, or amend although a member cannot follow or debts are open"
+    parser.add_argument("--force", action="store_true", help=forced)
     add_node_arguments(parser)
 
 
 def run(args: argparse.Namespace) -> int:
+    if args.rate is not None:
+        if args.action != "amend" or args.member is not None:
+            raise UserError("command line: --rate goes with amend alone; run `live_bridge members amend --rate CREDITS`")
+        if not 1e-6 <= args.rate <= 1e9:
+            raise UserError(f"command line: --rate must be between 0.000001 and 1e9, got {args.rate:g}; the default is 400")
+        return print_answer(args, "rate", args.rate, args.force)
     if args.action == "amend":
         if args.member is None:
-            raise UserError("command line: amend takes a MARKET, such as open")
+            raise UserError("command line: amend takes a MARKET, such as open, or --rate CREDITS")
         return print_answer(args, "amend", asdict(load_terms(args.member)), args.force)
     needs_member = args.action in {"remove", "successor"}
     if needs_member != (args.member is not None):

@@ -1,4 +1,4 @@
-"""`ledger line` and `ledger confirm`, as the running node executes them. Both are safe to repeat."""
+"""`ledger line`, `ledger confirm` and `members amend --rate`, as the running node executes them. All are safe to repeat."""
 
 from functools import partial
 
@@ -9,13 +9,14 @@ from live_bridge.http.types import JSON
 from live_bridge.identity import Identity
 from live_bridge.ledger.chain import ChainError, TransactionReceipt
 from live_bridge.ledger.client import ANSWER_S, MOST_BYTES, PREFIX, read_json, read_signed_by, read_view
-from live_bridge.ledger.credit import CreditLines, format_credits, settlements_of
-from live_bridge.ledger.local import View
+from live_bridge.ledger.credit import CreditLines, format_credits, settlements_for
+from live_bridge.ledger.local import LocalLedger, View
 from live_bridge.ledger.rules import REASONS
-from live_bridge.ledger.transactions import Confirm, Line, Transaction, TransactionSigner, encode
+from live_bridge.ledger.transactions import Confirm, Line, Payout, Transaction, TransactionSigner, encode
 from live_bridge.network.client import KEEPER, MemberClient
 from live_bridge.network.custody import Custody
 from live_bridge.network.mesh import Mesh
+from live_bridge.trade.debts import format_money
 
 
 class CreditCommands:
@@ -43,6 +44,10 @@ class CreditCommands:
                     return await self._set_line(name, line_micro)
                 case ["confirm", str(name), int(amount_micro), str(reference)]:
                     return await self._confirm(name, amount_micro, reference)
+                case ["payout", str(name), int(amount_micro), str(reference), str(payee)]:
+                    return await self._confirm(name, amount_micro, reference, payee)
+                case ["rate", float(credits_per_unit), bool(is_forced)]:
+                    return await self._set_rate(credits_per_unit, is_forced=is_forced)
         except (OSError, ChainError) as error:
             raise UserError(f"ledger: {error}; repeat the command when the keeper answers: it counts only once") from None
         raise UserError("the running node does not know this command; restart it with this release")
@@ -55,19 +60,34 @@ class CreditCommands:
         return view, lines
 
     def _account(self, argument: str, name: str, view: View) -> str:
-        """A removed member keeps its account and its debt, but only its id finds it."""
-        matches = self._mesh.roster.find(name, view.accounts)
-        if len(matches) != 1:
-            raise UserError(
-                f"command line: {argument} must match one account, got {name!r}, which matches {len(matches)}; "
-                "use the id that `live_bridge ledger settle` shows"
-            )
-        return matches[0]
+        return self._mesh.roster.account(argument, name, view.accounts)
+
+    def _own_ledger(self, action: str) -> LocalLedger:
+        roster = self._mesh.roster
+        if self._custody.ledger is None:
+            raise UserError(f"only the keeper {action}; run this command on {roster.label(roster.keeper)}")
+        return self._custody.ledger
+
+    async def _set_rate(self, rate: float, *, is_forced: bool) -> str:
+        former = self._own_ledger("changes the rate").rate.credits_per_unit
+        if rate == former:
+            return f"the rate is {rate:g} credits per unit of currency already"
+        view, lines = await self._read()
+        debt_micro = sum(max(lines.minted_micro(account) - sum(balances), 0) for account, balances in view.accounts.items())
+        before, after = format_money(debt_micro, former), format_money(debt_micro, rate)
+        if not is_forced:
+            if obstacle := self._mesh.releases.obstacle_to_payouts(self._mesh.roster):
+                raise UserError(obstacle)
+            if before != after:
+                raise UserError(
+                    f"nothing has changed: --rate {rate:g} would turn open debts of {before} into {after} in currency; "
+                    "settle them first, as `live_bridge ledger settle` lists them, or add --force"
+                )
+        self._custody.amend_rate(rate)
+        return f"amended: rate {former:g} -> {rate:g} credits per unit of currency; members follow without a restart"
 
     async def _set_line(self, name: str, line_micro: int) -> str:
-        roster, ledger = self._mesh.roster, self._custody.ledger
-        if ledger is None:
-            raise UserError(f"only the keeper changes a line of credit; run this command on {roster.label(roster.keeper)}")
+        roster, ledger = self._mesh.roster, self._own_ledger("changes a line of credit")
         view, lines = await self._read()
         member = self._account("MEMBER", name, view)
         label, former_micro = roster.label(member), lines.line_micro(member)
@@ -87,7 +107,7 @@ class CreditCommands:
             raise UserError("ledger: another line has changed at the same time; repeat the command")
         return f"changed the line of {label} from {format_credits(former_micro)} to {format_credits(line_micro)} credits"
 
-    async def _confirm(self, name: str, amount_micro: int, reference: str) -> str:
+    async def _confirm(self, name: str, amount_micro: int, reference: str, payee_name: str = "") -> str:
         roster = self._mesh.roster
         view, lines = await self._read()
         if not self._mesh.releases.is_current(roster.keeper):
@@ -95,13 +115,17 @@ class CreditCommands:
                 f"nothing was written: the keeper {roster.label(roster.keeper)} runs release 0.7.0 or older; upgrade it"
             )
         payer = self._account("PAYER", name, view)
-        transaction = TransactionSigner(self._identity, self._custody.genesis.domain).write(Confirm(payer, amount_micro, reference))
-        receipt = await self._submit(transaction)
-        if not receipt.accepted:
-            raise UserError(await self._explain(receipt, transaction.sequence, amount_micro, view))
+        payee = self._account("--payee", payee_name, view) if payee_name else self._identity.id
+        terms = Confirm(payer, amount_micro, reference)
         payment = f"{reference!r}: {format_credits(amount_micro)} credits from {roster.label(payer)}"
-        if receipt.place <= view.head.place:
+        if await self._is_repeated(payee, terms):
             return f"already confirmed {payment}; nothing has changed"
+        if payee == self._identity.id:
+            receipt = await self._submit(TransactionSigner(self._identity, self._custody.genesis.domain).write(terms))
+        else:
+            receipt = await self._pay_out(Payout(payee, payer, amount_micro, reference), lines)
+        if not receipt.accepted:
+            raise UserError(_explain(receipt, amount_micro, view.accounts[payee].credit_micro))
         debt_micro = lines.minted_micro(payer) - sum(view.accounts[payer]) - amount_micro
         return f"confirmed {payment}, who {'now owes' if debt_micro >= 0 else 'is now owed'} {format_credits(abs(debt_micro))}"
 
@@ -114,19 +138,37 @@ class CreditCommands:
             raise (UserError if reply.status == 409 else ChainError)(answer["error"]["message"])
         return TransactionReceipt(**answer["receipts"][0])
 
-    async def _explain(self, receipt: TransactionReceipt, sequence: int, amount_micro: int, view: View) -> str:
-        me = self._identity.id
-        if receipt.code == "to_itself":
-            return "command line: PAYER must be another member, got this node; run the command on the node that was paid"
-        if receipt.code == "insufficient_credit":
-            return (
-                f"command line: CREDITS must be at most this node's free credit, {format_credits(view.accounts[me].credit_micro)}, "
-                f"got {format_credits(amount_micro)}; confirm a part now, or ask the keeper for a higher line"
-            )
-        async for entry, earlier in settlements_of(me, self._signed_by):
-            if entry.sequence == sequence:
-                return (
+    async def _is_repeated(self, payee: str, terms: Confirm) -> bool:
+        for _, earlier in await settlements_for(payee, self._custody.genesis, self._signed_by):
+            if earlier == terms:
+                return True
+            if earlier.sequence == terms.sequence:
+                raise UserError(
                     f"command line: --reference must be new for this payer, but {earlier.reference!r} has confirmed "
                     f"{format_credits(earlier.amount_micro)} credits; give a further payment its own reference"
                 )
-        return f"ledger: refuses the settlement: {REASONS.get(receipt.code, receipt.code)}"
+        return False
+
+    async def _pay_out(self, terms: Payout, lines: CreditLines) -> TransactionReceipt:
+        roster, ledger = self._mesh.roster, self._own_ledger("confirms for another payee")
+        if terms.payee in roster.members:
+            raise UserError(
+                f"command line: --payee must be a removed member, got {roster.label(terms.payee)}, who confirms its own "
+                f"payments; if it has lost its key, first run `live_bridge members remove {terms.payee[:8]}`"
+            )
+        if obstacle := self._mesh.releases.obstacle_to_payouts(roster):
+            raise UserError(obstacle)
+        return await ledger.submit(TransactionSigner(ledger.identity, ledger.domain, lines.sequence).write(terms))
+
+
+def _explain(receipt: TransactionReceipt, amount_micro: int, free_micro: int) -> str:
+    if receipt.code == "to_itself":
+        return "command line: PAYER must be another member, got the payee; run the command on the node that was paid"
+    if receipt.code == "insufficient_credit":
+        return (
+            f"command line: CREDITS must be at most the payee's free credit, {format_credits(free_micro)}, "
+            f"got {format_credits(amount_micro)}; confirm a part now, or ask the keeper for a higher line"
+        )
+    if receipt.code == "sequence_used":
+        return "ledger: another command has run at the same time; repeat this one"
+    return f"ledger: refuses the settlement: {REASONS.get(receipt.code, receipt.code)}"

@@ -14,7 +14,9 @@ from live_bridge.ledger.api import LedgerApi
 from live_bridge.ledger.audit import AuditFailure
 from live_bridge.ledger.chain import ChainEntry, ChainError, Genesis, from_json, genesis_entry, read_genesis
 from live_bridge.ledger.client import PREFIX, read_json
+from live_bridge.ledger.credit import CreditLines
 from live_bridge.ledger.local import FILE, KEY, LocalLedger, open_ledger
+from live_bridge.ledger.rate import SignedRate
 from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.ledger.store import StoreError
 from live_bridge.network import replica
@@ -59,6 +61,20 @@ class Custody:
             self._mesh.amend(successor="")
         age_s = max(ledger.now_us() - head.at_us, 0) / ledger.genesis.speed_micro
         return f"the ledger continues after entry {head.place}, written {age_s:.0f} s ago"
+
+    def amend_rate(self, credits_per_unit: float) -> None:
+        assert self.ledger is not None
+        rate = SignedRate.sign(self.ledger.identity, credits_per_unit)
+        rate.save(self._data_dir)
+        self.ledger.rate = rate
+
+    async def owed_micro(self, member: str) -> int:
+        """Return what a member is owed by the keeper's own ledger; negative for a debt."""
+        assert self.ledger is not None
+        lines = CreditLines(self.genesis)
+        await lines.read(self.ledger.store.signed_by)
+        balances = (await self.ledger.accounts()).get(member)
+        return sum(balances) - lines.minted_micro(member) if balances else 0
 
     async def _open(self) -> LocalLedger:
         roster, settings, key = self._mesh.roster, self._node.settings, self._data_dir / KEY

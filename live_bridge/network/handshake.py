@@ -62,12 +62,14 @@ class Hello(BaseModel):
     signature: str = ""
     knows_prices: bool = False  # releases up to 0.5.0 cannot read the terms of the open market
     knows_settlements: bool = False  # those up to 0.7.0 cannot read lines of credit, settlements, or a list among the terms
+    knows_payouts: bool = False  # those up to 0.8.0 know neither payouts nor the network's rate
 
 
 class Welcome(BaseModel):
     roster: Roster | None = None
     refusal: str = ""
     knows_settlements: bool = False
+    knows_payouts: bool = False
 
 
 def server_context(identity: Identity, data_dir: Path) -> ssl.SSLContext:
@@ -115,8 +117,9 @@ async def call(
     try:
         async with asyncio.timeout(TIMEOUT_S):
             signature = identity.sign(_HELLO, canonical_bytes(peer, await socket.recv())).hex()
-            own = {"public": identity.public.hex(), "signature": signature, "knows_prices": True, "knows_settlements": True}
-            await socket.send(hello.model_copy(update=own).model_dump_json())
+            own = {"public": identity.public.hex(), "signature": signature}
+            features = {"knows_prices": True, "knows_settlements": True, "knows_payouts": True}
+            await socket.send(hello.model_copy(update=own | features).model_dump_json())
             return socket, _roster_in(await socket.recv(), on_welcome)
     except BaseException:
         socket.transport.abort()

@@ -156,8 +156,8 @@ class Mesh:
             peer, hello = await handshake.identify(connection, self.me)
             try:
                 self._admit(peer, hello)
-                self.releases.record(peer, hello.knows_settlements)
-                welcome = Welcome(roster=self.roster, knows_settlements=True)
+                self.releases.record(peer, hello.knows_settlements, hello.knows_payouts)
+                welcome = Welcome(roster=self.roster, knows_settlements=True, knows_payouts=True)
             except WriteError as error:
                 self._warn(f"node {peer[:8]} cannot join: {error}")
                 welcome = Welcome(refusal="the keeper cannot write to its data_dir; use the same token again once it has room")
@@ -305,7 +305,7 @@ class Mesh:
 
     async def _call(self, peer: str, **where: Any) -> Link:
         def record_release(welcome: Welcome) -> None:
-            self.releases.record(peer, welcome.knows_settlements)
+            self.releases.record(peer, welcome.knows_settlements, welcome.knows_payouts)
 
         connection, roster = await handshake.call(self._identity, peer, Hello(roster=self.roster), record_release, **where)
         link = Link(connection, is_caller=True, is_direct="host" in where)

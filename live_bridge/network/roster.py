@@ -82,6 +82,16 @@ class Roster(BaseModel, frozen=True):
         matches = [key for key in ids if (len(name) >= 8 and key.startswith(name)) or name == self.label(key)]
         return matches or [key for key, member in self.members.items() if name and member.name == name and key in ids]
 
+    def account(self, argument: str, name: str, accounts: Collection[str]) -> str:
+        """Resolve an argument of a command. A removed member keeps its account and its debt, but only its id finds it."""
+        matches = self.find(name, accounts)
+        if len(matches) != 1:
+            raise UserError(
+                f"command line: {argument} must match one account, got {name!r}, which matches {len(matches)}; "
+                "use the id that `live_bridge ledger settle` shows"
+            )
+        return matches[0]
+
     def amended(self, keeper: Identity, successor: str | None = None, **changes: Any) -> Self:
         """Sign the next version."""
         if successor is not None:

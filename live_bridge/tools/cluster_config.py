@@ -377,6 +377,7 @@ def write_node_configs(stage: ClusterConfig, episode: Episode, policy: str, fold
             "limits": {"shutdown_grace_s": 2},
         }
         if episode.is_elastic:
+            values["ledger"]["credits_per_unit"] = max(load_terms(str(terms)).miss_price, 1e-9) / episode.reward.miss_cost
             if not {"capacity.miss_worth_s", "capacity.target_attainment"} & stage.overrides.keys():
                 values["capacity"] = {"miss_cost": episode.reward.miss_cost, "markup": spec.markup}
             release = engine.get("release", _release(engine)) if spec.releasable else "never"

@@ -58,11 +58,6 @@ class Accountant:
         self._unsaved: defaultdict[str, float] = defaultdict(float)  # credits by model
         self._unused: set[str] = set()
 
-    @property
-    def _credits_per_unit(self) -> float:
-        """The credits for one unit of the currency of `cost_per_hour`."""
-        return self._node.runner.scheduler.config.terms.miss_price / self._fleet.miss_cost
-
     async def count(self) -> None:
         """Add the engines' time since the last call. A dry run releases nothing, so all of it counts."""
         is_dry_run = self._node.runner.scheduler.guard.limits.is_dry_run
@@ -70,7 +65,7 @@ class Accountant:
             total_s = engine.meter.listed_s if is_dry_run else engine.meter.running_s
             hours = max(total_s - self._counted_s.get(engine, 0.0), 0.0) / HOUR_S
             self._counted_s[engine] = total_s
-            if cost := hours * engine.settings.cost_per_hour * self._credits_per_unit:
+            if cost := hours * engine.settings.cost_per_hour * self._fleet.credits_per_unit:
                 self._unsaved[next(iter(engine.monitor.models), "")] += cost
                 self._books.turnover.gpu_cost += cost
 
@@ -108,7 +103,7 @@ class Accountant:
             "budget_per_day": self._buyer.limits.budget_per_day,
             "max_owed": self._buyer.limits.max_owed,
             **self.credit.report(),
-            "credits_per_unit": self._credits_per_unit,
+            "credits_per_unit": self._fleet.credits_per_unit,
             "markup": posted.markup if posted else None,
             "output_price": posted.by_model[0][1] if posted and posted.by_model else None,
         }

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from live_bridge.errors import UserError
 from live_bridge.trade.asks import Usage
@@ -61,6 +61,10 @@ def backup(data_dir: Path, folder: Path) -> None:
         raise UserError(f"{target}: cannot copy {source} there: {error}; repeat the backup into a new folder") from None
 
 
+class BooksError(UserError, OSError):
+    """The books cannot be read."""
+
+
 class OpenEscrow(NamedTuple):
     """An escrow of this node that the ledger has not settled yet."""
 
@@ -98,8 +102,22 @@ class Books:
             self._db = sqlite3.connect(self._path)
             self._db.executescript(_TABLES)
         except (OSError, sqlite3.Error) as error:
-            way_out = "restore it, or delete it, which resets today's budget and the models and GPU costs of statements"
-            raise UserError(f"{self._path}: cannot be used: {error}; {way_out}") from None
+            raise self._unusable(error) from None
+
+    def _unusable(self, reason: object) -> BooksError:
+        way_out = "restore it, or delete it, which resets today's budget and the models and GPU costs of statements"
+        return BooksError(f"{self._path}: cannot be used: {reason}; {way_out}")
+
+    def _read(self, sql: str, values: tuple[object, ...] = ()) -> list[Any]:
+        try:
+            return self._db.execute(sql, values).fetchall()
+        except sqlite3.Error as error:
+            raise self._unusable(error) from None
+
+    def check(self) -> None:
+        """Find a damaged page before a request does."""
+        if self._read("PRAGMA quick_check(1)") != [("ok",)]:
+            raise self._unusable("the file is damaged")
 
     def close(self) -> None:
         self._db.close()
@@ -124,11 +142,11 @@ class Books:
 
     def spent_today_micro(self) -> int:
         """Return today's payments, plus the escrows that are still open."""
-        return sum(micro for (micro,) in self._db.execute("SELECT micro FROM spending WHERE day = ?", (self.today,)))
+        return sum(micro for (micro,) in self._read("SELECT micro FROM spending WHERE day = ?", (self.today,)))
 
     def held_today_micro(self) -> int:
         """Return the part of that which is in open escrows."""
-        return int(self._db.execute("SELECT total(held_micro) FROM unsettled WHERE day = ?", (self.today,)).fetchone()[0])
+        return int(self._read("SELECT total(held_micro) FROM unsettled WHERE day = ?", (self.today,))[0][0])
 
     def open_purchase(self, escrow: OpenEscrow) -> bool:
         """Count a whole escrow as spent until it is settled; return whether that is stored."""
@@ -141,18 +159,18 @@ class Books:
         self._write((_ADD_TRADE, (hold_id, model, *usage)), debt, *marks)
 
     def is_unverified(self, hold_id: str) -> bool:
-        return self._db.execute("SELECT 1 FROM unverified WHERE hold_id = ?", (hold_id,)).fetchone() is not None
+        return bool(self._read("SELECT 1 FROM unverified WHERE hold_id = ?", (hold_id,)))
 
     def close_purchase(self, hold_id: str, paid_micro: int) -> None:
         """Return the rest of an escrow to the budget of its day."""
-        for day, held_micro in self._db.execute("SELECT day, held_micro FROM unsettled WHERE hold_id = ?", (hold_id,)).fetchall():
+        for day, held_micro in self._read("SELECT day, held_micro FROM unsettled WHERE hold_id = ?", (hold_id,)):
             self._write(("DELETE FROM unsettled WHERE hold_id = ?", (hold_id,)), (_ADD_SPENDING, (day, paid_micro - held_micro)))
         if paid_micro:
             self.turnover.purchases += 1
             self.turnover.spent += paid_micro / MICRO
 
     def unsettled(self) -> list[OpenEscrow]:
-        return [OpenEscrow(*row) for row in self._db.execute("SELECT * FROM unsettled")]
+        return [OpenEscrow(*row) for row in self._read("SELECT * FROM unsettled")]
 
     def record_sale(self, hold_id: str, model: str, usage: Usage, billed_micro: int) -> None:
         self._write((_ADD_TRADE, (hold_id, model, *usage)))
@@ -166,19 +184,19 @@ class Books:
 
     def free_trades(self) -> list[tuple[str, str, str, bool, int, int, int, int]]:
         """Return day, model, peer, whether this node sold, requests, and their Usage."""
-        return self._db.execute("SELECT * FROM free_trades").fetchall()
+        return self._read("SELECT * FROM free_trades")
 
     def trade(self, hold_id: str) -> tuple[str, Usage] | None:
         """Return the model and the tokens that an escrow has paid for."""
-        row = self._db.execute("SELECT model, prompt, cached, output FROM trades WHERE hold_id = ?", (hold_id,)).fetchone()
-        return (row[0], Usage(*row[1:])) if row else None
+        rows = self._read("SELECT model, prompt, cached, output FROM trades WHERE hold_id = ?", (hold_id,))
+        return next(((model, Usage(*usage)) for model, *usage in rows), None)
 
     def add_gpu_costs(self, credits_by_model: dict[str, float]) -> bool:
         return self._write(*((_ADD_GPU_COST, (self.today, *item)) for item in credits_by_model.items()))
 
     def gpu_costs(self) -> list[tuple[str, str, float]]:
         """Return day, model and credits."""
-        return self._db.execute("SELECT * FROM gpu_costs").fetchall()
+        return self._read("SELECT * FROM gpu_costs")
 
     def add_net_spending(self, hour: int, amount: float, *, keep_hours: int) -> bool:
         """Add to an hour of the ledger's clock. Hours in its future are from another ledger, and are dropped with the old ones."""
@@ -187,10 +205,10 @@ class Books:
 
     def net_spending(self) -> dict[int, float]:
         """Return credits spent minus earned, by hour."""
-        return dict(self._db.execute("SELECT * FROM net_spending"))
+        return dict(self._read("SELECT * FROM net_spending"))
 
     def record_names(self, names: Iterable[tuple[str, str]]) -> None:
         self._write(*(("REPLACE INTO names VALUES (?, ?)", pair) for pair in set(names) - self.names().items()))
 
     def names(self) -> dict[str, str]:
-        return dict(self._db.execute("SELECT * FROM names"))
+        return dict(self._read("SELECT * FROM names"))

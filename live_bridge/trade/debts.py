@@ -2,15 +2,18 @@
 
 import asyncio
 from collections import Counter, deque
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import closing
 from dataclasses import dataclass
 from functools import lru_cache
+from itertools import accumulate
+from statistics import median_low
 
 from live_bridge.ledger.chain import ChainEntry
-from live_bridge.ledger.credit import CreditLines, settlements_of
+from live_bridge.ledger.credit import CreditLines, settlements_for
 from live_bridge.trade.books import Books
 from live_bridge.trade.statement import LAST_DAY, Journal, Statement, ledger_day
+from wwwserve.market.market_config import MICRO
 
 
 @dataclass(frozen=True)
@@ -31,6 +34,10 @@ class Position:
     traded: int  # with penalties and transfers
     settled: int
     owed: int  # the sum of those three
+
+
+def format_money(micro: int, credits_per_unit: float) -> str:
+    return f"{micro / MICRO / credits_per_unit:.2f}"
 
 
 def plan_payments(owed: Mapping[str, int]) -> list[Payment]:
@@ -60,39 +67,77 @@ def plan_payments(owed: Mapping[str, int]) -> list[Payment]:
     return payments
 
 
+def owed_for_period(at_end: Mapping[str, int], paid_later: Mapping[str, int], traded_later: Mapping[str, int]) -> dict[str, int]:
+    """Return what each account is still owed for a past period. Each argument sums to zero, and so does the result.
+
+    A payment names no period. Later ones therefore count net, which cancels corrections, and for this period first. Whatever
+    exceeds its debt counts for later trade, and anything beyond that is due back.
+
+    at_end       owed at the end of the period
+    paid_later   paid minus received since then
+    """
+    owed = dict.fromkeys(sorted(at_end), 0)
+    for _ in range(2):  # the second pass adds what paying the first would uncover
+        due, today = {}, {}
+        for account, listed in owed.items():
+            rest = at_end[account] + paid_later[account] - listed
+            today[account] = rest + traded_later[account]
+            is_part_of_debt = median_low([0, rest, at_end[account]]) == rest
+            due[account] = rest if is_part_of_debt else median_low([0, rest, today[account]])
+        # A payment may count for this period on one side only. Then drop what later trade has cleared, or else add later debts.
+        _balance(due, {account: median_low([0, due[account], today[account]]) for account in due})
+        _balance(due, today)
+        owed = {account: listed + due[account] for account, listed in owed.items()}
+    return owed
+
+
+def _balance(amounts: dict[str, int], limits: Mapping[str, int]) -> None:
+    """Move amounts towards their limits until they sum to zero."""
+    excess = sum(amounts.values())
+    for account, amount in amounts.items():
+        amounts[account] = median_low([amount, amount - excess, limits[account]])
+        excess += amounts[account] - amount
+
+
 async def read_debts(journal: Journal, since: str, until: str) -> tuple[dict[str, Position], list[Payment]]:
-    """Return each account's position, and the settlements from `since` on. Later ones pay the oldest debts first."""
+    """Return each account's position, and the settlements from `since` on."""
     view, lines = journal.view, CreditLines(journal.genesis)
     await lines.read(journal.signed_by, view.head.place)
     by_place = {
         entry.place: Payment(terms.payer, payee, terms.amount_micro, ledger_day(journal.genesis, entry.at_us), terms.reference)
         for payee in view.accounts
-        async for entry, terms in settlements_of(payee, journal.signed_by)
+        for entry, terms in await settlements_for(payee, journal.genesis, journal.signed_by)
     }
     confirmed = [payment for place, payment in sorted(by_place.items()) if place <= view.head.place and payment.day >= since]
-    later = [payment for payment in confirmed if payment.day > until]
-    trade = await _trade_by_day(journal, since or until)
+    paid = _net_paid(confirmed)
+    paid_later = _net_paid([payment for payment in confirmed if payment.day > until])
+    trade = await _trade_by_day(journal, view.accounts, since or until)
+    today = {account: sum(balances) - lines.minted_micro(account) for account, balances in view.accounts.items()}
+    traded_later = {account: sum(micro for day, micro in trade[account].items() if day > until) for account in today}
+    at_end = {account: today[account] - traded_later[account] - paid_later[account] for account in today}
     positions = {}
-    for account, balances in view.accounts.items():
-        today = sum(balances) - lines.minted_micro(account)
-        paid_later, received_later = _paid_and_received(account, later)
-        traded_later = sum(micro for day, micro in trade[account].items() if day > until)
-        at_end = today - traded_later - paid_later + received_later
-        owed = max(at_end - received_later, 0) if at_end > 0 else min(at_end + paid_later, 0)
-        paid, received = _paid_and_received(account, confirmed)
-        carried = today - paid + received - trade[account].total() if since else 0
-        traded = today - paid + received - traded_later - carried
+    for account, owed in owed_for_period(at_end, paid_later, traded_later).items():
+        carried = today[account] - paid[account] - trade[account].total() if since else 0
+        traded = today[account] - paid[account] - traded_later[account] - carried
         positions[account] = Position(lines.line_micro(account), carried, traded, owed - carried - traded, owed)
     return positions, confirmed
 
 
-def _paid_and_received(account: str, payments: list[Payment]) -> tuple[int, int]:
-    paid = sum(payment.amount_micro for payment in payments if payment.payer == account)
-    received = sum(payment.amount_micro for payment in payments if payment.payee == account)
-    return paid, received
+async def unpaid_by_day(journal: Journal, account: str, owed_today: int) -> list[int]:
+    """Return what an account is still owed up to each day. Whatever is due for any period lies within these amounts."""
+    trade = (await _trade_by_day(journal, [account], ""))[account]
+    return list(accumulate((-trade[day] for day in sorted(trade, reverse=True)), initial=owed_today))
 
 
-async def _trade_by_day(journal: Journal, since: str) -> dict[str, Counter[str]]:
+def _net_paid(payments: list[Payment]) -> Counter[str]:
+    paid: Counter[str] = Counter()
+    for payment in payments:
+        paid[payment.payer] += payment.amount_micro
+        paid[payment.payee] -= payment.amount_micro
+    return paid
+
+
+async def _trade_by_day(journal: Journal, accounts: Collection[str], since: str) -> dict[str, Counter[str]]:
     """Return the micro-credits that each account has gained. The statements read side by side, and share their pages."""
     fetch = lru_cache(8)(lambda first, count: asyncio.ensure_future(journal.pages(first, count)))
 
@@ -110,5 +155,4 @@ async def _trade_by_day(journal: Journal, since: str) -> dict[str, Counter[str]]
         return by_day
 
     with closing(Books()) as books:
-        accounts = journal.view.accounts
         return dict(zip(accounts, await asyncio.gather(*map(of_account, accounts)), strict=True))

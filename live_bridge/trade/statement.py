@@ -30,7 +30,7 @@ from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.ledger.wallet import RENEWED
 from live_bridge.tables import csv_text, print_csv, print_table, printable
 from live_bridge.trade.asks import Usage
-from live_bridge.trade.books import Books, day_of
+from live_bridge.trade.books import Books, BooksError, day_of
 from wwwserve.market.market_config import MICRO
 
 KEYS = ("day", "model", "peer")
@@ -115,6 +115,9 @@ class Statement:
 
     def _add(self, entry: ChainEntry, transaction: dict[str, Any]) -> None:
         kind, terms = transaction["kind"], transaction.get("terms", {})
+        if kind == "payout":  # it counts as the payee's own confirmation
+            kind = "confirm"
+            entry = entry._replace(account=terms["payee"])
         is_payer = entry.account == self._account
         change_micro = terms.get("amount_micro", 0) * (-1 if is_payer else 1)
         credited = terms.get("payer" if kind == "confirm" else "payee")  # a settlement returns credit to the payer of the money
@@ -248,6 +251,8 @@ def run(args: argparse.Namespace) -> int:
     with closing(Books(data_dir)) as books:
         try:
             statement = asyncio.run(_read(settings, data_dir, books, since, until))
+        except BooksError:
+            raise
         except (OSError, ChainError) as error:
             raise UserError(f"ledger: {error}; a statement needs the journal, including its archive") from None
         if args.csv or args.excel:

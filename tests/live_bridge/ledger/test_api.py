@@ -118,7 +118,7 @@ ASKED = [
     ("POST", "transactions", b"[" * 2000, 400, "body: is not JSON"),
     ("GET", "transactions", b"", 405, "answers POST"),
     ("POST", "accounts", b"", 405, "answers GET"),
-    ("GET", "secrets", b"", 404, "there is only accounts, entries, head, transactions"),
+    ("GET", "secrets", b"", 404, "there is only accounts, entries, head, rate, transactions"),
     ("GET", "entries?from=x", b"", 400, "from: must be a whole number"),
     ("GET", "entries?from=-1", b"", 400, "from: must be a whole number"),
     ("GET", "entries?limit=1001", b"", 400, "limit: must be a whole number in [0, 1000], got '1001'"),

@@ -18,6 +18,7 @@ from live_bridge.ledger.transactions import (
     Line,
     Open,
     Pay,
+    Payout,
     Settle,
     Stake,
     Transaction,
@@ -48,6 +49,7 @@ def one_of_each() -> list[Transaction]:
         for terms in (
             Open(), Pay(BOB.identity.id, 5), hold(BOB, "h1"), paid(BOB, "h1", until_s=5), Settle("h1", 0, 0, None),
             delivered("h1"), Stake(7), Unstake(3), Line(BOB.identity.id, -4), Confirm(BOB.identity.id, 6, "Zürich 1"),
+            Payout(BOB.identity.id, "a" * 40, 6, "Zürich 2"),
             duel_of(ANN, BOB, CAT, [(DAN, "A"), (EVE, "abstain")]),
         )
     ]  # fmt: skip

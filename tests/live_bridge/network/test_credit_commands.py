@@ -1,6 +1,8 @@
 """Settlement between node processes."""
 
 import asyncio
+import json
+import shutil
 import signal
 
 import pytest
@@ -8,6 +10,7 @@ import pytest
 from live_bridge import control
 from live_bridge.cli import main
 from live_bridge.http.client import HttpClient
+from live_bridge.scheduler.events import EngineConfigured
 from live_bridge.tools.local_cluster import node, reserve_ports
 from tests.live_bridge.forked_nodes import ForkedCluster
 from tests.live_bridge.ledger.conftest import postgres  # noqa: F401 - a fixture
@@ -81,3 +84,50 @@ async def test_a_capped_seller_sells_again_after_an_upgrade_and_a_settlement(tmp
         await run(KEEPER, "ledger", "confirm", account, "0.01", "--reference", "write-off")
         assert await asyncio.to_thread(main, ["ledger", "audit", postgres]) == 0
         assert "settlements: 2, 0.020000 credits" in capsys.readouterr().out
+
+
+@pytest.mark.e2e
+async def test_members_share_one_rate_and_a_removed_creditor_is_paid(tmp_path, capsys):
+    async def run(at, *args, status=0):
+        assert await asyncio.to_thread(main, [*args, "--data-dir", str(folders[at])]) == status, capsys.readouterr()
+        return "".join(capsys.readouterr())
+
+    async def assert_due(row):
+        for at in KEEPER, ANN:
+            assert row in await run(at, "ledger", "settle", "--csv")
+
+    async with HttpClient() as client, ForkedCluster(client, ready_s=PATIENCE_S, stop_s=10.0) as cluster, Engine() as engine:
+        ports, folders = reserve_ports(3), [tmp_path / name / "data" for name in ("keeper", "ann")]
+        values = {"engine": {"url": engine.url, "cost_per_hour": 3.6}, "policy": "ppo_provider_v2"}
+        founding = {"members": {"address": f"127.0.0.1:{ports[2]}"}, "ledger": {"credits_per_unit": 100}}
+        keeper = node("keeper", tmp_path / "keeper", ports[0], values | founding)
+        await cluster.start([keeper])
+        ann = node("ann", tmp_path / "ann", ports[1], values | {"join": [await control.command(folders[KEEPER], "invite", 600.0)]})
+        await cluster.start([ann])
+        nodes = RunningNodes([keeper, ann], folders, cluster, client)
+        account = (await nodes.get("/status", ANN))["id"]
+        await run(KEEPER, "ledger", "pay", account, "1000.2")
+        await assert_due('"10.00"')
+        assert "10.00 into 5.00" in await run(KEEPER, "members", "amend", "--rate=200", status=2)
+        assert "only the keeper" in await run(ANN, "members", "amend", "--rate=200", "--force", status=2)
+        await run(KEEPER, "members", "amend", "--rate=200", "--force")
+        await assert_due('"5.00"')
+        assert "at most the 1000.2" in await run(ANN, "ledger", "confirm", "keeper", "40000", "--reference=May", status=2)
+
+        backup = tmp_path / "backup"
+        assert await asyncio.to_thread(main, ["ledger", "backup", str(folders[ANN]), str(backup)]) == 0
+        await nodes.tell(ANN, signal.SIGTERM)
+        *_, line = (line for line in (folders[ANN] / "event_log.jsonl").read_text().splitlines() if "EngineConfigured" in line)
+        engine_costs = EngineConfigured(*json.loads(line)[1][1:])
+        assert engine_costs.market_cost_per_s == engine_costs.cost_per_s == pytest.approx(0.1), "0.2 credits, in misses of 2"
+        shutil.rmtree(folders[ANN])
+        backup.rename(folders[ANN])
+        await nodes.revive(ANN)
+        await assert_due('"5.00"')
+
+        payout = "ledger", "confirm", "keeper", "1000", "--reference=May", f"--payee={account}"
+        assert "must be a removed member" in await run(KEEPER, *payout, status=2)
+        assert "still owed 1000.2" in await run(KEEPER, "members", "remove", "ann")
+        assert "now owes 0.2" in await run(KEEPER, *payout)
+        assert "already confirmed" in await run(KEEPER, *payout)
+        assert "nothing is due" in await run(KEEPER, "ledger", "settle")

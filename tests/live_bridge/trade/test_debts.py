@@ -9,12 +9,16 @@ import pytest
 
 from live_bridge.cli import main
 from live_bridge.config import load_terms
+from live_bridge.errors import UserError
+from live_bridge.ledger.audit import audit_store
 from live_bridge.ledger.sqlite import SqliteStore
-from live_bridge.ledger.transactions import Confirm, Line, TransactionSigner
+from live_bridge.ledger.store import MemoryStore
+from live_bridge.ledger.transactions import Confirm, Line, Payout, TransactionSigner
 from live_bridge.private_files import write_private
-from live_bridge.trade.books import Books
-from live_bridge.trade.debts import Payment, plan_payments
-from tests.live_bridge.ledger.helpers import DOMAIN, LEDGER, FakeWallClock, accepted, hold, ledger_on, opened, paid
+from live_bridge.trade.books import Books, day_of
+from live_bridge.trade.debts import Payment, owed_for_period, plan_payments, read_debts
+from live_bridge.trade.statement import LAST_DAY, Journal
+from tests.live_bridge.ledger.helpers import DOMAIN, LEDGER, FakeWallClock, accepted, hold, ledger_on, opened, paid, refused
 from tests.live_bridge.trade.test_statement import statement_of
 from wwwserve.market.market_config import MICRO
 
@@ -33,6 +37,78 @@ def test_few_payments_clear_all_debts_and_confirming_one_leaves_the_others():
             assert set(plan_payments(owed)) == set(due)
         assert not any(owed.values())
     assert plan_payments({"a": -1, "b": -2, "c": 2, "d": 1}) == [Payment("a", "d", 1), Payment("b", "c", 2)]
+
+
+@pytest.mark.parametrize(
+    ("paid_later", "traded_later", "owed"),
+    [
+        pytest.param((1, -1, 0), (0, 0, 0), (-3, 0, 3), id="corrected"),
+        pytest.param((10, -10, 0), (0, 0, 0), (6, -9, 3), id="too much is due back"),
+        pytest.param((5, -5, 0), (-4, 4, 0), (-3, 0, 3), id="two months to one creditor"),
+        pytest.param((4, 0, -4), (0, -1, 1), (0, 0, 0), id="paid to the creditor's creditor"),
+    ],
+)
+def test_later_payments_hide_no_debt_of_a_period(paid_later, traded_later, owed):
+    at_end, paid_later, traded_later, owed = (
+        dict(zip("abc", row, strict=True)) for row in ((-4, 1, 3), paid_later, traded_later, owed)
+    )
+    assert owed_for_period(at_end, paid_later, traded_later) == owed
+
+
+@pytest.mark.parametrize("seed", range(20))
+async def test_all_members_list_the_same_payments_and_paying_them_leaves_nothing_due(seed):
+    async def due(since, until):
+        """Each member may get the accounts in another order."""
+        view = await ledger.view()
+        view = view._replace(accounts=dict(rng.sample([*view.accounts.items()], len(members))))
+        positions, _ = await read_debts(Journal(ledger.genesis, view, ledger.store.journal, ledger.store.signed_by), since, until)
+        assert sum(position.owed for position in positions.values()) == 0
+        return plan_payments({account: position.owed for account, position in positions.items()})
+
+    async def confirm(payer, payee, amount):
+        reference = str(rng.random())
+        if payee in active:
+            await accepted(ledger, members[payee], Confirm(payer, amount, reference))
+        else:
+            await accepted(ledger, keeper, Payout(payee, payer, amount, reference))
+
+    rng, wall, keeper, days = random.Random(seed), FakeWallClock(), TransactionSigner(LEDGER, DOMAIN), []
+    async with ledger_on(MemoryStore(), wall, load_terms("open")) as ledger:
+        members = {member.identity.id: member for member in await opened(ledger, 5)}
+        active = [*members]
+        for month in range(6):
+            days.append(day_of(wall.s))
+            for number in range(rng.randrange(5)):
+                buyer, seller = (members[key] for key in rng.sample(active, 2))
+                name, amount = f"{month}.{number}", rng.randrange(1, 900 * MICRO)
+                await accepted(ledger, buyer, hold(seller, name, amount), paid(seller, name, amount))
+            if len(active) > 2 and rng.random() < 0.3:
+                active.remove(rng.choice(active))
+            wall.s += 31 * 86_400
+            if rng.random() < 0.5:  # an advance, or a mistake that nobody corrects
+                await confirm(*rng.sample([*members], 2), rng.randrange(1, 900 * MICRO))
+            day = rng.choice(days)
+            period = rng.choice([(day, day), ("", day), ("", LAST_DAY)])
+            payments = await due(*period)
+            assert await due(*period) == payments
+            for payment in payments:
+                excess = rng.choice([0, 9000 * MICRO])
+                await confirm(payment.payer, payment.payee, payment.amount_micro + excess)
+                if excess:
+                    await confirm(payment.payee, payment.payer, excess)
+            assert await due(*period) == []
+        assert await refused(ledger, members[active[0]], Payout(active[1], active[0], 1, "theft")) == "not_the_keeper"
+        await audit_store(ledger.store)
+
+
+def test_damaged_books_are_named(tmp_path):
+    Books(tmp_path).close()
+    path = tmp_path / "books.sqlite"
+    path.write_bytes(path.read_bytes()[:4096].ljust(path.stat().st_size, b"\0"))
+    with closing(Books(tmp_path)) as books:
+        for read in books.check, books.names:
+            with pytest.raises(UserError, match=r"books\.sqlite"):
+                read()
 
 
 async def test_a_month_is_settled_while_the_next_one_trades(tmp_path, capsys):

@@ -1,0 +1,47 @@
+"""A network has one rate of credits to money."""
+
+import time
+
+import pytest
+
+from live_bridge.config import node_settings
+from live_bridge.errors import UserError
+from live_bridge.ledger.local import open_ledger
+from live_bridge.ledger.rate import FILE, SignedRate, rate_conflicts
+from tests.live_bridge.ledger.helpers import person
+
+V2 = {"policy": "ppo_provider_v2"}  # trained at 380
+
+
+async def rate_with(folder, overrides):
+    ledger = await open_ledger(node_settings(None, {"data_dir": str(folder), "market": "open"} | overrides), time.time, print)
+    await ledger.close()
+    return pytest.approx(ledger.rate.credits_per_unit)
+
+
+@pytest.mark.parametrize(("overrides", "rate"), [(V2, 400), ({"capacity.miss_cost": 0.1}, 20), ({"ledger.credits_per_unit": 7}, 7)])
+async def test_the_founder_sets_the_rate_once_and_its_policy_does_not(tmp_path, overrides, rate):
+    assert await rate_with(tmp_path, overrides) == rate
+    assert await rate_with(tmp_path, {"ledger.credits_per_unit": 9}) == rate
+
+
+async def test_an_older_ledger_takes_the_rate_that_its_keeper_has_used(tmp_path):
+    await rate_with(tmp_path, {})
+    (tmp_path / FILE).unlink()
+    assert await rate_with(tmp_path, V2) == 380
+    assert await rate_with(tmp_path, {}) == 380
+
+
+@pytest.mark.parametrize("text", ["", SignedRate.sign(person(1), 4).model_dump_json()])
+async def test_a_damaged_or_forged_rate_is_refused(tmp_path, text):
+    await rate_with(tmp_path, {})
+    (tmp_path / FILE).write_text(text)
+    with pytest.raises(UserError, match=FILE):
+        await rate_with(tmp_path, {})
+
+
+@pytest.mark.parametrize(("overrides", "source"), [(V2, "ppo_provider_v2"), ({"capacity.miss_cost": 2 / 380}, "miss_cost")])
+def test_a_setting_that_implies_another_rate_is_named(overrides, source):
+    settings = node_settings(None, {"market": "open"} | overrides)
+    assert f"{source} implies 380" in rate_conflicts(settings, 400)[0]
+    assert not rate_conflicts(settings, 380)
