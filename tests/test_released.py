@@ -1,4 +1,4 @@
-"""What users have from releases 0.1.0 to 0.7.0 keeps opening: a test for each row of tests/released/README.md."""
+"""What users have from releases 0.1.0 to 0.8.0 keeps opening: a test for each row of tests/released/README.md."""
 
 import asyncio
 import csv
@@ -587,3 +587,59 @@ def test_the_providers_of_0_7_0_keep_their_books_and_verify_a_further_purchase(s
 def test_a_node_of_0_7_0_restarts_with_its_own_price_levels(seventh: None) -> None:
     with serve(sys.executable, "-m", "live_bridge", "serve", "--config=priced.yaml") as url:
         assert served_by(url, "l4_qwen3_4b") == "2e963ca0"
+
+
+@pytest.fixture
+def eighth(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Unpack the data of 0.8.0 into the working directory."""
+    monkeypatch.chdir(tmp_path)
+    with tarfile.open(ROOT / "tests" / "released" / "9f4d8fe" / "data.tar.gz") as archive:
+        archive.extractall(filter="data")
+
+
+@pytest.mark.parametrize(
+    ("folder", "absolute", "weighted"),
+    [
+        ("csv_run/kept", 1.963, 1.009),
+        ("provider_run/kept", 204.540, 37.884),
+        ("ppo_provider_v3", 195.422, 58.360),
+    ],
+)
+def test_a_policy_of_0_8_0_has_the_same_logits(eighth: None, folder: str, absolute: float, weighted: float) -> None:
+    test_a_policy_of_0_7_0_has_the_same_logits(eighth, folder, absolute, weighted)
+
+
+@pytest.mark.parametrize(("source", "step"), [("csv_run", 1024), ("heads_run", 1024), ("provider_run", 4032)])
+def test_a_run_of_0_8_0_continues(eighth: None, source: str, step: int) -> None:
+    steps: list[int] = []
+    train(configure(RunConfig, resumed([f"resume={source}", f"agents.steps={2 * step}"])), watch=lambda _, done: steps.append(done))
+    assert step <= steps[0] and steps[-1] >= 2 * step
+
+
+@pytest.mark.parametrize(
+    ("log", "policy", "events", "queries"),
+    [
+        ("keeper/event_log.jsonl", "ppo_provider_v3", 3932, 53),
+        ("member/event_log.jsonl", "ppo_provider_v3", 2599, 52),
+        ("seller/event_log.jsonl", "ppo_provider_v3", 2962, 21),
+        ("restarted.jsonl", "ppo_provider_v3", 533, 8),
+        ("priced/event_log.jsonl", "heads_run/kept", 34, 5),
+    ],
+)
+def test_an_event_log_of_0_8_0_replays(eighth: None, log: str, policy: str, events: int, queries: int) -> None:
+    replayed = live_bridge("replay", log, "--policy", str(Path(policy).resolve()))
+    assert f"{events} events, the same commands, {queries} policy queries" in replayed
+
+
+def test_the_network_of_0_8_0_keeps_its_lines_debts_and_references(eighth: None) -> None:
+    audit = live_bridge("ledger", "audit", "backup/ledger.sqlite")
+    assert "280 entries, 3 accounts, 130060.0" in audit and "5a2c0172" in audit
+    command = sys.executable, "-m", "live_bridge", "serve", "--config"
+    with serve(*command, "keeper.yaml"):
+        assert "from 20000 to 30000" in live_bridge("ledger", "line", "efa457df", "30000", "--data-dir=keeper")
+        with serve(*command, "seller.yaml"):
+            repeated = live_bridge("ledger", "confirm", "01e9f20b", "1", "--reference=invoice 17", "--data-dir=seller")
+            debts = live_bridge("ledger", "settle", "--data-dir=seller")
+    assert "already confirmed" in repeated
+    assert all(part in debts for part in ("-0.414593", "-0.959407", "60000.0", "Zürich 1"))
+    assert json.loads(Path("seller/rate.json").read_text())["credits_per_unit"] == 380, "as by the policy of the keeper"

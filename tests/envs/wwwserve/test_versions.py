@@ -11,6 +11,7 @@ import pettingzoo
 import pytest
 
 import wwwserve
+from wwwserve.conf import read_yaml
 
 PINNED = [  # id, changes to the terms `wwwserve`, returns of seeds 0 and 1 under random actions
     ("wwwserve/market-v0", {}, [3388, 2184]),
@@ -157,6 +158,35 @@ def test_episodes_with_buyers_or_limits_are_as_in_0_7_0(episode: Episode, digest
     with tarfile.open(ROOT / "tests/released/5e71136/data.tar.gz") as archive:
         archive.extractall(filter="data")
     assert digest_and_sums(episode) == (digest, pytest.approx(sums, abs=0.05))
+
+
+V3 = "./ppo_provider_v3"
+CLIENTS = {"recorded.source": "servegen_m_large_clients", "recorded.split": "train"}
+OWN_RESERVE = {"recorded.source": "azure2024_code", "limits.reserve": "./reserve_run/kept", "limits.headroom": 1.3}
+OWN_COUNTS = {"recorded.source": "counts.csv", "limits.target_attainment": None, "limits.reserve": "formula"}
+DIGESTS_OF_0_8_0 = [
+    ("days.yaml", {}, 0, V3, "8bf2405812d8fd80", [2586.18, 1323.53, 21349.32]),
+    ("days.yaml", {"limits.reserve": "formula"}, 0, V3, "a370516f10ced844", [2586.44, 1311.56, 21367.65]),
+    ("days.yaml", CLIENTS, 1, None, "fb88fd301a1ccc83", [-597.24, -280.7, 17741.46]),
+    ("days.yaml", OWN_RESERVE, 2, "provider_run/kept", "561dcbab45879c32", [396.18, 195.24, 16113.52]),
+    ("days.yaml", OWN_COUNTS, 3, None, "c348e5785f1bca30", [43.18, -8.63, 21603.44]),
+    ("csv_run/config.yaml", {"recorded.split": "test"}, 4, "csv_run/kept", "c66946036f3aac97", [600.72, 301.38, 7551.37]),
+    ("heads_run/config.yaml", {}, 5, "heads_run/kept", "0471230c5dfeb34c", [55.08, 29.88, 150.24]),
+]
+
+
+@pytest.mark.parametrize(("file", "changes", "seed", "policy", "digest", "sums"), DIGESTS_OF_0_8_0)
+def test_recorded_days_and_selected_heads_are_as_in_0_8_0(file, changes, seed, policy, digest, sums, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with tarfile.open(ROOT / "tests/released/9f4d8fe/data.tar.gz") as archive:
+        archive.extractall(filter="data")
+    stored = read_yaml(tmp_path / file)
+    overrides = {f"env.{key}": value for key, value in (stored.get("env", stored) | changes).items()}
+    arguments = {"scenario": "recorded", "market": "open", "overrides": overrides}
+    if file.startswith("heads_run"):
+        arguments |= {"scenario": "buyers", "market": "fine-prices"}
+        arguments |= {key: stored["agents"][key] for key in ("heads", "fixed_levels", "entries")}
+    assert digest_and_sums(Episode(arguments=arguments, seed=seed, policy=policy)) == (digest, pytest.approx(sums, abs=0.05))
 
 
 def test_every_id_is_pinned() -> None:
