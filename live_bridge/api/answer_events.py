@@ -131,6 +131,12 @@ class AnswerEvents:
         job.tokens, job.prompt_tokens, job.error_event = 0, 0, b""
         job.is_complete = False
         job.counted_after = None
+        job.ended_choices = 0
+
+    @property
+    def has_role(self) -> bool:
+        """Whether the role of a chat's message has come. /v1/responses sends its first events at once."""
+        return bool(self._open) and self._job.path != RESPONSES
 
     def feed(self, chunk: bytes) -> bytes:
         """Return what the client gets of the events that `chunk` completes; nothing until there is output."""
@@ -209,7 +215,8 @@ class AnswerEvents:
 
     def count(self, event: bytes) -> bytes:
         """Count the tokens of an event; return it as the client gets it."""
-        if self._job.tokens == 1 and len(event) <= ERROR_BYTES:  # the first token may have had an event of its own
+        # the role and the first token of each choice may have had events of their own
+        if self._job.tokens == 2 * self._job.facts.choices - 1 and len(event) <= ERROR_BYTES:
             self._job.event_tokens = _text_bytes(parse_json_or_none(_content(event))) // BYTES_PER_TOKEN
         is_amid = self._open and self._job.facts.choices == 1 and event.startswith(_UNFINISHED, event.rfind(b'"finish_reason"'))
         if is_amid and not self._closing and event.find(b'"usage"') < 0:  # nothing to read or to change, as usual
@@ -257,6 +264,7 @@ class AnswerEvents:
                 is_closing = bool(choice.get("finish_reason"))
                 if is_closing:
                     self._open.discard(index)
+                    self._job.ended_choices += 1
                 elif len(self._open) < MOST_CHOICES:
                     self._open.add(index)
         return index, is_closing

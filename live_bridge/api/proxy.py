@@ -254,6 +254,8 @@ class StreamWriter:
         await self._sink.end()
 
     async def _write(self, events: bytes, *, is_due: bool = False) -> None:
+        if self._events.has_role and not self._job.role_s:
+            self._job.role_s = self._now()
         if self._events.began and not self.began:
             self.began = self._job.is_answered = True
             self._job.first_s = self._job.first_s or self._now()
@@ -406,6 +408,7 @@ class EngineClient:
             engine.in_flight += 1
             engine.requests += 1
             job.is_answered = False
+            job.role_s = 0.0
             execution = engine.executions[job] = Execution()
             outcome, execution.start_s = INTERRUPTED, now()
             try:
@@ -510,8 +513,8 @@ def _end_execution(engine: EngineMonitor, job: InFlightRequest, outcome: str, no
     if outcome in (SUCCESS, INTERRUPTED):
         is_whole = outcome == SUCCESS and job.facts.choices == 1
         size = job.prompt_tokens or job.facts.prompt, job.tokens
-        first_s = job.first_s if job.is_answered else 0.0
-        engine.served.append(Served(start_s, now_s, *size, is_whole, first_s, job.cached_tokens))
+        served = Served(start_s, now_s, *size, is_whole, engine.first_token_s(job), job.cached_tokens)
+        engine.served.extend(served.split(job.facts.choices, job.facts.samples))
         if is_whole:
             engine.progress.learn(job)
 

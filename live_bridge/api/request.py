@@ -5,6 +5,7 @@ The body is forwarded unchanged, except for the fields that `with_fields` sets.
 
 import asyncio
 import json
+import math
 import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -120,6 +121,8 @@ class RequestInfo(NamedTuple):
     needs_store: bool = False  # it continues a stored response, or runs in the background
     states_length: bool = False  # of its answer, by a header or by `ignore_eos`
     continues: str = ""  # id of a stored response
+    samples: int = 1  # choices for each prompt
+    may_hide_tokens: bool = False  # its stream can be silent while the engine writes a tool call, or reasons
 
     @property
     def context_tokens(self) -> int:
@@ -152,7 +155,7 @@ def parse_request(
     length = _hint(request) or (most if options.get("ignore_eos") else 0)
     facts = RequestInfo(
         size,
-        length or forecast(level, most),
+        length or min(forecast(level, math.ceil(most / choices)) * choices, most),
         stream,
         model,
         most,
@@ -161,6 +164,8 @@ def parse_request(
         choices,
         tier is not None,
         states_length=length > 0,
+        samples=_count_samples(options),
+        may_hide_tokens=bool(body.get("tools") or body.get("functions")) or not is_true(body.get("include_reasoning", True)),
     )
     if request.path != RESPONSES:
         return facts
@@ -325,7 +330,11 @@ def count_choices(body: dict[str, Any]) -> int:
     prompts = len(prompt) if isinstance(prompt, list) and prompt and not isinstance(prompt[0], int) else 1
     if isinstance(chats := body.get("messages"), list) and chats and isinstance(chats[0], list):  # a batch
         prompts = max(prompts, len(chats))
-    return prompts * max(whole_number(body["n"]) or 1, 1) if "n" in body else prompts
+    return prompts * _count_samples(body)
+
+
+def _count_samples(body: dict[str, Any]) -> int:
+    return max(whole_number(body["n"]) or 1, 1) if "n" in body else 1
 
 
 def _passed(headers: Headers, withheld: frozenset[bytes], prefixes: tuple[bytes, ...]) -> Headers:
@@ -424,6 +433,8 @@ class InFlightRequest:
     order: Costs | None = None  # once a peer is asked
     counted_after: int | None = None  # events before the engine's first count of tokens; until then, `tokens` counts events
     event_tokens: int = 0  # in one event of its stream, judged by the length of the text; 0 = unknown
+    role_s: float = 0.0  # market s at which the present stream sent the role of its message; 0 = it has not
+    ended_choices: int = 0  # of that stream
 
     @classmethod
     def of(cls, job_id: str, request: Request, facts: RequestInfo, arrived_s: float) -> "InFlightRequest":

@@ -31,6 +31,7 @@ class EngineLoad(NamedTuple):
     asleep: bool = False  # it takes requests, and answers them when somebody wakes it
     max_num_seqs: int | None = None  # requests that it can run at once
     fails_when_full: bool = False  # it starts requests that its KV cache cannot hold, and then all running ones fail
+    prompt_tokens: float = 0.0  # the part of `tokens` that is no output
 
 
 class Adapter:
@@ -46,6 +47,7 @@ class Adapter:
     takes_other_names = False  # of models than those that it lists
     may_search_web = True  # for a request with the tool `web_search`
     load_wakes = False  # a request for `load_path` keeps an idle engine from sleeping
+    role_follows_prefill = False  # a stream's role comes with the first token, even if that token is hidden
 
     def __init_subclass__(cls) -> None:
         if "kind" not in vars(cls) or cls.kind in ADAPTERS:
@@ -86,7 +88,7 @@ class Adapter:
 
 class Vllm(Adapter):
     kind = "vllm"
-    counts_tokens = has_priorities = True
+    counts_tokens = has_priorities = role_follows_prefill = True
     may_search_web = False  # only for `web_search_preview`
 
     def load(self, text: str, url: str, now_s: float) -> EngineLoad:
@@ -130,13 +132,15 @@ class Sglang(Adapter):
     def load(self, text: str, url: str, now_s: float) -> EngineLoad:
         page = MetricsPage(text, url, "(SGLang exports it with --enable-metrics); is this an SGLang server?")
         sizes = page.by_engine(SGLANG_TOKENS).values()
+        counter = "sglang:realtime_tokens_total"
         return EngineLoad(
             running=page.count("sglang:num_running_reqs"),
             waiting=page.count("sglang:num_queue_reqs"),
             usage=page.share("sglang:token_usage"),
             kv_blocks=sum(int(tokens) // BLOCK_TOKENS for tokens in sizes) or None,
             read_s=now_s,
-            tokens=page.total("sglang:realtime_tokens_total"),
+            tokens=page.total(counter),
+            prompt_tokens=sum(one.value for one in page.samples(counter) if one.labels.get("mode", "").startswith("prefill")),
         )
 
 

@@ -70,10 +70,10 @@ class ProfileLearner:
             return
         self._fitted_s = now
         scale = prompt_scale(self._runner.scheduler.engines[engine.index].node) if engine.executions else 1.0
-        running = [
-            Served(one.start_s, now, round(scale * job.facts.prompt), engine.progress.tokens(job), False, 0.0, job.cached_tokens)
-            for job, one in engine.executions.items()
-        ]
+        running: list[Served] = []
+        for job, one in engine.executions.items():
+            size = round(scale * job.facts.prompt), engine.progress.tokens(job)
+            running += Served(one.start_s, now, *size, False, 0.0, job.cached_tokens).split(job.facts.choices, job.facts.samples)
         since_s = ended[0].end_s if len(ended) == ended.maxlen else -math.inf
         profile = await asyncio.to_thread(fit, self._guess, [*ended, *running], since_s)
         if profile is None:

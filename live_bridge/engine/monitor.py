@@ -44,6 +44,8 @@ class Job(Protocol):
     counted_after: int | None
     event_tokens: int
     first_s: float
+    role_s: float
+    ended_choices: int
     cached_tokens: int
     engine: int
     is_answered: bool
@@ -239,6 +241,12 @@ class EngineMonitor:
         """Return whether answers of the engine have grown or ended since the last call: a busy one may neglect its monitor."""
         before, self._streamed = self._streamed, sum(job.tokens for job in self.executions)
         return before != self._streamed
+
+    def first_token_s(self, job: Job) -> float:
+        """Return when the engine generated the first token of a stream, which may be long before its first output; 0 = unknown."""
+        if job.role_s and self.adapter.role_follows_prefill:
+            return job.role_s
+        return job.first_s if job.is_answered and not job.facts.may_hide_tokens else 0.0
 
     def is_at_work(self) -> bool:
         """Return whether its recent metrics show requests, and tokens for them: it may write a tool call, or think, in silence."""

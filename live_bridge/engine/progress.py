@@ -31,14 +31,16 @@ class StreamProgress:
     def learn(self, stream: Stream) -> None:
         """Take a complete answer into account."""
         events = stream.counted_after or 0
-        if events >= _LEAST_EVENTS:
+        if events >= _LEAST_EVENTS and not stream.facts.may_hide_tokens:
             self._ratios.append(stream.tokens / events)
             self._tokens_per_event = max(median_low(self._ratios), 1.0)
 
     def tokens_per_count(self, stream: Stream) -> float:
-        """Return the tokens that each of `stream.tokens` stands for. Until an answer has ended, its own text has to show that."""
-        if stream.counted_after is not None:
-            return 1.0
+        """Return the tokens that each of `stream.tokens` stands for."""
+        return self.tokens_per_event(stream) if stream.counted_after is None else 1.0
+
+    def tokens_per_event(self, stream: Stream) -> float:
+        """Until an answer has ended, a stream's own text has to show that."""
         return self._tokens_per_event if self._ratios else max(stream.event_tokens, 1)
 
     def tokens(self, stream: Stream) -> int:

@@ -1,6 +1,8 @@
 """Measures for admission control what an engine's running requests show: how fast answers grow, and which prompts it has read."""
 
+from itertools import accumulate
 from statistics import fmean
+from typing import NamedTuple
 
 from live_bridge.engine.adapters import EngineLoad
 from live_bridge.engine.monitor import EngineMonitor, Job
@@ -10,23 +12,42 @@ _SCRAPE_S = 0.2
 """Market seconds between scrapes while requests are held, and no first token shows that prompts are being read."""
 _SILENT_S = 1.0
 """Market seconds after which a stream without a token counts as read, if the engine has no metrics."""
+_PAUSE_S, _PAUSE_PER_TOKEN_S = 0.5, 0.15
+"""A stream withholds its tokens if it has no event for this long, plus this for each token of an event."""
+
+
+class _Seen(NamedTuple):
+    tokens: int
+    changed_s: float
+    is_flowing: bool
 
 
 class ProgressSampler:
     def __init__(self, monitor: EngineMonitor) -> None:
         self.monitor = monitor
         self._sampled_s = 0.0
-        self._counts: dict[str, int] = {}  # `tokens` of each stream then
+        self._seen: dict[str, _Seen] = {}  # each stream then
         self._load: EngineLoad | None = None
-        self._tokens_per_s: float | None = None  # of one request, by the engine's counter
+        self._tokens_per_s: float | None = None  # of one sequence, by the engine's counter
+        self._uses_counter = False
 
     def sample(self, now: float) -> EngineProgress:
+        """Plain streams show the pace soonest. The engine's counter comes next: other streams show only a part of their tokens."""
         jobs = list(self.monitor.executions)
         streams = [job for job in jobs if job.facts.stream]
         self._read_counter()
-        tokens = self._gained(streams)
-        if tokens is None and self._tokens_per_s is not None:
+        gains = self._gains(streams, now)
+        local = {job: gain for job, gain in gains.items() if job.sink is not None}  # a peer could read slowly
+        plain = [gain for job, gain in local.items() if job.facts.choices == 1 and not job.facts.may_hide_tokens]
+        self._uses_counter = False
+        tokens = None
+        if plain:
+            tokens = fmean(plain)
+        elif self._tokens_per_s is not None:
+            self._uses_counter = True
             tokens = self._tokens_per_s * (now - self._sampled_s)
+        elif gains:
+            tokens = fmean((local or gains).values())
         self._sampled_s = now
         read = self._count_read(jobs, now)
         return EngineProgress(
@@ -34,19 +55,33 @@ class ProgressSampler:
         )
 
     def scrape_if_silent(self, now: float) -> None:
-        jobs = list(self.monitor.executions)
-        if self.monitor.load() and self.monitor.age_s > _SCRAPE_S and all(job.first_s < now - _SCRAPE_S for job in jobs):
+        if all(job.first_s < now - _SCRAPE_S for job in self.monitor.executions):
+            self._scrape()
+
+    def refresh_counter(self) -> None:
+        """Scrape early if only the engine's counter shows the pace."""
+        if self._uses_counter:
+            self._scrape()
+
+    def _scrape(self) -> None:
+        if self.monitor.load() and self.monitor.age_s > _SCRAPE_S:
             self.monitor.interrupt()
 
-    def _gained(self, streams: list[Job]) -> float | None:
-        """Return the mean tokens per stream since the last sample. Local users count first: a peer could read slowly."""
-        before = self._counts
-        self._counts = {job.id: job.tokens for job in streams if job.is_answered and not job.is_complete}
-        known = [job for job in streams if job.id in before and job.id in self._counts]
-        witnesses = [job for job in known if job.sink is not None] or known
-        scale = self.monitor.progress.tokens_per_count
-        gains = [max(job.tokens - before[job.id], 0) * scale(job) / job.facts.choices for job in witnesses]
-        return fmean(gains) if gains else None
+    def _gains(self, streams: list[Job], now: float) -> dict[Job, float]:
+        """Return the tokens per sequence since the last sample, for the streams that have not paused."""
+        seen, gains = {}, {}
+        for job in streams:
+            if not job.is_answered or job.is_complete:
+                continue
+            before = self._seen.get(job.id) or _Seen(job.tokens, now, is_flowing=False)
+            scale = self.monitor.progress.tokens_per_count(job)
+            changed_s = before.changed_s if job.tokens == before.tokens else now
+            is_flowing = now - changed_s < _PAUSE_S + _PAUSE_PER_TOKEN_S * self.monitor.progress.tokens_per_event(job)
+            seen[job.id] = _Seen(job.tokens, changed_s, is_flowing)
+            if is_flowing and before.is_flowing:
+                gains[job] = max(job.tokens - before.tokens, 0) * scale / _open_sequences(job)
+        self._seen = seen
+        return gains
 
     def _read_counter(self) -> None:
         before, load = self._load, self.monitor.load()
@@ -55,14 +90,23 @@ class ProgressSampler:
             self._tokens_per_s = None
         elif load.read_s > before.read_s:
             request_s = 0.5 * (before.running + load.running) * (load.read_s - before.read_s)
-            self._tokens_per_s = max(load.tokens - before.tokens, 0.0) / request_s or None  # some count only finished answers
+            generated = load.tokens - before.tokens - (load.prompt_tokens - before.prompt_tokens)
+            self._tokens_per_s = max(generated, 0.0) / request_s or None  # some count only finished answers
 
     def _count_read(self, jobs: list[Job], now: float) -> int:
         """Engines read prompts in order, so count up to the latest request that has a token or is not known to wait."""
         executions, load = self.monitor.executions, self.monitor.load()
         if load is None:
-            is_read = [job.is_answered or not job.facts.stream or executions[job].start_s < now - _SILENT_S for job in jobs]
+            is_read = [not job.facts.stream or executions[job].start_s < now - _SILENT_S for job in jobs]
         else:
-            started = min(load.running, sum(one.start_s < load.read_s for one in executions.values()) - load.waiting)
-            is_read = [job.is_answered or position < started for position, job in enumerate(jobs)]
-        return max((count for count, flag in enumerate(is_read, 1) if flag), default=0)
+            sent = sum(_open_sequences(job) for job in jobs if executions[job].start_s < load.read_s)
+            started = min(load.running, sent - load.waiting)
+            is_read = [ahead < started for ahead in accumulate(map(_open_sequences, jobs), initial=0)]
+        for position in reversed(range(len(jobs))):
+            if is_read[position] or jobs[position].is_answered or self.monitor.first_token_s(jobs[position]):
+                return position + 1
+        return 0
+
+
+def _open_sequences(job: Job) -> int:
+    return int(max(job.facts.choices - job.ended_choices, 1))

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from wwwserve.market.profile import EngineProfile
+from wwwserve.market.profile import MAX_BATCH, EngineProfile
 
 Floats = NDArray[np.float64]
 
@@ -40,6 +40,15 @@ class Served(NamedTuple):
     is_whole: bool  # it got one complete answer
     first_s: float = 0.0  # time of the first token of a stream; 0 = unknown
     cached_tokens: int = 0  # believed to need no prefill
+
+    def split(self, choices: int, samples: int) -> list["Served"]:
+        """Return one for each sequence that the engine runs; the `samples` of a prompt share its prefill."""
+        if choices == 1:
+            return [self]
+        prompt = self.prompt_tokens * samples // choices
+        first = self._replace(prompt_tokens=prompt, output_tokens=self.output_tokens // choices)
+        further = first._replace(cached_tokens=prompt)
+        return [further if index % samples else first for index in range(min(choices, MAX_BATCH))]
 
 
 def fit(guess: EngineProfile, served: Sequence[Served], since_s: float = -np.inf) -> EngineProfile | None:

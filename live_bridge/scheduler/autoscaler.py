@@ -43,6 +43,7 @@ class Autoscaler:
             engine.node.gpu = gpus.index(engine.gpu)
             engine.node.admission = self.limits.admission
             engine.node.needs_evidence = int(self.limits.needs_evidence)
+            engine.node.ignores_outliers = int(self.limits.ignores_outliers)
             engine.write_flags()
         models = (model for engine in engines for model in engine.models)
         self.all = FleetState(

@@ -50,6 +50,8 @@ class RequestArrived:
     engines: Sequence[int] = ()  # of this node that can execute it, by index; none = all
     is_stored: bool = False  # its engine keeps the response, and would lose it in a release
     names_model: bool = False
+    sequences: int = 1  # that the engine runs for it; its sizes are sums over them
+    samples: int = 1  # sequences for each prompt
 
 
 class Details(NamedTuple):
@@ -130,6 +132,8 @@ class WorkReceived:
     request: str
     names_model: bool = False
     is_only_here: bool = False  # as in OfferReceived
+    sequences: int = 1  # as in RequestArrived
+    samples: int = 1
 
 
 @dataclass(slots=True)
@@ -319,6 +323,7 @@ class LimitsConfigured:
     wakes_for_peers: bool = False  # for offers whose deadline a start would miss
     needs_evidence: bool = False  # admission control follows `EngineProgress`; False = as up to release 0.7.0
     keeps_headroom: bool = False  # as in the provider's record
+    ignores_outliers: bool = False  # likewise
 
 
 @dataclass(slots=True)

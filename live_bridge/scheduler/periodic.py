@@ -93,6 +93,8 @@ class PeriodicTasks:
                     generated[job.id] = monitor.progress.tokens(job)
                 if runner.scheduler.node.admission and job.facts.stream and not job.first_s:
                     generated[job.id] = 0
+                if job.id in generated and job.facts.may_hide_tokens:
+                    generated[job.id] = max(generated[job.id], runner.scheduler.decoded(job.id))
         runner.dispatch(Tick(span_s, generated))
 
     def _sample_progress(self) -> None:
@@ -107,6 +109,8 @@ class PeriodicTasks:
             runner.dispatch(sampler.sample(now))
             if engine.node.queued and saturation.has_prefill_queue(engine.node, engine.load.profile):
                 sampler.scrape_if_silent(now)
+            if engine.node.queued and engine.node.lag_s:
+                sampler.refresh_counter()
 
     def look(self, *, talking: Container[int] | bool = False) -> None:
         """Report each engine's metrics to the scheduler, or that they are stale, or that it is down or up again.

@@ -12,6 +12,7 @@ from live_bridge.scheduler import events as on
 from live_bridge.scheduler.event_log import EventLog
 from live_bridge.scheduler.events import to_json
 from live_bridge.scheduler.state_machine import Scheduler
+from wwwserve.market.profile import MAX_BATCH
 
 C = TypeVar("C", bound=on.Command)
 
@@ -74,6 +75,9 @@ class SchedulerRunner:
 
         The log shows an event that raises in the state machine without commands; a replay raises there, too, with the same state.
         """
+        if isinstance(event, (on.RequestArrived, on.WorkReceived)) and (job := self.jobs.get(event.request)):
+            event.sequences = min(job.facts.choices, MAX_BATCH)  # a client can state any number
+            event.samples = min(job.facts.samples, MAX_BATCH)
         now = self.clock.now()
         commands: list[on.Command] | None = None
         try:

@@ -329,6 +329,11 @@ class Scheduler:
         queued = sum(engine.node.queued for engine in self.engines)
         return int(queued + sum(self.world.request[r].state == OFFERED for r in self._only_at))
 
+    def decoded(self, request: str) -> int:
+        """Return the tokens that the engine's measured pace has given a running request; 0 without admission control."""
+        r = self.slots.get(request)
+        return 0 if r is None else int(self.world.request[r].decoded)
+
     def set_backs(self) -> int:
         """Return the number of requests that admission control has set back so far."""
         return sum(engine.node.set_backs for engine in self.engines)
@@ -357,6 +362,8 @@ class Scheduler:
         r = self._open(event.request, SELF, tier, size, now, self.config.slo_s[tier])
         record = self.world.request[r]
         self._limits[r] = record.max_tokens = event.max_tokens
+        record.extra_sequences = event.sequences - 1
+        record.extra_samples = event.samples - 1
         record.ttft_slo_s, record.tpot_slo_s = self.config.ttft_s[tier], self.config.tpot_s[tier]
         if event.session:
             record.session, record.warm_host = event.session, self.peers.index.get(event.warm_host or self.config.me, NONE)
@@ -376,7 +383,7 @@ class Scheduler:
         self._note_model(is_named=event.names_model)
         if event.client:
             # not what the client expects: a low number would get it more than its share
-            self._shares[tier].arrive(r, event.client, size[0] + (self._answer_tokens[tier] or size[1]))
+            self._shares[tier].arrive(r, event.client, size[0] + (event.sequences * self._answer_tokens[tier] or size[1]))
             record.key_requests = self._shares[tier].open_requests[event.client]
         largest = self.world.net[0].max_prompt  # a client can ask for more than the KV cache holds; averages must not follow
         if self.guard.fleets:
@@ -674,9 +681,10 @@ class Scheduler:
             pacing.record_prompt(engine.node, record.prompt_tokens, event.prompt_tokens or record.prompt_tokens)
             pacing.record_answer(engine.node, engine.load.record, engine.load.profile, record, tokens, now)
         mean = self._answer_tokens[tier]
-        self._answer_tokens[tier] += (provider.EMA_WEIGHT if mean else 1.0) * (tokens - mean)
+        self._answer_tokens[tier] += (provider.EMA_WEIGHT if mean else 1.0) * (pacing.per_sequence(record, tokens) - mean)
         if is_own:  # a peer can report any length
-            forecast.record_answer(self.node, tier, min(tokens, self._limits.get(r) or tokens))
+            length = pacing.per_sequence(record, min(tokens, self._limits.get(r) or tokens))
+            forecast.record_answer(self.node, tier, math.ceil(length))
 
     # -- work for peers
 
@@ -770,6 +778,8 @@ class Scheduler:
         engine = self.placement.engine_of(r)
         record = self.world.request[r]
         count_queued(engine.node, record, -1)
+        record.extra_sequences = event.sequences - 1
+        record.extra_samples = event.samples - 1
         engine.next_wake_s = 0.0
         if event.is_only_here or not self.providers.is_provider:  # a provider's policy decides what to run for other sales
             self.guard.record_arrival([engine], record)

@@ -54,7 +54,7 @@ class EngineLoadEstimate:
         world.engine.append(self.record)
         self.running: dict[int, None] = {}  # request slots, the oldest first
         self._peak = 0  # most own requests in flight since the last metrics
-        self._external = 0  # external requests in the engine
+        self._external = 0  # sequences in the engine beyond one for each own request
         self._external_waiting = 0
         self._kv_usage = 0.0
         self._is_sum = True  # the record is the sum over own requests, with no external load and none waiting
@@ -78,6 +78,9 @@ class EngineLoadEstimate:
             prefix_cache.take(self.record, request.session)
         self._peak = max(self._peak, len(self.running))
         self._is_sum = self._is_sum and self.record.waiting == 0
+        if request.extra_sequences:  # until the next metrics, which show how many of them still run
+            self._external += min(request.extra_sequences, max(self.profile.max_num_seqs - self.record.running, 0))
+            self.refresh()
 
     def ended(self, r: int) -> None:
         """Remove request r, which has left the engine."""
@@ -86,6 +89,7 @@ class EngineLoadEstimate:
         if request.session:
             prefix_cache.evict(self.record, self.record.blocks_used, self.profile.kv_blocks)
             prefix_cache.store(self.record, request.session, blocks_for(request.prompt_tokens + int(request.generated)))
+        self._external = max(self._external - request.extra_sequences, self._external_waiting)
         if self._is_sum:
             self._subtract(r)
         else:
@@ -148,12 +152,18 @@ class EngineLoadEstimate:
             record.blocks_used = self.profile.kv_blocks
 
     def _add_external(self) -> None:
-        """Add external requests, estimated to be like the node's own."""
+        """Add the further sequences of own requests, and external requests, which are estimated to be like the node's own."""
         record = self.record
+        running = self._external - self._external_waiting
+        requests = [self._world.request[r] for r in self.running]
+        if extra := sum(request.extra_sequences for request in requests):
+            own = min(extra, running)
+            running -= own
+            record.running += own
+            record.kv_tokens += sum(request.extra_samples * request.prompt_tokens for request in requests) * own // extra
         known = max(record.running, 1)
         prompt = record.kv_tokens // known if record.running else 0
         due = record.remaining_tokens // known if record.running else 0
-        running = self._external - self._external_waiting
         record.running += running
         record.kv_tokens += running * prompt
         record.remaining_tokens += running * due

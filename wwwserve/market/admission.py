@@ -51,8 +51,9 @@ def assess(world: Tables, host: int, request: Request) -> None:
         return
     idle_s = pacing.idle_step_s(node, profile, request.prompt_tokens)
     slack_s = request.deadline_s - request.arrival_s
-    if request.stall_s + request.forecast_tokens * idle_s < slack_s:
-        busy_s = request.stall_s + request.forecast_tokens * pacing.step_s(node, engine, profile, 1, request.prompt_tokens)
+    steps = pacing.per_sequence(request, request.forecast_tokens)
+    if request.stall_s + steps * idle_s < slack_s:
+        busy_s = request.stall_s + steps * pacing.step_s(node, engine, profile, 1, request.prompt_tokens)
         slack_s = max(slack_s - busy_s, 0.1 * slack_s)
     if request.stall_s + idle_s < request.ttft_slo_s:
         slack_s = min(slack_s, 0.9 * (request.ttft_slo_s - request.stall_s - idle_s))

@@ -19,6 +19,8 @@ _AIM = 0.85
 """How far the pace may move from that of an idle engine towards `tpot_s`. The rest absorbs bursts of prefills."""
 _LONG_ANSWER = 3.0
 """Multiple of its forecast up to which an answer should end within `slo_s`."""
+USUAL_ANSWER = 1.5
+"""The same on a node. Real lengths have a heavy tail, and a pace that saves the longest answers makes many more begin late."""
 _BURST_TOKENS, _MAX_BURST_S, _BURST_OF_TTFT = 4.0, 1.0, 0.25
 """Prefills may run ahead by the time of this many tokens, within these limits."""
 _MAX_GROWTH = 300.0
@@ -29,6 +31,12 @@ _CORRECTED_BY = 30
 _MAX_CHANGE = 0.05
 """Of that error by one answer, whose client may have read slowly."""
 _ERROR_RANGE = -3.0, 1.5
+
+
+@jit
+def per_sequence(request: Request, tokens: float) -> float:
+    """The steps that these output tokens take: the sequences of a request run side by side."""
+    return tokens / (1 + request.extra_sequences)
 
 
 @jit
@@ -70,7 +78,8 @@ def _prompt_token_s(node: Provider, profile: EngineProfile) -> float:
 @jit
 def work_s(node: Provider, profile: EngineProfile, request: Request) -> float:
     """The engine's time that a request takes in a large batch."""
-    context = prompt_scale(node) * request.prompt_tokens + 0.5 * request.forecast_tokens
+    prompts = prompt_scale(node) * request.prompt_tokens * (1 + request.extra_samples)
+    context = per_sequence(request, prompts + 0.5 * request.forecast_tokens)
     token_s = profile.token_s + profile.sequence_s + profile.kv_read_s * context
     return request.stall_s + correction(node) * request.forecast_tokens * token_s
 
@@ -87,8 +96,9 @@ def step_s(node: Provider, engine: Engine, profile: EngineProfile, added: int, a
 def record_objectives(node: Provider, request: Request) -> None:
     """Let an own request set the pace of its tier. Those of peers do not: they could throttle the engine."""
     tier = request.tier
-    long_answer = min(_LONG_ANSWER * request.forecast_tokens, max(request.max_tokens, request.forecast_tokens))
-    speed = long_answer / max(request.deadline_s - request.arrival_s, 1e-3)
+    multiple = USUAL_ANSWER if node.ignores_outliers == 1 else _LONG_ANSWER
+    long_answer = min(multiple * request.forecast_tokens, max(request.max_tokens, request.forecast_tokens))
+    speed = per_sequence(request, long_answer) / max(request.deadline_s - request.arrival_s, 1e-3)
     node.tier_speed[tier] += (EMA_WEIGHT if node.tier_speed[tier] > 0.0 else 1.0) * (speed - node.tier_speed[tier])
     node.tier_tpot_s[tier] = request.tpot_slo_s
 
@@ -193,7 +203,7 @@ def record_answer(node: Provider, engine: Engine, profile: EngineProfile, reques
     if request.first_batch == 0 or now <= request.admitted_s:
         return
     batch, kv_tokens = 0.5 * (request.first_batch + engine.running), 0.5 * (request.first_kv_tokens + engine.kv_tokens)
-    expected_s = profile.http_overhead_s + tokens * _decode_s(node, profile, batch, kv_tokens)
+    expected_s = profile.http_overhead_s + per_sequence(request, tokens) * _decode_s(node, profile, batch, kv_tokens)
     expected_s += max(node.prefilled - request.prefilled, 0.0) * _prompt_token_s(node, profile)
     surprise = math.log((now - request.admitted_s) / expected_s)
     node.paced_answers = min(node.paced_answers + 1, _CORRECTED_BY)

@@ -123,7 +123,10 @@ class Request(EngineRequest):
     prefilled: float  # `Provider.prefilled` then
     unread_tokens: Int32  # its part of `Provider.unread_tokens`
     decoding_s: float  # measured since its prefill
-    decoded: float  # tokens in that time
+    decoded: float  # tokens of one sequence in that time
+    # only on a node; its other sizes are sums over all sequences
+    extra_sequences: Int32  # beyond the first, from `n` and from a batch of prompts
+    extra_samples: Int32  # `n` - 1: further sequences that read each prompt
 
 
 REQUEST_STATE = dtype_of(Request)
@@ -172,6 +175,7 @@ def alloc_request(w: Any, n: int, keep: int) -> int:
         w.request[r].waited = w.request[r].set_back = w.request[r].first_batch = w.request[r].key_requests = 0
         w.request[r].stall_s = 0.0
         w.request[r].bidders = 0
+        w.request[r].extra_sequences = w.request[r].extra_samples = 0
         w.request[r].session = w.request[r].shared_tokens = 0
         w.request[r].ttft_slo_s = w.request[r].tpot_slo_s = 0.0
         w.request[r].careless = HONEST

@@ -106,14 +106,22 @@ def record_progress(
     node.paced_s = now
 
 
+def _protected_length(node: Provider, answers: Sequence[Request], mean: float) -> float:
+    """The tokens that an answer must be able to get within `slo_s`, by the measured lengths of running and finished ones."""
+    if not node.ignores_outliers:
+        return max(*(request.generated for request in answers), mean, 1.0)
+    lengths = sorted(request.decoded for request in answers)
+    usual = pacing.USUAL_ANSWER * max(mean, lengths[len(lengths) // 2])
+    return max(min(lengths[-1], usual), mean, 1.0)
+
+
 def _update_lag(
     node: Provider, answers: Sequence[Request], span_s: float, tokens: float, stream_tiers: Container[int], means: Sequence[float]
 ) -> None:
     strictest_s, is_at_risk = math.inf, False
     for tier in {request.tier for request in answers}:
         members = [request for request in answers if request.tier == tier]
-        longest = max(request.generated for request in members)
-        pace_s = (node.tier_slo_s[tier] or max(node.tier_slo_s)) / max(longest, means[tier], 1.0)
+        pace_s = (node.tier_slo_s[tier] or max(node.tier_slo_s)) / _protected_length(node, members, means[tier])
         if tier in stream_tiers and node.tier_tpot_s[tier]:
             pace_s = min(pace_s, node.tier_tpot_s[tier])
         strictest_s = min(strictest_s, pace_s)
@@ -121,7 +129,7 @@ def _update_lag(
         for request in members:
             request.decoding_s += span_s
             request.decoded += tokens
-            remaining = max(_SHORT_ANSWER * request.forecast_tokens - request.decoded, 0.0)
+            remaining = max(_SHORT_ANSWER * pacing.per_sequence(request, request.forecast_tokens) - request.decoded, 0.0)
             margin_s = min((1.0 - _AIM) * pace_s * request.decoded, _MAX_MARGIN_S)
             if request.decoding_s + margin_s > pace_s * (request.decoded + _RECOVERABLE * remaining):
                 behind += 1

@@ -126,6 +126,7 @@ class FakeEngine:
             if job.index == engine_model.NONE:
                 self._coming.remove(job)
             elif abort(self._record, self._requests, job.index):
+                self.totals.generated += self._requests[job.index].generated - job.visible
                 self._release(job)
         self._settle()
 
@@ -140,6 +141,16 @@ class FakeEngine:
             kv_blocks=self.profile.kv_blocks,
             read_s=now,
         )
+
+    def generated(self) -> int:
+        """Return all output tokens up to the last `load`, including those that no client has been told of."""
+        unreported = 0
+        for job in self._jobs.values():
+            request = self._requests[job.index]
+            is_decoding = request.prefill_left == 0 and request.finish_s == math.inf
+            steps = 1 + self._record.iteration - request.joined if is_decoding else 0
+            unreported += request.generated + steps - job.visible
+        return self.totals.generated + unreported
 
     def close(self) -> None:
         """Stop the timer."""

@@ -308,7 +308,7 @@ def exposition(engine: FakeEngine, model: str, *, is_awake: bool = True) -> byte
     states = (("awake", is_awake), ("weights_offloaded", not is_awake), ("discard_all", False))
     counters = [
         ("vllm:prompt_tokens_total", totals.prompt),
-        ("vllm:generation_tokens_total", totals.generated),
+        ("vllm:generation_tokens_total", engine.generated()),
         ("vllm:num_preemptions_total", totals.preemptions),
         ("vllm:e2e_request_latency_seconds_sum", totals.latency_s),
         ("vllm:e2e_request_latency_seconds_count", totals.finished),

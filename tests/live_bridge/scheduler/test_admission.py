@@ -36,7 +36,7 @@ class Node:
         self.running, self.order, self.random = {}, itertools.count(), random.Random(0)
         self.busy = self.sampled = 0
         self.ttft_s, self.tpot_s = ttft_s, tpot_s
-        self.tell(on.LimitsConfigured(1, 0.8, 300.0, 6, False, admission=mode, needs_evidence=mode != OFF))
+        self.tell(on.LimitsConfigured(1, 0.8, 300.0, 6, False, admission=mode, needs_evidence=mode != OFF, ignores_outliers=True))
         self.tell(on.PolicyDecided(4, 1, 4))
         self.tick()
 
@@ -288,3 +288,33 @@ def test_a_chance_cluster_near_capacity_costs_no_request():
     node = Node(ttft_s=2.0, tpot_s=0.05)
     sent = node.send(2.3, 30, prompt=3000, output=600)
     assert node.play(80.0).in_time(sent) == len(sent)
+
+
+@pytest.mark.parametrize(("long_answers", "lags"), [(1, False), (10, True)])
+def test_long_answers_set_the_pace_only_where_they_are_usual(long_answers, lags):
+    scheduler = Node().scheduler
+    for index in range(10):
+        scheduler.handle(on.RequestArrived(str(index), FLEX, 100, 3000, max_tokens=16_000), 0.0)
+        record = scheduler.world.request[scheduler.slots[str(index)]]
+        record.generated = record.decoded = 12_000 if index < long_answers else 2000
+    for now in (1.0, 2.0, 3.0):
+        scheduler.handle(on.EngineProgress(0, 20.0, "9", [FLEX]), now)
+    assert (scheduler.node.lag_s > 0.0) == lags
+
+
+@pytest.mark.parametrize("is_sold", [False, True])
+@pytest.mark.parametrize(("samples", "kv_tokens"), [(4, 4000), (1, 1000)], ids=["choices", "prompts"])
+def test_sequences_count_until_the_metrics_show_that_they_have_ended(samples, kv_tokens, is_sold):
+    node = Node()
+    if is_sold:
+        node.tell(on.OfferReceived("0", "peer", FLEX, 1000, 800, 300.0, False, is_only_here=True))
+        node.tell(on.WorkReceived("0", sequences=4, samples=samples))
+    else:
+        node.tell(on.RequestArrived("0", FLEX, 1000, 800, sequences=4, samples=samples))
+    engine = node.scheduler.engine.record
+    assert (engine.running, engine.kv_tokens, engine.remaining_tokens) == (4, kv_tokens, 800)
+    node.tell(on.EngineLoad(2, 0, 0.0))
+    assert engine.running == 2
+    node.tell(on.RequestFinished("0", True, 1.0, 800))
+    assert engine.running == 0
+    assert node.scheduler.node.tier_answer_tokens[FLEX] == (0 if is_sold else 200)
