@@ -5,7 +5,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 from benchmarks.live.engines import ENVIRONMENT, NAMED, ON_CORE
@@ -42,10 +42,13 @@ def vllm(model: Path, url: str, log: Path, words: Sequence[str] = ()) -> EngineP
     return EngineProcess(argv, url, log, ENVIRONMENT)
 
 
-@contextmanager
-def serving(model: Path, log: Path, words: Sequence[str] = ()) -> Iterator[str]:
+def serving(model: Path, log: Path, words: Sequence[str] = ()) -> AbstractContextManager[str]:
     """Serve `model` under the name "m"; gives the URL."""
-    engine = vllm(model, f"http://127.0.0.1:{reserve_ports(1)[0]}", log, words)
+    return running(vllm(model, f"http://127.0.0.1:{reserve_ports(1)[0]}", log, words))
+
+
+@contextmanager
+def running(engine: EngineProcess) -> Iterator[str]:
     with asyncio.Runner() as runner:
         client = HttpClient()
         runner.run(engine.start())
