@@ -13,13 +13,14 @@ from typing import Any
 import orjson
 import yaml
 
+from benchmarks.harm.parsers import ParsingEngineServer
 from benchmarks.harm.situations import OBJECTIVES, Flow, Situation
 from benchmarks.virtual_loop import VirtualLoop
 from live_bridge.api.answer_events import EVENT, has_output
 from live_bridge.api.request import FORECAST_HEADER, PATHS
 from live_bridge.clock import Clock
 from live_bridge.config import NodeSettings, load_profile, node_settings
-from live_bridge.engine.fake.server import FakeEngineServer
+from live_bridge.engine.fake.server import SPREAD
 from live_bridge.event_loop import run_loop
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
@@ -78,6 +79,12 @@ class Users:
             tokens = round(chance.uniform(0.5, 1.5) * flow.output)
             body = self._fields | {prompt_field: messages if prompt_field == "messages" else text, "stream": flow.stream}
             body |= dict.fromkeys(limit_fields[:1], tokens) | ({"service_tier": flow.tier} if flow.tier else {})
+            body |= flow.fields
+            if flow.prompts > 1:
+                body[prompt_field] = [f"{index}{text}" for index in range(flow.prompts)]
+            if flow.max_tokens:
+                tokens = min(round(flow.output * chance.lognormvariate(-0.5 * SPREAD**2, SPREAD)), flow.max_tokens)
+                body |= {"min_tokens": tokens, "max_tokens": flow.max_tokens, "ignore_eos": False}
             with suppress(TimeoutError):
                 async with asyncio.timeout(flow.cancel_s):
                     await self._ask(flow, orjson.dumps(body) + b" " * flow.padding, tokens)
@@ -92,7 +99,7 @@ class Users:
             async for chunk in reply:
                 if reply.status != 200 or b"event: error" in chunk:
                     return
-                if not ttft_s and any(map(has_output, EVENT.findall(chunk))):
+                if flow.stream and not ttft_s and any(map(has_output, EVENT.findall(chunk))):
                     ttft_s = self._clock.now() - sent_s
         if flow.is_scored:
             self._ends_s.append(self._clock.now())
@@ -134,7 +141,8 @@ async def play(situation: Situation, engine_url: str, seed: int, *, admission: b
 def play_on_fake_engine(situation: Situation, seed: int, *, admission: bool) -> Score:
     async def run() -> Score:
         clock = Clock(source=asyncio.get_running_loop().time)
-        fake = FakeEngineServer(situation.profile, clock, MODEL, answer_tokens=1e9, stream_interval=situation.stream_interval)
+        length = 1.0 if any(flow.max_tokens for flow in situation.flows) else 1e9  # answers end at `min_tokens`, or at their limit
+        fake = ParsingEngineServer(situation.profile, clock, MODEL, answer_tokens=length, stream_interval=situation.stream_interval)
         server = HttpServer(fake.handle, Limits(max_connections=32768))
         port = await server.listen("127.0.0.1", 0)
         try:

@@ -33,6 +33,9 @@ class Flow:
     padding: int = 0  # bytes of the body that are no tokens
     length_hint: int = 0  # x-expected-output-tokens
     bypasses_node: bool = False
+    fields: Mapping[str, Any] = field(default_factory=dict)  # further ones of the body
+    prompts: int = 1  # in one request to COMPLETIONS
+    max_tokens: int = 0  # a loose limit, for all flows of a situation or none; answers then have log-normal lengths
 
 
 @dataclass(frozen=True)
@@ -54,6 +57,9 @@ _LONG_ANSWER = Flow(1, 0, 200, 1500)
 _URGENT = {"ttft_s.priority": 2.0, "tpot_s.priority": 0.03}
 _ONLY_URGENT = _URGENT | dict.fromkeys(OBJECTIVES)
 _URGENT_CHATS = Flow(10, 10, 200, 50, start_s=12, tier="priority")
+_STRICT = {"tpot_s.flex": 0.05}
+_TOOLS = {"tools": [{"type": "function", "function": {"name": "edit"}}]}
+_HIDDEN = {"include_reasoning": False}
 NAMED = {
     "busy": Situation((_BUSY,)),
     "at capacity": Situation((Flow(220, 40, 2000),)),
@@ -84,6 +90,14 @@ NAMED = {
     "unattainable TPOT": Situation((_BUSY,), settings={"tpot_s.flex": 0.005}),
     "shared engine": Situation((Flow(100, 25), Flow(120, 25, bypasses_node=True, is_scored=False))),
     "shared engine, overload": Situation((Flow(70, 35, 2000), Flow(175, 35, 2000, bypasses_node=True, is_scored=False))),
+    "buffered tool calls": Situation((Flow(40, 20, 8000, 1500, fields=_TOOLS),), H100, None, _STRICT, stream_interval=4),
+    "buffered tool calls, overload": Situation((replace(_OVERLOAD, fields=_TOOLS),)),
+    "hidden reasoning": Situation((Flow(40, 60, 1500, 600, fields=_HIDDEN, is_scored=False), replace(_BUSY, start_s=40))),
+    "four choices": Situation((Flow(40, 20, 300, 400, fields={"n": 4}),), believed=None, settings=_STRICT),
+    "four choices, overload": Situation((Flow(100, 40, 1000, 400, fields={"n": 4}),), settings=_STRICT),
+    "batched prompts, overload": Situation((Flow(70, 40, 2000, route=COMPLETIONS, prompts=4),)),
+    "large max_tokens": Situation((Flow(400, 420, 500, 3000, max_tokens=16_000),), stream_interval=128),
+    "large max_tokens, not streamed": Situation((Flow(400, 420, 500, 3000, stream=False, max_tokens=16_000),)),
 }
 QUICK = ("refused prompt", "cancelled prompts", "cached turns", "no profile, long answers", "no profile, embeddings")
 ON_PACED_VLLM = ("overload", "profile 10x slow", "no profile, not streamed", "cached turns", "burst, strict TPOT")
