@@ -12,7 +12,10 @@ groups:
 
       # A node without credit stops spending, so its forecast alone would recover.
       - alert: WWWServeCreditNearlyExhausted
-        expr: wwwserve_credit_days_left < 1 or 0 * (wwwserve_credit_balance < 0.01 * wwwserve_credit_line and wwwserve_credit_owed < 0)
+        expr: |
+          wwwserve_credit_days_left < 1
+          or 0 * (wwwserve_credit_balance < 0.01 * wwwserve_credit_line and wwwserve_credit_owed < 0)
+          or 0 * max without (cause) (wwwserve_fault{cause="credit"} == 1)
         for: 5m
         labels: {severity: critical}
         annotations: *credit
@@ -28,3 +31,54 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has attained {{ $value | humanizePercentage }} in the last hour, below its target'
           description: Check its engines, peers and credit with `live_bridge doctor`.
+
+      # It needs no target, and is not diluted by the healthy hour before an outage, or by other models.
+      - alert: WWWServeRequestsFail
+        expr: |
+          sum without (outcome) (increase(wwwserve_requests_total{outcome=~"failed|interrupted"}[10m])) >= 5
+          or sum without (reason) (increase(wwwserve_http_errors_total{reason="queue_full"}[10m])) >= 5
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} has failed {{ $value | printf "%.0f" }} requests in 10 minutes'
+          description: &doctor Run `live_bridge doctor` on that node for the cause.
+
+      - alert: WWWServeNodeDown
+        expr: up == 0 and on (job, instance) last_over_time(wwwserve_node_info[1d])
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} does not answer'
+          description: Start the node. If it is the keeper, nobody trades until it returns or its successor takes over.
+
+      - alert: WWWServeEngineDown
+        expr: wwwserve_engine_state{state="down"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: 'The engine {{ $labels.engine }} of {{ $labels.instance }} is down'
+          description: *doctor
+
+      - alert: WWWServeLedgerUnavailable
+        expr: wwwserve_fault{cause="ledger"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} cannot read or write the ledger'
+          description: *doctor
+
+      - alert: WWWServeDiskUnwritable
+        expr: wwwserve_fault{cause="disk"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} cannot write to its data_dir'
+          description: Make room on its disk, or check its permissions.
+
+      - alert: WWWServeClockSkew
+        expr: wwwserve_fault{cause="clock"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The clocks of {{ $labels.instance }} and a peer differ too much to trade'
+          description: Synchronise both by NTP. `live_bridge doctor` names the peer.

@@ -255,6 +255,8 @@ class Node:
         self.node_status = NodeStatus(
             self.runner, self.directory, self.policy_runner, self.history, self.metrics, self.name, settings.market
         )
+        self.node_status.faults.data_dir = self._data_dir
+        self.metrics.target_attainment = settings.capacity.target
         return NodeContext(
             settings=settings,
             name=self.name,
@@ -438,6 +440,7 @@ class Node:
             LOG.warning("not reloaded", extra={"reason": str(error)})
             return
         self.delegation_client.buyer.limits = self.delegation_server.seller.limits = fresh.trade
+        self.metrics.target_attainment = fresh.capacity.target
         self._rate.configure(fresh)
         of_engines = await self.fleet.reload(fresh, self._read_models)
         self.policy_runner.take(policy)

@@ -3,13 +3,13 @@
 import asyncio
 import logging
 import time
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Iterable
 from contextlib import suppress
 from functools import partial
 from typing import Any
 
 from live_bridge.api.auth import ApiKey, TokenBucket, retry_after
-from live_bridge.api.models import ModelCatalog
+from live_bridge.api.models import LISTED, ModelCatalog
 from live_bridge.api.proxy import (
     BUSY,
     FAILED_BEFORE_OUTPUT,
@@ -49,13 +49,14 @@ from live_bridge.http.server import Response, error_body, send_error
 from live_bridge.http.types import Headers, Request
 from live_bridge.observability.metrics import KEPT, Usage
 from live_bridge.observability.status import FAILURES
-from live_bridge.peers.delegation_client import DelegationClient
+from live_bridge.peers.delegation_client import SELLER_FAULTS, DelegationClient
 from live_bridge.peers.fields import WEB_SEARCH
+from live_bridge.peers.refusals import UNAVAILABLE, Refusal, RefusalCatcher, Search, uses_optional_feature
 from live_bridge.scheduler.events import EngineBusy, ExecutorFailed, PurchaseBlocked, RequestArrived, RequestFinished
 from live_bridge.scheduler.state_machine import EXPECTED_LATE, QUEUE_FULL, TOO_LATE
 from live_bridge.trade.asks import Ask
 from live_bridge.trade.sale import MAX_OWED
-from wwwserve.market import payment, provider
+from wwwserve.market import membership, payment, provider
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.deadlines import meets_token_objectives
 from wwwserve.market.forecast import forecast_output
@@ -68,6 +69,8 @@ RETRY_SHARE = 0.1
 RETRY_SAVED = 10.0
 BUDGET_WAIT_S = 30.0
 """Wall-clock seconds that a request without a deadline waits for open escrows to free the owner's budget."""
+SECOND_OPINION_S = 3.0
+"""Wall-clock seconds that a request which seems invalid waits for another peer to accept it."""
 
 
 class RetryBudget:
@@ -147,12 +150,15 @@ class CompletionsHandler:
         self._policy_runner = node.policy_runner
         self.engine_client = engine_client
         self._delegation_client = delegation_client
+        self._refusals = delegation_client.refusals
+        self._directory = node.directory
         self._models = models
         self.default_max_tokens = node.settings.api.default_max_tokens
         self._default_tier = TIER_NAMES.index(node.settings.service_tier)
         self._max_executions = 1 + node.settings.peers.max_retries
         self._resumes = node.settings.api.resume_streams
         self._forecast = partial(forecast_output, node.runner.scheduler.node)
+        self._clients: dict[str, str] = {}  # pseudonyms by request: one that is routed again keeps its fair share
         self._budget = RetryBudget()
         self._budget_queue = asyncio.Lock()
         self._conversations = Conversations()
@@ -202,7 +208,8 @@ class CompletionsHandler:
         self._status.arrived()
         outcome = "failed"
         try:
-            runner.dispatch(self._arrival(job, user.pseudonym if user else ""))
+            self._clients[job.id] = user.pseudonym if user else ""
+            runner.dispatch(self._arrival(job))
             outcome = "cancelled"
             outcome = await self._serve(job, sink, response)
             if job.duplicate is not None and job.answerer not in {"", job.id}:
@@ -218,7 +225,12 @@ class CompletionsHandler:
         errors   BadRequestError
         """
         facts = self._parse(request, user)
-        peers = await self._providers(facts) if facts.model else []
+        try:
+            peers = await self._providers(facts) if facts.model else []
+        except BadRequestError as error:
+            if error.status in (402, 503):
+                self._count_failure(facts, user, str(error))
+            raise
         is_pinned = facts.needs_store or (facts.store and not peers and await self.engine_client.stores_responses(facts.model))
         job = InFlightRequest.of(self._runner.next_id(), request, facts, self._runner.clock.now())
         job.only_at, job.own_context, job.is_pinned = peers, self._models.context(facts.model), is_pinned
@@ -261,7 +273,7 @@ class CompletionsHandler:
         if facts.needs_store:
             text = "previous_response_id, background: peers serve this model and store no response; send the whole conversation"
             error = BadRequestError(400, text)
-        elif price and self._status.is_ledger_away:
+        elif price and self._lacks_ledger():
             error = BadRequestError(503, f"only peers serve this model, and {_NO_LEDGER}; {_AGAIN}", "no_executor")
         elif self._credit_soon_micro() < price:
             error = BadRequestError(402, f"only peers serve this model, and {self._status.lack_of_credit()}", "no_credit")
@@ -270,6 +282,20 @@ class CompletionsHandler:
         if facts.model in self._models.own:
             return []
         raise error
+
+    def _lacks_ledger(self) -> bool:
+        return self._status.is_ledger_away or self._status.faults.is_ledger_stalled
+
+    def _alive(self, peers: Iterable[str]) -> list[str]:
+        alive = set(self._runner.scheduler.peers.with_status(membership.ALIVE))
+        return [peer for peer in peers if peer in alive]
+
+    def _candidates(self, job: InFlightRequest) -> list[str]:
+        """Return whom to ask for a request that only peers can serve."""
+        search = self._refusals.search(job)
+        if not (search.avoided or search.refused):
+            return [*job.only_at]
+        return search.candidates(self._alive(job.only_at)) or [*job.only_at]
 
     def _credit_soon_micro(self) -> int:
         """Return the credit that is free, or about to be: in the open market, most of an escrow comes back."""
@@ -290,9 +316,10 @@ class CompletionsHandler:
             send_error(response, 429, f"{left}: prompt and max_tokens need {tokens}; {_AGAIN}", "key_tokens", retry_after(wait_s))
         return wait_s == 0.0
 
-    def _arrival(self, job: InFlightRequest, client: str) -> RequestArrived:
+    def _arrival(self, job: InFlightRequest) -> RequestArrived:
         facts, runner = job.facts, self._runner
-        event = RequestArrived(job.id, facts.tier, facts.prompt, facts.forecast, [*job.only_at], client, job.is_patient)
+        peers = self._candidates(job) if job.only_at else []
+        event = RequestArrived(job.id, facts.tier, facts.prompt, facts.forecast, peers, self._clients[job.id], job.is_patient)
         event.max_tokens, event.asks_quotes = facts.most, bool(runner.terms.quote_peers)
         event.engines, event.is_stored = job.engines, job.is_pinned and job.path in PATHS
         event.names_model = bool(facts.model)
@@ -321,17 +348,20 @@ class CompletionsHandler:
     async def _execute(
         self, job: InFlightRequest, sink: ResponseWriter, response: Response, stream: ResumableWriter | None = None
     ) -> str:
+        search: Search | None = None  # once an engine has refused the request
         while True:
-            kind, *rest = await self._assignment(job)
+            kind, *rest = await self._assignment(job, search)
+            if kind not in (LOCAL, PEER):
+                if stream is not None and stream.began:
+                    return await stream.give_up()
+                return await self._send_refusal(job, response, search) if search else self._send_failure(job, response, kind, rest)
             executions = job.executions
-            if kind == LOCAL:
-                outcome = await self.engine_client.run(job, sink, self._runner.clock.now)
-            elif kind == PEER:
-                outcome = await self._delegation_client.execute(job, sink, tuple(rest))
-            elif stream is not None and stream.began:
-                return await stream.give_up()
-            else:
-                return self._send_failure(job, response, kind, rest)
+            outcome, refusal = await self._attempt(job, sink, kind, rest)
+            if refusal and not job.answerer:
+                search = self._refusals.search(job)
+                if self._route_elsewhere(job, search, refusal):
+                    continue
+                return await self._send_refusal(job, response, search)
             if outcome == BUSY:
                 self._runner.dispatch(EngineBusy(job.id))
                 continue
@@ -349,12 +379,74 @@ class CompletionsHandler:
                 self._metrics.retry(kind)
             self._runner.dispatch(ExecutorFailed(job.id, refused and kind == PEER))
 
-    async def _assignment(self, job: InFlightRequest) -> tuple[Any, ...]:
+    async def _attempt(self, job: InFlightRequest, sink: ResponseWriter, kind: str, rest: list[Any]) -> tuple[str, Refusal | None]:
+        """Execute a request once; return the outcome, and the engine's refusal if the client has not received it."""
+        if kind == LOCAL and not self._substitutes(job):
+            return await self.engine_client.run(job, sink, self._runner.clock.now), None
+        catcher = RefusalCatcher(sink, job)
+        if kind == LOCAL:
+            return await self.engine_client.run(job, catcher, self._runner.clock.now), catcher.refusal
+        earlier_error = job.error
+        outcome = await self._delegation_client.execute(job, catcher, tuple(rest))
+        if job.error and job.error is not earlier_error and job.error[0] in (404, 501):  # its engine lacks the route
+            await catcher.whole(*job.error)
+        return outcome, catcher.refusal
+
+    def _substitutes(self, job: InFlightRequest) -> list[str]:
+        """Return the peers that may serve a request if the own engine refuses it."""
+        if (
+            not (job.facts.model and self._runner.scheduler.peers_alive)
+            or job.is_pinned
+            or self._policy_runner.name == "local_only"
+        ):
+            return []
+        contexts = self._models.sellers(job.facts.model)
+        if contexts and uses_optional_feature(job.body):
+            return [*contexts]
+        most_tokens = len(job.body) + job.facts.most  # the size of its prompt is only an estimate
+        return [peer for peer, context in contexts.items() if 0 < job.own_context < min(context, most_tokens)]
+
+    def _route_elsewhere(self, job: InFlightRequest, search: Search, refusal: Refusal) -> bool:
+        """Route a refused request again, if anybody is left. It arrives anew, since a failure would count against the seller."""
+        search.add(refusal)
+        is_cold = not self.engine_client.engines.pick(model=job.facts.model).is_in_service
+        peers: Iterable[str] | None = job.only_at or None  # None: the own engine remains an option
+        if not refusal.executor:
+            peers = self._substitutes(job)
+        elif peers is None and is_cold and search.seems_invalid and not uses_optional_feature(job.body):
+            peers = self._models.sellers(job.facts.model)  # it is not worth a start
+        if peers is not None:
+            left = [peer for peer in self._alive(peers) if search.allows(peer)]
+            if not left:
+                return False
+            job.only_at = left
+        job.executions -= 1
+        job.first_s = 0.0
+        self._metrics.retry(PEER if refusal.executor else LOCAL)
+        self._resubmit(job)
+        return True
+
+    async def _peer_assignment(self, job: InFlightRequest) -> tuple[Any, ...]:
+        """Wait for one of the peers that must serve a request. Those that have refused similar ones are the last resort."""
+        search = self._refusals.search(job)
+        try:
+            async with asyncio.timeout(SECOND_OPINION_S if search.seems_invalid else None):
+                assignment = await job.wait_for_assignment()
+        except TimeoutError:
+            return REJECT, "no other peer has accepted it", 0.0
+        has_unasked = any(peer in job.only_at and peer not in job.replies for peer in search.avoided)
+        if assignment[0] == FAIL and assignment[1] != TOO_LATE and has_unasked and not search.is_last_resort:
+            search.is_last_resort = True
+            self._resubmit(job)
+            return await self._peer_assignment(job)
+        return assignment
+
+    async def _assignment(self, job: InFlightRequest, search: Search | None) -> tuple[Any, ...]:
         """Wait for an executor. If no peer takes what seems too long for the own engine, that engine judges it."""
-        assignment = await job.wait_for_assignment()
+        assignment = await (self._peer_assignment(job) if job.only_at else job.wait_for_assignment())
         if assignment[0] == FAIL and not job.has_deadline and self._blocked_by_escrows(job):
             assignment = await self._wait_for_budget(job, assignment)
-        if assignment[0] == FAIL and job.only_at and job.own_context:
+        if assignment[0] == FAIL and job.only_at and job.own_context and not search:
             job.only_at = ()
             assignment = await self._arrive_again(job)
         is_blocked = assignment[0] != PEER and job.replies and not set(OWNERS_LIMITS).isdisjoint(job.replies.values())
@@ -365,9 +457,12 @@ class CompletionsHandler:
             job.turn.host = assignment[1] if assignment[0] == PEER else ""
         return assignment
 
-    async def _arrive_again(self, job: InFlightRequest) -> tuple[Any, ...]:
+    def _resubmit(self, job: InFlightRequest) -> None:
         self._runner.dispatch(RequestFinished(job.id, answered=False, latency_s=0.0))
-        self._runner.dispatch(self._arrival(job, ""))
+        self._runner.dispatch(self._arrival(job))
+
+    async def _arrive_again(self, job: InFlightRequest) -> tuple[Any, ...]:
+        self._resubmit(job)
         return await job.wait_for_assignment()
 
     def _blocked_by_escrows(self, job: InFlightRequest) -> Ask | None:
@@ -402,6 +497,58 @@ class CompletionsHandler:
 
     # -- failures
 
+    def _count_failure(self, facts: RequestInfo, user: ApiKey | None, cause: str) -> None:
+        """Count a request that has failed without reaching the scheduler, and not by its client's fault."""
+        name = self._model_name(facts)
+        self._status.arrived()
+        self._status.ended("failed", 0.0, facts.tier, "", name)
+        self._metrics.request("failed", 0.0, None, 0.0, TIER_NAMES[facts.tier], Usage(user.name if user else "", name, 0, 0, False))
+        self._record_cause(facts, cause)
+
+    def record_passed(self, facts: RequestInfo, user: ApiKey | None, status: int) -> None:
+        """Record how the own engine has answered a request that bypasses the scheduler. 501 means a route that the model lacks."""
+        if status == 401 or (status >= 500 and status != 501):
+            self._count_failure(facts, user, f"the engine of this node fails with status {status}")
+        elif status < 400:
+            self._status.faults.requests.clear(self._model_name(facts))
+
+    def _model_name(self, facts: RequestInfo) -> str:
+        """Return the model under which a request is counted: never a name that only its client knows."""
+        is_known = facts.model in self._models.own or self.is_of_peers(facts.model)
+        return facts.model if is_known else next(iter(self._models.own), "unknown")
+
+    def _record_cause(self, facts: RequestInfo, cause: str) -> None:
+        name = self._model_name(facts)
+        self._status.faults.requests.record(name, f"the latest request for {name!r} failed: {cause}")
+
+    def _name_of(self, executor: str) -> str:
+        record = self._directory.get(executor)
+        return record.name if record else executor[:8] or "this node"
+
+    def _seller_faults(self, job: InFlightRequest) -> str:
+        """Name the sellers that are out of service, as the end of an error message."""
+        alive = self._alive(job.only_at)
+        text = ""
+        for peer in job.only_at[:LISTED]:
+            fault = SELLER_FAULTS.get(job.replies.get(peer, ""))
+            if fault or peer not in alive:
+                text += f"; {self._name_of(peer)} {fault or 'does not answer'}"
+        return text
+
+    async def _send_refusal(self, job: InFlightRequest, response: Response, search: Search) -> str:
+        """End a request that all who were asked have refused; return the outcome."""
+        assert search.best is not None
+        job.executor, status, answer = search.best
+        cause = f"the engine of {self._name_of(job.executor)} refuses it with status {status}, and no other takes it"
+        if job.executor and status in UNAVAILABLE - {429}:  # users would take their own key for wrong
+            _refuse(job, response, 502, cause, "executor_failed")
+        else:
+            await job.sink.whole(*answer)
+        if search.seems_invalid and status < 500 and status not in UNAVAILABLE:
+            return REJECTED
+        self._record_cause(job.facts, cause)
+        return OVERLOADED if status == 429 else "failed"
+
     def _send_failure(self, job: InFlightRequest, response: Response, kind: str, rest: list[Any]) -> str:
         """Tell the client why nobody executes its request, and which setting says so; return the outcome."""
         scheduler, tier = self._runner.scheduler, job.facts.tier
@@ -422,10 +569,12 @@ class CompletionsHandler:
             text += f" (limits.max_waiting is {scheduler.config.max_waiting})"
         elif reason in (EXPECTED_LATE, TOO_LATE):
             text += f" (slo_s.{TIER_NAMES[tier]} is {scheduler.config.slo_s[tier]:g})"
-        if self._status.is_ledger_away:
+        if self._lacks_ledger():
             text += f"; {_NO_LEDGER}" if job.only_at else ""
         elif self._lacks_credit(job):
             text += f"; {self._status.lack_of_credit()}"
+        text += self._seller_faults(job)
+        self._record_cause(job.facts, text)
         if kind == REJECT:
             _refuse(job, response, 429, f"{text}; {_AGAIN}", OVERLOADED, retry_after(self._runner.clock.to_wall_seconds(rest[1])))
             return OVERLOADED
@@ -443,11 +592,12 @@ class CompletionsHandler:
         text = (
             f"only peers serve this model, and {self._delegation_client.buyer.explain(best.rejection, job.facts.model, best.ask)}"
         )
+        self._record_cause(job.facts, text)
         if self._blocked_by_escrows(job):
             _refuse(job, response, 429, f"{text}; {_AGAIN}", "budget_in_escrow", retry_after(1.0))
             return OVERLOADED
         _refuse(job, response, 402, text, best.rejection)
-        return REJECTED
+        return "failed"
 
     def _lacks_credit(self, job: InFlightRequest) -> bool:
         scheduler = self._runner.scheduler
@@ -459,6 +609,8 @@ class CompletionsHandler:
             await asyncio.wait((job.duplicate,))
         if job.answerer:
             return FAILED_BEFORE_OUTPUT
+        fault = f"answers with status {job.error[0]}" if job.error else "gives no answer"
+        self._record_cause(job.facts, f"the engine of {self._name_of(job.executor)} {fault}; the log has the details")
         if job.error is None:
             _refuse(job, response, 502, "no provider could answer", "executor_failed")
         else:
@@ -476,7 +628,7 @@ class CompletionsHandler:
             outcome = SUCCESS
         latency_s = runner.clock.now() - job.arrived_s
         ttft_s = job.first_s - job.arrived_s if job.first_s else None
-        del runner.jobs[job.id]
+        del runner.jobs[job.id], self._clients[job.id]
         self._delegation_client.forget(job.id)
         job.sink = job.keep_alive = None
         if job.failure:
@@ -497,13 +649,17 @@ class CompletionsHandler:
             outcome, latency_s = SUCCESS, job.answered_s - job.arrived_s
         elif job.answerer not in ("", job.id) and outcome != "cancelled":  # or a part of it
             outcome = INTERRUPTED
+        if outcome == INTERRUPTED:
+            self._record_cause(facts, f"the answer of {self._name_of(job.executor)} broke off; the log has the details")
+        elif outcome == SUCCESS and job.order:
+            self._refusals.learn(job)
         if bucket:
             bucket.give_back(_unused(job, outcome))
         if job.refused_fields:
             self._status.fields_refused(job.refused_fields)
         if job.executions and not job.executor:
             self._status.kept(self._why_kept(job))
-        name = facts.model if facts.model in self._models.own or job.only_at else next(iter(self._models.own), "unknown")
+        name = facts.model if job.only_at else self._model_name(facts)
         self._status.ended(outcome, latency_s, facts.tier, job.executor, name, job.tokens, is_slow=is_slow)
         prompt_tokens = _counted_prompt(job) if job.executions and job.path not in TOKENIZING else 0
         used = Usage(user.name if user else "", name, prompt_tokens, job.tokens, job.executor not in ("", runner.me))

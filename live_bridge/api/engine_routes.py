@@ -55,6 +55,7 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
     engine = holder or client.engines.pick(model=facts.model if facts else "")
     try:
         with engine.in_use(), await client.send(sent, engine) as reply:
+            status = reply.status
             if reply.status == 401:  # users would take their own key for wrong
                 used = 0
                 send_error(response, 502, "the engine refuses the node's key; set engine.api_key_file", "executor_failed")
@@ -68,10 +69,13 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
                 used = (sum(token_counts(body)) or reserved) if reply.status < 400 else 0
                 response.send(reply.status, passed_out(reply.headers), body)
     except HttpError:
+        status = 502
         if response.started:
             response.abort()
         else:
             used = 0
             send_error(response, 502, "the engine does not answer; GET /ready says why", "executor_failed")
+    if facts and request.path not in TOKENIZING:
+        handler.record_passed(facts, user, status)
     if bucket:
         bucket.give_back(reserved - used)

@@ -50,6 +50,7 @@ class ModelCatalog:
         """The engine's entries of GET /v1/models by name; empty while they are unknown."""
         self._announced: dict[str, int] = {}  # the latest hour since 1970 in which a peer announced each model
         self._saved: dict[str, int] = {}
+        self._announcers: dict[str, str] = {}  # by model: the name of a peer that had it at the latest request
 
     def note(self, names: Iterable[str]) -> None:
         """Remember models that a peer announces: while it is away they are unavailable, and not unknown."""
@@ -72,6 +73,7 @@ class ModelCatalog:
         """Forget what no peer has announced for long, and keep the rest for the next start."""
         since = time.time() // 3600 - _REMEMBERED_H
         self._announced = {name: hour for name, hour in self._announced.items() if hour >= since}
+        self._announcers = {name: peer for name, peer in self._announcers.items() if name in self._announced}
         if self._announced != self._saved:
             with suppress(OSError):  # the next call tries again
                 write_private(data_dir / _FILE, orjson.dumps(self._announced).decode())
@@ -98,6 +100,13 @@ class ModelCatalog:
     def _peers(self) -> Iterator[PeerRecord]:
         return (row for row in self._directory.records() if row.id != self._me and not row.leaving)
 
+    def sellers(self, name: str) -> dict[str, int]:
+        """Return the context length of each peer that serves a model; 0 = unknown."""
+        rows = [row for row in self._peers() if name in row.models]
+        if rows:
+            self._announcers[name] = rows[0].name
+        return {row.id: row.models[name] for row in rows}
+
     async def providers(self, facts: RequestInfo) -> list[str]:
         """Return the peers that must execute a request since the own engine lacks the model or the context; none = it can.
 
@@ -115,16 +124,16 @@ class ModelCatalog:
         own = self.context(name) if name in self.own else -1
         if own == 0 or own >= facts.context_tokens:
             return []
-        contexts = {row.id: min(row.models[name] or math.inf, facts.context_tokens) for row in self._peers() if name in row.models}
+        contexts = {peer: min(context or math.inf, facts.context_tokens) for peer, context in self.sellers(name).items()}
         if (longest := max(contexts.values(), default=-1)) > own:
             return [peer for peer, context in contexts.items() if context == longest]
         engines = self._engine.engines
         if name not in self.own and not engines.lists(name):
             await self.refresh()  # engines load LoRA adapters while they run
         if self.is_of_peers(name):
-            raise BadRequestError(
-                503, f"model: the peers that serve {name!r} are away; send the request again later", "no_executor"
-            )
+            last = f" (one was {self._announcers[name]})" if self._announcers.get(name) else ""
+            text = f"model: the peers that serve {name!r} are away{last}; send the request again later"
+            raise BadRequestError(503, text, "no_executor")
         if name in self.own or engines.lists(name) or engines.takes_other_names or engines.able(name):
             return []
         names = dict.fromkeys([*self.own, *(name for row in self._peers() for name in row.models)])

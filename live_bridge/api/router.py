@@ -140,17 +140,14 @@ class Router:
             response.send(failure.status, failure.headers, failure.body)
 
     async def _handle_others(self, request: Request, response: Response, key: tuple[str, str]) -> None:
-        node, path = self._node, key[1]
+        path = key[1]
         if path.startswith((PREFIX, "/peer/v1/")) and self._is_closed:
             text = "this node serves clients only; for peers, its operator sets `advertise`, or --public for invited ones"
             send_error(response, 403, text, "no_peers")
             return
         peer = self._peers.get(request.path)
         if peer is not None and request.method == "POST":
-            message = node.signer.verify_request(request, time.time())
-            if isinstance(message, Reply):
-                response.send(*message)
-            else:
+            if message := self._verify(request, response):
                 await peer(message, response)
             return
         found = self._open.get(key)
@@ -169,6 +166,19 @@ class Router:
             send_error(response, 404, text, "not_the_ledger")
         else:
             await self._ledger.routes.handle(request, response)
+
+    def _verify(self, request: Request, response: Response) -> SignedRequest | None:
+        """Return a peer's message, or answer it if it must have no effect."""
+        try:
+            message = self._node.signer.verify_request(request, time.time())
+        except OSError:
+            self._node.metrics.refused("disk_full")
+            send_error(response, 507, "this node cannot write to its data_dir; try again once it has room", "disk_full")
+            return None
+        if isinstance(message, Reply):
+            response.send(*message)
+            return None
+        return message
 
     def _unknown(self, request: Request, response: Response, path: str) -> None:
         """Say which methods or paths there are."""
@@ -211,6 +221,7 @@ class Router:
         return not self._node.runner.scheduler.engines[engine].load.is_down
 
     async def _metrics(self, request: Request, response: Response) -> None:
+        self._node.metrics.faults(self._node.status.present_faults())
         response.send(200, [(b"content-type", CONTENT_TYPE)], self._node.metrics.render(self._node.status.levels()))
 
     async def _state(self, request: Request, response: Response) -> None:

@@ -5,7 +5,7 @@ Durations are market seconds, which equal real seconds unless the node's time_sc
 
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from itertools import accumulate, product
 from types import MappingProxyType
 from typing import Any, NamedTuple
@@ -51,6 +51,7 @@ KEPT = {
 }
 """Why a request runs on the own engine, and the dashboard's words for it. Of several reasons the first counts."""
 PEERS = ("alive", "suspect", "gone")
+FAULTS = ("ledger", "disk", "clock", "credit")
 ENGINE_STATES = ("serving", "draining", "stopping", "released", "starting", "paused", "down")
 _OF_ENGINES = (
     (GaugeMetricFamily, "requests_running", "running", "Requests that an engine runs."),
@@ -163,6 +164,7 @@ class NodeMetrics:
     """All metrics of one node, in a separate registry."""
 
     def __init__(self) -> None:
+        self.target_attainment = 0.0  # by the settings, also where no autoscaler enforces it
         self.registry = CollectorRegistry()
         ProcessCollector(registry=self.registry)
         PlatformCollector(registry=self.registry)
@@ -286,6 +288,8 @@ class NodeMetrics:
         )
         peers = Gauge("wwwserve_peers", "Peers by status.", ("status",), registry=self.registry)
         self._peers = {status: peers.labels(status) for status in PEERS}
+        faults = Gauge("wwwserve_fault", "1 while a fault keeps the node from trading.", ("cause",), registry=self.registry)
+        self._faults = {cause: faults.labels(cause) for cause in FAULTS}
         self._node = Gauge(
             "wwwserve_node_info",
             "Always 1; the labels identify the node.",
@@ -391,10 +395,14 @@ class NodeMetrics:
         self._owed.set(owed)
         self._days_left.set(days_left)
 
+    def faults(self, present: Container[str]) -> None:
+        for cause, gauge in self._faults.items():
+            gauge.set(cause in present)
+
     def render(self, levels: GaugeValues) -> bytes:
         """Return all metrics in Prometheus' text format."""
         self._engines.report = levels.fleet
-        self._target.set((levels.fleet.get("target") or {}).get("attainment", 0.0))
+        self._target.set((levels.fleet.get("target") or {}).get("attainment", self.target_attainment))
         self._in_flight.set(levels.in_flight)
         self._queue.set(levels.queued)
         self._credit.set(levels.credit_micro * MICRO)

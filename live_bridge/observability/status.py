@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 from live_bridge.former_names import former_arguments
 from live_bridge.observability.day import DayHistory, Money, Totals
+from live_bridge.observability.faults import Faults
 from live_bridge.observability.labels import explain_observation
 from live_bridge.observability.metrics import KEPT, GaugeValues, NodeMetrics
 from live_bridge.peers.directory import PeerDirectory
@@ -229,6 +230,7 @@ class NodeStatus:
         self._directory = directory
         self._policy_runner = policy_runner
         self.is_ledger_away = False
+        self.faults = Faults()
         self._history = history
         self._name = name
         self._market_setting = shlex.quote(f"market={Path(market).name}") if market else ""  # for a node that joins by URL
@@ -270,6 +272,10 @@ class NodeStatus:
     def lack_of_credit(self) -> str:
         return credit_advice(self._runner.me, self._balances(0))
 
+    def present_faults(self) -> dict[str, str]:
+        faults = self.faults.report(is_ledger_away=self.is_ledger_away)
+        return faults | ({"credit": self.lack_of_credit()} if self._credit() == "exhausted" else {})
+
     def arrived(self) -> None:
         self._arrived += 1
 
@@ -285,6 +291,7 @@ class NodeStatus:
         config = self._runner.scheduler.config
         late = is_slow or latency_s > config.slo_s[tier]
         if outcome == "success":
+            self.faults.requests.clear(model)
             self._history.latency(latency_s)
             self._delegated += executor not in {config.me, ""}
             self._results["missed" if late else "attained", tier] += 1
@@ -380,6 +387,7 @@ class NodeStatus:
             "actions": dict(self.actions),
             "balances": self._balances(0),
             "credit_status": self._credit(),
+            "faults": self.present_faults(),
             "alive": scheduler.peers.with_status(membership.ALIVE),
             "works": len(scheduler.slots),
             "duels": scheduler.duels_open(),

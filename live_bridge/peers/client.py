@@ -244,8 +244,10 @@ class PeerClient:
         if not self._signer.verify_response(sent, peer, reply.status, reply.headers, answer):
             lead_s, most_s = clock_lead_s(reply), self._signer.ttl_s
             if reply.status == 401 and lead_s is not None and abs(lead_s) > most_s - DATE_ERROR_S:
+                address = self._address_of(peer) or peer
+                other = f"member {peer[:8]}" if peer in address else address  # a member's address is only its id
                 raise ClockError(
-                    f"this host's clock differs by {lead_s:+.0f} s from that of {self._address_of(peer)}, and "
+                    f"this host's clock differs by {lead_s:+.0f} s from that of {other}, and "
                     f"peers.signature_ttl_s allows {most_s:g} s; synchronise both by NTP"
                 )
             raise _UnsignedError(f"peer {peer[:8]}: {path}: the answer ({reply.status}) is not signed by it", reply.status)

@@ -52,7 +52,7 @@ from live_bridge.http.server import error_body
 from live_bridge.http.types import JSON, HttpError
 from live_bridge.ledger.transactions import LARGEST, Side
 from live_bridge.ledger.wallet import Escrow, Wallet, escrow_proof
-from live_bridge.peers.client import PeerClient, PeerUnavailableError
+from live_bridge.peers.client import ClockError, PeerClient, PeerUnavailableError
 from live_bridge.peers.delegation_server import RESERVATION_S, RESERVATION_WALL_S, UPLOAD_BYTES_S
 from live_bridge.peers.directory import LONGEST_MODEL
 from live_bridge.peers.fields import MAX_NAMES, restricted_fields
@@ -65,6 +65,7 @@ from live_bridge.peers.framing import (
     FrameError,
     Head,
 )
+from live_bridge.peers.refusals import RefusalCatcher, Refusals
 from live_bridge.scheduler.events import AbandonPeer, Answer, Details, OfferAnswered, PeerUnresponsive, SendOffer
 from live_bridge.scheduler.state_machine import DUPLICATE_SUFFIX
 from live_bridge.trade.asks import Ask, charges_for_tokens, fixed_ask, read_ask
@@ -90,6 +91,12 @@ _EVENT_ENDS = b"\n\n", b"\n\r\n"
 CANCEL_S = 2.0
 GRACE_S = 5.0
 """Additional seconds of silence allowed to a peer: if its engine stalls, the peer reports that itself."""
+SELLER_FAULTS = {
+    NO_ENGINE: "has no engine in service",
+    "disk_full": "cannot write to its disk",
+    "clock_skew": "rejects the time of this node's clock",
+}
+"""Replies of a seller that is out of service, and the words for them."""
 
 
 class Audits(Protocol):
@@ -127,6 +134,7 @@ class DelegationClient:
         self._engine_client = engine_client
         self.buyer = Buyer(node.settings.trade, node.runner.scheduler.config.terms, books or Books(), wallet.result)
         self.tokenizers = Tokenizers(Path(node.settings.data_dir) / "tokenizers")
+        self.refusals = Refusals()
         self._orders: dict[str, Order] = {}  # by request
         self._away: dict[str, asyncio.Timeout] = {}
         self.delivered: dict[str, Side] = {}
@@ -158,7 +166,8 @@ class DelegationClient:
                 purchase.settle()  # an ask binds only once
             if answer == "accepted":
                 job.replies[peer] = purchase.rejection if purchase and purchase.rejection else "declined"
-                answer = "refused" if job.replies[peer] == OVER_BUDGET else "declined"
+                is_final = job.replies[peer] == OVER_BUDGET or (job.only_at and self._status.faults.is_ledger_stalled)
+                answer = "refused" if is_final else "declined"
                 self._spawn(self._withdraw(job_id, peer))
         if is_wanted:
             self._metrics.offer("sent", "declined" if answer in {"busy", "refused"} else answer)
@@ -189,8 +198,8 @@ class DelegationClient:
             return "refused"
         try:
             status, answer = await self._peer_client.call(peer, OFFER, message, patience_s)
-        except PeerUnavailableError:
-            return "timeout"
+        except PeerUnavailableError as error:
+            return self._note_unavailable(job, peer, error)
         if status != 200 or not isinstance(answer, dict):
             answer = {}
         if self.note_reply(job, peer, answer, "declined"):
@@ -203,6 +212,17 @@ class DelegationClient:
             return "accepted"
         self._spawn(self._withdraw(job.id, peer))
         return "refused"
+
+    def _note_unavailable(self, job: InFlightRequest, peer: str, error: PeerUnavailableError) -> Answer:
+        """A lasting fault counts as a refusal: the peer's own gossip may keep it alive, and the request waiting."""
+        if isinstance(error, ClockError):
+            self._status.faults.clocks.record(peer, str(error))
+            job.replies[peer] = "clock_skew"
+        elif getattr(error, "status", 0) == HTTPStatus.INSUFFICIENT_STORAGE:
+            job.replies[peer] = "disk_full"
+        else:
+            return "timeout"
+        return "refused" if job.only_at else "timeout"
 
     def _order(self, job: InFlightRequest) -> Order:
         """Return the order of a request; begin one if it has none, or if a resumed stream has changed its body."""
@@ -258,10 +278,13 @@ class DelegationClient:
         """Return whether a peer may be asked; if not, record why."""
         record, facts = self._directory.get(peer), job.facts
         context = record.models.get(facts.model, 0) if record and facts.model else 0
+        search = self.refusals.search(job)
         if job.is_pinned or not self._serves(peer, facts.model) or (self._audits and self._audits.avoids(peer)):
             job.replies[peer] = NO_ENGINE
         elif 0 < context < min(facts.context_tokens, job.own_context or facts.context_tokens) and not job.only_at:
             job.replies[peer] = TOO_LARGE  # its engine would refuse what the own one may take
+        elif not search.allows(peer) or (peer in search.avoided and not job.only_at and not self._runner.scheduler.is_down):
+            job.replies[peer] = "declined"
         else:
             return True
         return False
@@ -327,6 +350,8 @@ class DelegationClient:
             return FAILED_BEFORE_OUTPUT
         decoder = Decoder(self._wallet.result().domain.ledger, held.hold_id if held else job.id, record.public, MOST_ANSWER)
         latest_us = self._latest_us(job, held) if held and job.has_deadline else LARGEST
+        if job.id.endswith(DUPLICATE_SUFFIX):  # its refusal must not overtake the answer of the first executor
+            sink = RefusalCatcher(sink, job)
         response = PeerResponse(job, sink, self._runner.clock.now, decoder, latest_us)
         body, response.usage = _body_for_peer(job, self._stream_usage, is_metered=purchase.ask.is_metered)
         if purchase.ask.is_metered:

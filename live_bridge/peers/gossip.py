@@ -213,8 +213,11 @@ class Membership:
         except PeerUnavailableError as error:
             if isinstance(error, (ClockError, OtherNetworkError)):
                 self._warn(type(error).__name__, str(error))
+            if isinstance(error, ClockError):
+                self._status.faults.clocks.record(peer, str(error))
             self._runner.dispatch(PeerUnresponsive(peer))
             return False
+        self._status.faults.clocks.clear(peer)
         return True
 
     async def join(self, peers: list[dict[str, str]], patience_s: float) -> None:
@@ -400,6 +403,7 @@ class Membership:
 def record_receipt(node: NodeContext, kind: str, receipt: TransactionReceipt | None) -> None:
     """Count an own transaction, and tell the scheduler the new balances; None = the ledger has not answered."""
     node.metrics.transaction(kind, "unanswered" if receipt is None else "accepted" if receipt.accepted else "rejected")
+    node.status.faults.record_transaction(is_answered=receipt is not None)
     if receipt is not None and receipt.accepted:
         node.runner.dispatch(BalancesUpdated([[receipt.account, *receipt.balances]]))
 

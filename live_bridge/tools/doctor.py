@@ -2,6 +2,7 @@
 
 import argparse
 import asyncio
+import os
 import sys
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -24,8 +25,9 @@ from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import ConnectFailed, HttpError
 from live_bridge.ledger.chain import ChainError
-from live_bridge.ledger.client import LedgerClient, read_json
+from live_bridge.ledger.client import PREFIX, LedgerClient, read_json
 from live_bridge.ledger.store import StoreError
+from live_bridge.observability.faults import disk_fault
 from live_bridge.observability.status import credit_advice
 from live_bridge.peers.client import AddressError, AddressPolicy, clock_lead_s
 from live_bridge.peers.gossip import INFO, fetch_peer_info, load_known_peers
@@ -64,9 +66,8 @@ async def examine(settings: NodeSettings) -> int:
         checks: list[tuple[str, str, Callable[[], Awaitable[str]]]] = [("node", "", doctor.node)]
         checks += [("engine", f"{one.engine.label}: " if len(engines) > 1 else "", partial(doctor.engine, one)) for one in engines]
         checks += [("aliases", "", doctor.aliases)] if any(one.engine.aliases for one in engines) else []
-        checks += [
-            (check.__name__, "", check) for check in (doctor.peers, doctor.ledger, doctor.credit, doctor.clock, doctor.policy)
-        ]
+        others = doctor.disk, doctor.peers, doctor.ledger, doctor.credit, doctor.clock, doctor.policy, doctor.users
+        checks += [(check.__name__, "", check) for check in others]
         for name, subject, check in checks:
             try:
                 verdict, text = "ok", await check()
@@ -207,6 +208,27 @@ class Doctor:
             )
         return f"{monitor.url} answers"
 
+    def _raise_reported(self, check: str) -> None:
+        """Fail a check if the running node reports a fault of that name."""
+        if fault := (self._status or {}).get("faults", {}).get(check):
+            raise UserError(fault)
+
+    async def disk(self) -> str:
+        """Ask the running node whether it can write, since its limits may differ from those of this process; or else try."""
+        self._raise_reported("disk")
+        data_dir = Path(self._settings.data_dir)
+        if "faults" not in (self._status or {}):
+            if not os.access(data_dir, os.R_OK):
+                return f"not checked: {data_dir} does not exist yet, or belongs to another user"
+            if fault := disk_fault(data_dir):
+                raise UserError(fault)
+        return f"{data_dir} can be written"
+
+    async def users(self) -> str:
+        """Ask the running node why the latest request for a model has failed, if it has."""
+        self._raise_reported("users")
+        return "no model is failing" if self._status else "only a running node knows whether their requests fail"
+
     async def peers(self) -> str:
         """Ask the nodes to join, and the running node whom it knows."""
         for url in self._settings.join_urls:
@@ -237,7 +259,7 @@ class Doctor:
         return f"alive: {len(self._status['alive'])}"
 
     async def ledger(self) -> str:
-        """Read the accounts."""
+        """Read the accounts, and ask the ledger and the node whether transactions succeed."""
         if is_pool(load_terms(self._settings.market)):
             return "a pool needs none"
         url = self._ledger_url
@@ -245,11 +267,22 @@ class Doctor:
             return "only a running member reaches it"
         if url is None:
             return f"the node keeps it; `live_bridge ledger audit {self._settings.data_dir}/ledger.sqlite` verifies it"
-        ledger = await LedgerClient.connect(self._client, url, network=self._settings.network, patience_s=0.0)
         try:
-            return f"{url} answers; accounts: {len(await ledger.accounts())}"
+            ledger = await LedgerClient.connect(self._client, url, network=self._settings.network, patience_s=0.0)
+        except StoreError as error:
+            if not self._settings.is_invite_only:
+                raise
+            advice = "start it, or run `live_bridge members takeover` on its successor"
+            raise UserError(f"the keeper does not answer; {advice} ({error.__cause__ or error})") from None
+        try:
+            accounts = await ledger.accounts()
         finally:
             await ledger.close()
+        head = await read_json(self._client, "GET", f"{url.rstrip('/')}{PREFIX}head", b"")
+        if reason := head.get("write_error"):
+            raise UserError(f"the keeper cannot write it, so nobody trades; make room on the keeper's disk ({reason!r:.200})")
+        self._raise_reported("ledger")
+        return f"{url} answers; accounts: {len(accounts)}"
 
     async def credit(self) -> str:
         """Ask the running node whether it can pay peers."""
@@ -258,10 +291,17 @@ class Doctor:
             return "only a running node knows it"
         if status.get("credit_status", "ok") != "ok":
             raise UserError(f"{status['credit_status']}: {credit_advice(status['id'], status['balances'])}")
-        return "work is free" if is_pool(load_terms(self._settings.market)) else f"{status['balances']['credit']:g} credits free"
+        if is_pool(load_terms(self._settings.market)):
+            return "work is free"
+        if warnings := status.get("trade", {}).get("credit_warnings"):
+            raise UserError("; ".join(warnings))
+        return f"{status['balances']['credit']:g} credits free"
 
     async def clock(self) -> str:
         """Compare the time with that of peers: they reject messages that seem too old, or to come from the future."""
+        self._raise_reported("clock")
+        if self._settings.is_invite_only and self._status and self._status["alive"]:
+            return "members accept the time of its messages"
         most_s, compared = self._settings.peers.signature_ttl_s, 0
         for url in [*self._settings.join_urls, *load_known_peers(Path(self._settings.data_dir))][:MOST_CLOCKS]:
             try:

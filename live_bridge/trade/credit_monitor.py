@@ -44,6 +44,7 @@ class CreditMonitor:
         self._saved_spending = 0.0
         self._earned = deque([0.0], maxlen=2)  # by the last two updates
         self._warned_h: dict[str, float] = {}
+        self._warnings: list[str] = []  # that apply now
 
     def receivable(self) -> float:
         """Return what the node is owed, plus its latest bills, which the balance may not include yet."""
@@ -66,6 +67,7 @@ class CreditMonitor:
         left = (account.credit_micro + account.escrow_micro) / MICRO  # most of an escrow comes back
         self._days_left = left / rate if rate else math.inf
         self._node.metrics.credit_line(self._line, owed, self._days_left)
+        self._warnings = []
         if self._days_left < WARN_DAYS:
             forecast = f"credit runs out in {self._days_left:.1f} days: {left:g} credits left, {rate:g} spent per day"
             self._warn(
@@ -76,15 +78,17 @@ class CreditMonitor:
             self._warn("cap", f"{reason}; collect what `live_bridge ledger settle` shows, or raise the limit", now_h)
 
     def _warn(self, topic: str, text: str, now_h: float) -> None:
+        self._warnings.append(text)
         if now_h - self._warned_h.get(topic, -math.inf) >= 1.0:
             self._warned_h[topic] = now_h
             _LOG.warning("%s", text)
             self._node.history.event(text)
 
-    def report(self) -> dict[str, float | None]:
+    def report(self) -> dict[str, float | list[str] | None]:
         return {
             "line": self._line,
             "owed": self._owed,
             "days_left": self._days_left if math.isfinite(self._days_left) else None,
             "warn_days": WARN_DAYS,
+            "credit_warnings": self._warnings,
         }

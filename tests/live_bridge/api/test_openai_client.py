@@ -248,10 +248,11 @@ def test_a_client_that_leaves_or_is_failed_sees_what_it_would_see_at_the_engine(
             Engine() as theirs,
             running_nodes(tmp_path, [mine, theirs], policy=[ALWAYS, NEVER], **steady()) as nodes,
         ):
+            mine.script = lambda request, response: theirs.script(request, response)  # noqa: PLW0108 - it changes
             for at in (1, 0):
                 async with user_of(nodes.urls[at]) as user:
                     await leave(user, theirs)
                     await fail(user, theirs, far=at == 0)
-            assert mine.asked == []
+            assert len(mine.asked) == 3, "only what the peer has refused"
 
     asyncio.run(scene())

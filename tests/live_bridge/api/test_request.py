@@ -126,7 +126,7 @@ def test_a_request_that_is_cancelled_costs_what_was_streamed_or_all_that_it_rese
 
     async def scene() -> None:
         engine.run = run
-        gateway = CompletionsHandler(context(SETTINGS, runner=runner_of(scheduler())), engine, nobody, nobody)
+        gateway = CompletionsHandler(context(SETTINGS, runner=runner_of(scheduler())), engine, nobody, Mock(own={}))
         asked = request({"prompt": "hi", "stream": stream, "max_tokens": 2000})
         task = asyncio.create_task(gateway.answer(asked, Mock(), user))
         await began.wait()

@@ -370,15 +370,15 @@ async def test_errors_of_users_cost_no_good_request_its_answer(tmp_path: Path) -
                 users.create_task(user())
 
     async with (
-        Engine() as mine,
+        Engine(as_asked) as mine,
         Engine(as_asked) as theirs,
         running_nodes(tmp_path, [mine, theirs], policy=[ALWAYS, NEVER], **steady(initial_credit=1000)) as nodes,
     ):
         await ask(nodes, 1, 120)
         await ask(nodes, 0, 80)
-        assert (len(mine.asked), len(theirs.asked)) == (0, 250)
-        for after_ in ("local", "peer"):
-            assert await nodes.metric(f'wwwserve_retries_total{{after="{after_}"}}') == 0
+        assert (len(mine.asked), len(theirs.asked)) == (80, 250)
+        for after_, retries in (("local", 0), ("peer", 80)):
+            assert await nodes.metric(f'wwwserve_retries_total{{after="{after_}"}}') == retries
         assert await nodes.metric('wwwserve_peers{status="alive"}') == 1
         await nodes.until(lambda: at_rest(nodes))
     paid = Counter(paid_micro for _, paid_micro, *_ in holds(tmp_path / "n0" / "data"))

@@ -168,7 +168,6 @@ OUTCOMES = {
     "whole, of unknown length": Outcome(status(200, b'{"choices":[{"text":" a"}]}'), PRICE, 1, body={}),
     "an error": Outcome(status(500), 0, 0),
     "no answer": Outcome(hang_up, 0, 0),
-    "refused by the engine": Outcome(status(422), 0, 0),
     "a part": Outcome(broken_off(2), PRICE * 2 // 8, 2),
     "all tokens, but not the end": Outcome(broken_off(8), PRICE - 1, 8),
     "an engine that claims more": Outcome(status(200, OF_A_MILLION), PRICE, len(OF_A_MILLION), disputed=True, body={}),
@@ -178,6 +177,7 @@ OUTCOMES = {
     ),
     "a node that signs nothing": Outcome(stream(5), PRICE * 5 // 8, 5, body={"stream": True, "cheat": "signs nothing"}),
     "a node that hangs up": Outcome(stream(5), PRICE * 5 // 8, 5, body={"stream": True, "cheat": "hangs up"}),
+    "refused by the engine": Outcome(status(422), 0, 0),  # last: afterwards the origin avoids it
 }
 """For 8 tokens asked."""
 

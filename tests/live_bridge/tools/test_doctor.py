@@ -14,10 +14,12 @@ from live_bridge.http.types import Request
 from live_bridge.tools import doctor
 from live_bridge.tools.local_cluster import reserve_ports
 from tests.live_bridge.promises.test_load import metrics_of
+from tests.live_bridge.real_nodes import Engine
 
 PAGES: dict[str, Any] = {
     "/status": {"alive": [], "policy": "local_only", "actions": {}, "controller": "policy"}
-    | {"id": "a", "balances": {"credit": 3, "stake": 0}, "credit_status": "low"},
+    | {"id": "a", "balances": {"credit": 3, "stake": 0}, "credit_status": "low"}
+    | {"faults": {"disk": "make room", "users": "ann does not answer"}},
     "/peer/v1/info": {
         "id": "a",
         "public": "b",
@@ -65,12 +67,16 @@ async def test_each_check_says_what_to_do(
         "credit": "ledger pay",
         "clock": "NTP",
         "policy": "SIGHUP",
+        "disk": "make room",
+        "users": "ann",
     }
     assert {name: way_out in wrong[name] for name, way_out in ways_out.items()} == dict.fromkeys(wrong, True)
     monkeypatch.setitem(
         PAGES, "/status", {**PAGES["/status"], "policy": "constant:4-0-4", "actions": {"paper": 3}, "controller": "paper"}
     )
     assert "paper's rules replace it" in (await lines_of(settings | {"policy": "constant:4-0-4"}, capsys))["policy"]
+    monkeypatch.setitem(PAGES, "/status", PAGES["/status"] | {"credit_status": "ok", "trade": {"credit_warnings": ["2 days left"]}})
+    assert (await lines_of(settings, capsys))["credit"] == "2 days left"
     monkeypatch.delitem(PAGES, "/status")
     monkeypatch.setitem(PAGES, "/metrics", f'{metrics_of(0, 0)()}vllm:cache_config_info{{num_gpu_blocks="99999"}} 1\n')
     assert "has 1698 KV blocks of 16 tokens and the engine 99999" in (await lines_of(settings, capsys))["engine"]
@@ -86,3 +92,10 @@ async def test_a_truncated_token_is_found_before_the_node_starts(capsys: pytest.
     listen = f"127.0.0.1:{reserve_ports(1)[0]}"
     settings = {"engine.kind": "fake", "join": ["wws1_abc"], "listen": listen, "policy": "paper", "data_dir": str(tmp_path)}
     assert "truncated" in (await lines_of(settings, capsys))["peers"]
+
+
+async def test_an_alias_that_another_engine_lists_is_found(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+    async with Engine(model="small") as small, Engine(model="large") as large:
+        engines = [{"name": "a", "url": small.url, "aliases": ["large"]}, {"name": "b", "url": large.url}]
+        settings = {"engines": engines, "listen": f"127.0.0.1:{reserve_ports(1)[0]}", "policy": "paper", "data_dir": str(tmp_path)}
+        assert "large" in (await lines_of(settings, capsys))["aliases"]

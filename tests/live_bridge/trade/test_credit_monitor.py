@@ -51,6 +51,7 @@ def test_the_forecast_survives_restarts_and_a_settlement_ends_the_warning(tmp_pa
             for _ in range(2):
                 monitor.update(LINES, day * 86_400, None)
             assert (monitor.report()["days_left"], node.history.event.call_count) == (days_left, warnings)
+            assert len(monitor.report()["credit_warnings"]) == warnings
 
 
 def test_a_bill_counts_as_receivable_until_the_balance_can_include_it():

@@ -1,0 +1,75 @@
+"""Faults that only a running node can see. It reports them to `doctor` in /status, and to the alerts in /metrics."""
+
+import math
+import tempfile
+import time
+from pathlib import Path
+
+RECENT_S = 600.0
+"""Wall-clock seconds for which a fault is reported, unless it is seen to end."""
+LEDGER_PATIENCE_S = 5.0
+"""Wall-clock seconds without a receipt after which requests no longer wait for the ledger."""
+_PROBE_S = 1.0
+_PROBE_BYTES = 64 << 10
+_MAX_SUBJECTS, _MAX_SHOWN = 200, 3
+
+
+def disk_fault(data_dir: Path) -> str:
+    """Try a write, since free space shows neither a quota nor a read-only mount; return what is wrong, if anything."""
+    try:
+        with tempfile.TemporaryFile(dir=data_dir) as file:
+            file.write(bytes(_PROBE_BYTES))
+    except OSError as error:
+        return f"{data_dir}: cannot be written: {error.strerror}; make room on its disk, or check its permissions"
+    return ""
+
+
+class RecentFaults:
+    """The latest fault of each subject, such as a model or a peer."""
+
+    def __init__(self) -> None:
+        self._faults: dict[str, tuple[float, str]] = {}
+
+    def record(self, subject: str, text: str) -> None:
+        self.clear(subject)
+        if len(self._faults) >= _MAX_SUBJECTS:
+            self.clear(next(iter(self._faults)))
+        self._faults[subject] = time.monotonic(), text
+
+    def clear(self, subject: str) -> None:
+        self._faults.pop(subject, None)
+
+    def describe(self) -> str:
+        since_s = time.monotonic() - RECENT_S
+        return "; ".join([text for at_s, text in self._faults.values() if at_s > since_s][-_MAX_SHOWN:])
+
+
+class Faults:
+    def __init__(self) -> None:
+        self.data_dir: Path | None = None
+        self.clocks = RecentFaults()  # by peer
+        self.requests = RecentFaults()  # by model; never with an engine's words, which may quote a prompt
+        self._unanswered_since_s = math.inf
+        self._probed_s = -math.inf
+        self._disk = ""
+
+    def record_transaction(self, *, is_answered: bool) -> None:
+        """The wallet repeats an unanswered transaction, so this also sees the end of an outage."""
+        self._unanswered_since_s = math.inf if is_answered else min(self._unanswered_since_s, time.monotonic())
+
+    @property
+    def is_ledger_stalled(self) -> bool:
+        """Whether transactions fail, although the accounts may be readable."""
+        return time.monotonic() - self._unanswered_since_s >= LEDGER_PATIENCE_S
+
+    def report(self, *, is_ledger_away: bool) -> dict[str, str]:
+        """Describe the present faults, by the name of their check in `doctor`."""
+        if self.data_dir and time.monotonic() - self._probed_s >= _PROBE_S:
+            self._disk = disk_fault(self.data_dir)
+            self._probed_s = time.monotonic()
+        faults = {"disk": self._disk, "clock": self.clocks.describe(), "users": self.requests.describe()}
+        if is_ledger_away:
+            faults["ledger"] = "the node cannot read the accounts, so it buys nothing; its log says why"
+        elif self.is_ledger_stalled:
+            faults["ledger"] = "it confirms no transaction, so the node buys nothing; run `live_bridge doctor` on the keeper"
+        return {check: text for check, text in faults.items() if text}
