@@ -34,7 +34,11 @@ PROGRAMS = {
     "wwwserve.agents.policies.list_policies": {"envs"},
     "wwwserve.agents.policies.policy": {"envs"},  # for the type checker only
     "wwwserve.agents.policies.selection_layers": {"envs"},
-    **{f"wwwserve.agents.reserve.{name}": {"envs"} for name in ("checks", "episode", "markets", "objective", "run")},
+    **{f"wwwserve.agents.reserve.{name}": {"envs"} for name in ("checks", "episode", "objective", "ppo", "run")},
+    **{
+        f"wwwserve.agents.training.{name}": {"envs"}
+        for name in ("batches", "independent", "league", "mappo", "ppo", "shaped_reward")
+    },
     "wwwserve.agents.training.curve": {"envs"},
     "wwwserve.agents.training.drawn_markets": {"envs"},
     "wwwserve.agents.training.imitation": {"envs"},

@@ -172,6 +172,7 @@ FORMER: dict[str, dict[str, Any]] = {
     "wwwserve.agents.evaluation.evaluate": {"WEALTH_SAMPLES": "wwwserve.agents.evaluation.episodes:WEALTH_SAMPLES"},
     "wwwserve.agents.evaluation.results": {"table": "wwwserve.agents.evaluation.results:ResultsTable"},
     "wwwserve.agents.jobs": {"ROOT": "wwwserve.agents.policies.registry:ROOT"},
+    "wwwserve.agents.training.league": {"Market": "wwwserve.envs.mixture:TrainingBatch"},
     "wwwserve.agents.training.mappo": {name: f"wwwserve.agents.training.levels:{name}" for name in ("HEADS", "IMPOSSIBLE")},
     "wwwserve.agents.training.run": {
         "BEFORE": "wwwserve.former_names:BEFORE",

@@ -7,9 +7,8 @@ from wwwserve.envs.scenario import Scenario, require
 from wwwserve.market.autoscaler.learned import INTERVAL_S
 
 
-def check_training(env: Scenario, settings: ReserveLearner, resume: str | None) -> None:
+def check_training(env: Scenario, settings: ReserveLearner) -> None:
     """Raises ValueError."""
-    require(not resume, f"resume must be null for a reserve, which has no checkpoints, got {resume}; start the run again")
     require(bool(env.limits.target_attainment), "env.limits.target_attainment must be set, got null; use preset=reserve")
     interval_s = env.decision_interval_s
     require(INTERVAL_S % interval_s == 0.0, f"env.decision_interval_s must divide {INTERVAL_S:g}, got {interval_s:g}; try 20")

@@ -5,8 +5,8 @@ from dataclasses import replace
 import numpy as np
 
 from wwwserve.agents.reserve.episode import Episode, Totals
-from wwwserve.agents.reserve.markets import MarketSampler
 from wwwserve.agents.training.settings import ReserveLearner
+from wwwserve.envs.market_sampler import MarketSampler
 from wwwserve.envs.scenario import Scenario
 from wwwserve.envs.tables import mean_requests
 

@@ -2,28 +2,28 @@
 
 import math
 import time
-from collections.abc import Callable, Mapping
-from typing import Any
+from typing import Any, Unpack
 
 import numpy as np
 import torch
 from gymnasium.spaces import Box
 from stable_baselines3 import PPO
-from stable_baselines3.common.callbacks import BaseCallback
 from stable_baselines3.common.logger import Logger
 from stable_baselines3.common.vec_env.base_vec_env import VecEnv, VecEnvStepReturn
 
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.reserve.episode import Episode, play_minute
-from wwwserve.agents.reserve.markets import MarketSampler
 from wwwserve.agents.reserve.objective import Cost, draw_market
 from wwwserve.agents.training.advantages import above_copies
+from wwwserve.agents.training.loop import LoopOptions, Trained
+from wwwserve.agents.training.ppo import LoopCallback, fit, learner_figures
 from wwwserve.agents.training.settings import COPIES, ReserveLearner
+from wwwserve.agents.training.tracker import Tracker
+from wwwserve.envs.market_sampler import MarketSampler
 from wwwserve.market.autoscaler.learned import INPUT_NAMES, OUTPUT_RANGE
 from wwwserve.market.autoscaler.reserve_state import OUTPUT_NAMES
 from wwwserve.reserve_model import ReserveModel, linear_rule
 
-Log = Callable[[Mapping[str, float], int], None]
 _MINUTES_PER_DAY = 1440
 
 
@@ -35,7 +35,8 @@ class ReserveEnv(VecEnv):
 
     def __init__(self, sampler: MarketSampler, settings: ReserveLearner, seed: int) -> None:
         self.reserve = ReserveModel(linear_rule(settings.rule))
-        self.parts: list[np.ndarray] = []  # of the cost of each step
+        self.mean_reward = 0.0  # of the last step
+        self.parts: dict[str, float] = {}  # of its cost
         self._sampler = sampler
         self._settings = settings
         self._providers = load(settings.providers, seed=seed)
@@ -60,7 +61,8 @@ class ReserveEnv(VecEnv):
     def step_wait(self) -> VecEnvStepReturn:
         play_minute([episode for episode, _ in self._markets], self._providers)
         costs, parts = zip(*(cost.of_last_minute() for _, cost in self._markets), strict=True)
-        self.parts.append(np.mean(parts, axis=(0, 2)))
+        gpu_cost, missed, starts = np.mean(parts, axis=(0, 2)).tolist()
+        self.parts = {"gpu_cost": gpu_cost, "missed_share": missed, "starts_per_day": _MINUTES_PER_DAY * starts}
         infos: list[dict[str, Any]] = []
         for slot, (episode, _) in enumerate(self._markets):
             if episode.minutes_left:
@@ -69,6 +71,7 @@ class ReserveEnv(VecEnv):
                 infos += [{"terminal_observation": row, "TimeLimit.truncated": True} for row in episode.inputs[:, 0]]
                 self._markets[slot] = self._begin(slot)
         rewards = 2.0 * (1.0 - self._settings.gamma) * (0.8 - np.concatenate(costs))  # so that returns are near 0, and of order 1
+        self.mean_reward = float(rewards.mean())
         return self.reset(), rewards, np.array([*map(bool, infos)]), infos
 
     def get_attr(self, attr_name: str, indices: Any = None) -> list[Any]:
@@ -93,42 +96,38 @@ def _reserve_of(learner: PPO, rule: np.ndarray) -> ReserveModel:
     return ReserveModel(rule, [torch.vstack([layer.weight.T, layer.bias]).detach().numpy() for layer in linear])
 
 
-class _Rollouts(BaseCallback):
+class _Rollouts(LoopCallback):
     model: PPO
 
-    def __init__(self, env: ReserveEnv, settings: ReserveLearner, log: Log) -> None:
+    def __init__(self, env: ReserveEnv, settings: ReserveLearner) -> None:
         super().__init__()
         self._env = env
         self._settings = settings
-        self._log = log
-        self._begun_s = time.monotonic()
 
     def _on_rollout_start(self) -> None:
         """Anneal the noise: it starts engines, so a network that relied on it would keep too few without."""
+        super()._on_rollout_start()
+        self._begun_s = time.monotonic()
         first, last = self._settings.noise
         self.model.policy.log_std.data.fill_(math.log(first + (last - first) * self.num_timesteps / self._settings.steps))
         self._env.reserve = _reserve_of(self.model, self._env.reserve.rule)
-
-    def _on_step(self) -> bool:
-        return True
 
     def _on_rollout_end(self) -> None:
         buffer = self.model.rollout_buffer
         buffer.advantages = above_copies(buffer.advantages[..., None], COPIES)[..., 0]
         buffer.advantages *= np.repeat(self._settings.market_weights, COPIES)
-        gpu_cost, missed, starts = np.mean(self._env.parts, axis=0).tolist()
-        self._env.parts.clear()
-        metrics = {
-            "train/reward": float(buffer.rewards.mean()),
-            "train/gpu_cost": gpu_cost,
-            "train/missed_share": missed,
-            "train/starts_per_day": _MINUTES_PER_DAY * starts,
-            "train/steps_per_s": self.num_timesteps / (time.monotonic() - self._begun_s),
-        }
-        self._log(metrics, self.num_timesteps)
+
+    def _figures(self) -> dict[str, float]:
+        """Add the names under which release 0.8.0 logged reward and speed."""
+        buffer = self.model.rollout_buffer
+        figures = learner_figures(self.model, self.logger.name_to_value["train/explained_variance"])
+        rate = buffer.rewards.size / (time.monotonic() - self._begun_s)
+        return figures | {"train/reward": float(buffer.rewards.mean()), "train/steps_per_s": rate}
 
 
-def learn(sampler: MarketSampler, settings: ReserveLearner, seed: int, log: Log) -> ReserveModel:
+def learn(
+    sampler: MarketSampler, settings: ReserveLearner, tracker: Tracker, *, seed: int, **options: Unpack[LoopOptions]
+) -> tuple[Trained, ReserveModel]:
     torch.set_num_threads(1)
     env = ReserveEnv(sampler, settings, seed)
     learner = PPO(
@@ -146,6 +145,6 @@ def learn(sampler: MarketSampler, settings: ReserveLearner, seed: int, log: Log)
     )
     learner.set_logger(Logger(None, []))  # its default makes a temporary folder
     learner.policy.log_std.requires_grad = False
-    return _reserve_of(
-        learner.learn(settings.steps, _Rollouts(env, settings, log)), env.reserve.rule + linear_rule(settings.margin)
-    )
+    options["probe"] = lambda: env.parts
+    trained = fit(learner, _Rollouts(env, settings), settings, tracker, **options)
+    return trained, _reserve_of(learner, env.reserve.rule + linear_rule(settings.margin))

@@ -5,23 +5,26 @@ import time
 from collections.abc import Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
+from typing import Unpack
 
 from rich.table import Table
 
-from wwwserve.agents.atomic_io import write_whole
+from wwwserve.agents.atomic_io import write_results, write_whole
 from wwwserve.agents.evaluation.episodes import join_results, run_seeds
-from wwwserve.agents.evaluation.results import Evaluation, PolicyResult, show
+from wwwserve.agents.evaluation.plots import draw_curves
+from wwwserve.agents.evaluation.results import Evaluation, PolicyResult, show, to_json
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.policy import load
-from wwwserve.agents.progress import LearningProgress, progress_bar
-from wwwserve.agents.reserve.markets import MarketSampler
+from wwwserve.agents.progress import progress_bar
 from wwwserve.agents.reserve.ppo import learn
-from wwwserve.agents.training.result import Result
+from wwwserve.agents.training.loop import LoopOptions
+from wwwserve.agents.training.result import METRICS, Result
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import ReserveLearner
 from wwwserve.agents.training.tracker import Tracker
 from wwwserve.envs.batch import announce_compilation
 from wwwserve.envs.config_files import Simulation
+from wwwserve.envs.market_sampler import MarketSampler
 from wwwserve.envs.recorded import BUNDLED, days
 from wwwserve.reserve_model import FORMULA, LEARNED
 
@@ -29,26 +32,21 @@ _METRICS = "slo_attainment", "gpu_cost", "engine_starts"
 _TRAINED = "this reserve"
 
 
-def train_reserve(run: RunConfig, settings: ReserveLearner, folder: Path, tracker: Tracker, command: str | None) -> Result:
+def train_reserve(
+    run: RunConfig, settings: ReserveLearner, tracker: Tracker, command: str | None, seed: int, **options: Unpack[LoopOptions]
+) -> Result:
     announce_compilation()
+    folder = options["folder"]
     training_days = days(settings.demand, "train")
-    begun_s, begun_cpu_s = time.monotonic(), time.process_time()
-    steps = 0
-    with LearningProgress(run.title, 0, settings.steps) as progress:
-
-        def log(metrics: Mapping[str, float], done: int) -> None:
-            nonlocal steps
-            steps = done
-            tracker.log(metrics, done)
-            progress.show(done, metrics["train/steps_per_s"], metrics["train/reward"])
-
-        model = learn(MarketSampler(run, training_days, run.seed), settings, run.seed, log)
-    wall_s = time.monotonic() - begun_s
+    begun_cpu_s = time.process_time()
+    trained, model = learn(MarketSampler(run, training_days, seed), settings, tracker, seed=seed, **options)
+    cpu_s = None if run.resume else round(time.process_time() - begun_cpu_s)
+    draw_curves(folder / METRICS, folder / "curves.png")
     card = {
         "name": run.title,
         "command": command,
         "source": source()._asdict(),
-        "training": {"seed": run.seed, "cpu_s": round(time.process_time() - begun_cpu_s), **asdict(settings)},
+        "training": {"seed": run.seed, "cpu_s": cpu_s, "agent_steps": trained.steps, **asdict(settings)},
         "days": [day.name for day in training_days],
     }
     exported = _write(folder / run.title, model.files(card))
@@ -60,16 +58,19 @@ def train_reserve(run: RunConfig, settings: ReserveLearner, folder: Path, tracke
     }
     for parent in filter(None, (str(folder), run.output)):
         exported = _write(Path(parent, run.title), model.files(card | {"scores": scores}))
-    _report(scores, run.eval_seeds, tracker, steps)
-    tracker.artifact(exported, f"reserve-{run.title}", {"scores": scores}, steps)
+    result = Result(run.title, folder, exported, trained.steps, trained.wall_s, _TRAINED, evaluation, run.scored_metric)
+    write_results(folder / "evaluation.json", to_json(evaluation, config=asdict(run), source=card["source"]))
+    _report(scores, result, settings.eval_split, tracker)
+    tracker.artifact(exported, f"reserve-{run.title}", {"scores": scores}, trained.steps)
     path = shlex.quote(str(exported))
     data_dir = shlex.quote(str(folder / "node"))
     print(f"reserve: {exported}")
     policies = shlex.quote(f"policies=[{settings.providers},always_on]")
     limits = f"env.limits.target_attainment={run.env.limits.target_attainment} env.limits.reserve={path}"
-    print(f"simulate it: wwwserve evaluate env=recorded market=open {policies} seeds=2 {limits}")
+    demand = shlex.quote(f"env.recorded.source={settings.demand}")
+    print(f"simulate it: wwwserve evaluate env=recorded {demand} market=open {policies} seeds=2 {limits}")
     print(f"serve it: live_bridge serve --data-dir {data_dir} --engine fake market=open capacity.reserve={path}")
-    return Result(run.title, folder, exported, steps, wall_s, _TRAINED, evaluation, run.scored_metric)
+    return result
 
 
 def _write(folder: Path, files: Mapping[str, bytes]) -> Path:
@@ -79,15 +80,15 @@ def _write(folder: Path, files: Mapping[str, bytes]) -> Path:
 
 
 def _evaluate(run: RunConfig, settings: ReserveLearner, exported: Path) -> Evaluation:
-    """Play drawn markets, each under one test day. They take the place of an evaluation's seeds."""
-    test_days = days(settings.demand, "test")
-    hours = len(test_days[0].counts) * test_days[0].step_s / 3600.0
-    sampler = MarketSampler(run, test_days, run.eval_first_seed)
+    """Play drawn markets, each under one day. They take the place of an evaluation's seeds."""
+    scored_days = days(settings.demand, settings.eval_split)
+    hours = len(scored_days[0].counts) * scored_days[0].step_s / 3600.0
+    sampler = MarketSampler(run, scored_days, run.eval_first_seed)
     reserves = {_TRAINED: str(exported), FORMULA: FORMULA, "always_on": FORMULA}
     if settings.demand != BUNDLED:
         reserves["shipped reserve"] = LEARNED
     results: dict[str, list[PolicyResult]] = {name: [] for name in reserves}
-    with progress_bar("test days", run.eval_seeds * len(reserves)) as advance:
+    with progress_bar(f"{settings.eval_split} days", run.eval_seeds * len(reserves)) as advance:
         for index in range(run.eval_seeds):
             env = sampler.recorded(index, hours)
             for name, reserve in reserves.items():
@@ -97,13 +98,15 @@ def _evaluate(run: RunConfig, settings: ReserveLearner, exported: Path) -> Evalu
                 result = evaluation.played[policy.name]
                 results[name].append(replace(result, name=name, providers={}, wealth=result.wealth[..., :0]))  # sizes differ
                 advance()
-    return replace(evaluation, seeds=run.eval_seeds, played={name: join_results(parts) for name, parts in results.items()})
+    played = {name: join_results(parts) for name, parts in results.items()}
+    return replace(evaluation, first_seed=run.eval_first_seed, seeds=run.eval_seeds, played=played)
 
 
-def _report(scores: Mapping[str, Mapping[str, float]], markets: int, tracker: Tracker, steps: int) -> None:
-    table = Table("", *_METRICS, title=f"means of {markets} drawn markets, each under one test day")
+def _report(scores: Mapping[str, Mapping[str, float]], result: Result, split: str, tracker: Tracker) -> None:
+    steps = result.agent_steps
+    table = Table("", *_METRICS, title=f"means of {result.evaluation.seeds} drawn markets, each under one {split} day")
     for name, score in scores.items():
         table.add_row(name, *(f"{value:.4g}" for value in score.values()))
     show(table)
-    tracker.log({f"eval/{metric}": value for metric, value in scores[_TRAINED].items()}, steps)
+    tracker.log({f"eval/{metric}": value for metric, value in scores[_TRAINED].items()} | {"eval/sweep_score": result.score}, steps)
     tracker.table("eval/scores", ["reserve", *_METRICS], [[name, *score.values()] for name, score in scores.items()], steps)

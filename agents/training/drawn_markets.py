@@ -7,15 +7,16 @@ import numpy as np
 from numpy.typing import NDArray
 
 from wwwserve.agents.policies.policy import load
-from wwwserve.agents.reserve.markets import HOUR_S, MarketSampler
+from wwwserve.agents.policies.rules import unsquash
 from wwwserve.agents.training.settings import DrawnMarkets
+from wwwserve.agents.training.shaped_reward import TERMS, ShapedReward
 from wwwserve.envs import tables
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.config_files import Simulation
+from wwwserve.envs.market_sampler import MarketSampler
 from wwwserve.envs.recorded import days
 from wwwserve.envs.scenario import Endowment, Scenario
-from wwwserve.market.market_config import MICRO
-from wwwserve.market.observation import AT
+from wwwserve.market.observation import AT, PRICE_AT
 
 _RECORDED_HOURS, _SYNTHETIC_HOURS = (1.0, 4.0), (0.3, 1.5)
 _AMPLE_HOURS = 30.0, 3000.0
@@ -26,13 +27,6 @@ _USUAL_RATE = 4.0
 _LEARNER_SHARES = 0.01, 0.25, 0.4, 1.0
 """Of the providers beside one opponent, rounded up."""
 _SEEDS = 1_000_000
-_UNDERCUT = 0.7
-"""Share of the peers' markup that is always fair: it covers the next price level below it."""
-
-
-def overcharge(markup: NDArray[np.float64], peers_markup: NDArray[np.float64], fair_markup: float) -> NDArray[np.float64]:
-    """Return the factor by which a seller asks more than is fair, or else 1."""
-    return np.maximum(markup / np.maximum(fair_markup, _UNDERCUT * peers_markup), 1.0)
 
 
 def _draw_scenario(sampler: MarketSampler, is_synthetic: bool) -> Scenario:
@@ -74,7 +68,7 @@ class _Episode:
     """Copies of one market that meet the same requests. `learners` are the providers that no opponent controls."""
 
     def __init__(self, batch: BatchedMarket, settings: DrawnMarkets, random: np.random.Generator) -> None:
-        self.batch, self._settings = batch, settings
+        self.batch = batch
         env = batch.scenario
         self.learners = np.flatnonzero(batch.observations[0, :, AT.online])
         self._opponent = None
@@ -85,8 +79,7 @@ class _Episode:
             opponent.attach(self.batch)
             self._opponent = opponent.player_in(self.batch)
             self._opponent.reset(env.decision_interval_s)
-        self._gpu_cost = batch.world.net["gpu_cost"][:, None]
-        self._cost_per_s = self._gpu_cost * batch.world.driver["dollars_per_s"].reshape(batch.rewards.shape)
+        self.reward = ShapedReward(batch, settings)
 
     def step(self, actions: NDArray[np.int64]) -> NDArray[np.float64]:
         """Take the levels of the learners, and return their rewards over the cost of their running GPUs."""
@@ -97,36 +90,12 @@ class _Episode:
             levels = levels.reshape(*batch.rewards.shape, -1)
             levels[:, self.learners] = actions
             actions = levels
-        before = self._totals()
         batch.step(actions)
-        return self._rewards(*(self._totals() - before))[:, self.learners]
-
-    def _totals(self) -> NDArray[np.float64]:
-        world = self.batch.world
-        return np.reshape([world.node["starts"], world.driver["revenue_micro"] / MICRO], (2, *self.batch.rewards.shape))
-
-    def _rewards(self, starts: NDArray[np.float64], revenue: NDArray[np.float64]) -> NDArray[np.float64]:
-        """Short credit is priced in now, since the day on which it runs out lies beyond the discount's horizon."""
-        batch, settings, weights = self.batch, self._settings, self.batch.scenario.reward
-        parts = batch.named_parts()
-        node = batch.world.node.reshape(starts.shape)
-        hours = batch.world.account["credit_micro"].reshape(starts.shape) / (MICRO * HOUR_S * self._cost_per_s)
-        shortage = np.exp(-hours / settings.short_hours)
-        own_excess = overcharge(node["markup"], node["peers_markup"], settings.fair_markup)
-        peers_excess = np.maximum(node["peers_markup"] / settings.expensive_markup, 1.0)
-
-        earned = weights.credit * peers_excess * (parts["wealth"] - revenue + revenue / own_excess)
-        misses = settings.miss_weight * (weights.slo_met + weights.slo_missed) * parts["missed"]
-        gpu = settings.gpu_weight * self._gpu_cost * parts["dollars"] + 60.0 * settings.start_weight * starts * self._cost_per_s
-        profit = (1.0 + settings.short_premium * shortage) * earned - misses - gpu
-
-        exposure = np.maximum(peers_excess - 2.0, 0.0)
-        penalties = settings.release_weight * exposure * node["withdrawn"] + settings.overcharge_weight * np.log(own_excess)
-        return np.asarray(profit / (self._cost_per_s * batch.scenario.decision_interval_s) - penalties)
+        return self.reward.of_last_step()[:, self.learners]
 
 
 class DrawnBatch:
-    """The part of BatchedMarket's interface that learners use. The learners of a network come first; other rows look offline."""
+    """A TrainingBatch. The learners of a network come first; other rows look offline."""
 
     autoreset = True
 
@@ -149,6 +118,7 @@ class DrawnBatch:
         self.final_observations = self.observations.copy()
         self.masks = np.ones((*shape, first.masks.shape[-1]), np.int8)
         self.rewards = np.zeros(shape)
+        self._term_sums = np.zeros((len(self._episodes), len(TERMS)))
         self.truncated = np.zeros(self.networks, np.bool_)
         for slot in range(len(self._episodes)):
             self._observe(slot)
@@ -181,6 +151,7 @@ class DrawnBatch:
         for slot, episode in enumerate(self._episodes):
             networks, learners = self._rows(slot)
             self.rewards[networks, learners] = episode.step(actions[networks, learners])
+            self._term_sums[slot] = episode.reward.terms[..., episode.learners].sum(axis=(1, 2))
             self.truncated[networks] = episode.batch.truncated
             self._observe(slot)
             if episode.batch.truncated[0]:
@@ -188,6 +159,15 @@ class DrawnBatch:
                 self.observations[networks] = 0.0
                 self._episodes[slot] = self._begin(slot)
                 self._observe(slot)
+
+    def metrics(self) -> dict[str, float]:
+        """Return the terms of the last step's mean reward, and the state of the learners."""
+        is_selling = self.observations[..., AT.committed]
+        markups = unsquash(self.observations[..., PRICE_AT.markup], 2.0)
+        return dict(zip(TERMS, self._term_sums.sum(axis=0) / self.rewards.size, strict=True)) | {
+            "markup": float((markups * is_selling).sum() / max(is_selling.sum(), 1)),
+            "running_share": float(is_selling.sum() / self.observations[..., AT.online].sum()),
+        }
 
     def close(self) -> None:
         self._episodes.clear()

@@ -3,10 +3,9 @@
 The models share no weights, optimiser or statistics. They act in the same markets, so one loop collects all their rollouts.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import ExitStack
-from pathlib import Path
-from typing import Any
+from typing import Any, Unpack
 
 import numpy as np
 import torch
@@ -14,10 +13,12 @@ from sb3_contrib import MaskablePPO
 from stable_baselines3.common.vec_env import VecEnv, VecEnvWrapper
 
 from wwwserve.agents.training import ppo
-from wwwserve.agents.training.loop import Checkpoint, Part, Probe, Trained, TrainingLoop, restore
+from wwwserve.agents.training.loop import LoopOptions, Part, Trained, TrainingLoop
 from wwwserve.agents.training.settings import SB3Learner
 from wwwserve.agents.training.tracker import Tracker
 from wwwserve.agents.training.whitening import whitened
+from wwwserve.envs.mixture import TrainingBatch
+from wwwserve.envs.sb3 import MarketVecEnv
 from wwwserve.market.observation import AT
 
 
@@ -79,39 +80,18 @@ class _Learner:
         return figures
 
 
-def learn(
-    vec_env: Any,
-    settings: SB3Learner,
-    tracker: Tracker,
-    *,
-    seed: int,
-    folder: Path,
-    resumed: Checkpoint | None = None,
-    probe: Probe | None = None,
-    on_checkpoint: Callable[[Trained], None] = lambda _: None,
-    on_update: Callable[[Trained], None] = lambda _: None,
-) -> Trained:
-    """Do what `ppo.learn` does in a MarketVecEnv; the trained policy is a ModuleList, by provider."""
-    learners = [_Learner(vec_env, provider, settings, seed) for provider in range(vec_env.batch.providers)]
+def learn(batch: TrainingBatch, settings: SB3Learner, tracker: Tracker, *, seed: int, **options: Unpack[LoopOptions]) -> Trained:
+    """Do what `ppo.learn` does; the trained policy is a ModuleList, by provider."""
+    vec_env = MarketVecEnv(batch)
+    learners = [_Learner(vec_env, provider, settings, seed) for provider in range(batch.providers)]
     policies = torch.nn.ModuleList(learner.model.policy for learner in learners)
     parts: dict[str, Part] = {"policies": policies}
     parts |= {f"optimizer_{provider}": learner.model.policy.optimizer for provider, learner in enumerate(learners)}
     ppo.check_exportable(learners[0].model, settings)
-    if resumed:
-        restore(resumed, parts)
-    elif ppo.start_actor(learners[0].model, vec_env, settings, seed):
+    if not options.get("resumed") and ppo.start_actor(learners[0].model, vec_env, settings, seed):
         for policy in policies[1:]:
             policy.load_state_dict(policies[0].state_dict())
-    loop = TrainingLoop(
-        settings,
-        tracker,
-        parts,
-        folder,
-        resumed,
-        probe,
-        on_save=lambda *at: on_checkpoint(Trained(policies, *at)),
-        on_update=lambda *at: on_update(Trained(policies, *at)),
-    )
+    loop = TrainingLoop.of(policies, parts, settings, tracker, **options)
     vec_env.seed(seed)
     observations = vec_env.reset()
     with loop, ExitStack() as hooks:
@@ -127,7 +107,7 @@ def learn(
 
 
 def _collect_rollouts(
-    vec_env: Any, learners: Sequence[_Learner], observations: np.ndarray, decisions: int, loop: TrainingLoop
+    vec_env: MarketVecEnv, learners: Sequence[_Learner], observations: np.ndarray, decisions: int, loop: TrainingLoop
 ) -> tuple[np.ndarray, list[float]]:
     """Return the last observations, and each provider's mean reward."""
     totals = np.zeros(len(learners))

@@ -5,38 +5,23 @@ opponents of a network are of one kind. The learner masks their transitions out 
 """
 
 import copy
-from typing import Any, Protocol, cast
+from typing import Any
 
 import numpy as np
 import torch
 from numpy.typing import NDArray
 from torch import Tensor, nn
 
+from wwwserve import former_names
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.training.levels import sample_action
 from wwwserve.agents.training.settings import LeagueSettings
 from wwwserve.conf.validation import warn_once
+from wwwserve.envs.batch import BatchedMarket
+from wwwserve.envs.mixture import TrainingBatch, copies_of
 from wwwserve.market.observation import AT
 
 NOBODY = -1
-
-
-class Market(Protocol):
-    """The interface of a batch of networks with autoreset that training uses; it reuses its arrays in every step."""
-
-    networks: int
-    providers: int
-    observations: NDArray[np.float32]  # (networks, providers, OBSERVATION_SIZE)
-    final_observations: NDArray[np.float32]  # likewise: the last ones of episodes that have just ended
-    masks: NDArray[np.int8]  # (networks, providers, MASK_SIZE)
-    rewards: NDArray[np.float64]  # (networks, providers)
-    truncated: NDArray[np.bool_]  # (networks,) an episode has just ended; the only way that one ends
-
-    def step(self, actions: NDArray[np.int64]) -> None:
-        """Advance by one control step; (networks, providers, 3) levels."""
-
-    def set_controller(self, controller: str, providers: list[int] | None = None, networks: list[int] | None = None) -> None:
-        """Let providers of some networks follow "paper" rules, or the "policy" whose actions are given; None = all."""
 
 
 class League:
@@ -48,17 +33,18 @@ class League:
     random    the learner's generator
     """
 
-    def __init__(self, settings: LeagueSettings, market: Market, actor: nn.Module, random: torch.Generator) -> None:
+    def __init__(self, settings: LeagueSettings, market: TrainingBatch, actor: nn.Module, random: torch.Generator) -> None:
         self.settings, self.market, self.actor, self.random = settings, market, actor, random
+        assert hasattr(market, "set_controller"), "a run refuses a league in mixtures and drawn markets"
+        self._set_controller = market.set_controller
         self.named = [load(name) for name in settings.pool]
         for opponent in self.named:
-            if terms := getattr(market, "terms", None):
-                opponent.adapt(terms)
+            if isinstance(market, BatchedMarket):
+                opponent.adapt(market.terms)
+                opponent.attach(market)
+                opponent.player.reset(market.scenario.decision_interval_s)
             elif hasattr(opponent.policy, "lacks_market"):
                 opponent.policy.lacks_market = False  # a user's own market has no quotes
-            if scenario := getattr(market, "scenario", None):
-                opponent.attach(cast(Any, market))
-                opponent.player.reset(scenario.decision_interval_s)
             if opponent.quote.function or any(opponent.quote.weights):
                 warn_once(f"agents.league.pool: the quote function of {opponent.name} has no effect; opponents use the learner's")
         self.snapshots: list[nn.Module] = []
@@ -94,20 +80,20 @@ class League:
 
         anew   (networks,) bool
         """
-        copies = getattr(self.market, "copies", 1)
+        copies = copies_of(self.market)
         for first in np.flatnonzero(anew)[::copies].tolist():
             alike = list(range(first, first + copies))
             online = torch.from_numpy(np.flatnonzero(self.market.observations[first, :, AT.online]))
             opponents = min(len(online) - 1, max(1, round(self.settings.opponent_fraction * len(online))))
             self.own[alike] = True
             self.playing[alike] = NOBODY
-            self.market.set_controller("policy", None, alike)
+            self._set_controller("policy", None, alike)
             if self._chance(self.settings.networks) and opponents > 0:
                 taken = online[torch.randperm(len(online), generator=self.random)[:opponents]]
                 self.own[first : first + copies, taken] = False
                 self.playing[alike] = member = self._draw_member()
                 if member < len(self.named) and self.named[member].controller == "paper":
-                    self.market.set_controller("paper", taken.tolist(), alike)  # the environment itself plays these rules
+                    self._set_controller("paper", taken.tolist(), alike)  # the environment itself plays these rules
 
     def _draw_member(self) -> int:
         if self.snapshots and (not self.named or self._chance(self.settings.self_play_prob)):
@@ -152,3 +138,6 @@ def _act(opponent: LoadedPolicy, seen: Tensor, masks: Tensor, rows: Tensor) -> T
     asked = torch.ones_like(rows) if hasattr(opponent.policy, "attach") else rows
     levels = opponent.player_for(seen.shape[-1]).act(seen[asked].numpy(), masks[asked].numpy())
     return torch.from_numpy(levels)[rows[asked]]
+
+
+former_names.restore(__name__)

@@ -1,16 +1,23 @@
 """Maps the settings of a learner to its training function, which is imported on demand."""
 
-from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, Protocol, Unpack
 
-from wwwserve.agents.training.settings import Learner, MappoLearner
+from wwwserve.agents.training.settings import Learner, MappoLearner, SB3Learner
+from wwwserve.agents.training.tracker import Tracker
 
 if TYPE_CHECKING:
-    from wwwserve.agents.training.loop import Trained
+    from wwwserve.agents.training.loop import LoopOptions, Trained
+    from wwwserve.envs.mixture import TrainingBatch
 
 
-def learner_of(settings: Learner) -> Callable[..., "Trained"]:
-    """Return the training function of a learner."""
+class LearnFunction(Protocol):
+    def __call__(
+        self, batch: "TrainingBatch", settings: Any, tracker: Tracker, /, *, seed: int, **options: "Unpack[LoopOptions]"
+    ) -> "Trained":
+        """Train in a batch that has not been stepped; `settings` are of the learner's own subclass of Learner."""
+
+
+def learner_of(settings: Learner) -> LearnFunction:
     if isinstance(settings, MappoLearner):
         from wwwserve.agents.training import mappo
 
@@ -18,5 +25,6 @@ def learner_of(settings: Learner) -> Callable[..., "Trained"]:
     from wwwserve.agents.training import independent, ppo
     from wwwserve.envs.sb3 import MarketVecEnv
 
-    learn = independent.learn if getattr(settings, "independent", False) else ppo.learn
-    return lambda batch, *settings_and_tracker, **run: learn(MarketVecEnv(batch), *settings_and_tracker, **run)
+    if isinstance(settings, SB3Learner) and settings.independent:
+        return independent.learn
+    return lambda batch, settings, tracker, **options: ppo.learn(MarketVecEnv(batch), settings, tracker, **options)

@@ -2,10 +2,11 @@
 
 import os
 import time
+from collections.abc import Callable
 from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Unpack
 
 import numpy as np
 import torch
@@ -14,69 +15,70 @@ from wwwserve.agents.evaluation.plots import draw_curves
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.export import Origin
 from wwwserve.agents.policies.lineup import export_trained
-from wwwserve.agents.policies.rules import unsquash
 from wwwserve.agents.training import curve
+from wwwserve.agents.training.drawn_markets import DrawnBatch
 from wwwserve.agents.training.learners import learner_of
-from wwwserve.agents.training.loop import Trained
+from wwwserve.agents.training.loop import LoopOptions, Trained
 from wwwserve.agents.training.result import METRICS
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import Learner
 from wwwserve.agents.training.tracker import Tracker
-from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.config_files import Simulation
-from wwwserve.market.observation import AT, PRICE_AT
+from wwwserve.envs.mixture import TrainingBatch, markets_of
+from wwwserve.market.observation import AT
 from wwwserve.market.quote_function import QuoteFunction
 
 CURVE_BASELINES = ("tuned_autoscaler", "hpa", "always_on")
 
 
 def learn(
-    run: RunConfig, settings: Learner, batch: BatchedMarket, tracker: Tracker, *, folder: Path, **start: Any
+    run: RunConfig,
+    settings: Learner,
+    batch: TrainingBatch,
+    tracker: Tracker,
+    *,
+    seed: int,
+    on_save: Callable[[Trained], None] | None = None,
+    **options: Unpack[LoopOptions],
 ) -> tuple[Trained, QuoteFunction]:
-    """Learn the levels, then the quote function, and draw the curves; `start` is the seed and the checkpoint to resume."""
+    """Learn the levels, then the quote function, and draw the curves; `on_save` gets the policy at each checkpoint."""
     threads = torch.get_num_threads()
+    folder = options["folder"]
+    if on_save:
+        options["on_checkpoint"] = on_save
     if run.market.elastic and run.curve_seeds:
         interval_s = run.training_env.decision_interval_s
         baselines = run.baselines[:2] if run.env.front_door or run.env.buyers else list(CURVE_BASELINES)
         baselines = baselines[:1] if run.env.recorded else baselines
         points = curve.RECORDED_POINTS if run.env.recorded else None
         simulation = Simulation(env=run.env.for_training(), market=run.market)
-        start["on_update"] = curve.LearningCurve(
+        options["on_update"] = curve.LearningCurve(
             simulation, run.curve_seeds, baselines, interval_s, tracker, settings.steps, run.first_quote(), points
         )
-    probe = partial(_observed_state, batch) if run.drawn_markets else partial(_reward_parts, run, batch)
+    options["probe"] = batch.metrics if isinstance(batch, DrawnBatch) else partial(_reward_parts, run, batch)
     try:
-        trained = learner_of(settings)(batch, settings, tracker, folder=folder, probe=probe, **start)
+        trained = learner_of(settings)(batch, settings, tracker, seed=seed, **options)
         began_s = time.perf_counter()
         quote = run.learn_quote(trained, os.cpu_count() or 1)
     finally:  # a run that is stopped has its curves, too
         torch.set_num_threads(threads)
         draw_curves(folder / METRICS, folder / "curves.png")
-    if "on_update" in start and (folder / "curves.png").exists():
+    if "on_update" in options and (folder / "curves.png").exists():
         tracker.picture("curve/all", folder / "curves.png", trained.steps)
     return replace(trained, wall_s=trained.wall_s + time.perf_counter() - began_s), quote
 
 
-def _reward_parts(run: RunConfig, batch: BatchedMarket) -> dict[str, float]:
+def _reward_parts(run: RunConfig, batch: TrainingBatch) -> dict[str, float]:
     """Return the terms of the mean reward of the last step, and the state of trade in the open market."""
-    terms = batch.reward_terms
+    terms = np.hstack([market.reward_terms for market in markets_of(batch)])
     parts = {f"reward_{name}": float(terms[name].mean()) for name in terms.dtype.names or () if name != "gpu" or run.market.elastic}
     if run.env.reward.function:
         parts["reward_shaping"] = float(batch.rewards.mean()) - sum(parts.values())
     return parts | _trade(batch) if batch.terms.payment else parts
 
 
-def _observed_state(batch: BatchedMarket) -> dict[str, float]:
-    is_selling = batch.observations[..., AT.committed]
-    markups = unsquash(batch.observations[..., PRICE_AT.markup], 2.0)
-    return {
-        "markup": float((markups * is_selling).sum() / max(is_selling.sum(), 1)),
-        "running_share": float(is_selling.sum() / batch.observations[..., AT.online].sum()),
-    }
-
-
-def _trade(batch: BatchedMarket) -> dict[str, float]:
-    batches = getattr(batch, "batches", [batch])  # of a mixture
+def _trade(batch: TrainingBatch) -> dict[str, float]:
+    batches = markets_of(batch)
     trades = [one.trade() for one in batches]
     trade = {name: np.hstack([one[name] for one in trades]) for name in trades[0]}
     is_selling = batch.observations[..., AT.online] * batch.observations[..., AT.committed]

@@ -12,14 +12,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from pickle import UnpicklingError
 from types import TracebackType
-from typing import Any, NamedTuple, Protocol, Self
+from typing import Any, NamedTuple, Protocol, Required, Self, TypedDict, Unpack
 from zipfile import is_zipfile
 
 import torch
 
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.progress import LearningProgress
-from wwwserve.agents.training.settings import Learner
+from wwwserve.agents.training.settings import Learner, ReserveLearner
 from wwwserve.agents.training.tracker import Tracker
 
 CHECKPOINT_FILE = "checkpoint.pt"
@@ -112,6 +112,16 @@ def minibatch_rows(rows: int, least: int) -> int:
     return rows // parts
 
 
+class LoopOptions(TypedDict, total=False):
+    """What a learner passes on to `TrainingLoop.of`."""
+
+    folder: Required[Path]
+    resumed: Checkpoint | None
+    probe: Probe | None
+    on_checkpoint: Callable[[Trained], None]
+    on_update: Callable[[Trained], None]
+
+
 class TrainingLoop:
     """The iterations of one run, counted: a context manager around learning.
 
@@ -124,7 +134,7 @@ class TrainingLoop:
 
     def __init__(
         self,
-        settings: Learner,
+        settings: Learner | ReserveLearner,
         tracker: Tracker,
         parts: Mapping[str, Part],
         folder: Path,
@@ -142,6 +152,26 @@ class TrainingLoop:
         self._progress = LearningProgress(settings.name, self.steps, settings.steps)
         self._sums: dict[str, float] = {}  # over the steps of this iteration
         self._began_s = self._closed_s = time.perf_counter()
+
+    @classmethod
+    def of(
+        cls,
+        policy: torch.nn.Module,
+        parts: Mapping[str, Part],
+        settings: Learner | ReserveLearner,
+        tracker: Tracker,
+        **options: Unpack[LoopOptions],
+    ) -> Self:
+        """Make the loop that trains `policy`, and restore the `parts` of a resumed run."""
+        if resumed := options.get("resumed"):
+            restore(resumed, parts)
+
+        def with_policy(callback: Callable[[Trained], None] | None) -> Callable[[int, float], None]:
+            return lambda steps, wall_s: callback(Trained(policy, steps, wall_s)) if callback else None
+
+        on_save = with_policy(options.get("on_checkpoint"))
+        on_update = with_policy(options.get("on_update"))
+        return cls(settings, tracker, parts, options["folder"], resumed, options.get("probe"), on_save, on_update)
 
     def __enter__(self) -> Self:
         if self.steps == 0:

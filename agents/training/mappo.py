@@ -6,11 +6,10 @@ source   Yu et al. 2022 (arXiv 2103.01955)
 differs  the critic pools its input over providers, so that it does not depend on their number and order
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from itertools import pairwise
-from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, Unpack
 
 import torch
 from torch import Tensor, nn
@@ -19,14 +18,15 @@ from wwwserve import former_names
 from wwwserve.agents.policies.export import put_start
 from wwwserve.agents.policies.selection_layers import with_fixed_heads
 from wwwserve.agents.training.advantages import refined
-from wwwserve.agents.training.league import League, Market
+from wwwserve.agents.training.league import League
 from wwwserve.agents.training.levels import chosen, masked_log_probs, sample_action
-from wwwserve.agents.training.loop import Checkpoint, Part, Probe, Trained, TrainingLoop, minibatch_rows, restore
+from wwwserve.agents.training.loop import LoopOptions, Part, Trained, TrainingLoop, minibatch_rows
 from wwwserve.agents.training.settings import MappoLearner
 from wwwserve.agents.training.tanh import Tanh
 from wwwserve.agents.training.tracker import Tracker
 from wwwserve.agents.training.view import View
 from wwwserve.agents.training.whitening import whitened
+from wwwserve.envs.mixture import TrainingBatch, copies_of
 from wwwserve.market.observation import AT, OBSERVATION_SIZE, mask_size
 
 SLOWEST = 0.05
@@ -162,40 +162,17 @@ class Batches(NamedTuple):
     own: Tensor  # (groups, providers) bool; other rows are masked out of the loss
 
 
-def learn(
-    market: Market,
-    settings: MappoLearner,
-    tracker: Tracker,
-    *,
-    seed: int,
-    folder: Path,
-    resumed: Checkpoint | None = None,
-    probe: Probe | None = None,
-    on_checkpoint: Callable[[Trained], None] = lambda _: None,
-    on_update: Callable[[Trained], None] = lambda _: None,
-) -> Trained:
+def learn(market: TrainingBatch, settings: MappoLearner, tracker: Tracker, *, seed: int, **options: Unpack[LoopOptions]) -> Trained:
     """Train in a market that has not been stepped; the rest, and the errors, as wwwserve.agents.training.ppo.learn."""
     learner = MappoAlgorithm(market, settings, seed)
-    if resumed:
-        restore(resumed, learner.parts)
-    elif settings.warm_start:
+    if settings.warm_start and not options.get("resumed"):
         put_start(settings, learner.actor.hidden, learner.actor.heads, learner.actor.view)
+    iterations = TrainingLoop.of(learner.actor, learner.parts, settings, tracker, **options)
     if learner.league:
         learner.league.start()
-    actor, parts = learner.actor, learner.parts
-    iterations = TrainingLoop(
-        settings,
-        tracker,
-        parts,
-        folder,
-        resumed,
-        probe,
-        on_save=lambda *at: on_checkpoint(Trained(actor, *at)),
-        on_update=lambda *at: on_update(Trained(actor, *at)),
-    )
     with (
         iterations,
-        whitened(actor, learner.actor_adam, enabled=settings.whiten),
+        whitened(learner.actor, learner.actor_adam, enabled=settings.whiten),
         whitened(learner.critic, learner.critic_adam, enabled=settings.whiten),
     ):
         while not iterations.over:
@@ -211,7 +188,7 @@ class MappoAlgorithm:
     seed      of weights, exploration and the order of gradient steps
     """
 
-    def __init__(self, market: Market, settings: MappoLearner, seed: int) -> None:
+    def __init__(self, market: TrainingBatch, settings: MappoLearner, seed: int) -> None:
         torch.set_num_threads(settings.torch_threads)
         self.market, self.settings = market, settings
         self.random = torch.Generator().manual_seed(seed)
@@ -278,7 +255,7 @@ class MappoAlgorithm:
         explained = float(1 - gain[own].var() / returns[own].var().clamp(min=1e-12))
         critic.update_popart(returns[own])
         refine = partial(refined, peer_weight=self.settings.peer_weight, balance=self.settings.balance)
-        gain = torch.from_numpy(refine(gain.numpy(), own.numpy(), getattr(self.market, "copies", 1)))
+        gain = torch.from_numpy(refine(gain.numpy(), own.numpy(), copies_of(self.market)))
         advantage = (gain - gain[own].mean()) / (gain[own].std() + 1e-8)
         columns = (*rollout[:4], advantage, critic.scaled(returns), own)
         return Batches(*(column.flatten(0, 1) for column in columns)), explained

@@ -5,7 +5,7 @@ import tempfile
 from collections.abc import Callable, Generator
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Unpack
 
 import numpy as np
 import torch
@@ -30,68 +30,55 @@ from wwwserve.agents.policies.selection_layers import with_fixed_heads
 from wwwserve.agents.training.advantages import refined
 from wwwserve.agents.training.imitation import imitate
 from wwwserve.agents.training.levels import LevelsDistribution
-from wwwserve.agents.training.loop import Checkpoint, Probe, Trained, TrainingLoop, minibatch_rows, restore
-from wwwserve.agents.training.settings import RecurrentLearner, SB3Learner
+from wwwserve.agents.training.loop import LoopOptions, Trained, TrainingLoop, minibatch_rows
+from wwwserve.agents.training.settings import RecurrentLearner, ReserveLearner, SB3Learner
 from wwwserve.agents.training.tanh import Tanh
 from wwwserve.agents.training.tracker import Tracker
 from wwwserve.agents.training.view import View
 from wwwserve.agents.training.whitening import whitened
 from wwwserve.conf import ConfigError, import_named
+from wwwserve.envs.mixture import Mixture, TrainingBatch, copies_of, markets_of
+from wwwserve.envs.sb3 import MarketVecEnv
 from wwwserve.market.observation import AT
 
 Model = PPO | MaskablePPO | RecurrentPPO
 
 
-def learn(
-    vec_env: VecEnv,
-    settings: SB3Learner,
-    tracker: Tracker,
-    *,
-    seed: int,
-    folder: Path,
-    resumed: Checkpoint | None = None,
-    probe: Probe | None = None,
-    on_checkpoint: Callable[[Trained], None] = lambda _: None,
-    on_update: Callable[[Trained], None] = lambda _: None,
-) -> Trained:
+def learn(vec_env: VecEnv, settings: SB3Learner, tracker: Tracker, *, seed: int, **options: Unpack[LoopOptions]) -> Trained:
     """Train until `settings.steps` agent-steps or `settings.time_limit_s`, whichever is first.
 
     vec_env  slots = providers of all networks
     seed     of weights, exploration and episodes
-    folder   of the run; the latest checkpoint lies in it
-    resumed  checkpoint to go on from, with new episodes
     steps    are whole rollouts: learning ends with the rollout that reaches them
     errors   CheckpointError, LearningError, PolicyError for a policy that learning cannot start from
     """
     model = build(vec_env, settings, seed)
-    policy = model.policy
     check_exportable(model, settings)
-    parts = {"policy": policy, "optimizer": policy.optimizer}
-    if resumed:
-        restore(resumed, parts)
-        model.num_timesteps = resumed.steps
-    else:
+    if not options.get("resumed"):
         start_actor(model, vec_env, settings, seed)
-    iterations = TrainingLoop(
-        settings,
-        tracker,
-        parts,
-        folder,
-        resumed,
-        probe,
-        on_save=lambda *at: on_checkpoint(Trained(policy, *at)),
-        on_update=lambda *at: on_update(Trained(policy, *at)),
-    )
-    with iterations, whitened(policy, policy.optimizer, enabled=settings.whiten):
-        left = settings.steps - iterations.steps
+    with whitened(model.policy, model.policy.optimizer, enabled=settings.whiten):
+        return fit(model, LoopCallback(), settings, tracker, **options)
+
+
+def fit(
+    model: Model, callback: "LoopCallback", settings: SB3Learner | ReserveLearner, tracker: Tracker, **options: Unpack[LoopOptions]
+) -> Trained:
+    """Run SB3's own `learn` inside a TrainingLoop."""
+    policy = model.policy
+    with TrainingLoop.of(policy, {"policy": policy, "optimizer": policy.optimizer}, settings, tracker, **options) as loop:
+        callback.loop = loop
+        model.num_timesteps = loop.steps
         try:
-            watch = _Watch(iterations)
-            model.learn(left, watch, log_interval=None, reset_num_timesteps=False)  # type: ignore[arg-type]
+            model.learn(settings.steps - loop.steps, callback, log_interval=None, reset_num_timesteps=False)  # type: ignore[arg-type]
         except ValueError as error:  # torch refuses to draw actions from a policy that is not finite
             if all(bool(weight.isfinite().all()) for weight in policy.parameters()):
                 raise
-            raise iterations.diverged() from error
-    return Trained(policy, iterations.steps, iterations.wall_s)
+            raise loop.diverged() from error
+    return Trained(policy, loop.steps, loop.wall_s)
+
+
+def _batch_of(vec_env: VecEnv) -> TrainingBatch | None:
+    return vec_env.unwrapped.batch if isinstance(vec_env.unwrapped, MarketVecEnv) else None
 
 
 def check_exportable(model: Model, settings: SB3Learner) -> None:
@@ -105,8 +92,8 @@ def start_actor(model: Model, vec_env: VecEnv, settings: SB3Learner, seed: int) 
     policy = model.policy
     if settings.warm_start:
         put_start(settings, policy.mlp_extractor.policy_net, policy.action_net, policy.pi_features_extractor)
-    elif settings.imitation and (batch := getattr(vec_env, "batch", None)) and settings.imitation.applies_in(batch.terms):
-        teachers = imitate(settings.imitation, Actor(policy), getattr(batch, "batches", [batch]), seed)
+    elif settings.imitation and (markets := markets_of(_batch_of(vec_env))) and settings.imitation.applies_in(markets[0].terms):
+        teachers = imitate(settings.imitation, Actor(policy), markets, seed)
         print(f"{settings.name}: starts as a clone of {', '.join(dict.fromkeys(teachers))}", file=sys.stderr)
     else:
         return False
@@ -129,15 +116,15 @@ def build(vec_env: VecEnv, settings: SB3Learner, seed: int) -> Model:
     torch.set_num_threads(settings.torch_threads)
     start = settings.learning_rate
     masked = settings.name in {"maskable_ppo", "ppo_fleet"}
-    batch = getattr(vec_env, "batch", None)  # of a MarketVecEnv
+    batch = _batch_of(vec_env)
     refine = partial(
         refined,
         peer_weight=settings.peer_weight,
         balance=settings.balance,
         balance_scenarios=settings.balance_scenarios,
-        bounds=getattr(batch, "bounds", ()),
+        bounds=batch.bounds if isinstance(batch, Mixture) else (),
     )
-    layout: dict[str, Any] = {name: getattr(batch, name, 1) for name in ("networks", "copies")} | {"refine": refine}
+    layout: dict[str, Any] = {"networks": batch.networks if batch else 1, "copies": copies_of(batch), "refine": refine}
     network = {"net_arch": list(settings.hidden), "activation_fn": Tanh, **_features(settings.entries or settings.observation)}
     kind: Any
     if isinstance(settings, RecurrentLearner):
@@ -281,17 +268,15 @@ class _PresentSequences(PresentRollouts, RecurrentRolloutBuffer):
             yield RecurrentRolloutBufferSamples._make([*rows, RNNStates(first[:2], first[2:]), starts, mask])
 
 
-class _Watch(BaseCallback):
+class LoopCallback(BaseCallback):
     """SB3 callback that reports steps and iterations to the training loop."""
 
-    def __init__(self, iterations: TrainingLoop) -> None:
-        super().__init__()
-        self._iterations = iterations
+    loop: TrainingLoop
 
     def _on_step(self) -> bool:
-        if self._iterations.over:  # the time limit was reached
+        if self.loop.over:  # the time limit was reached
             return False
-        self._iterations.note(self.locals["env"].mean_reward)
+        self.loop.note(self.locals["env"].mean_reward)
         return True
 
     def _on_rollout_end(self) -> None:
@@ -305,5 +290,8 @@ class _Watch(BaseCallback):
         self._close()
 
     def _close(self) -> None:
-        if self.model.num_timesteps > self._iterations.steps and not self._iterations.over:
-            self._iterations.close(self.model.num_timesteps, learner_figures(self.model, self._explained))
+        if self.model.num_timesteps > self.loop.steps and not self.loop.over:
+            self.loop.close(self.model.num_timesteps, self._figures())
+
+    def _figures(self) -> dict[str, float]:
+        return learner_figures(self.model, self._explained)

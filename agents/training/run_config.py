@@ -4,14 +4,23 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, cast
+from typing import TYPE_CHECKING, Annotated
 
 from wwwserve.agents.evaluation.episodes import check_tables
 from wwwserve.agents.evaluation.metrics import BUYER_METRICS, METRICS, RELATIVE
 from wwwserve.agents.policies.registry import ELASTIC_KINDS, FLEET_KINDS, KINDS, OPEN_KINDS, check_markups, folder_of, read_card
 from wwwserve.agents.reserve.checks import check_drawn_markets, check_training
 from wwwserve.agents.training.resume import resume_path, with_stored_settings
-from wwwserve.agents.training.settings import Agents, DrawnMarkets, Learner, MappoLearner, QuoteSearch, ReserveLearner, Tracking
+from wwwserve.agents.training.settings import (
+    Agents,
+    DrawnMarkets,
+    Learner,
+    MappoLearner,
+    QuoteSearch,
+    ReserveLearner,
+    SB3Learner,
+    Tracking,
+)
 from wwwserve.conf import read_yaml
 from wwwserve.conf.command_line import market_of
 from wwwserve.conf.market_choice import kind_of_market
@@ -25,7 +34,7 @@ from wwwserve.market.quote_function import QuoteFunction
 
 if TYPE_CHECKING:
     from wwwserve.agents.training.loop import Trained
-    from wwwserve.envs.batch import BatchedMarket
+    from wwwserve.envs.mixture import TrainingBatch
     from wwwserve.envs.scenario import Scenario
     from wwwserve.market.market_config import MarketConfig
 
@@ -105,7 +114,7 @@ class RunConfig(Simulation):
             if function and not isinstance(function, str):
                 raise ValueError(f"env.{key} must be package.module:name, which a run can record, got {function!r}")
         if isinstance(self.agents, ReserveLearner):
-            check_training(env, self.agents, self.resume)
+            check_training(env, self.agents)
         if env.recorded and isinstance(self.agents, Learner):
             Simulation(env=env.for_training(), market=self.market)  # checks the training days
 
@@ -122,7 +131,9 @@ class RunConfig(Simulation):
             raise ValueError(f"agents.{error}") from None
 
     def _check_drawn_markets(self, drawn: DrawnMarkets) -> None:
+        imitation = self.agents.imitation if isinstance(self.agents, SB3Learner) and not self.agents.warm_start else None
         conflicts = {
+            "agents.imitation.enabled": imitation and imitation.applies_in(self.market),
             "mixture": self.mixture,
             "agents.independent": self.is_independent,
             f"agents={self.agents.name}": self.agents.name not in {"ppo", "maskable_ppo", "recurrent_ppo"},
@@ -223,64 +234,30 @@ class RunConfig(Simulation):
         most = self.agents.most_losses if isinstance(self.agents, Learner) else None
         return self.market if most is None or self.market.quote_peers else replace(self.market, most_losses=most)
 
-    def training_batch(self, seed: int, threads: int) -> "BatchedMarket":
+    def training_batch(self, seed: int, threads: int) -> "TrainingBatch":
         """Make the networks in which the learner learns."""
-        from wwwserve.agents.training.drawn_markets import DrawnBatch
+        from wwwserve.agents.training.batches import drawn_batch, fixed_batch, simulations
         from wwwserve.envs.batch import announce_compilation
-        from wwwserve.envs.mixture import Mixture
 
         assert isinstance(self.agents, Learner)
         if self.agents.warm_start and (folder := folder_of(self.agents.warm_start)):
             check_markups(f"agents.warm_start: {folder.name}", read_card(folder), self.market)
         announce_compilation()
         if self.drawn_markets:
-            template = self._template_of(self.drawn_markets)
-            given = Simulation(env=replace(self.training_env.for_training(), limits=template.env.limits), market=self.market)
-            drawn = DrawnBatch(template, given, self.drawn_markets, self.agents.networks, self.agents.same_demand, seed)
-            return cast("BatchedMarket", drawn)
-        batches = self._batches(
-            networks=self.agents.networks, seed=seed, stagger=True, copies=self.agents.same_demand, threads=threads
-        )
-        for batch in batches:
-            batch.set_quote(self.first_quote())
-        return cast("BatchedMarket", Mixture(batches)) if self.mixture else batches[0]
-
-    def _template_of(self, drawn: DrawnMarkets) -> Simulation:
-        env = scenario(drawn.scenario)
-        env = replace(
-            env,
-            limits=replace(env.limits, reserve=drawn.reserve),
-            reward=replace(self.env.reward, gpu_cost_spread=1.0),
-            decision_interval_s=self.training_env.decision_interval_s,
-        )
-        return Simulation(env=env, market=self.market)
+            return drawn_batch(self.training_env, self.market, self.agents, self.drawn_markets, seed)
+        given = simulations(self.training_env, self.training_market, self.mixture)
+        return fixed_batch(given, self.agents, self.first_quote(), seed, threads)
 
     def learn_quote(self, trained: "Trained", threads: int) -> QuoteFunction:
         """Learn the quote function that goes with trained levels, if the market has quotes."""
-        from wwwserve.agents.policies.export import ActorPolicy, actor_of
-        from wwwserve.agents.training.quote_search import search
+        from wwwserve.agents.training.batches import simulations
+        from wwwserve.agents.training.quote_search import learn_quote
 
         settings = self.quote_search
         if settings is None or not settings.share or not self.market.quote_peers:
             return self.first_quote()
-        markets = self._batches(
-            settings.mixture, networks=2 * settings.pairs, seed=2**32 + self.seed, copies=2, autoreset=False, threads=threads
-        )
-        levels = ActorPolicy(actor_of(trained.policy, self.title), self.seed)
-        return search(markets, levels, self.first_quote(), settings, int(settings.share * trained.steps), self.seed)
-
-    def _batches(self, mixture: Sequence[str] | None = None, **arguments: int) -> "list[BatchedMarket]":
-        """Make a batch of each training scenario, with the decision interval and the reward of `env`.
-
-        In the open market, each keeps its own cost of GPUs.
-        """
-        first = self.training_env
-        others = []
-        for other in map(scenario, self.mixture if mixture is None else mixture):
-            costs = other.reward if self.market.payment else first.reward
-            reward = replace(first.reward, gpu_cost=costs.gpu_cost, gpu_cost_spread=costs.gpu_cost_spread)
-            others.append(replace(other, decision_interval_s=first.decision_interval_s, reward=reward))
-        return [Simulation(env=env.for_training(), market=self.training_market).batch(**arguments) for env in (first, *others)]
+        given = simulations(self.training_env, self.market, self.mixture if settings.mixture is None else settings.mixture)
+        return learn_quote(given, trained, self.first_quote(), settings, self.seed, threads)
 
     def first_quote(self) -> QuoteFunction:
         from wwwserve.agents.policies.policy import load

@@ -198,6 +198,9 @@ class ReserveLearner:
     hidden: Layers
     rule: _RuleWeights
     margin: _RuleWeights
+    checkpoint_every: Annotated[int, Range(1, 10**12, "minutes")] = 50_000
+    time_limit_s: Annotated[float, Range(0.001, math.inf, "s")] | None = None
+    eval_split: Literal["train", "test"] = "test"
 
     def is_synthetic(self, slot: int) -> bool:
         return slot < self.synthetic_share * self.markets

@@ -34,16 +34,16 @@ def learn_export_evaluate(
 ) -> Result:
     """The whole run: make the environment, learn, export, evaluate."""
     write_whole(folder / "config.yaml", yaml.safe_dump(asdict(run), sort_keys=False).encode())
+    seed = 2**31 + (run.seed + resumed.steps) % 2**31 if resumed else run.seed  # a resumed run gets episodes of no other
     if isinstance(run.agents, ReserveLearner):
         from wwwserve.agents.reserve.run import train_reserve  # loads torch
 
-        return train_reserve(run, run.agents, folder, tracker, command)
+        return train_reserve(run, run.agents, tracker, command, seed, folder=folder, resumed=resumed)
     policy, steps, wall_s = None, 0, 0.0
     if isinstance(run.agents, Learner):
         from wwwserve.agents.policies.export import add_scores  # only a learner needs torch
         from wwwserve.agents.training.learning import export_policy, learn
 
-        seed = 2**31 + (run.seed + resumed.steps) % 2**31 if resumed else run.seed  # a resumed run gets episodes of no other
         batch = run.training_batch(seed, os.cpu_count() or 1)
         with evaluating_baselines(run) as evaluate:
             trained, quote = learn(run, run.agents, batch, tracker, seed=seed, folder=folder, resumed=resumed)

@@ -14,11 +14,11 @@ import optuna
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.reserve.episode import Episode, play_minute
-from wwwserve.agents.reserve.markets import MarketSampler
 from wwwserve.agents.reserve.objective import Cost, draw_market
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import COPIES, ReserveLearner
 from wwwserve.conf.compose import configure
+from wwwserve.envs.market_sampler import MarketSampler
 from wwwserve.envs.recorded import days
 from wwwserve.envs.scenario import Scenario
 from wwwserve.reserve_model import ReserveModel, linear_rule

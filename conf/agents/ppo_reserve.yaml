@@ -1,6 +1,7 @@
 # Stable-Baselines3 PPO sizes the market's reserve; use it through preset=reserve
 name: ppo_reserve
 demand: bundled             # recorded days: bundled, one bundled recording, or your CSV file of counts
+eval_split: test            # days that score the run; a sweep needs train
 providers: ppo_provider_v2  # policy that the providers play meanwhile
 markets: 32                 # simulated side by side, each in four copies that meet the same requests
 synthetic_share: 0.25       # of them under steep waves and sudden steps instead of recorded days
@@ -10,6 +11,8 @@ miss_weight: 7              # at a target of 0.99, missing 1 % of the requests c
 synthetic_miss_weight: 24   # the same in synthetic markets
 start_weight: 3             # minutes of its GPU that a start costs, beside the time that it takes
 steps: 240_000              # minutes of a market in total
+checkpoint_every: 50_000    # of these between checkpoints
+time_limit_s: null          # stop after this many seconds of learning; null = no limit
 rollout: 24                 # minutes between updates
 epochs: 4                   # passes over a rollout
 learning_rate: 0.0003       # of Adam, at the start; it falls to 0

@@ -1,20 +1,40 @@
-"""Batches of several scenarios, shown to a learner as one: their providers stand side by side in each network."""
+"""What a learner may ask of a batch, and the batch that joins several scenarios."""
 
 from collections.abc import Sequence
 from itertools import accumulate
-from typing import Any
+from typing import Any, Protocol
 
 import numpy as np
 from numpy.typing import NDArray
 
 from wwwserve.envs.batch import BatchedMarket
+from wwwserve.market.market_config import MarketConfig
 
 _JOINED = ("observations", "final_observations", "masks", "rewards", "reward_parts", "reward_terms", "latency_penalties", "dollars")
 _SHARED = ("networks", "copies", "autoreset", "truncated", "terms")
 
 
+class TrainingBatch(Protocol):
+    """The part of BatchedMarket's interface that learners use. Arrays may be reused in every step."""
+
+    networks: int
+    providers: int
+    copies: int  # successive networks that meet the same requests
+    autoreset: bool
+    terms: MarketConfig
+    observations: NDArray[np.float32]  # (networks, providers, entries)
+    final_observations: NDArray[np.float32]  # likewise: the last ones of episodes that have just ended
+    masks: NDArray[np.int8]  # (networks, providers, levels of all heads)
+    rewards: NDArray[np.float64]  # (networks, providers)
+    truncated: NDArray[np.bool_]  # (networks,) an episode has just ended; the only way that one ends
+
+    def reset(self, seed: int | None = None) -> None: ...
+    def step(self, actions: NDArray[np.int64]) -> None: ...
+    def close(self) -> None: ...
+
+
 class Mixture:
-    """The part of BatchedMarket's interface that learners use; all batches have the same networks and episode length."""
+    """A TrainingBatch whose networks hold the providers of several batches, which have the same networks and episode length."""
 
     def __init__(self, batches: Sequence[BatchedMarket]) -> None:
         self.batches = batches
@@ -38,3 +58,15 @@ class Mixture:
     def close(self) -> None:
         for batch in self.batches:
             batch.close()
+
+
+def markets_of(batch: TrainingBatch | None) -> Sequence[BatchedMarket]:
+    """Return the market of each scenario; none if the batch has no fixed scenarios."""
+    if isinstance(batch, Mixture):
+        return batch.batches
+    return [batch] if isinstance(batch, BatchedMarket) else []
+
+
+def copies_of(batch: TrainingBatch | None) -> int:
+    """A user's batch that was written for release 0.1.0 has no `copies`."""
+    return getattr(batch, "copies", 1)

@@ -13,7 +13,7 @@ from stable_baselines3.common.monitor import Monitor
 from stable_baselines3.common.vec_env import VecEnv
 
 from wwwserve.conf.unused import warn_of_unknown_options
-from wwwserve.envs.batch import BatchedMarket
+from wwwserve.envs.mixture import TrainingBatch, markets_of
 from wwwserve.envs.render import Renderer
 from wwwserve.envs.selection import Names, Selection
 from wwwserve.envs.spaces import noop_where_masked, observation_box
@@ -42,7 +42,7 @@ class MarketVecEnv(VecEnv):
 
     def __init__(
         self,
-        batch: BatchedMarket,
+        batch: TrainingBatch,
         *,
         render_mode: str | None = None,
         heads: Names = None,
@@ -52,7 +52,7 @@ class MarketVecEnv(VecEnv):
         if not batch.autoreset:
             raise ValueError("MarketVecEnv: batch must be made with autoreset=True, got False; SB3 never resets a slot by itself")
         self.batch, self.render_mode = batch, render_mode
-        self._renderer = Renderer(batch, render_mode) if render_mode is not None else None
+        self._renderer = Renderer(markets_of(batch)[0], render_mode) if render_mode is not None else None
         slots = batch.networks * batch.providers
         sizes = head_sizes(batch.masks.shape[-1])
         self._selection = Selection.of(batch, heads, fixed_levels, entries)
@@ -63,7 +63,7 @@ class MarketVecEnv(VecEnv):
             super().__init__(slots, observation_box(batch.observations.shape[-1]), MultiDiscrete(list(sizes)))
         self._seed: int | None = None
         self._fresh = True
-        self._is_staggered: bool = getattr(batch, "stagger", False)
+        self._whole_lengths = {market.steps_per_episode for market in markets_of(batch) if market.stagger}
         self._returns = np.zeros(slots)
         self._lengths = np.zeros(slots, np.int64)
         self._actions = np.zeros((slots, *(self.action_space.shape or ())), np.int64)
@@ -117,7 +117,7 @@ class MarketVecEnv(VecEnv):
         last = self.batch.final_observations.reshape(self.num_envs, -1)[:, self._entries]
         for slot in np.flatnonzero(dones).tolist():
             infos[slot] = {"terminal_observation": last[slot].copy(), "TimeLimit.truncated": True}
-            if not self._is_staggered or self._lengths[slot] == self.batch.steps_per_episode:
+            if not self._whole_lengths or self._lengths[slot] in self._whole_lengths:
                 infos[slot]["episode"] = {"r": float(self._returns[slot]), "l": int(self._lengths[slot])}
         self._returns[dones] = 0.0
         self._lengths[dones] = 0
@@ -152,7 +152,7 @@ class MarketVecEnv(VecEnv):
 
     def env_is_wrapped(self, wrapper_class: Any, indices: Any = None) -> list[bool]:
         """Claim only a Monitor, and only with `stagger`: `evaluate_policy` then counts just the ends that have `episode`."""
-        return [wrapper_class is Monitor and self._is_staggered] * len(list(self._get_indices(indices)))
+        return [wrapper_class is Monitor and bool(self._whole_lengths)] * len(list(self._get_indices(indices)))
 
     def _picture(self) -> Any:
         return self._renderer.render() if self._renderer is not None else None

@@ -14,7 +14,7 @@ from wwwserve.market.action import ALL_TIERS, LEVELS, head_sizes, middle_price
 from wwwserve.market.observation import NAMES_BY_VERSION, action_names, mask_size
 
 if TYPE_CHECKING:
-    from wwwserve.envs.batch import BatchedMarket
+    from wwwserve.envs.mixture import TrainingBatch
 
 Names = Sequence[str] | None
 
@@ -33,7 +33,7 @@ class Selection:
     entries: Names = None
 
     @classmethod
-    def of(cls, batch: "BatchedMarket", heads: Names, fixed_levels: Mapping[str, int] | None, entries: Names) -> "Selection | None":
+    def of(cls, batch: "TrainingBatch", heads: Names, fixed_levels: Mapping[str, int] | None, entries: Names) -> "Selection | None":
         """Return None if nothing is left out."""
         if heads is None and not fixed_levels and entries is None:
             return None

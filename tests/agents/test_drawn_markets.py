@@ -4,8 +4,8 @@ import numpy as np
 import pytest
 
 from wwwserve.agents.policies.rules import within_mask
-from wwwserve.agents.training.drawn_markets import overcharge
 from wwwserve.agents.training.run_config import RunConfig
+from wwwserve.agents.training.shaped_reward import overcharge
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
 from wwwserve.market.observation import AT, PRICE_AT
@@ -25,6 +25,7 @@ def test_a_learner_meets_its_opponents_until_another_market_is_drawn():
     while not batch.truncated.any():
         batch.step(within_mask(np.array([4, 1, 4, 0]), batch.masks.reshape(-1, 20)).reshape(2, -1, 4))
         assert batch.rewards[is_learner].all() and not batch.rewards[~is_learner].any()
+    assert sum(value for name, value in batch.metrics().items() if "reward" in name) == pytest.approx(batch.rewards.mean())
     last = batch.final_observations[is_learner]
     assert last[:, PRICE_AT.peers_markup].mean() > last[:, PRICE_AT.markup].mean()
     assert not np.array_equal(batch.observations, first) and np.array_equal(*batch.observations)

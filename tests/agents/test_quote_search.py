@@ -15,7 +15,9 @@ from wwwserve.market.quotes import WEIGHT_NAMES
 
 
 def test_the_search_repairs_a_quote_function_that_keeps_too_much():
-    [market] = configure(RunConfig, ["env=tiny", "market=quotes"])._batches(networks=16, copies=2, autoreset=False)
+    market = configure(RunConfig, ["env=tiny", "market=quotes", "env.decision_interval_s=20"]).batch(
+        networks=16, copies=2, autoreset=False
+    )
     levels, start = (
         load("constant:4-2-4").policy,
         QuoteFunction(tuple({"own": -2.0, "latency": 4.0}.get(name, 0.0) for name in WEIGHT_NAMES)),
