@@ -19,4 +19,4 @@ providers:
     start_s: [38, 98]
     demand:
       unit: share_of_capacity
-      schedule: [[86400, 1, 2]]  # in the busiest 10 minutes of a recording
+      schedule: [[86400, 1, 2]]  # in the busiest 10 minutes of a recording's training days

@@ -23,6 +23,9 @@ _TEST_SHARE = 0.3
 STEP_S = 30.0
 """Time for which a factor on the demand, recorded or of a wave, is constant."""
 _PEAK_S = 600.0
+_HOUR_S = 3600.0
+_MAX_FACTORS = 30_000_000
+"""Bounds the memory of `any_hour`, at 8 bytes each."""
 
 
 @dataclass(frozen=True)
@@ -33,7 +36,8 @@ class RecordedDemand:
     split: Literal["train", "test", "all"] | None = None  # null = train while `wwwserve train` learns, otherwise test
     columns: tuple[str, ...] | None = None  # those that drive the providers, in this order; null = all
     start_s: Annotated[float, Range(0.0, DAY_S - 1.0, "s")] = 0.0  # time into the day at which an episode begins
-    normalize: bool = True  # the mean factor is 1 in a recording's busiest 10 minutes; false: it is the recorded requests per s
+    normalize: bool = True  # the mean factor is 1 in the training days' busiest 10 minutes; false: it is the requests per s
+    any_hour: bool = False  # episodes also begin any whole number of hours after start_s; the split's days form a cycle
 
 
 @dataclass(frozen=True, eq=False)
@@ -70,13 +74,16 @@ def factors(demand: RecordedDemand, providers: int, until_s: float) -> np.ndarra
     for recording in _recordings(demand.source, split):
         table = _table(recording)
         shares = _shares(recording, table.columns, demand.columns, providers)
-        peak = _peak_rate(table.counts @ shares.mean(axis=1), table.step_s)
-        windows = _windows(recording, split, demand.start_s + until_s)
-        rates = [_mean_rates(counts @ shares, table.step_s, edges_s) for counts in windows]
+        peak = _training_peak(recording, shares.mean(axis=1))
+        if demand.any_hour:
+            rates = _rates_from_each_hour(_days_of(recording, split), shares, edges_s)
+        else:
+            windows = _windows(recording, split, demand.start_s + until_s)
+            rates = [_mean_rates(counts @ shares, table.step_s, edges_s) for counts in windows]
         if not any(one.any() for one in rates):
             raise ValueError(f"{recording}: has no requests in these episodes; choose another split, start_s or columns")
         if not all(one.any() for one in rates):
-            warn_once(f"{recording}: days without requests are left out of split={split}")
+            warn_once(f"{recording}: episodes without requests are left out of split={split}")
         episodes += [one / peak if demand.normalize else one for one in rates if one.any()]
     return np.array(episodes)
 
@@ -96,6 +103,16 @@ def _shares(recording: str, known: tuple[str, ...], chosen: tuple[str, ...] | No
     return shares[:, :1] if len(indices) == 1 else shares
 
 
+def _training_peak(recording: str, weights: np.ndarray) -> float:
+    """Return the requests per s that scale every split. Test days count only if there is nothing to train on."""
+    table = _table(recording)
+    if len(table.counts) * table.step_s >= 2 * DAY_S:
+        counts = np.concatenate([day.counts for day in _days_of(recording, "train")]) @ weights
+        if counts.any():
+            return _peak_rate(counts, table.step_s)
+    return _peak_rate(table.counts @ weights, table.step_s)
+
+
 def _peak_rate(counts: np.ndarray, step_s: float) -> float:
     bins = min(math.ceil(_PEAK_S / step_s), len(counts))
     return float(np.convolve(counts, np.ones(bins), "valid").max() / (bins * step_s))
@@ -113,6 +130,21 @@ def _windows(recording: str, split: str, span_s: float) -> list[np.ndarray]:
         np.concatenate([available[index % len(available)].counts for index in range(first, first + needed)])
         for first in range(max(len(available) - needed, 0) + 1)
     ]
+
+
+def _rates_from_each_hour(available: list[Day], shares: np.ndarray, edges_s: np.ndarray) -> list[np.ndarray]:
+    """Shift an episode hour by hour. The first day follows the last, so that no episode leaves its split."""
+    counts = np.concatenate([day.counts for day in available]) @ shares
+    step_s = available[0].step_s
+    cycle_s = len(counts) * step_s
+    firsts = range(0, math.ceil(cycle_s / STEP_S), round(_HOUR_S / STEP_S))
+    steps = len(edges_s) - 1
+    size = len(firsts) * steps * shares.shape[1]
+    if size > _MAX_FACTORS:
+        raise ValueError(f"any_hour allows {_MAX_FACTORS:,} rates, got {size:,}; shorten arrivals_until_s, or use fewer days")
+    all_edges_s = edges_s[0] + STEP_S * np.arange(firsts[-1] + steps + 1)
+    rates = _mean_rates(np.tile(counts, (math.ceil(all_edges_s[-1] / cycle_s), 1)), step_s, all_edges_s)
+    return [rates[:, first : first + steps] for first in firsts]
 
 
 def _mean_rates(counts: np.ndarray, step_s: float, edges_s: np.ndarray) -> np.ndarray:

@@ -84,17 +84,23 @@ def test_columns_drive_providers_in_true_time_and_repeat_with_a_warning(tmp_path
     assert "its demand repeats" in caplog.text
 
 
-def test_a_week_follows_its_recording_and_peaks_at_the_schedule():
+def test_a_week_follows_its_recording_and_its_training_days_peak_at_the_schedule():
     (week,) = recorded.factors(recorded.RecordedDemand("servegen_m_large_clients", "all"), 12, 7 * 86_400)
     counts = np.concatenate([day.counts.sum(axis=1) for day in recorded.days("servegen_m_large_clients", "all")])
-    assert week.mean(axis=0)[::20] == pytest.approx(counts / counts.max())
+    assert week.mean(axis=0)[::20] == pytest.approx(counts / counts[144 : 4 * 144].max())
+
+
+def test_episodes_begin_at_any_hour_and_stay_in_their_split(tmp_path):
+    file = write(tmp_path, "hour,a\n" + "".join(f"{hour},{100 - hour}\n" for hour in range(72)))
+    episodes = recorded.factors(recorded.RecordedDemand(file, "train", any_hour=True), 1, 7200)
+    assert 100 * episodes[:, 0, [0, -1]] == pytest.approx(100 - np.array([[hour, (hour + 1) % 48] for hour in range(48)]))
 
 
 def test_a_run_trains_and_evaluates_on_different_days_of_a_file_beside_its_scenario(tmp_path):
     write(tmp_path, "hour,a\n0,1\n24,4")
     (tmp_path / "own.yaml").write_text("defaults: [recorded]\nrecorded: {source: counts.csv}")
     run = configure(RunConfig, [f"env={tmp_path / 'own.yaml'}", "agents.networks=1"])
-    assert [np.mean(batch.world.wave) for batch in (run.training_batch(0, 1), run.batch())] == pytest.approx([0.25, 1.0])
+    assert [np.mean(batch.world.wave) for batch in (run.training_batch(0, 1), run.batch())] == pytest.approx([1.0, 4.0])
 
 
 @pytest.mark.parametrize(

@@ -167,10 +167,11 @@ OWN_COUNTS = {"recorded.source": "counts.csv", "limits.target_attainment": None,
 DIGESTS_OF_0_8_0 = [
     ("days.yaml", {}, 0, V3, "8bf2405812d8fd80", [2586.18, 1323.53, 21349.32]),
     ("days.yaml", {"limits.reserve": "formula"}, 0, V3, "a370516f10ced844", [2586.44, 1311.56, 21367.65]),
-    ("days.yaml", CLIENTS, 1, None, "fb88fd301a1ccc83", [-597.24, -280.7, 17741.46]),
-    ("days.yaml", OWN_RESERVE, 2, "provider_run/kept", "561dcbab45879c32", [396.18, 195.24, 16113.52]),
-    ("days.yaml", OWN_COUNTS, 3, None, "c348e5785f1bca30", [43.18, -8.63, 21603.44]),
-    ("csv_run/config.yaml", {"recorded.split": "test"}, 4, "csv_run/kept", "c66946036f3aac97", [600.72, 301.38, 7551.37]),
+    # the next four differ from 0.8.0, which scaled their demand by the peak of a test day
+    ("days.yaml", CLIENTS, 1, None, "bc21c605035b107e", [-282.7, -127.67, 17943.86]),
+    ("days.yaml", OWN_RESERVE, 2, "provider_run/kept", "1c7a6df0258040f9", [423.05, 231.08, 16216.05]),
+    ("days.yaml", OWN_COUNTS, 3, None, "1d6c79e21783de1d", [-42.95, -46.24, 21704.44]),
+    ("csv_run/config.yaml", {"recorded.split": "test"}, 4, "csv_run/kept", "7c9a0db5659b75ef", [642.98, 326.96, 7560.25]),
     ("heads_run/config.yaml", {}, 5, "heads_run/kept", "0471230c5dfeb34c", [55.08, 29.88, 150.24]),
 ]
 
