@@ -1,4 +1,5 @@
 # wandb sweep conf/wandb_sweep.yaml, then wandb agent SWEEP: each run is a command of train.py. The space of conf/tune.yaml
+# Under recorded demand, add env.recorded.split=train to the command (agents.eval_split=train for a reserve)
 program: train.py
 command: ["${env}", "${interpreter}", "${program}", "env=wwwserve", "agents=ppo", "tracking=wandb", "${args_no_hyphens}"]
 method: bayes

@@ -196,24 +196,6 @@ def weights(result: program.Result) -> bytes:
     return (result.policy / "policy.onnx").read_bytes()
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("agents", ["ppo", "maskable_ppo", "recurrent_ppo", "mappo", "league"])
-@pytest.mark.parametrize("market", BASELINES)
-def test_a_learner_is_trained_exported_judged_and_resumed(tmp_path: Path, agents: str, market: str) -> None:
-    words = [f"agents={agents}", "agents.schedule=constant", f"market={market}"]
-    whole = run(tmp_path / "whole", *words)
-    assert whole.agent_steps == 256 and whole.wall_s > 0 and whole.name == f"{agents}_wwwserve"
-    assert whole.policy == tmp_path / "whole" / "policies" / whole.name
-    assert set(whole.evaluation.played) == {whole.name, *BASELINES[market]}
-    card = yaml.safe_load((whole.policy / "card.yaml").read_text())
-    assert card["scores"]["wwwserve"][whole.metric][whole.name][0] == float(f"{whole.score:.6g}")
-    assert card["training"]["agent_steps"] == 256 and card["config"]["agents"]["name"] == agents
-    assert {path.name for path in (tmp_path / "whole").iterdir()} >= {"config.yaml", "report.png", "evaluation.json"}
-
-    longer = run(tmp_path / "longer", *words, f"resume={tmp_path / 'whole'}", "agents.steps=384")
-    assert longer.agent_steps == 384 and weights(longer) != weights(whole)
-
-
 def test_the_default_command_trains_offline_and_leaves_no_stray_files(tmp_path: Path) -> None:
     temporary = tmp_path / "temporary"
     temporary.mkdir()

@@ -1,10 +1,14 @@
 """Where a run of Weights & Biases goes: as wandb has resolved it from its variables, files and log-in, and never with a prompt."""
 
+import os
+import sys
 from typing import Any
 
 import wandb
+import wandb.errors
 
 from wwwserve.conf import ConfigError
+from wwwserve.former_names import has_wandb_key
 
 
 def resolved() -> Any:
@@ -19,9 +23,39 @@ def choose_mode(wanted: str = "auto") -> str:
     errors   ConfigError when online is asked for and nobody is logged in
     """
     mode = str(resolved().mode if wanted == "auto" else wanted).replace("dryrun", "offline")
-    if mode in {"offline", "disabled"} or wandb.login(prompt=False, verify=False):
+    if mode in {"offline", "disabled"} or _may_go_online(wanted):
         return mode
     if wanted == "auto":
         return "offline"
     way_out = "run `wandb login`, set WANDB_API_KEY, or take tracking.mode=offline"
     raise ConfigError(f"conf/tracking/wandb.yaml: mode is {wanted}, and there is no API key; {way_out}")
+
+
+def _may_go_online(wanted: str) -> bool:
+    """`wandb.login` fails while the calling program has a run open; `auto` then follows that run."""
+    if wandb.run is None:
+        return wandb.login(prompt=False, verify=False)
+    return not (wandb.run.offline or wandb.run.disabled) or (wanted != "auto" and has_wandb_key(os.environ))
+
+
+def start_run(wanted: str, settings: dict[str, Any], **arguments: Any) -> Any:
+    """Call `wandb.init` beside any open run. Under `auto`, a run that the server refuses stays offline; else: ConfigError."""
+    mode: Any = choose_mode(wanted)
+    options = wandb.Settings(**(settings | {"silent": True} if mode == "offline" else settings))
+    try:
+        return wandb.init(mode=mode, reinit="create_new", settings=options, **arguments)
+    except wandb.errors.Error as error:
+        if mode == "offline":
+            raise
+        reason = str(error).partition("\n")[0]
+        if wanted != "auto":
+            raise ConfigError(f"tracking.mode={wanted}: {reason}; run `wandb login --relogin`, or take mode=offline") from error
+        sys.stderr.write(f"W&B: cannot go online ({reason})\n")
+        return start_run("offline", settings, **arguments)
+
+
+def finish_run(run: Any, exit_code: int) -> None:
+    """Unless another run is open, also stop wandb's process, which removes its temporary folders."""
+    run.finish(exit_code=exit_code)
+    if wandb.setup().most_recent_active_run is None:
+        wandb.teardown()

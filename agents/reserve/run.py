@@ -36,11 +36,11 @@ def train_reserve(
     run: RunConfig, settings: ReserveLearner, tracker: Tracker, command: str | None, seed: int, **options: Unpack[LoopOptions]
 ) -> Result:
     announce_compilation()
-    folder = options["folder"]
+    folder, resumed = options["folder"], options.get("resumed")
     training_days = days(settings.demand, "train")
     begun_cpu_s = time.process_time()
     trained, model = learn(MarketSampler(run, training_days, seed), settings, tracker, seed=seed, **options)
-    cpu_s = None if run.resume else round(time.process_time() - begun_cpu_s)
+    cpu_s = None if resumed else round(time.process_time() - begun_cpu_s)
     draw_curves(folder / METRICS, folder / "curves.png")
     card = {
         "name": run.title,
@@ -61,7 +61,9 @@ def train_reserve(
     result = Result(run.title, folder, exported, trained.steps, trained.wall_s, _TRAINED, evaluation, run.scored_metric)
     write_results(folder / "evaluation.json", to_json(evaluation, config=asdict(run), source=card["source"]))
     _report(scores, result, settings.eval_split, tracker)
-    tracker.artifact(exported, f"reserve-{run.title}", {"scores": scores}, trained.steps)
+    tracker.artifact(
+        exported, result.artifact_name("reserve", resumed.steps if resumed else None), {"scores": scores}, trained.steps
+    )
     path = shlex.quote(str(exported))
     data_dir = shlex.quote(str(folder / "node"))
     print(f"reserve: {exported}")

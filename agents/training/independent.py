@@ -102,22 +102,24 @@ def learn(batch: TrainingBatch, settings: SB3Learner, tracker: Tracker, *, seed:
             steps = loop.steps + settings.rollout * vec_env.num_envs
             updates = [figures for learner in learners if (figures := learner.update(steps, settings.steps))]
             means = {key: float(np.mean([figures[key] for figures in updates])) for key in next(iter(updates), {})}
-            loop.close(steps, means | {f"provider_{provider}/reward_mean": reward for provider, reward in enumerate(rewards)})
+            loop.close(steps, means | rewards)
     return Trained(policies, loop.steps, loop.wall_s)
 
 
 def _collect_rollouts(
     vec_env: MarketVecEnv, learners: Sequence[_Learner], observations: np.ndarray, decisions: int, loop: TrainingLoop
-) -> tuple[np.ndarray, list[float]]:
-    """Return the last observations, and each provider's mean reward."""
-    totals = np.zeros(len(learners))
+) -> tuple[np.ndarray, dict[str, float]]:
+    """Return the last observations, and each provider's mean reward over the steps in which it was online."""
+    totals, counts = np.zeros((2, len(learners)))
     for _ in range(decisions):
+        is_online = observations[:, AT.online].reshape(-1, len(learners)) > 0.0
         masks = vec_env.action_masks()
         actions = np.stack([learner.act(observations, masks) for learner in learners], axis=1)
         joint_step = vec_env.step(actions.reshape(vec_env.num_envs, -1))
         for learner in learners:
             learner.record(joint_step)
         observations, rewards, *_ = joint_step
-        totals += rewards.reshape(-1, len(learners)).mean(axis=0)
+        totals += rewards.reshape(-1, len(learners)).sum(axis=0, where=is_online)
+        counts += is_online.sum(axis=0)
         loop.note(float(rewards.mean()))
-    return observations, (totals / decisions).tolist()
+    return observations, {f"provider_{index}/reward_mean": totals[index] / counts[index] for index in np.flatnonzero(counts)}

@@ -31,3 +31,7 @@ class Result:
         if estimate is None:
             return math.nan
         return -estimate.point if metrics.METRICS[self.metric].direction == "lower" else estimate.point
+
+    def artifact_name(self, kind: str, resumed_steps: int | None) -> str:
+        """A checkpoint that was only exported again must not become the latest version of the run's artifact."""
+        return f"{kind}-{self.name}" + (f"-step-{resumed_steps}" if resumed_steps == self.agent_steps else "")

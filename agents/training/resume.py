@@ -12,10 +12,16 @@ from wwwserve.conf import YAML, ConfigError, names, read_yaml
 from wwwserve.conf.compose import configure, key_of, quoted, text_of
 from wwwserve.conf.files import merge
 from wwwserve.conf.market_choice import kind_of_market
-from wwwserve.conf.validation import NONE
+from wwwserve.conf.validation import NONE, warn_once
 from wwwserve.former_names import BEFORE
 
 GROUPS = ("env", "market", "agents")
+_TIED_TO_WEIGHTS = {
+    "env": ("name",),
+    "market": ("price_levels",),
+    "agents": ("name", "entries", "observation", "heads", "fixed_levels", "policy_class", "rule", "warm_start", "imitation"),
+}
+"""Settings whose change the weights of a checkpoint cannot follow, even if their shapes fit."""
 
 
 def resume_path(overrides: Sequence[str]) -> Path | None:
@@ -23,11 +29,13 @@ def resume_path(overrides: Sequence[str]) -> Path | None:
     return Path(texts[-1]) if texts and texts[-1] not in {"null", NONE} else None
 
 
-def with_stored_settings(kind: type[Any], folder: Path, overrides: Sequence[str], skip: Collection[str] = ()) -> list[str]:
+def with_stored_settings(
+    kind: type[Any], folder: Path, overrides: Sequence[str], skip: Collection[str] = (), *, needs_files: bool = True
+) -> list[str]:
     """Prepend the command line of the run in `folder`, and an override for each stored setting that would differ today.
 
     `kind` is the dataclass of the run's settings. Those that `overrides` or `skip` name are not restored, nor those of a group
-    for which `overrides` choose another file.
+    for which `overrides` choose another file. Without `needs_files`, the caller supplies a group whose file is unknown.
     """
     command_file = folder / ".hydra" / "overrides.yaml"
     earlier = yaml.safe_load(command_file.read_text(encoding="utf-8")) if command_file.exists() else []
@@ -38,7 +46,7 @@ def with_stored_settings(kind: type[Any], folder: Path, overrides: Sequence[str]
     stored = _stored_settings(folder)
     former, chosen = _stored_choices(folder, stored) | _choices(earlier), _choices(lines)
     if not command_file.exists():
-        for group in sorted(stored.keys() & {"env", "agents"} - former.keys() - chosen.keys()):
+        for group in sorted(stored.keys() & {"env", "agents"} - former.keys() - chosen.keys()) if needs_files else ():
             rule = f"has no .hydra/overrides.yaml, and its {group}={stored[group].get('name')} is not in conf/{group}"
             raise ConfigError(f"resume: {folder} {rule}; add {group}=FILE.yaml with the file of that run")
         if "tracking" in stored and "tracking" not in given:
@@ -62,6 +70,18 @@ def with_stored_settings(kind: type[Any], folder: Path, overrides: Sequence[str]
             return lines
         lines = [*(f"{key}={quoted(value)}" for key, value in changed.items()), *lines]
         named.update(changed)
+
+
+def check_changes(folder: Path, settings: Mapping[str, Any]) -> None:
+    """Report where the weights of the run in `folder` were learned under other settings; other entries are a ConfigError."""
+    stored = _stored_settings(folder) if (folder / "config.yaml").exists() else {}
+    for key, value in _differences(stored, json.loads(json.dumps(settings, default=str)), ()):
+        group, _, name = key.partition(".")
+        fact = f"resume: the weights in {folder} were learned with {key}={quoted(value)}"
+        if key == "agents.entries":
+            raise ConfigError(f"{fact}, got {settings[group][name]}; keep these entries, or start again without resume")
+        if name.partition(".")[0] in _TIED_TO_WEIGHTS.get(group, ()):
+            warn_once(f"{fact}; this run has another value, but starts from the same weights")
 
 
 def _stored_settings(folder: Path) -> dict[str, Any]:

@@ -11,17 +11,22 @@ from contextlib import contextmanager
 from dataclasses import asdict
 from pathlib import Path
 from pkgutil import resolve_name
+from typing import TYPE_CHECKING
 
 from wwwserve.agents.git_info import source
 from wwwserve.agents.signals import interrupt_on_sigterm
 from wwwserve.agents.training.result import METRICS, Result
-from wwwserve.agents.training.run_config import RunConfig, check_fits, keep_shipped_policy
+from wwwserve.agents.training.resume import check_changes
+from wwwserve.agents.training.run_config import RunConfig, announce_test_days, check_fits, keep_shipped_policy
 from wwwserve.agents.training.settings import Learner, ReserveLearner
 from wwwserve.agents.training.tracker import Run, Tracker
 from wwwserve.agents.training.tracking import MetricsFile, WatchedTracker, open_tracker
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.validation import warn_once
 from wwwserve.former_names import restore
+
+if TYPE_CHECKING:
+    from wwwserve.agents.training.loop import Checkpoint
 
 
 def train(
@@ -41,18 +46,17 @@ def train(
     from wwwserve.agents.training.stages import learn_export_evaluate
 
     run = keep_shipped_policy(run)
-    resumed = None
+    announce_test_days(run)
+    resumed, resumed_id = None, None
     if run.resume:
-        from wwwserve.agents.training.loop import read_checkpoint
-
-        resumed = read_checkpoint(Path(run.resume))
+        resumed, resumed_id = _resume(run, Path(run.resume))
     folder = folder or new_folder(f"runs/{run.title}", f"_s{run.seed}")
     folder.mkdir(parents=True, exist_ok=True)
     if not resumed:  # else an earlier run there left what this one continues
         if (folder / "checkpoint.pt").exists():
             warn_once(f"{folder}: replacing the run in this folder; to keep it, stop now and choose another folder, or add resume=")
         (folder / METRICS).unlink(missing_ok=True)
-    tracker = _open_tracker(run, folder, resumed.tracker_id if resumed else None)
+    tracker = _open_tracker(run, folder, resumed_id)
     if watch:
         tracker = WatchedTracker(tracker, watch)
     failed = True
@@ -63,6 +67,25 @@ def train(
         return result
     finally:
         tracker.finish(failed=failed)
+
+
+def _resume(run: RunConfig, path: Path) -> "tuple[Checkpoint, str | None]":
+    """Return the checkpoint, and the id of the tracked run if this one extends it. A branch would overwrite that record."""
+    from wwwserve.agents.training.loop import CHECKPOINT_FILE, read_checkpoint
+
+    resumed = read_checkpoint(path)
+    folder = path if path.is_dir() else path.parent
+    check_changes(folder, asdict(run))
+    is_latest = (folder / CHECKPOINT_FILE).exists() and read_checkpoint(folder).steps == resumed.steps
+    learns = isinstance(run.agents, Learner | ReserveLearner) and run.agents.steps > resumed.steps
+    is_scored_again = not learns and (folder / "evaluation.json").exists()
+    if not resumed.tracker_id or not is_latest or is_scored_again:
+        return resumed, None
+    try:
+        (folder / f".continued_{resumed.steps}").touch(exist_ok=False)
+    except OSError:  # another run has continued from here, or may have
+        return resumed, None
+    return resumed, resumed.tracker_id
 
 
 @contextmanager

@@ -71,7 +71,7 @@ class RunConfig(Simulation):
         path = resume_path(overrides)
         if path is None or not path.exists():
             return overrides
-        return with_stored_settings(RunConfig, path if path.is_dir() else path.parent, overrides)
+        return with_stored_settings(RunConfig, path if path.is_dir() else path.parent, overrides, needs_files=False)
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -164,8 +164,15 @@ class RunConfig(Simulation):
         yield from super().unused_settings()
         agents = self.agents
         if not isinstance(agents, Learner):
-            yield _unused_without_policy(agents)
+            yield from _unused_without_policy(agents)
             return
+        if self.drawn_markets:
+            only_scored = "on a training in drawn_markets, only on its evaluation"
+            yield ("env.limits",), f"{only_scored}; set limits in a file, and name it in drawn_markets.scenario"
+            yield ("quote_search.start",), "on the levels learned in drawn_markets, which use the default quote function"
+            if not self.drawn_markets.env_share:
+                drawn = "env.providers", "env.workloads", "env.wave", "env.recorded", "env.horizon_s", "env.reward.gpu_cost*"
+                yield drawn, f"{only_scored}; raise drawn_markets.env_share"
         if self.curve_seeds and not self.market.elastic:
             yield ("curve_seeds",), "where GPUs are free, since only elastic markets have a learning curve; use market=open"
         if self.market.quote_peers and agents.most_losses:
@@ -267,10 +274,26 @@ class RunConfig(Simulation):
         return QuoteFunction(load(start).quote.weights) if start else QuoteFunction()
 
 
-def _unused_without_policy(agents: Agents) -> Unused:
-    if isinstance(agents, ReserveLearner):
-        return ("mixture", "quote_search", "curve_seeds", "table_episodes"), "on the training of a reserve; remove it"
-    return ("mixture", "output", "quote_search"), f"with agents={agents.name}, which does not learn; use agents=ppo"
+def _unused_without_policy(agents: Agents) -> Iterator[Unused]:
+    if not isinstance(agents, ReserveLearner):
+        yield ("mixture", "output", "quote_search", "resume"), f"with agents={agents.name}, which does not learn; use agents=ppo"
+        return
+    drawn = "env.horizon_s", "env.arrivals_until_s", "env.mix_s", "env.wave", "env.limits.reserve"
+    yield ("mixture", "quote_search", "curve_seeds", "table_episodes", *drawn), "on the training of a reserve; remove it"
+    yield ("env.reward",), "on the objective of a reserve; set agents.miss_weight or agents.start_weight"
+
+
+def announce_test_days(run: RunConfig) -> None:
+    """Say where test days reach the training or the score, which any sweeper may be tuning on."""
+    scored = "the score is measured on test days; to compare or tune settings, set"
+    if isinstance(run.agents, ReserveLearner) and run.agents.eval_split == "test":
+        warn_once(f"{scored} agents.eval_split=train")
+    if run.env.recorded and run.env.recorded.split != "train":
+        warn_once(f"{scored} env.recorded.split=train")
+    others = *run.mixture, *((run.quote_search and run.quote_search.mixture) or ())
+    for env in run.env, *map(scenario, others):
+        if isinstance(run.agents, Learner) and env.recorded and env.recorded.split in {"test", "all"}:
+            warn_once(f"{env.name}: recorded.split={env.recorded.split} trains on test days; set it to null to hold them out")
 
 
 def announce_market(run: RunConfig, overrides: Sequence[str], *, is_resumed: bool) -> None:

@@ -68,7 +68,7 @@ def learn_export_evaluate(
         _report_tables(run, subject, result, tracker)
     if policy:
         metadata = {"env": run.env.name, "agent_steps": steps, "scores": evaluation.card_scores()}
-        tracker.artifact(policy, f"policy-{run.title}", metadata, steps)
+        tracker.artifact(policy, result.artifact_name("policy", resumed.steps if resumed else None), metadata, steps)
         print(f"policy: {policy}")
         if (other := folder_of(run.title)) and other.resolve() != policy.resolve():
             print(f"select it by this path: the name {run.title} alone means {other}")

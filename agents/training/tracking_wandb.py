@@ -7,12 +7,12 @@ from pathlib import Path
 from typing import Any
 
 import wandb
-import wandb.errors
 
 from wwwserve import former_names
 from wwwserve.agents.training.settings import Wandb
 from wwwserve.agents.training.tracker import Row, Run
-from wwwserve.wandb_mode import choose_mode, resolved
+from wwwserve.wandb_mode import choose_mode as choose_mode  # noqa: PLC0414 - programs import it from here
+from wwwserve.wandb_mode import finish_run, resolved, start_run
 
 STEP = "global_step"
 """The x axis of every chart: agent-steps."""
@@ -23,26 +23,17 @@ class WandbTracker:
 
     def __init__(self, settings: Wandb, folder: Path, run: Run) -> None:
         self._environment = _Environment(folder)
-        self._beside_another = wandb.run is not None  # a run of the program around, which goes on
         try:
-            mode = choose_mode(settings.mode)
-            try:
-                self._run = _start(settings, folder, run, mode)
-            except wandb.errors.Error as error:
-                if settings.mode != "auto" or mode == "offline":
-                    raise
-                sys.stderr.write(f"W&B: cannot go online ({str(error).splitlines()[0]})\n")
-                mode = "offline"
-                self._run = _start(settings, folder, run, mode)
+            self._run = _start(settings, folder, run)
         except BaseException:
             self._environment.restore()
             raise
         self._run.define_metric(STEP)
         self._run.define_metric("*", step_metric=STEP)
         self.id: str | None = self._run.id
-        self.where: str | None = str(Path(self._run.dir).parent) if mode == "offline" else self._run.url
+        self.where: str | None = str(Path(self._run.dir).parent) if self._run.offline else self._run.url
         self._finished = False
-        if mode == "offline":
+        if self._run.offline:
             sys.stderr.write(f"W&B: offline; to upload this run later: wandb login && wandb sync {self.where}\n")
 
     def log(self, values: Mapping[str, float], step: int) -> None:
@@ -63,23 +54,19 @@ class WandbTracker:
         self._run.log_artifact(kept, aliases=["latest", f"step-{step}"])
 
     def finish(self, *, failed: bool = False) -> None:
-        """Upload or write what is left, stop wandb's own process, and so remove its temporary folders."""
         if self._finished:
             return
         self._finished = True
-        self._run.finish(exit_code=int(failed))
-        if not self._beside_another:
-            wandb.teardown()
+        finish_run(self._run, int(failed))
         self._environment.restore()
 
 
-def _start(settings: Wandb, folder: Path, run: Run, mode: str) -> Any:
+def _start(settings: Wandb, folder: Path, run: Run) -> Any:
     theirs = resolved()
     tags = (*run.tags, *settings.tags, *(theirs.run_tags or ()))
-    options = wandb.Settings(silent=True) if mode == "offline" else wandb.Settings()
-    if "WANDB_CONSOLE" not in os.environ:
-        options.console = "off"  # the progress bar would fill the log
-    return wandb.init(
+    return start_run(
+        settings.mode,
+        {} if "WANDB_CONSOLE" in os.environ else {"console": "off"},  # the progress bar would fill the log
         project=settings.project or theirs.project or "wwwserve",
         entity=settings.entity,
         group=settings.group or theirs.run_group or run.group,
@@ -88,11 +75,8 @@ def _start(settings: Wandb, folder: Path, run: Run, mode: str) -> Any:
         tags=list(dict.fromkeys(tags)),
         config={**run.config, "source": run.source._asdict()},
         dir=os.environ.get("WANDB_DIR") or str(folder),
-        mode=mode,  # type: ignore[arg-type]
         id=run.resumed_id,
         resume="allow" if run.resumed_id else None,
-        reinit="create_new",
-        settings=options,
     )
 
 

@@ -19,7 +19,7 @@ from wwwserve.agents.jobs import digest, resumable
 from wwwserve.agents.training.resume import resume_path, with_stored_settings
 from wwwserve.agents.training.run import RunConfig, train
 from wwwserve.agents.training.run_config import announce_market
-from wwwserve.agents.training.settings import Learner
+from wwwserve.agents.training.settings import Learner, ReserveLearner
 from wwwserve.conf import ConfigError, read_yaml
 from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import configure, key_of
@@ -80,7 +80,7 @@ class Search(RunConfig):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        if not isinstance(self.agents, Learner):
+        if not isinstance(self.agents, Learner | ReserveLearner):
             raise ValueError(f"agents is {self.agents.name}, which has nothing to learn; choose a learner")  # noqa: TRY004
         if not self.space:
             raise ValueError("space must name at least one setting")
@@ -217,6 +217,8 @@ def tune(search: Search, overrides: Sequence[str], folder: Path | None = None) -
         judged = [f"eval_first_seed={search.validation_first_seed}", f"eval_seeds={search.validation_seeds}"]
         run = configure(RunConfig, [*overrides, *drawn, *judged])
         run = replace(run, env=run.env.for_training())  # a search must not see the test days
+        if isinstance(run.agents, ReserveLearner):
+            run = replace(run, agents=replace(run.agents, eval_split="train"))
         trial_folder = folder / f"trial_{trial.number:03}"
         trial_folder.mkdir(exist_ok=True)
         with (trial_folder / "output.txt").open("w", encoding="utf-8") as text, redirect_stdout(text):

@@ -7,7 +7,7 @@ defaults:
 name: ppo_provider_v3
 curve_seeds: 0
 eval_seeds: 8
-drawn_markets:          # the final evaluation plays only env, without limits
+drawn_markets:          # the final evaluation plays only env, and only it has env.limits
   scenario: reserve     # each episode draws one of its groups, and has its limits
   reserve: learned      # or formula, or the folder of a trained one
   demand: bundled       # recorded days: bundled, one bundled recording, or your CSV file of counts

@@ -314,30 +314,21 @@ def check_wandb() -> None:
 
 
 def start_wandb(job: str, subject: str, config: dict[str, Any], folder: Path) -> Any:
-    """Start a run: online with an API key, offline without one."""
-    import wandb
+    """Start a run: online with an API key that the server accepts, else offline."""
+    from wwwserve.wandb_mode import resolved, start_run
 
-    from wwwserve.wandb_mode import choose_mode, resolved
-
-    return wandb.init(
-        project=resolved().project or PROJECT,
-        job_type=job,
-        name=f"{job}_{subject}",
-        config=config,
-        dir=str(folder),
-        mode=choose_mode(),  # type: ignore[arg-type]
-        settings=wandb.Settings(silent=True, console="off", x_disable_meta=True),  # the metadata hold the command line
-    )
+    settings = {"silent": True, "console": "off", "x_disable_meta": True}  # the metadata hold the command line
+    project = resolved().project or PROJECT
+    return start_run("auto", settings, project=project, job_type=job, name=f"{job}_{subject}", config=config, dir=str(folder))
 
 
 def finish_wandb(run: Any, exit_code: int) -> str:
     """Finish a run; return a line with its location."""
-    import wandb
+    from wwwserve.wandb_mode import finish_run
 
     mode = run.settings.mode
     where = run.url if mode == "online" else str(Path(run.dir).parent)
-    run.finish(exit_code=exit_code)
-    wandb.teardown()
+    finish_run(run, exit_code)
     return f"W&B: {where}" if mode == "online" else f"W&B: {mode}; to upload this run later: wandb login && wandb sync {where}"
 
 

@@ -56,9 +56,10 @@ def test_episodes_of_env_have_limits_and_count_money_at_face_value():
         ("drawn_markets.scenario=waves", "scenario must have limits.target_attainment"),
         ("drawn_markets.env_share=1", "env_share and synthetic_share must add up to at most 1"),
         ("+env.reward.latency=1", "env.reward.latency does not work beside drawn_markets"),
+        ("agents.warm_start=null agents.imitation.enabled=true", "imitation.enabled does not work beside drawn_markets"),
         ("mixture=[waves-chat]", "mixture does not work beside drawn_markets"),
     ],
 )
 def test_unusable_settings_are_refused_before_the_training(setting, error):
     with pytest.raises(ConfigError, match=error):
-        run_of(setting)
+        run_of(*setting.split())

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 import torch
 from fake_batch import FakeBatch
-from learners import ROWS, same, train, weights
+from learners import ROWS, Notes, same, train, weights
 
 from live_bridge.scheduler.policy_runner import load_policy
 from wwwserve.agents.policies.policy import Lineup, LoadedPolicy, load, mix_policies
@@ -44,6 +44,12 @@ def test_one_providers_rewards_do_not_change_anothers_weights(tmp_path):
     changed.levels = (1, 2)
     first, second = (train(tmp_path, "ppo", batch, independent=True, whiten=True).policy for batch in (OwnTargets(), changed))
     assert [torch.equal(a.action_net.weight, b.action_net.weight) for a, b in zip(first, second, strict=True)] == [True, False]
+
+
+def test_a_providers_mean_reward_leaves_out_its_absent_steps(tmp_path):
+    notes = Notes()
+    train(tmp_path, "ppo", FakeBatch(absent=np.eye(4, 2, dtype=bool), windfall=-100.0), notes, independent=True, steps=ROWS)
+    assert 0.0 < notes.rows[0][1]["provider_1/reward_mean"] < 1.0
 
 
 def test_resume_restores_every_provider_even_one_that_was_absent(tmp_path):

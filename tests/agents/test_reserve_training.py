@@ -10,13 +10,14 @@ from wwwserve.reserve_model import CARD_FILE, load_reserve
 
 
 @pytest.mark.e2e
-def test_an_owner_trains_and_exports_a_reserve_on_their_own_counts(tmp_path):
+def test_an_owner_trains_and_exports_a_reserve_on_their_own_counts(tmp_path, capsys):
     counts = tmp_path / "counts.csv"
     counts.write_text("t_s,requests\n" + "".join(f"{60 * minute},{50 + minute}\n" for minute in range(30)))
     settings = [f"agents.demand={counts}", "agents.markets=2", "agents.steps=700", "eval_seeds=2", f"output={tmp_path / 'out'}"]
     result = train(configure(RunConfig, ["preset=reserve", "tracking=none", *settings]), tmp_path / "run")
     assert result.policy == tmp_path / "out" / "ppo_reserve"
     assert load_reserve("reserve", str(result.policy)).layers[-1][-1].all()  # its bias began at 0
+    assert f"env.recorded.source={counts}" in capsys.readouterr().out
     card = read_yaml(result.policy / CARD_FILE)
     assert card["days"] == ["counts, day 0"]
     assert card["scores"]["this reserve"]["gpu_cost"] <= card["scores"]["always_on"]["gpu_cost"] == 1.0

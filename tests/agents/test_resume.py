@@ -3,15 +3,16 @@
 import json
 import shutil
 import tarfile
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 
 import pytest
 import yaml
 
 from wwwserve.agents.training.cli import resumed
+from wwwserve.agents.training.resume import check_changes
 from wwwserve.agents.training.run_config import RunConfig
-from wwwserve.conf import read_yaml
+from wwwserve.conf import ConfigError, read_yaml
 from wwwserve.conf.compose import configure
 from wwwserve.conf.files import merge
 
@@ -80,3 +81,15 @@ def test_a_run_from_python_keeps_its_scenario_learner_and_tracking(tmp_path: Pat
     (tmp_path / "config.yaml").write_text(yaml.safe_dump(asdict(first)))
     for overrides in ([f"resume={tmp_path}"], resumed([f"resume={tmp_path}"])):
         assert_has_stored_settings(configure(RunConfig, overrides), tmp_path)
+
+
+def test_a_scenario_from_code_resumes_and_changes_under_the_weights_are_reported(tmp_path: Path, caplog) -> None:
+    first = configure(RunConfig, ["env=tiny", "env.name=mine", "agents.entries=[markup,committed]"])
+    (tmp_path / "config.yaml").write_text(yaml.safe_dump(asdict(first)))
+    run = configure(RunConfig, [f"resume={tmp_path}"])
+    check_changes(tmp_path, asdict(replace(run, env=first.env)))
+    assert "resume:" not in caplog.text
+    check_changes(tmp_path, asdict(replace(run, agents=replace(run.agents, heads=("price",)))))
+    assert "env.name" in caplog.text and "agents.heads" in caplog.text
+    with pytest.raises(ConfigError, match=r"agents\.entries"):
+        check_changes(tmp_path, asdict(replace(run, agents=replace(run.agents, entries=("committed", "markup")))))

@@ -1,0 +1,65 @@
+"""W&B's real client against a server on loopback."""
+
+import os
+from pathlib import Path
+from threading import Thread
+from unittest.mock import patch
+
+import pytest
+import wandb
+from wandb_server import WandbServer
+
+from live_bridge.tools.report import finish_wandb, start_wandb
+from wwwserve import ConfigError, RunConfig, configure, train
+
+pytestmark = pytest.mark.e2e
+
+
+@pytest.fixture
+def server(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(RunConfig, "baselines", ["random"])
+    variables = {name: value for name, value in os.environ.items() if not name.startswith("WANDB_")}
+    variables |= {name: str(tmp_path / name) for name in ("NETRC", "WANDB_CONFIG_DIR", "WANDB_CACHE_DIR", "WANDB_DATA_DIR")}
+    variables |= dict.fromkeys(("WANDB_SILENT", "WANDB_X_DISABLE_STATS", "WANDB_X_DISABLE_MACHINE_INFO"), "true")
+    variables |= {"WANDB_API_KEY": "0" * 40, "WANDB_ERROR_REPORTING": "false", "NO_PROXY": "127.0.0.1"}
+    wandb.teardown()
+    with WandbServer() as server, patch.dict(os.environ, variables, clear=True, WANDB_BASE_URL=server.url):
+        Thread(target=server.serve_forever, daemon=True).start()
+        yield server
+        wandb.teardown()
+        server.shutdown()
+
+
+def run(folder, overrides):
+    return train(configure(RunConfig, ["env=tiny", "eval_seeds=2", "curve_seeds=0", *overrides.split()]), Path(folder))
+
+
+@pytest.mark.slow
+def test_only_the_first_continuation_of_the_latest_checkpoint_extends_a_run(server):
+    steps = run("first", "agents.networks=2 agents.steps=1 agents.checkpoint_every=1").agent_steps
+    longer = run("longer", f"resume=first agents.steps={3 * steps}")
+    assert server.files["/policy.onnx"] == (longer.policy / "policy.onnx").read_bytes()
+    earlier = run("earlier", f"resume=longer/checkpoint_{2 * steps}.pt agents.steps={2 * steps}")
+    assert server.artifacts.count("policy-ppo_tiny") == 2
+    branch = run("branch", f"resume=first agents.steps={2 * steps}")
+    records = [(summary["global_step"], summary["eval/sweep_score"]) for summary in server.summaries.values()]
+    assert records == [(result.agent_steps, result.score) for result in (longer, earlier, branch)]
+
+
+@pytest.mark.parametrize("reinit", ["default", "create_new"])
+def test_runs_are_uploaded_beside_an_open_run_which_goes_on(server, tmp_path, reinit):
+    with wandb.init(reinit=reinit) as own:
+        result = run("run", "agents=paper")
+        assert server.url in finish_wandb(start_wandb("check", "policy", {}, tmp_path), 0)
+        own.log({"later": 1})
+    assert server.summaries[own.id]["later"] == 1
+    assert result.score in [summary.get("eval/sweep_score") for summary in server.summaries.values()]
+
+
+def test_a_refused_key_leaves_a_run_offline_unless_it_must_be_online(server, tmp_path):
+    server.refuses_key = True
+    assert "wandb sync" in finish_wandb(start_wandb("check", "policy", {}, tmp_path), 0)
+    assert list(tmp_path.glob("wandb/offline-run-*/*.wandb"))
+    with pytest.raises(ConfigError, match="tracking.mode=online"):
+        run("run", "agents=paper tracking.mode=online")
