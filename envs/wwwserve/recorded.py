@@ -1,7 +1,7 @@
 """Recorded demand: days of request counts, bundled or from a user's file, split into training and test days."""
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache, lru_cache
 from pathlib import Path
 from typing import Annotated, Literal
@@ -10,7 +10,8 @@ import numpy as np
 
 from wwwserve.conf import read_yaml, suggest
 from wwwserve.conf.validation import warn_once
-from wwwserve.envs.count_table import DAY_S, CountTable, read_counts
+from wwwserve.envs.count_bins import DAY_S, HOUR_S
+from wwwserve.envs.count_table import CountTable, read_counts
 from wwwserve.market.market_config import Range
 
 BUNDLED = "bundled"
@@ -23,7 +24,6 @@ _TEST_SHARE = 0.3
 STEP_S = 30.0
 """Time for which a factor on the demand, recorded or of a wave, is constant."""
 _PEAK_S = 600.0
-_HOUR_S = 3600.0
 _MAX_FACTORS = 30_000_000
 """Bounds the memory of `any_hour`, at 8 bytes each."""
 
@@ -34,10 +34,11 @@ class RecordedDemand:
 
     source: str = BUNDLED  # all bundled services, one of their names, or a CSV file (docs/scenarios.md)
     split: Literal["train", "test", "all"] | None = None  # null = train while `wwwserve train` learns, otherwise test
-    columns: tuple[str, ...] | None = None  # those that drive the providers, in this order; null = all
+    columns: tuple[str, ...] | None = None  # those that drive the providers, in this order; null = all that count requests
     start_s: Annotated[float, Range(0.0, DAY_S - 1.0, "s")] = 0.0  # time into the day at which an episode begins
     normalize: bool = True  # the mean factor is 1 in the training days' busiest 10 minutes; false: it is the requests per s
     any_hour: bool = False  # episodes also begin any whole number of hours after start_s; the split's days form a cycle
+    zero_gaps: bool = False  # a gap of more than an hour in a file had no requests; false: it is an error
 
 
 @dataclass(frozen=True, eq=False)
@@ -46,7 +47,7 @@ class Day:
 
     name: str
     step_s: float
-    counts: np.ndarray  # (bins, columns) requests; read-only
+    counts: np.ndarray  # (bins, columns) requests
 
 
 def names() -> list[str]:
@@ -60,7 +61,26 @@ def days(source: str, split: str) -> list[Day]:
     source   "bundled" for the totals of all bundled services, one of `names`, or the path of a CSV file
     errors   ValueError
     """
-    return [day for recording in _recordings(source, split) for day in _days_of(recording, split)]
+    selected = []
+    for recording in _recordings(source, split):
+        columns = _playable_columns(recording, RecordedDemand())
+        selected += [replace(day, counts=day.counts.take(columns, axis=1)) for day in _days_of(recording, split)]
+    return selected
+
+
+def own_table(source: str) -> CountTable | None:
+    """Return a user's file as it was read; None for bundled recordings."""
+    recording = _recordings(source, "all")[0]
+    return None if recording in names() else _table(recording)
+
+
+def split_of(table: CountTable) -> dict[str, list[int]]:
+    """Return the days of each split of a user's file."""
+    indices = list(range(len(table.counts) // math.ceil(DAY_S / table.step_s)))
+    if len(indices) < 2:
+        return {split: [0] for split in SPLITS}
+    held_out = round(_TEST_SHARE * len(indices))
+    return {"train": indices[:-held_out], "test": indices[-held_out:], "all": indices}
 
 
 def factors(demand: RecordedDemand, providers: int, until_s: float) -> np.ndarray:
@@ -73,7 +93,7 @@ def factors(demand: RecordedDemand, providers: int, until_s: float) -> np.ndarra
     episodes = []
     for recording in _recordings(demand.source, split):
         table = _table(recording)
-        shares = _shares(recording, table.columns, demand.columns, providers)
+        shares = _shares(len(table.columns), _playable_columns(recording, demand), providers)
         peak = _training_peak(recording, shares.mean(axis=1))
         if demand.any_hour:
             rates = _rates_from_each_hour(_days_of(recording, split), shares, edges_s)
@@ -88,15 +108,28 @@ def factors(demand: RecordedDemand, providers: int, until_s: float) -> np.ndarra
     return np.array(episodes)
 
 
-def _shares(recording: str, known: tuple[str, ...], chosen: tuple[str, ...] | None, providers: int) -> np.ndarray:
-    """Deal the columns to the providers in turn, or the providers to the columns; returns (columns, providers or 1)."""
-    for name in chosen or ():
-        if name not in known:
-            raise ValueError(f"{recording}: has no column {name}; {suggest(name, known)}")
-    indices = range(len(known)) if chosen is None else [known.index(name) for name in chosen]
-    if not indices:
+def _playable_columns(recording: str, demand: RecordedDemand) -> list[int]:
+    """Return the columns that play, or refuse a file that needs a decision by the user."""
+    table = _table(recording)
+    if table.long_gap and not demand.zero_gaps:
+        advice = "export a range without it; if it had no requests, write rows with 0, or set env.recorded.zero_gaps=true"
+        raise ValueError(f"{recording}: {table.long_gap}; {advice}")
+    if demand.columns is None:
+        if not table.requests:
+            advice = "export requests; to play one of these as requests, rename it, or set env.recorded.columns=[NAME]"
+            raise ValueError(f"{recording}: needs a column that counts requests, got {', '.join(table.columns[:8])}; {advice}")
+        return list(table.requests)
+    if not demand.columns:
         raise ValueError("columns must name at least one, or be null for all, got []")
-    shares = np.zeros((len(known), providers))
+    for name in demand.columns:
+        if name not in table.columns:
+            raise ValueError(f"{recording}: has no column {name}; {suggest(name, table.columns)}")
+    return [table.columns.index(name) for name in demand.columns]
+
+
+def _shares(columns: int, indices: list[int], providers: int) -> np.ndarray:
+    """Deal the columns to the providers in turn, or the providers to the columns; returns (columns, providers or 1)."""
+    shares = np.zeros((columns, providers))
     for turn in range(max(len(indices), providers)):
         shares[indices[turn % len(indices)], turn % providers] = 1.0
     shares /= np.maximum(shares.sum(axis=1, keepdims=True), 1.0)
@@ -137,7 +170,7 @@ def _rates_from_each_hour(available: list[Day], shares: np.ndarray, edges_s: np.
     counts = np.concatenate([day.counts for day in available]) @ shares
     step_s = available[0].step_s
     cycle_s = len(counts) * step_s
-    firsts = range(0, math.ceil(cycle_s / STEP_S), round(_HOUR_S / STEP_S))
+    firsts = range(0, math.ceil(cycle_s / STEP_S), round(HOUR_S / STEP_S))
     steps = len(edges_s) - 1
     size = len(firsts) * steps * shares.shape[1]
     if size > _MAX_FACTORS:
@@ -156,6 +189,8 @@ def _mean_rates(counts: np.ndarray, step_s: float, edges_s: np.ndarray) -> np.nd
 def _recordings(source: str, split: str) -> list[str]:
     if split not in SPLITS:
         raise ValueError(f"split must be one of {', '.join(SPLITS)}, got {split!r}")
+    if source in (BUNDLED, *names()) and Path(source).is_file():
+        return [f"./{source}"]
     return list(_bundled_splits()[split]) if source == BUNDLED else [source]
 
 
@@ -173,24 +208,18 @@ def _days_of(recording: str, split: str) -> list[Day]:
         if indices is None:
             raise ValueError(f"{recording}: has only a test day; train on one of {', '.join(_bundled_splits()[split])}")
     else:
-        indices = _split_file(recording, table, len(table.counts) // bins)[split]
+        warn_once(f"{recording}: {table.summary}; {_describe_split(table)}")
+        indices = split_of(table)[split]
     name = Path(recording).stem
     return [Day(f"{name}, day {index}", table.step_s, table.counts[index * bins : (index + 1) * bins]) for index in indices]
 
 
-def _split_file(path: str, table: CountTable, whole_days: int) -> dict[str, list[int]]:
-    """Split the days of a user's file, and say how it was read."""
-    hours = len(table.counts) * table.step_s / 3600
-    summary = f"{path}: read {hours:.4g} h in bins of {table.step_s:g} s, with the columns {', '.join(table.columns)}"
-    if whole_days < 2:
-        warn_once(f"{summary}; training and test both use its first {min(hours, 24):.4g} h, since a held-out day needs 48 h")
-        return {split: [0] for split in SPLITS}
-    indices = list(range(whole_days))
-    held_out = round(_TEST_SHARE * whole_days)
-    warn_once(
-        f"{summary}; its {whole_days} whole days are split into {whole_days - held_out} for training and {held_out} for tests"
-    )
-    return {"train": indices[:-held_out], "test": indices[-held_out:], "all": indices}
+def _describe_split(table: CountTable) -> str:
+    train, test, whole = (len(split_of(table)[split]) for split in SPLITS)
+    if whole < 2:
+        hours = min(len(table.counts) * table.step_s / HOUR_S, 24)
+        return f"training and test both use its first {hours:.4g} h, since a held-out day needs 48 h"
+    return f"its {whole} whole days are split into {train} for training and {test} for tests"
 
 
 def _table(recording: str) -> CountTable:

@@ -218,7 +218,7 @@ def _read_played(
             path, turns, form.session_column and plain_name(form.session_column), form.block_tokens
         )
         longest = max(zip(values[played, 1:3].sum(axis=1), (row for row, _, _ in turns), strict=False), default=longest)
-    if path not in names():
+    if not _is_shipped(path):
         _report(path, trace, until_s, sessions)
     if has_sessions and not _has_owners(trace, count):
         return [np.hstack([values[:, :3], links])[(links[:, 0] % count == k) & played] for k in range(count)], longest
@@ -303,7 +303,7 @@ def _read(path: str | Path, form: TraceFormat, enough: Callable[[_Trace], bool] 
     if str(path).endswith(ARRAY_SUFFIX):
         values = np.array(_array(path)[:, :3])
         return _Trace(values, list(COLUMNS), "s", np.arange(len(values)))
-    source = f"envs/wwwserve/traces/{path}.csv" if str(path) in names() else str(path)
+    source = f"envs/wwwserve/traces/{path}.csv" if _is_shipped(path) else str(path)
     try:
         with ExitStack() as files:
             text = open_text(path, files)
@@ -389,9 +389,13 @@ def _number_providers(table: list[Row]) -> tuple[list[Row], tuple[str, ...]]:
     return [(number, [*row[:-1], indices[row[-1]]]) for number, row in table], providers
 
 
+def _is_shipped(path: str | Path) -> bool:
+    return str(path) in names() and not Path(path).is_file()
+
+
 def open_text(path: str | Path, files: ExitStack) -> TextIO:
     """Open a shipped trace or a file, which may be packed by gzip, be a parquet table, and be in any usual encoding."""
-    file = resources.files("wwwserve.envs") / "traces" / f"{path}.csv" if str(path) in names() else Path(path)
+    file = resources.files("wwwserve.envs") / "traces" / f"{path}.csv" if _is_shipped(path) else Path(path)
     if not file.is_file():
         raise ValueError(
             f"no such trace; give one of {', '.join(names())}, or the path of a file with columns {', '.join(COLUMNS)}"

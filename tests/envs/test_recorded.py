@@ -48,11 +48,11 @@ def test_exports_of_grafana_and_spreadsheets_give_the_same_counts(tmp_path, text
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("t_s,a\n0,1\n60,1\n\n240,1\n300,1", "line 5: .* a gap of 120 s"),
+        ("t_s,a\n0,1\n60,1\n\n7320,1\n7380,1", "line 3: a gap may last 1 h, got 2 h"),
         ("t_s,a\n0,1\n60,1\n60,2", "line 4: repeats the time of line 3"),
-        ("t_s,a,b\n0,1,1\n60,1", "line 3: b must be a number >= 0, got ''"),
+        ("t_s,a,b\n0,1,1\n60,1,x", "line 3: b must be a number >= 0, got 'x'"),
         ("t_s,a\n0,-1\n60,1", "line 2: a must be a number >= 0, got '-1'"),
-        ("t_s,a\n0,1\n60,1\nTotal,2", "line 4: t_s must be"),
+        ("t_s,a\n0,1\n60,1\nlater,2", "line 4: t_s must be"),
         ("t_s,a\n0,1,200\n60,1", "line 2: column 3 has no name"),
         ("t_s;a\n0;1.200\n60;1", "line 2: a can be 1.2 or 1200"),
         ("time,a\n0,1\n60,1", "line 2: time has no unit"),
