@@ -17,7 +17,8 @@ from wwwserve.agents.evaluation.evaluate import Settings
 from wwwserve.agents.training.run import RunConfig
 from wwwserve.conf import ConfigError, run_folder, validate
 from wwwserve.conf.command_line import read_settings
-from wwwserve.conf.compose import configure
+from wwwserve.conf.compose import configure, force
+from wwwserve.conf.paths import resolve_paths
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.scenario import Scenario
 from wwwserve.market.market_config import MarketConfig, Range
@@ -123,10 +124,21 @@ def test_a_file_that_builds_on_none_is_refused(defaults: str, said: str, tmp_pat
         configure(Settings, [f"env={tmp_path}/mine.yaml"], "evaluate")
 
 
-@pytest.mark.parametrize("file", ["tiny.yaml", "paper-1.yaml"])
-def test_a_path_that_names_a_shipped_file_too_is_refused(file: str) -> None:
-    with pytest.raises(ConfigError, match=f"env={file} names a file of conf/env, too; rename yours, or give its whole path"):
-        configure(Settings, [f"env={file}"], "evaluate")
+@pytest.mark.parametrize("file", ["recorded.yaml", "./tiny.yaml", "paper-1.yaml"])
+def test_a_shipped_name_does_not_shadow_a_users_file(file: str, tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path(file).write_text("defaults: [tiny]\nname: mine")
+    Path("open.yaml").write_text("defaults: [open]\nduel_rate: 0.123")
+    settings = configure(Settings, [f"env={file}", "market=open.yaml"], "evaluate")
+    assert (settings.env.name, settings.market.duel_rate) == ("mine", 0.123)
+    assert force(f"env={file},tiny") == f"env='{tmp_path / file}','tiny'"
+
+
+@pytest.mark.parametrize("suffix", ["", ":x-x-4", "+mine:quote"])
+def test_a_policy_with_a_colon_in_its_name_is_found_beside_the_file(suffix: str, tmp_path: Path) -> None:
+    (tmp_path / "mine:v0").mkdir()
+    (tmp_path / "mine:v0" / "card.yaml").touch()
+    assert resolve_paths({"policy": f"mine:v0{suffix}"}, tmp_path / "node.yaml") == {"policy": f"{tmp_path}/mine:v0{suffix}"}
 
 
 @pytest.mark.parametrize("name", ["paper-1", str(conf.FOLDER / "env" / "paper-1.yaml")], ids=["name", "former path"])

@@ -3,6 +3,9 @@
 from collections.abc import Mapping
 from typing import Any
 
+_PRESENCE = ("present", "online")
+"""In a merge, these replace a user's value of the same name. Names that were added later, such as `price`, never do."""
+
 
 class RewardParts(dict[str, Any]):
     """The parts of rewards by name. `present`, `online` and the step's trade can be looked up, but a loop skips them."""
@@ -21,7 +24,7 @@ class RewardParts(dict[str, Any]):
         return super().get(name, self._masks.get(name, default))
 
     def setdefault(self, name: str, default: Any = None) -> Any:
-        return self[name] if name in self else super().setdefault(name, default)
+        return self[name] if name in _PRESENCE and name in self else super().setdefault(name, default)
 
     def pop(self, name: str, *default: Any) -> Any:
         if name in self._masks:
@@ -40,4 +43,4 @@ class RewardParts(dict[str, Any]):
         return RewardParts({**self, **other}, self._masks)
 
     def __ror__(self, other: Any) -> Any:
-        return RewardParts({name: value for name, value in other.items() if name not in self._masks} | dict(self), self._masks)
+        return RewardParts({name: value for name, value in other.items() if name not in _PRESENCE} | dict(self), self._masks)

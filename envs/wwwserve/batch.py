@@ -24,6 +24,7 @@ from wwwserve.envs.reserve import ReserveSizer
 from wwwserve.envs.scenario import Scenario, check, warn_if_superseded
 from wwwserve.envs.state import NETWORK_SIM, REQUEST_LOG, REWARD_TERMS, STATE, STEP_TRADE, World, allocate
 from wwwserve.envs.step import PARTS, first_illegal_action, replace_masked, reset_networks, step_networks
+from wwwserve.envs.user_functions import compiled_address
 from wwwserve.former_names import upgrade_state
 from wwwserve.market.action import ACTION_NAMES, by_head
 from wwwserve.market.jit import COMPILED, copy_into, is_cached, to_array
@@ -34,7 +35,7 @@ from wwwserve.market.payment import Sale
 from wwwserve.market.prefix_cache import MAX_ENTRIES
 from wwwserve.market.profile import EngineProfile
 from wwwserve.market.protocol import SPARE
-from wwwserve.market.quote_function import Offer, QuoteError, QuoteFunction, UserFunction, checked_call, compile_function
+from wwwserve.market.quote_function import Offer, QuoteError, QuoteFunction, UserFunction, checked_call
 from wwwserve.market.quotes import QuoteFeatures
 from wwwserve.market.rng import derive_key
 from wwwserve.reserve_model import load_reserve
@@ -181,7 +182,7 @@ class BatchedMarket:
     def _for_rules(self, function: UserFunction, argument: type) -> Any:
         """Give a user's function the form that `call_function` takes."""
         with _as_config_error():
-            return compile_function(function, argument).address if self._made_of["compiled"] else partial(checked_call, function)
+            return compiled_address(function, argument) if self._made_of["compiled"] else partial(checked_call, function)
 
     def _warn_of_full_tables(self) -> None:
         for name, (size, last) in list(self._last_slots.items()):

@@ -263,7 +263,10 @@ def _limits_of_serve(env: dict[str, Any], given: dict[str, str]) -> list[str]:
     """Return the overrides that give simulated providers the limits of the nodes, by default those of `serve`."""
     limits = {key: given[NODE_WORD + setting] for key, setting in OF_LIMITS.items() if NODE_WORD + setting in given}
     has_other_goal = {"node.capacity.miss_worth_s", "node.capacity.miss_cost"} & given.keys() and "target_attainment" not in limits
-    if env.get("front_door") or has_other_goal or given.get("env.limits.target_attainment") == "null":
+    has_no_target = any(
+        key in given and parse_value(key, given[key]) is None for key in ("env.limits", "env.limits.target_attainment")
+    )
+    if env.get("front_door") or has_other_goal or has_no_target:
         return []
     has_own_limits = (env.get("limits") or {}).get("target_attainment")
     if not (has_own_limits or "headroom" in limits or "env.limits.headroom" in given):

@@ -148,10 +148,25 @@ def _store_file(group: str, path: str) -> None:
     """Let Hydra find a file outside conf/ under its path, if GROUP=PATH.yaml names one."""
     if not path.lower().endswith(YAML) or not (FOLDER / group).is_dir():
         return
-    if find_file(group, path.removesuffix(".yaml")).is_file() and not Path(path).is_absolute():
-        raise ConfigError(f"command line: {group}={path} names a file of conf/{group}, too; rename yours, or give its whole path")
-    folder, _, name = f"{group}/{path.lstrip('/')}".rpartition("/")
+    folder, _, name = f"{group}/{_unshadowed(group, path).lstrip('/')}".rpartition("/")
     ConfigStore.instance().store(name, load(group, path)[0], folder)
+
+
+def _unshadowed(group: str, option: str) -> str:
+    """Make the path of a user's file absolute if Hydra would find a file of conf/GROUP under it."""
+    is_shadowed = option.endswith(".yaml") and find_file(group, option.removesuffix(".yaml")).is_file()
+    return str(Path(option).absolute()) if is_shadowed else option
+
+
+def _with_own_files(override: str) -> str:
+    """Let GROUP=FILE.yaml, or a sweep over files, select the user's files and no shipped ones."""
+    if ".yaml" not in override:
+        return override
+    parsed = OverridesParser.create().parse_override(override)
+    words = [f"{parsed.key_or_group}={one}" for one in parsed.sweep_string_iterator()] if parsed.is_choice_sweep() else [override]
+    options = [text_of(word) for word in words]
+    paths = [_unshadowed(key_of(override), option) for option in options]
+    return override if paths == options else f"{parsed.get_key_element()}={','.join(map(quoted, paths))}"
 
 
 def readable(override: str) -> str:
@@ -200,8 +215,10 @@ def force(override: str) -> str:
     """Let an override add its key where no file has it: the dataclasses know what is a setting, and what has a default."""
     override = readable(override)
     key = override.lstrip("+").partition("=")[0]
-    if override.startswith(("~", "hydra.")) or "/" in key or "@" in key or (FOLDER / key).is_dir():
+    if override.startswith(("~", "hydra.")) or "/" in key or "@" in key:
         return override
+    if (FOLDER / key).is_dir():
+        return _with_own_files(override)
     return f"++{override.lstrip('+')}"
 
 

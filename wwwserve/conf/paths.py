@@ -55,9 +55,17 @@ def resolve_paths(values: Any, file: Path, key: str = "") -> Any:
     if is_program or is_reserve_folder or (may_be_file and Path(values).suffix):
         return _resolve(values, file, key, _Evidence.EXISTS)
     if name in _POLICIES:
-        folder = re.split(r"[:+]", values)[0]  # held levels or a quote function may follow
-        return _resolve(folder, file, key, _Evidence.HAS_CONTENTS) + values.removeprefix(folder)
+        return _resolve_policy(values, file, key)
     return values
+
+
+def _resolve_policy(text: str, file: Path, key: str) -> str:
+    """Resolve the longest prefix that is a policy's folder, such as artifacts/mine:v0. Levels or a quote function may follow."""
+    for end in reversed([match.start() for match in re.finditer(r"[:+]|$", text)]):
+        folder = _resolve(text[:end], file, key, _Evidence.HAS_CONTENTS)
+        if _evidence(Path(folder)) == _Evidence.HAS_CONTENTS:
+            return folder + text[end:]
+    return text
 
 
 def _resolve(text: str, file: Path, key: str, required: _Evidence) -> str:

@@ -70,6 +70,12 @@ def test_a_copy_of_the_reward_parts_has_its_own_masks(clone):
     assert (parts["present"], parts["online"]) == (1, 0)
 
 
+def test_a_rewards_own_price_survives_a_merge_with_the_parts():
+    parts = RewardParts({"attained": 3}, {"present": 1, "price": 9})
+    merged = {"price": 2, "present": 0} | parts
+    assert (merged["price"], merged["present"], parts["price"], parts.setdefault("price", 2)) == (2, 1, 9, 2)
+
+
 def test_terms_change_only_by_a_new_batch_which_can_continue_the_episodes():
     old = market_v2.parallel_env().batch
     old.step(highest_levels(old))

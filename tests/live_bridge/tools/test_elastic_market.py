@@ -83,6 +83,12 @@ def test_null_for_a_limit_of_the_nodes_means_its_default(setting):
     assert config_of(["ppo_provider"], *SHORT, f"node.capacity.{setting}") == config_of(["ppo_provider"], *SHORT)
 
 
+@pytest.mark.parametrize("null", ["~", "Null"])
+def test_every_spelling_of_null_removes_the_target(null):
+    episode = config_of(["ppo_provider"], *SHORT, f"env.limits.target_attainment={null}").simulate([])
+    assert not (episode.places[0].limits or {}).get("target_attainment")
+
+
 def test_a_goal_on_the_command_line_replaces_the_cost_of_a_miss(tmp_path):
     config = config_of(["ppo_elastic"], *SHORT, "node.capacity.miss_worth_s=5")
     nodes = nodes_of(config, config.simulate([]), tmp_path)
