@@ -64,12 +64,13 @@ def test_a_log_becomes_a_recommendation_a_report_and_a_scenario_without_its_secr
 
 
 @pytest.mark.slow
-def test_training_exports_a_policy_that_has_seen_only_the_earlier_half(tmp_path, log, monkeypatch):
+def test_training_exports_a_policy_that_has_seen_only_the_earlier_half(tmp_path, log, monkeypatch, capsys):
     monkeypatch.setenv("WANDB_MODE", "offline")
     assert main(["plan", log, *FLAGS, "--train", "2", "--output", str(tmp_path)]) == 0
     plan = json.loads((tmp_path / "plan.json").read_text())
     assert "trained" in plan["rows"] and load(tmp_path / "training" / "fine_tuned") and list(tmp_path.rglob("*.wandb"))
     assert sum(len(np.load(file)) for file in tmp_path.glob("training/window-*/*.npy")) <= plan["requests"] / 2 + 1
+    assert plan["scored_share_trained_on"] == pytest.approx(0.5, abs=0.01) and "not held out" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(

@@ -24,7 +24,7 @@ from wwwserve.market.action import TIER_NAMES
 from wwwserve.plan import deployment, example, fleet, prometheus, report, request_log, summary
 from wwwserve.plan.fitting import Fitter
 from wwwserve.plan.fleet import Fleet
-from wwwserve.plan.history import History, Part, divide, in_tier
+from wwwserve.plan.history import History, divide, in_tier, training_part
 from wwwserve.plan.planner import HEADROOM, Plan, make_plan
 from wwwserve.plan.twin import MAX_HORIZON_S, SCENARIO_FILE, write_scenario
 
@@ -177,7 +177,7 @@ def _train(folder: Path, history: History, own: Fleet, seconds: float) -> Path:
     from wwwserve.plan.fine_tune import fine_tune  # loads torch
 
     _set_aside(folder, "training")
-    earlier = Part([(0.0, history.span_s / 2.0)], history.span_s)
+    earlier = training_part(history)
     return fine_tune(folder / "training", own, earlier.of(history.requests), earlier.span_s, seconds)
 
 

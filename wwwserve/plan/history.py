@@ -96,6 +96,9 @@ class Part:
             passed_s += end - begin
         return np.concatenate(pieces)
 
+    def overlap_s(self, other: "Part") -> float:
+        return sum(max(min(end, last) - max(begin, first), 0.0) for begin, end in self.periods for first, last in other.periods)
+
     def __str__(self) -> str:
         return f"all {duration(self.span_s)}" if self.is_whole else f"{duration(self.span_s)} out of {duration(self.whole_s)}"
 
@@ -165,6 +168,10 @@ def divide(place: str, history: History) -> tuple[Part, Part]:
     tuned, scored = (min(max(int(limit / work * days), 1), days) for limit in (_TUNING_WORK, _SCORING_WORK))
     load = load_by_minute(history.requests)
     return Part(_peak_days(load, tuned, whole_s), whole_s), Part(_typical_days(load, scored, days), whole_s)
+
+
+def training_part(history: History) -> Part:
+    return Part([(0.0, history.span_s / 2.0)], history.span_s)
 
 
 def load_by_minute(requests: Requests) -> NDArray[np.float64]:

@@ -9,10 +9,10 @@ from typing import Any
 import numpy as np
 
 from wwwserve.market.action import TIER_NAMES
-from wwwserve.plan.candidates import Row
+from wwwserve.plan.candidates import TRAINED, Row
 from wwwserve.plan.fitting import Fit
 from wwwserve.plan.fleet import Fleet
-from wwwserve.plan.history import DAY_S, History, duration, percent, rates
+from wwwserve.plan.history import DAY_S, History, duration, percent, rates, training_part
 from wwwserve.plan.planner import Plan
 from wwwserve.plan.twin import Score, context_tokens
 
@@ -81,12 +81,26 @@ def caption(plan: Plan) -> str:
     baseline = "always on, since the source does not show what ran; if you scale already, give --current-cost"
     if plan.current_cost:
         baseline = f"what ran, {plan.current_cost:,.0f} a month"
-    days = f"The table covers {plan.scored_on}."
+    days = f"The table covers {plan.scored_on}, on which the rules are also tuned."
     if not plan.tuned_on.is_whole:
         days = (
             f"Policies are tuned on the peaks ({plan.tuned_on}), and the table covers a typical {duration(plan.scored_on.span_s)}."
         )
+        if shared_s := plan.scored_on.overlap_s(plan.tuned_on):
+            days += f" The two overlap by {duration(shared_s)}."
+    if (share := _trained_share(plan)) is not None:
+        days += (
+            f" The fine-tuned policy was trained on the earlier half of the history: {100.0 * share:.0f} % of the table's time"
+            " and half of the stress test are not held out, so its figures may be optimistic."
+        )
     return f"{days} Savings are relative to {baseline}."
+
+
+def _trained_share(plan: Plan) -> float | None:
+    """Return the share of the scored time that was open to training; None without a fine-tuned policy."""
+    if not any(row.key == TRAINED for row in plan.rows):
+        return None
+    return plan.scored_on.overlap_s(training_part(plan.history)) / plan.scored_on.span_s
 
 
 def cells(plan: Plan, row: Row) -> list[str]:
@@ -154,6 +168,7 @@ def to_json(plan: Plan) -> dict[str, Any]:
         "span_s": plan.history.span_s,
         "target": plan.fleet.target,
         "scored_from_s": plan.scored_on.periods[0][0],
+        "scored_share_trained_on": _trained_share(plan),
         "current_cost_per_month": plan.current_cost,
         "recommended": plan.recommended.key if plan.recommended else None,
         "refusal": plan.refusal or None,
