@@ -55,11 +55,11 @@ def resumable(main: Callable[[Sequence[str]], int]) -> Callable[[Sequence[str]],
 
 
 def digest(depends: Any, sources: Sequence[str]) -> str:
-    """Digest all that a result depends on: plain values, and source files as patterns in the packages of `wwwserve`."""
+    """Digest plain values, and source files as patterns in the packages of `wwwserve`. Caches use `fingerprint`."""
     found = hashlib.sha256(json.dumps(depends, sort_keys=True, default=str).encode())
     for pattern in sources:
         package, _, rest = pattern.partition("/")
-        paths = sorted(Path(str(files(f"wwwserve.{package}"))).glob(rest))
+        paths = sorted(Path(str(files(f"wwwserve.{package}" if package else "wwwserve"))).glob(rest))
         assert paths, f"{pattern} names no file"
         for path in paths:
             found.update(path.name.encode() + path.read_bytes())

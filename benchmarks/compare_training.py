@@ -17,7 +17,8 @@ from wwwserve.agents.evaluation import episodes, statistics, suite
 from wwwserve.agents.evaluation.metrics import PROTOCOL_VERSION
 from wwwserve.agents.evaluation.results import rounded
 from wwwserve.agents.evaluation.statistics import cell
-from wwwserve.agents.jobs import Job, digest, resumable, run_jobs
+from wwwserve.agents.fingerprint import TRAINING_SOURCES, fingerprint
+from wwwserve.agents.jobs import Job, resumable, run_jobs
 from wwwserve.agents.policies.registry import CARD_FILE
 from wwwserve.agents.training.run import RunConfig, train
 from wwwserve.conf import ConfigError, read_yaml, suggest
@@ -31,8 +32,6 @@ EXAMPLES = {
     "learners only=[ppo,mappo]": "two of the learners at equal agent-steps",
     "social steps=60_000 episodes=4 folder=/tmp/quick": "a quick look",
 }
-SOURCES = (*suite.WORLD, *(f"agents/policies/{name}.py" for name in ("export", "policy", "rules")), "agents/training/*.py")
-"""Source files that a training depends on."""
 METRICS = {
     "slo_attainment": ".3f",
     "worst_provider_slo_attainment": ".3f",
@@ -121,8 +120,7 @@ def _training(settings: Settings, variant: str, seed: int) -> Job:
         run = configure(RunConfig, overrides)
     except ConfigError as error:
         raise ConfigError(f"variant {variant}: {error}") from None
-    depends = [seed, *(asdict(part) for part in (run.env, run.market, run.agents))]
-    path = Path(settings.folder).resolve() / f"{variant}.seed_{seed}.{digest(depends, SOURCES)}"
+    path = Path(settings.folder).resolve() / f"{variant}.seed_{seed}.{fingerprint(run, sources=TRAINING_SOURCES)}"
     return Job(f"{variant} from seed {seed}", path, partial(_train, overrides))
 
 

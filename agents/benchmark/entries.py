@@ -4,7 +4,6 @@ import io
 import json
 import shlex
 import tempfile
-import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import redirect_stderr
@@ -17,19 +16,21 @@ from typing import TYPE_CHECKING, Annotated, Any
 import numpy as np
 
 from wwwserve.agents.atomic_io import write_results
-from wwwserve.agents.evaluation.episodes import Settings, Simulation, make_batch, play_episodes, seed_chunks
-from wwwserve.agents.evaluation.metrics import FIRST_SEED, PROTOCOL_VERSION, due, met_objectives, placed
+from wwwserve.agents.evaluation.episodes import Settings, Simulation, make_batch, play_episodes, score_episodes, seed_chunks
+from wwwserve.agents.evaluation.metrics import FIRST_SEED, PROTOCOL_VERSION
 from wwwserve.agents.evaluation.results import rounded
 from wwwserve.agents.evaluation.suite import Entrant, file_digests, input_digests, with_market
+from wwwserve.agents.fingerprint import SOURCES, TRAINING_SOURCES, fingerprint, named_contents
 from wwwserve.agents.git_info import source
 from wwwserve.agents.jobs import digest
-from wwwserve.agents.training.learners import learner_of
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import Learner
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
+from wwwserve.conf.validation import warn_once
 from wwwserve.former_names import without_unused
 from wwwserve.market.market_config import Range
+from wwwserve.market.quote_function import QuoteFunction
 
 if TYPE_CHECKING:
     from wwwserve.agents.policies.policy import LoadedPolicy
@@ -105,21 +106,17 @@ def play(simulation: Simulation, policy: "LoadedPolicy", episodes: int, others: 
     """Play the first episodes of the protocol; returns the welfare of each, and sums over all. `others` is as in Task."""
     if others:
         policy = among(policy, [others] if isinstance(others, str) else others, simulation.env.population)
-    scored = slice(1 if others else None)
+    scored = 1 if others else None
     welfare: list[float] = []
     plain: dict[str, list[float]] = {"attainment": [], "gpu_cost": []}
     counts: Counter[str] = Counter()
     for chunk in seed_chunks(simulation, episodes):
         market = make_batch(simulation, policy, FIRST_SEED, chunk, record=simulation.env.buyers is not None)
-        trajectory, engines = play_episodes(market, policy), market.engines()
-        welfare.extend(trajectory.rewards[:, scored].sum(axis=1))
-        attained, missed = trajectory.outcomes[:, scored].sum(axis=1).T
-        if simulation.env.buyers:  # rewards count only the providers' own users
-            counted = _count_outcomes(market.outcomes(), trajectory.outcomes.shape, simulation.env.horizon_s)
-            attained, missed = counted[:, scored].sum(axis=1).T
-        dollars, always_on = (engines[name][:, scored].sum(axis=1) for name in ("dollars", "always_on_dollars"))
-        plain["attainment"].extend(attained / np.maximum(attained + missed, 1.0))
-        plain["gpu_cost"].extend(dollars / np.maximum(always_on, 1e-12))
+        trajectory = play_episodes(market, policy)
+        welfare.extend(trajectory.rewards[:, :scored].sum(axis=1))
+        score = score_episodes(market, trajectory, providers=scored)
+        plain["attainment"].extend(score.attainment)
+        plain["gpu_cost"].extend(score.gpu_cost)
         counts.update({name: int(values.sum()) for name, values in market.counters().items()})
     return {
         "welfare": rounded(np.round(welfare, 3)),
@@ -128,15 +125,6 @@ def play(simulation: Simulation, policy: "LoadedPolicy", episodes: int, others: 
         "careless": counts["careless_answers"],
         "duels": counts["duels_won"],
     }
-
-
-def _count_outcomes(log: np.ndarray, shape: tuple[int, ...], horizon_s: float) -> np.ndarray:
-    """Count the requests that `slo_attainment` judges, (networks, providers, attained and missed)."""
-    rows = placed(log, horizon_s)
-    rows = rows[due(rows["arrival_s"], rows["slo_s"], horizon_s)]
-    counts = np.zeros(shape)
-    np.add.at(counts, (rows["network"], rows["origin"], np.where(met_objectives(rows), 0, 1)), 1.0)
-    return counts
 
 
 def read_entry(path: Path) -> dict[str, Any]:
@@ -152,8 +140,35 @@ def read_entry(path: Path) -> dict[str, Any]:
 def check_entry(path: Path, facts: Mapping[str, Any]) -> None:
     """Raise ConfigError if `path` holds an entry of other settings."""
     entry = read_entry(path) if path.exists() else {}
-    if any(entry[key] != facts.get(key) for key in ("settings", "others") if key in entry):
-        raise ConfigError(f"{path}: was made with other settings or another policy of this name; delete it, or set output=FOLDER")
+    if any(entry[key] != facts.get(key) for key in ("settings", "others", "fingerprint") if key in entry):
+        raise ConfigError(f"{path}: was made with other settings, weights or user files; delete it, or set output=FOLDER")
+
+
+def fingerprints(task: Task, entrant: object, *, is_trained: bool) -> dict[str, str]:
+    """Identify an entry's inputs, its market, and our source, which may change without effect on the result."""
+    market = fingerprint(simulation_inputs(task.simulation), sources=())
+    return {
+        "fingerprint": fingerprint(market, entrant, list(named_contents(task.population)), sources=()),
+        "market_fingerprint": market,
+        "source_fingerprint": fingerprint(sources=TRAINING_SOURCES if is_trained else SOURCES),
+    }
+
+
+def check_folder(folder: Path, task: Task) -> None:
+    """Check all entries that a task's table will show: raise ConfigError for another market, and warn of other source."""
+    current = {is_trained: fingerprints(task, None, is_trained=is_trained) for is_trained in (False, True)}
+    way_out = f"delete {folder}, or set output=FOLDER"
+    commits = []
+    for path in sorted(folder.glob("*.json")):
+        entry = read_entry(path)
+        facts = current["seed" in entry]
+        if entry.get("market_fingerprint") not in {None, facts["market_fingerprint"]}:
+            raise ConfigError(f"{path}: was made with other settings, weights or user files of the market; {way_out}")
+        if entry.get("source_fingerprint") != facts["source_fingerprint"]:
+            commits.append((entry.get("commit") or "unknown")[:7])
+    if commits:
+        origin = f"another version of wwwserve (commit {', '.join(sorted(set(commits)))})"
+        warn_once(f"{folder}: {len(commits)} entries come from {origin} and may be stale; to score them again, {way_out}")
 
 
 def enter_policy(name: str, task: Task, facts: Mapping[str, Any], path: Path) -> None:
@@ -169,11 +184,7 @@ def enter_training(
 ) -> None:
     """Train once, and write an entry for each task that has this training."""
     run = configure(RunConfig, overrides)
-    stages = train_stages(run, threads, CURVE_POINTS if curves else 1)
-    began_s = time.perf_counter()
-    with redirect_stderr(io.StringIO()):
-        quote = run.learn_quote(stages[-1], threads)
-    stages[-1] = replace(stages[-1], wall_s=stages[-1].wall_s + time.perf_counter() - began_s)
+    stages, quote = _learn(run, threads, CURVE_POINTS if curves else 1)
     training = {
         "commit": source().commit,
         "command": shlex.join(["wwwserve", "train", *overrides]),
@@ -189,8 +200,15 @@ def enter_training(
 
 
 def train_stages(run: RunConfig, threads: int, points: int) -> "list[Trained]":
-    """Learn as `wwwserve train` does; returns the policy after each of some equal parts of the training."""
+    """Learn the levels alone, without a search for the quote function."""
+    search = replace(run.quote_search, share=0.0) if run.quote_search else None
+    return _learn(replace(run, quote_search=search), threads, points)[0]
+
+
+def _learn(run: RunConfig, threads: int, points: int) -> "tuple[list[Trained], QuoteFunction]":
+    """Learn as `wwwserve train` does; returns the policy after each of some equal parts of the training, and its quotes."""
     from wwwserve.agents.policies.lineup import copy_actors
+    from wwwserve.agents.training.learning import learn
     from wwwserve.agents.training.tracking import NoTracker
 
     assert isinstance(run.agents, Learner), "the plan refuses others"
@@ -202,8 +220,9 @@ def train_stages(run: RunConfig, threads: int, points: int) -> "list[Trained]":
 
     with tempfile.TemporaryDirectory() as folder, redirect_stderr(io.StringIO()):  # the progress of many trainings is one bar
         batch = run.training_batch(run.seed, threads)
-        learner_of(settings)(batch, settings, NoTracker(), seed=run.seed, folder=Path(folder), on_checkpoint=keep)
-    return stages
+        run = replace(run, curve_seeds=0)
+        trained, quote = learn(run, settings, batch, NoTracker(), seed=run.seed, folder=Path(folder), on_save=keep)
+    return [*stages[:-1], replace(stages[-1], wall_s=trained.wall_s)], quote
 
 
 def policy_of(stage: "Trained", run: RunConfig) -> "LoadedPolicy":

@@ -22,14 +22,17 @@ from wwwserve.agents.benchmark.entries import (
     PROVIDER_RULES,
     Task,
     check_entry,
+    check_folder,
     enter_policy,
     enter_training,
+    fingerprints,
     population_facts,
     settings_digest,
     simulation_inputs,
 )
 from wwwserve.agents.evaluation.results import BEST_RULE, SCALE
 from wwwserve.agents.evaluation.suite import Entrant, file_digests, has_class, with_market
+from wwwserve.agents.fingerprint import named_contents
 from wwwserve.agents.jobs import Job, resumable, run_jobs
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import Learner
@@ -114,6 +117,8 @@ def main(arguments: Sequence[str]) -> int:
     line.add_argument("--quick", action="store_true", help=f"the same as {' '.join(QUICK)}")
     given = line.parse_intermixed_args(arguments)
     settings = configure(Settings, [*(QUICK if given.quick else ()), *given.overrides], "benchmark")
+    for name, task in settings.chosen_tasks.items():
+        check_folder(settings.folder / name, task)
     cores = os.cpu_count() or 1
     workers = settings.workers or min(cores, 8)
     threads = max(1, cores // workers)
@@ -159,6 +164,7 @@ def policy_jobs(settings: Settings) -> Iterator[Job]:
                 raise ConfigError(f"policies: {name} and {planned[path]} have the same name, {path.stem}; rename your folder")
             depends = [simulation.env.pool_shares] if name == "tier_pools" else file_digests(Entrant(name))
             facts = {"name": policy.name, "settings": settings_digest(simulation, task.episodes, depends), **population}
+            facts |= fingerprints(task, list(named_contents(name)), is_trained=False)
             if any(has_class(Entrant(one)) for one in (name, *task.population)):
                 of_classes.append(path)
             if path in of_classes or _is_missing(path, facts):
@@ -181,9 +187,10 @@ def training_jobs(settings: Settings, threads: int) -> Iterator[Job]:
         search = [asdict(run.quote_search)] if run.quote_search and run.market.quote_peers else []
         agents = asdict(run.agents) | ({} if run.market.quote_peers else {"imitation": None})
         made_by = settings_digest(task.simulation, task.episodes, [*simulation_inputs(run), agents, *search, *run.mixture])
+        inputs = fingerprints(task, run, is_trained=True)
         for seed in range(settings.seeds or benchmark.seeds):
             path = settings.folder / task_name / f"{_file_name(learner)}.seed_{seed}.json"
-            facts = {"name": learner, "seed": seed, "settings": made_by, **population_facts(task)}
+            facts = {"name": learner, "seed": seed, "settings": made_by, **population_facts(task), **inputs}
             if _is_missing(path, facts):
                 missing[seed, overrides][path] = task, facts
     for (seed, overrides), entries in missing.items():

@@ -35,6 +35,7 @@ OnBatch = Callable[["BatchedMarket", str, int], OnActions | None]
 WEALTH_SAMPLES = 150
 _SETTINGS_OF_POLICY = {"paper": "market.paper_*", "paper_central": "market.central_usage_target", "tier_pools": "env.pool_shares"}
 _TABLE_ROW_BYTES = 1000
+_LATENCY_BYTES = 80  # of a request under eight policies, with the copies of a report
 _CHUNK_PROVIDERS, _CHUNK_REQUESTS = 8192, 8_000_000
 """Most that are simulated at once. They do not depend on the machine, because a policy's random draws depend on the chunks."""
 
@@ -104,6 +105,19 @@ def seed_chunks(simulation: Simulation, seeds: int) -> list[range]:
     return [range(first, min(first + size, seeds)) for first in range(0, seeds, size)]
 
 
+def _latency_stride(simulation: Simulation, seeds: int) -> int:
+    """Keep every latency, or every nth in episodes of n days if those of a comparison would not fit in memory."""
+    env, profiles = simulation.env, simulation.profiles
+    if env.horizon_s <= DAY_S:
+        return 1
+    free_bytes = memory.limit_bytes() - tables.network_bytes(env, simulation.market, profiles, record=True)
+    if _LATENCY_BYTES * seeds * tables.mean_requests(env, profiles) <= free_bytes:
+        return 1
+    days = math.ceil(env.horizon_s / DAY_S)
+    warn_once(f"latencies_s: keeps 1 request in {days} to fit in memory, while metrics count all; use fewer seeds to keep all")
+    return days
+
+
 def check_size(simulation: Simulation, key: str, seeds: int, policies: int) -> None:
     """Raise ConfigError for an evaluation without demand, or with more results than fit in memory; `key` names the seeds."""
     env = simulation.env
@@ -113,9 +127,8 @@ def check_size(simulation: Simulation, key: str, seeds: int, policies: int) -> N
             f"env={env.name}: providers.*.demand generates no requests; give a schedule a rate above 0, or name a trace"
         )
     network = tables.network_bytes(env, simulation.market, simulation.profiles, record=True)
-    kept = 8 * (
-        requests / math.ceil(env.horizon_s / DAY_S) + 2 * WEALTH_SAMPLES * env.population
-    )  # latencies and wealth; the report copies those of one policy
+    # latencies and wealth; the report copies those of one policy
+    kept = 8 * (requests / _latency_stride(simulation, seeds) + 2 * WEALTH_SAMPLES * env.population)
     each, chunk = (policies + 2) * kept + 48 * metrics.RESAMPLES, len(seed_chunks(simulation, seeds)[0])
     if chunk * (each + network) > memory.limit_bytes():
         memory.require(key, seeds, each + network)
@@ -161,11 +174,12 @@ def run_seeds(
 ) -> Evaluation:
     """Do what `run_episodes` does, chunk by chunk."""
     parts: list[Evaluation] = []
+    stride = _latency_stride(simulation, seeds)
     for chunk in seed_chunks(simulation, seeds):
         first = parts[0] if parts else None
         market = make_batch(simulation, policy, first_seed, chunk, record=True)
         on_actions = on_batch(market, policy.name, chunk.start) if on_batch else None
-        parts.append(_evaluation_of(market, policy, play_episodes(market, policy, on_step, on_actions), first_seed, first))
+        parts.append(_evaluation_of(market, policy, play_episodes(market, policy, on_step, on_actions), first_seed, first, stride))
         del market  # before the next one takes its memory
     return replace(parts[0], seeds=seeds, played={policy.name: join_results([part.played[policy.name] for part in parts])})
 
@@ -183,9 +197,14 @@ def join_results(parts: Sequence[PolicyResult]) -> PolicyResult:
 
 
 def _evaluation_of(
-    market: "BatchedMarket", policy: "LoadedPolicy", trajectory: "Trajectory", first_seed: int, first: Evaluation | None
+    market: "BatchedMarket",
+    policy: "LoadedPolicy",
+    trajectory: "Trajectory",
+    first_seed: int,
+    first: Evaluation | None,
+    stride: int = 1,
 ) -> Evaluation:
-    """See run_episodes; later chunks take the thresholds of the `first`."""
+    """See run_episodes; later chunks take the thresholds of the `first`, and one latency in `stride` is kept."""
     horizon_s = market.scenario.horizon_s
     outcomes = market.outcomes(copy=False) if horizon_s > DAY_S else market.outcomes()  # a user's market may lack the argument
     if not len(outcomes):
@@ -196,7 +215,7 @@ def _evaluation_of(
     slo = 1.0 if relative else longest_s
     thresholds = first.thresholds if first else shares[shares * longest_s < 0.9 * horizon_s] * slo
     try:
-        result = _measure(market, policy, trajectory, outcomes, thresholds, relative=relative)
+        result = measure_episodes(market, policy, trajectory, outcomes, thresholds, relative=relative)
     except ValueError as error:  # no request is due within the horizon
         raise ConfigError(f"env={market.scenario.name}: {error}") from error
     return Evaluation(
@@ -208,7 +227,7 @@ def _evaluation_of(
         relative=relative,
         slo=slo,
         times_s=np.array(trajectory.times_s),
-        played={policy.name: result},
+        played={policy.name: replace(result, latencies_s=tuple(row[::stride].copy() for row in result.latencies_s))},
     )
 
 
@@ -257,7 +276,36 @@ def play_episodes(
     return trajectory
 
 
-def _measure(
+@dataclass(frozen=True)
+class Score:
+    """Attainment counts the requests that the rewards count, unlike `slo_attainment` (docs/metrics.md)."""
+
+    attainment: NDArray[np.float64]
+    missed_share: NDArray[np.float64]  # without requests, both shares are 0
+    gpu_cost: NDArray[np.float64]  # over that of always on
+
+
+def score_episodes(market: "BatchedMarket", trajectory: Trajectory, *, providers: int | None = None, pooled: bool = False) -> Score:
+    """Score the first `providers` in each played episode, or in all episodes `pooled`. A market with buyers must record."""
+    outcomes, engines = trajectory.outcomes, market.engines()
+    if market.scenario.buyers:  # rewards count only the providers' own users
+        outcomes = _count_outcomes(market.outcomes(), outcomes.shape, market.scenario.horizon_s)
+    columns = outcomes[..., 0], outcomes[..., 1], engines["dollars"], engines["always_on_dollars"]
+    attained, missed, dollars, always_on = (column[:, :providers].sum(axis=None if pooled else 1) for column in columns)
+    requests = np.maximum(attained + missed, 1.0)
+    return Score(attained / requests, missed / requests, dollars / np.maximum(always_on, 1e-12))
+
+
+def _count_outcomes(log: np.ndarray, shape: tuple[int, ...], horizon_s: float) -> np.ndarray:
+    """Count the requests that `slo_attainment` judges, (networks, providers, attained and missed)."""
+    rows = metrics.placed(log, horizon_s)
+    rows = rows[metrics.due(rows["arrival_s"], rows["slo_s"], horizon_s)]
+    counts = np.zeros(shape)
+    np.add.at(counts, (rows["network"], rows["origin"], np.where(metrics.met_objectives(rows), 0, 1)), 1.0)
+    return counts
+
+
+def measure_episodes(
     market: "BatchedMarket",
     policy: "LoadedPolicy",
     trajectory: Trajectory,
@@ -299,7 +347,7 @@ def _measure(
                 requests, market.scenario, profits=trade["profit"][n], welfare=economy["unshaped_welfare"]
             )
         curves.append(metrics.attainment_curve(mine, thresholds, horizon, relative=relative))
-        latencies.append(metrics.latencies(mine, horizon)[:: math.ceil(horizon / DAY_S)].copy())
+        latencies.append(metrics.latencies(mine, horizon))
     card = getattr(policy.policy, "card", None)
     return PolicyResult(
         name=policy.name,

@@ -7,8 +7,7 @@ from typing import Any
 
 import numpy as np
 
-from wwwserve.agents.evaluation import metrics
-from wwwserve.agents.evaluation.episodes import seed_chunks
+from wwwserve.agents.evaluation.episodes import Trajectory, measure_episodes, seed_chunks
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.config_files import Simulation
@@ -21,8 +20,9 @@ class Episode:
     def __init__(self, policy: LoadedPolicy, market: MarketParallelEnv) -> None:
         self._market, self._batch, self._player = market, market.batch, policy.player_in(market.batch)
         self._player.reset(self._batch.scenario.decision_interval_s)
-        self._rewards = np.zeros(self._batch.providers)
-        self._unshaped_rewards = np.zeros(self._batch.providers)
+        self._policy = policy
+        wealth = np.array(self._batch.accounts()["wealth"])
+        self._trajectory = Trajectory(np.zeros(wealth.shape), [0.0], [wealth], unshaped_rewards=np.zeros(wealth.shape))
 
     def __iter__(self) -> Iterator[dict[str, Any]]:
         market, batch = self._market, self._batch
@@ -35,8 +35,8 @@ class Episode:
             yield market.actions_of(levels)
             if market.batch is batch and market.cycles != cycles + 1:
                 raise RuntimeError(f"play: call env.step(actions) once for each actions, got {market.cycles - cycles} calls")
-            self._rewards += batch.rewards[0] + batch.latency_penalties[0]
-            self._unshaped_rewards += batch.unshaped_rewards[0]
+            self._trajectory.rewards[0] += batch.rewards[0] + batch.latency_penalties[0]
+            self._trajectory.unshaped_rewards[0] += batch.unshaped_rewards[0]
 
     def metrics(self) -> dict[str, float]:
         """Measure the episode: the values of `per_seed` in evaluation.json (docs/metrics.md).
@@ -46,26 +46,8 @@ class Episode:
         batch = self._batch
         if not batch.truncated[0]:
             raise RuntimeError("play: metrics need a whole episode; finish the loop first, and leave max_cycles at None")
-        counters, engines = (
-            {name: values[0] for name, values in table.items()}
-            for table in (batch.counters(), batch.engines() if batch.terms.elastic else {})
-        )
-        trade = {name: values[0] for name, values in batch.trade().items()}
-        outcomes, horizon_s = batch.outcomes(), batch.scenario.horizon_s
-        return (
-            metrics.measure(metrics.placed(outcomes, horizon_s), horizon_s=horizon_s)
-            | metrics.measure_market(
-                wealth=batch.accounts()["wealth"][0, : batch.present()[0]],
-                rewards=self._rewards,
-                counters=counters,
-                unshaped_rewards=self._unshaped_rewards,
-            )
-            | metrics.measure_engines(engines)
-            | (metrics.measure_trade(trade, self._rewards[: batch.present()[0]]) if batch.terms.payment else {})
-            | metrics.measure_buyers(
-                outcomes, batch.scenario, profits=batch.profits()[0], welfare=float(self._unshaped_rewards.sum())
-            )
-        )
+        result = measure_episodes(batch, self._policy, self._trajectory, batch.outcomes(), np.ones(1), relative=True)
+        return {name: values.item() for name, values in result.metrics.items()}
 
 
 def play(policy: str | Path | LoadedPolicy, env: Any, *, seed: int = 0, episode: int = 0) -> Episode:

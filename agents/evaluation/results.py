@@ -61,7 +61,7 @@ class PolicyResult:
     agent_steps: int | None  # decisions in its training; None for policies without training
     metrics: Mapping[str, Array]  # name -> (seeds,); nan: the episode gives no such value
     curve: Array  # (seeds, thresholds) SLO attainment
-    latencies_s: tuple[Array, ...]  # one a seed: of every due request, or every nth in an episode of n days; inf: no answer
+    latencies_s: tuple[Array, ...]  # one a seed: of every due request, unless a warning says otherwise; inf: no answer
     over_time: Array  # (seeds, bins) mean latency of the requests that arrived in each part of the episode; nan: none did
     wealth: Array  # (times, seeds, providers) credits
     providers: Mapping[str, Array]  # accounts, counters and metrics of each at the end, name -> (seeds, providers)
@@ -224,6 +224,9 @@ class ResultsTable:
         given = [*self.evaluation.shown_metrics, *(["cache_hit_rate"] if has_sessions else [])]
         metrics = ["metric", *(f"{metric}\n{METRICS[metric].unit}" for metric in given)]
         columns = [[name, *(_cell(self.evaluation.estimate(name, metric)) for metric in given)] for name in self.evaluation.played]
+        metrics.append("mean welfare")
+        for column, result in zip(columns, self.evaluation.played.values(), strict=True):
+            column.append(f"{result.metrics['welfare'].mean():,.0f}")
         free = options.max_width - 1 - _width(metrics)
         while columns:
             fitting = max(1, sum(used <= free for used in accumulate(map(_width, columns))))
@@ -258,9 +261,11 @@ def _elastic_table(evaluation: Evaluation) -> Table:
     if evaluation.is_shaped:
         formats["unshaped_welfare"] = ",.0f"
         shown.add_column("unshaped\nwelfare", justify="right")
+    shown.add_column("mean\nwelfare", justify="right")
     shown.add_column(Text(f"welfare minus\n{best_rule}"), justify="right", overflow="fold", max_width=25)
     for name in ranked:
         cells = [format(one.point, spec) if (one := evaluation.estimate(name, key)) else "-" for key, spec in formats.items()]
+        cells.append(f"{evaluation.played[name].metrics['welfare'].mean():,.0f}")
         gain = None if name == best_rule else evaluation.difference(name, best_rule, "welfare")
         shown.add_row(Text(name), *cells, Text("{:+,.0f} [{:+,.0f}, {:+,.0f}]".format(*gain) if gain else "-"))
     return shown

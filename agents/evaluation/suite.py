@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import numpy as np
 
+from wwwserve.agents import fingerprint
 from wwwserve.agents.atomic_io import write_results, write_whole
 from wwwserve.agents.evaluation import episodes, statistics
 from wwwserve.agents.evaluation.metrics import FIRST_SEED, PROTOCOL_VERSION, SEEDS
@@ -40,14 +41,7 @@ EXAMPLES = {
     "full only=[setting-2,sybils]": "some experiments of all suites",
     "paper seeds=4 output=/tmp/quick": "a quick look that is never published",
 }
-WORLD = ("market/*.py", "envs/*.py", "envs/**/*.csv", "configs/serving/*.yaml")
-"""Source files of the market: a change makes cached results invalid."""
-SOURCES = (
-    *WORLD,
-    *(f"agents/evaluation/{name}.py" for name in ("episodes", "metrics")),
-    *(f"agents/policies/{name}.py" for name in ("policy", "registry", "rules")),
-)
-"""All source files that results depend on."""
+WORLD, SOURCES = fingerprint.WORLD, fingerprint.SOURCES
 MANY = "*"
 """Wildcard in a policy's name: one entrant for each level, published in brief."""
 BRIEF = ("slo_attainment", "latency_s_mean")
@@ -153,18 +147,8 @@ def plan(suite: str, name: str, experiment: Experiment, folder: Path, seeds: int
             episodes.check_size(market, "seeds", seeds, len(entrants(experiment)))
         except ValueError as error:
             raise ConfigError(f"{label}: {error}") from None
-        engines = [asdict(market.profiles[name]) for name in sorted(market.env.profile_names)]
-        depends = [
-            entrant.policy,
-            entrant.overrides,
-            seeds,
-            asdict(market.env),
-            asdict(market.market),
-            engines,
-            file_digests(entrant),
-            input_digests(market),
-        ]
-        path = folder / f"{name}.{key}.{digest(depends, SOURCES)}.npz"
+        inputs = entrant.policy, entrant.overrides, list(entrant.overrides), seeds, market.env, market.market
+        path = folder / f"{name}.{key}.{fingerprint.fingerprint(*inputs)}.npz"
         if has_class(entrant):
             path.unlink(missing_ok=True)
         jobs[key] = Job(
@@ -228,7 +212,7 @@ def has_class(entrant: Entrant) -> bool:
 
 
 def input_digests(simulation: episodes.Simulation) -> list[str]:
-    """Digest the user's files that settings name: traces, profiles, functions, and the policies that a learner loads."""
+    """Digest the user's files that the key `settings` of a benchmark entry covers. Released entries pin this list."""
     from wwwserve.agents.policies.registry import CLASS, FOLDER, POLICY_FILE, ROOT, folder_of
 
     env, learner = simulation.env, getattr(simulation, "agents", None)

@@ -58,7 +58,7 @@ from wwwserve.market.action import (
     by_head,
     head_sizes,
 )
-from wwwserve.market.market_config import OPEN_VERSION, MarketConfig
+from wwwserve.market.market_config import OPEN_VERSION, MarketConfig, put
 from wwwserve.market.observation import AT, FLEET_VERSION, NAMES_BY_VERSION, OBSERVATION_SIZE, SIZE_BY_VERSION, action_names
 from wwwserve.market.power import RELEASE, START
 from wwwserve.market.quote_function import QuoteFunction
@@ -162,6 +162,7 @@ class LoadedPolicy:
         if not hasattr(market, "set_quote"):  # a user's own market class may not have it
             return
         self.adapt(market.terms)
+        self._hold_always_on(market)
         market.set_quote(self.quote)
         for provider, override in self.overrides.items():
             market.set_quote(override.quote, [provider])
@@ -169,6 +170,15 @@ class LoadedPolicy:
             if other := market_difference(getattr(party, "card", {}), market.terms):
                 print(f"{getattr(party, 'name', self.name)}: {other}", file=sys.stderr)
         self.attach(market)
+
+    def _hold_always_on(self, market: "BatchedMarket") -> None:
+        """Exempt the engines of `always_on` from the release of an idle market, which a target enforces on any policy."""
+        default = self.policy.default if isinstance(self.policy, MixedPolicy) else self
+        for provider in range(market.providers):
+            policy = self.overrides.get(provider, default).policy
+            if isinstance(policy, RulePolicy) and policy.name == "always_on" and market.scenario.limits.target_attainment:
+                for node in market.world.node[provider :: market.providers]:
+                    put(node, "keep_until_s", np.inf)
 
     def attach(self, market: "BatchedMarket") -> None:
         """Give autoscalers the market whose engines they read."""

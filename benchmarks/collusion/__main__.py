@@ -1,11 +1,9 @@
 """Trains independent sellers, and tests them for collusion. A rerun computes only what is missing."""
 
 import argparse
-import json
 import shlex
 import sys
-from collections.abc import Callable, Sequence
-from dataclasses import asdict
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -14,11 +12,11 @@ import numpy as np
 
 from benchmarks.collusion import q_learning, report
 from benchmarks.collusion.measures import CUT_STEP, RESPONSE_STEPS, Game, as_sellers
+from benchmarks.study import cached, provenance
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.benchmark.entries import policy_of, simulation_inputs, train_stages
 from wwwserve.agents.evaluation.plots import draw_figure
-from wwwserve.agents.git_info import source
-from wwwserve.agents.jobs import digest, resumable
+from wwwserve.agents.jobs import resumable
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
@@ -35,8 +33,7 @@ TRAINING = (
     "agents.ent_coef=0.02",
     "agents.learning_rate=0.01",
 )
-FORMAT = 2
-"""Of cached results."""
+CODE = "benchmarks.collusion.__main__:study"
 GPU_SHARES = ("0.5", "0.25")
 """Of a GPU and its cost, for the same users. With the second, competition and monopoly are too close for an index."""
 
@@ -50,17 +47,9 @@ def train_and_measure(game: Game, run: RunConfig) -> dict[str, Any]:
     return game.measure(partial(policy_of, trained, run), run.seed)
 
 
-def cached(stem: Path, inputs: object, compute: Callable[[], dict[str, Any]]) -> Any:
-    path = stem.with_name(f"{stem.name}-{digest(inputs, ())}.json")
-    if not path.exists():
-        write_results(path, compute())
-        print(f"done: {stem}", file=sys.stderr)
-    return json.loads(path.read_text(encoding="utf-8"))
-
-
 def tabular_runs(game: Game, names: Sequence[str], runs: int, stem: Path) -> dict[str, Any]:
     """Train and measure the Q-learners of these variants, and random play."""
-    inputs = [simulation_inputs(game.simulation), game.episodes]
+    inputs = [simulation_inputs(game.simulation), game.episodes, CODE]
 
     def train(settings: q_learning.QSettings) -> dict[str, Any]:
         payoffs = cached(stem / "payoffs", inputs, partial(q_learning.measure_payoffs, game))
@@ -88,11 +77,11 @@ def study(sellers: int, given: argparse.Namespace) -> dict[str, Any]:
     if runs[0].env.steps < CUT_STEP + RESPONSE_STEPS.stop:
         raise ConfigError(f"env.horizon_s: must cover {CUT_STEP + RESPONSE_STEPS.stop} steps, got {runs[0].env.steps}; raise it")
     game = Game(runs[0], given.episodes)
-    inputs = [simulation_inputs(runs[0]), given.episodes, FORMAT]
+    inputs = [simulation_inputs(runs[0]), given.episodes, CODE]
     stem = given.output / f"{sellers}-sellers"
 
     def trained(name: str, run: RunConfig) -> Any:
-        return cached(stem / name, [inputs, asdict(run.agents)], partial(train_and_measure, game, run))
+        return cached(stem / name, [inputs, run], partial(train_and_measure, game, run))
 
     market = {
         "training": shlex.join(["wwwserve", "train", *overrides]),
@@ -132,7 +121,7 @@ def main(arguments: Sequence[str]) -> int:
     }.items():
         if value < 2:
             parser.error(f"--{name} must be at least 2, got {value}")
-    results: dict[str, Any] = {"command": shlex.join([*parser.prog.split(), *arguments]), **source()._asdict()}
+    results = provenance(parser.prog, arguments)
     results["markets"] = {str(sellers): study(sellers, given) for sellers in given.sellers}
     write_results(given.output / "collusion.json", results)
     draw_figure(given.output / "collusion.png", partial(report.draw, results), report.SIZE)

@@ -1,7 +1,6 @@
 """Compares policies on fleets behind a node with default settings, and writes tables, figures and fleets.json."""
 
 import argparse
-import shlex
 import sys
 from functools import partial
 from pathlib import Path
@@ -9,41 +8,23 @@ from typing import Any
 
 from benchmarks.fleets import report
 from benchmarks.fleets.play import REFERENCE, SCHEDULES, FleetBenchmark, Played
+from benchmarks.study import FLEET_SCENARIOS, provenance, read_scenarios
 from wwwserve.agents.atomic_io import write_results, write_whole
 from wwwserve.agents.evaluation.plots import draw_figure
-from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.registry import find
 from wwwserve.agents.progress import progress_bar
-from wwwserve.conf import YAML, ConfigError
+from wwwserve.conf import ConfigError
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.envs.batch import announce_compilation
-from wwwserve.envs.config_files import Simulation, scenario, terms
 from wwwserve.envs.scenario import Scenario
 
-SCENARIOS = Path(__file__).parent / "scenarios"
+SCENARIOS = FLEET_SCENARIOS
 POLICIES = [
     *(report.LEARNED, report.RULE, *(f"{report.RULE}:{scale}" for scale in (0.8, 1.12, 1.25, 1.5)), "floor_only", *SCHEDULES),
     *("ppo_fleet", "tuned_autoscaler", "hpa", "random"),
 ]
 _POINTS = 720
 """Most of an episode's curves."""
-
-
-def read_scenarios(places: list[str]) -> dict[str, Scenario]:
-    """Read and check the scenarios of folders, files and names."""
-    scenarios = {}
-    for place in places:
-        is_folder = Path(place).is_dir()
-        files = sorted(str(path) for path in Path(place).iterdir() if path.name.lower().endswith(YAML)) if is_folder else [place]
-        if not files:
-            raise ConfigError(f"{place}: holds no YAML file; name a folder of scenarios, such as benchmarks/fleets/scenarios")
-        for file in files:
-            name = file if Path(file).stem in scenarios else Path(file).stem
-            try:
-                scenarios[name] = Simulation(env=scenario(file), market=terms("elastic")).env
-            except ValueError as error:
-                raise ConfigError(str(error) if isinstance(error, ConfigError) else f"{file}: {error}") from None
-    return scenarios
 
 
 def _rows(name: str, fleet: FleetBenchmark, played: dict[str, Played]) -> dict[str, dict[str, dict[str, float]]]:
@@ -93,8 +74,7 @@ def main(arguments: list[str]) -> None:
             find(name)
         scenarios = read_scenarios(given.fleets or [str(SCENARIOS)])
         announce_compilation()
-        origin = {"command": shlex.join(["python", "-m", "benchmarks.fleets", *arguments]), **source()._asdict()}
-        results = origin | compare(scenarios, given.policies, given.seeds, given.first_seed)
+        results = provenance(parser.prog, arguments) | compare(scenarios, given.policies, given.seeds, given.first_seed)
     except ConfigError as error:
         parser.exit(2, f"{error}\n")
     folder = given.output or new_folder("runs/fleets/benchmark")

@@ -2,7 +2,6 @@
 
 import argparse
 import asyncio
-import shlex
 import statistics
 import sys
 import tempfile
@@ -17,22 +16,23 @@ import numpy as np
 import yaml
 
 from benchmarks import routing
-from benchmarks.fleets.__main__ import SCENARIOS, read_scenarios
 from benchmarks.fleets.report import live_table
 from benchmarks.gateway import servers
+from benchmarks.study import FLEET_SCENARIOS, provenance, read_scenarios
 from live_bridge.config import TARGET_POLICY, load_profile
 from live_bridge.tools.local_cluster import reserve_ports
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.evaluation import metrics
 from wwwserve.agents.evaluation.episodes import play_episodes
-from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.policy import load
 from wwwserve.conf import ConfigError
 from wwwserve.envs.config_files import Simulation, terms
 from wwwserve.envs.scenario import Scenario
 from wwwserve.market.action import TIER_NAMES
 
-FLEETS = [str(SCENARIOS / f"{name}.yaml") for name in ("01-code-2-container", "04-two-tiers-8-container", "08-summary-6-process")]
+FLEETS = [
+    str(FLEET_SCENARIOS / f"{name}.yaml") for name in ("01-code-2-container", "04-two-tiers-8-container", "08-summary-6-process")
+]
 SEED = 5_000_000
 _LAUNCH_S = 1.5
 """Wall-clock time that the process of a fake engine needs to answer."""
@@ -142,8 +142,7 @@ def main(arguments: list[str]) -> None:
         }
     except (ConfigError, servers.Missing) as error:
         parser.exit(2, f"{error}\n")
-    command = shlex.join([*parser.prog.split(), *arguments])
-    results = {"command": command, **source()._asdict(), "policy": given.policy, "time_scale": given.time_scale, "fleets": fleets}
+    results = provenance(parser.prog, arguments) | {"policy": given.policy, "time_scale": given.time_scale, "fleets": fleets}
     write_results(given.output, results)
     print(f"{live_table(results)}\n\nwrote {given.output}")
 

@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from wwwserve.agents.evaluation.episodes import play_episodes
+from wwwserve.agents.evaluation.episodes import play_episodes, score_episodes
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.policies.schedule import Schedule
 from wwwserve.envs.config_files import Simulation, terms
@@ -67,12 +67,11 @@ class FleetBenchmark:
             running.append(((nodes["power"] != RELEASED) & (nodes["online"] == 1)).sum(axis=1))
             load.append(market.world.fleet["load"].copy())
 
-        attained, missed = play_episodes(market, policy, note).outcomes.sum(axis=1).T
-        engines = market.engines()
+        score = score_episodes(market, play_episodes(market, policy, note))
         return Played(
-            attainment=1.0 - missed / np.maximum(attained + missed, 1.0),
-            cost=engines["dollars"].sum(axis=1) / np.maximum(engines["always_on_dollars"].sum(axis=1), 1e-12),
-            starts=engines["starts"].sum(axis=1) / market.present() / (env.horizon_s / 3600.0),
+            attainment=1.0 - score.missed_share,
+            cost=score.gpu_cost,
+            starts=market.engines()["starts"].sum(axis=1) / market.present() / (env.horizon_s / 3600.0),
             running=np.transpose(running),
             load=np.transpose(load),
         )

@@ -5,7 +5,7 @@ from dataclasses import asdict, replace
 
 import numpy as np
 
-from wwwserve.agents.evaluation.episodes import play_episodes
+from wwwserve.agents.evaluation.episodes import play_episodes, score_episodes
 from wwwserve.agents.policies.fleet_rules import TargetRule
 from wwwserve.agents.policies.policy import load
 from wwwserve.envs.config_files import Simulation, scenario, terms
@@ -31,13 +31,12 @@ def search(generations: int) -> dict[str, float]:
         noise = random.normal(size=(PAIRS, len(logs)))
         tried = np.exp(logs + SIGMA * np.stack([noise, -noise], axis=1).reshape(2 * PAIRS, -1)).repeat(market.providers, axis=0)
         market.reset(SEED + generation)
-        attained, missed = (
-            play_episodes(market, replace(base, policy=TargetRule(**dict(zip(names, tried.T, strict=True))))).outcomes.sum(axis=1).T
-        )
+        policy = replace(base, policy=TargetRule(**dict(zip(names, tried.T, strict=True))))
+        score = score_episodes(market, play_episodes(market, policy))
         engines = market.engines()
-        cost = engines["dollars"].sum(axis=1) / engines["always_on_dollars"].sum(axis=1)
+        cost = score.gpu_cost
         starts = engines["starts"].sum(axis=1) / (engines["always_on_dollars"] > 0.0).sum(axis=1)
-        points, bill = 100.0 * missed / np.maximum(attained + missed, 1.0), cost + START_WORTH * starts
+        points, bill = 100.0 * score.missed_share, cost + START_WORTH * starts
         worse = bill[::2] - bill[1::2] + POINT_WORTH * np.clip(points[::2] - points[1::2], -MOST_POINTS, MOST_POINTS)
         gradient = worse @ noise / PAIRS
         momentum += 0.3 * (gradient - momentum)

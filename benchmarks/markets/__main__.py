@@ -1,16 +1,14 @@
 """Compares policies in open markets with a central autoscaler that is retuned for each, and writes markets.json and markets.md."""
 
 import argparse
-import shlex
 import sys
 from pathlib import Path
 from typing import Any
 
-from benchmarks.fleets.__main__ import read_scenarios
 from benchmarks.markets import report
 from benchmarks.markets.score import score
+from benchmarks.study import provenance, read_scenarios
 from wwwserve.agents.atomic_io import write_results, write_whole
-from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.registry import find
 from wwwserve.agents.progress import progress_bar
 from wwwserve.conf import ConfigError
@@ -50,9 +48,8 @@ def main(arguments: list[str]) -> None:
     if given.episodes < 2 or given.trials < 0:
         parser.error(f"--episodes must be >= 2 and --trials >= 0, got {given.episodes} and {given.trials}")
     folder = given.output or new_folder("runs/markets")
-    origin = {"command": shlex.join(["python", "-m", "benchmarks.markets", *arguments]), **source()._asdict()}
     try:
-        results = origin | compare(given, folder)
+        results = provenance(parser.prog, arguments) | compare(given, folder)
     except ConfigError as error:
         parser.exit(2, f"{error}\n")
     tables = f"{report.details(results)}\n\n{report.table(results)}\n"

@@ -1,7 +1,6 @@
 """Checks the economics of a policy in the open market: prices by load and competition, gains from trade, and one wave."""
 
 import argparse
-import shlex
 import sys
 from dataclasses import replace
 from functools import partial
@@ -14,13 +13,13 @@ from benchmarks.elastic import game
 from benchmarks.elastic.report import deviation
 from benchmarks.markets import report
 from benchmarks.markets.score import market_of
+from benchmarks.study import provenance
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.evaluation.plots import draw_figure
 from wwwserve.agents.evaluation.results import rounded
 from wwwserve.agents.evaluation.statistics import estimate, mean
-from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.policy import load
 from wwwserve.conf import ConfigError
 from wwwserve.conf.run_folder import new_folder
@@ -103,7 +102,7 @@ def main(arguments: list[str]) -> None:
     except ConfigError as error:
         parser.exit(2, f"{error}\n")
     folder = given.output or new_folder("runs/markets")
-    results: dict[str, Any] = {"command": shlex.join([*parser.prog.split(), *arguments]), **source()._asdict()}
+    results = provenance(parser.prog, arguments)
     if given.deviation:
         results |= game.deviation(given.policy, ("market=open", f"market.payment={market.market.payment}"), searches=1)
         write_results(folder / "markets-deviation.json", results)

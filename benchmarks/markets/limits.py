@@ -8,26 +8,23 @@ import numpy as np
 from matplotlib.figure import Figure
 from numpy.typing import NDArray
 
-from benchmarks.fleets.__main__ import read_scenarios
 from benchmarks.measure import command_line, report, show
+from benchmarks.study import DRAWN_MARKETS, FIRST_SEED, TARGET, read_scenarios, simulation_of
 from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, run_seeds
 from wwwserve.agents.evaluation.plots import BLUE, INK, RED, draw_figure
 from wwwserve.agents.evaluation.statistics import cell, estimate, mean
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.policies.rules import specialist_with_quotes, within_mask
 from wwwserve.conf import ConfigError, parse_value
-from wwwserve.envs.config_files import Simulation, terms, with_overrides
+from wwwserve.envs.config_files import Simulation
 from wwwserve.envs.scenario import Scenario
 from wwwserve.market.action import LEVELS
-from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
 from wwwserve.market.observation import OBSERVATION_SIZE
 from wwwserve.market.power import RELEASE
 from wwwserve.market.provider import SERVING
 
-SCENARIOS = Path(__file__).parent / "drawn"
+SCENARIOS = DRAWN_MARKETS
 POLICIES = "ppo_provider_v2,ppo_provider,benchmarks.markets.limits:Eager,tuned_autoscaler,pricing_rule,random"
-FIRST_SEED = 2_000_000
-TARGET = "env.limits.target_attainment"
 
 
 class Eager:
@@ -42,11 +39,6 @@ class Eager:
         levels = specialist_with_quotes(observation[:, :OBSERVATION_SIZE])
         levels[mask[:, 2 * LEVELS + RELEASE] == 1, 2] = RELEASE
         return within_mask(levels, mask)
-
-
-def simulation_of(env: Scenario, settings: dict[str, Any]) -> Simulation:
-    env, market = with_overrides(env, terms("open"), {TARGET: TARGET_ATTAINMENT} | settings)
-    return Simulation(env=env, market=market)
 
 
 def score(simulation: Simulation, policies: list[str], episodes: int) -> NDArray[np.float64]:

@@ -1,6 +1,5 @@
 """Scores policies in one market, beside the central autoscaler as retuned for it."""
 
-import json
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -8,8 +7,8 @@ from typing import Any
 import numpy as np
 
 from benchmarks.elastic.tune import search, welfare_in
-from wwwserve.agents.atomic_io import write_results
-from wwwserve.agents.benchmark.entries import play, settings_digest
+from benchmarks.study import cached
+from wwwserve.agents.benchmark.entries import play
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.evaluation.results import BEST_RULE, rounded
 from wwwserve.agents.evaluation.statistics import estimate, mean
@@ -35,10 +34,8 @@ def market_of(policy: LoadedPolicy, env: Scenario) -> Simulation:
 def retune(env: Scenario, episodes: int, trials: int, cache: Path) -> dict[str, float]:
     """Search the autoscaler's settings on episodes that are not scored, unless `cache` has the result."""
     simulation = Simulation(env=env, market=terms("elastic"))
-    path = cache / f"{settings_digest(simulation, episodes, [trials])}.json"
-    if not path.exists():
-        write_results(path, search(BEST_RULE, trials, welfare_in(simulation, episodes), _TUNED)[1])
-    return dict(json.loads(path.read_text(encoding="utf-8")))
+    inputs = simulation, episodes, trials, _TUNED, "benchmarks.elastic.tune:search"
+    return dict(cached(cache / BEST_RULE, inputs, lambda: search(BEST_RULE, trials, welfare_in(simulation, episodes), _TUNED)[1]))
 
 
 def _at_its_best(policies: list[LoadedPolicy], env: Scenario, episodes: int) -> dict[str, Any]:

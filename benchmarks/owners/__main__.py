@@ -1,21 +1,17 @@
 """Scores providers under the learned reserve, on recorded days, over a week and among strangers. It continues --json."""
 
-import json
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 
-from benchmarks.markets.limits import FIRST_SEED, simulation_of
 from benchmarks.measure import command_line
 from benchmarks.owners import report
-from benchmarks.reserve.cases import DAYS, LIGHT_DAYS, RESERVE
-from wwwserve.agents.atomic_io import write_whole
-from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
-from wwwserve.agents.git_info import source
+from benchmarks.study import DAYS, FIRST_SEED, LIGHT_DAYS, RESERVE, ResultFile, simulation_of
+from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, score_episodes
 from wwwserve.agents.policies.policy import LoadedPolicy, load, mix_policies
-from wwwserve.envs.config_files import scenario
+from wwwserve.envs.config_files import scenario, terms
 from wwwserve.market.action import LEVELS
 from wwwserve.market.market_config import MICRO
 
@@ -49,11 +45,11 @@ def _play_day(market: Path, first: str, others: str) -> dict[str, Any]:
     policy = _lineup(first, (others,), simulation.env.population)
     batch = make_batch(simulation, policy, FIRST_SEED, range(1), record=False)
     trajectory = play_episodes(batch, policy)
-    engines = batch.engines()
+    score = score_episodes(batch, trajectory, pooled=True)
     return {
-        "rewards": trajectory.unshaped_rewards[0] / (simulation.env.reward.gpu_cost * engines["always_on_dollars"][0]),
-        "attainment": trajectory.outcomes[..., 0].sum() / trajectory.outcomes.sum(),
-        "gpu_cost": engines["dollars"].sum() / engines["always_on_dollars"].sum(),
+        "rewards": trajectory.unshaped_rewards[0] / (simulation.env.reward.gpu_cost * batch.engines()["always_on_dollars"][0]),
+        "attainment": score.attainment,
+        "gpu_cost": score.gpu_cost,
     }
 
 
@@ -102,17 +98,21 @@ def among(others: tuple[str, ...], policy: str, episodes: int) -> list[float]:
 
 def main() -> None:
     args = command_line("owners", __doc__, "one day, and 2 episodes of each population instead of 24").parse_args()
-    results = json.loads(args.json.read_bytes()) if args.json and args.json.exists() else {"days": {}, "week": {}, "strangers": {}}
+    file = ResultFile(args.json)
     days, episodes = (LIGHT_DAYS[:1], 2) if args.quick else (LIGHT_DAYS, 24)
-    for name in [name for name in (*POLICIES, *CONSTANTS) if name not in results["strangers"]]:
+    for name in (*POLICIES, *CONSTANTS):
         policy = POLICIES.get(name, name)
-        if name in POLICIES:
-            results["days"][name] = {market.stem: on_day(market, policy) for market in days}
+        inputs = policy, terms("open"), {"reserve": "learned"}, "benchmarks.owners.__main__:main"
+        for market in days if name in POLICIES else ():
+            file.update(("days", name, market.stem), [*inputs, scenario(str(market))], partial(on_day, market, policy))
         if name == report.SHIPPED:
-            results["week"][name] = over_days(DAYS[9], policy, 1 if args.quick else 7)
-        results["strangers"][name] = {title: among(others, policy, episodes) for title, others in POPULATIONS.items()}
-        if args.json:
-            write_whole(args.json, f"{json.dumps(results | source()._asdict())}\n".encode())
+            length = 1 if args.quick else 7
+            file.update(("week", name), [*inputs, scenario(str(DAYS[9])), length], partial(over_days, DAYS[9], policy, length))
+        for title, others in POPULATIONS.items():
+            file.update(
+                ("strangers", name, title), [*inputs, scenario("waves"), episodes], partial(among, others, policy, episodes)
+            )
+    results = file.current
     print(report.days_table(results), report.week_table(results), report.strangers_table(results), sep="\n\n")
 
 

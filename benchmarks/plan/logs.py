@@ -10,7 +10,7 @@ from typing import Any
 
 import numpy as np
 
-from benchmarks.fleets.__main__ import SCENARIOS
+from benchmarks.study import FLEET_SCENARIOS
 from wwwserve.agents.evaluation.episodes import play_episodes
 from wwwserve.agents.policies.policy import load
 from wwwserve.envs import traces
@@ -75,7 +75,7 @@ def scale(folder: Path, days: float, suffix: str) -> dict[str, Any]:
 
 def train(folder: Path, name: str, seconds: float) -> dict[str, Any]:
     """Plan with `--train` for a fleet of benchmarks/fleets that has one kind of requests."""
-    env = scenario(str(SCENARIOS / f"{name}.yaml"))
+    env = scenario(str(FLEET_SCENARIOS / f"{name}.yaml"))
     market = Simulation(env=env, market=terms("elastic")).batch(networks=_EPISODES, record=True, autoreset=False)
     play_episodes(market, load("always_on"))
     rows, log = market.outcomes(), folder / f"{name}.csv"

@@ -1,14 +1,13 @@
 """Scores the learned reserve and its alternatives against always on. It continues the results in the file of --json."""
 
-import json
+from functools import partial
 from pathlib import Path
-from typing import Any
 
 from benchmarks.measure import command_line
 from benchmarks.reserve import report
-from benchmarks.reserve.cases import BASELINE, CASES, CONTENDERS, DAYS, SHIPPED, score, timeline
-from wwwserve.agents.atomic_io import write_whole
-from wwwserve.agents.git_info import source
+from benchmarks.reserve.cases import BASELINE, CASES, CONTENDERS, SHIPPED, Case, Contender, score, timeline
+from benchmarks.study import DAYS, ResultFile
+from wwwserve.envs.config_files import scenario, terms
 
 PLOTTED = DAYS[12]
 
@@ -18,24 +17,22 @@ def main() -> None:
     parser.add_argument("--cases", nargs="+", choices=CASES, default=[*CASES])
     parser.add_argument("--contenders", nargs="+", choices=CONTENDERS, help="default: those of each case")
     args = parser.parse_args()
-    results: dict[str, Any] = json.loads(args.json.read_bytes()) if args.json and args.json.exists() else {}
+    results = ResultFile(args.json)
     for name in args.cases:
         case = CASES[name]
-        scores = results.setdefault(name, {})
-        for contender in (BASELINE, *(args.contenders or case.contenders)):
+        for label in (BASELINE, *(args.contenders or case.contenders)):
             for market in case.markets[: 1 if args.quick else None]:
-                if market.stem not in scores.setdefault(contender, {}):
-                    scores[contender][market.stem] = score(market, case, CONTENDERS[contender])
-                    _save(results, args.json)
-        print(report.table(results, [name]), flush=True)
+                row = market, case, CONTENDERS[label]
+                results.update((name, label, market.stem), _inputs(*row), partial(score, *row))
+        print(report.table(results.current, [name]), flush=True)
     if "days" in args.cases and not (args.contenders or args.quick):
-        results["timeline"] = {contender.reserve: timeline(PLOTTED, contender) for contender in SHIPPED.values()}
-        _save(results, args.json)
+        for contender in SHIPPED.values():
+            inputs = _inputs(PLOTTED, CASES["days"], contender)
+            results.update(("timeline", contender.reserve), inputs, partial(timeline, PLOTTED, contender))
 
 
-def _save(results: dict[str, Any], path: Path | None) -> None:
-    if path:
-        write_whole(path, f"{json.dumps(results | source()._asdict())}\n".encode())
+def _inputs(market: Path, case: Case, contender: Contender) -> list[object]:
+    return [scenario(str(market)), terms("open"), case.settings, case.episodes, contender, "benchmarks.reserve.cases:score"]
 
 
 if __name__ == "__main__":

@@ -7,8 +7,8 @@ from typing import Any
 
 import numpy as np
 
-from benchmarks.markets.limits import FIRST_SEED, SCENARIOS, TARGET, simulation_of
-from wwwserve.agents.evaluation.episodes import play_episodes
+from benchmarks.study import DAYS, DRAWN_MARKETS, FIRST_SEED, LIGHT_DAYS, RESERVE, TARGET, simulation_of
+from wwwserve.agents.evaluation.episodes import play_episodes, score_episodes
 from wwwserve.agents.policies.policy import load
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.config_files import scenario
@@ -16,7 +16,6 @@ from wwwserve.market.autoscaler import reserve_state
 from wwwserve.market.provider import RELEASED
 
 HERE = Path(__file__).parent
-RESERVE = "env.limits.reserve"
 BASELINE = "always_on"
 
 
@@ -55,10 +54,7 @@ class Case:
     episodes: int = 1
 
 
-DAYS = sorted(HERE.glob("days/*.yaml"))
-LIGHT_DAYS = [DAYS[index] for index in (1, 9, 10, 12, 13)]
-"""One market of each kind of traffic, among those with few requests."""
-HOURS = sorted(SCENARIOS.glob("*.yaml"))
+HOURS = sorted(DRAWN_MARKETS.glob("*.yaml"))
 _SLOW = {"env.engine_slowdown": 1.3}
 _LATE_STEP = {
     "env.horizon_s": 12_000,
@@ -71,8 +67,8 @@ CASES = {
     "steep hours": Case(HOURS, (*_ALL, *SHIPPED), episodes=8),
     "slow engines": Case(DAYS, ("learned",), _SLOW),
     "per-client days": Case(sorted(HERE.glob("clients/*.yaml"))),
-    "step": Case([SCENARIOS.parent / "step.yaml"], episodes=4),
-    "late step": Case([SCENARIOS.parent / "step.yaml"], settings=_LATE_STEP, episodes=2),
+    "step": Case([DRAWN_MARKETS.parent / "step.yaml"], episodes=4),
+    "late step": Case([DRAWN_MARKETS.parent / "step.yaml"], settings=_LATE_STEP, episodes=2),
     "late wave": Case([HERE / "late_wave.yaml"], episodes=4),
     "target 0.97": Case(LIGHT_DAYS, settings={TARGET: 0.97}),
     "target 0.999": Case(LIGHT_DAYS, settings={TARGET: 0.999}),
@@ -88,10 +84,8 @@ def score(market: Path, case: Case, contender: Contender, on_step: Callable[[Bat
     simulation = simulation_of(scenario(str(market)), settings)
     batch = simulation.batch(networks=case.episodes, seed=FIRST_SEED, dispatch=policy.dispatch, autoreset=False)
     batch.world.node["disabled"] = contender.disabled
-    attained, missed = play_episodes(batch, policy, lambda: on_step(batch)).outcomes.sum(axis=(0, 1))
-    engines = batch.engines()
-    cost = engines["dollars"].sum() / engines["always_on_dollars"].sum()
-    return [round(float(value), 3) for value in (100.0 * attained / (attained + missed), cost, engines["starts"].mean())]
+    total = score_episodes(batch, play_episodes(batch, policy, lambda: on_step(batch)), pooled=True)
+    return [round(float(value), 3) for value in (100.0 * total.attainment, total.gpu_cost, batch.engines()["starts"].mean())]
 
 
 def timeline(market: Path, contender: Contender) -> dict[str, list[int]]:

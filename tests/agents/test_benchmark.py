@@ -103,6 +103,39 @@ def test_an_entry_that_another_run_finishes_first_is_not_replaced(done):
     assert late.path.read_bytes() == finished
 
 
+def test_an_edited_payment_rule_is_refused_and_released_entries_are_announced(done, tmp_path, monkeypatch, capsys, caplog):
+    monkeypatch.syspath_prepend(tmp_path)
+    rule = tmp_path / "edited_payment.py"
+    rule.write_text("def pay(sale):\n    return 1.0\n")
+    task = TINY | {"set": ["env=tiny", "market=open", "market.payment=edited_payment:pay"]}
+    Path("mine.yaml").write_text(yaml.safe_dump(MINE | {"report": "elastic", "tasks": {"tiny": task}}))
+    assert benchmark("learners=[]") == benchmark("learners=[]") == 0
+    assert len(done) == 1 and "stale" not in caplog.text
+    rule.write_text("def pay(sale):\n    return 2.0\n")
+    assert benchmark("learners=[]") == 2
+    assert "user files of the market; delete mine/tiny" in capsys.readouterr().err
+
+    [path] = Path("mine/tiny").glob("*.json")
+    entries.write_results(path, {key: value for key, value in entries.read_entry(path).items() if "fingerprint" not in key})
+    assert benchmark("learners=[]") == 0
+    assert "may be stale" in caplog.text
+
+
+def test_a_training_in_other_drawn_markets_is_not_reused(done):
+    def jobs(weight):
+        learners = {"ppo": ["preset=provider_v3", f"drawn_markets.gpu_weight={weight}"]}
+        tasks = {"open": TINY | {"set": ["market=open"]}}
+        Path("mine.yaml").write_text(yaml.safe_dump(MINE | {"learners": learners, "tasks": tasks}))
+        return list(run.training_jobs(configure(run.Settings, ["benchmark=mine.yaml", "output=.", "seeds=1"], "benchmark"), 1))
+
+    [job] = jobs(1)
+    _, facts = job.work.args[1][job.path]
+    entries.write_results(job.path, facts | {"welfare": [1.0]})
+    assert not jobs(1)
+    with pytest.raises(ConfigError, match="was made with other settings"):
+        jobs(2)
+
+
 def test_seeds_of_different_settings_are_not_averaged(tmp_path):
     for seed in range(2):
         entry = {"name": "ppo", "seed": seed, "settings": f"digest {seed}", "welfare": [1.0]}
