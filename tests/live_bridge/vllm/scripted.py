@@ -38,7 +38,7 @@ def main() -> None:
         return step if non_block else step.result()
 
     server.write_model = write_model
-    server.PacedExecutor.execute_model = execute_model
+    server.PacedExecutor.execute_model = execute_model  # type: ignore[method-assign, assignment]
     launcher["main"]()
 
 
