@@ -71,6 +71,7 @@ def _completions(
 ) -> None:
     settings = {"api.default_max_tokens": default_max_tokens, "peers.max_retries": retries, "api.resume_streams": resumes}
     node = _context(settings, runner=core, metrics=metrics, status=node_status, policy_runner=SimpleNamespace(name=""))
+    node.directory = models._directory
     new(self, node, relay, trade, models)
     self._default_tier = default_tier
 
@@ -108,7 +109,7 @@ def _membership(
 ) -> None:
     """Its owner assigns `wallet`, `address`, `name` and `models` later. Without a wallet it leaves the ledger alone."""
     parts = {"runner": core, "identity": identity, "directory": directory, "signer": door, "history": recent, "spawn": spawn}
-    node = _context({}, **parts, name="", status=SimpleNamespace())
+    node = _context({}, **parts, name="", status=SimpleNamespace(faults=resolve_name("live_bridge.observability.faults:Faults")()))
     models = _Late(lambda: SimpleNamespace(contexts=self.models, note=list))
     new(self, node, peer_client, SimpleNamespace(domain=SimpleNamespace(ledger=None)), models, "")
     self.wallet, self.address, self.name, self.models, self.met = None, "", "", dict, {}
@@ -139,6 +140,7 @@ def _membership(
 def _models(_new: Any, self: Any, engine: Any, directory: Any, me: str, prices: dict[str, float]) -> None:
     self._engine, self._directory, self._me, self._prices, self.own = engine, directory, me, prices, {}
     self._announced, self._saved = {}, {}
+    self._announcers = {}
 
 
 def _router(new: Any, self: Any, node: Any) -> None:

@@ -9,8 +9,7 @@ RECENT_S = 600.0
 """Wall-clock seconds for which a fault is reported, unless it is seen to end."""
 LEDGER_PATIENCE_S = 5.0
 """Wall-clock seconds without a receipt after which requests no longer wait for the ledger."""
-_PROBE_S = 1.0
-_PROBE_BYTES = 64 << 10
+_PROBE_BYTES = 16 << 10
 _MAX_SUBJECTS, _MAX_SHOWN = 200, 3
 
 
@@ -50,8 +49,6 @@ class Faults:
         self.clocks = RecentFaults()  # by peer
         self.requests = RecentFaults()  # by model; never with an engine's words, which may quote a prompt
         self._unanswered_since_s = math.inf
-        self._probed_s = -math.inf
-        self._disk = ""
 
     def record_transaction(self, *, is_answered: bool) -> None:
         """The wallet repeats an unanswered transaction, so this also sees the end of an outage."""
@@ -64,10 +61,8 @@ class Faults:
 
     def report(self, *, is_ledger_away: bool) -> dict[str, str]:
         """Describe the present faults, by the name of their check in `doctor`."""
-        if self.data_dir and time.monotonic() - self._probed_s >= _PROBE_S:
-            self._disk = disk_fault(self.data_dir)
-            self._probed_s = time.monotonic()
-        faults = {"disk": self._disk, "clock": self.clocks.describe(), "users": self.requests.describe()}
+        disk = disk_fault(self.data_dir) if self.data_dir else ""
+        faults = {"disk": disk, "clock": self.clocks.describe(), "users": self.requests.describe()}
         if is_ledger_away:
             faults["ledger"] = "the node cannot read the accounts, so it buys nothing; its log says why"
         elif self.is_ledger_stalled:

@@ -81,7 +81,7 @@ async def network_in(folder: Path) -> AsyncIterator[Network]:
     async with AsyncExitStack() as stack:
         client = await stack.enter_async_context(HttpClient())
         cluster = await stack.enter_async_context(ForkedCluster(client, ready_s=PATIENCE_S, stop_s=10.0))
-        terms = market_file(folder, defaults=["open"], gossip_s=0.3, suspect_rounds=20, offer_timeout_s=15)
+        terms = market_file(folder, defaults=["open"], gossip_s=0.3, suspect_rounds=20, offer_timeout_s=15, stake_rate=0)
         members, engines, data_dirs = [], [], [folder / name / "data" for name in NAMES]
         for at, name in enumerate(NAMES):
             engines.append(await stack.enter_async_context(Engine(model=f"model-of-{name}")))
