@@ -115,7 +115,7 @@ def _collect_rollouts(
         is_online = observations[:, AT.online].reshape(-1, len(learners)) > 0.0
         masks = vec_env.action_masks()
         actions = np.stack([learner.act(observations, masks) for learner in learners], axis=1)
-        joint_step = vec_env.step(actions.reshape(vec_env.num_envs, -1))
+        joint_step: Sequence[Any] = vec_env.step(actions.reshape(vec_env.num_envs, -1))
         for learner in learners:
             learner.record(joint_step)
         observations, rewards, *_ = joint_step

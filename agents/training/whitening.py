@@ -6,7 +6,7 @@ stays a plain one: export, checkpoints and warm starts know nothing of it, and n
 """
 
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 
 import torch
 from torch import Tensor, nn
@@ -62,10 +62,12 @@ class _Whitening:
 
 
 def _eigh(matrix: Tensor) -> list[Tensor]:
-    try:
-        return list(torch.linalg.eigh(matrix))
-    except torch.linalg.LinAlgError:  # seldom, where many inputs are constant
-        return [part.float() for part in torch.linalg.eigh(matrix.double().round(decimals=9))]
+    """Where many inputs are constant, single precision sometimes fails, with an error or with NaN."""
+    with suppress(torch.linalg.LinAlgError):
+        parts = list(torch.linalg.eigh(matrix))
+        if all(part.isfinite().all() for part in parts):
+            return parts
+    return [part.float() for part in torch.linalg.eigh(matrix.double().round(decimals=9))]
 
 
 @contextmanager
