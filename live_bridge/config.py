@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 from live_bridge.engine.adapters import ADAPTERS
 from live_bridge.engine.vllm_args import with_scheduler_args
 from live_bridge.training_terms import DEFAULT_RATE, training_of
+from wwwserve.agents.policies.registry import OPEN_POLICY as OPEN_POLICY  # noqa: PLC0414 - programs import these from here
+from wwwserve.agents.policies.registry import PROVIDER_POLICY as PROVIDER_POLICY  # noqa: PLC0414
 from wwwserve.agents.policies.registry import TARGET_POLICY, sets_prices
 from wwwserve.conf import COMMAND_LINE, FOLDER, ConfigError, Layers, flatten, load, read_yaml, validate
 from wwwserve.conf import parse_value as parse_value  # noqa: PLC0414 - programs import it from here
@@ -45,10 +47,8 @@ OF_ALL_ENGINES = ("replicas", "connect_timeout_s", "first_byte_timeout_s", "idle
 """Settings under `engine` that an entry of `engines` cannot change."""
 ELASTIC_POLICY, ELASTIC_INTERVAL_S = "ppo_fleet", 20.0
 """The default policy in place of TARGET_POLICY with `capacity.miss_worth_s`; the decision interval of both."""
-PROVIDER_POLICY = "ppo_selfish"
-"""The default policy with `capacity.miss_cost` in a market with fixed prices."""
-OPEN_POLICY, OPEN_POLICY_WITHOUT_TARGET = "ppo_provider_v3", "ppo_provider_v2"
-"""The default policy of a provider in the open market, and of `live_bridge up`. The first relies on the limits of a target."""
+OPEN_POLICY_WITHOUT_TARGET = "ppo_provider_v2"
+"""The default policy in place of OPEN_POLICY, which relies on the limits of a target."""
 if TYPE_CHECKING:  # these types follow tables, which a type checker cannot read
     EngineKind = str
     Tier = str

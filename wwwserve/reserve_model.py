@@ -15,7 +15,9 @@ from wwwserve.conf import ConfigError, read_yaml
 from wwwserve.market.autoscaler.learned import INPUT_NAMES, VERSION
 from wwwserve.market.autoscaler.reserve_state import OUTPUT_NAMES
 
-FORMULA, LEARNED = "formula", "learned"
+NAMED_RESERVES = FORMULA, LEARNED, FALLBACK = "formula", "learned", "fallback"
+FALLBACK_HEADROOM = 0.4
+"""`fallback` is the formula with this headroom. It exceeds the demand only after misses, or with a slow engine."""
 SHIPPED = Path(__file__).parent / "policies_trained" / "reserves" / "ppo_reserve"
 CARD_FILE, WEIGHTS_FILE = "card.yaml", "weights.npz"
 _TRAIN = "`wwwserve train preset=reserve`"
@@ -61,13 +63,13 @@ def load_reserve(key: str, name: str) -> ReserveModel | None:
 
     errors   ConfigError
     """
-    if name == FORMULA:
+    if name in (FORMULA, FALLBACK):
         return None
     folder = SHIPPED if name == LEARNED else Path(name).expanduser()
     try:
         weights = (folder / WEIGHTS_FILE).read_bytes()
     except OSError as error:
-        rule = f"must be {FORMULA}, {LEARNED}, or a folder with {WEIGHTS_FILE}"
+        rule = f"must be {', '.join(NAMED_RESERVES)}, or a folder with {WEIGHTS_FILE}"
         raise ConfigError(f"{key}: {rule}, got {name} ({error.strerror}); {_TRAIN} writes such a folder") from None
     card = read_yaml(folder / CARD_FILE)
     if card.get("reserve_version") != VERSION:

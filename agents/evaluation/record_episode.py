@@ -34,7 +34,7 @@ from wwwserve.market.jit import dtype_of, to_array
 from wwwserve.market.market_config import MICRO, MarketConfig, Range, put
 from wwwserve.market.power import WARM_UP_ACTION
 from wwwserve.market.profile import EngineProfile, HourlyCost
-from wwwserve.reserve_model import FORMULA
+from wwwserve.reserve_model import FALLBACK, FORMULA
 
 if TYPE_CHECKING:
     from wwwserve.agents.policies.policy import LoadedPolicy
@@ -372,7 +372,7 @@ def prepare(settings: Settings) -> EpisodeSetup:
         raise ConfigError(f"conf/env/{scenario.name}.yaml: {error}") from None
     pace = None if settings.pace is None else read_pace(settings.pace, (scenario.steps, scenario.population))
     setup = EpisodeSetup(scenario, settings.market, profiles, settings.seed, settings.replays, pace, settings.warm_up)
-    if settings.history and settings.policies and scenario.limits.target_attainment and scenario.limits.reserve != FORMULA:
+    if settings.history and settings.policies and scenario.limits.reserve not in (FORMULA, FALLBACK):
         return replace(setup, histories=earlier_histories(setup))
     return setup
 

@@ -314,15 +314,16 @@ def _vec_normalize_of(policy: torch.nn.Module | BaseAlgorithm, name: str) -> Vec
     return None
 
 
-def add_scores(folder: str | Path, scores: Scores) -> None:
+def add_scores(folder: str | Path, scores: Scores, **entries: Any) -> None:
     """Write the scores of an evaluation into the card of an exported policy, atomically; former scores of a scenario are replaced.
 
+    entries  further ones of the card
     errors   PolicyError when the folder holds no policy that can be served
     """
     load_trained(folder)
     card = read_card(Path(folder))
     card["scores"] = card["scores"] | plain(scores)
-    write_whole(Path(folder) / CARD_FILE, _dump(card).encode())
+    write_whole(Path(folder) / CARD_FILE, _dump(card | plain(entries)).encode())
 
 
 def to_onnx(actor: torch.nn.Module) -> bytes:

@@ -24,8 +24,9 @@ from wwwserve.agents.training.settings import ReserveLearner
 from wwwserve.agents.training.tracker import Tracker
 from wwwserve.envs.batch import announce_compilation
 from wwwserve.envs.config_files import Simulation
+from wwwserve.envs.count_plot import plot_demand
 from wwwserve.envs.market_sampler import MarketSampler
-from wwwserve.envs.recorded import BUNDLED, days
+from wwwserve.envs.recorded import BUNDLED, RecordedDemand, days
 from wwwserve.reserve_model import FORMULA, LEARNED
 
 _METRICS = "slo_attainment", "gpu_cost", "engine_starts"
@@ -42,6 +43,8 @@ def train_reserve(
     trained, model = learn(MarketSampler(run, training_days, seed), settings, tracker, seed=seed, **options)
     cpu_s = None if resumed else round(time.process_time() - begun_cpu_s)
     draw_curves(folder / METRICS, folder / "curves.png")
+    if picture := plot_demand(RecordedDemand(settings.demand), folder):
+        tracker.picture("eval/demand", picture, trained.steps)
     card = {
         "name": run.title,
         "command": command,

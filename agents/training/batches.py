@@ -4,12 +4,14 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from wwwserve.agents.training.drawn_markets import DrawnBatch
-from wwwserve.agents.training.settings import DrawnMarkets, Learner
+from wwwserve.agents.training.settings import DrawnMarkets, FineTuning, Learner
 from wwwserve.envs.config_files import Simulation, scenario
 from wwwserve.envs.mixture import Mixture, TrainingBatch
-from wwwserve.envs.scenario import Scenario
+from wwwserve.envs.scenario import OwnerLimits, Scenario
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.quote_function import QuoteFunction
+
+_AMPLE_CREDIT = 1e8
 
 
 def simulations(first: Scenario, market: MarketConfig, mixture: Sequence[str]) -> list[Simulation]:
@@ -20,6 +22,12 @@ def simulations(first: Scenario, market: MarketConfig, mixture: Sequence[str]) -
         reward = replace(first.reward, gpu_cost=costs.gpu_cost, gpu_cost_spread=costs.gpu_cost_spread)
         envs.append(replace(other, decision_interval_s=first.decision_interval_s, reward=reward))
     return [Simulation(env=env.for_training(), market=market) for env in envs]
+
+
+def for_fine_tuning(given: Simulation, settings: FineTuning) -> Simulation:
+    """Lift the owners' limits, and give credit that does not run out."""
+    env = replace(settings.windows_of(given.env, settings.episode_s), limits=OwnerLimits())
+    return Simulation(env=env, market=replace(given.market, initial_credit=_AMPLE_CREDIT))
 
 
 def fixed_batch(given: Sequence[Simulation], agents: Learner, quote: QuoteFunction, seed: int, threads: int) -> TrainingBatch:

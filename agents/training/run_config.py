@@ -14,6 +14,7 @@ from wwwserve.agents.training.resume import resume_path, with_stored_settings
 from wwwserve.agents.training.settings import (
     Agents,
     DrawnMarkets,
+    FineTuning,
     Learner,
     MappoLearner,
     QuoteSearch,
@@ -31,6 +32,7 @@ from wwwserve.envs.selection import Selection
 from wwwserve.market.market_config import Range
 from wwwserve.market.observation import FLEET_VERSION, SIZE_BY_VERSION
 from wwwserve.market.quote_function import QuoteFunction
+from wwwserve.reserve_model import LEARNED
 
 if TYPE_CHECKING:
     from wwwserve.agents.training.loop import Trained
@@ -64,6 +66,7 @@ class RunConfig(Simulation):
     sweep_metric: str | None = None
     table_episodes: Annotated[int, Range(0, 100_000, "episodes")] = 0
     drawn_markets: DrawnMarkets | None = None
+    finetune: FineTuning | None = None
 
     @staticmethod
     def complete_overrides(overrides: Sequence[str]) -> Sequence[str]:
@@ -90,6 +93,8 @@ class RunConfig(Simulation):
         self._check_selection()
         if self.drawn_markets:
             self._check_drawn_markets(self.drawn_markets)
+        if self.finetune:
+            self._check_finetune()
         if self.seed == self.eval_first_seed:
             raise ValueError(f"seed must differ from eval_first_seed, got {self.seed} for both")
         if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]*", self.title):
@@ -148,6 +153,20 @@ class RunConfig(Simulation):
                 raise ValueError(f"{key} does not work beside drawn_markets; remove it, or set drawn_markets=null")
         check_drawn_markets(scenario(drawn.scenario), drawn)
 
+    def _check_finetune(self) -> None:
+        conflicts = {
+            "drawn_markets": self.drawn_markets,
+            "agents.independent": self.is_independent,
+            f"agents={self.agents.name}": self.agents.name not in {"ppo", "maskable_ppo"},
+            "env.front_door": self.env.front_door,
+            "env.buyers": self.env.buyers,
+            "env.reward.gpu_cost=0": not self.env.reward.gpu_cost,
+            "market.payment=null": not self.market.payment,
+        }
+        for key, value in conflicts.items():
+            if value:
+                raise ValueError(f"{key} does not work with preset=finetune, which adapts a trading node's policy; remove one")
+
     def _check_independent(self) -> None:
         conflicts = {
             "mixture": self.mixture,
@@ -166,13 +185,7 @@ class RunConfig(Simulation):
         if not isinstance(agents, Learner):
             yield from _unused_without_policy(agents)
             return
-        if self.drawn_markets:
-            only_scored = "on a training in drawn_markets, only on its evaluation"
-            yield ("env.limits",), f"{only_scored}; set limits in a file, and name it in drawn_markets.scenario"
-            yield ("quote_search.start",), "on the levels learned in drawn_markets, which use the default quote function"
-            if not self.drawn_markets.env_share:
-                drawn = "env.providers", "env.workloads", "env.wave", "env.recorded", "env.horizon_s", "env.reward.gpu_cost*"
-                yield drawn, f"{only_scored}; raise drawn_markets.env_share"
+        yield from self._unused_in_training()
         if self.curve_seeds and not self.market.elastic:
             yield ("curve_seeds",), "where GPUs are free, since only elastic markets have a learning curve; use market=open"
         if self.market.quote_peers and agents.most_losses:
@@ -197,6 +210,17 @@ class RunConfig(Simulation):
                 "without past selves; raise agents.league.snapshots",
             )
 
+    def _unused_in_training(self) -> Iterator[Unused]:
+        if self.drawn_markets:
+            only_scored = "on a training in drawn_markets, only on its evaluation"
+            yield ("env.limits",), f"{only_scored}; set limits in a file, and name it in drawn_markets.scenario"
+            yield ("quote_search.start",), "on the levels learned in drawn_markets, which use the default quote function"
+            if not self.drawn_markets.env_share:
+                drawn = "env.providers", "env.workloads", "env.wave", "env.recorded", "env.horizon_s", "env.reward.gpu_cost*"
+                yield drawn, f"{only_scored}; raise drawn_markets.env_share"
+        if self.finetune:
+            yield ("env.limits", "market.initial_credit"), "on the weights of a fine-tuning, only on its evaluation"
+
     def _measures(self, metric: str) -> bool:
         if metric in {"gpu_cost", "engine_starts"}:
             return bool(self.market.elastic)
@@ -217,6 +241,8 @@ class RunConfig(Simulation):
     @property
     def baselines(self) -> list[str]:
         """The policies that the run is compared with."""
+        if self.finetune:  # it is compared as served
+            return []
         if self.env.front_door and self.env.front_door.target:
             return [*FLEET_KINDS, *FLEET_BASELINES]
         if self.env.buyers:  # they choose for themselves, so no load balancer has a say
@@ -228,6 +254,16 @@ class RunConfig(Simulation):
         names = RECORDED_BASELINES if self.env.recorded and self.market.elastic else names
         names = [*OPEN_KINDS, *names] if self.market.payment else names
         return [name for name in names if self.env.has_sessions or name not in for_sessions]
+
+    @property
+    def trains_provider(self) -> bool:
+        """Whether a node that trades can serve the run's policy in such a market. Nodes have no paying users."""
+        return isinstance(self.agents, Learner) and bool(self.market.elastic) and not (self.env.front_door or self.env.buyers)
+
+    @property
+    def served_reserve(self) -> str:
+        """That of a node, unless the scenario has its own limits."""
+        return self.env.limits.reserve if self.env.limits.target_attainment else LEARNED
 
     @property
     def training_env(self) -> "Scenario":
@@ -243,7 +279,7 @@ class RunConfig(Simulation):
 
     def training_batch(self, seed: int, threads: int) -> "TrainingBatch":
         """Make the networks in which the learner learns."""
-        from wwwserve.agents.training.batches import drawn_batch, fixed_batch, simulations
+        from wwwserve.agents.training.batches import drawn_batch, fixed_batch, for_fine_tuning, simulations
         from wwwserve.envs.batch import announce_compilation
 
         assert isinstance(self.agents, Learner)
@@ -253,6 +289,8 @@ class RunConfig(Simulation):
         if self.drawn_markets:
             return drawn_batch(self.training_env, self.market, self.agents, self.drawn_markets, seed)
         given = simulations(self.training_env, self.training_market, self.mixture)
+        if self.finetune:
+            given = [for_fine_tuning(one, self.finetune) for one in given]
         return fixed_batch(given, self.agents, self.first_quote(), seed, threads)
 
     def learn_quote(self, trained: "Trained", threads: int) -> QuoteFunction:

@@ -4,7 +4,7 @@ This module has no slow imports, so that errors appear before a learner is loade
 """
 
 import math
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Annotated, Literal
 
 from pydantic import Field
@@ -22,6 +22,8 @@ Noise = Annotated[float, Range(0.01, 10, "")]
 COPIES = 4
 Layers = tuple[Annotated[int, Range(1, 4096, "units")], ...]
 if TYPE_CHECKING:  # it follows tables, which a type checker cannot read
+    from wwwserve.envs.scenario import Scenario
+
     _BaselineName = str
     _RuleWeights = dict[str, dict[str, float]]
 else:
@@ -73,11 +75,15 @@ class Learner:
         if self.copies and self.networks % self.copies:
             raise ValueError(f"copies must divide networks, got {self.copies} and {self.networks}")
         if self.warm_start is not None:
-            from wwwserve.agents.policies.registry import folder_of
+            from wwwserve.agents.policies.registry import folder_of, read_card
 
-            if folder_of(self.warm_start) is None:
+            folder = folder_of(self.warm_start)
+            if folder is None:
                 way_out = "name a folder in policies_trained, or give its path"
                 raise ValueError(f"warm_start is {self.warm_start}, and there is no such trained policy; {way_out}")
+            if not self.hidden:
+                learner = (read_card(folder).get("config") or {}).get("agents") or {}
+                object.__setattr__(self, "hidden", tuple(learner.get("hidden", ())))
 
 
 @dataclass(frozen=True)
@@ -212,7 +218,7 @@ class ReserveLearner:
 
 @dataclass(frozen=True)
 class DrawnMarkets:
-    """Markets of a training in place of `env`; conf/preset/provider_v3.yaml explains the fields."""
+    """Markets of a training in place of `env`; conf/preset/provider_v3.yaml explains the fields. The defaults shape no reward."""
 
     scenario: str
     reserve: str
@@ -220,18 +226,37 @@ class DrawnMarkets:
     synthetic_share: Share
     opponents: tuple[str, ...]
     opponent_share: Share
-    short_share: Share
-    short_hours: Annotated[float, Range(0.01, 1000, "hours")]
-    short_premium: Annotated[float, Range(0, 1e6, "")]
-    fair_markup: Annotated[float, Range(0.01, 1e6, "")]
-    expensive_markup: Annotated[float, Range(0.01, 1e6, "")]
-    gpu_weight: Annotated[float, Range(0, 1e6, "")]
-    miss_weight: Annotated[float, Range(0, 1e6, "")]
-    start_weight: Annotated[float, Range(0, 1e6, "minutes")]
-    release_weight: Annotated[float, Range(0, 1e6, "")]
-    overcharge_weight: Annotated[float, Range(0, 1e6, "")]
-    env_share: Share
-    env_opponents: tuple[str, ...]
+    short_share: Share = 0.0
+    short_hours: Annotated[float, Range(0.01, 1000, "hours")] = 3.0
+    short_premium: Annotated[float, Range(0, 1e6, "")] = 0.0
+    fair_markup: Annotated[float, Range(0.01, 1e6, "")] = 1e6
+    expensive_markup: Annotated[float, Range(0.01, 1e6, "")] = 1e6
+    gpu_weight: Annotated[float, Range(0, 1e6, "")] = 1.0
+    miss_weight: Annotated[float, Range(0, 1e6, "")] = 1.0
+    start_weight: Annotated[float, Range(0, 1e6, "minutes")] = 0.0
+    release_weight: Annotated[float, Range(0, 1e6, "")] = 0.0
+    overcharge_weight: Annotated[float, Range(0, 1e6, "")] = 0.0
+    env_share: Share = 0.0
+    env_opponents: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True)
+class FineTuning:
+    """Adapts a provider to one market; conf/preset/finetune.yaml explains the fields."""
+
+    episode_s: Annotated[float, Range(60, 1e7, "s")]
+    validation_s: Annotated[float, Range(60, 1e7, "s")]
+    validation_episodes: Annotated[int, Range(2, 100_000, "episodes")]
+    slowdown: Annotated[float, Range(1, 4, "ratio")]
+
+    @staticmethod
+    def windows_of(env: "Scenario", span_s: float) -> "Scenario":
+        """Cut recorded demand into episodes that begin at any hour."""
+        if env.recorded is None:
+            return env
+        env = replace(env, recorded=replace(env.recorded, any_hour=True))
+        horizon_s = min(env.horizon_s, math.ceil(span_s / env.decision_interval_s) * env.decision_interval_s)
+        return replace(env, horizon_s=horizon_s, arrivals_until_s=min(env.arrivals_until_s, horizon_s))
 
 
 @dataclass(frozen=True)

@@ -5,7 +5,7 @@ import shlex
 from dataclasses import asdict, replace
 from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import yaml
 
@@ -16,6 +16,7 @@ from wwwserve.agents.evaluation.results import ResultsTable, show
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.policy import LoadedPolicy, load, load_trained
 from wwwserve.agents.policies.registry import folder_of, member_folder, policy_files
+from wwwserve.agents.training.advice import THIS_POLICY, report_served
 from wwwserve.agents.training.baselines import evaluating_baselines
 from wwwserve.agents.training.result import Result
 from wwwserve.agents.training.run_config import RunConfig
@@ -24,6 +25,9 @@ from wwwserve.agents.training.tracker import Tracker
 from wwwserve.conf import names
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.envs import config_files
+from wwwserve.envs.count_plot import plot_demand
+from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
+from wwwserve.reserve_model import LEARNED
 
 if TYPE_CHECKING:
     from wwwserve.agents.training.loop import Checkpoint
@@ -41,8 +45,7 @@ def learn_export_evaluate(
         return train_reserve(run, run.agents, tracker, command, seed, folder=folder, resumed=resumed)
     policy, steps, wall_s = None, 0, 0.0
     if isinstance(run.agents, Learner):
-        from wwwserve.agents.policies.export import add_scores  # only a learner needs torch
-        from wwwserve.agents.training.learning import export_policy, learn
+        from wwwserve.agents.training.learning import export_policy, learn  # only a learner needs torch
 
         batch = run.training_batch(seed, os.cpu_count() or 1)
         with evaluating_baselines(run) as evaluate:
@@ -50,9 +53,6 @@ def learn_export_evaluate(
             policy = export_policy(run, trained, quote, tracker, folder=folder, command=command)
             subject = load_trained(policy, sample_seed=run.eval_first_seed)  # as `wwwserve evaluate` draws
             evaluation = evaluate(subject)
-        add_scores(policy, evaluation.card_scores())
-        if run.output:
-            policy = _copy_policy(policy, Path(run.output, run.title))
         steps, wall_s = trained.steps, trained.wall_s
     else:
         if isinstance(run.agents, Fixed):
@@ -67,13 +67,29 @@ def learn_export_evaluate(
     if run.table_episodes:
         _report_tables(run, subject, result, tracker)
     if policy:
-        metadata = {"env": run.env.name, "agent_steps": steps, "scores": evaluation.card_scores()}
-        tracker.artifact(policy, result.artifact_name("policy", resumed.steps if resumed else None), metadata, steps)
-        print(f"policy: {policy}")
-        if (other := folder_of(run.title)) and other.resolve() != policy.resolve():
-            print(f"select it by this path: the name {run.title} alone means {other}")
-        print(_next_commands(run, policy, folder))
+        return replace(result, policy=_publish(run, policy, result, tracker, resumed.steps if resumed else None))
     return result
+
+
+def _publish(run: RunConfig, policy: Path, result: Result, tracker: Tracker, resumed_steps: int | None) -> Path:
+    """Complete the card, copy the policy to `output`, log it, and say how to serve it. Returns its folder."""
+    from wwwserve.agents.policies.export import add_scores  # loads torch
+
+    steps, scores = result.agent_steps, result.evaluation.card_scores()
+    served = report_served(run, policy, tracker, steps) if run.trains_provider else {}
+    add_scores(policy, scores, **served)
+    if run.output:
+        policy = _copy_policy(policy, Path(run.output, run.title))
+    metadata = {"env": run.env.name, "agent_steps": steps, "scores": scores}
+    tracker.artifact(policy, result.artifact_name("policy", resumed_steps), metadata, steps)
+    print(f"policy: {policy}")
+    if (other := folder_of(run.title)) and other.resolve() != policy.resolve():
+        print(f"select it by this path: the name {run.title} alone means {other}")
+    if run.finetune:
+        print(_advised_commands(run, policy, result.folder, served["advice"]))
+    else:
+        print(_next_commands(run, policy, result.folder))
+    return policy
 
 
 def _copy_policy(policy: Path, target: Path) -> Path:
@@ -103,11 +119,25 @@ def _next_commands(run: RunConfig, policy: Path, folder: Path) -> str:
         goal = f"miss_worth_s={door.miss_worth_s:g}" if door.miss_worth_s else f"target_attainment={door.target:g}"
         return f"{serve} --engine fake engine.release=sleep capacity.{goal} market={_market_argument(run, folder)}"
     release = " engine.release=sleep" if run.market.elastic and not run.market.payment else ""
+    if run.trains_provider and run.market.payment and run.served_reserve != LEARNED:
+        serve += f" {shlex.quote(f'capacity.reserve={run.served_reserve}')}"
     return (
         f"watch it: live_bridge up --policy {path}\n"
         f"check it: live_bridge compare --policies {path},{'always_on' if run.market.elastic else 'paper'}\n"
         f"{serve}{release} market={_market_argument(run, folder)}"
     )
+
+
+def _advised_commands(run: RunConfig, policy: Path, folder: Path, advice: dict[str, Any]) -> str:
+    """The rate and the target are those of the scenario. A target that is set would keep a node's only engine running."""
+    served = _as_argument(policy) if advice["policy"] == THIS_POLICY else advice["policy"]
+    reward, target = run.env.reward, advice["target_attainment"]
+    rate = run.market.miss_price * reward.gpu_cost / max(reward.slo_met + reward.slo_missed, 1e-9)
+    settings = f"market={_market_argument(run, folder)} capacity.reserve={advice['reserve']} ledger.credits_per_unit={rate:g}"
+    if target != TARGET_ATTAINMENT:
+        settings += f" capacity.target_attainment={target:g} capacity.min_running={run.env.limits.min_running}"
+    data_dir = _as_argument(folder / "node")
+    return f"serve it: live_bridge serve --policy {served} --data-dir {data_dir} --engine fake engine.release=sleep {settings}"
 
 
 def _market_argument(run: RunConfig, folder: Path) -> str:
@@ -135,6 +165,8 @@ def _report(run: RunConfig, result: Result, tracker: Tracker) -> None:
     if evaluation.has_prices:
         tracker.table("eval/providers", *evaluation.provider_rows(result.subject), steps)
     tracker.picture("eval/report", folder / "report.png", steps)
+    if picture := plot_demand(run.env.recorded, folder):
+        tracker.picture("eval/demand", picture, steps)
 
 
 def _report_tables(run: RunConfig, subject: LoadedPolicy, result: Result, tracker: Tracker) -> None:

@@ -33,7 +33,7 @@ clip: 0.2                    # source: Schulman et al. 2017 (arXiv 1707.06347) f
 ent_coef: ${goal:{selfish:0.003, cooperative:0.002, legacy:0.001}}  # weight of the entropy bonus: without one the policy collapses to a constant
 vf_coef: 0.5                 # weight of the value loss  source: as clip
 max_grad_norm: 0.5           # norm that gradients are cut to
-hidden: [64, 64]             # units of each hidden layer, for policy and value each
+hidden: [64, 64]             # units of each hidden layer, for policy and value each; [] = those of warm_start, or none
 torch_threads: 1             # more threads are slower on a busy machine
 checkpoint_every: 1_000_000  # agent-steps between checkpoints
 heads: null                  # those that learn, such as [price]; null = all that fixed_levels does not name

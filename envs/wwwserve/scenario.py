@@ -18,6 +18,7 @@ from wwwserve.market.autoscaler.reserve import HEADROOM
 from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s, estimate_completion_after_s
 from wwwserve.market.market_config import Credits, MarketConfig, Range
 from wwwserve.market.profile import EngineProfile, HourlyCost, StartTime
+from wwwserve.reserve_model import FALLBACK, FALLBACK_HEADROOM
 
 Time = Annotated[float, Range(0.0, 1e7, "s")]
 Span = Annotated[float, Range(1e-3, 1e7, "s")]
@@ -275,7 +276,13 @@ class OwnerLimits:
     learn_profile: bool = True  # providers learn their engine's true speed
     admission: bool | None = None  # admission control; null = under a target, if a workload has ttft_s or tpot_s
     reject_set_back: bool = False  # a request that can no longer be in time fails, instead of waiting for spare capacity
-    reserve: str = "formula"  # what sizes the market's reserve: formula, learned, or the folder of a trained one; needs a target
+    reserve: str = (
+        "formula"  # what sizes the market's reserve: formula, learned, fallback, or a trained one's folder; needs a target
+    )
+
+    @property
+    def reserve_headroom(self) -> float:
+        return FALLBACK_HEADROOM if self.reserve == FALLBACK and self.headroom == HEADROOM else self.headroom
 
     def __post_init__(self) -> None:
         for key, value in vars(self).items():

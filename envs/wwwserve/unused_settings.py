@@ -32,7 +32,7 @@ def unused_settings(env: Scenario, market: MarketConfig) -> Iterator[Unused]:
     for name in env.workloads.keys() - {name for group in env.providers for name in group.workloads}:
         yield (f"env.workloads.{name}",), f"while no provider has this workload; add {name} to env.providers.N.workloads"
     if env.limits.reserve != FORMULA and env.limits.headroom == HEADROOM:
-        yield ("env.limits.headroom",), "on a learned reserve at its default; any other value is a lower bound"
+        yield ("env.limits.headroom",), "on this reserve at its default; any other value is a lower bound"
     if env.reward.function:
         yield ("env.reward.credit", "env.reward.token_cost"), "on the rewards of env.reward.function; apply the weight there"
     for index, group in enumerate(env.providers):

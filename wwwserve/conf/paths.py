@@ -50,7 +50,7 @@ def resolve_paths(values: Any, file: Path, key: str = "") -> Any:
     if name in {"profile", "profiles"} and is_description(values):
         return with_model(values, lambda model: _resolve(model, file, key, _Evidence.EXISTS))
     is_program = (name in _COMMANDS or name == "python") and "/" in values
-    is_reserve_folder = name == "reserve" and values not in {"formula", "learned"}
+    is_reserve_folder = name == "reserve" and values not in {"formula", "learned", "fallback"}
     may_be_file = name in _NAMES_OR_FILES or key.endswith("recorded.source")
     if is_program or is_reserve_folder or (may_be_file and Path(values).suffix):
         return _resolve(values, file, key, _Evidence.EXISTS)

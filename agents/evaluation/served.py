@@ -1,0 +1,108 @@
+"""Plays policies as nodes would serve them: under a target, with a reserve."""
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+from numpy.typing import NDArray
+from rich.table import Table
+from rich.text import Text
+
+from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, score_episodes, seed_chunks
+from wwwserve.agents.policies.policy import load, mix_policies
+from wwwserve.agents.policies.registry import OPEN_POLICY, PROVIDER_POLICY
+from wwwserve.envs.config_files import Simulation
+from wwwserve.market.action import PRICE_LEVELS
+from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
+from wwwserve.market.market_config import MarketConfig
+from wwwserve.reserve_model import FALLBACK, LEARNED
+
+Array = NDArray[np.float64]
+COLUMNS = ["policy", "reserve", "attainment", "gpu_cost", "welfare", "gain", "gain_error"]
+
+
+@dataclass(frozen=True)
+class Deployment:
+    """What an operator runs."""
+
+    label: str
+    policy: str  # a name or a folder
+    reserve: str = LEARNED
+
+
+def control(terms: MarketConfig) -> Deployment:
+    """It has learned nothing, and releases its engine whenever the reserve allows."""
+    name = "constant:4-1-0-1" if terms.payment else "constant:4-1-0"
+    return Deployment(name, name)
+
+
+def shipped_provider(terms: MarketConfig) -> Deployment:
+    name = OPEN_POLICY if terms.payment and terms.markups == PRICE_LEVELS else PROVIDER_POLICY
+    return Deployment(name, name)
+
+
+@dataclass(frozen=True)
+class ServedResult:
+    """Arrays are by episode."""
+
+    deployment: Deployment
+    attainment: Array
+    gpu_cost: Array  # over that of always on
+    rewards: Array  # (episodes, providers), without shaping
+    rent: Array  # likewise: the cost of a GPU that always runs, in units of the reward
+
+    def gain_over(self, other: "ServedResult", providers: int | None = None) -> Array:
+        """Return the gain of the first `providers`, as a share of their rent."""
+        gain = (self.rewards - other.rewards)[:, :providers].sum(axis=1)
+        return np.asarray(gain / np.maximum(self.rent[:, :providers].sum(axis=1), 1e-9))
+
+
+def standard_error(values: Array) -> float:
+    return float(values.std(ddof=1) / math.sqrt(len(values)))
+
+
+def target_of(simulation: Simulation) -> float:
+    return simulation.env.limits.target_attainment or TARGET_ATTAINMENT
+
+
+def play_served(
+    simulation: Simulation, deployment: Deployment, episodes: int, seed: int, *, among: Deployment | None = None
+) -> ServedResult:
+    """Play a deployment on all providers, or only on the first `among` others that have a learned reserve."""
+    limits = replace(simulation.env.limits, target_attainment=target_of(simulation), reserve=(among or deployment).reserve)
+    simulation = Simulation(env=replace(simulation.env, limits=limits), market=simulation.market)
+    policy = load(deployment.policy, seed=seed)
+    if among:
+        policy = mix_policies(load(among.policy, seed=seed), {0: policy}, simulation.env.population)
+    parts = []
+    for chunk in seed_chunks(simulation, episodes):
+        market = make_batch(simulation, policy, seed, chunk, record=False)
+        if among and deployment.reserve == FALLBACK:
+            first = market.world.node[:: market.providers]
+            first["headroom"] = replace(limits, reserve=FALLBACK).reserve_headroom
+            first["sized_s"] = math.inf  # the learned reserve is never due
+        trajectory = play_episodes(market, policy)
+        score = score_episodes(market, trajectory)
+        rent = simulation.env.reward.gpu_cost * market.engines()["always_on_dollars"]
+        parts.append((1.0 - score.missed_share, score.gpu_cost, trajectory.unshaped_rewards, rent))
+    return ServedResult(deployment, *map(np.concatenate, zip(*parts, strict=True)))
+
+
+def served_rows(results: Sequence[ServedResult]) -> list[list[str | float]]:
+    """Return the means in COLUMNS. Gains are over the last result, and come with their standard error."""
+    rows: list[list[str | float]] = []
+    for result in results:
+        gain = result.gain_over(results[-1])
+        means = [float(values.mean()) for values in (result.attainment, result.gpu_cost, result.rewards.sum(axis=1), gain)]
+        rows.append([result.deployment.label, result.deployment.reserve, *means, standard_error(gain)])
+    return rows
+
+
+def served_table(results: Sequence[ServedResult], title: str) -> Table:
+    caption = "gain: welfare over the last row, as a share of the cost of all GPUs, ± its standard error"
+    table = Table(*COLUMNS[:-1], title=f"{title}: means of {len(results[0].attainment)} episodes", caption=caption)
+    for label, reserve, attainment, cost, welfare, gain, error in served_rows(results):
+        figures = f"{attainment:.2%}", f"{cost:.2f}", f"{welfare:,.0f}", f"{gain:+.3f} ±{error:.3f}"
+        table.add_row(Text(str(label)), Text(str(reserve)), *figures)
+    return table

@@ -1,0 +1,19 @@
+# @package _global_
+# Adapts a provider to one market, and says whether to serve it: python train.py preset=finetune env=MARKET.yaml
+defaults:
+  - override /agents: maskable_ppo
+
+name: finetuned_${env.name}
+curve_seeds: 0
+eval_seeds: ${recorded:4,32}
+finetune:                  # it trains without limits, since learners raise their prices under a target
+  episode_s: 14400         # s, the longest training episode under recorded demand; it begins at any hour
+  validation_s: 28800      # s, the same for validation, which uses the training days with other seeds
+  validation_episodes: ${recorded:16,32}
+  slowdown: 1.3            # factor on the engines' step time with which the advice is also tried
+agents:
+  warm_start: ppo_provider
+  hidden: []               # as in warm_start
+  reward_scale: 0.04       # here, rewards count in the cost of running an average GPU for one decision
+  steps: 1_000_000
+  learning_rate: 0.003
