@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import math
 import time
 from collections.abc import Awaitable, Iterable
 from contextlib import suppress
@@ -253,7 +254,8 @@ class CompletionsHandler:
         tier = self._default_tier if user is None or user.tier is None else user.tier
         facts = parse_request(request, self.default_max_tokens, tier, self._forecast)
         if scheduler.config.slo_s[facts.tier] == 0.0:  # not offered: as at OpenAI, the response says which tier it had
-            forecast = facts.forecast if facts.states_length else self._forecast(tier, facts.most)
+            each = self._forecast(tier, math.ceil(facts.most / facts.choices))
+            forecast = facts.forecast if facts.states_length else min(each * facts.choices, facts.most)
             facts = facts._replace(tier=tier, names_tier=False, forecast=forecast)
         if facts.usage == ALL_USAGE:
             return facts
@@ -680,7 +682,8 @@ class CompletionsHandler:
         config, tier = self._runner.scheduler.config, job.facts.tier
         if ttft_s is None or not job.facts.stream:
             return False
-        return not meets_token_objectives(ttft_s, latency_s, job.tokens, config.ttft_s[tier], config.tpot_s[tier])
+        tokens = math.ceil(job.tokens / job.facts.choices)
+        return not meets_token_objectives(ttft_s, latency_s, tokens, config.ttft_s[tier], config.tpot_s[tier])
 
 
 restore_former_names(__name__)

@@ -24,6 +24,8 @@ RUNS = {
     "ppo_fleet": f"agents=ppo_fleet env=fleets {SMALL} {CLONE}",
     "provider": f"preset=provider mixture=[drawn-long-limits] {SMALL} {CLONE}",
     "provider_v3": f"preset=provider_v3 drawn_markets.demand=counts.csv {SMALL}",
+    "provider_v4": f"preset=provider_v4 drawn_markets.demand=counts.csv {SMALL}",
+    "finetune": f"preset=finetune env=tiny finetune.validation_episodes=2 {SMALL}",
     "reserve": "preset=reserve agents=ppo_reserve agents.demand=counts.csv agents.markets=1",
 }
 CHANGES = [
