@@ -27,12 +27,13 @@ from wwwserve.agents.evaluation import statistics
 from wwwserve.conf import validate
 from wwwserve.market import engine_model, ledger, membership, payment
 from wwwserve.market.autoscaler import learned
+from wwwserve.market.autoscaler.reserve import HEADROOM
 from wwwserve.market.autoscaler.state import HOUR_S, NO_LIMITS
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.market_config import MICRO, MarketConfig
 from wwwserve.market.profile import EngineProfile, to_record
 from wwwserve.market.provider import RELEASED
-from wwwserve.reserve_model import FORMULA, load_reserve
+from wwwserve.reserve_model import FALLBACK, FALLBACK_HEADROOM, FORMULA, load_reserve
 
 FIRST_SEED = 100
 """Lower seeds guided the rules."""
@@ -60,6 +61,7 @@ class VirtualNode:
         cost_per_s = self.profile.cost_per_hour / (HOUR_S * episode.reward.miss_cost)
         limits = getattr(spec, "limits", {}) or NO_LIMITS | {"target_attainment": 0.0, "headroom": 0.0}
         self.reserve = load_reserve("env.limits.reserve", limits.get("reserve", FORMULA))
+        is_fallback = limits.get("reserve") == FALLBACK and limits["headroom"] == HEADROOM
         target = limits["target_attainment"]
         self.tell(
             on.LimitsConfigured(
@@ -69,7 +71,7 @@ class VirtualNode:
                 is_provider=True,
                 protects_users=target > 0.0,
                 reserve_target=target,
-                reserve_headroom=limits["headroom"],
+                reserve_headroom=FALLBACK_HEADROOM if is_fallback else limits["headroom"],
             )
         )
         rent = cost_per_s, spec.releasable, self.profile.start_s

@@ -223,9 +223,13 @@ class CapacitySettings:
         """The target in force; 0 = none."""
         return self.target_attainment or (0.0 if self.miss_worth_s or self.miss_cost else TARGET_ATTAINMENT)
 
-    def load_reserve(self) -> ReserveModel | None:
+    @property
+    def reserve_name(self) -> str:
         """An owner who has only set the formula's `headroom` keeps the formula."""
-        return load_reserve("capacity.reserve", self.reserve or (FORMULA if self.headroom else LEARNED))
+        return self.reserve or (FORMULA if self.headroom else LEARNED)
+
+    def load_reserve(self) -> ReserveModel | None:
+        return load_reserve("capacity.reserve", self.reserve_name)
 
     @property
     def default_policy(self) -> str:

@@ -8,6 +8,7 @@ from wwwserve.agents.policies.registry import folder_of, read_card
 from wwwserve.conf import load, names, validate
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.observation import FLEET_VERSION
+from wwwserve.reserve_model import NAMED_RESERVES
 
 DEFAULT_RATE = 400.0
 """Credits per unit of currency, as in the default reward."""
@@ -83,6 +84,20 @@ def training_in(card: Mapping[str, Any]) -> Training | None:
         case {"config": {"env": dict() as env, "market": dict() as market}, "observation": {"version": version}}:
             is_selfish = not (card["config"].get("agents") or {}).get("peer_weight")
             return None if version == FLEET_VERSION or env.get("front_door") else Training(env, market, is_selfish)
+    return None
+
+
+class Advice(NamedTuple):
+    """How a fine-tuning advises to serve its market."""
+
+    reserve: str
+    other_policy: str | None  # None = the fine-tuned one
+
+
+def advice_in(card: Mapping[str, Any]) -> Advice | None:
+    match card:
+        case {"advice": {"policy": str() as policy, "reserve": reserve}} if reserve in NAMED_RESERVES:
+            return Advice(reserve, None if policy == "this policy" else policy)
     return None
 
 

@@ -13,7 +13,7 @@ from live_bridge.engine.controller import EngineController
 from live_bridge.private_files import write_private
 from wwwserve.conf import YAML
 from wwwserve.conf.roofline import absolute, is_description
-from wwwserve.reserve_model import FORMULA, LEARNED
+from wwwserve.reserve_model import NAMED_RESERVES
 
 DESCRIPTION_FILE = "description.json"
 _PATHS = {"data_dir", "file", "keys_file", "api_key_file", "cert_file", "key_file", "ca_file"}
@@ -75,6 +75,6 @@ def _changed(values: Mapping[str, Any], usual: Mapping[str, Any]) -> dict[str, A
             changed[key] = absolute(value)
         elif value != usual[key]:
             is_path = key in _PATHS or (key in {"profile", "market"} and value.lower().endswith(YAML))
-            is_path = is_path or (key == "reserve" and value not in {FORMULA, LEARNED})
+            is_path = is_path or (key == "reserve" and value not in NAMED_RESERVES)
             changed[key] = str(Path(value).absolute()) if is_path else value
     return changed

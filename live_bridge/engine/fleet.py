@@ -46,7 +46,7 @@ from wwwserve.market.autoscaler.reserve import HEADROOM
 from wwwserve.market.autoscaler.state import HOUR_S
 from wwwserve.market.capacity import LOT_SPREAD
 from wwwserve.market.queues import NONE
-from wwwserve.reserve_model import FORMULA
+from wwwserve.reserve_model import FALLBACK, FALLBACK_HEADROOM, FORMULA
 
 LOG = logging.getLogger(__name__)
 _POLL_S = 0.05
@@ -164,7 +164,7 @@ class EngineManager:
             protects_users=bool(target or capacity.target_attainment),
             admission=self._node.settings.admission,
             reserve_target=capacity.target if capacity.miss_cost and settings.policy != "local_only" else 0.0,
-            reserve_headroom=capacity.headroom or HEADROOM,
+            reserve_headroom=capacity.headroom or (FALLBACK_HEADROOM if capacity.reserve == FALLBACK else HEADROOM),
             own_tiers=[TIER_NAMES.index(settings.service_tier)] if settings.limits.reject_late else [],
             wakes_for_peers=True,
             keeps_headroom=capacity.headroom is not None,
@@ -174,7 +174,7 @@ class EngineManager:
         self._reserve.model = capacity.load_reserve() if limits.reserve_target else None
         if capacity.reserve not in {None, FORMULA} and not limits.reserve_target:
             self._tell("capacity.reserve has no effect: only a provider that trades has one; set market=open", logging.WARNING)
-        if capacity.headroom and capacity.headroom < 1.0:
+        if capacity.headroom and capacity.headroom < 1.0 and not (capacity.reserve == FALLBACK and limits.reserve_target):
             self._tell(
                 f"capacity.headroom is a factor, so {capacity.headroom:g} runs less capacity than the demand needs; "
                 f"for {100.0 * capacity.headroom:g} % more, write {1.0 + capacity.headroom:g}",

@@ -5,7 +5,6 @@ from typing import Any
 
 from live_bridge.scheduler.engines import OwnEngine
 from wwwserve.market.autoscaler import demand, state
-from wwwserve.reserve_model import FORMULA, LEARNED
 
 
 def capacity_report(engines: Sequence[OwnEngine], fleets: Sequence[state.FleetState], fallback: str | None) -> list[dict[str, Any]]:
@@ -14,7 +13,7 @@ def capacity_report(engines: Sequence[OwnEngine], fleets: Sequence[state.FleetSt
     if provider := next((engine for engine in engines if engine.node.target and engine.node.market_engines), None):
         node = provider.node
         shares = [tps / node.total_tps for tps in (node.load_tps, node.required_tps, node.running_tps)]
-        rule = LEARNED if node.is_learned else FORMULA
+        rule = provider.reserve_rule
         rows.append({"scope": "market", "rule": rule, "note": fallback} | _in_engines([provider], node.market_engines, shares))
     for fleet in filter(state.has_floor, fleets):
         members = [engine for engine in engines if engine.index in fleet.members]

@@ -22,6 +22,7 @@ from wwwserve.market.profile import to_record as profile_record
 from wwwserve.market.provider import PROVIDER
 from wwwserve.market.queues import NONE, REQUEST_STATE, RNG_STREAMS
 from wwwserve.market.tables import World
+from wwwserve.reserve_model import FALLBACK, FORMULA, LEARNED
 
 _NO_DEMAND_TPS = 0.01
 _MAX_SESSIONS = 10_000
@@ -71,10 +72,17 @@ class OwnEngine:
         is_forced = self.node.withdrawn and self.node.power == provider.STARTING
         return reasons.WAITING if is_forced else int(self.node.reason)
 
+    @property
+    def reserve_rule(self) -> str:
+        """What sizes the market's reserve now. A formula that asks for less than the demand is only a fallback."""
+        if self.node.is_learned:
+            return LEARNED
+        return FALLBACK if 0.0 < self.node.headroom < 1.0 else FORMULA
+
     def decider(self) -> str:
         """Name what has just started or released it. A reserve releases nothing itself: it allows the policy to."""
         node, reason = self.node, self._reason
-        rule = LEARNED_RESERVE if node.is_learned else FORMULA_RESERVE
+        rule = LEARNED_RESERVE if node.is_learned else self.reserve_rule
         if node.is_learned and node.keeps_headroom:
             rule += " with capacity.headroom"
         if reason == reasons.POLICY_RELEASE and node.target:

@@ -18,7 +18,7 @@ import numpy as np
 
 from live_bridge.config import ELASTIC_POLICY, NodeSettings, is_pool, load_terms
 from live_bridge.ledger.chain import LEDGER_TERMS
-from live_bridge.training_terms import training_in
+from live_bridge.training_terms import advice_in, training_in
 from wwwserve.agents.policies.policy import ORT_ERRORS, LoadedPolicy, Policy, load
 from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, PolicyError, folder_of, members_of, task_difference
 from wwwserve.former_names import grown_from
@@ -228,6 +228,24 @@ def load_policy(name: str, decision_interval_s: float, seed: int) -> LoadedPolic
 
 
 def difference_from_training(policy: LoadedPolicy, settings: NodeSettings) -> str:
+    """Say where a node departs from the terms or the advice on the card of its policy; empty if it does not."""
+    return ". ".join(filter(None, (_difference_from_terms(policy, settings), _difference_from_advice(policy, settings))))
+
+
+def _difference_from_advice(policy: LoadedPolicy, settings: NodeSettings) -> str:
+    advice, capacity = advice_in(getattr(policy.policy, "card", {})), settings.capacity
+    if advice is None:
+        return ""
+    if advice.other_policy:
+        way_out = f"set policy={advice.other_policy} capacity.reserve={advice.reserve}"
+        return f"{policy.name} did not pass the validation of its fine-tuning, so its card advises another policy; {way_out}"
+    if capacity.target and capacity.reserve_name != advice.reserve:
+        way_out = f"set capacity.reserve={advice.reserve}"
+        return f"{policy.name} runs under the reserve {capacity.reserve_name}, against the advice on its card; {way_out}"
+    return ""
+
+
+def _difference_from_terms(policy: LoadedPolicy, settings: NodeSettings) -> str:
     """Say where a node's terms differ from those on the card of its policy, and how to match them; empty if they agree.
 
     One operator's machines are exempt: a policy runs their fleet in any market, and routes in a pool as it does for credit.

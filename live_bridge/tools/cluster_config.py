@@ -22,8 +22,8 @@ from live_bridge.http.client import HttpClient
 from live_bridge.redaction import without_secrets
 from live_bridge.tools.local_cluster import NodeProcess, node, reserve_ports
 from live_bridge.tools.scenario import Episode, ProviderSpec, simulate
-from live_bridge.training_terms import Training, training_of
-from wwwserve.agents.policies.registry import FOLDER, ROOT, folder_of, policy_of_provider, sets_prices
+from live_bridge.training_terms import Training, advice_in, training_of
+from wwwserve.agents.policies.registry import FOLDER, ROOT, folder_of, policy_of_provider, read_card, sets_prices
 from wwwserve.conf import ConfigError, load, parse_value, validate, with_value
 from wwwserve.conf.files import parse_yaml
 from wwwserve.conf.market_choice import choose_market, kind_of_market
@@ -34,7 +34,7 @@ from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
 from wwwserve.market.autoscaler.reserve import HEADROOM
 from wwwserve.market.autoscaler.state import NO_LIMITS
-from wwwserve.reserve_model import LEARNED
+from wwwserve.reserve_model import FORMULA, LEARNED
 
 FAKE_TIME_SCALE = 20.0
 """Default market seconds per wall-clock second with fake engines."""
@@ -255,11 +255,22 @@ def _market_and_scenario(args: argparse.Namespace, policies: Sequence[str]) -> t
         words.append(f"env={args.scenario or (ELASTIC_SCENARIO if is_elastic else SCENARIO)}")
     if is_elastic and (load_terms(market.name).payment or (training and training.is_selfish)):
         env = trained.get("env") or load("env", given.get("env") or args.scenario or ELASTIC_SCENARIO)[0]
-        words += _limits_of_serve(env, given)
+        sets_reserve = "env" not in trained and (env.get("limits") or {}).get("reserve", FORMULA) != FORMULA
+        words += _limits_of_serve(env, given, () if sets_reserve else policies)
     return words, trained, is_elastic
 
 
-def _limits_of_serve(env: dict[str, Any], given: dict[str, str]) -> list[str]:
+def _advised_reserve(policies: Sequence[str]) -> str | None:
+    """Return the reserve of the first policy whose card advises to serve it."""
+    for folder in filter(None, map(folder_of, policies)):
+        advice = advice_in(read_card(folder))
+        if advice and not advice.other_policy:
+            warn_once(f"reserve: {advice.reserve} for every policy, as {folder.name} advises; node.capacity.reserve sets another")
+            return advice.reserve
+    return None
+
+
+def _limits_of_serve(env: dict[str, Any], given: dict[str, str], policies: Sequence[str] = ()) -> list[str]:
     """Return the overrides that give simulated providers the limits of the nodes, by default those of `serve`."""
     limits = {key: given[NODE_WORD + setting] for key, setting in OF_LIMITS.items() if NODE_WORD + setting in given}
     has_other_goal = {"node.capacity.miss_worth_s", "node.capacity.miss_cost"} & given.keys() and "target_attainment" not in limits
@@ -268,6 +279,9 @@ def _limits_of_serve(env: dict[str, Any], given: dict[str, str]) -> list[str]:
     )
     if env.get("front_door") or has_other_goal or has_no_target:
         return []
+    is_reserve_set = any(key in limits or f"env.limits.{key}" in given for key in ("reserve", "headroom"))
+    if not is_reserve_set and (advised := _advised_reserve(policies)):
+        limits["reserve"] = advised
     has_own_limits = (env.get("limits") or {}).get("target_attainment")
     if not (has_own_limits or "headroom" in limits or "env.limits.headroom" in given):
         limits.setdefault("reserve", LEARNED)
