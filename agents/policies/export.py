@@ -33,6 +33,7 @@ from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.git_info import Source
 from wwwserve.agents.policies.export_check import log_prob_gap, next_logits, real_observations
 from wwwserve.agents.policies.fleet_rules import CEILING
+from wwwserve.agents.policies.input_ranges import Ranges
 from wwwserve.agents.policies.policy import (
     INPUT,
     MEMORY_INPUT,
@@ -92,6 +93,7 @@ class Origin:
     command: str  # command that reproduces this policy
     scores: Scores
     quote_weights: Sequence[float] = ()  # learned for the quote function, in the order of WEIGHT_NAMES
+    ranges: Ranges | None = None  # of the observed entries
 
 
 class _OwnHiddenLayers(torch.nn.Module):
@@ -423,6 +425,7 @@ def _card(name: str, origin: Origin, digest: str, actor: torch.nn.Module, markup
     memory_size, version = getattr(actor, "memory_size", 0), version_of(actor)
     interval = {"interval_s": _interval_s(origin.config)} if version > 2 else {}
     normalized = {"normalized": True} if isinstance(actor, _NormalizedActor) else {}
+    ranges = {"ranges": plain(origin.ranges)} if origin.ranges else {}
     entries, heads = card_entries(actor)
     return _dump(
         {
@@ -436,7 +439,7 @@ def _card(name: str, origin: Origin, digest: str, actor: torch.nn.Module, markup
             "wandb": origin.wandb,
             "seeds": plain(origin.seeds),
             "scores": plain(origin.scores),
-            "observation": {"version": version, "names": list(NAMES_BY_VERSION[version]), **normalized, **entries},
+            "observation": {"version": version, "names": list(NAMES_BY_VERSION[version]), **normalized, **entries, **ranges},
             "action": {"version": ACTION_VERSION, "levels": plain(action_levels(version, markups)), **interval, **heads},
             **({"ceiling": vars(CEILING)} if version == FLEET_VERSION else {}),
             **({"memory": {"size": memory_size, "interval_s": _interval_s(origin.config)}} if memory_size else {}),

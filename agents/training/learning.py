@@ -14,6 +14,7 @@ import torch
 from wwwserve.agents.evaluation.plots import draw_curves
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.export import Origin
+from wwwserve.agents.policies.input_ranges import RangeRecorder
 from wwwserve.agents.policies.lineup import export_trained
 from wwwserve.agents.training import curve
 from wwwserve.agents.training.drawn_markets import DrawnBatch
@@ -59,7 +60,8 @@ def learn(
         options["on_update"] = curve.LearningCurve(
             simulation, run.curve_seeds, baselines, interval_s, tracker, settings.steps, run.first_quote(), points
         )
-    options["probe"] = batch.metrics if isinstance(batch, DrawnBatch) else partial(_reward_parts, run, batch)
+    recorder = RangeRecorder(batch.observations.shape[-1])
+    options["probe"] = partial(_probe, run, batch, recorder)
     try:
         trained = learner_of(settings)(batch, settings, tracker, seed=seed, **options)
         began_s = time.perf_counter()
@@ -69,7 +71,12 @@ def learn(
         draw_curves(folder / METRICS, folder / "curves.png")
     if "on_update" in options and (folder / "curves.png").exists():
         tracker.picture("curve/all", folder / "curves.png", trained.steps)
-    return replace(trained, wall_s=trained.wall_s + time.perf_counter() - began_s), quote
+    return replace(trained, wall_s=trained.wall_s + time.perf_counter() - began_s, ranges=recorder.ranges()), quote
+
+
+def _probe(run: RunConfig, batch: TrainingBatch, recorder: RangeRecorder) -> dict[str, float]:
+    recorder.record(batch.observations)
+    return batch.metrics() if isinstance(batch, DrawnBatch) else _reward_parts(run, batch)
 
 
 def _reward_parts(run: RunConfig, batch: TrainingBatch) -> dict[str, float]:
@@ -107,5 +114,6 @@ def export_policy(
         command=command or f"wwwserve train env={run.env.name} agents={run.agents.name} seed={run.seed}  # with the config below",
         scores={},
         quote_weights=quote.weights,
+        ranges=trained.ranges,
     )
     return export_trained(trained.policy, folder / run.title, origin)

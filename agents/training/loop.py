@@ -18,6 +18,7 @@ from zipfile import is_zipfile
 import torch
 
 from wwwserve.agents.atomic_io import write_whole
+from wwwserve.agents.policies.input_ranges import Ranges
 from wwwserve.agents.progress import LearningProgress
 from wwwserve.agents.training.settings import Learner, ReserveLearner
 from wwwserve.agents.training.tracker import Tracker
@@ -38,6 +39,7 @@ class Trained:
     policy: torch.nn.Module  # of Stable-Baselines3, or an actor: what wwwserve.agents.policies.export takes
     steps: int  # agent-steps, those before a resume included
     wall_s: float  # of learning, those before a resume included
+    ranges: Ranges | None = None  # of the observed entries
 
 
 class CheckpointError(ValueError):
