@@ -121,7 +121,7 @@ def complete_request(w, r, executor, answered_s, first_token_s, is_right=True):
         return
     request.answered = 1
     g = request.origin - request.moved
-    record_answer(forecaster(w, g), request.tier, request.output_tokens)
+    record_answer(forecaster(w, g), request.tier, request.output_tokens, request.max_tokens)
     latency = answered_s - request.arrival_s
     if request.missed == 0:
         _drop_due(w, g, r)

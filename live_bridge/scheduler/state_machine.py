@@ -684,7 +684,8 @@ class Scheduler:
         self._answer_tokens[tier] += (provider.EMA_WEIGHT if mean else 1.0) * (pacing.per_sequence(record, tokens) - mean)
         if is_own:  # a peer can report any length
             length = pacing.per_sequence(record, min(tokens, self._limits.get(r) or tokens))
-            forecast.record_answer(self.node, tier, math.ceil(length))
+            limit = pacing.per_sequence(record, self._limits.get(r) or 0)
+            forecast.record_answer(self.node, tier, math.ceil(length), math.ceil(limit))
 
     # -- work for peers
 

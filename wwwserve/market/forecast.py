@@ -8,10 +8,18 @@ REMEMBERED = 50
 
 
 @jit
-def record_answer(node: Provider, tier: int, tokens: int) -> None:
-    """Record the length of an answer to an own request."""
+def record_answer(node: Provider, tier: int, tokens: int, max_tokens: int = 0) -> None:
+    """Record the length of an answer to an own request, whose limit was `max_tokens`; 0 = none.
+
+    The mean moves by the error of the capped forecast. Otherwise a low limit would count twice: in the mean, and as its cap.
+    """
+    expected = node.tier_answer_tokens[tier]
+    if 0 < max_tokens < expected:
+        if tokens >= max_tokens:  # it says nothing about longer answers
+            return
+        expected = float(max_tokens)
     node.tier_answers[tier] = min(node.tier_answers[tier] + 1, REMEMBERED)
-    node.tier_answer_tokens[tier] += (tokens - node.tier_answer_tokens[tier]) / node.tier_answers[tier]
+    node.tier_answer_tokens[tier] += (tokens - expected) / node.tier_answers[tier]
 
 
 @jit
