@@ -16,6 +16,7 @@ from live_bridge.observability.day import DayHistory, Money, Totals
 from live_bridge.observability.faults import Faults
 from live_bridge.observability.labels import explain_observation
 from live_bridge.observability.metrics import KEPT, GaugeValues, NodeMetrics
+from live_bridge.observability.policy_watch import PolicyWatch
 from live_bridge.peers.directory import PeerDirectory
 from live_bridge.scheduler.events import Verdict
 from live_bridge.scheduler.policy_runner import PolicyDecision, PolicyRunner
@@ -231,6 +232,7 @@ class NodeStatus:
         self._policy_runner = policy_runner
         self.is_ledger_away = False
         self.faults = Faults()
+        self.policy_watch = PolicyWatch(metrics, history.event)
         self._history = history
         self._name = name
         self._market_setting = shlex.quote(f"market={Path(market).name}") if market else ""  # for a node that joins by URL
@@ -385,6 +387,8 @@ class NodeStatus:
             "tiers": self.tiers(),
             "counters": {name: sum(getattr(engine.node, name) for engine in scheduler.engines) for name in names},
             "actions": dict(self.actions),
+            "observation": scheduler.seen[0].tolist(),
+            **self.policy_watch.report(),
             "balances": self._balances(0),
             "credit_status": self._credit(),
             "faults": self.present_faults(),
@@ -444,6 +448,7 @@ class NodeStatus:
             "name": self._name,
             "policy": self._policy_runner.name,
             "controller": self._controller,
+            **self.policy_watch.report(),
             "time_scale": self._runner.clock.time_scale,
             "draining": self.draining,
             "credit_status": self._credit(),
