@@ -109,7 +109,7 @@ TRAINING_METRICS: dict[str, Metric] = {
     "reward_energy": Metric("reward", "part of reward_mean for tokens executed (negative)", "higher"),
     "reward_latency": Metric("reward", "part of reward_mean for the latency of own requests (negative)", "higher"),
     "reward_gpu": Metric("reward", "part of reward_mean for the cost of the own engine (negative); elastic markets only", "higher"),
-    "reward_shaping": Metric("reward", "what `env.reward.function` adds to these parts; only with such a function", "higher"),
+    "reward_shaping": Metric("reward", "what `env.reward.function` or `drawn_markets` adds to these parts, if set", "higher"),
     "markup": Metric("ratio", "mean markup of the committed engines; open market only, as are the next two", "neither"),
     "mean_price": Metric("credits", "mean payment for a request in the running episodes", "neither"),
     "trade_share": Metric("share", "their answers that were sold, to a peer or a paying user", "neither"),

@@ -28,7 +28,7 @@ class Deployment:
 
     label: str
     policy: str  # a name or a folder
-    reserve: str = LEARNED
+    reserve: str = LEARNED  # empty = only the scenario's limits
 
 
 def control(terms: MarketConfig) -> Deployment:
@@ -71,7 +71,8 @@ def play_served(
 ) -> ServedResult:
     """Play a deployment on all providers, or only on the first `among` others that have a learned reserve."""
     limits = replace(simulation.env.limits, target_attainment=target_of(simulation), reserve=(among or deployment).reserve)
-    simulation = Simulation(env=replace(simulation.env, limits=limits), market=simulation.market)
+    if deployment.reserve:
+        simulation = Simulation(env=replace(simulation.env, limits=limits), market=simulation.market)
     policy = load(deployment.policy, seed=seed)
     if among:
         policy = mix_policies(load(among.policy, seed=seed), {0: policy}, simulation.env.population)

@@ -216,8 +216,8 @@ class RunConfig(Simulation):
             yield ("env.limits",), f"{only_scored}; set limits in a file, and name it in drawn_markets.scenario"
             yield ("quote_search.start",), "on the levels learned in drawn_markets, which use the default quote function"
             if not self.drawn_markets.env_share:
-                drawn = "env.providers", "env.workloads", "env.wave", "env.recorded", "env.horizon_s", "market.initial_credit"
-                yield drawn, f"{only_scored}; raise drawn_markets.env_share"
+                drawn = "env.providers", "env.workloads", "env.wave", "env.recorded", "env.horizon_s", "env.reward.gpu_cost*"
+                yield (*drawn, "market.initial_credit"), f"{only_scored}; raise drawn_markets.env_share"
         if self.finetune:
             yield ("env.limits", "market.initial_credit"), "on the weights of a fine-tuning, only on its evaluation"
 

@@ -1,0 +1,1 @@
+"""What a policy adds to the limits of a node."""

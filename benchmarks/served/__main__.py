@@ -1,0 +1,103 @@
+"""Scores policies as nodes serve them, beside a constant under the same limits. It continues the file of --json."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from time import process_time
+from typing import Any
+
+from benchmarks.measure import command_line
+from benchmarks.served import report
+from benchmarks.study import HERE, TARGET, ResultFile, simulation_of
+from wwwserve import RunConfig, Simulation, configure, scenario, terms, train
+from wwwserve.agents.evaluation.served import Deployment, control, play_served, shipped_provider
+from wwwserve.agents.fingerprint import TRAINING_SOURCES, fingerprint
+from wwwserve.conf import read_yaml
+from wwwserve.reserve_model import FALLBACK, LEARNED
+
+MARKETS = sorted(HERE.glob("served/markets/*.yaml"))
+SEED = 4_000_000
+SHIPPED, CONTROL = shipped_provider(terms("open")), replace(control(terms("open")), label=report.CONTROL)
+PROVIDERS = [
+    SHIPPED,
+    *(Deployment(folder.name, str(folder)) for folder in sorted(HERE.glob("owners/trained/*"))),
+    Deployment("ppo_provider_v3", "ppo_provider_v3"),
+    CONTROL,
+]
+RULES = "tuned_autoscaler", "hpa", "always_on", "local_only", "paper", "random"
+STRESSED = "reasoning-8-process"
+STRESSES: dict[str, dict[str, Any]] = {
+    "none": {},
+    "engines 30% slower": {"env.engine_slowdown": 1.3},
+    "starts of 10 minutes": {"env.providers.0.start_s": [600, 600]},
+}
+
+
+def play(simulation: Simulation, deployments: Sequence[Deployment], episodes: int) -> dict[str, Any]:
+    """Return the metrics of each episode; gains are over the last deployment."""
+    results = [play_served(simulation, deployment, episodes, SEED) for deployment in deployments]
+    return {
+        result.deployment.label: {
+            "attainment": result.attainment.round(5).tolist(),
+            "gpu_cost": result.gpu_cost.round(3).tolist(),
+            "welfare": result.rewards.sum(axis=1).round().tolist(),
+            "gain": result.gain_over(results[-1]).round(4).tolist(),
+        }
+        for result in results
+    }
+
+
+def default_training(run: RunConfig) -> dict[str, Any]:
+    policy = str(train(run).policy)
+    deployments = [Deployment(reserve or "as trained", policy, reserve) for reserve in ("", FALLBACK, LEARNED)]
+    return play(run, deployments, 128)
+
+
+def fine_tuning(run: RunConfig) -> dict[str, Any]:
+    began_s = process_time()
+    policy = train(run).policy
+    assert policy is not None
+    card = read_yaml(policy / "card.yaml")
+    row = {"cpu_s": round(process_time() - began_s), "served": card["served"], "advice": card["advice"]}
+    return row | {"stress": stress(run, policy)} if (run.env.name, run.seed) == (STRESSED, 0) else row
+
+
+def stress(run: RunConfig, policy: Path) -> dict[str, Any]:
+    """In the step, demand triples after an hour, to the peak of the recording, and stays for another."""
+    _, low, high = run.env.providers[0].demand.schedule[0]
+    step = {"env.recorded": None, "env.horizon_s": 7200, "env.arrivals_until_s": 7200}
+    schedule = {"env.providers.0.demand.schedule": [[3600, low / 3, high / 3], [7200, low, high]]}
+    deployments = [Deployment("fine-tuned", str(policy), FALLBACK), Deployment("random", "random", FALLBACK)]
+    deployments += [replace(CONTROL, reserve=FALLBACK), SHIPPED]
+    cases = STRESSES | {"demand triples": {**step, **schedule}}
+    return {name: play(simulation_of(run.env, settings), deployments, 4) for name, settings in cases.items()}
+
+
+def main() -> None:
+    parser = command_line("served", __doc__, "one market and one seed")
+    parser.add_argument("study", choices=report.TABLES)
+    args = parser.parse_args()
+    file, limit = ResultFile(args.json), 1 if args.quick else None
+    code = fingerprint("benchmarks.served.__main__:main", PROVIDERS, sources=TRAINING_SOURCES)
+    if args.study == "default":
+        simulation = simulation_of(scenario("waves"), {TARGET: None})
+        others = [*(Deployment(name, name, "") for name in RULES), SHIPPED, CONTROL]
+        file.update(("others",), [code, simulation.env], partial(play, simulation, others, 128))
+        for seed in range(3)[:limit]:
+            run = configure(RunConfig, [f"seed={seed}", "tracking=none", "curve_seeds=0", "eval_seeds=2"])
+            file.update(("seeds", str(seed)), [code, run], partial(default_training, run))
+    elif args.study == "providers":
+        for market in MARKETS[:limit]:
+            simulation = simulation_of(scenario(str(market)), {"market.initial_credit": 100_000_000})
+            file.update(("markets", market.stem), [code, simulation.env], partial(play, simulation, PROVIDERS, 4))
+    else:
+        for seed in range(2)[:limit]:
+            for market in MARKETS[:limit]:
+                run = configure(RunConfig, ["preset=finetune", f"env={market}", f"seed={seed}", "tracking=none"])
+                file.update(("markets", market.stem, str(seed)), [code, run], partial(fine_tuning, run))
+    print(report.TABLES[args.study](file.current))
+
+
+if __name__ == "__main__":
+    main()

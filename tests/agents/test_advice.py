@@ -1,0 +1,76 @@
+"""Fine-tuning for one market, and its advice."""
+
+import shlex
+from dataclasses import replace
+from unittest.mock import Mock
+
+import numpy as np
+import pytest
+
+from live_bridge.config import node_settings
+from wwwserve import ConfigError, RunConfig, configure, train
+from wwwserve.agents.evaluation.served import Deployment, ServedResult, control, play_served
+from wwwserve.agents.policies.registry import OPEN_POLICY
+from wwwserve.agents.training.advice import THIS_POLICY, report_served
+from wwwserve.conf import parse_value, read_yaml
+
+
+def fine_tuning(*overrides):
+    return configure(RunConfig, ["preset=finetune", "agents.networks=2", "tracking=none", *overrides])
+
+
+@pytest.mark.parametrize(
+    ("gains", "attainment", "slow_attainment", "advice"),
+    [
+        ((0.1, 0.11), 0.995, 0.99, (THIS_POLICY, "fallback")),
+        ((0.1, 0.11), 0.985, 0.99, (THIS_POLICY, "learned")),
+        ((0.1, 0.11), 0.995, 0.95, (THIS_POLICY, "learned")),
+        ((-0.1, 0.3), 0.995, 0.99, (OPEN_POLICY, "learned")),
+    ],
+)
+def test_the_advice_needs_a_clear_gain_and_the_target_in_validation(
+    gains, attainment, slow_attainment, advice, monkeypatch, tmp_path
+):
+    def play(simulation, deployment, *_, **__):
+        """Test days say the opposite."""
+        sign = 1 if simulation.env.recorded.split == "train" else -1
+        share, attained = (0.5 if deployment.label == THIS_POLICY else 0.0), 0.999
+        if deployment.reserve == "fallback":
+            share, attained = 1.0, slow_attainment if simulation.env.engine_slowdown > 1 else attainment
+        return ServedResult(deployment, np.full(2, attained), np.ones(2), sign * share * np.array([gains]).T, np.ones((2, 1)))
+
+    monkeypatch.setattr("wwwserve.agents.training.advice.play_served", play)
+    given = report_served(fine_tuning("env=recorded"), tmp_path, Mock(), 0)["advice"]
+    assert (given["policy"], given["reserve"]) == advice
+
+
+def test_it_trains_without_limits_at_any_hour_of_training_days():
+    run = fine_tuning("env=recorded", "env.limits.target_attainment=0.99", "agents.warm_start=ppo_provider_v2")
+    env = run.training_batch(0, 1).scenario
+    assert (env.limits.target_attainment, env.recorded.split, env.recorded.any_hour) == (None, "train", True)
+    assert run.agents.hidden == (128, 128)
+    with pytest.raises(ConfigError, match="preset=finetune"):
+        fine_tuning("env=buyers")
+
+
+def test_fallback_is_the_formula_with_a_small_headroom_and_can_apply_to_one_member():
+    run = fine_tuning()
+    learned = control(run.market)
+    fallback = replace(learned, reserve="fallback")
+    thin = fine_tuning("env.limits.target_attainment=0.99", "env.limits.headroom=0.4")
+    rewards = play_served(run, fallback, 2, 0).rewards
+    assert np.array_equal(rewards, play_served(thin, Deployment("", learned.policy, "formula"), 2, 0).rewards)
+    alone = play_served(run, fallback, 2, 0, among=learned).rewards
+    assert len({one.sum() for one in (rewards, alone, play_served(run, learned, 2, 0).rewards)}) == 3
+
+
+@pytest.mark.e2e
+def test_the_printed_command_and_the_card_follow_the_advice(tmp_path, capsys):
+    small = "env=tiny", "agents.steps=100", "eval_seeds=2", "finetune.validation_episodes=2"
+    result = train(fine_tuning(*small, "env.reward.gpu_cost=50", "env.limits.target_attainment=0.95"), tmp_path)
+    advice = read_yaml(result.policy / "card.yaml")["advice"]
+    args = shlex.split(capsys.readouterr().out.rpartition("serve it:")[2])
+    assert args[3] == (str(result.policy) if advice["policy"] == THIS_POLICY else OPEN_POLICY)
+    node = node_settings(None, {key: parse_value(key, text) for key, _, text in (arg.partition("=") for arg in args) if text})
+    assert (node.capacity.reserve, node.capacity.target, node.capacity.min_running) == (advice["reserve"], 0.95, 0)
+    assert node.ledger.credits_per_unit == 50
