@@ -1,6 +1,6 @@
 # `make` lists what there is. Every target sets up what it needs in its own .venv, and again when pyproject.toml or the pins change.
-SHELL := /bin/bash
-.SHELLFLAGS := -euo pipefail -c
+# macOS has make 3.81, which lacks .SHELLFLAGS
+SHELL := /bin/bash -euo pipefail
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
 .PHONY: help dev train evaluate suite results up test test-nodes test-rest test-e2e test-slow test-live test-adapters test-newest gpu-proof vllm llama ollama prometheus clients coding-agents adapters compile lint format docs site lock clean
@@ -65,7 +65,7 @@ dev: $(VENV)/.dev ## install what the tests need
 
 test: ## lint, types and the tests that are marked neither slow nor e2e; ARGS go to pytest
 	$(MAKE) -j 2 lint compile
-	$(MAKE) -j 2 --output-sync test-nodes test-rest
+	$(MAKE) -j 2 $(addprefix --,$(filter output-sync,$(.FEATURES))) test-nodes test-rest
 
 # nodes wait most of the time, and the other tests take the processor meanwhile
 test-nodes: $(VENV)/.dev

@@ -26,6 +26,10 @@ def explained(program: str) -> Iterator[None]:
         oldest, newest, got = (".".join(map(str, version)) for version in (*PYTHON, found))
         sys.stderr.write(f"{program}: needs Python {oldest} to {newest}, got {got}\n")
         raise SystemExit(2)
+    if (link := Path(__file__).with_name("agents")).is_file():
+        way_out = "clone again with `git clone -c core.symlinks=true`, which on Windows needs Developer Mode, or use WSL"
+        sys.stderr.write(f"{program}: {link} must be a symbolic link, got a text file; {way_out}\n")
+        raise SystemExit(2)
     try:
         try:
             yield
@@ -44,6 +48,9 @@ def explained(program: str) -> Iterator[None]:
         name = error.name or ""
         if name.partition(".")[0] in {"", "live_bridge", "wwwserve"}:  # a bug
             raise
+        if name in {"fcntl", "resource"}:
+            sys.stderr.write(f"{program}: nodes do not run on Windows; use WSL\n")
+            raise SystemExit(2) from None
         sys.stderr.write(f"{program}: needs the package {name}; {install_command(name)}\n")
         raise SystemExit(2) from None
 
