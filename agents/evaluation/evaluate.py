@@ -155,6 +155,7 @@ def main(arguments: Sequence[str]) -> int:
 
 def _run(settings: Settings) -> None:
     """Load and evaluate the policies, print the table, and write the results and the GIF."""
+    from wwwserve.agents.evaluation.drift_check import DriftCheck
     from wwwserve.agents.git_info import source
     from wwwserve.agents.policies.policy import load
 
@@ -163,8 +164,11 @@ def _run(settings: Settings) -> None:
         print("a policy needs a target, so all but load balancers play behind one front door, with its rewards", file=sys.stderr)
         settings = replace(settings, env=replace(settings.env, front_door=FrontDoor()))
     recorder = TableRecorder(settings.table_episodes)
-    evaluation = evaluate_in(settings, policies, settings.seeds, settings.first_seed, recorder.begin)
+    drift = DriftCheck(_checked(policies, settings.seeds), recorder.begin)
+    evaluation = evaluate_in(settings, policies, settings.seeds, settings.first_seed, drift.begin)
     show(ResultsTable(evaluation))
+    for warning in drift.warnings():
+        print(f"warning: {warning}", file=sys.stderr)
     folder = Path(settings.output) if settings.output else new_folder(f"runs/{settings.env.name}/evaluate")
     for path in write(evaluation, folder, config=asdict(settings), source=source()._asdict()):
         print(f"wrote {path}")

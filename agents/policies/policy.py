@@ -470,6 +470,7 @@ class OnnxPolicy(Sampling):
 
     lacks_market = False  # it has a quote function, which no market has been given
     _skipped_networks = 0
+    _latest: tuple[np.ndarray, np.ndarray, Sequence[int] | None] | None = None  # logits, observation and seed
 
     def __init__(self, folder: str | Path, *, sample_seed: int | None = 0) -> None:
         """Load and check a policy.
@@ -499,7 +500,7 @@ class OnnxPolicy(Sampling):
 
     def __getstate__(self) -> dict[str, Any]:
         """A pickle holds the network, so that a worker does not need the folder."""
-        return self.__dict__ | {"_session": None}
+        return self.__dict__ | {"_session": None, "_latest": None}
 
     def __setstate__(self, attributes: dict[str, Any]) -> None:
         self.__dict__.update({"observation_version": 2, "_size": OBSERVATION_SIZE, "_stride": 1, "_ceiling": CEILING} | attributes)
@@ -570,14 +571,21 @@ class OnnxPolicy(Sampling):
 
     def _act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
         seed = None if self._seed is None else (self._seed, self._draws // self._stride + 1)
-        if self.observation_version == FLEET_VERSION:
-            levels = decide_switches(self.logits(observation), observation, mask, self._ceiling)
-        else:
-            levels = choose_levels(self.logits(observation), mask, seed, self._skipped_networks * len(observation))
+        self._latest = self.logits(observation), observation, seed
+        levels = self._choose(*self._latest, mask)
         self._draws += self._seed is not None
         if self.memory:
             self.memory.advance()
         return levels
+
+    def _choose(self, logits: np.ndarray, observation: np.ndarray, seed: Sequence[int] | None, mask: np.ndarray) -> Actions:
+        if self.observation_version == FLEET_VERSION:
+            return decide_switches(logits, observation, mask, self._ceiling)
+        return choose_levels(logits, mask, seed, self._skipped_networks * len(observation))
+
+    def unmasked_levels(self) -> Actions | None:
+        """Return what the latest `act` would have chosen with the same draws and no mask; None before the first."""
+        return self._choose(*self._latest, np.ones_like(self._latest[0])) if self._latest else None
 
 
 def draw_stride(trained_s: float, decision_interval_s: float) -> int:

@@ -253,7 +253,17 @@ def read_card(folder: Path) -> dict[str, Any]:
     for name, weight in weights.items() if isinstance(weights, dict) else [("", weights)]:
         if name not in WEIGHT_NAMES or not isinstance(weight, int | float) or not -20 <= weight <= 20:
             raise PolicyError(f"{path}: quote_weights must map WEIGHT_NAMES to [-20, 20], got {name}: {weight}; {way_out}")
+    _check_ranges(path, card["observation"].get("ranges", {}))
     return dict(card)
+
+
+def _check_ranges(path: Path, ranges: object) -> None:
+    for name, ends in ranges.items() if isinstance(ranges, dict) else [("ranges", None)]:
+        match ends:
+            case [int() | float() as low, int() | float() as high] if 0 <= low <= high <= 1:
+                continue
+        got = f"{name}: {ends}" if isinstance(ranges, dict) else ranges
+        raise PolicyError(f"{path}: observation.ranges must map entries to [low, high] in [0, 1], got {got}; correct or remove it")
 
 
 def _expected_names(version: int, listed: object) -> list[str]:

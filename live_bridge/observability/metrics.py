@@ -30,6 +30,8 @@ MOST_MODELS = 200
 """Models that are counted by name; peers can announce any number."""
 KEY_RESULTS = ("attained", "missed", "abandoned")
 CONTROLLERS = ("policy", "paper")
+CHOICES = ("power", "routing")
+CHOICE_RESULTS = ("followed", "masked", "overridden")
 FAILURES = ("not_finite", "wrong_shape", "masked_action", "timeout", "error")
 ANSWERS = ("accepted", "declined", "timeout")
 IGNORED = ("answer_without_offer", "work_without_offer", "failure_without_work", "end_without_work", "vote_without_duel")
@@ -245,6 +247,11 @@ class NodeMetrics:
             "Failed decisions of the policy, replaced by the paper's rules. Alert on any increase.",
             {"reason": FAILURES},
         )
+        self._choices = self._counter(
+            "wwwserve_policy_choices",
+            "The policy's choices for each engine, by whether a limit masked or overrode them.",
+            {"choice": CHOICES, "result": CHOICE_RESULTS},
+        )
         self._bugs = self._counter(
             "wwwserve_unexpected_errors",
             "Unexpected errors in background tasks; the log has their tracebacks. Alert on any increase.",
@@ -279,6 +286,7 @@ class NodeMetrics:
         self._days_left = gauge("wwwserve_credit_days_left", "Days until credit runs out; +Inf if the node earns what it spends.")
         self._days_left.set(float("inf"))
         self._target = gauge("wwwserve_slo_target_ratio", "The node's target for SLO attainment; 0 without one.")
+        self._outside = gauge("wwwserve_policy_inputs_outside", "Inputs of the policy that stay far outside those of its training.")
         self._up = gauge(
             "wwwserve_engine_up", "1 while any engine answers, or would start for a request; wwwserve_engine_state tells of each."
         )
@@ -354,6 +362,12 @@ class NodeMetrics:
         self._decisions[(controller,)] += 1
         if failure is not None:
             self._policy_failures[(failure,)] += 1
+
+    def choice(self, choice: str, result: str) -> None:
+        self._choices[choice, result] += 1
+
+    def inputs_outside(self, count: int) -> None:
+        self._outside.set(count)
 
     def bug(self) -> None:
         self._bugs[()] += 1

@@ -175,6 +175,7 @@ class PeriodicTasks:
             self._runner.dispatch(PolicyDecided(accept, forward, commit, verdict.others, *price))
         self._metrics.decision("policy" if verdict.action else "paper", verdict.failure)
         self._status.decided(verdict)
+        self._status.policy_watch.record(self._policy_runner.baseline, verdict, self._runner.scheduler, self._runner.clock.now())
 
 
 restore_former_names(__name__)

@@ -333,4 +333,6 @@ class Doctor:
             raise UserError(f"the node runs {status['policy']}, the settings name {found.name}; send the node SIGHUP")
         if status["actions"] and status["controller"] != found.controller:
             raise UserError(f"{found.name} fails, and the paper's rules replace it; wwwserve_policy_failures_total says why")
+        if warning := status.get("policy_inputs", {}).get("warning"):
+            note += f"; {'and' if note else 'but'} {warning}"
         return f"the node follows {found.name}{note}"

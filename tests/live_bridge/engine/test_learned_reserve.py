@@ -90,7 +90,7 @@ def test_the_default_is_learned_unless_the_owner_has_set_headroom(capacity, is_l
 
 
 def test_a_misspelt_reserve_is_refused_with_the_settings():
-    with pytest.raises(ConfigError, match=r"capacity\.reserve: must be formula, learned, or a folder .* got learnt"):
+    with pytest.raises(ConfigError, match=r"capacity\.reserve: must be formula, learned, fallback, or a folder .* got learnt"):
         node_settings(None, {"market": "open", "capacity.reserve": "learnt"})
 
 

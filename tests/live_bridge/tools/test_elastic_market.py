@@ -11,6 +11,7 @@ import yaml
 
 from live_bridge import cli
 from live_bridge.config import node_settings
+from live_bridge.scheduler.policy_runner import difference_from_training, load_policy
 from live_bridge.tools import cluster_config, metric_diff, scenario
 from tests.live_bridge.tools.test_local_cluster import ROOT
 from wwwserve.agents.evaluation import record_episode
@@ -76,6 +77,25 @@ def test_nodes_and_simulated_providers_of_the_open_market_have_the_limits_of_ser
     assert (node.capacity.reserve, node.capacity.headroom, episode.places[0].limits["reserve"]) == ("learned", None, "learned")
     assert node.capacity.min_running == episode.places[0].limits["min_running"] == (1 if given else 0)
     assert node.capacity.miss_cost == served.miss_cost and node.engine.learn_profile
+
+
+@pytest.mark.parametrize(
+    ("advised", "args", "reserve", "way_out"),
+    [
+        ("this policy", [], "fallback", ""),
+        ("this policy", ["node.capacity.reserve=learned"], "learned", "capacity.reserve=fallback"),
+        ("ppo_provider_v3", [], "learned", "policy=ppo_provider_v3 capacity.reserve=fallback"),
+    ],
+)
+def test_nodes_follow_the_advice_of_a_card_or_say_that_they_do_not(tmp_path, advised, args, reserve, way_out):
+    folder = shutil.copytree(ROOT / "policies_trained/ppo_provider", tmp_path / "mine")
+    with (folder / "card.yaml").open("a") as card:
+        card.write(f"advice: {{policy: {advised}, reserve: fallback}}\n")
+    config = config_of([str(folder)], *SHORT, *args)
+    episode = config.simulate([])
+    node, *_ = nodes_of(config, episode, tmp_path)
+    assert (node.capacity.reserve, node.capacity.headroom, episode.places[0].limits["reserve"]) == (reserve, None, reserve)
+    assert difference_from_training(load_policy(str(folder), 20.0, 0), node).partition("; set ")[2] == way_out
 
 
 @pytest.mark.parametrize("setting", ["target_attainment=null", "min_running=null", "headroom=~"])

@@ -1,0 +1,96 @@
+"""Finds the inputs of a policy that stay far outside the ranges on its card. Nodes and evaluations use the same rule."""
+
+import math
+from collections.abc import Mapping
+from typing import Any
+
+import numpy as np
+
+from wwwserve.market.action import TIER_NAMES
+from wwwserve.market.observation import AT, CAPACITY_TABLE, FLEET_TABLE, NAMES_BY_VERSION, OBSERVATION_TABLE, PRICE_TABLE, Feature
+
+MARGIN = 0.1
+"""Distance from its range beyond which an entry is far outside. Entries lie in [0, 1]."""
+_WINDOW_S = 300.0
+_WARN_SHARE, _CLEAR_SHARE = 0.8, 0.2
+"""Of a moving average over _WINDOW_S, so a warning begins and ends after about 8 minutes."""
+_MAX_STEP_S = 60.0
+_IDLE_LOAD = 1e-3
+_MAX_NAMED = 5
+_FEATURES = {feature.name: feature for feature in (*OBSERVATION_TABLE, *CAPACITY_TABLE, *FLEET_TABLE, *PRICE_TABLE)}
+
+
+def _by_tier(*kinds: str) -> set[str]:
+    return {f"{kind}_{tier}" for kind in kinds for tier in TIER_NAMES}
+
+
+_OF_CREDIT = {"credit", "runway", "stake_share", "stake_of_wealth", "unbonding_of_wealth", "duel_record"}
+_OF_LIMITS = {"own_demand_risk", "sellers", "releasable", "started_lately", "fleet_margin"}
+_OF_CLOCKS = {"since_switch", "decision_gap", "news_age", "fleet_age"}
+_OF_CHOICES = {"committed", "powered", "starting", "commit_now", "markup", "peers_accept", *_by_tier("hosts", "keeps", "free")}
+_IGNORED = _OF_CREDIT | _OF_LIMITS | _OF_CLOCKS | _OF_CHOICES
+"""Entries that differ on a node even in the market of the training."""
+_OF_HARDWARE = {"prefill_rate", "decode_step", "kv_capacity", "start_time", "miss_worth"}
+_OF_REQUESTS = {"prompt", "output", "slo", "start_over_slo", "capacity", "request_cost", "shared_prompt", "tightness"}
+_TWO_SIDED = _OF_HARDWARE | _OF_REQUESTS | _by_tier("mix", "room")
+"""The others fall with the load, so they count only above their range."""
+_OF_OWN_USERS = _OF_REQUESTS | {"completion", "capacity_rank"} | _by_tier("completion", "pace", "room")
+"""Entries that are only assumed while a provider has no demand of its own."""
+
+
+class InputDrift:
+    """Follows rows of observations over time. A card without ranges, and an idle market, never cause a warning."""
+
+    def __init__(self, card: Mapping[str, Any], rows: int, observation_size: int) -> None:
+        layout = card.get("observation", {})
+        self._ranges = layout.get("ranges", {})
+        observed = next(names for names in NAMES_BY_VERSION.values() if len(names) == observation_size)
+        watched = self._ranges.keys() & set(layout.get("entries", observed)) - _IGNORED
+        self.names = [name for name in observed if name in watched]
+        self._columns = [observed.index(name) for name in self.names]
+        self._low = np.array([self._ranges[name][0] if name in _TWO_SIDED else 0.0 for name in self.names])
+        self._high = np.array([self._ranges[name][1] for name in self.names])
+        self._needs_users = np.array([name in _OF_OWN_USERS for name in self.names], bool)
+        self._share = np.zeros((rows, len(self.names)))
+        self.is_outside = np.zeros(self._share.shape, bool)
+        self.values = np.zeros(self._share.shape)
+        """The latest value of each row and name that was far outside."""
+
+    def record(self, observations: np.ndarray, span_s: float) -> None:
+        """Take observations of shape (rows, entries), `span_s` after the previous ones."""
+        values = observations[:, self._columns]
+        has_users = observations[:, [AT.load_slow]] > _IDLE_LOAD
+        has_demand = has_users | (observations[:, [AT.market_load]] > _IDLE_LOAD)
+        counts = (observations[:, [AT.online]] > 0.0) & np.where(self._needs_users, has_users, has_demand)
+        is_far = counts & (self._distance(values) > MARGIN)
+        self._share += (is_far - self._share) * -math.expm1(-min(span_s, _MAX_STEP_S) / _WINDOW_S)
+        self.is_outside = self._share > np.where(self.is_outside, _CLEAR_SHARE, _WARN_SHARE)
+        np.copyto(self.values, values, where=is_far)
+
+    def _distance(self, values: np.ndarray) -> np.ndarray:
+        return np.asarray(np.maximum(self._low - values, values - self._high))
+
+    def outliers(self, selected: np.ndarray) -> dict[str, str]:
+        """Describe the entries that a mask like `is_outside` selects, the farthest first."""
+        distance = np.where(selected, self._distance(self.values), 0.0)
+        texts = {}
+        for column in sorted(np.flatnonzero(selected.any(axis=0)), key=lambda column: -distance[:, column].max()):
+            name = self.names[column]
+            farthest = self.values[distance[:, column].argmax(), column]
+            value, low, high = (_in_unit(_FEATURES[name], number) for number in (farthest, *self._ranges[name]))
+            unit = "" if _FEATURES[name].unit in ("1", "share") else f" {_FEATURES[name].unit}"
+            texts[name] = f"{name} {value}{unit} (trained on {low if low == high else f'{low} to {high}'})"
+        return texts
+
+
+def _in_unit(feature: Feature, entry: float) -> str:
+    value = feature.half * entry / max(1.0 - entry, 1e-3) if feature.half else entry
+    return f"{float(f'{value:.2g}'):,.10g}"
+
+
+def drift_warning(policy: str, outliers: Mapping[str, str]) -> str:
+    more = f" and {len(outliers) - _MAX_NAMED} more" if len(outliers) > _MAX_NAMED else ""
+    return (
+        f"the inputs of {policy} stay far outside those of its training: {', '.join([*outliers.values()][:_MAX_NAMED])}{more}; "
+        "adapt a policy to this market with `wwwserve train preset=finetune env=MARKET.yaml`"
+    )
