@@ -15,4 +15,5 @@ stay: false        # true: all providers are there from the first moment to the 
 warm_up: false     # true: in an elastic market, each engine first runs for its own users until the second decision, as a node's does
 history: false     # true: a learned reserve begins with the history of earlier episodes, in which all engines ran
 pace: null         # JSON file [[1, 1.2], ...]: how many times longer than by its profile an iteration takes, a row a decision, a number a provider
+observations: null # FILE.npz for what each policy observed, at up to 120 decisions; null = none
 out: null          # FILE.json to write; null = runs/ENV/record_episode/TIME/episode.json

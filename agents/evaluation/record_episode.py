@@ -4,6 +4,7 @@ The file holds each request, the engines' coefficients and the simulated results
 episode is fixed, the market's random numbers are not, so each policy has several replays.
 """
 
+import io
 import json
 import math
 import sys
@@ -55,6 +56,7 @@ DETAILS = ("session", "shared_tokens", "ttft_slo_s", "tpot_slo_s")
 COSTS = ("weight_read_s", "compute_fixed_s", "token_s", "sequence_s", "kv_read_s", "prefill_fixed_s", "prefill_attention_s")
 """Of a profile: what grows with the duration of an iteration."""
 RESULT_FIELDS = ("executor", "latency_s", "ttft_s", "status")
+MAX_OBSERVED_STEPS = 120
 HISTORY_SEED, MAX_HISTORY_EPISODES = 4_000_000, 6
 """Of the episodes that give a learned reserve its history, which is thus the same for all seeds and policies."""
 
@@ -77,6 +79,7 @@ class Settings:
     costs_per_hour: list[HourlyCost] = field(default_factory=list)
     warm_up: bool = False
     history: bool = False
+    observations: str | None = None
 
     def __post_init__(self) -> None:
         if len(set(self.policies)) < len(self.policies):
@@ -100,6 +103,13 @@ class EpisodeSetup:
     pace: NDArray[np.float64] | None = None  # (decisions, providers) duration of an iteration, over that of the profile
     warm_up: bool = False  # until the second decision, each engine runs for its own users alone
     histories: Sequence[Mapping[str, Any]] = ()  # with which each provider's learned reserve begins
+    observations: str | None = None  # file for times_s, and for observations (policies, replays, times, providers, entries)
+
+    @property
+    def observed_steps(self) -> range:
+        """The first decision is left out, since it precedes all demand."""
+        steps = self.scenario.steps
+        return range(1, steps, math.ceil(steps / MAX_OBSERVED_STEPS)) if self.observations else range(0)
 
 
 def record_episode(setup: EpisodeSetup, policies: "Sequence[LoadedPolicy]") -> dict[str, Any]:
@@ -119,6 +129,11 @@ def record_episode(setup: EpisodeSetup, policies: "Sequence[LoadedPolicy]") -> d
     for name, found in played.items():
         _same_demand(lead["demand"], found["demand"], name)
     scenario = setup.scenario
+    if setup.observations:
+        arrays = io.BytesIO()
+        times_s = scenario.decision_interval_s * np.array(setup.observed_steps)
+        np.savez(arrays, times_s=times_s, observations=[one["observations"] for one in played.values()])
+        write_whole(Path(setup.observations), arrays.getvalue())
     return {
         "format": FORMAT,
         "scenario": scenario.name,
@@ -139,7 +154,7 @@ def record_episode(setup: EpisodeSetup, policies: "Sequence[LoadedPolicy]") -> d
 def play(setup: EpisodeSetup, policy: "LoadedPolicy", *, replays: int) -> dict[str, Any]:
     """Run one policy in `replays` copies of the episode; replay 0 equals the episode in a batch of one network.
 
-    returns  demand, providers, delay_s, reward, controller, dispatch and replays
+    returns  demand, providers, delay_s, reward, observations, controller, dispatch and replays
     """
     from wwwserve.market.action import head_sizes, middle_price
 
@@ -154,7 +169,11 @@ def play(setup: EpisodeSetup, policy: "LoadedPolicy", *, replays: int) -> dict[s
     player = policy.player_in(batch)
     player.reset(setup.scenario.decision_interval_s)
     costs = [{name: _value(profile, name) for name in COSTS} for profile in batch.world.profile]
+    observed_steps = setup.observed_steps
+    observations = np.zeros((replays, len(observed_steps), *batch.observations.shape[1:]), np.float32)
     for step in range(batch.steps_per_episode):
+        if step in observed_steps:
+            observations[:, observed_steps.index(step)] = batch.observations
         if setup.pace is not None:
             _set_pace(batch, costs, setup.pace[step], step * setup.scenario.decision_interval_s)
         actions = player.act(batch.observations.reshape(rows, -1), batch.masks.reshape(rows, -1)).reshape(shape)
@@ -184,7 +203,7 @@ def play(setup: EpisodeSetup, policy: "LoadedPolicy", *, replays: int) -> dict[s
         )
     delay_s = [[apart[one["region"]][other["region"]] for other in places] for one in places]
     reward = asdict(setup.scenario.reward) | {"gpu_cost": float(_value(batch.world.net[0], "gpu_cost"))}
-    made = {"demand": demand, "providers": places, "delay_s": delay_s, "reward": reward}
+    made = {"demand": demand, "providers": places, "delay_s": delay_s, "reward": reward, "observations": observations}
     return made | {"controller": policy.controller, "dispatch": policy.dispatch, "replays": runs}
 
 
@@ -372,6 +391,7 @@ def prepare(settings: Settings) -> EpisodeSetup:
         raise ConfigError(f"conf/env/{scenario.name}.yaml: {error}") from None
     pace = None if settings.pace is None else read_pace(settings.pace, (scenario.steps, scenario.population))
     setup = EpisodeSetup(scenario, settings.market, profiles, settings.seed, settings.replays, pace, settings.warm_up)
+    setup = replace(setup, observations=settings.observations)
     if settings.history and settings.policies and scenario.limits.reserve not in (FORMULA, FALLBACK):
         return replace(setup, histories=earlier_histories(setup))
     return setup

@@ -8,7 +8,7 @@ import json
 import os
 import sys
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import asdict, replace
 
 import numpy as np
 
@@ -60,7 +60,7 @@ def totals(batch: BatchedMarket, policy: LoadedPolicy, *, warm_up: bool) -> dict
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Print the reward of a request, the target and the totals of each policy, as one line of JSON."""
+    """Print the reward of a request, the target, the totals of each policy, the scenario and the market, as one line of JSON."""
     episodes, *overrides = arguments
     try:
         settings = read_settings(Settings, overrides, "record_episode")
@@ -71,7 +71,8 @@ def main(arguments: Sequence[str]) -> int:
         print(error, file=sys.stderr)
         return 2
     target = setup.scenario.limits.target_attainment
-    print(json.dumps({"slo_met": setup.scenario.reward.slo_met, "target": target, "played": played}))
+    simulation = {"env": asdict(setup.scenario), "market": asdict(setup.terms)}
+    print(json.dumps({"slo_met": setup.scenario.reward.slo_met, "target": target, "played": played} | simulation))
     return 0
 
 

@@ -8,6 +8,7 @@ import platform
 import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import asdict
 from datetime import UTC, datetime
 from importlib import metadata
 from itertools import product
@@ -24,8 +25,9 @@ from live_bridge.event_loop import run_loop
 from live_bridge.http.client import HttpClient
 from live_bridge.ledger.audit import AuditFailure, audit_url
 from live_bridge.redaction import without_secrets
+from live_bridge.tools import behaviour, real_engines, report
 from live_bridge.tools import cluster_config as staging
-from live_bridge.tools import real_engines, report
+from live_bridge.tools.behaviour import Observations
 from live_bridge.tools.cluster_config import ClusterConfig
 from live_bridge.tools.load_generator import SENT, LoadGenerator, RequestResult, Target, TimerLag
 from live_bridge.tools.local_cluster import (
@@ -104,15 +106,23 @@ def run(args: argparse.Namespace) -> int:
         report.check_wandb()
     console = Console(width=None if Console().is_terminal else WIDTH)
     with console.status("simulating the episode ..."):
-        episode = simulate_until_due(config, policies, args.replays)
+        episode, observed = simulate_observed(config, policies, args.replays)
     config = real_engines.prepare(config, episode)
     console.print(report.headline(episode, config))
     names = dict(zip(episode.played, policies, strict=True))
-    config, plays = _play_at_host_speed(config, episode, names, args, console)
+    config, plays = _play_at_host_speed(config, episode, names, args, console, observed)
     floor = floor_s(config.time_scale, fake=config.engine == "fake")
     found = [compare(name, episode, [play.result for play in plays[name]], floor, streams=config.streams) for name in names]
     folder = args.out or new_folder(f"runs/compare/{episode.scenario}")
-    return conclude(config, episode, found, plays, folder, console, log=args.wandb)
+    return conclude(config, episode, found, plays, folder, console, log=args.wandb, observed=observed)
+
+
+def simulate_observed(config: ClusterConfig, policies: Sequence[str], replays: int) -> tuple[Episode, dict[str, Observations]]:
+    """Like `simulate_until_due`, with the observations of each policy."""
+    with scratch_folder() as folder:
+        file = folder / "observations.npz"
+        episode = simulate_until_due(config._replace(scenario=(*config.scenario, f"observations={file}")), policies, replays)
+        return episode, dict(zip(episode.played, Observations.recorded(file), strict=True))
 
 
 def simulate_until_due(config: ClusterConfig, policies: Sequence[str], replays: int) -> Episode:
@@ -145,6 +155,7 @@ def conclude(
     console: Console,
     *,
     log: bool,
+    observed: Mapping[str, Observations] | None = None,
 ) -> int:
     """Show and write the results; return the exit status."""
     for comparison in found:
@@ -153,6 +164,8 @@ def conclude(
     if episode.is_elastic:
         console.print(report.providers(episode, live))
         console.print(report.ranking(episode, live))
+    folder.mkdir(parents=True, exist_ok=True)
+    flagged = _report_behaviour(observed or {}, folder, console)
     if isinstance(episode.reward, FunctionReward):
         console.print(episode.reward.note, markup=False)
     for name, mine in plays.items():
@@ -166,26 +179,47 @@ def conclude(
                 console.print(f"{name}: the ledger's audit {result}", markup=False)
     for line in report.remarks(found, {name: [play.punctuality for play in mine] for name, mine in plays.items()}, LATE_MS):
         console.print(line)
-    folder.mkdir(parents=True, exist_ok=True)
-    content = report_content(stage, episode, found, plays)
+    content = report_content(stage, episode, found, plays) | {"behaviour": flagged}
     (folder / "compare.json").write_text(json.dumps(content, allow_nan=False) + "\n", encoding="utf-8")
     report.draw(episode, live, found, folder / "compare.png")
-    for file in ("compare.json", "compare.png"):
+    for file in ("compare.json", "compare.png", *(["behaviour.png"] if flagged else [])):
         console.print(f"wrote {folder / file}", soft_wrap=True)
     if log:
         console.print(report.log_to_wandb(content, folder), soft_wrap=True)
     return 1 if content["verdict"] == "missed" else 0
 
 
+def _report_behaviour(observed: Mapping[str, Observations], folder: Path, console: Console) -> dict[str, list[dict[str, Any]]]:
+    """Write behaviour.png. Show and return the entries that differ, by policy."""
+    from live_bridge.tools import behaviour_plot  # loads matplotlib
+
+    episodes = {name: [one] for name, one in observed.items() if one.is_observed}
+    flagged = {name: behaviour.differences(one) for name, one in episodes.items()}
+    for name, entries in flagged.items():
+        console.print(behaviour.verdict(name, entries), markup=False)
+        if entries:
+            console.print(report.observed_entries(entries))
+    if episodes:
+        behaviour_plot.draw(episodes).savefig(folder / "behaviour.png", metadata={"Software": None})
+    return {name: [*map(asdict, entries)] for name, entries in flagged.items()}
+
+
 def _play_at_host_speed(
-    config: ClusterConfig, episode: Episode, names: dict[str, str], args: argparse.Namespace, console: Console
+    config: ClusterConfig,
+    episode: Episode,
+    names: dict[str, str],
+    args: argparse.Namespace,
+    console: Console,
+    observed: Mapping[str, Observations],
 ) -> tuple[ClusterConfig, dict[str, list[LiveRun]]]:
     """Halve the default time scale until the host keeps up. Only the lag of the nodes decides that, never a result."""
     while True:
         lag = NodeLag(aborts=args.time_scale is None and config.time_scale > 2.0)
         try:
-            plays = run_loop(_play_all(config, episode, names, args.repetitions, console, lag))
+            plays = run_loop(_play_all(config, episode, names, args.repetitions, console, lag, observed))
         except* HostTooSlowError:
+            for observations in observed.values():
+                observations.live.clear()
             config = config._replace(time_scale=config.time_scale / 2.0)
             console.print(f"{lag.warning}; starting again with --time-scale {config.time_scale:g}", soft_wrap=True)
         else:
@@ -195,7 +229,13 @@ def _play_at_host_speed(
 
 
 async def _play_all(
-    config: ClusterConfig, episode: Episode, names: dict[str, str], repetitions: int, console: Console, lag: NodeLag
+    config: ClusterConfig,
+    episode: Episode,
+    names: dict[str, str],
+    repetitions: int,
+    console: Console,
+    lag: NodeLag,
+    observed: Mapping[str, Observations],
 ) -> dict[str, list[LiveRun]]:
     """Run every policy on real nodes, in turns, so that a drift of the host affects all alike; Ctrl-C ends all of them."""
     task = asyncio.current_task()
@@ -210,7 +250,8 @@ async def _play_all(
                     label = name if repetitions == 1 else f"{name} {turn + 1} of {repetitions}"
                     bar = progress.add_task(label, total=len(episode.demand), status="nodes start")
                     tell = _teller(progress, bar, len(episode.demand))
-                    plays.setdefault(name, []).append(await play(config, episode, policy, folder / f"{name}-{turn}", tell, lag))
+                    live = await play(config, episode, policy, folder / f"{name}-{turn}", tell, lag, observations=observed[name])
+                    plays.setdefault(name, []).append(live)
                     if warning := lag_warning((folder / f"{name}-{turn}").rglob("engine*.log")):
                         console.print(f"{label}: {warning}", style="bold red", markup=False, soft_wrap=True)
     except asyncio.CancelledError:
@@ -235,8 +276,10 @@ async def play(
     folder: Path,
     on_done: Callable[[RequestResult], None] = lambda _: None,
     lag: NodeLag | None = None,
+    *,
+    observations: Observations | None = None,
 ) -> LiveRun:
-    """Run an episode on real nodes, from the first request to the horizon.
+    """Run an episode on real nodes, from the first request to the horizon, and add it to `observations`.
 
     folder   for config files, data folders and logs of the nodes
     errors   ClusterError when a node does not start, or ends before the run does
@@ -259,6 +302,8 @@ async def play(
             load = LoadGenerator(targets, client, clock, on_done, stream=stage.streams)
             async with asyncio.TaskGroup() as tasks:
                 watching = tasks.create_task((lag or NodeLag()).watch(client, urls, clock))
+                if observations:
+                    tasks.create_task(observations.watch(client, urls, clock, episode.decision_interval_s))
                 await load.play(episode.demand, episode.horizon_s)
                 watching.cancel()
             await clock.sleep(episode.horizon_s - clock.now())

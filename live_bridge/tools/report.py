@@ -15,6 +15,7 @@ from rich.markup import escape
 from rich.table import Table
 
 from live_bridge.former_names import restore_former_names
+from live_bridge.tools import behaviour
 from live_bridge.tools.cluster_config import ClusterConfig
 from live_bridge.tools.load_generator import RequestResult, TimerLag
 from live_bridge.tools.metric_diff import BOUNDS, CACHE, EASY, ELASTIC_BOUNDS, HARD, PRICE, Comparison, MetricDiff, numbers, rewards
@@ -64,6 +65,14 @@ def comparison(found: Comparison) -> Table:
         table.add_row(
             name, *(_money(line) if line.metric == "money" else cells), f"[{VERDICT_COLOURS[line.verdict]}]{SAID[line.verdict]}[/]"
         )
+    return table
+
+
+def observed_entries(flagged: Sequence[behaviour.EntryDifference]) -> Table:
+    header, *rows = behaviour.table(flagged)
+    table = Table(*header)
+    for row in rows:
+        table.add_row(*row)
     return table
 
 
@@ -304,6 +313,8 @@ def log_to_wandb(content: Mapping[str, Any], folder: Path) -> str:
     )
     for name, found in content["policies"].items():
         run.summary.update({f"{name}/{line['metric']}_difference": line["difference"] for line in found["lines"]})
+    if content.get("behaviour"):
+        run.log({"behaviour": wandb.Image(str(folder / "behaviour.png"))})
     run.summary["verdict"] = content["verdict"]
     return finish_wandb(run, int(content["verdict"] == "missed"))
 
@@ -313,13 +324,14 @@ def check_wandb() -> None:
         raise ConfigError("command line: --wandb needs the package wandb; pip install wandb")
 
 
-def start_wandb(job: str, subject: str, config: dict[str, Any], folder: Path) -> Any:
+def start_wandb(job: str, subject: str, config: dict[str, Any], folder: Path, group: str | None = None) -> Any:
     """Start a run: online with an API key that the server accepts, else offline."""
     from wwwserve.wandb_mode import resolved, start_run
 
     settings = {"silent": True, "console": "off", "x_disable_meta": True}  # the metadata hold the command line
     project = resolved().project or PROJECT
-    return start_run("auto", settings, project=project, job_type=job, name=f"{job}_{subject}", config=config, dir=str(folder))
+    name = f"{job}_{subject}"
+    return start_run("auto", settings, project=project, group=group, job_type=job, name=name, config=config, dir=str(folder))
 
 
 def finish_wandb(run: Any, exit_code: int) -> str:

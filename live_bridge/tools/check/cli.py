@@ -25,20 +25,22 @@ from live_bridge.http.client import HttpClient
 from live_bridge.http.types import HttpError
 from live_bridge.redaction import without_secrets
 from live_bridge.scheduler.policy_runner import load_policy
-from live_bridge.tools import cluster_config, hardware, real_engines
+from live_bridge.tools import behaviour, cluster_config, hardware, real_engines
 from live_bridge.tools.calibration.probe import ProbeError
-from live_bridge.tools.check import demand, engines, sizing
-from live_bridge.tools.check.experiment import Experiment, read_cluster
-from live_bridge.tools.check.steps import Result, Steps
+from live_bridge.tools.check import demand, engines, fine_tuning, planning, sizing
+from live_bridge.tools.check.experiment import Experiment, FineTuning, read_cluster
+from live_bridge.tools.check.steps import OBSERVATIONS_FILE, Result, Steps, planning_step
 from live_bridge.tools.local_cluster import on_signals, scratch_folder
 from wwwserve.conf import ConfigError
+from wwwserve.reserve_model import FALLBACK
 
 MINIMA = {"nodes": 1, "episodes": 2, "episode_s": 1, "calibration_s": 1, "load": 0.001, "retries": 0, "max_hours": 0.01}
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add("--policy", default=OPEN_POLICY, metavar="FOLDER", help="its card sets market and reward (default: %(default)s)")
+    add("--policy", metavar="FOLDER", help=f"its card sets market and reward (default: {OPEN_POLICY})")
+    add("--fine-tune", action="store_true", help="first train --policy, or a shipped one, for these engines; run a control too")
     add("--baseline", metavar="NAME", help="default: always_on, or paper in a market without GPU costs")
     source = parser.add_mutually_exclusive_group(required=True)
     source.add_argument("--model", metavar="NAME[,NAME]", help="launch vLLM on the visible GPUs, with these models in turn")
@@ -86,19 +88,39 @@ def run(args: argparse.Namespace) -> int:
     labels = [engine.label for engine in experiment.engines]
     if lag := lag_warning(experiment.folder.glob("engine-*.log")):
         notes.append(lag)
+    observed = _observations(experiment.folder, results["runs"])
+    results["behaviour"] = {role: behaviour.differences(episodes) for role, episodes in observed.items()}
     summary = Summary(_command(args), labels, experiment.costs_per_hour, notes=notes, is_paced=args.engine == "paced", **results)
-    content = {key: getattr(summary, key) for key in ("verdict", "is_predicted", "break_even_per_hour", "decisions")}
+    content = {
+        key: getattr(summary, key)
+        for key in ("verdict", "control_verdict", "is_due_to_policy", "is_predicted", "break_even_per_hour", "decisions")
+    }
     content |= asdict(summary)
-    page = report.html(summary)
+    page = report.html(summary, observed)
     (args.out / "check.json").write_text(json.dumps(content, indent=1) + "\n", encoding="utf-8")
     (args.out / "report.html").write_text(page, encoding="utf-8")
-    print("", report.IS_BETTER, summary.headline, *summary.findings(), sep="\n")
+    print("", summary.question, summary.headline, *summary.findings(), sep="\n")
+    print("", report.IS_DUE_TO_POLICY, summary.attribution, *summary.control_notes(), sep="\n")
     print("", report.IS_PREDICTED, summary.prediction, *summary.prediction_errors(), sep="\n")
+    for role, flagged in summary.behaviour.items():
+        print(behaviour.verdict(summary.name(role), flagged))
+        if flagged:
+            print(*_aligned(behaviour.table(flagged, summary.label("real"))), sep="\n")
     print("", report.WHO_DECIDED, *_aligned(summary.decision_table()), *summary.reserve_notes(), sep="\n")
     print(f"wrote {args.out / 'report.html'}", flush=True)
     if not args.no_wandb:
         print(report.log_to_wandb(summary, page, experiment.folder))
     return 0
+
+
+def _observations(folder: Path, runs: list[Result]) -> dict[str, list[behaviour.Observations]]:
+    """Read each role's episodes."""
+    observed: dict[str, list[behaviour.Observations]] = {}
+    for run in runs:
+        file = folder / run["folder"] / OBSERVATIONS_FILE
+        if file.exists() and (observations := behaviour.Observations.load(file)).is_observed:
+            observed.setdefault(run["role"], []).append(observations)
+    return observed
 
 
 def _aligned(rows: list[list[str]]) -> Iterator[str]:
@@ -110,8 +132,10 @@ def _aligned(rows: list[list[str]]) -> Iterator[str]:
 def _set_up(args: argparse.Namespace) -> Experiment:
     """Check all that can be known before a launch."""
     _check_options(args)
-    market = read_cluster(args.settings, [args.policy])
-    policies = args.policy, args.baseline or ("always_on" if market.is_elastic else "paper")
+    checked = args.policy or OPEN_POLICY
+    settings, tuning = _split_settings(args) if args.fine_tune else (args.settings, None)
+    market = read_cluster(settings, [checked])
+    policies = checked, args.baseline or ("always_on" if market.is_elastic else "paper")
     for policy in policies:
         load_policy(policy, 1.0, 0)
     folder = args.out.resolve()
@@ -120,15 +144,29 @@ def _set_up(args: argparse.Namespace) -> Experiment:
         if engine.context < demand.MIN_CONTEXT:
             raise UserError(f"{engine.label}: --max-model-len must be >= {demand.MIN_CONTEXT}, got {engine.context}; raise it")
     options = {key: getattr(args, key) for key in ("episodes", "episode_s", "max_hours", "calibration_s", "load", "retries")}
-    settings = args.settings
+    options["fine_tuning"] = tuning
     if args.engine == "paced":  # nodes take these engines for ordinary vLLM
         settings = [setting for setting in settings if not setting.startswith("node.engine.paced_")]
     experiment = Experiment(policies, chosen, _costs(args.cost_per_hour, chosen), folder, settings=settings, **options)
     with scratch_folder() as scratch:  # the simulator and a node must accept the settings
         config = replace(experiment, load=0.01).cluster(["cpu_small"] * len(chosen), 0, sizing.lengths_s(experiment)[0], scratch)
-        members = cluster_config.write_node_configs(config, config.simulate([]), args.policy, scratch)
+        members = cluster_config.write_node_configs(config, config.simulate([]), checked, scratch)
         node_settings(Path(members[0].words[-1]), {})
+        if tuning:
+            asyncio.run(fine_tuning.check_settings(replace(experiment, load=0.01), ["cpu_small"] * len(chosen), scratch))
     return experiment
+
+
+def _split_settings(args: argparse.Namespace) -> tuple[list[str], FineTuning]:
+    """Return the settings of the runs, and those of the fine-tuning."""
+    fine_tuning.check_packages()
+    training = [setting for setting in args.settings if setting.lstrip("+").startswith("agents.")]
+    settings = [setting for setting in args.settings if setting not in training]
+    if not any(setting.startswith(("env.limits.reserve=", "node.capacity.reserve=")) for setting in settings):
+        settings.append(f"env.limits.reserve={FALLBACK}")
+    if args.policy:
+        training.insert(0, f"agents.warm_start={args.policy}")
+    return settings, FineTuning(training, uses_wandb=not (args.no_wandb or args.dry_run))
 
 
 def _check_options(args: argparse.Namespace) -> None:
@@ -194,8 +232,12 @@ def _plan(experiment: Experiment) -> Iterator[str]:
     count = experiment.episodes or "enough"
     length = f" of {experiment.episode_s:g} s" if experiment.episode_s else ""
     yield "1. Measure the start time and the speed of the engines."
-    yield "2. Simulate the experiment on them, and show its duration, its cost and the chance of a verdict."
-    yield f"3. Run {' and '.join(experiment.policies)} in turns, on {count} episodes{length}."
+    simulate, policies = "Simulate the experiment on them", " and ".join(experiment.names)
+    if experiment.fine_tuning:
+        simulate = "Fine-tune a policy in their simulated twin. Simulate the experiment"
+        policies = f"{', '.join(experiment.names)} and a control"
+    yield f"2. {simulate}, and show its duration, its cost and the chance of a verdict."
+    yield f"3. Run {policies} in turns, on {count} episodes{length}."
     yield f"4. Write the report into {experiment.folder}, which also holds the logs. Finished steps are reused."
 
 
@@ -212,8 +254,10 @@ def _estimate(experiment: Experiment) -> None:
         files = [str(scratch / f"engine-{number}.yaml") for number in range(len(profiles))]
         for file, profile in zip(files, profiles, strict=True):
             Path(file).write_text(yaml.safe_dump(asdict(profile)), encoding="utf-8")
-        sample = partial(sizing.simulate, experiment, files, folder=scratch)
-        sizing.announce(experiment, asyncio.run(sizing.candidates(experiment, start_s, sample)))
+        experiment, step = replace(experiment, folder=scratch), partial(planning_step, None)
+        if experiment.fine_tuning:
+            experiment, _ = asyncio.run(planning.fine_tune(experiment, files, start_s, step))
+        asyncio.run(planning.make_plan(experiment, files, start_s, step))
 
 
 def _notes(experiment: Experiment, args: argparse.Namespace) -> Iterator[str]:

@@ -28,14 +28,19 @@ DAY = [round(1 + math.cos(2 * math.pi * hour / 24), 3) for hour in range(24)]
 """The shape of the demand, from one day's peak to the next. It is the same for all engines and policies."""
 
 
-def scenario(profiles: Mapping[str, EngineProfile], context: int, horizon_s: float) -> dict[str, Any]:
-    """Return a scenario with one provider for each profile; `context` is the engines' shortest context length."""
+def scenario(
+    profiles: Mapping[str, EngineProfile], context: int, horizon_s: float, workload_s: float | None = None
+) -> dict[str, Any]:
+    """Return a scenario with one provider for each profile; `context` is the engines' shortest context length.
+
+    The requests fit an episode of `workload_s`, by default this one.
+    """
 
     def objective_s(tokens: int) -> float:
         return SLACK * max(_answer_s(profile, tokens) for profile in profiles.values())
 
     lengths = range(MIN_LONGEST, min(MAX_LONGEST, context - MAX_PROMPT) + 1)
-    longest = lengths[max(bisect(lengths, DEADLINE_SHARE * horizon_s, key=objective_s) - 1, 0)]
+    longest = lengths[max(bisect(lengths, DEADLINE_SHARE * (workload_s or horizon_s), key=objective_s) - 1, 0)]
     workloads: dict[str, dict[str, Any]] = {}
     for tier, shares in LENGTHS.items():
         answers = [round(share * longest) for share in shares]
@@ -58,6 +63,11 @@ def scenario(profiles: Mapping[str, EngineProfile], context: int, horizon_s: flo
         "workloads": workloads,
         "providers": providers,
     }
+
+
+def varied_wave(episode_s: float) -> dict[str, list[float]]:
+    """Return the waves of a training: each episode draws its level, depth, period and phase."""
+    return {"level": [0.25, 0.5], "depth": [0.3, 0.9], "period_s": [0.75 * episode_s, 3 * episode_s]}
 
 
 def mean_rps(scenario: Mapping[str, Any]) -> float:

@@ -36,6 +36,12 @@ _TARGET_KEYS = "env.limits.target_attainment=", "node.capacity.target_attainment
 
 
 @dataclass(frozen=True)
+class FineTuning:
+    settings: Sequence[str] = ()  # agents.KEY=VALUE, as for `wwwserve train`
+    uses_wandb: bool = False
+
+
+@dataclass(frozen=True)
 class Experiment:
     policies: tuple[str, str]  # the policy and the baseline
     engines: list[Engine]
@@ -48,6 +54,14 @@ class Experiment:
     load: float = 1.0
     retries: int = 1
     settings: Sequence[str] = ()  # KEY=VALUE, as for `compare`
+    fine_tuning: FineTuning | None = None  # with it, the control runs live too
+    training_s: float = 0.0
+    workload_s: float | None = None  # length of the episode to which requests are sized; None = each one's own
+
+    @property
+    def names(self) -> tuple[str, str]:
+        policy, baseline = self.policies
+        return "the fine-tuned policy" if self.fine_tuning else policy, baseline
 
     def _given(self, key: str) -> float | None:
         """Return a setting that is a number >= 0. The simulator reports any other value."""
@@ -65,12 +79,14 @@ class Experiment:
     def hours(self, episodes: int, episode_s: float, start_s: float) -> float:
         """Estimate the duration of the whole check, without downloads and retries."""
         calibration_s = 2 * start_s + USUAL_SWEEP_S + 4 / 3 * self.calibration_s
-        return (calibration_s + episodes * (2 * (episode_s + USUAL_OVERHEAD_S) + start_s)) / 3600
+        runs = 3 if self.fine_tuning else 2
+        round_s = runs * (episode_s + USUAL_OVERHEAD_S) + (runs - 1) * start_s  # the baseline leaves no engine to restart
+        return (calibration_s + self.training_s + episodes * round_s) / 3600
 
     def cluster(self, profiles: Sequence[str], episode: int, episode_s: float, folder: Path) -> ClusterConfig:
         """Write scenario and engines into a folder, and read them as `compare` does. Market and reward are those of the card."""
         context = min(engine.context for engine in self.engines)
-        scenario = demand.scenario({name: load_profile(name) for name in profiles}, context, episode_s)
+        scenario = demand.scenario({name: load_profile(name) for name in profiles}, context, episode_s, self.workload_s)
         if training := training_of(self.policies[0]):
             scenario["decision_interval_s"] = training.env["decision_interval_s"]
             scenario["reward"] = training.env.get("reward", {}) | {"gpu_cost_spread": 1.0}

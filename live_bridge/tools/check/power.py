@@ -27,6 +27,11 @@ def interval(samples: Array) -> tuple[float, float, float]:
     return middle, middle - half, middle + half
 
 
+def interval_text(samples: Array) -> str:
+    middle, low, high = interval(samples)
+    return f"{middle:+z.1f} [{low:+z.1f}, {high:+z.1f}]"
+
+
 def verdicts(gains: Array, min_gain: float) -> NDArray[np.int64]:
     """Return a key of VERDICTS for each experiment of `gains` (..., episodes). A mean below `min_gain` counts as none."""
     means = gains.mean(axis=-1)
@@ -35,13 +40,17 @@ def verdicts(gains: Array, min_gain: float) -> NDArray[np.int64]:
 
 
 def power(gains: Array, episodes: int, min_gain: float) -> float:
-    """Return a lower 95 % bound on the chance that so many episodes end in "better".
+    """Return a lower 95 % bound on the chance that so many episodes end in "better", in each row of `gains` if it has rows.
 
     Experiments are drawn from resamples of the simulated gains, which are skewed. A point estimate would favour lucky samples.
     """
-    if gains.mean() <= 0.0:
+    gains = np.atleast_2d(gains)
+    if gains.mean(axis=1).min() <= 0.0:
         return 0.0
     random = np.random.default_rng(0)
-    resamples = random.choice(gains, (_RESAMPLES, len(gains)))
-    shares = [np.mean(verdicts(random.choice(one, (_EXPERIMENTS, episodes)), min_gain) > 0) for one in resamples]
+    count = gains.shape[1]
+    shares = []
+    for resample in random.choice(count, (_RESAMPLES, count)):
+        experiments = gains[:, random.choice(resample, (_EXPERIMENTS, episodes))]
+        shares.append((verdicts(experiments, min_gain) > 0).all(axis=0).mean())
     return min(float(np.quantile(shares, 0.05)), MAX_POWER)

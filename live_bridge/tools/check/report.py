@@ -1,23 +1,24 @@
 """The report of a check: one HTML file that opens offline, and a run in Weights & Biases."""
 
 import io
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from html import escape
 from itertools import product, repeat
 from pathlib import Path
 
 from matplotlib.figure import Figure
 
+from live_bridge.tools import behaviour, behaviour_plot
 from live_bridge.tools.calibration.cli import ERRORS
 from live_bridge.tools.check import sizing
 from live_bridge.tools.check.power import interval
 from live_bridge.tools.check.steps import MAX_DRIFT, REPLAYS
-from live_bridge.tools.check.summary import METRICS, ROLES, WORLDS, Summary
+from live_bridge.tools.check.summary import METRICS, WORLDS, Summary
 from live_bridge.tools.report import finish_wandb, start_wandb
 
-IS_BETTER, IS_PREDICTED = "Is the policy better?", "Did the simulator predict this run?"
+IS_DUE_TO_POLICY, IS_PREDICTED = "Is that due to the policy?", "Did the simulator predict it?"
 WHO_DECIDED = "What decided the starts and releases?"
-COLOURS = {"policy": "#0072b2", "baseline": "#777777"}
+COLOURS = {"policy": "#0072b2", "baseline": "#777777", "control": "#e69f00"}
 _HEAD = """<!doctype html>
 <html lang="en">
 <meta charset="utf-8">
@@ -42,7 +43,7 @@ pre { background: #f5f5f5; padding: 1rem; white-space: pre-wrap }
 """
 
 
-def html(summary: Summary) -> str:
+def html(summary: Summary, observed: Mapping[str, Sequence[behaviour.Observations]] | None = None) -> str:
     first = summary.runs[0]
     reward = first["reward"]
     method = [
@@ -60,14 +61,18 @@ def html(summary: Summary) -> str:
         ),
     ]
     return f"""{_HEAD}<h1>{escape(summary.name("policy"))} against {escape(summary.name("baseline"))}</h1>
-<h2>{IS_BETTER}</h2>
+<h2>{escape(summary.question)}</h2>
 <p class="verdict {summary.verdict}">{escape(summary.headline)}</p>
-<ul>{_each("li", summary.findings())}</ul>
+<h2>{IS_DUE_TO_POLICY}</h2>
+<p class="verdict {summary.control_verdict if summary.verdict == "better" else "undecided"}">{escape(summary.attribution)}</p>
 <h2>{IS_PREDICTED}</h2>
 <p class="verdict {"better" if summary.is_predicted else "worse"}">{escape(summary.prediction)}</p>
-<ul>{_each("li", summary.prediction_errors())}</ul>
+<h2>Results</h2>
+<ul>{_each("li", [*summary.findings(), *summary.control_notes()])}</ul>
 {_table(summary.table())}
 {_figure(summary)}
+<ul>{_each("li", summary.prediction_errors())}</ul>
+{_behaviour(summary, observed) if observed else ""}
 <h2>{WHO_DECIDED}</h2>
 {_table(summary.decision_table())}
 <ul>{_each("li", summary.reserve_notes())}</ul>
@@ -81,6 +86,16 @@ def html(summary: Summary) -> str:
 <pre>{escape(summary.command)}</pre>
 </html>
 """
+
+
+def _behaviour(summary: Summary, observed: Mapping[str, Sequence[behaviour.Observations]]) -> str:
+    label = summary.label("real")
+    parts = [f"<h2>Behaviour, simulated beside {label}</h2>", _svg(behaviour_plot.draw(observed, label), "Behaviour over time")]
+    for role, flagged in summary.behaviour.items():
+        parts.append(_each("p", [behaviour.verdict(summary.name(role), flagged)]))
+        if flagged:
+            parts.append(_table(behaviour.table(flagged, label)))
+    return "\n".join(parts)
 
 
 def _size(summary: Summary) -> str:
@@ -119,7 +134,7 @@ def _figure(summary: Summary) -> str:
     """Plot each metric by episode. The figure holds no text of the user."""
     figure = Figure(figsize=(11, 3.2), layout="constrained")
     for axes, (metric, (heading, _)) in zip(figure.subplots(1, len(METRICS)), METRICS.items(), strict=True):
-        for role, world in product(ROLES, WORLDS):
+        for role, world in product(summary.roles, WORLDS):
             values = summary.values(role, world, metric).round(1)
             episodes = range(1, len(values) + 1)
             style, fill = ("o-", COLOURS[role]) if world == "real" else ("s:", "none")
@@ -127,10 +142,14 @@ def _figure(summary: Summary) -> str:
         axes.set(title=heading, xlabel="episode", xticks=episodes)
         axes.ticklabel_format(axis="y", useOffset=False)
         axes.spines[["top", "right"]].set_visible(False)
-    figure.legend(*axes.get_legend_handles_labels(), loc="outside lower center", ncols=4, frameon=False)
+    figure.legend(*axes.get_legend_handles_labels(), loc="outside lower center", ncols=len(summary.roles), frameon=False)
+    return _svg(figure, "Metrics by episode")
+
+
+def _svg(figure: Figure, label: str) -> str:
     text = io.StringIO()
     figure.savefig(text, format="svg", metadata=dict.fromkeys(("Date", "Creator", "Format", "Type")))
-    return f'<svg role="img" aria-label="Metrics by episode"{text.getvalue().partition("<svg")[2]}'
+    return f'<svg role="img" aria-label="{label}"{text.getvalue().partition("<svg")[2]}'
 
 
 def _table(rows: Sequence[Sequence[str]]) -> str:
@@ -146,13 +165,16 @@ def log_to_wandb(summary: Summary, page: str, folder: Path) -> str:
     """Log the episodes as steps, and the report; return a line with the run's location."""
     import wandb
 
-    config = {key: getattr(summary, key) for key in ("engines", "costs_per_hour", "episode_s", "calibration")}
-    run = start_wandb("check", summary.name("policy"), config | {role: summary.name(role) for role in ROLES}, folder)
+    config = {key: getattr(summary, key) for key in ("engines", "costs_per_hour", "episode_s", "calibration", "fine_tuning")}
+    group = summary.fine_tuning["wandb_group"] if summary.fine_tuning else None
+    run = start_wandb("check", summary.name("policy"), config | {role: summary.name(role) for role in summary.roles}, folder, group)
     for one in summary.runs:
         values = {f"{one['role']}/{world}/{metric}": value for world in WORLDS for metric, value in one[world].items()}
         run.log(values, step=one["episode"])
     header, *rows = summary.table()
     run.log({"comparison": wandb.Table(columns=[*header], data=rows), "report": wandb.Html(page, inject=False)})
     run.summary.update(dict(zip(("gain", "gain_low", "gain_high"), interval(summary.gain("real", "welfare")), strict=True)))
-    run.summary.update({key: getattr(summary, key) for key in ("verdict", "is_predicted", "break_even_per_hour")})
+    run.summary.update(
+        {key: getattr(summary, key) for key in ("verdict", "is_due_to_policy", "is_predicted", "break_even_per_hour")}
+    )
     return finish_wandb(run, 0)

@@ -20,6 +20,8 @@ TARGET_POWER = 0.8
 LENGTHS_S = (300, 600, 1200, 2400, 4800)
 EPISODES = range(3, 31)
 """The candidates. Two episodes would leave no room for noise that the simulator lacks."""
+FINE_TUNED_LENGTHS_S = (600, 900, 1200)
+"""Within the periods of one training."""
 MIN_START_TIMES = 4
 """In an episode. A shorter one would end before a released engine is back, and hide the cost of the release."""
 SAMPLES = 64
@@ -45,6 +47,7 @@ class Design:
     attainment_gain: float
     dollars_gain: float
     target: float | None = None  # attainment
+    control_gain: float | None = None  # policy minus control, if that runs live; `power` is then that of both comparisons
 
     @property
     def target_note(self) -> str:
@@ -63,9 +66,10 @@ class Design:
         return f"--episodes {self.episodes} --episode-s {self.episode_s:g}"
 
     def __str__(self) -> str:
+        against = "" if self.control_gain is None else " against both baseline and control"
         return (
             f"{self.episodes} episodes of {self.episode_s:g} s for each policy: about {self.hours:.1f} hours in all, "
-            f'${self.dollars:,.2f} of rent, {self.power:.0%} chance of the verdict "better"'
+            f'${self.dollars:,.2f} of rent, {self.power:.0%} chance of the verdict "better"{against}'
         )
 
 
@@ -74,14 +78,25 @@ def lengths_s(experiment: Experiment, start_s: float = 0.0) -> list[float]:
         return [experiment.episode_s]
     interval_s = experiment.decision_interval_s
     min_s = MIN_START_TIMES * start_s
-    long_enough = [length_s for length_s in LENGTHS_S if length_s >= min_s] or [math.ceil(min_s)]
+    usual_s = FINE_TUNED_LENGTHS_S if experiment.fine_tuning else LENGTHS_S
+    long_enough = [length_s for length_s in usual_s if length_s >= min_s] or [math.ceil(min_s)]
     return sorted({interval_s * math.ceil(length_s / interval_s) for length_s in long_enough})
 
 
-async def simulate(experiment: Experiment, profiles: Sequence[str], episode_s: float, folder: Path) -> Samples:
-    """Play SAMPLES episodes under both policies. Raises EpisodeError."""
-    config = experiment.cluster(profiles, SAMPLE_EPISODE, episode_s, folder)
-    args = [str(SAMPLES), *config.scenario, f"policies=[{','.join(dict.fromkeys(experiment.policies))}]"]
+async def simulate(
+    experiment: Experiment,
+    profiles: Sequence[str],
+    episode_s: float,
+    folder: Path,
+    *,
+    policies: Sequence[str] | None = None,
+    count: int | None = None,
+    episode: int = SAMPLE_EPISODE,
+) -> Samples:
+    """Play episodes under the experiment's limits: by default SAMPLES, with policy and baseline. Raises EpisodeError."""
+    config = experiment.cluster(profiles, episode, episode_s, folder)
+    names = dict.fromkeys(experiment.policies if policies is None else policies)
+    args = [str(count or SAMPLES), *config.scenario, f"policies=[{','.join(names)}]"]
     for group, values in config.trained:
         file = folder / f"{group}_of_the_card.yaml"
         file.write_text(yaml.safe_dump(values, sort_keys=False), encoding="utf-8")
@@ -114,13 +129,17 @@ def _design(experiment: Experiment, start_s: float, episode_s: float, samples: S
     """Take the fewest episodes that reach the target, or else the fewest of all."""
     policy, baseline = samples["played"][0], samples["played"][-1]  # one entry if a policy is its own baseline
     gains = {metric: np.subtract(policy[metric], baseline[metric]) for metric in ("welfare", "slo_attainment", "dollars")}
+    comparisons, control_gain = [gains["welfare"]], None
+    if experiment.fine_tuning:
+        comparisons.append(np.subtract(policy["welfare"], samples["control"]["welfare"]))
+        control_gain = float(comparisons[-1].mean())
 
     def design(episodes: int) -> Design:
         hours = experiment.hours(episodes, episode_s, start_s)
-        chance = power(gains["welfare"], episodes, samples["slo_met"])
+        chance = power(np.array(comparisons), episodes, samples["slo_met"])
         gain, attainment, dollars = (float(values.mean()) for values in gains.values())
         rent = hours * sum(experiment.costs_per_hour)
-        return Design(episodes, episode_s, hours, rent, chance, gain, attainment, dollars, samples.get("target"))
+        return Design(episodes, episode_s, hours, rent, chance, gain, attainment, dollars, samples.get("target"), control_gain)
 
     counts = [experiment.episodes] if experiment.episodes else list(EPISODES)
     if experiment.episode_s:  # it will not be declined, so it has to fit
@@ -153,8 +172,13 @@ def choose(experiment: Experiment, designs: Sequence[Design]) -> Design:
     advice = "Try another --policy or --baseline, more engines, or another --load"
     if best.misses_reduce_savings:
         advice = "Its misses cancel its savings, so try a larger node.capacity.headroom, or another --policy"
+    policy, other = experiment.names
+    if best.control_gain is not None and best.control_gain < best.gain / 2 and best.gain > 0.0:
+        outcome, other = "no detectable gain", "the control"
+    elif experiment.fine_tuning:
+        advice = "Releasing them does not pay reliably at this price and start time; try more engines, or a lower --load"
     raise DeclinedError(
-        f"the simulator predicts {outcome} for {' against '.join(experiment.policies)} on these engines. {advice}. "
+        f"the simulator predicts {outcome} for {policy} against {other} on these engines. {advice}. "
         f"To measure it anyway, add {best.flags} ({best.hours:.1f} hours)."
     )
 
@@ -165,13 +189,17 @@ def table(designs: Sequence[Design]) -> list[list[str]]:
         target = f"{one.target:.2%}" if one.target else "none"
         prediction = [f"{one.episode_s:g}", target, f"{one.gain:+z,.0f}", f"{100 * one.attainment_gain:+z.1f}"]
         rows.append([*prediction, str(one.episodes), f"{one.hours:.1f}", f"{one.dollars:,.2f}", f"{one.power:.0%}"])
+        if one.control_gain is not None:
+            rows[-1].insert(3, f"{one.control_gain:+z,.0f}")
+    if any(one.control_gain is not None for one in designs):
+        rows[0].insert(3, "over control")
     return rows
 
 
 def announce(experiment: Experiment, designs: Sequence[Design]) -> Design:
     """Print the candidates and the choice among them. Raises DeclinedError."""
     rows = table(designs)
-    print(f"Simulated, {' minus '.join(experiment.policies)} per episode:")
+    print(f"Simulated, {' minus '.join(experiment.names)} per episode:")
     for row in rows:
         print("".join(cell.rjust(len(heading) + 2) for heading, cell in zip(rows[0], row, strict=True)), flush=True)
     design = choose(experiment, designs)

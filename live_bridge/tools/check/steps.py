@@ -8,7 +8,7 @@ import re
 import shutil
 import sys
 import time
-from collections import Counter, defaultdict
+from collections import Counter, defaultdict, deque
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import partial
@@ -24,7 +24,7 @@ from live_bridge.http.client import HttpClient
 from live_bridge.private_files import write_private
 from live_bridge.tools import compare_simulator
 from live_bridge.tools.calibration.sweep import decode_step
-from live_bridge.tools.check import demand, sizing
+from live_bridge.tools.check import demand, planning, sizing
 from live_bridge.tools.check.engines import Engine, probe_of
 from live_bridge.tools.check.experiment import MISS_SHARE, Experiment, read_cluster
 from live_bridge.tools.metric_diff import numbers
@@ -34,7 +34,8 @@ from live_bridge.training_terms import training_of
 from wwwserve.agents.policies.registry import folder_of
 from wwwserve.packages import version
 
-REPLAYS = 5
+OBSERVATIONS_FILE = "observations.npz"
+REPLAYS = 10
 """Simulations of each real run."""
 MAX_DRIFT = 0.15
 """Change of an engine's decode step beyond which a step is repeated. The rule never looks at a run's result."""
@@ -49,7 +50,7 @@ class Steps:
         self.servers = [Server(settings_of(one.settings, overrides, experiment.folder), client) for one in experiment.engines]
 
     async def run(self) -> Result:
-        """Calibrate, size the experiment, and run it. The order of the policies alternates, so that a slow drift favours neither.
+        """Calibrate, size the experiment, and run it. The order of the policies rotates, so that a slow drift favours none.
 
         errors   DeclinedError
         """
@@ -60,31 +61,35 @@ class Steps:
         named = [*self._profiles(calibration), *(setting.partition("=")[2] for setting in experiment.settings)]
         files = [*(_digest(Path(name)) for name in named if os.path.isfile(name)), *_module_digests(str(terms))]  # noqa: PTH113 - never raises
         inputs = [calibration, terms, files, experiment.costs_per_hour, experiment.load, MISS_SHARE]
-        candidates = await self._candidates(calibration, inputs)
-        design = sizing.announce(experiment, candidates)
+        profiles, start_s = self._profiles(calibration), max(calibration["start_s"])
+        step, training = partial(planning_step, inputs), None
+        if experiment.fine_tuning:
+            experiment, training = await planning.fine_tune(experiment, profiles, start_s, step)
+            self._experiment = experiment
+            inputs.append(experiment.workload_s)
+            say(f"the policy is {experiment.policies[0]}; twin.yaml and market.yaml are beside it")
+        plan = await planning.make_plan(self._with_former_length(inputs), profiles, start_s, step)
+        episode_s = plan.design.episode_s
+        turns = deque(zip(("policy", "baseline"), experiment.policies, strict=True))
+        if training:
+            turns.append(("control", plan.control["name"]))
         runs = []
-        for episode in range(design.episodes):
-            turns = list(zip(("policy", "baseline"), experiment.policies, strict=True))
-            for role, policy in reversed(turns) if episode % 2 else turns:
-                play = partial(self._play, calibration, policy, episode, design.episode_s)
-                name = f"episode-{episode + 1}-{role}"
-                result = await self._steady(name, [inputs, design.episode_s, _policy_digest(policy)], play)
+        for episode in range(plan.design.episodes):
+            for role, policy in turns:
+                play = partial(self._play, calibration, policy, episode, episode_s)
+                result = await self._steady(f"episode-{episode + 1}-{role}", [inputs, episode_s, _policy_digest(policy)], play)
                 runs.append({"episode": episode + 1, "role": role} | result)
-        return {"calibration": calibration, "runs": runs, "episode_s": design.episode_s, "design": design, "candidates": candidates}
+            turns.rotate(-1)
+        return {"calibration": calibration, "runs": runs, "episode_s": episode_s, "fine_tuning": training} | vars(plan)
 
-    async def _candidates(self, calibration: Result, inputs: Any) -> list[sizing.Design]:
+    def _with_former_length(self, inputs: Any) -> Experiment:
+        """A larger --episodes adds to the finished episodes, so their length stays."""
         experiment = self._experiment
-        policies = [*map(_policy_digest, experiment.policies)]
-        if experiment.episodes:  # a larger number adds to the finished episodes, so their length stays
-            for episode_s in sizing.lengths_s(experiment):
-                if _result_file(experiment.folder, "episode-1-policy", [[inputs, episode_s, policies[0]], 0]).exists():
-                    experiment = replace(experiment, episode_s=episode_s)
-
-        async def sample(episode_s: float) -> Result:
-            simulate = partial(sizing.simulate, experiment, self._profiles(calibration), episode_s)
-            return await once(experiment.folder, f"simulation-{episode_s:g}s", [inputs, policies], simulate)
-
-        return await sizing.candidates(experiment, max(calibration["start_s"]), sample)
+        policy = _policy_digest(experiment.policies[0])
+        for episode_s in sizing.lengths_s(experiment) if experiment.episodes else ():
+            if _result_file(experiment.folder, "episode-1-policy", [[inputs, episode_s, policy], 0]).exists():
+                experiment = replace(experiment, episode_s=episode_s)
+        return experiment
 
     async def _steady(self, name: str, inputs: Any, work: Callable[[Path], Awaitable[Result]]) -> Result:
         """Repeat a step while the engines' speed drifts, up to `retries` times; the last attempt counts."""
@@ -156,10 +161,11 @@ class Steps:
 
     async def _play(self, calibration: Result, policy: str, number: int, episode_s: float, folder: Path) -> Result:
         config = self._experiment.cluster(self._profiles(calibration), number, episode_s, folder)
-        episode = await asyncio.to_thread(compare_simulator.simulate_until_due, config, [policy], REPLAYS)
+        episode, observed = await asyncio.to_thread(compare_simulator.simulate_observed, config, [policy], REPLAYS)
         [(name, replays)] = episode.played.items()
         before = await self._decode_steps_s()
-        live = await compare_simulator.play(config, episode, policy, folder / "nodes")
+        live = await compare_simulator.play(config, episode, policy, folder / "nodes", observations=observed[name])
+        observed[name].save(folder / OBSERVATIONS_FILE)
         after = await self._decode_steps_s()
         real, simulated = _metrics([live.result], episode), _metrics(replays, episode)
         say(f"{name}: attainment {real['slo_attainment']:.1%} measured, {simulated['slo_attainment']:.1%} simulated")
@@ -201,14 +207,21 @@ def _result_file(parent: Path, name: str, inputs: Any) -> Path:
     return parent / f"{name}-{digest[:12]}" / "result.json"
 
 
-async def once(parent: Path, name: str, inputs: Any, work: Callable[[Path], Awaitable[Result]]) -> Result:
-    """Return the stored result for these inputs, or do the work in an empty folder."""
+async def planning_step(inputs: Any, experiment: Experiment, name: str, work: planning.Work, *, resumes: bool = False) -> Result:
+    training = experiment.fine_tuning and [experiment.fine_tuning.settings, experiment.workload_s]
+    policies = experiment.policies[:1] if resumes else experiment.policies  # a training does not depend on the baseline
+    return await once(experiment.folder, name, [inputs, training, *map(_policy_digest, policies)], work, resumes=resumes)
+
+
+async def once(parent: Path, name: str, inputs: Any, work: planning.Work, *, resumes: bool = False) -> Result:
+    """Return the stored result for these inputs, or do the work in a folder that is empty unless the work resumes."""
     file = _result_file(parent, name, inputs)
     folder = file.parent
     say(f"{name}: {'reused' if file.exists() else 'running'}")
     if not file.exists():
-        shutil.rmtree(folder, ignore_errors=True)
-        folder.mkdir()
+        if not resumes:
+            shutil.rmtree(folder, ignore_errors=True)
+        folder.mkdir(exist_ok=True)
         write_private(file, json.dumps(await work(folder) | {"folder": folder.name}))
     try:
         return dict(json.loads(file.read_text(encoding="utf-8")))

@@ -1,4 +1,4 @@
-"""The findings of a check: whether the policy is better, and whether the simulator predicted the runs."""
+"""The findings of a check: is the node better, is that due to its policy, and did the simulator predict it?"""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -11,7 +11,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from live_bridge.scheduler.engines import FORMULA_RESERVE, LEARNED_RESERVE, POLICY
-from live_bridge.tools.check.power import VERDICTS, interval, verdicts
+from live_bridge.tools.behaviour import EntryDifference
+from live_bridge.tools.check.fine_tuning import NAME
+from live_bridge.tools.check.planning import reserve_alone_note
+from live_bridge.tools.check.power import VERDICTS, interval_text, verdicts
 from live_bridge.tools.check.sizing import Design
 from live_bridge.tools.check.steps import MAX_DRIFT
 from live_bridge.tools.compare_simulator import LATE_MS
@@ -29,11 +32,6 @@ MAX_ERRORS = {bound.metric: 100 * (bound.easy or 0.0) for bound in (BOUNDS[0], E
 """Points of attainment and of cost by which the simulator may be off, as in `compare`."""
 
 
-def _cell(samples: NDArray[np.float64]) -> str:
-    middle, low, high = interval(samples)
-    return f"{middle:+z.1f} [{low:+z.1f}, {high:+z.1f}]"
-
-
 @dataclass(frozen=True)
 class Summary:
     command: str
@@ -46,6 +44,22 @@ class Summary:
     design: Design | None = None
     candidates: list[Design] = field(default_factory=list)
     is_paced: bool = False
+    control: dict[str, Any] | None = None  # this and the next: as in a Plan
+    reserve_alone: dict[str, Any] | None = None
+    fine_tuning: dict[str, Any] | None = None
+    behaviour: dict[str, list[EntryDifference]] = field(default_factory=dict)  # by role
+
+    @property
+    def has_live_control(self) -> bool:
+        return any(run["role"] == "control" for run in self.runs)
+
+    @property
+    def roles(self) -> tuple[str, ...]:
+        return (*ROLES, "control") if self.has_live_control else ROLES
+
+    @property
+    def _engine_kind(self) -> str:
+        return "paced vLLM" if self.is_paced else "real engines"
 
     def label(self, world: str) -> str:
         return "paced" if self.is_paced and world == "real" else world
@@ -58,8 +72,8 @@ class Summary:
         factor = METRICS[metric][1] if metric in METRICS else 1
         return np.array([factor * run[world][metric] for run in self.runs if run["role"] == role], np.float64)
 
-    def gain(self, world: str, metric: str) -> NDArray[np.float64]:
-        return self.values("policy", world, metric) - self.values("baseline", world, metric)
+    def gain(self, world: str, metric: str, over: str = "baseline") -> NDArray[np.float64]:
+        return self.values("policy", world, metric) - self.values(over, world, metric)
 
     def error(self, role: str, metric: str) -> NDArray[np.float64]:
         return self.values(role, "simulated", metric) - self.values(role, "real", metric)
@@ -87,15 +101,68 @@ class Summary:
         return int(verdicts(self.gain("real", "welfare"), self.runs[0]["reward"]["slo_met"]))
 
     @property
+    def question(self) -> str:
+        baseline = self.name("baseline")
+        return f"Is the node better than {'always on' if baseline == 'always_on' else baseline}?"
+
+    @property
+    def _control_gain(self) -> NDArray[np.float64]:
+        assert self.control
+        return self.gain("real", "welfare", "control") if self.has_live_control else np.array(self.control["gains"])
+
+    @property
+    def control_verdict(self) -> str:
+        """The policy against the control: live if that ran, else simulated."""
+        if not self.control or (self.has_live_control and self.flaws):
+            return "undecided"
+        return VERDICTS[int(verdicts(self._control_gain, self.runs[0]["reward"]["slo_met"]))]
+
+    @property
+    def is_due_to_policy(self) -> bool:
+        return self.verdict == self.control_verdict == "better"
+
+    @property
+    def attribution(self) -> str:
+        if not self.control:
+            return "Unknown: this check has no control."
+        answer = "Yes" if self.is_due_to_policy else "No" if self.control_verdict == "worse" else "Not shown"
+        where = f"episodes on {self._engine_kind}"
+        if not self.has_live_control:
+            answer, where = f"{answer}, in simulation", "simulated episodes. --fine-tune runs a control live"
+        text = (
+            f"{answer}: the welfare of {self.name('policy')} minus that of the control, {self.control['name']}, is "
+            f"{interval_text(self._control_gain)} per episode, over {len(self._control_gain)} {where}."
+        )
+        if self.control_verdict == "better" and not self.is_due_to_policy:
+            return f"{text} But the node was not found better than {self.name('baseline')}."
+        return text
+
+    def control_notes(self) -> Iterator[str]:
+        if self.control:
+            welfare = ", ".join(f"{name} ({value:,.0f})" for name, value in self.control["candidates"].items())
+            yield f"The control has the policy's limits, and the highest simulated welfare of {welfare}."
+        if self.reserve_alone and self.design:
+            yield reserve_alone_note(self.reserve_alone, self.design, self.name("baseline"))
+        if training := self.fine_tuning:
+            yield (
+                f"The policy is {training['start']} after {training['steps']:,} agent-steps on other waves. In --out, "
+                f"{training['folder']} holds it as {NAME}, beside twin.yaml and market.yaml."
+            )
+
+    @property
     def mispredictions(self) -> list[str]:
         """Mean errors beyond their bounds, and a clear result whose opposite was simulated."""
         wrong = [
             f"the {METRICS[metric][0].split()[0]} of {self.name(role)} is off by more than {bound:g} points"
-            for role, (metric, bound) in product(ROLES, MAX_ERRORS.items())
+            for role, (metric, bound) in product(self.roles, MAX_ERRORS.items())
             if abs(self.error(role, metric).mean()) > bound
         ]
         if self._sign * self.gain("simulated", "welfare").mean() < 0.0:
             wrong.append("the other policy wins in the simulator")
+        if self.has_live_control and self.control_verdict != "undecided":
+            real, simulated = (self.gain(world, "welfare", "control").mean() for world in WORLDS)
+            if real * simulated < 0.0:
+                wrong.append("policy and control rank differently in the simulator")
         return wrong
 
     @property
@@ -107,20 +174,20 @@ class Summary:
         if self.mispredictions:
             return f"No: {'; '.join(self.mispredictions)}."
         attainment, cost = MAX_ERRORS.values()
-        return f"Yes: for both policies, mean attainment is within {attainment:g} points, and mean cost within {cost:g}."
+        return f"Yes: for each policy, mean attainment is within {attainment:g} points, and mean cost within {cost:g}."
 
     def prediction_errors(self) -> Iterator[str]:
-        for role in ROLES:
-            attainment, cost = (_cell(self.error(role, metric)) for metric in MAX_ERRORS)
+        for role in self.roles:
+            attainment, cost = (interval_text(self.error(role, metric)) for metric in MAX_ERRORS)
             yield f"{self.name(role)}, simulated minus {self.label('real')}: {attainment} points of attainment, {cost} of cost."
-        yield f"On the same episodes, the simulated gain in welfare is {_cell(self.gain('simulated', 'welfare'))}."
+        yield f"On the same episodes, the simulated gain in welfare is {interval_text(self.gain('simulated', 'welfare'))}."
 
     @property
     def headline(self) -> str:
         gain = self.gain("real", "welfare")
         text = (
             f"{self.verdict.capitalize()}: the welfare of {self.name('policy')} minus that of {self.name('baseline')} is "
-            f"{_cell(gain)} per episode, over {len(gain)} episodes on {'paced vLLM' if self.is_paced else 'real engines'}."
+            f"{interval_text(gain)} per episode, over {len(gain)} episodes on {self._engine_kind}."
         )
         return " ".join([text, *self.flaws])
 
@@ -136,7 +203,7 @@ class Summary:
         yield self._price()
         if self.design:
             yield self.design.target_note
-        for role in ROLES:
+        for role in self.roles:
             requests = sum(run["requests"] for run in self.runs if run["role"] == role)
             failed, starts = (self.values(role, "real", metric).sum() for metric in ("failed", "starts"))
             attainment, cost = (self.values(role, "real", metric).mean() for metric in ("slo_attainment", "gpu_cost"))
@@ -160,10 +227,10 @@ class Summary:
         def total(role: str, key: str) -> Counter[str]:
             return sum((Counter(run.get(key)) for run in self.runs if run["role"] == role), Counter[str]())
 
-        return {role: {kind: total(role, f"{kind}_by") for kind in ("starts", "releases")} for role in ROLES}
+        return {role: {kind: total(role, f"{kind}_by") for kind in ("starts", "releases")} for role in self.roles}
 
     def decision_table(self) -> list[list[str]]:
-        columns = [(f"{self.name(role)}: {kind}", counts) for role in ROLES for kind, counts in self.decisions[role].items()]
+        columns = [(f"{self.name(role)}: {kind}", counts) for role in self.roles for kind, counts in self.decisions[role].items()]
         deciders = {POLICY, LEARNED_RESERVE, FORMULA_RESERVE}.union(*(counts for _, counts in columns))
         rows = [[decider, *(str(counts[decider]) for _, counts in columns)] for decider in sorted(deciders, reverse=True)]
         return [["decided by", *(heading for heading, _ in columns)], *rows]
@@ -193,12 +260,14 @@ class Summary:
     def table(self) -> list[list[str]]:
         """Return the header and the rows of real beside simulated."""
         rows = [["mean per episode", *(heading for heading, _ in METRICS.values())]]
-        for role, world in product(ROLES, WORLDS):
+        for role, world in product(self.roles, WORLDS):
             rows.append(
                 [
                     f"{self.name(role)}, {self.label(world)}",
                     *(f"{self.values(role, world, metric).mean():.1f}" for metric in METRICS),
                 ]
             )
-        rows += [[f"difference, {self.label(world)}", *(_cell(self.gain(world, metric)) for metric in METRICS)] for world in WORLDS]
+        for other, world in product(self.roles[1:], WORLDS):
+            label = "difference" if other == "baseline" else "difference from the control"
+            rows.append([f"{label}, {self.label(world)}", *(interval_text(self.gain(world, metric, other)) for metric in METRICS)])
         return rows

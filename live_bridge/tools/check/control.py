@@ -1,0 +1,46 @@
+"""The control of a check: the best policy that has learned nothing, under the same limits."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from statistics import fmean
+
+from live_bridge.tools.check import sizing
+from live_bridge.tools.check.experiment import Experiment
+from wwwserve.reserve_model import LEARNED
+
+OPEN_CANDIDATES = "constant:4-1-0-1", "constant:4-2-0", "constant:4-1-4", "random"
+"""Two release whenever they may, at a low and at the middle price. The third never releases."""
+FIXED_PRICE_CANDIDATES = "constant:4-1-0", *OPEN_CANDIDATES[1:]
+CHOICE_SAMPLES, CHOICE_EPISODE = 16, sizing.SAMPLE_EPISODE - 1
+"""The control is chosen on episodes that neither size nor judge the check."""
+_RESERVE_KEYS = "env.limits.reserve=", "node.capacity.reserve=", "env.limits.headroom=", "node.capacity.headroom="
+
+
+def _candidates(samples: sizing.Samples) -> Sequence[str]:
+    return OPEN_CANDIDATES if samples["market"]["payment"] else FIXED_PRICE_CANDIDATES
+
+
+async def simulate_control(
+    experiment: Experiment, profiles: Sequence[str], episode_s: float, samples: sizing.Samples, folder: Path
+) -> sizing.Samples:
+    """Choose the control, and play it on the episodes of `samples`."""
+    names = _candidates(samples)
+    trial = await sizing.simulate(
+        experiment, profiles, episode_s, folder, policies=names, count=CHOICE_SAMPLES, episode=CHOICE_EPISODE
+    )
+    welfare = {name: fmean(played["welfare"]) for name, played in zip(names, trial["played"], strict=True)}
+    best = max(names, key=welfare.__getitem__)
+    [played] = (await sizing.simulate(experiment, profiles, episode_s, folder, policies=[best]))["played"]
+    return {"name": best, "candidates": welfare, "welfare": played["welfare"]}
+
+
+async def simulate_reserve_alone(
+    experiment: Experiment, profiles: Sequence[str], episode_s: float, samples: sizing.Samples, folder: Path
+) -> sizing.Samples:
+    """Play a constant under the learned reserve, which needs no trained provider, on the episodes of `samples`."""
+    name = _candidates(samples)[0]
+    settings = [setting for setting in experiment.settings if not setting.startswith(_RESERVE_KEYS)]
+    experiment = replace(experiment, settings=[*settings, f"env.limits.reserve={LEARNED}"])
+    [played] = (await sizing.simulate(experiment, profiles, episode_s, folder, policies=[name]))["played"]
+    return {"name": name, "welfare": played["welfare"]}

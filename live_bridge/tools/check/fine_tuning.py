@@ -1,0 +1,115 @@
+"""Fine-tunes a provider in the simulated twin of a check's engines, by `wwwserve train preset=finetune`."""
+
+import asyncio
+import importlib.util
+import os
+import sys
+import time
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from live_bridge.engine.log_files import last_lines
+from live_bridge.errors import UserError
+from live_bridge.tools.check import demand, sizing
+from live_bridge.tools.check.experiment import Experiment
+from wwwserve.agents.policies.registry import CARD_FILE, read_card
+from wwwserve.conf import ConfigError
+from wwwserve.packages import install_command
+from wwwserve.reserve_model import FALLBACK
+
+NAME = "finetuned"
+PACKAGES = "torch", "stable_baselines3", "sb3_contrib", "onnx", "onnxscript"
+MIN_STEPS, MAX_STEPS, MAX_REQUESTS = 150_000, 500_000, 30_000_000
+"""Agent-steps. The simulator's time grows with the requests, so faster engines get fewer steps."""
+ENGINE_JITTER = 0.1
+"""Covers the error of a calibration."""
+
+
+def check_packages() -> None:
+    for name in PACKAGES:
+        if importlib.util.find_spec(name) is None:
+            raise ConfigError(f"command line: --fine-tune needs the package {name}; {install_command(name)}")
+
+
+async def check_settings(experiment: Experiment, profiles: Sequence[str], folder: Path) -> None:
+    """Let the trainer read its settings. Raises ConfigError."""
+    args = await write_twin(before_training(experiment, 0.0), profiles, folder)
+    log = folder / "train.log"
+    if await _run_trainer([*args, "tracking=none", "--cfg=job"], log):
+        raise ConfigError(f"--fine-tune: {last_lines(log, 3)}")
+
+
+async def _run_trainer(args: Sequence[str], log: Path, wandb_group: str | None = None) -> int:
+    environment = os.environ | ({"WANDB_RUN_GROUP": wandb_group} if wandb_group else {})
+    with log.open("ab") as output:
+        command = sys.executable, "-m", "wwwserve", "train", *args
+        process = await asyncio.create_subprocess_exec(*command, stdout=output, stderr=output, env=environment)
+    try:
+        return await process.wait()
+    finally:
+        if process.returncode is None:
+            process.terminate()
+            await process.wait()
+
+
+async def write_twin(experiment: Experiment, profiles: Sequence[str], folder: Path) -> list[str]:
+    """Write the check's scenario with varied waves, and its market. Return the settings that train on them."""
+    assert experiment.fine_tuning and experiment.workload_s
+    simulation = await sizing.simulate(experiment, profiles, 2 * experiment.workload_s, folder, policies=())
+    env = simulation["env"] | {"name": "twin", "wave": demand.varied_wave(experiment.workload_s), "engine_jitter": ENGINE_JITTER}
+    env |= {"max_requests": None, "max_duels": None}  # sized for the new waves
+    for name, values in (("twin", env), ("market", simulation["market"])):
+        (folder / f"{name}.yaml").write_text(yaml.safe_dump(values, sort_keys=False), encoding="utf-8")
+    requests_per_step = demand.mean_rps(env) * env["decision_interval_s"]
+    steps = min(max(round(MAX_REQUESTS / requests_per_step), MIN_STEPS), MAX_STEPS)
+    settings = {"preset": "finetune", "env": folder / "twin.yaml", "market": folder / "market.yaml", "name": NAME}
+    settings |= {"agents.steps": steps, "agents.checkpoint_every": steps // 5}
+    settings |= {"eval_seeds": 2, "finetune.validation_episodes": 2}  # the check evaluates it
+    settings |= dict(setting.partition("=")[::2] for setting in experiment.fine_tuning.settings)
+    return [f"{key}={value}" for key, value in settings.items()]
+
+
+async def train(experiment: Experiment, profiles: Sequence[str], folder: Path) -> dict[str, Any]:
+    """Train, or continue from the checkpoint in `folder`. Raises UserError."""
+    assert experiment.fine_tuning
+    begun_s = time.monotonic()
+    run, log = folder / "run", folder / "train.log"
+    group = (os.environ.get("WANDB_RUN_GROUP") or f"check-{folder.name}") if experiment.fine_tuning.uses_wandb else None
+    args = [*await write_twin(experiment, profiles, folder), f"output={folder}", f"hydra.run.dir={run}"]
+    args.append("tracking=wandb" if group else "tracking=none")
+    if (run / "checkpoint.pt").exists():
+        args.append(f"resume={run}")
+    if await _run_trainer(args, log, group):
+        raise UserError(f"{log}: the fine-tuning has failed: {last_lines(log, 3)}")
+    agents = _replace_advice(folder / NAME)["config"]["agents"]
+    wandb_ids = [file.stem.removeprefix("run-") for file in sorted(run.glob("wandb/*run-*/run-*.wandb"))]
+    return {
+        "start": agents["warm_start"],
+        "steps": agents["steps"],
+        "wall_s": time.monotonic() - begun_s,
+        "wandb_group": group,
+        "wandb_run": wandb_ids[-1] if wandb_ids else None,
+    }
+
+
+def _replace_advice(policy: Path) -> dict[str, Any]:
+    """The training's own advice rests on two episodes. Return the card."""
+    card = read_card(policy)
+    reason = "live_bridge check trained it for this reserve, and reports whether it pays"
+    card["advice"] = {"policy": "this policy", "reserve": FALLBACK, "reason": reason}
+    del card["served"]
+    (policy / CARD_FILE).write_text(yaml.safe_dump(card, sort_keys=False), encoding="utf-8")
+    return card
+
+
+def before_training(experiment: Experiment, start_s: float) -> Experiment:
+    """Give all lengths of an episode the same requests, so that one training serves them all."""
+    return replace(experiment, workload_s=sizing.lengths_s(experiment, start_s)[0])
+
+
+def after_training(experiment: Experiment, folder: Path, wall_s: float) -> Experiment:
+    return replace(experiment, policies=(str(folder / NAME), experiment.policies[1]), training_s=wall_s)
