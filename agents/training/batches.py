@@ -7,7 +7,8 @@ from wwwserve.agents.training.drawn_markets import DrawnBatch
 from wwwserve.agents.training.settings import DrawnMarkets, FineTuning, Learner
 from wwwserve.envs.config_files import Simulation, scenario
 from wwwserve.envs.mixture import Mixture, TrainingBatch
-from wwwserve.envs.scenario import OwnerLimits, Scenario
+from wwwserve.envs.scenario import Scenario
+from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.quote_function import QuoteFunction
 
@@ -25,8 +26,9 @@ def simulations(first: Scenario, market: MarketConfig, mixture: Sequence[str]) -
 
 
 def for_fine_tuning(given: Simulation, settings: FineTuning) -> Simulation:
-    """Lift the owners' limits, and give credit that does not run out."""
-    env = replace(settings.windows_of(given.env, settings.episode_s), limits=OwnerLimits())
+    """Lift the owners' limits on capacity, but keep a node's admission control. Credit does not run out."""
+    env = settings.windows_of(given.env, settings.episode_s)
+    env = replace(env, limits=replace(env.limits, target_attainment=TARGET_ATTAINMENT)).for_policy("local_only")
     return Simulation(env=env, market=replace(given.market, initial_credit=_AMPLE_CREDIT))
 
 

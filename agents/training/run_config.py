@@ -219,7 +219,11 @@ class RunConfig(Simulation):
                 drawn = "env.providers", "env.workloads", "env.wave", "env.recorded", "env.horizon_s", "env.reward.gpu_cost*"
                 yield (*drawn, "market.initial_credit"), f"{only_scored}; raise drawn_markets.env_share"
         if self.finetune:
-            yield ("env.limits", "market.initial_credit"), "on the weights of a fine-tuning, only on its evaluation"
+            lifted = "target_attainment", "headroom", "min_*", "all_on_s", "max_starts_per_hour", "learn_profile", "reserve"
+            yield (
+                (*map("env.limits.{}".format, lifted), "market.initial_credit"),
+                "on the weights of a fine-tuning, only on its evaluation",
+            )
 
     def _measures(self, metric: str) -> bool:
         if metric in {"gpu_cost", "engine_starts"}:

@@ -14,8 +14,8 @@ drawn_markets:
   synthetic_share: 0.12
   opponents: ["constant:4-1-4-4"]
   opponent_share: 0.6
-  gpu_weight: 1.2       # these two are the only hand-set weights of the reward
-  start_weight: 2
+  gpu_weight: 1.6       # these two are the only hand-set weights of the reward
+  start_weight: 1
 agents:
   warm_start: ppo_provider
   hidden: []
