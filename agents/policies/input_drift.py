@@ -90,7 +90,8 @@ def _in_unit(feature: Feature, entry: float) -> str:
 
 def drift_warning(policy: str, outliers: Mapping[str, str]) -> str:
     more = f" and {len(outliers) - _MAX_NAMED} more" if len(outliers) > _MAX_NAMED else ""
+    objectives = "check slo_s of each tier, or " if outliers.keys() & {"slo", *_by_tier("room")} else ""
     return (
         f"the inputs of {policy} stay far outside those of its training: {', '.join([*outliers.values()][:_MAX_NAMED])}{more}; "
-        "adapt a policy to this market with `wwwserve train preset=finetune env=MARKET.yaml`"
+        f"{objectives}adapt a policy to this market with `wwwserve train preset=finetune env=MARKET.yaml`"
     )

@@ -11,9 +11,12 @@ from live_bridge.engine.reserve import HISTORY_FILE, LearnedReserve
 from live_bridge.observability.capacity import capacity_report
 from live_bridge.observability.metrics import GaugeValues, NodeMetrics
 from live_bridge.scheduler import events as on
+from tests.live_bridge.engine.machines import Machine, virtual_node
+from tests.live_bridge.engine.virtual_clock import in_virtual_time
 from tests.live_bridge.scheduler.test_reserve import Node
 from tests.live_bridge.schedulers import STAKE
 from wwwserve.conf import ConfigError
+from wwwserve.envs.scenario import OwnerLimits
 from wwwserve.market.market_config import MICRO
 from wwwserve.reserve_model import ReserveModel, linear_rule
 
@@ -87,6 +90,15 @@ def test_metrics_show_demand_and_required_and_running_capacity(tmp_path):
 def test_the_default_is_learned_unless_the_owner_has_set_headroom(capacity, is_learned):
     settings = node_settings(None, {"market": "open"} | {f"capacity.{key}": value for key, value in capacity.items()})
     assert (settings.capacity.load_reserve() is not None) == is_learned
+
+
+@in_virtual_time
+async def test_the_fallback_has_the_simulators_headroom_and_its_own_name(tmp_path):
+    limits = {"target_attainment": 0.99, "reserve": "fallback"}
+    async with virtual_node(tmp_path, Machine("a"), miss_cost=0.01, **limits) as node:
+        [engine] = node.runner.scheduler.engines
+        assert (engine.node.headroom, engine.reserve_rule) == (OwnerLimits(**limits).reserve_headroom, "fallback")
+        assert not any("headroom" in event for event in node.events)
 
 
 def test_a_misspelt_reserve_is_refused_with_the_settings():
