@@ -11,6 +11,8 @@ from wwwserve.market.observation import AT, CAPACITY_TABLE, FLEET_TABLE, NAMES_B
 
 MARGIN = 0.1
 """Distance from its range beyond which an entry is far outside. Entries lie in [0, 1]."""
+LOAD_MARGIN = 0.25
+"""The same for entries that follow the load: a market's peaks often exceed those of its training days."""
 _WINDOW_S = 300.0
 _WARN_SHARE, _CLEAR_SHARE = 0.8, 0.2
 """Of a moving average over _WINDOW_S, so a warning begins and ends after about 8 minutes."""
@@ -25,7 +27,7 @@ def _by_tier(*kinds: str) -> set[str]:
 
 
 _OF_CREDIT = {"credit", "runway", "stake_share", "stake_of_wealth", "unbonding_of_wealth", "duel_record"}
-_OF_LIMITS = {"own_demand_risk", "sellers", "releasable", "started_lately", "fleet_margin"}
+_OF_LIMITS = {"own_demand_risk", "sellers", "releasable", "started_lately", "fleet_margin", "oldest"}  # admission defers requests
 _OF_CLOCKS = {"since_switch", "decision_gap", "news_age", "fleet_age"}
 _OF_CHOICES = {"committed", "powered", "starting", "commit_now", "markup", "peers_accept", *_by_tier("hosts", "keeps", "free")}
 _IGNORED = _OF_CREDIT | _OF_LIMITS | _OF_CLOCKS | _OF_CHOICES
@@ -50,6 +52,7 @@ class InputDrift:
         self._columns = [observed.index(name) for name in self.names]
         self._low = np.array([self._ranges[name][0] if name in _TWO_SIDED else 0.0 for name in self.names])
         self._high = np.array([self._ranges[name][1] for name in self.names])
+        self._margin = np.array([MARGIN if name in _TWO_SIDED else LOAD_MARGIN for name in self.names])
         self._needs_users = np.array([name in _OF_OWN_USERS for name in self.names], bool)
         self._share = np.zeros((rows, len(self.names)))
         self.is_outside = np.zeros(self._share.shape, bool)
@@ -62,7 +65,7 @@ class InputDrift:
         has_users = observations[:, [AT.load_slow]] > _IDLE_LOAD
         has_demand = has_users | (observations[:, [AT.market_load]] > _IDLE_LOAD)
         counts = (observations[:, [AT.online]] > 0.0) & np.where(self._needs_users, has_users, has_demand)
-        is_far = counts & (self._distance(values) > MARGIN)
+        is_far = counts & (self._distance(values) > self._margin)
         self._share += (is_far - self._share) * -math.expm1(-min(span_s, _MAX_STEP_S) / _WINDOW_S)
         self.is_outside = self._share > np.where(self.is_outside, _CLEAR_SHARE, _WARN_SHARE)
         np.copyto(self.values, values, where=is_far)

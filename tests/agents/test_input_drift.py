@@ -55,13 +55,14 @@ def test_a_warning_needs_a_lasting_difference_and_ends_after_it():
     assert after(drift, 300, prompt=0.9) == {"prompt": "prompt 9,000 tokens (trained on 670 to 1,500)"}
     assert after(drift, 60)
     assert not after(drift, 600)
+    assert after(drift, 600, load_slow=0.9).keys() == {"load_slow"}
 
 
 @pytest.mark.parametrize(
     "entries",
     [
-        {"prompt": 0.65},
-        {"credit": 1.0, "runway": 1.0, "sellers": 1.0, "since_switch": 1.0},
+        {"prompt": 0.65, "load_slow": 0.8},
+        {"credit": 1.0, "runway": 1.0, "sellers": 1.0, "oldest": 1.0, "since_switch": 1.0},
         {"market_load": 0.01, "kv_usage": 0.0},
         {"market_load": 0.0, "load_slow": 0.0, "mix_flex": 0.0},
         {"load_slow": 0.0, "prompt": 0.1},
