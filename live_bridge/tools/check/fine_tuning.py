@@ -27,6 +27,8 @@ MIN_STEPS, MAX_STEPS, MAX_REQUESTS = 150_000, 500_000, 30_000_000
 """Agent-steps. The simulator's time grows with the requests, so faster engines get fewer steps."""
 ENGINE_JITTER = 0.1
 """Covers the error of a calibration."""
+LEARNER = {"peer_weight": 0.7, "balance": "false", "gamma": 0.95, "gae_lambda": 0.8, "networks": 32, "minibatch": 1024}
+"""A check measures the welfare of all providers, so they learn to cooperate. Small batches suit its short training."""
 
 
 def check_packages() -> None:
@@ -62,11 +64,13 @@ async def write_twin(experiment: Experiment, profiles: Sequence[str], folder: Pa
     simulation = await sizing.simulate(experiment, profiles, 2 * experiment.workload_s, folder, policies=())
     env = simulation["env"] | {"name": "twin", "wave": demand.varied_wave(experiment.workload_s), "engine_jitter": ENGINE_JITTER}
     env |= {"max_requests": None, "max_duels": None}  # sized for the new waves
+    env["reward"]["latency"] = 0.0  # the welfare has no such term
     for name, values in (("twin", env), ("market", simulation["market"])):
         (folder / f"{name}.yaml").write_text(yaml.safe_dump(values, sort_keys=False), encoding="utf-8")
     requests_per_step = demand.mean_rps(env) * env["decision_interval_s"]
     steps = min(max(round(MAX_REQUESTS / requests_per_step), MIN_STEPS), MAX_STEPS)
     settings = {"preset": "finetune", "env": folder / "twin.yaml", "market": folder / "market.yaml", "name": NAME}
+    settings |= {f"agents.{key}": value for key, value in LEARNER.items()}
     settings |= {"agents.steps": steps, "agents.checkpoint_every": steps // 5}
     settings |= {"eval_seeds": 2, "finetune.validation_episodes": 2}  # the check evaluates it
     settings |= dict(setting.partition("=")[::2] for setting in experiment.fine_tuning.settings)

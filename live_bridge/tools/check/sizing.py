@@ -21,7 +21,7 @@ LENGTHS_S = (300, 600, 1200, 2400, 4800)
 EPISODES = range(3, 31)
 """The candidates. Two episodes would leave no room for noise that the simulator lacks."""
 FINE_TUNED_LENGTHS_S = (600, 900, 1200)
-"""Within the periods of one training."""
+"""Near the periods of one training."""
 MIN_START_TIMES = 4
 """In an episode. A shorter one would end before a released engine is back, and hide the cost of the release."""
 SAMPLES = 64

@@ -1,4 +1,4 @@
-"""The findings of a check: is the node better, is that due to its policy, and did the simulator predict it?"""
+"""The findings of a check: whether the node is better, what its policy adds, and whether the simulator predicted the runs."""
 
 from collections import Counter
 from collections.abc import Iterator

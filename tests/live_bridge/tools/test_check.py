@@ -32,8 +32,10 @@ from tests.live_bridge.tools.test_real_engines import fake_server
 QUICK = ["--episodes=2", "--episode-s=1", "--retries=0", "env.decision_interval_s=1", "market.gossip_s=0.5"]
 
 
-async def known_gains(experiment, profiles, episode_s, folder):
-    """Stands in for `sizing.simulate`: three episodes of 600 s decide, and so do ten of 300 s."""
+async def known_gains(experiment, profiles, episode_s, folder, policies=None, **_):
+    """Stands in for `sizing.simulate`: three episodes of 600 s decide, and so do ten of 300 s. Random play is the best control."""
+    if policies:
+        return {"played": [{"welfare": [float(name == "random")] * 64} for name in policies]}
     return samples(mean=1.5 if episode_s <= 300 else 100.0)
 
 

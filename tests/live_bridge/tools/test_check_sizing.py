@@ -21,7 +21,8 @@ POLICIES = "ppo_provider_v2", "always_on"
 def samples(mean):
     """Gains with a standard deviation of 1."""
     baseline = dict.fromkeys(("welfare", "slo_attainment", "dollars"), (0.0,) * len(NORMAL))
-    return {"slo_met": 0.0, "played": [baseline | {"welfare": (mean + NORMAL).tolist()}, baseline]}
+    played = [baseline | {"welfare": (mean + NORMAL).tolist()}, baseline]
+    return {"slo_met": 0.0, "target": 0.99, "market": {"payment": "asks"}, "played": played}
 
 
 async def plan(means, **options):
