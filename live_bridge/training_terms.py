@@ -4,7 +4,7 @@ from collections.abc import Container, Mapping
 from dataclasses import MISSING, asdict, fields
 from typing import Any, NamedTuple, Self
 
-from wwwserve.agents.policies.registry import folder_of, read_card
+from wwwserve.agents.policies.registry import THIS_POLICY, folder_of, read_card
 from wwwserve.conf import load, names, validate
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.observation import FLEET_VERSION
@@ -97,7 +97,7 @@ class Advice(NamedTuple):
 def advice_in(card: Mapping[str, Any]) -> Advice | None:
     match card:
         case {"advice": {"policy": str() as policy, "reserve": reserve}} if reserve in NAMED_RESERVES:
-            return Advice(reserve, None if policy == "this policy" else policy)
+            return Advice(reserve, None if policy == THIS_POLICY else policy)
     return None
 
 

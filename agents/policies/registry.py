@@ -65,6 +65,8 @@ _BUILT_IN = KINDS | ELASTIC_KINDS | FLEET_KINDS | OPEN_KINDS
 _BUILT_IN |= dict.fromkeys((*STRANGER_NAMES, HINDSIGHT), OPEN_KINDS["pricing_rule"])
 OPEN_POLICY, PROVIDER_POLICY = "ppo_provider_v3", "ppo_selfish"
 """The default policy of a provider under a target in the open market, and of one that sets no prices."""
+THIS_POLICY = "this policy"
+"""How the advice on a card names the card's own policy."""
 TARGET_POLICY = "ppo_fleet_v2"
 """The default of a node that can release an engine."""
 TARGET = re.compile(r"(target_rule|tuned_autoscaler|merit_order|pricing_rule|hpa|knative|idle_timeout)(?::(?=.*[1-9])(\d*\.?\d+))?")

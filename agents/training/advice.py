@@ -18,6 +18,7 @@ from wwwserve.agents.evaluation.served import (
     standard_error,
     target_of,
 )
+from wwwserve.agents.policies.registry import THIS_POLICY
 from wwwserve.agents.progress import progress_bar
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import FineTuning
@@ -26,7 +27,6 @@ from wwwserve.envs.config_files import Simulation
 from wwwserve.reserve_model import FALLBACK, LEARNED
 
 VALIDATION_SEED = 3_500_000
-THIS_POLICY = "this policy"
 _MIN_STANDARD_ERRORS = 2.0
 _SLOW_TOLERANCE = 0.01
 """Attainment that a candidate may lose to the shipped provider on slower engines, below the target."""

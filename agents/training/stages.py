@@ -3,7 +3,7 @@
 import os
 import shlex
 from dataclasses import asdict, replace
-from itertools import islice
+from itertools import islice, product
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -15,8 +15,8 @@ from wwwserve.agents.evaluation.evaluate import write
 from wwwserve.agents.evaluation.results import ResultsTable, show
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.policy import LoadedPolicy, load, load_trained
-from wwwserve.agents.policies.registry import folder_of, member_folder, policy_files
-from wwwserve.agents.training.advice import THIS_POLICY, report_served
+from wwwserve.agents.policies.registry import THIS_POLICY, folder_of, member_folder, policy_files
+from wwwserve.agents.training.advice import report_served
 from wwwserve.agents.training.baselines import evaluating_baselines
 from wwwserve.agents.training.result import Result
 from wwwserve.agents.training.run_config import RunConfig
@@ -26,6 +26,7 @@ from wwwserve.conf import names
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.envs import config_files
 from wwwserve.envs.count_plot import plot_demand
+from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
 from wwwserve.reserve_model import LEARNED
 
@@ -129,13 +130,18 @@ def _next_commands(run: RunConfig, policy: Path, folder: Path) -> str:
 
 
 def _advised_commands(run: RunConfig, policy: Path, folder: Path, advice: dict[str, Any]) -> str:
-    """The rate and the target are those of the scenario. A target that is set would keep a node's only engine running."""
+    """Rate, objectives and target are those of the scenario. A target that is set would keep a node's only engine running."""
     served = _as_argument(policy) if advice["policy"] == THIS_POLICY else advice["policy"]
     reward, target = run.env.reward, advice["target_attainment"]
     rate = run.market.miss_price * reward.gpu_cost / max(reward.slo_met + reward.slo_missed, 1e-9)
     settings = f"market={_market_argument(run, folder)} capacity.reserve={advice['reserve']} ledger.credits_per_unit={rate:g}"
     if target != TARGET_ATTAINMENT:
         settings += f" capacity.target_attainment={target:g} capacity.min_running={run.env.limits.min_running}"
+    used = [run.env.workloads[name] for group in run.env.providers for name in group.workloads]
+    for key, tier in product(("slo_s", "ttft_s", "tpot_s"), TIER_NAMES):
+        if limits := [getattr(kind, key) for kind in used if kind.service_tier == tier and getattr(kind, key)]:
+            settings += f" {key}.{tier}={min(limits):g}"
+    settings += f" service_tier={used[0].service_tier}"
     data_dir = _as_argument(folder / "node")
     return f"serve it: live_bridge serve --policy {served} --data-dir {data_dir} --engine fake engine.release=sleep {settings}"
 

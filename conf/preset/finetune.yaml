@@ -15,5 +15,5 @@ agents:
   warm_start: ppo_provider
   hidden: []               # as in warm_start
   reward_scale: 0.04       # here, rewards count in the cost of running an average GPU for one decision
-  steps: 1_000_000
+  steps: 750_000
   learning_rate: 0.003

@@ -1,4 +1,4 @@
-# The markets of preset=provider_v4: those of reserve.yaml, and some with tight deadlines beside long batch answers
+# The markets of preset=provider_v4: those of reserve.yaml, and some with chats or tight deadlines beside long batch answers
 defaults: [reserve]
 name: providers
 workloads:
@@ -35,4 +35,6 @@ providers:
     start_s: [25, 300]
     demand: {unit: share_of_capacity, schedule: [[2400, 1, 1.8]]}
   - *tiers
-  - *tiers
+  - &chat_and_batch {<<: *summary, count: 10, workloads: [batch, streamed_chat], demand: {unit: share_of_goodput, schedule: [[2400, 0.9, 1.5]]}}
+  - {<<: *chat_and_batch, workloads: [reasoning, urgent_chat]}
+  - {<<: *chat_and_batch, workloads: [batch, urgent_chat]}
