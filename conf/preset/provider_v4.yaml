@@ -14,8 +14,7 @@ drawn_markets:
   synthetic_share: 0.12
   opponents: ["constant:4-1-4-4"]
   opponent_share: 0.6
-  gpu_weight: 1.6       # these two are the only hand-set weights of the reward
-  start_weight: 1
+  gpu_weight: 1.5       # this and peer_weight are the only hand-set weights of the reward
 agents:
   warm_start: ppo_provider
   hidden: []
@@ -29,4 +28,5 @@ agents:
   gae_lambda: 0.9
   ent_coef: 0.008
   reward_scale: 0.03
-  balance: true
+  peer_weight: 0.5      # payments to its own kind partly cancel, and those to opponents do not
+  balance: false
