@@ -78,9 +78,9 @@ def test_defaults_of_record_and_benchmark() -> None:
         (RELEASES | {"capacity.miss_worth_s": 10}, [], "quotes", "ppo_fleet"),
         (RELEASES | {"capacity.miss_cost": 1}, [], "quotes", "ppo_selfish"),
         (RELEASES | {"market": "wwwserve"}, [], "wwwserve", "ppo_fleet_v2"),
-        (RELEASES | {"market": "open"}, [], "open", "ppo_provider_v3"),
+        (RELEASES | {"market": "open"}, [], "open", "ppo_provider_v4"),
         ({"market": "elastic"}, [], "elastic", "ppo_general"),
-        (FOUNDER, [], "open", "ppo_provider_v3"),
+        (FOUNDER, [], "open", "ppo_provider_v4"),
         (FOUNDER | {"policy": "paper"}, [], "open", "paper"),
         (FOUNDER | {"policy": "ppo_selfish"}, [], "elastic", "ppo_selfish"),
         (FOUNDER | {"policy": "ppo_elastic"}, [], "quotes", "ppo_elastic"),
@@ -117,13 +117,13 @@ def terms_of(monkeypatch: pytest.MonkeyPatch):
 @pytest.mark.parametrize(
     ("line", "market", "policy"),
     [
-        ("", "open", "ppo_provider_v3"),
+        ("", "open", "ppo_provider_v4"),
         ("--scenario tiny", "quotes", "ppo_general"),
         ("--engine vllm --launch-model m", "quotes", "ppo_general"),
-        ("--scenario tiny market=open", "open", "ppo_provider_v3"),
+        ("--scenario tiny market=open", "open", "ppo_provider_v4"),
         ("market=elastic", "elastic", "ppo_selfish"),
         ("market.price_flex=0.5", "elastic", "ppo_selfish"),
-        ("market.duel_rate=0", "open", "ppo_provider_v3"),
+        ("market.duel_rate=0", "open", "ppo_provider_v4"),
         ("market=pool", "pool", "ppo_general"),
         ("--policy ppo_selfish", "elastic", "ppo_selfish"),
         ("--policy ppo_wwwserve", "quotes", "ppo_wwwserve"),
@@ -147,5 +147,5 @@ def test_defaults_of_compare_and_check(terms_of) -> None:
     args = parse(compare_simulator, "")
     assert args.policies == "paper,local_only,ppo_general"
     assert terms_of(cluster_config.read(args, args.policies.split(","))) == terms("quotes")
-    assert parse(check, "--model m").policy == "ppo_provider_v3"
+    assert parse(check, "--model m").policy == "ppo_provider_v4"
     assert terms_of(read_cluster([], ["ppo_provider"])) == terms("open")

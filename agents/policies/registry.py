@@ -63,7 +63,7 @@ STRANGER_NAMES = ("undercutter", "cartel", "retaliator", "free_rider")
 HINDSIGHT = "hindsight"
 _BUILT_IN = KINDS | ELASTIC_KINDS | FLEET_KINDS | OPEN_KINDS
 _BUILT_IN |= dict.fromkeys((*STRANGER_NAMES, HINDSIGHT), OPEN_KINDS["pricing_rule"])
-OPEN_POLICY, PROVIDER_POLICY = "ppo_provider_v3", "ppo_selfish"
+OPEN_POLICY, PROVIDER_POLICY = "ppo_provider_v4", "ppo_selfish"
 """The default policy of a provider under a target in the open market, and of one that sets no prices."""
 THIS_POLICY = "this policy"
 """How the advice on a card names the card's own policy."""

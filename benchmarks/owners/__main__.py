@@ -19,7 +19,7 @@ GOUGER = "constant:4-1-4-4"
 POLICIES = {
     report.SHIPPED: report.SHIPPED,
     **{folder.name: str(folder) for folder in sorted(Path(__file__).parent.glob("trained/*"))},
-    "ppo_provider_v2": "ppo_provider_v2",
+    **{name: name for name in ("ppo_provider_v3", "ppo_provider_v2", "ppo_provider")},
     **{name: f"benchmarks.owners.rules:{name}" for name in ("MakeOrBuy", "MarkupThreshold")},
 }
 _NEIGHBOURS = (pattern.format(level) for pattern in ("{}-1-4-4", "4-{}-4-4", "4-1-{}-4", "4-1-4-{}") for level in range(LEVELS))

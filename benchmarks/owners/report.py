@@ -8,7 +8,7 @@ import numpy as np
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.statistics import cell, estimate, mean
 
-SHIPPED = "ppo_provider_v3"
+SHIPPED = "ppo_provider_v4"
 TOLERATED_LOSS = 0.05
 """Share of the cost of an owner's GPU."""
 

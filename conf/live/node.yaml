@@ -7,7 +7,7 @@ advertise: null                               # URL at which peers reach this no
 join: []                                      # an invite token, or URLs of nodes of the network to join, of which one must answer; empty = create a network
 network: wwwserve                             # name of the network; messages of other networks are rejected
 market: quotes                                # rules of the market: a name in conf/market, or a YAML file; open for a new invite-only network; a data_dir of release 0.2.0 keeps wwwserve
-policy: ppo_general                           # name or folder of a policy, or module:quote; ppo_fleet_v2 if an engine can be released (ppo_fleet with capacity.miss_worth_s, ppo_selfish with capacity.miss_cost); ppo_provider_v3 in market=open (ppo_provider_v2 without a target); ppo_wwwserve in a market without quotes
+policy: ppo_general                           # name or folder of a policy, or module:quote; ppo_fleet_v2 if an engine can be released (ppo_fleet with capacity.miss_worth_s, ppo_selfish with capacity.miss_cost); ppo_provider_v4 in market=open (ppo_provider_v2 without a target); ppo_wwwserve in a market without quotes
 slo_s:                                        # latency targets by service tier
   priority: 35                                # s from arrival to the last token; null = this tier is not offered
   default: null                               # s, likewise

@@ -156,7 +156,7 @@ def test_other_nodes_keep_their_target(change):
 def test_any_node_of_the_open_market_sets_prices(change, target, min_attainment):
     settings = node_settings(None, {"market": "open"} | change)
     assert (settings.policy, settings.capacity.target, settings.capacity.min_attainment) == (
-        "ppo_provider_v3" if target else "ppo_provider_v2",
+        "ppo_provider_v4" if target else "ppo_provider_v2",
         target,
         min_attainment,
     )

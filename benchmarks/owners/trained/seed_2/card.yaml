@@ -1,163 +1,163 @@
 format: 1
-name: ppo_provider_v3
-reproduce: wwwserve train preset=provider_v3 seed=2 tracking=none output=runs/seed_2
-commit: fdc40c1dba5422f0d04975110f0bf1dc86ef9d13
+name: ppo_provider_v4
+reproduce: wwwserve train preset=provider_v4 seed=2 tracking=none output=runs/seed_2
+commit: 57e60a5631c5ec5a029a60cd1a54c241c2a2169b
 dirty: false
-policy_sha256: b741505ab0ea726693e613b5def99c5cd5122141ecf968e6618c644dc766944e
-training: {agent_steps: 6064128, wall_s: 408.0}
+policy_sha256: b3cf97f84777702a7a33beea51e0e64599beee79c24dd56e36432bcfed36f9ec
+training: {agent_steps: 3032064, wall_s: 207.8}
 wandb: null
 seeds:
   train: 2
   evaluation: [4000000, 8]
 scores:
-  markets:
+  waves:
     slo_attainment:
-      ppo_provider_v3: [0.963352, 0.867783, 0.990099]
-      pricing_rule: [0.972339, 0.861775, 0.983525]
-      tuned_autoscaler: [0.963669, 0.877268, 0.988673]
-      merit_order: [0.958907, 0.845601, 0.982065]
-      hpa: [0.868893, 0.743787, 0.919832]
-      knative: [0.856789, 0.732471, 0.916357]
-      idle_timeout: [0.927602, 0.797613, 0.973425]
-      always_on: [0.978869, 0.861058, 0.993489]
-      least_requests: [0.887629, 0.773183, 0.953134]
-      constant:4-1-4: [0.980291, 0.886985, 0.99234]
-      paper: [0.828451, 0.71193, 0.894891]
-      random: [0.819388, 0.69745, 0.894245]
+      ppo_provider_v4: [0.945504, 0.842447, 0.963898]
+      pricing_rule: [0.970021, 0.882952, 0.982184]
+      tuned_autoscaler: [0.964261, 0.868141, 0.983622]
+      merit_order: [0.966091, 0.880818, 0.979626]
+      hpa: [0.867495, 0.757884, 0.909881]
+      knative: [0.859214, 0.747346, 0.915575]
+      idle_timeout: [0.934283, 0.816724, 0.953621]
+      always_on: [0.982977, 0.90114, 0.991349]
+      least_requests: [0.886117, 0.778935, 0.939652]
+      constant:4-1-4: [0.984332, 0.900764, 0.991631]
+      paper: [0.825503, 0.730027, 0.886895]
+      random: [0.800218, 0.702388, 0.871507]
     latency_s_mean:
-      ppo_provider_v3: [73.26, 54.3992, 90.5128]
-      pricing_rule: [69.2338, 52.3011, 94.0753]
-      tuned_autoscaler: [73.6226, 49.0739, 85.9896]
-      merit_order: [71.7834, 51.2089, 100.76]
-      hpa: [58.0612, 44.9582, 72.4897]
-      knative: [59.7983, 46.3445, 73.3781]
-      idle_timeout: [61.2732, 46.3861, 71.9151]
-      always_on: [67.1605, 47.8388, 94.627]
-      least_requests: [57.3928, 41.8749, 71.1097]
-      constant:4-1-4: [67.2391, 47.8199, 79.815]
-      paper: [75.3016, 52.5466, 82.7986]
-      random: [82.2671, 57.2082, 99.3587]
+      ppo_provider_v4: [77.9759, 66.6814, 105.111]
+      pricing_rule: [75.2028, 61.2522, 101.481]
+      tuned_autoscaler: [74.3109, 58.3746, 100.525]
+      merit_order: [80.7702, 58.8608, 105.801]
+      hpa: [56.0143, 46.4508, 73.784]
+      knative: [56.7972, 47.2068, 74.0797]
+      idle_timeout: [57.4141, 48.3414, 75.6145]
+      always_on: [67.2318, 53.4173, 97.6101]
+      least_requests: [54.6782, 45.1079, 72.9149]
+      constant:4-1-4: [66.9842, 53.0819, 90.7365]
+      paper: [77.5015, 55.7243, 96.4449]
+      random: [89.7364, 65.2037, 118.519]
     latency_s_p50:
-      ppo_provider_v3: [29.5311, 26.7667, 44.0115]
-      pricing_rule: [29.6881, 26.2461, 45.9667]
-      tuned_autoscaler: [29.091, 26.8791, 42.4043]
-      merit_order: [28.9083, 27.0475, 45.9778]
-      hpa: [33.6993, 31.5094, 43.0147]
-      knative: [34.604, 32.181, 43.8317]
-      idle_timeout: [32.1894, 29.3878, 43.97]
-      always_on: [27.1172, 25.2857, 43.2195]
-      least_requests: [32.228, 29.4782, 42.2625]
-      constant:4-1-4: [26.3, 25.2654, 39.5317]
-      paper: [36.8127, 32.5909, 47.1552]
-      random: [38.66, 34.7252, 50.6702]
+      ppo_provider_v4: [34.3216, 29.8917, 56.4159]
+      pricing_rule: [30.3045, 27.3125, 51.3419]
+      tuned_autoscaler: [29.6332, 28.5065, 52.0707]
+      merit_order: [29.8086, 26.3603, 52.2297]
+      hpa: [33.9585, 31.3269, 47.4549]
+      knative: [34.6314, 31.5979, 47.9197]
+      idle_timeout: [32.0845, 29.6403, 48.621]
+      always_on: [27.1961, 25.0622, 46.7353]
+      least_requests: [32.7756, 28.7196, 46.7556]
+      constant:4-1-4: [26.8902, 25.1099, 47.0364]
+      paper: [37.4426, 33.0208, 51.283]
+      random: [41.3604, 35.8984, 63.2812]
     latency_s_p95:
-      ppo_provider_v3: [159.279, 125.859, 202.93]
-      pricing_rule: [157.653, 120.745, 230.961]
-      tuned_autoscaler: [173.15, 112.28, 209.497]
-      merit_order: [155.46, 112.207, 425.839]
-      hpa: [82.8058, 74.5926, 126.756]
-      knative: [83.6218, 76.0301, 132.311]
-      idle_timeout: [87.1171, 78.0954, 129.361]
-      always_on: [143.674, 99.1267, 232.263]
-      least_requests: [80.3187, 70.7041, 125.422]
-      constant:4-1-4: [138.591, 96.8557, 187.697]
-      paper: [119.299, 94.2201, 143.722]
-      random: [150.663, 114.944, 190.351]
+      ppo_provider_v4: [167.235, 147.85, 213.765]
+      pricing_rule: [181.837, 147.833, 237.097]
+      tuned_autoscaler: [162.618, 134.347, 195.824]
+      merit_order: [180.051, 135.348, 243.876]
+      hpa: [81.5319, 74.555, 125.152]
+      knative: [82.1698, 75.3765, 125.205]
+      idle_timeout: [87.6332, 80.2265, 132.349]
+      always_on: [139.259, 116.471, 200.57]
+      least_requests: [79.9632, 71.1279, 125.319]
+      constant:4-1-4: [129.016, 108.279, 172.87]
+      paper: [116.052, 97.6857, 150.611]
+      random: [180.397, 135.115, 229.421]
     ttft_s_mean:
-      ppo_provider_v3: [21.3314, 8.74989, 38.939]
-      pricing_rule: [19.7884, 9.43286, 42.4056]
-      tuned_autoscaler: [19.5232, 9.52477, 30.5849]
-      merit_order: [23.3636, 9.95008, 46.793]
-      hpa: [17.3122, 8.67609, 26.5252]
-      knative: [18.6838, 9.16149, 28.7861]
-      idle_timeout: [18.0151, 8.68587, 26.3474]
-      always_on: [19.3239, 8.392, 45.0363]
-      least_requests: [17.2155, 7.57365, 26.6782]
-      constant:4-1-4: [18.5804, 9.76331, 27.5734]
-      paper: [21.0115, 7.94557, 39.3516]
-      random: [27.3476, 12.9, 47.5809]
+      ppo_provider_v4: [23.4578, 13.1252, 42.5796]
+      pricing_rule: [21.5823, 10.4807, 40.3976]
+      tuned_autoscaler: [26.2646, 13.8428, 37.8078]
+      merit_order: [26.2149, 13.6729, 39.46]
+      hpa: [16.0845, 9.11605, 24.5097]
+      knative: [16.7363, 8.52294, 24.9479]
+      idle_timeout: [15.7198, 9.13352, 24.7104]
+      always_on: [20.8223, 9.49016, 43.7455]
+      least_requests: [16.2118, 8.05716, 24.8061]
+      constant:4-1-4: [22.6129, 12.7624, 36.8663]
+      paper: [30.9089, 11.6515, 46.5512]
+      random: [33.3125, 16.1379, 53.7083]
     goodput_rps:
-      ppo_provider_v3: [2.00935, 1.09332, 3.66767]
-      pricing_rule: [2.00445, 1.07096, 3.67013]
-      tuned_autoscaler: [2.00865, 1.10626, 3.68778]
-      merit_order: [2.00313, 1.05017, 3.6823]
-      hpa: [1.87236, 1.00518, 3.18749]
-      knative: [1.85547, 1.00529, 3.08376]
-      idle_timeout: [1.99001, 1.063, 3.51283]
-      always_on: [2.0171, 1.08029, 3.69619]
-      least_requests: [1.93634, 1.06139, 3.25804]
-      constant:4-1-4: [2.0228, 1.10217, 3.70713]
-      paper: [1.78973, 1.0664, 3.04402]
-      random: [1.77673, 1.01436, 3.03387]
+      ppo_provider_v4: [2.53316, 2.19567, 3.99111]
+      pricing_rule: [2.64392, 2.25304, 4.08914]
+      tuned_autoscaler: [2.61513, 2.23883, 4.10085]
+      merit_order: [2.65303, 2.266, 3.98184]
+      hpa: [2.39533, 2.06501, 3.5093]
+      knative: [2.38352, 2.08153, 3.41887]
+      idle_timeout: [2.48458, 2.14108, 3.87736]
+      always_on: [2.68429, 2.29074, 4.11555]
+      least_requests: [2.41941, 2.13097, 3.61509]
+      constant:4-1-4: [2.67959, 2.29947, 4.11379]
+      paper: [2.30383, 2.02191, 3.35514]
+      random: [2.26078, 1.99405, 3.24109]
     delegated_share:
-      ppo_provider_v3: [0.613662, 0.43399, 0.704321]
-      pricing_rule: [0.598258, 0.385312, 0.683835]
-      tuned_autoscaler: [0.671557, 0.434673, 0.758483]
-      merit_order: [0.56462, 0.306924, 0.670714]
-      hpa: [0.780145, 0.582999, 0.850088]
-      knative: [0.792205, 0.587342, 0.848526]
-      idle_timeout: [0.778505, 0.5813, 0.853601]
-      always_on: [0.522714, 0.298641, 0.584777]
-      least_requests: [0.783684, 0.582114, 0.852572]
-      constant:4-1-4: [0.419994, 0.296036, 0.521192]
-      paper: [0.00751406, 0.000191168, 0.018209]
-      random: [0.452188, 0.31485, 0.534738]
+      ppo_provider_v4: [0.715738, 0.594182, 0.751472]
+      pricing_rule: [0.625508, 0.49017, 0.687875]
+      tuned_autoscaler: [0.719281, 0.566586, 0.766221]
+      merit_order: [0.596412, 0.459052, 0.665234]
+      hpa: [0.820281, 0.749027, 0.863966]
+      knative: [0.815215, 0.74931, 0.863584]
+      idle_timeout: [0.812018, 0.74178, 0.860423]
+      always_on: [0.51054, 0.423234, 0.564135]
+      least_requests: [0.815657, 0.740024, 0.865676]
+      constant:4-1-4: [0.443397, 0.389587, 0.504941]
+      paper: [0.00876092, 0.00197631, 0.0525946]
+      random: [0.481877, 0.422747, 0.555797]
     unfinished_share:
-      ppo_provider_v3: [0.0, 0.0, 2.04935e-05]
-      pricing_rule: [0.0, 0.0, 0.000720492]
-      tuned_autoscaler: [0.0, 0.0, 0.0]
-      merit_order: [0.0, 0.0, 0.00029217]
-      hpa: [4.24304e-05, 0.0, 0.000226264]
-      knative: [0.0, 0.0, 0.000168278]
-      idle_timeout: [0.0, 0.0, 6.29239e-05]
+      ppo_provider_v4: [0.0, 0.0, 0.00425969]
+      pricing_rule: [0.0, 0.0, 0.00014657]
+      tuned_autoscaler: [0.0, 0.0, 0.00148081]
+      merit_order: [0.0, 0.0, 6.09607e-05]
+      hpa: [0.0, 0.0, 0.000469066]
+      knative: [9.28302e-05, 0.0, 0.000418206]
+      idle_timeout: [0.0, 0.0, 0.00012286]
       always_on: [0.0, 0.0, 0.0]
-      least_requests: [2.04935e-05, 0.0, 0.000196549]
+      least_requests: [0.0, 0.0, 0.000336098]
       constant:4-1-4: [0.0, 0.0, 0.0]
-      paper: [0.000305351, 0.0, 0.00135692]
-      random: [0.000168091, 0.0, 0.00060465]
+      paper: [0.000303462, 0.0, 0.000979623]
+      random: [0.000325811, 9.77135e-05, 0.00217249]
     welfare:
-      ppo_provider_v3: [1936.23, -194.315, 3829.88]
-      pricing_rule: [1947.09, -737.589, 4434.74]
-      tuned_autoscaler: [2216.33, -173.553, 4253.54]
-      merit_order: [1638.32, -622.494, 3732.3]
-      hpa: [32.7026, -1636.52, 2333.29]
-      knative: [176.791, -1309.74, 2192.47]
-      idle_timeout: [993.396, -895.426, 3216.0]
-      always_on: [1290.93, -2397.53, 3457.56]
-      least_requests: [-530.567, -2799.46, 2047.76]
-      constant:4-1-4: [1444.93, -2152.81, 3441.63]
-      paper: [-1305.09, -3952.25, 1609.57]
-      random: [-973.443, -3436.48, 1793.55]
+      ppo_provider_v4: [3162.5, 1698.66, 5337.95]
+      pricing_rule: [2970.27, 1697.41, 5134.52]
+      tuned_autoscaler: [3391.56, 1873.46, 5556.19]
+      merit_order: [3118.93, 1710.3, 4963.66]
+      hpa: [1942.68, 692.122, 2747.62]
+      knative: [1955.05, 853.672, 2699.91]
+      idle_timeout: [2516.95, 1162.63, 4362.31]
+      always_on: [2706.46, 1200.5, 4539.15]
+      least_requests: [1619.07, -1.28, 2730.74]
+      constant:4-1-4: [2735.96, 1147.59, 4553.71]
+      paper: [719.682, -589.175, 1586.23]
+      random: [479.608, -639.163, 1636.46]
     latency_s_p99:
-      ppo_provider_v3: [876.217, 162.867, 1640.23]
-      pricing_rule: [810.013, 154.528, 1627.43]
-      tuned_autoscaler: [773.247, 151.984, 1544.45]
-      merit_order: [887.243, 170.355, 1658.81]
-      hpa: [471.959, 103.224, 1338.79]
-      knative: [732.637, 95.7483, 1525.79]
-      idle_timeout: [726.783, 95.064, 1525.63]
-      always_on: [833.337, 121.208, 1624.43]
-      least_requests: [726.656, 93.502, 1518.45]
-      constant:4-1-4: [765.196, 147.037, 1523.55]
-      paper: [917.621, 139.444, 1749.26]
-      random: [872.04, 149.041, 1631.59]
-    score: {ppo_provider_v3: null, pricing_rule: null, tuned_autoscaler: null, merit_order: null, hpa: null, knative: null,
+      ppo_provider_v4: [894.684, 219.516, 1703.61]
+      pricing_rule: [1248.08, 238.254, 1791.61]
+      tuned_autoscaler: [1274.76, 202.546, 1851.1]
+      merit_order: [1252.4, 243.328, 1747.54]
+      hpa: [319.642, 100.823, 1070.3]
+      knative: [321.661, 100.032, 1086.67]
+      idle_timeout: [328.082, 94.509, 1095.04]
+      always_on: [873.695, 142.079, 1740.53]
+      least_requests: [318.538, 95.1746, 1084.92]
+      constant:4-1-4: [867.159, 140.288, 1692.53]
+      paper: [1269.36, 138.534, 1820.34]
+      random: [1655.11, 554.584, 1916.35]
+    score: {ppo_provider_v4: null, pricing_rule: null, tuned_autoscaler: null, merit_order: null, hpa: null, knative: null,
       idle_timeout: null, always_on: null, least_requests: null, 'constant:4-1-4': null, paper: null, random: null}
-    price_of_anarchy: {ppo_provider_v3: null, pricing_rule: null, tuned_autoscaler: null, merit_order: null, hpa: null, knative: null,
+    price_of_anarchy: {ppo_provider_v4: null, pricing_rule: null, tuned_autoscaler: null, merit_order: null, hpa: null, knative: null,
       idle_timeout: null, always_on: null, least_requests: null, 'constant:4-1-4': null, paper: null, random: null}
     gpu_cost:
-      ppo_provider_v3: [0.909427, 0.682952, 0.991729]
-      pricing_rule: [0.864779, 0.710589, 0.991852]
-      tuned_autoscaler: [0.799378, 0.62694, 1.0]
-      merit_order: [0.873461, 0.710438, 0.999732]
-      hpa: [0.892906, 0.706943, 0.985597]
-      knative: [0.844327, 0.643712, 0.966196]
-      idle_timeout: [0.891231, 0.698197, 0.980385]
+      ppo_provider_v4: [0.698649, 0.618969, 0.827593]
+      pricing_rule: [0.847338, 0.727428, 0.964941]
+      tuned_autoscaler: [0.736554, 0.627464, 0.856515]
+      merit_order: [0.840353, 0.733827, 0.941917]
+      hpa: [0.881845, 0.724078, 0.967282]
+      knative: [0.836967, 0.667754, 0.957354]
+      idle_timeout: [0.868484, 0.709011, 0.957082]
       always_on: [1.0, 1.0, 1.0]
       least_requests: [1.0, 1.0, 1.0]
       constant:4-1-4: [1.0, 1.0, 1.0]
       paper: [1.0, 1.0, 1.0]
-      random: [0.949663, 0.890986, 0.975471]
+      random: [0.94384, 0.900224, 0.96649]
 observation:
   version: 5
   names: [kv_usage, batch_fill, queue, wait, completion, oldest, work_ahead, kv_forecast, pace, prefill_rate, decode_step,
@@ -172,6 +172,113 @@ observation:
     load_alone, load_with, load_without, slow_load_without, load_cheaper, slow_load_cheaper, load_cheaper_committed, load_faster,
     trend, shared_prompt, markup, peers_markup, cost_advantage, margin, purchases, expected_margin, own_demand_value, own_demand_risk,
     own_demand_share, sellers, runway]
+  ranges:
+    kv_usage: [0.0, 1.0]
+    batch_fill: [0.0, 0.875]
+    queue: [0.0, 0.945]
+    wait: [0.0, 0.7]
+    completion: [0.005, 0.87]
+    oldest: [0.0, 0.75]
+    work_ahead: [0.0, 0.9]
+    kv_forecast: [0.0, 0.925]
+    pace: [0.19, 0.78]
+    prefill_rate: [0.24, 0.86]
+    decode_step: [0.19, 0.755]
+    kv_capacity: [0.15, 0.785]
+    capacity: [0.05, 0.91]
+    load_fast: [0.0, 0.575]
+    load_slow: [0.0, 0.55]
+    prompt: [0.055, 0.99]
+    output: [0.02, 0.805]
+    slo: [0.08, 0.88]
+    credit: [0.93, 1.0]
+    stake_share: [0.01, 1.0]
+    stake_of_wealth: [0.0, 0.06]
+    unbonding_of_wealth: [0.0, 0.03]
+    duel_record: [0.5, 0.5]
+    offer_success: [0.0, 1.0]
+    delegated_latency: [0.005, 0.53]
+    income: [0.0, 0.915]
+    spend: [0.0, 0.94]
+    delegated_out: [0.0, 0.9]
+    delegated_in: [0.0, 0.95]
+    places_delegated_in: [0.0, 1.0]
+    peers_alive: [0.0, 0.62]
+    peers_wait_mean: [0.0, 0.765]
+    peers_wait_min: [0.0, 0.695]
+    peers_wait_max: [0.0, 0.92]
+    peers_accept: [0.0, 1.0]
+    market_load: [0.0, 0.54]
+    capacity_rank: [0.05, 1.0]
+    faster: [0.0, 1.0]
+    urgent_place: [0.0, 1.0]
+    news_age: [0.0, 0.43]
+    commit_now: [0.1, 1.0]
+    decision_gap: [0.0, 0.95]
+    online: [1.0, 1.0]
+    hosts_priority: [0.0, 1.0]
+    keeps_priority: [0.0, 1.0]
+    running_priority: [0.0, 0.715]
+    queue_priority: [0.0, 0.335]
+    completion_priority: [0.0, 0.815]
+    load_priority: [0.0, 0.565]
+    mix_priority: [0.0, 1.0]
+    free_priority: [0.0, 0.965]
+    pace_priority: [0.0, 0.745]
+    room_priority: [0.0, 0.995]
+    hosts_default: [0.0, 1.0]
+    keeps_default: [0.0, 1.0]
+    running_default: [0.0, 0.855]
+    queue_default: [0.0, 0.335]
+    completion_default: [0.0, 0.455]
+    load_default: [0.0, 0.795]
+    mix_default: [0.0, 1.0]
+    free_default: [0.0, 0.965]
+    pace_default: [0.0, 0.44]
+    room_default: [0.0, 0.995]
+    hosts_flex: [0.0, 1.0]
+    keeps_flex: [0.0, 1.0]
+    running_flex: [0.0, 0.915]
+    queue_flex: [0.0, 0.9]
+    completion_flex: [0.0, 0.515]
+    load_flex: [0.0, 0.79]
+    mix_flex: [0.0, 1.0]
+    free_flex: [0.0, 0.965]
+    pace_flex: [0.0, 0.47]
+    room_flex: [0.0, 0.995]
+    committed: [0.0, 1.0]
+    powered: [0.0, 1.0]
+    starting: [0.0, 1.0]
+    releasable: [1.0, 1.0]
+    since_switch: [0.0, 0.99]
+    start_time: [0.23, 0.925]
+    start_over_slo: [0.04, 0.99]
+    miss_worth: [0.13, 0.985]
+    request_cost: [0.01, 0.735]
+    cost_rank: [0.0, 1.0]
+    peers_withdrawn: [0.0, 0.715]
+    peers_usage: [0.0, 0.99]
+    load_alone: [0.0, 0.905]
+    load_with: [0.0, 0.655]
+    load_without: [0.0, 1.0]
+    slow_load_without: [0.0, 1.0]
+    load_cheaper: [0.0, 1.0]
+    slow_load_cheaper: [0.0, 1.0]
+    load_cheaper_committed: [0.0, 1.0]
+    load_faster: [0.0, 1.0]
+    trend: [0.0, 0.815]
+    shared_prompt: [0.0, 0.98]
+    markup: [0.355, 0.5]
+    peers_markup: [0.0, 0.765]
+    cost_advantage: [0.165, 0.825]
+    margin: [0.0, 0.825]
+    purchases: [0.0, 0.795]
+    expected_margin: [0.0, 0.92]
+    own_demand_value: [0.0, 0.935]
+    own_demand_risk: [0.0, 0.0]
+    own_demand_share: [0.0, 0.98]
+    sellers: [1.0, 1.0]
+    runway: [0.98, 1.0]
 action:
   version: 2
   levels:
@@ -180,13 +287,15 @@ action:
     commit: [0.1, 0.2, 0.4, 0.7, 1.0]
     price: [0.6, 1.1, 2.0, 3.6, 6.5]
   interval_s: 20.0
+  heads: [accept, forward, commit]
+  fixed_levels: {price: 1}
 config:
   env:
-    name: markets
+    name: waves
     horizon_s: 2400.0
     arrivals_until_s: 2400.0
     decision_interval_s: 20.0
-    min_providers: 2
+    min_providers: 4
     mix_s: 900.0
     tick_s: 1.0
     max_requests: 1024
@@ -194,7 +303,7 @@ config:
     length_forecast_sigma: 0.5
     engine_jitter: 0.1
     reward: {slo_met: 1.0, slo_missed: 1.0, credit: 1.0, token_cost: 0.0, team_share: 0.0, function: null, latency: null,
-      gpu_cost: 380.0, gpu_cost_spread: 3.2}
+      gpu_cost: 400.0, gpu_cost_spread: 1.0}
     delay_s:
       europe: {europe: 0.005, america: 0.045, asia: 0.09}
       america: {europe: 0.045, america: 0.015, asia: 0.075}
@@ -239,8 +348,8 @@ config:
     duel_slots: 8
     pool_shares: {priority: 0.35, flex: 0.65}
     wave:
-      level: [0.15, 0.8]
-      depth: [0.2, 1.0]
+      level: [0.25, 0.75]
+      depth: [0.3, 0.9]
       period_s: [1500.0, 4500.0]
       curves: null
     length_predictor: null
@@ -263,7 +372,7 @@ config:
     latency_cost: 0.1, elastic: 1, observation_version: 5, payment: asks, miss_price: 2.0, wait_for_start: 1, price_levels: null,
     markup_s: 70.0}
   seed: 2
-  name: ppo_provider_v3
+  name: ppo_provider_v4
   resume: null
   output: runs/seed_2
   eval_seeds: 8
@@ -271,11 +380,11 @@ config:
   agents:
     name: maskable_ppo
     warm_start: ppo_provider
-    networks: 192
-    steps: 6000000
+    networks: 96
+    steps: 3000000
     decision_interval_s: 20.0
     rollout: 24
-    minibatch: 10000
+    minibatch: 5000
     epochs: 2
     learning_rate: 0.0025
     schedule: linear
@@ -290,12 +399,12 @@ config:
     time_limit_s: null
     observation: null
     heads: null
-    fixed_levels: null
+    fixed_levels: {price: 1}
     entries: null
     copies: null
     whiten: true
-    peer_weight: 0.0
-    balance: true
+    peer_weight: 0.5
+    balance: false
     most_losses: 0.0
     reward_scale: 0.03
     vf_coef: 0.5
@@ -316,21 +425,29 @@ config:
   sweep_metric: null
   table_episodes: 0
   drawn_markets:
-    scenario: reserve
+    scenario: providers
     reserve: learned
     demand: bundled
     synthetic_share: 0.12
-    opponents: ['constant:4-1-4-4', 'constant:4-1-4-4', 'constant:4-1-4-4', 'constant:4-1-0-4', 'constant:4-1-4-1']
-    opponent_share: 0.55
-    short_share: 0.08
+    opponents: ['constant:4-1-4-4']
+    opponent_share: 0.6
+    short_share: 0.0
     short_hours: 3.0
-    short_premium: 3.0
-    fair_markup: 1.4
-    expensive_markup: 2.0
-    gpu_weight: 1.3
+    short_premium: 0.0
+    fair_markup: 1000000.0
+    expensive_markup: 1000000.0
+    gpu_weight: 1.5
     miss_weight: 1.0
-    start_weight: 3.0
-    release_weight: 1.5
-    overcharge_weight: 1.2
-    env_share: 0.17
-    env_opponents: ['constant:4-1-4-4', 'constant:4-1-4-4', 'constant:4-1-4-3', 'constant:4-1-4-2', pricing_rule]
+    start_weight: 0.0
+    release_weight: 0.0
+    overcharge_weight: 0.0
+    env_share: 0.0
+    env_opponents: []
+  finetune: null
+served:
+- {policy: this policy, reserve: learned, attainment: 0.8940859756413277, gpu_cost: 0.8110215426205507, welfare: 2178.29888888883,
+  gain: 0.004065348908169661, gain_error: 0.0697836887553506}
+- {policy: ppo_provider_v3, reserve: learned, attainment: 0.9108855631152344, gpu_cost: 0.8869240100562727, welfare: 2153.967222222173,
+  gain: 0.004945543328076753, gain_error: 0.06812275535527913}
+- {policy: 'constant:4-1-0-1', reserve: learned, attainment: 0.8995095873582017, gpu_cost: 0.8304035334828904, welfare: 2226.421111111058,
+  gain: 0.0, gain_error: 0.0}
