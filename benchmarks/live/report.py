@@ -1,27 +1,54 @@
 """Tables of a stored `live_bridge check`, and of `python -m benchmarks.live.sizing`."""
 
+import shlex
 from collections.abc import Mapping
+from dataclasses import fields
 from typing import Any
 
-from live_bridge.tools.check.summary import METRICS, ROLES, WORLDS, Summary
+from live_bridge.tools.behaviour import EntryDifference
+from live_bridge.tools.check.planning import reserve_alone_note
+from live_bridge.tools.check.report import IS_DUE_TO_POLICY, IS_PREDICTED
+from live_bridge.tools.check.sizing import Design
+from live_bridge.tools.check.summary import METRICS, WORLDS, Summary
 from wwwserve.agents.benchmark.reports import markdown
+
+LOCAL_FLAGS = "--out=", "--python="
+
+
+def summary_of(results: Mapping[str, Any]) -> Summary:
+    """Read a check.json."""
+    values = {field.name: results[field.name] for field in fields(Summary) if field.name in results}
+    values["design"] = Design(**results["design"])
+    values["candidates"] = [Design(**design) for design in results["candidates"]]
+    flagged = results.get("behaviour", {})
+    values["behaviour"] = {role: [EntryDifference(**entry) for entry in entries] for role, entries in flagged.items()}
+    return Summary(**values)
 
 
 def check_tables(results: Mapping[str, Any]) -> str:
-    keys = "command", "engines", "costs_per_hour", "episode_s", "notes", "calibration", "runs", "is_paced"
-    summary = Summary(**{key: results[key] for key in keys})
+    summary = summary_of(results)
 
     def both_worlds(role: str, metric: str) -> str:
         return " / ".join(f"{summary.values(role, world, metric).mean():,.1f}" for world in WORLDS)
 
     means = markdown(
         [" / ".join(map(summary.label, WORLDS)), *(heading for heading, _ in METRICS.values())],
-        [[f"`{summary.name(role)}`", *(both_worlds(role, metric) for metric in METRICS)] for role in ROLES],
+        [[f"`{summary.name(role)}`", *(both_worlds(role, metric) for metric in METRICS)] for role in summary.roles],
     )
     decisions = markdown(["decided by", "starts", "releases"], [row[:3] for row in summary.decision_table()[1:]])
     engines = summary.calibration["errors"]
     errors = ", ".join(f"{name.replace('_', ' ')} {max(abs(one[name]) for one in engines):.1%}" for name in engines[0])
-    return f"{summary.headline}\n\n{means}\n\n{decisions}\n\nThe calibrations' largest held-out errors: {errors}."
+    answers = {summary.question: summary.headline, IS_DUE_TO_POLICY: summary.attribution, IS_PREDICTED: summary.prediction}
+    command = shlex.join(arg for arg in shlex.split(summary.command) if not arg.startswith(LOCAL_FLAGS))
+    parts = [f"`{command}`", "\n".join(f"- **{question}** {answer}" for question, answer in answers.items()), means, decisions]
+    notes = [f"Planned: {summary.design}.", f"The calibrations' largest held-out errors: {errors}."]
+    if summary.reserve_alone and summary.design:
+        notes.append(reserve_alone_note(summary.reserve_alone, summary.design, summary.name("baseline")))
+    if summary.behaviour:
+        parts.append("![Demand, running engines, accepted tiers and prices over time](figures/check.png)")
+        flagged = ", ".join(f"`{one.entry}` ({role})" for role, entries in summary.behaviour.items() for one in entries)
+        notes.append(f"Observed entries beyond the simulator's noise: {flagged or 'none'}.")
+    return "\n\n".join([*parts, "\n".join(notes)])
 
 
 def sizing_table(results: Mapping[str, Any]) -> str:

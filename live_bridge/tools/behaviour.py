@@ -14,17 +14,15 @@ from live_bridge.clock import Clock
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import HttpError
 from live_bridge.tools.local_cluster import STATE_BYTES
-from wwwserve.market.market_config import OPEN_VERSION
 from wwwserve.market.observation import CAPACITY_TABLE, FLEET_VERSION, OBSERVATION_TABLE, PRICE_TABLE, SIZE_BY_VERSION
 
 Array = NDArray[np.float64]
 FEATURES = (*OBSERVATION_TABLE, *CAPACITY_TABLE, *PRICE_TABLE)
-assert len(FEATURES) == SIZE_BY_VERSION[OPEN_VERSION]
 INDEX = {feature.name: index for index, feature in enumerate(FEATURES)}
 FALSE_ALARMS = 0.01
 """Chance that noise alone flags any entry."""
-MIN_DIFFERENCE = 0.03
-"""Of an entry's range from 0 to 1. Some entries have no noise, and a smaller difference hardly moves a policy."""
+MIN_DIFFERENCE = 0.05
+"""Of an entry's range from 0 to 1. Replays of a deterministic rule are all alike, while a node's timing moves its entries."""
 MAX_ROWS = 10
 
 

@@ -113,6 +113,14 @@ def test_a_forecast_is_the_mean_of_recent_answers_up_to_max_tokens() -> None:
     assert [forecast_output(node, 0, max_tokens) for max_tokens in (2048, 150)] == [200, 150]
 
 
+@pytest.mark.parametrize("lengths", [(100, 200, 400), (100, 200, 250), (20, 200, 300)])
+def test_forecasts_add_up_to_the_answers_under_mixed_limits(lengths: tuple[int, ...]) -> None:
+    node, limits = one(PROVIDER)[0], (100, 200, 400)
+    for tokens, limit in 100 * [*zip(lengths, limits, strict=True)]:
+        record_answer(node, 0, tokens, limit)
+    assert sum(forecast_output(node, 0, limit) for limit in limits) == pytest.approx(sum(lengths), rel=0.03)
+
+
 def test_goodput_falls_with_prefill_and_with_a_tighter_objective() -> None:
     profile = config_files.profiles({"a100_qwen3_8b"})["a100_qwen3_8b"]
     short, cached, long = (goodput_tps(profile, *prompt, 200.0, 60.0) for prompt in ((100.0, 0.0), (4e3, 3.9e3), (4e3, 0.0)))

@@ -29,7 +29,7 @@ from live_bridge.tools import behaviour, cluster_config, hardware, real_engines
 from live_bridge.tools.calibration.probe import ProbeError
 from live_bridge.tools.check import demand, engines, fine_tuning, planning, sizing
 from live_bridge.tools.check.experiment import Experiment, FineTuning, read_cluster
-from live_bridge.tools.check.steps import OBSERVATIONS_FILE, Result, Steps, planning_step
+from live_bridge.tools.check.steps import Result, Steps, planning_step, read_observations
 from live_bridge.tools.local_cluster import on_signals, scratch_folder
 from wwwserve.conf import ConfigError
 from wwwserve.reserve_model import FALLBACK
@@ -73,7 +73,7 @@ def run(args: argparse.Namespace) -> int:
         notes = list(_notes(experiment, args))
         print(*_plan(experiment), *notes, sep="\n", flush=True)
         if args.dry_run:
-            _estimate(experiment)
+            asyncio.run(_estimate(experiment))
             return 0
         with _locked(experiment.folder):
             results: Result = {"episode_s": experiment.episode_s} | run_loop(_measure(experiment))
@@ -88,7 +88,7 @@ def run(args: argparse.Namespace) -> int:
     labels = [engine.label for engine in experiment.engines]
     if lag := lag_warning(experiment.folder.glob("engine-*.log")):
         notes.append(lag)
-    observed = _observations(experiment.folder, results["runs"])
+    observed = read_observations(experiment.folder, results["runs"])
     results["behaviour"] = {role: behaviour.differences(episodes) for role, episodes in observed.items()}
     summary = Summary(_command(args), labels, experiment.costs_per_hour, notes=notes, is_paced=args.engine == "paced", **results)
     content = {
@@ -111,16 +111,6 @@ def run(args: argparse.Namespace) -> int:
     if not args.no_wandb:
         print(report.log_to_wandb(summary, page, experiment.folder))
     return 0
-
-
-def _observations(folder: Path, runs: list[Result]) -> dict[str, list[behaviour.Observations]]:
-    """Read each role's episodes."""
-    observed: dict[str, list[behaviour.Observations]] = {}
-    for run in runs:
-        file = folder / run["folder"] / OBSERVATIONS_FILE
-        if file.exists() and (observations := behaviour.Observations.load(file)).is_observed:
-            observed.setdefault(run["role"], []).append(observations)
-    return observed
 
 
 def _aligned(rows: list[list[str]]) -> Iterator[str]:
@@ -241,7 +231,7 @@ def _plan(experiment: Experiment) -> Iterator[str]:
     yield f"4. Write the report into {experiment.folder}, which also holds the logs. Finished steps are reused."
 
 
-def _estimate(experiment: Experiment) -> None:
+async def _estimate(experiment: Experiment) -> None:
     """Size the experiment on the engines' descriptions. Raises DeclinedError."""
     try:
         profiles = [engines.estimated_profile(engine) for engine in experiment.engines]
@@ -256,8 +246,8 @@ def _estimate(experiment: Experiment) -> None:
             Path(file).write_text(yaml.safe_dump(asdict(profile)), encoding="utf-8")
         experiment, step = replace(experiment, folder=scratch), partial(planning_step, None)
         if experiment.fine_tuning:
-            experiment, _ = asyncio.run(planning.fine_tune(experiment, files, start_s, step))
-        asyncio.run(planning.make_plan(experiment, files, start_s, step))
+            experiment, _ = await planning.fine_tune(experiment, files, start_s, step)
+        await planning.make_plan(experiment, files, start_s, step)
 
 
 def _notes(experiment: Experiment, args: argparse.Namespace) -> Iterator[str]:

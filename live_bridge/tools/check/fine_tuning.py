@@ -24,7 +24,7 @@ from wwwserve.reserve_model import FALLBACK
 NAME = "finetuned"
 PACKAGES = "torch", "stable_baselines3", "sb3_contrib", "onnx", "onnxscript"
 MIN_STEPS, MAX_STEPS, MAX_REQUESTS = 150_000, 500_000, 30_000_000
-"""Agent-steps. The simulator's time grows with the requests, so faster engines get fewer steps."""
+"""Agent-steps of up to four providers. The simulator's time grows with the requests, so faster engines get fewer steps."""
 ENGINE_JITTER = 0.1
 """Covers the error of a calibration."""
 LEARNER = {"peer_weight": 0.7, "balance": "false", "gamma": 0.95, "gae_lambda": 0.8, "networks": 32, "minibatch": 1024}
@@ -69,7 +69,13 @@ async def write_twin(experiment: Experiment, profiles: Sequence[str], folder: Pa
         (folder / f"{name}.yaml").write_text(yaml.safe_dump(values, sort_keys=False), encoding="utf-8")
     requests_per_step = demand.mean_rps(env) * env["decision_interval_s"]
     steps = min(max(round(MAX_REQUESTS / requests_per_step), MIN_STEPS), MAX_STEPS)
-    settings = {"preset": "finetune", "env": folder / "twin.yaml", "market": folder / "market.yaml", "name": NAME}
+    steps = round(steps * min(max(len(profiles) / 4, 1.0), 2.0))  # more providers fill an update with fewer episodes
+    settings: dict[str, object] = {
+        "preset": "finetune",
+        "env": folder / "twin.yaml",
+        "market": folder / "market.yaml",
+        "name": NAME,
+    }
     settings |= {f"agents.{key}": value for key, value in LEARNER.items()}
     settings |= {"agents.steps": steps, "agents.checkpoint_every": steps // 5}
     settings |= {"eval_seeds": 2, "finetune.validation_episodes": 2}  # the check evaluates it
@@ -105,7 +111,7 @@ def _replace_advice(policy: Path) -> dict[str, Any]:
     card = read_card(policy)
     reason = "live_bridge check trained it for this reserve, and reports whether it pays"
     card["advice"] = {"policy": "this policy", "reserve": FALLBACK, "reason": reason}
-    del card["served"]
+    card.pop("served", None)
     (policy / CARD_FILE).write_text(yaml.safe_dump(card, sort_keys=False), encoding="utf-8")
     return card
 

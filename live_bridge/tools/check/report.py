@@ -54,7 +54,8 @@ def html(summary: Summary, observed: Mapping[str, Sequence[behaviour.Observation
             f"-{reward['gpu_cost']:g} for a dollar of an elastic market."
         ),
         "Held-out errors are simulated over measured, minus 1. That of latency is the largest of mean, median and p99.",
-        f"Brackets are Student's 95% intervals over paired episodes. A simulated value is the mean of {REPLAYS} replays.",
+        "Brackets are Student's 95% intervals over paired episodes. Against the control they are 90%: a one-sided test at 5%.",
+        f"A simulated value is the mean of {REPLAYS} replays.",
         (
             f"Drift is the largest change of an engine's decode step, before or after a run. Above {MAX_DRIFT:.0%}, the run is "
             "repeated as often as --retries allows, and its last attempt counts."

@@ -5,7 +5,7 @@ import json
 import math
 import sys
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -48,6 +48,7 @@ class Design:
     dollars_gain: float
     target: float | None = None  # attainment
     control_gain: float | None = None  # policy minus control, if that runs live; `power` is then that of both comparisons
+    beats_only_baseline: bool = False  # at the largest size
 
     @property
     def target_note(self) -> str:
@@ -129,14 +130,14 @@ def _design(experiment: Experiment, start_s: float, episode_s: float, samples: S
     """Take the fewest episodes that reach the target, or else the fewest of all."""
     policy, baseline = samples["played"][0], samples["played"][-1]  # one entry if a policy is its own baseline
     gains = {metric: np.subtract(policy[metric], baseline[metric]) for metric in ("welfare", "slo_attainment", "dollars")}
-    comparisons, control_gain = [gains["welfare"]], None
+    control_gains = control_gain = None
     if experiment.fine_tuning:
-        comparisons.append(np.subtract(policy["welfare"], samples["control"]["welfare"]))
-        control_gain = float(comparisons[-1].mean())
+        control_gains = np.subtract(policy["welfare"], samples["control"]["welfare"])
+        control_gain = float(control_gains.mean())
 
     def design(episodes: int) -> Design:
         hours = experiment.hours(episodes, episode_s, start_s)
-        chance = power(np.array(comparisons), episodes, samples["slo_met"])
+        chance = power(gains["welfare"], episodes, samples["slo_met"], control_gains)
         gain, attainment, dollars = (float(values.mean()) for values in gains.values())
         rent = hours * sum(experiment.costs_per_hour)
         return Design(episodes, episode_s, hours, rent, chance, gain, attainment, dollars, samples.get("target"), control_gain)
@@ -145,7 +146,8 @@ def _design(experiment: Experiment, start_s: float, episode_s: float, samples: S
     if experiment.episode_s:  # it will not be declined, so it has to fit
         counts = [count for count in counts if experiment.hours(count, episode_s, start_s) <= experiment.max_hours] or counts[:1]
     if not design(counts[-1]).is_decisive:
-        return design(counts[0])
+        beats_baseline = bool(experiment.fine_tuning) and power(gains["welfare"], counts[-1], samples["slo_met"]) >= TARGET_POWER
+        return replace(design(counts[0]), beats_only_baseline=beats_baseline)
     return next(one for one in map(design, counts) if one.is_decisive)
 
 
@@ -164,7 +166,7 @@ def choose(experiment: Experiment, designs: Sequence[Design]) -> Design:
             f"--max-hours {experiment.max_hours:g} is too short for a verdict. "
             f"--max-hours {math.ceil(10 * shortest.hours) / 10:g} allows {shortest}."
         )
-        if shortest.misses_reduce_savings:
+        if shortest.misses_reduce_savings and not experiment.fine_tuning:
             reason += " The policy's misses cancel part of its savings, so a larger node.capacity.headroom may shorten the check."
         raise DeclinedError(reason)
     best = max(designs, key=lambda design: design.gain / design.episode_s)
@@ -173,8 +175,8 @@ def choose(experiment: Experiment, designs: Sequence[Design]) -> Design:
     if best.misses_reduce_savings:
         advice = "Its misses cancel its savings, so try a larger node.capacity.headroom, or another --policy"
     policy, other = experiment.names
-    if best.control_gain is not None and best.control_gain < best.gain / 2 and best.gain > 0.0:
-        outcome, other = "no detectable gain", "the control"
+    if best.beats_only_baseline:
+        other, advice = "the control", f"It does beat {other}, but so may a constant; try more engines, or another --load"
     elif experiment.fine_tuning:
         advice = "Releasing them does not pay reliably at this price and start time; try more engines, or a lower --load"
     raise DeclinedError(

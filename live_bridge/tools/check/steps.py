@@ -22,7 +22,7 @@ from live_bridge.engine.vllm_args import option
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.private_files import write_private
-from live_bridge.tools import compare_simulator
+from live_bridge.tools import behaviour, compare_simulator
 from live_bridge.tools.calibration.sweep import decode_step
 from live_bridge.tools.check import demand, planning, sizing
 from live_bridge.tools.check.engines import Engine, probe_of
@@ -227,6 +227,16 @@ async def once(parent: Path, name: str, inputs: Any, work: planning.Work, *, res
         return dict(json.loads(file.read_text(encoding="utf-8")))
     except ValueError as error:
         raise UserError(f"{file}: is not valid JSON ({error}); delete it to repeat this step") from None
+
+
+def read_observations(folder: Path, runs: list[Result]) -> dict[str, list[behaviour.Observations]]:
+    """Read each role's episodes."""
+    observed: dict[str, list[behaviour.Observations]] = {}
+    for run in runs:
+        file = folder / run["folder"] / OBSERVATIONS_FILE
+        if file.exists() and (observations := behaviour.Observations.load(file)).is_observed:
+            observed.setdefault(run["role"], []).append(observations)
+    return observed
 
 
 def drift(reference_s: Sequence[float], *measurements_s: Sequence[float]) -> float:

@@ -14,7 +14,7 @@ from live_bridge.scheduler.engines import FORMULA_RESERVE, LEARNED_RESERVE, POLI
 from live_bridge.tools.behaviour import EntryDifference
 from live_bridge.tools.check.fine_tuning import NAME
 from live_bridge.tools.check.planning import reserve_alone_note
-from live_bridge.tools.check.power import VERDICTS, interval_text, verdicts
+from live_bridge.tools.check.power import CONTROL_LEVEL, LEVEL, VERDICTS, interval_text, verdicts
 from live_bridge.tools.check.sizing import Design
 from live_bridge.tools.check.steps import MAX_DRIFT
 from live_bridge.tools.compare_simulator import LATE_MS
@@ -115,7 +115,7 @@ class Summary:
         """The policy against the control: live if that ran, else simulated."""
         if not self.control or (self.has_live_control and self.flaws):
             return "undecided"
-        return VERDICTS[int(verdicts(self._control_gain, self.runs[0]["reward"]["slo_met"]))]
+        return VERDICTS[int(verdicts(self._control_gain, self.runs[0]["reward"]["slo_met"], CONTROL_LEVEL))]
 
     @property
     def is_due_to_policy(self) -> bool:
@@ -131,7 +131,8 @@ class Summary:
             answer, where = f"{answer}, in simulation", "simulated episodes. --fine-tune runs a control live"
         text = (
             f"{answer}: the welfare of {self.name('policy')} minus that of the control, {self.control['name']}, is "
-            f"{interval_text(self._control_gain)} per episode, over {len(self._control_gain)} {where}."
+            f"{interval_text(self._control_gain, CONTROL_LEVEL)} per episode ({CONTROL_LEVEL:.0%} interval), "
+            f"over {len(self._control_gain)} {where}."
         )
         if self.control_verdict == "better" and not self.is_due_to_policy:
             return f"{text} But the node was not found better than {self.name('baseline')}."
@@ -269,5 +270,7 @@ class Summary:
             )
         for other, world in product(self.roles[1:], WORLDS):
             label = "difference" if other == "baseline" else "difference from the control"
-            rows.append([f"{label}, {self.label(world)}", *(interval_text(self.gain(world, metric, other)) for metric in METRICS)])
+            level = LEVEL if other == "baseline" else CONTROL_LEVEL
+            cells = (interval_text(self.gain(world, metric, other), level) for metric in METRICS)
+            rows.append([f"{label}, {self.label(world)}", *cells])
         return rows

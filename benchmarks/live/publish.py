@@ -1,0 +1,38 @@
+"""Stores a finished `live_bridge check --fine-tune`, and writes its tables and its figure into the manual."""
+
+import argparse
+import json
+import shlex
+from dataclasses import asdict
+from pathlib import Path
+
+from benchmarks.live.report import LOCAL_FLAGS, summary_of
+from benchmarks.measure import ROOT
+from benchmarks.results import FIGURES, fill
+from live_bridge.tools import behaviour, behaviour_plot
+from live_bridge.tools.check.steps import read_observations
+
+RESULT, PAGE = ROOT / "benchmarks/results/live/check.json", ROOT / "docs/results.md"
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser("python -m benchmarks.live.publish", description=__doc__)
+    parser.add_argument("out", type=Path, metavar="FOLDER", help="the check's --out")
+    folder = parser.parse_args().out
+    if not (folder / "check.json").exists():
+        parser.error(f"{folder} has no check.json; wait until the check has finished")
+    content = json.loads((folder / "check.json").read_text(encoding="utf-8"))
+    content["command"] = shlex.join(arg for arg in shlex.split(content["command"]) if not arg.startswith(LOCAL_FLAGS))
+    observed = read_observations(folder, content["runs"])
+    content["behaviour"] = {role: [*map(asdict, behaviour.differences(episodes))] for role, episodes in observed.items()}
+    summary = summary_of(content)
+    content |= {key: getattr(summary, key) for key in ("verdict", "control_verdict", "is_due_to_policy", "is_predicted")}
+    RESULT.write_text(json.dumps(content, indent=1) + "\n", encoding="utf-8")
+    figure = behaviour_plot.draw(observed, "paced" if content["is_paced"] else "real")
+    figure.savefig(FIGURES / "check.png", dpi=80, metadata={"Software": None})
+    PAGE.write_text(fill(PAGE.read_text(encoding="utf-8")), encoding="utf-8")
+    print(f"wrote {RESULT}, {FIGURES / 'check.png'} and {PAGE}")
+
+
+if __name__ == "__main__":
+    main()

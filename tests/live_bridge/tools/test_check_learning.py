@@ -1,0 +1,118 @@
+"""`live_bridge check`: its control, and `--fine-tune`."""
+
+import asyncio
+import json
+import re
+import sys
+from dataclasses import replace
+from unittest.mock import AsyncMock
+
+import numpy as np
+import pytest
+import yaml
+
+from benchmarks.live.report import check_tables
+from live_bridge import cli
+from live_bridge.tools import compare_simulator
+from live_bridge.tools.calibration import sweep
+from live_bridge.tools.check import fine_tuning, sizing
+from live_bridge.tools.check.experiment import FineTuning
+from live_bridge.tools.check.power import CONTROL_LEVEL, verdicts
+from live_bridge.tools.check.steps import Steps
+from tests.live_bridge.forked_nodes import ForkedCluster
+from tests.live_bridge.tools import gpu_host
+from tests.live_bridge.tools.test_check import experiment, steps_taken, summary_of
+from tests.live_bridge.tools.test_check_sizing import samples
+
+
+@pytest.mark.parametrize(
+    ("gains", "over_control", "answer"),
+    [([10, 11], [5, 6], "Yes"), ([10, 11], [-5, 6], "Not shown"), ([10, 11], [-5, -6], "No"), ([-10, 11], [5, 6], "Not shown")],
+)
+@pytest.mark.parametrize("is_live", [False, True])
+def test_a_policy_is_credited_only_if_it_beats_baseline_and_control(gains, over_control, answer, is_live):
+    summary = replace(summary_of(gains), control={"name": "random", "gains": [0, 0] if is_live else over_control})
+    if is_live:
+        for run, gain in zip(summary.runs[::2], over_control, strict=True):
+            summary.runs.append(run | {"role": "control", "real": {"welfare": run["real"]["welfare"] - gain}})
+    assert summary.attribution.startswith(f"{answer}:" if is_live else f"{answer}, in simulation:")
+    assert summary.is_due_to_policy == (answer == "Yes")
+
+
+def test_a_policy_that_equals_the_control_beats_it_in_one_check_of_twenty():
+    gains = np.random.default_rng(0).normal(size=(20_000, 3))
+    assert np.mean(verdicts(gains, 0.0, CONTROL_LEVEL) > 0) == pytest.approx(0.05, abs=0.005)
+
+
+async def design_for(folder, gain, control_gain):
+    sample = AsyncMock(return_value=samples(gain) | {"control": {"welfare": [gain - control_gain] * 64}})
+    plan = experiment(folder, episodes=None, episode_s=None, fine_tuning=FineTuning())
+    return sizing.choose(plan, await sizing.candidates(plan, 60.0, sample))
+
+
+async def test_the_harder_comparison_sets_the_size(tmp_path):
+    easy, *hard = [await design_for(tmp_path, *gains) for gains in ((9, 9), (9, 2), (2, 9))]
+    assert easy.episodes == 3 < min(design.episodes for design in hard)
+
+
+@pytest.mark.parametrize(("gain", "reason"), [(0, "Releasing them does not pay"), (9, "against the control")])
+async def test_a_declined_check_names_the_comparison_that_fails(tmp_path, gain, reason):
+    with pytest.raises(sizing.DeclinedError, match=reason):
+        await design_for(tmp_path, gain, 0)
+
+
+async def test_training_resumes_and_the_best_control_runs_in_rotation(tmp_path, monkeypatch):
+    async def train(_experiment, _profiles, folder):
+        if not (folder / "checkpoint").exists():
+            (folder / "checkpoint").touch()
+            raise asyncio.CancelledError
+        return {"start": "ppo_provider", "wall_s": 1800.0}
+
+    monkeypatch.setattr(fine_tuning, "train", train)
+    plan = experiment(tmp_path, fine_tuning=FineTuning())
+    with pytest.raises(asyncio.CancelledError):
+        await steps_taken(plan)
+    taken, results = await steps_taken(plan)
+    trained = str(tmp_path / results["fine_tuning"]["folder"] / "finetuned")
+    assert taken == [trained, "always_on", "random", "always_on", "random", trained]
+    assert results["design"].hours == pytest.approx(plan.hours(2, 200.0, 60.0) + 0.5)
+    assert not (await steps_taken(plan))[0]
+
+
+def test_a_missing_torch_is_reported_before_a_launch(tmp_path, monkeypatch, capsys):
+    monkeypatch.setitem(sys.modules, "torch", None)
+    assert cli.main(["check", "--fine-tune", "--model=m", f"--out={tmp_path}"]) == 2
+    assert "needs the package torch; pip install" in capsys.readouterr().err and not any(tmp_path.iterdir())
+
+
+@pytest.mark.e2e
+def test_a_wrong_setting_of_the_learner_is_reported_before_a_launch(tmp_path, monkeypatch, capsys):
+    python = gpu_host.install(tmp_path, monkeypatch, 2)
+    assert cli.main(["check", "--fine-tune", "--model=m", f"--python={python}", f"--out={tmp_path}", "agents.gamma=7"]) == 2
+    assert "gamma" in capsys.readouterr().err and not gpu_host.launches(tmp_path)
+
+
+@pytest.mark.slow
+def test_the_manuals_example_plans_at_most_four_hours(capsys):
+    assert cli.main(["check", "--fine-tune", "--dry-run", "--profiles=h100_qwen3_8b", "--nodes=2"]) == 0
+    assert float(re.search(r"Plan: .* about (\S+) hours", capsys.readouterr().out)[1]) <= 4.0
+
+
+@pytest.mark.slow
+def test_the_whole_loop_runs_and_links_its_wandb_runs(tmp_path, monkeypatch):
+    monkeypatch.setattr(Steps, "_fit", gpu_host.write_profile)
+    monkeypatch.setattr(sweep, "REPEATS", 1)
+    monkeypatch.setattr(compare_simulator, "LocalCluster", ForkedCluster)
+    monkeypatch.setenv("WANDB_MODE", "offline")
+    python, out = gpu_host.install(tmp_path, monkeypatch, 2), tmp_path / "out"
+    args = ["check", "--fine-tune", "--model=m", f"--python={python}", "--vllm-args=--max-num-seqs 2", f"--out={out}"]
+    settings = ["env.decision_interval_s=1", "market.gossip_s=0.5", "agents.steps=4096", "agents.decision_interval_s=1"]
+    assert cli.main([*args, "--episodes=2", "--episode-s=3", "--retries=0", *settings]) == 0
+    content = json.loads((out / "check.json").read_text())
+    training = content["fine_tuning"]
+    assert set(content["behaviour"]) == {"policy", "baseline", "control"}
+    assert "Behaviour over time" in (out / "report.html").read_text() and content["control"]["name"] in check_tables(content)
+    assert {yaml.safe_load(file.read_text())["capacity"]["reserve"] for file in out.glob("*/nodes/*/config.yaml")} == {"fallback"}
+    assert "curves" not in yaml.safe_load((out / training["folder"] / "twin.yaml").read_text())["wave"]
+    logs = [file.read_bytes() for file in out.glob("**/offline-run-*/*.wandb")]
+    assert len(logs) == 2 and all(training[key].encode() in log for log in logs for key in ("wandb_group", "wandb_run"))
