@@ -19,6 +19,7 @@ from benchmarks.owners import report as owners
 from benchmarks.published import LEARNED, SETTINGS, Found, benchmark, kept, settings_of
 from benchmarks.reserve import report as reserve
 from benchmarks.scale import report as scale
+from benchmarks.served import report as served
 from wwwserve.agents.benchmark.reports import REPORTS, markdown
 from wwwserve.agents.evaluation.statistics import cell
 
@@ -168,6 +169,10 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "gateway": summaries.gateway,
     "nat": summaries.nat,
     "whole_episode": summaries.whole_episode,
+    "served": served.default_table,
+    "providers": served.providers_table,
+    "finetune": served.finetune_table,
+    "fallback_stress": served.stress_table,
     "owners": owners.days_table,
     "week": owners.week_table,
     "owners_among_strangers": owners.strangers_table,

@@ -20,7 +20,7 @@ table_episodes: 0           # of those, episodes to write as steps.csv and reque
 curve_seeds: ${recorded:2,16}  # fixed episodes of the learning curve in an elastic market; 0 = no curve
 sweep_metric: null          # metric that tune and sweepers optimise; null = welfare where GPUs cost money, else slo_attainment
 mixture: []                 # further scenarios to train on beside env, by name or file; with agents=ppo, maskable_ppo or recurrent_ppo
-drawn_markets: null         # train on markets drawn under recorded days instead of env; preset=provider_v3 sets it
+drawn_markets: null         # train on markets drawn under recorded days instead of env; preset=provider_v4 sets it
 finetune: null              # adapt a provider to env, and advise whether to serve it; preset=finetune sets it
 quote_search:               # in a market with quotes, evolution strategies then learn the quote function
   share: null               # their agent-steps over those of the learner; 0 = keep the quote function; null = 0.5, and 0 in an elastic market

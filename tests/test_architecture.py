@@ -28,6 +28,9 @@ PROGRAMS = {
     "wwwserve.agents.evaluation.play": {"envs"},
     "wwwserve.agents.evaluation.record_episode": {"envs"},
     "wwwserve.agents.evaluation.sample_episodes": {"envs"},
+    "wwwserve.agents.evaluation.served": {"envs"},
+    "wwwserve.agents.evaluation.drift_check": {"envs"},
+    "wwwserve.agents.fingerprint": {"envs"},
     "wwwserve.agents.policies.autoscalers": {"envs"},  # for the type checker only
     "wwwserve.agents.policies.export_check": {"envs"},
     "wwwserve.agents.policies.hindsight": {"envs"},  # for the type checker only
@@ -37,7 +40,7 @@ PROGRAMS = {
     **{f"wwwserve.agents.reserve.{name}": {"envs"} for name in ("checks", "episode", "objective", "ppo", "run")},
     **{
         f"wwwserve.agents.training.{name}": {"envs"}
-        for name in ("batches", "independent", "league", "mappo", "ppo", "shaped_reward")
+        for name in ("advice", "batches", "independent", "league", "mappo", "ppo", "shaped_reward")
     },
     "wwwserve.agents.training.curve": {"envs"},
     "wwwserve.agents.training.drawn_markets": {"envs"},
@@ -51,7 +54,12 @@ PROGRAMS = {
     "wwwserve.agents.training.tune": {"train"},
 }
 """Modules that are programs or run markets themselves, and the further packages that they put together."""
-SERVING = {"wwwserve.agents.policies.registry", "wwwserve.agents.policies.policy", "wwwserve.agents.evaluation.metrics"}
+SERVING = {
+    "wwwserve.agents.policies.input_drift",
+    "wwwserve.agents.policies.registry",
+    "wwwserve.agents.policies.policy",
+    "wwwserve.agents.evaluation.metrics",
+}
 """What a serving node may import of agents/."""
 COMPILING = {"wwwserve.market.numba_pipeline", "wwwserve.market.numba_types", "wwwserve.market.quote_function"}
 """Modules that compile rules and quote functions, and the only ones that import numba."""

@@ -147,5 +147,5 @@ def test_defaults_of_compare_and_check(terms_of) -> None:
     args = parse(compare_simulator, "")
     assert args.policies == "paper,local_only,ppo_general"
     assert terms_of(cluster_config.read(args, args.policies.split(","))) == terms("quotes")
-    assert parse(check, "--model m").policy == "ppo_provider_v4"
+    assert (parse(check, "--model m").policy or check.OPEN_POLICY) == "ppo_provider_v4"
     assert terms_of(read_cluster([], ["ppo_provider"])) == terms("open")

@@ -64,7 +64,17 @@ def test_a_project_of_its_own_plays_trains_evaluates_and_serves(programs: Path, 
     assert run(tmp_path, programs / "python", "-c", PROGRAM.format(folder=str(tmp_path))).startswith(str(programs.parent))
     check_q_learning(programs / "python", tmp_path)
     short = "env.horizon_s=300", "env.arrivals_until_s=300", "agents.steps=800", "eval_seeds=2"
-    run(tmp_path, programs / "wwwserve", "train", "env=recorded", *short, "name=own", "tracking=none", "output=mine")
+    run(
+        tmp_path,
+        programs / "wwwserve",
+        "train",
+        "preset=finetune",
+        "env=recorded",
+        *short,
+        "name=own",
+        "tracking=none",
+        "output=mine",
+    )
     assert (tmp_path / "mine" / "own" / "policy.onnx").is_file()
     policies = "policies=[mine/own,ppo_provider]"
     run(tmp_path, programs / "wwwserve", "evaluate", policies, "env=paper-1", "seeds=2", "output=found")  # from a subfolder

@@ -20,6 +20,7 @@ from wwwserve.agents.evaluation.served import (
 )
 from wwwserve.agents.policies.registry import THIS_POLICY
 from wwwserve.agents.progress import progress_bar
+from wwwserve.agents.training.batches import windows_of
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import FineTuning
 from wwwserve.agents.training.tracker import Tracker
@@ -73,7 +74,7 @@ def rejection_reason(candidate: ServedResult, shipped: ServedResult, target: flo
 
 def _advise(run: RunConfig, settings: FineTuning, candidates: Sequence[Deployment], shipped: Deployment) -> tuple[Deployment, str]:
     """Choose the best candidate that passes validation, also on slower engines, or else the shipped provider."""
-    env = settings.windows_of(run.env.for_training(), settings.validation_s)
+    env = windows_of(run.env.for_training(), settings.validation_s)
     usual = Simulation(env=env, market=run.market)
     slow = Simulation(env=replace(env, engine_slowdown=settings.slowdown * env.engine_slowdown), market=run.market)
     slow_title = f"engines {settings.slowdown - 1.0:.0%} slower"

@@ -1,5 +1,6 @@
 """Builds the batches of a training run, always on training days unless a scenario names its split."""
 
+import math
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -25,9 +26,18 @@ def simulations(first: Scenario, market: MarketConfig, mixture: Sequence[str]) -
     return [Simulation(env=env.for_training(), market=market) for env in envs]
 
 
+def windows_of(env: Scenario, span_s: float) -> Scenario:
+    """Cut recorded demand into episodes that begin at any hour."""
+    if env.recorded is None:
+        return env
+    env = replace(env, recorded=replace(env.recorded, any_hour=True))
+    horizon_s = min(env.horizon_s, math.ceil(span_s / env.decision_interval_s) * env.decision_interval_s)
+    return replace(env, horizon_s=horizon_s, arrivals_until_s=min(env.arrivals_until_s, horizon_s))
+
+
 def for_fine_tuning(given: Simulation, settings: FineTuning) -> Simulation:
     """Lift the owners' limits on capacity, but keep a node's admission control. Credit does not run out."""
-    env = settings.windows_of(given.env, settings.episode_s)
+    env = windows_of(given.env, settings.episode_s)
     env = replace(env, limits=replace(env.limits, target_attainment=TARGET_ATTAINMENT)).for_policy("local_only")
     return Simulation(env=env, market=replace(given.market, initial_credit=_AMPLE_CREDIT))
 

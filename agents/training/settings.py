@@ -4,7 +4,7 @@ This module has no slow imports, so that errors appear before a learner is loade
 """
 
 import math
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Annotated, Literal
 
 from pydantic import Field
@@ -22,8 +22,6 @@ Noise = Annotated[float, Range(0.01, 10, "")]
 COPIES = 4
 Layers = tuple[Annotated[int, Range(1, 4096, "units")], ...]
 if TYPE_CHECKING:  # it follows tables, which a type checker cannot read
-    from wwwserve.envs.scenario import Scenario
-
     _BaselineName = str
     _RuleWeights = dict[str, dict[str, float]]
 else:
@@ -248,15 +246,6 @@ class FineTuning:
     validation_s: Annotated[float, Range(60, 1e7, "s")]
     validation_episodes: Annotated[int, Range(2, 100_000, "episodes")]
     slowdown: Annotated[float, Range(1, 4, "ratio")]
-
-    @staticmethod
-    def windows_of(env: "Scenario", span_s: float) -> "Scenario":
-        """Cut recorded demand into episodes that begin at any hour."""
-        if env.recorded is None:
-            return env
-        env = replace(env, recorded=replace(env.recorded, any_hour=True))
-        horizon_s = min(env.horizon_s, math.ceil(span_s / env.decision_interval_s) * env.decision_interval_s)
-        return replace(env, horizon_s=horizon_s, arrivals_until_s=min(env.arrivals_until_s, horizon_s))
 
 
 @dataclass(frozen=True)
