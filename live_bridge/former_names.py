@@ -162,7 +162,7 @@ def _judge(new: Any, self: Any, core: Any, host: Any, relay: Any, identity: Any,
 
 
 def _periodic(new: Any, self: Any, core: Any, policy_runner: Any, engines: Any, metrics: Any, decided: Any) -> None:
-    status = SimpleNamespace(decided=decided)
+    status = SimpleNamespace(decided=decided, policy_watch=SimpleNamespace(record=lambda *_: None))
     node = _context({"engine.learn_profile": False}, runner=core, policy_runner=policy_runner, metrics=metrics, status=status)
     new(self, node, engines)
 

@@ -112,9 +112,10 @@ async def test_an_error_in_a_stream_counts_as_one_whatever_its_status(tmp_path: 
             assert answer == b": ping\n\n" + error(500) if at else code == 200
             await nodes.know_each_other()
 
-            theirs.script = sent(error(400))
+            mine.script = theirs.script = sent(error(400))
             code, answer, _ = await nodes.ask(at, stream=True)
             assert (code, answer, len(theirs.asked)) == (200, error(400), asked + 1), "it is the user's"
+            mine.script = whole()
 
             answer = await broken(nodes, at, theirs)
             assert answer == TEXT + error(500)
