@@ -135,7 +135,6 @@ def excerpt(text: str, rows: str, without: Collection[str]) -> str:
 
 
 WRITERS: dict[str, Callable[[], str]] = {
-    "headline": elastic.headline,
     "gains": gains,
     "live_fleets": live_fleets,
     "scheduling": scheduling,
@@ -153,7 +152,6 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "q_learners": collusion.learners_table,
     "scarcity": collusion.scarcity_table,
     "reserve": reserve.table,
-    "reserve_headline": reserve.headline,
     "reserve_savings": reserve.savings,
     "reserve_stress": reserve.stress_table,
     "reserve_ablation": reserve.ablation_summary,

@@ -64,17 +64,6 @@ def savings(results: Results) -> str:
     )
 
 
-def headline(results: Results) -> str:
-    days = results["days"]
-    lost = -_against(days, "default", _BASELINE)[0]
-    learned, formula = (np.mean([cost for _, cost, _ in days[name].values()]) for name in ("default", "default_formula"))
-    return (
-        f"On recorded test days, the learned reserve stays within a point of always on in {(lost <= 1.0).sum()} of {len(lost)} "
-        f"simulated markets.\nIt costs {learned:.0%} as much, against {formula:.0%} for the hand-tuned formula\n"
-        "(`python -m benchmarks.reserve`; [seeds, tuning and stress tests](docs/leaderboard.md#the-reserve))."
-    )
-
-
 def live_table(results: Results) -> str:
     worlds = {world: results[world] for world in ("simulated", "live")}
     rows = [[world, f"{one['slo_attainment']:.1%}", f"{one['gpu_cost']:.3f}"] for world, one in worlds.items()]
