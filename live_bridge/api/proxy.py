@@ -514,7 +514,7 @@ def _end_execution(engine: EngineMonitor, job: InFlightRequest, outcome: str, no
         is_whole = outcome == SUCCESS and job.facts.choices == 1
         size = job.prompt_tokens or job.facts.prompt, job.tokens
         served = Served(start_s, now_s, *size, is_whole, engine.first_token_s(job), job.cached_tokens)
-        engine.served.extend(served.split(job.facts.choices, job.facts.samples))
+        engine.served.extend(served.split(job.facts.choices, job.samples))
         if is_whole:
             engine.progress.learn(job)
 

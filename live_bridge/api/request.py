@@ -57,6 +57,7 @@ ROUTES = {
     **dict.fromkeys((*READING, *TOKENIZING), ("messages", ())),
 }
 """As PATHS, all endpoints whose requests name a model, so that a peer can execute them."""
+_HIDES_TOKENS = re.compile(rb'"(?:(?:tools|functions)"\s*:\s*\[\s*\{|include_reasoning"\s*:(?!\s*true))')
 _FORM_MODEL = re.compile(rb'; name="model"\r\n(?:[^\r\n]{1,200}\r\n){0,4}\r\n([^\r\n]{1,200})\r\n')
 FORECAST_HEADER = b"x-expected-output-tokens"
 """Header with the client's own estimate of the answer's length; it is not forwarded to the engine."""
@@ -121,8 +122,6 @@ class RequestInfo(NamedTuple):
     needs_store: bool = False  # it continues a stored response, or runs in the background
     states_length: bool = False  # of its answer, by a header or by `ignore_eos`
     continues: str = ""  # id of a stored response
-    samples: int = 1  # choices for each prompt
-    may_hide_tokens: bool = False  # its stream can be silent while the engine writes a tool call, or reasons
 
     @property
     def context_tokens(self) -> int:
@@ -145,7 +144,7 @@ def parse_request(
     body = read_object(request.body)
     stream = is_true(body.get("stream"))
     limits = ROUTES[request.path][1]
-    options = body["sampling_params"] if request.path in GENERATING and isinstance(body.get("sampling_params"), dict) else body
+    options = _sampling_options(request.path, body)
     choices = count_choices(options)
     most = min(_output_limit(options, limits, default_max_tokens) * choices, MOST_TOKENS) if limits else 1  # one step
     tier, model = _tier(body), body.get("model")
@@ -164,8 +163,6 @@ def parse_request(
         choices,
         tier is not None,
         states_length=length > 0,
-        samples=_count_samples(options),
-        may_hide_tokens=bool(body.get("tools") or body.get("functions")) or not is_true(body.get("include_reasoning", True)),
     )
     if request.path != RESPONSES:
         return facts
@@ -333,6 +330,11 @@ def count_choices(body: dict[str, Any]) -> int:
     return prompts * _count_samples(body)
 
 
+def _sampling_options(path: str, body: dict[str, Any]) -> dict[str, Any]:
+    options = body.get("sampling_params")
+    return options if path in GENERATING and isinstance(options, dict) else body
+
+
 def _count_samples(body: dict[str, Any]) -> int:
     return max(whole_number(body["n"]) or 1, 1) if "n" in body else 1
 
@@ -435,6 +437,13 @@ class InFlightRequest:
     event_tokens: int = 0  # in one event of its stream, judged by the length of the text; 0 = unknown
     role_s: float = 0.0  # market s at which the present stream sent the role of its message; 0 = it has not
     ended_choices: int = 0  # of that stream
+    samples: int = 1  # choices for each prompt
+    may_hide_tokens: bool = False  # its stream can be silent while the engine writes a tool call, or reasons
+
+    def __post_init__(self) -> None:
+        self.may_hide_tokens = _HIDES_TOKENS.search(self.body) is not None
+        if self.facts.choices > 1:
+            self.samples = _count_samples(_sampling_options(self.path, read_object(self.body)))
 
     @classmethod
     def of(cls, job_id: str, request: Request, facts: RequestInfo, arrived_s: float) -> "InFlightRequest":

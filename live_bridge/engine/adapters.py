@@ -31,7 +31,17 @@ class EngineLoad(NamedTuple):
     asleep: bool = False  # it takes requests, and answers them when somebody wakes it
     max_num_seqs: int | None = None  # requests that it can run at once
     fails_when_full: bool = False  # it starts requests that its KV cache cannot hold, and then all running ones fail
-    prompt_tokens: float = 0.0  # the part of `tokens` that is no output
+
+
+class LoadWithPrompts(EngineLoad):
+    """The reading of an engine whose `tokens` include prompts."""
+
+    prompt_tokens = 0.0
+
+    def _replace(self, **changes: Any) -> "LoadWithPrompts":
+        load = LoadWithPrompts(**self._asdict() | changes)
+        load.prompt_tokens = self.prompt_tokens
+        return load
 
 
 class Adapter:
@@ -133,15 +143,16 @@ class Sglang(Adapter):
         page = MetricsPage(text, url, "(SGLang exports it with --enable-metrics); is this an SGLang server?")
         sizes = page.by_engine(SGLANG_TOKENS).values()
         counter = "sglang:realtime_tokens_total"
-        return EngineLoad(
+        load = LoadWithPrompts(
             running=page.count("sglang:num_running_reqs"),
             waiting=page.count("sglang:num_queue_reqs"),
             usage=page.share("sglang:token_usage"),
             kv_blocks=sum(int(tokens) // BLOCK_TOKENS for tokens in sizes) or None,
             read_s=now_s,
             tokens=page.total(counter),
-            prompt_tokens=sum(one.value for one in page.samples(counter) if one.labels.get("mode", "").startswith("prefill")),
         )
+        load.prompt_tokens = sum(one.value for one in page.samples(counter) if one.labels.get("mode", "").startswith("prefill"))
+        return load
 
 
 class LlamaCpp(Adapter):

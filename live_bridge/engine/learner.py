@@ -73,7 +73,7 @@ class ProfileLearner:
         running: list[Served] = []
         for job, one in engine.executions.items():
             size = round(scale * job.facts.prompt), engine.progress.tokens(job)
-            running += Served(one.start_s, now, *size, False, 0.0, job.cached_tokens).split(job.facts.choices, job.facts.samples)
+            running += Served(one.start_s, now, *size, False, 0.0, job.cached_tokens).split(job.facts.choices, job.samples)
         since_s = ended[0].end_s if len(ended) == ended.maxlen else -math.inf
         profile = await asyncio.to_thread(fit, self._guess, [*ended, *running], since_s)
         if profile is None:

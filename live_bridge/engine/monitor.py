@@ -46,6 +46,8 @@ class Job(Protocol):
     first_s: float
     role_s: float
     ended_choices: int
+    samples: int
+    may_hide_tokens: bool
     cached_tokens: int
     engine: int
     is_answered: bool
@@ -246,7 +248,7 @@ class EngineMonitor:
         """Return when the engine generated the first token of a stream, which may be long before its first output; 0 = unknown."""
         if job.role_s and self.adapter.role_follows_prefill:
             return job.role_s
-        return job.first_s if job.is_answered and not job.facts.may_hide_tokens else 0.0
+        return job.first_s if job.is_answered and not job.may_hide_tokens else 0.0
 
     def is_at_work(self) -> bool:
         """Return whether its recent metrics show requests, and tokens for them: it may write a tool call, or think, in silence."""

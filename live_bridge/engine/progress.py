@@ -19,6 +19,7 @@ class Stream(Protocol):
     tokens: int
     counted_after: int | None
     event_tokens: int
+    may_hide_tokens: bool
 
 
 class StreamProgress:
@@ -31,7 +32,7 @@ class StreamProgress:
     def learn(self, stream: Stream) -> None:
         """Take a complete answer into account."""
         events = stream.counted_after or 0
-        if events >= _LEAST_EVENTS and not stream.facts.may_hide_tokens:
+        if events >= _LEAST_EVENTS and not stream.may_hide_tokens:
             self._ratios.append(stream.tokens / events)
             self._tokens_per_event = max(median_low(self._ratios), 1.0)
 

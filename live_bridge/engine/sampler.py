@@ -4,7 +4,7 @@ from itertools import accumulate
 from statistics import fmean
 from typing import NamedTuple
 
-from live_bridge.engine.adapters import EngineLoad
+from live_bridge.engine.adapters import EngineLoad, LoadWithPrompts
 from live_bridge.engine.monitor import EngineMonitor, Job
 from live_bridge.scheduler.events import EngineProgress
 
@@ -38,7 +38,7 @@ class ProgressSampler:
         self._read_counter()
         gains = self._gains(streams, now)
         local = {job: gain for job, gain in gains.items() if job.sink is not None}  # a peer could read slowly
-        plain = [gain for job, gain in local.items() if job.facts.choices == 1 and not job.facts.may_hide_tokens]
+        plain = [gain for job, gain in local.items() if job.facts.choices == 1 and not job.may_hide_tokens]
         self._uses_counter = False
         tokens = None
         if plain:
@@ -90,7 +90,9 @@ class ProgressSampler:
             self._tokens_per_s = None
         elif load.read_s > before.read_s:
             request_s = 0.5 * (before.running + load.running) * (load.read_s - before.read_s)
-            generated = load.tokens - before.tokens - (load.prompt_tokens - before.prompt_tokens)
+            generated = load.tokens - before.tokens
+            if isinstance(load, LoadWithPrompts) and isinstance(before, LoadWithPrompts):
+                generated -= load.prompt_tokens - before.prompt_tokens
             self._tokens_per_s = max(generated, 0.0) / request_s or None  # some count only finished answers
 
     def _count_read(self, jobs: list[Job], now: float) -> int:

@@ -93,7 +93,7 @@ class PeriodicTasks:
                     generated[job.id] = monitor.progress.tokens(job)
                 if runner.scheduler.node.admission and job.facts.stream and not job.first_s:
                     generated[job.id] = 0
-                if job.id in generated and job.facts.may_hide_tokens:
+                if job.id in generated and job.may_hide_tokens:
                     generated[job.id] = max(generated[job.id], runner.scheduler.decoded(job.id))
         runner.dispatch(Tick(span_s, generated))
 

@@ -77,7 +77,7 @@ class SchedulerRunner:
         """
         if isinstance(event, (on.RequestArrived, on.WorkReceived)) and (job := self.jobs.get(event.request)):
             event.sequences = min(job.facts.choices, MAX_BATCH)  # a client can state any number
-            event.samples = min(job.facts.samples, MAX_BATCH)
+            event.samples = min(job.samples, MAX_BATCH)
         now = self.clock.now()
         commands: list[on.Command] | None = None
         try:

@@ -131,7 +131,7 @@ class VirtualNode:
         if await pool.discover(model) or not pool.lists(model):
             return None
         job = self.runner.jobs[request] = Mock(assign=lambda kind, *_: assignments.put_nowait(kind), tokens=0, id=request)
-        job.facts.choices = job.facts.samples = 1
+        job.facts.choices = job.samples = 1
         self.runner.dispatch(on.RequestArrived(request, PATIENT, 100, 10, is_patient=True, engines=pool.able(model)))
         answerer = None
         if await assignments.get() == "local":
