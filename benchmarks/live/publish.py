@@ -18,7 +18,9 @@ RESULT, PAGE = ROOT / "benchmarks/results/live/check.json", ROOT / "docs/results
 def main() -> None:
     parser = argparse.ArgumentParser("python -m benchmarks.live.publish", description=__doc__)
     parser.add_argument("out", type=Path, metavar="FOLDER", help="the check's --out")
-    folder = parser.parse_args().out
+    parser.add_argument("commit", metavar="COMMIT", help="the full hash of the code that ran it")
+    args = parser.parse_args()
+    folder = args.out
     if not (folder / "check.json").exists():
         parser.error(f"{folder} has no check.json; wait until the check has finished")
     content = json.loads((folder / "check.json").read_text(encoding="utf-8"))
@@ -27,7 +29,7 @@ def main() -> None:
     content["behaviour"] = {role: [*map(asdict, behaviour.differences(episodes))] for role, episodes in observed.items()}
     summary = summary_of(content)
     content |= {key: getattr(summary, key) for key in ("verdict", "control_verdict", "is_due_to_policy", "is_predicted")}
-    RESULT.write_text(json.dumps(content, indent=1) + "\n", encoding="utf-8")
+    RESULT.write_text(json.dumps({"commit": args.commit} | content, indent=1) + "\n", encoding="utf-8")
     figure = behaviour_plot.draw(observed, "paced" if content["is_paced"] else "real")
     figure.savefig(FIGURES / "check.png", dpi=80, metadata={"Software": None})
     PAGE.write_text(fill(PAGE.read_text(encoding="utf-8")), encoding="utf-8")

@@ -215,7 +215,7 @@ def _fill(counts: np.ndarray, is_reported: np.ndarray, counters: set[int], step_
     if zeros := np.isnan(counts).sum():
         notes.append(f"filled in 0 for {zeros} of the values, where a series is absent")
     np.nan_to_num(counts, copy=False)
-    return is_filled
+    return np.asarray(is_filled)
 
 
 def _to_increases(column: np.ndarray, known: np.ndarray) -> None:

@@ -70,7 +70,11 @@ def test_a_copy_in_plain_python_continues_with_the_same_reserve():
 
 @pytest.mark.parametrize(
     ("file", "content", "message"),
-    [(WEIGHTS_FILE, None, "formula, learned, fallback, or a folder"), (WEIGHTS_FILE, "cut", "checksum"), (CARD_FILE, "a: 1", "version")],
+    [
+        (WEIGHTS_FILE, None, "formula, learned, fallback, or a folder"),
+        (WEIGHTS_FILE, "cut", "checksum"),
+        (CARD_FILE, "a: 1", "version"),
+    ],
 )
 def test_a_damaged_folder_is_refused(tmp_path, file, content, message):
     write_reserve(tmp_path, 0.0)
