@@ -542,7 +542,7 @@ class CompletionsHandler:
         assert search.best is not None
         job.executor, status, answer = search.best
         cause = f"the engine of {self._name_of(job.executor)} refuses it with status {status}, and no other takes it"
-        if job.executor and status in UNAVAILABLE - {429}:  # users would take their own key for wrong
+        if job.executor and status in UNAVAILABLE - {403, 429}:  # of its gateway; vLLM itself answers 403 on a disabled route
             _refuse(job, response, 502, cause, "executor_failed")
         else:
             await job.sink.whole(*answer)

@@ -63,7 +63,7 @@ async def test_a_request_is_served_by_the_seller_that_can(tmp_path, market):
         assert (await nodes.ask(model="m"))[:2] == (400, {"error": {"message": "as told"}})
         assert (len(ann.asked), len(bob.asked), await nodes.metric(FAILED)) == (1, 1, 0)
         ann.script = bob.script = status(403)
-        assert ((await nodes.ask(model="m"))[0], await nodes.metric(FAILED)) == (502, 1)
+        assert ((await nodes.ask(model="m"))[0], await nodes.metric(FAILED)) == (403, 1)
 
         refusers = []  # whoever is asked first refuses from then on
 
