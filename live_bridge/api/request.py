@@ -442,7 +442,7 @@ class InFlightRequest:
 
     def __post_init__(self) -> None:
         self.may_hide_tokens = _HIDES_TOKENS.search(self.body) is not None
-        if self.facts.choices > 1:
+        if b'"n"' in self.body and self.facts.choices > 1:
             self.samples = _count_samples(_sampling_options(self.path, read_object(self.body)))
 
     @classmethod
