@@ -56,10 +56,10 @@ def finetune_table(results: Found) -> str:
     """Each cell lists the training seeds."""
     rows, gains = [], []
     for market, runs in results["markets"].items():
+        gains.append(np.mean([_advised(run)["gain"] for run in runs.values()]))
         cells = []
         for run in runs.values():
             row = _advised(run)
-            gains.append(row["gain"])
             advice = "shipped" if row["policy"] == OPEN_POLICY else row["reserve"]
             gain = f"{row['gain']:+.3f} ±{row['gain_error']:.3f}"
             cells.append([advice, gain, f"{row['attainment']:.1%}", f"{run['served'][0]['gain']:+.2f}", str(run["cpu_s"])])
