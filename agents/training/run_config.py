@@ -215,9 +215,10 @@ class RunConfig(Simulation):
             only_scored = "on a training in drawn_markets, only on its evaluation"
             yield ("env.limits",), f"{only_scored}; set limits in a file, and name it in drawn_markets.scenario"
             yield ("quote_search.start",), "on the levels learned in drawn_markets, which use the default quote function"
+            yield ("market.initial_credit",), "on drawn_markets, which draw their credit; it applies to episodes of env"
             if not self.drawn_markets.env_share:
                 drawn = "env.providers", "env.workloads", "env.wave", "env.recorded", "env.horizon_s", "env.reward.gpu_cost*"
-                yield (*drawn, "market.initial_credit"), f"{only_scored}; raise drawn_markets.env_share"
+                yield drawn, f"{only_scored}; raise drawn_markets.env_share"
         if self.finetune:
             lifted = "target_attainment", "headroom", "min_*", "all_on_s", "max_starts_per_hour", "learn_profile", "reserve"
             yield (
