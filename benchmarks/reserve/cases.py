@@ -40,7 +40,7 @@ TRAINED = {folder.name: Contender(str(folder)) for folder in sorted(HERE.glob("t
 """The other training seeds, and the rule of tune.py."""
 CONTENDERS = {"learned": Contender(), **TRAINED, "formula": Contender("formula"), **ABLATIONS}
 CONTENDERS |= {policy: Contender("formula", policy) for policy in ("hpa", BASELINE)}
-SHIPPED = {"default_formula": Contender("formula", "ppo_provider_v3"), "default": Contender(policy="ppo_provider_v3")}
+SHIPPED = {"default_formula": Contender("formula", "ppo_provider_v4"), "default": Contender(policy="ppo_provider_v4")}
 CONTENDERS |= SHIPPED
 _ALL = ("learned", *TRAINED, "formula", "hpa")
 _WITH_TARGET = "learned", "rule", "formula"

@@ -15,7 +15,7 @@ DAY_SIZE, FRONTIER_SIZE = (8.0, 4.4), (7.0, 3.8)
 _BASELINE = "always_on"
 _COLORS = {"learned": BLUE, "rule": GREEN, "formula": ORANGE, "hpa": RED, _BASELINE: INK}
 _LABELS = {"learned": "learned reserve", "rule": "rule tuned by Optuna", "hpa": "Kubernetes' HPA", _BASELINE: "always on"}
-_LABELS |= {"default": "learned, `ppo_provider_v3`", "default_formula": "formula, `ppo_provider_v3`"}
+_LABELS |= {"default": "learned, `ppo_provider_v4`", "default_formula": "formula, `ppo_provider_v4`"}
 
 
 def _label(contender: str) -> str:
