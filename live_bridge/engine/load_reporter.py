@@ -14,6 +14,8 @@ from wwwserve.market.engine_model import BLOCK_TOKENS
 LOG = logging.getLogger(__name__)
 _FULL = 0.9
 """Share of the KV cache from which an engine counts as full."""
+_USAGE_ERROR = 0.1
+"""Share of the KV cache by which a scrape may lag behind the node's estimate."""
 _MOST_ROOM, _MOST_SEQS = 64.0, 4096
 """Limits of what is learned: the factor of the KV cache, and requests at once."""
 
@@ -74,7 +76,9 @@ class LoadReporter:
         elif load.waiting == 0 and load.running > 0 and usage < _FULL and load.read_s >= self._waited_s:
             self._waited_s = now
             if record.running < _FULL * profile.max_num_seqs:
-                self._room = min(self._room / max(usage, 0.125), _MOST_ROOM)
+                estimated = 1.0 if record.waiting else record.blocks_used / profile.kv_blocks
+                if estimated > usage + _USAGE_ERROR:  # otherwise the estimate is right, and requests wait for another reason
+                    self._room = min(self._room * estimated / max(usage, _USAGE_ERROR), _MOST_ROOM)
             elif load.running >= _FULL * profile.max_num_seqs and may_grow:
                 self._runner.dispatch(EngineMeasured({"max_num_seqs": 2 * profile.max_num_seqs}, self._index))
 

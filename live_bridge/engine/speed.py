@@ -27,6 +27,8 @@ NOISE = 0.15
 """Relative error of a request beyond which it counts less: its prompt may have been cached, or its client slow."""
 INDEPENDENT = 50
 """Requests of a batch share their errors, so any number of them counts as at most this many."""
+TOLERANCE = 0.05
+"""A measured profile stays while a fit changes its latencies by less. Otherwise noise would keep reordering equal engines."""
 STEPS, DELTA = 8, 1e-3
 
 
@@ -97,6 +99,9 @@ def fit(guess: EngineProfile, served: Sequence[Served], since_s: float = -np.inf
         weighted = slopes * min(INDEPENDENT / known.sum(), 1.0) / (NOISE * np.maximum(np.abs(error), NOISE))
         change = np.linalg.solve(weighted @ slopes.T + PRIOR, weighted @ error + PRIOR @ logs)
         logs -= change / max(np.abs(change).max(), 1.0)
+    to_end, to_first = np.split(np.abs(errors(logs) - errors(np.zeros_like(logs))), [known.sum()])
+    if guess.provenance == "measured" and to_end.mean() < TOLERANCE and (not to_first.size or to_first.mean() < NOISE):
+        logs[:] = 0.0
     best = scaled(logs)
     values: dict[str, Any] = {
         name: float(f"{min(getattr(best, name), 10.0):.4g}") for name in COSTS

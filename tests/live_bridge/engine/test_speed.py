@@ -53,6 +53,14 @@ def test_the_speed_of_an_engine_is_found_from_a_wrong_guess(name: str, at_once: 
     assert engine_model.decode_s(learned, 30, 30_000) == pytest.approx(engine_model.decode_s(true, 30, 30_000), rel=0.2)
 
 
+@pytest.mark.parametrize(("slowdown", "is_kept"), [(1.02, True), (1.15, False)])
+@pytest.mark.parametrize("streamed", [False, True])
+def test_a_calibration_is_kept_until_the_engine_clearly_differs(slowdown, is_kept, streamed):
+    calibrated = replace(GUESS, provenance="measured")
+    served = served_by(replace(GUESS, weight_read_s=slowdown * GUESS.weight_read_s), 2.0, streamed=streamed)
+    assert (fit(calibrated, served).weight_read_s == pytest.approx(GUESS.weight_read_s, rel=1e-3)) == is_kept
+
+
 def test_a_few_streams_separate_prefill_from_decoding() -> None:
     true = replace(GUESS, token_s=GUESS.token_s / 5)
     assert fit(GUESS, served_by(true, 1.0, 8, streamed=True)).token_s == pytest.approx(true.token_s, rel=0.2)

@@ -8,7 +8,7 @@ import pytest
 from live_bridge.clock import Clock
 from live_bridge.engine.load_reporter import LoadReporter
 from live_bridge.engine.metrics import EngineLoad
-from live_bridge.scheduler.events import PeersUpdated, RequestArrived
+from live_bridge.scheduler.events import EngineSize, PeersUpdated, RequestArrived
 from live_bridge.scheduler.periodic import PeriodicTasks
 from live_bridge.scheduler.policy_runner import PolicyDecision
 from tests.live_bridge.schedulers import PROFILE, context, news, runner_of, scheduler
@@ -72,6 +72,19 @@ def test_requests_are_not_held_back_from_an_engine_that_has_room(prompt: int, wa
         )
         reporter.report()
     assert (runner.scheduler.node.queued > 0) == is_held
+
+
+def test_the_kv_cache_keeps_its_size_if_the_engine_confirms_the_estimated_usage() -> None:
+    runner, monitor = runner_of(scheduler(peers=())), Mock(index=0, alive=True, models={})
+    reporter, engine = LoadReporter(runner, monitor, context().settings), runner.scheduler.engine
+    blocks = engine.profile.kv_blocks
+    runner.dispatch(RequestArrived("running", 2, 5 * blocks, 10))
+    runner.scheduler.node.queued = 1  # held by the policy
+    runner.dispatch = Mock()
+    for _ in range(2):
+        monitor.load.return_value = EngineLoad(1, 0, 0.3, None, runner.clock.now())
+        reporter.report()
+    assert not [call for call in runner.dispatch.call_args_list if isinstance(call.args[0], EngineSize)]
 
 
 def test_the_last_load_of_an_engine_is_forgotten_when_it_is_released() -> None:
