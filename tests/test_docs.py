@@ -145,7 +145,7 @@ def test_a_long_example_says_why_and_names_what_exists(example: Example) -> None
         compile(example.text, str(example), "exec")
         return
     targets = re.findall(r"^([a-z0-9-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE)
-    for line in example.text.replace("\\\n", "").splitlines():
+    for line in example.text.replace("\\\n", "").replace("$policy", "ppo_provider").splitlines():
         words = [word for word in shlex.split(line, comments=True) if not word.startswith("resume=")]
         if words[:1] == ["make"]:
             assert words[1] in targets, f"make has no target {words[1]}"
