@@ -1,4 +1,4 @@
-"""Shows progress: a bar in a terminal; elsewhere occasional lines about a training."""
+"""Shows progress: a bar in a terminal; elsewhere occasional lines."""
 
 import sys
 import time
@@ -88,11 +88,24 @@ class LearningProgress:
         self._stream.flush()
 
 
+def _progress_lines(name: str, total: int) -> Callable[..., None]:
+    done, last_line_s = 0, time.monotonic()
+
+    def advance(steps: int = 1) -> None:
+        nonlocal done, last_line_s
+        done += steps
+        if done < total and time.monotonic() >= last_line_s + LINE_EVERY_S:
+            last_line_s = time.monotonic()
+            print(f"{name}: {done / total:.0%}", file=sys.stderr, flush=True)
+
+    return advance
+
+
 @contextmanager
 def progress_bar(name: str, total: int) -> Iterator[Callable[..., None]]:
-    """Show a bar of `total` steps in a terminal, nothing elsewhere; yields what advances it by one step, or by a number of them."""
+    """Show a bar of `total` steps in a terminal, and lines elsewhere; yields what advances it by one step, or by a number of them."""
     if not sys.stderr.isatty():
-        yield lambda _steps=1: None
+        yield _progress_lines(name, total)
         return
     columns = (TextColumn(name), BarColumn(), TaskProgressColumn(), TimeRemainingColumn())
     with Progress(*columns, console=Console(file=sys.stderr), transient=True) as bar:

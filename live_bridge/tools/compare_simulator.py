@@ -260,11 +260,14 @@ async def _play_all(
 
 
 def _teller(progress: Progress, bar: Any, total: int) -> Callable[[RequestResult], None]:
-    """Return the callback that advances a progress bar."""
+    """Return the callback that advances a progress bar, or prints a line per tenth without a terminal."""
 
     def tell(_: RequestResult) -> None:
         done = int(progress.tasks[bar].completed) + 1
-        progress.update(bar, completed=done, status=f"{done} of {total} requests answered")
+        status = f"{done} of {total} requests answered"
+        progress.update(bar, completed=done, status=status)
+        if not progress.console.is_terminal and done % max(total // 10, 100) == 0:
+            print(f"{progress.tasks[bar].description}: {status}", file=sys.stderr, flush=True)
 
     return tell
 

@@ -2,7 +2,7 @@
 
 import io
 
-from wwwserve.agents.progress import LearningProgress
+from wwwserve.agents.progress import LearningProgress, progress_bar
 
 
 def test_progress_without_a_terminal_is_the_first_and_the_last_line() -> None:
@@ -41,3 +41,11 @@ def test_the_time_left_follows_the_mean_rate_since_the_resume(monkeypatch):
         progress.show(5900, 100.0, 0.0)
         progress.show(6000, 5.0, 0.0)
     assert stream.getvalue().endswith("0:00:29 left\n")
+
+
+def test_a_long_step_prints_its_share_without_a_terminal(monkeypatch, capsys) -> None:
+    monkeypatch.setattr("wwwserve.agents.progress.LINE_EVERY_S", 0.0)
+    with progress_bar("evaluate", 4) as advance:
+        advance(3)
+        advance()
+    assert capsys.readouterr().err == "evaluate: 75%\n"

@@ -66,7 +66,8 @@ def test_a_suite_that_was_stopped_plays_what_is_missing_and_gives_the_same_bytes
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     run({"e": ("s", PLAIN)}, settings(tmp_path))
-    assert sorted(capsys.readouterr().err.splitlines()) == [f"done: s/e: {name}" for name in ("bold", "local_only", "paper")]
+    lines = [line for line in capsys.readouterr().err.splitlines() if not line.endswith("%")]
+    assert sorted(lines) == [f"done: s/e: {name}" for name in ("bold", "local_only", "paper")]
     path = tmp_path / "out" / "s" / "e.json"
     content = path.read_bytes()
     path.unlink()

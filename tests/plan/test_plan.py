@@ -92,7 +92,7 @@ def test_training_exports_a_policy_that_has_seen_only_the_earlier_half(tmp_path,
 )
 def test_bad_input_gets_one_line(tmp_path, log, capsys, flags, cause):
     assert main(["plan", log, *flags, "--output", str(tmp_path / "out")]) == 2
-    [line] = [line for line in capsys.readouterr().err.splitlines() if not line.startswith("compiling")]
+    [line] = [line for line in capsys.readouterr().err.splitlines() if not (line.startswith("compiling") or line.endswith("%"))]
     assert cause in line
 
 

@@ -3,9 +3,11 @@
 import asyncio
 import importlib.util
 import os
+import re
 import sys
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -25,6 +27,7 @@ NAME = "finetuned"
 PACKAGES = "torch", "stable_baselines3", "sb3_contrib", "onnx", "onnxscript"
 MIN_STEPS, MAX_STEPS, MAX_REQUESTS = 150_000, 500_000, 30_000_000
 """Agent-steps of up to four providers. The simulator's time grows with the requests, so faster engines get fewer steps."""
+PROGRESS_EVERY_S = 30.0
 ENGINE_JITTER = 0.1
 """Covers the error of a calibration."""
 LEARNER = {"peer_weight": 0.7, "balance": "false", "gamma": 0.95, "gae_lambda": 0.8, "networks": 32, "minibatch": 1024}
@@ -51,7 +54,11 @@ async def _run_trainer(args: Sequence[str], log: Path, wandb_group: str | None =
         command = sys.executable, "-m", "wwwserve", "train", *args
         process = await asyncio.create_subprocess_exec(*command, stdout=output, stderr=output, env=environment)
     try:
-        return await process.wait()
+        while True:
+            with suppress(TimeoutError):
+                return await asyncio.wait_for(process.wait(), PROGRESS_EVERY_S)
+            if re.search(r"( left|\d%)$", line := last_lines(log, 1)):
+                print(f"  {line}", flush=True)
     finally:
         if process.returncode is None:
             process.terminate()
