@@ -30,7 +30,7 @@ COMMAND_GUIDES = {
     "crossplay": "policies.md#cross-play",
     "benchmark": "leaderboard.md",
     "policies": "policies.md",
-    "record": "policies.md#record-an-episode",
+    "record": "calibration.md#compare-with-the-simulator",
     "tune": "training.md#hyperparameter-search",
     "serve": "live.md",
     "pause": "engines.md#take-a-gpu-back",

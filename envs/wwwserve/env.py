@@ -44,8 +44,7 @@ A *tier* is a request's urgency: priority, default or flex. A *place* is the roo
 * **Commit.** The lower the level, the faster the agent's quotes rise with its load. Level 0 releases the GPU: the provider offers
   its requests to peers, finishes its running work, and then stops paying. The engine starts again at level 4, or when no peer
   takes one of the provider's requests.
-* **Price.** The agent's markup moves a quarter of the way to this level in 20 s. It asks that markup times the request's cost,
-  plus the congestion that the request causes. See docs/market.md, and docs/pricing_game.md for other levels and paying users.
+* **Price.** The agent's markup moves a quarter of the way to this level in 20 s. See docs/market.md for the resulting ask.
 
 All agents act at once. In the AEC API they act in turn, and the market advances after the last one. With `actions="flat"`, an
 action is the number 125 * accept + 25 * forward + 5 * commit + price.
@@ -111,10 +110,6 @@ env = market_v4.parallel_env(
     scenario="wwwserve", market="open", decision_interval_s=None, actions="levels", mask="info", invalid_action="noop",
     max_cycles=None, render_mode=None, providers=None, reward=None, overrides=None, heads=None, fixed_levels=None, entries=None,
 )
-observations, infos = env.reset(seed=0)
-while env.agents:
-    actions = {agent: env.action_space(agent).sample() for agent in env.agents}
-    observations, rewards, terminations, truncations, infos = env.step(actions)
 ```
 
 After `import wwwserve`, `pettingzoo.make("parallel", "wwwserve/market-v4")` makes the same environment.
@@ -138,9 +133,8 @@ After `import wwwserve`, `pettingzoo.make("parallel", "wwwserve/market-v4")` mak
 `providers`: a fixed number of agents, all of which take part in every episode
 
 `reward`: weights, such as `{"gpu_cost": 50}`, or a function of the parts, such as
-`lambda parts: parts["attained"] - 3 * parts["missed"]`. Each part is an array of shape (1, agents). The boolean parts `present`
-and `online` mark the agents that take part in the episode, and those that were online when the step began. `sales`, `revenue`,
-`price` (their mean, or 0) and `markup` describe the step's trade. A loop over the parts skips these six. `team_share` still applies
+`lambda parts: parts["attained"] - 3 * parts["missed"]`. Each part is an array of shape (1, agents). docs/training.md lists
+further parts. `team_share` still applies
 
 `overrides`: any other settings, by their keys in `train.py`, such as `{"env.engine_jitter": 0, "market.duel_rate": 0.2}`
 
@@ -154,7 +148,7 @@ middle price. A masked one becomes the lowest allowed level
 `front_door`: True makes the providers the engines of one node, as in `fleet-v0`. The default scenario is then `fleets`
 
 `fixed_tables`: True limits the simulator to the scenario's `request_slots` and `duel_slots`, as in v0. False sizes its tables by
-the demand. A full table biases the results and emits a `RuntimeWarning`
+the demand
 
 ### Running a policy
 
@@ -172,9 +166,6 @@ for actions in episode:
 print(episode.metrics()["welfare"])
 ```
 
-The metric `slo_attainment` counts the requests whose deadline falls within the episode. The infos also count requests that were
-answered during the episode but are due after it.
-
 ### Version history
 
 An id never changes: the same seed and actions give the same rewards in every release.
@@ -182,8 +173,8 @@ An id never changes: the same seed and actions give the same rewards in every re
 * v4: the market that this page describes (`market="open"`)
 * v3: the earlier name of `wwwserve/fleet-v0`, one operator's fleet. The agents are the engines of one node, and an action decides
   only whether an engine runs. See docs/policies.md
-* v2: every request costs 0.5 credits; three heads, and 95 entries in the observation (`market="elastic"`)
-* v1: engines are free and always run (`market="quotes"`). See docs/legacy.md for v1 and v0
+* v2: a flat price (`market="elastic"`)
+* v1: engines are free and always run (`market="quotes"`). See docs/legacy.md for v2 to v0
 * v0: no quotes (`market="wwwserve"`). `wwwserve.parallel_env()` defaults to this version, with a warning
 """
 
