@@ -1,4 +1,4 @@
-"""`live_bridge doctor` names each thing that is wrong, and the way out; the drills run it on real nodes."""
+"""`live_bridge doctor` names each thing that is wrong, and the way out; docs/monitoring.md runs it on real nodes."""
 
 import time
 from email.utils import formatdate
