@@ -170,6 +170,7 @@ class EngineManager:
             keeps_headroom=capacity.headroom is not None,
             needs_evidence=bool(self._node.settings.admission),
             ignores_outliers=True,
+            aligns_turns=True,
         )
         self._reserve.model = capacity.load_reserve() if limits.reserve_target else None
         if capacity.reserve not in {None, FORMULA} and not limits.reserve_target:

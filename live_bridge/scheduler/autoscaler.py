@@ -207,6 +207,8 @@ class Autoscaler:
         for node in self.all.node:
             if self.awaits_demand:
                 self._begun_s = node.switched_s = now
+                if self.limits.aligns_turns:
+                    node.settled_s = now
             elif 0.0 < now - self._begun_s < capacity.TREND_S:
                 weight = span_s / (now - self._begun_s) - span_s / min(now, capacity.TREND_S)  # beyond that of capacity.survey
                 for tier, demand_tps in enumerate(node.market_demand):

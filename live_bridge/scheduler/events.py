@@ -324,6 +324,7 @@ class LimitsConfigured:
     needs_evidence: bool = False  # admission control follows `EngineProgress`; False = as up to release 0.7.0
     keeps_headroom: bool = False  # as in the provider's record
     ignores_outliers: bool = False  # likewise
+    aligns_turns: bool = False  # turns of the merit order count from the first demand; False = from its start, as up to 0.8.0
 
 
 @dataclass(slots=True)

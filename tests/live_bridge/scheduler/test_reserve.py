@@ -15,7 +15,7 @@ STARTING = {"hosts": (0, 0, 0), "usage": 0.0}
 class Node:
     def __init__(self):
         self.scheduler, self.now = scheduler(peers=("ann",), terms=load_terms("open")), 0.0
-        self.tell(on.LimitsConfigured(0, 0.0, 300.0, 6, False, 0.99, 1.2, **LIMITS))
+        self.tell(on.LimitsConfigured(0, 0.0, 300.0, 6, False, 0.99, 1.2, **LIMITS, aligns_turns=True))
         self.tell(on.EngineConfigured(0, 0.1, True, 100.0, ["m"], market_cost_per_s=0.1))
 
     def tell(self, event):
@@ -53,6 +53,15 @@ def test_a_starting_peer_counts_only_if_it_will_serve_in_time(wait_s, runs):
     node = Node()
     assert not node.runs_after(300)
     assert node.runs_after(30, **STARTING, wait_s=wait_s) == runs
+
+
+def test_the_turn_to_release_does_not_depend_on_when_the_node_started():
+    def released_after_s(uptime_s):
+        node = Node()
+        node.runs_after(uptime_s, demand=0.0, cost=1e9)
+        return next(elapsed for elapsed in range(0, 400, 5) if not node.runs_after(5, cost=1e9))
+
+    assert released_after_s(10) == released_after_s(90)
 
 
 def test_rising_demand_starts_the_engine_before_the_peer_is_full():
