@@ -142,3 +142,10 @@ def test_the_cache_stands_in_a_folder_of_its_own(monkeypatch: pytest.MonkeyPatch
     folder = Path(room._cache_folder(Path(__file__)))
     assert folder.parent == tmp_path / "wwwserve_rules"
     assert folder != Path(room._cache_folder(ROOT / "wwwserve" / "market" / "rule.py"))
+
+
+def test_an_equal_checkout_has_its_own_cache(monkeypatch):
+    monkeypatch.setattr(room, "_digest", lambda *_: "equal")
+    folder = room._cache_folder(Path(__file__))
+    monkeypatch.setattr(room, "__file__", "/elsewhere/jit.py")
+    assert room._cache_folder(Path(__file__)) != folder

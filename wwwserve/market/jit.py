@@ -56,7 +56,8 @@ def _cache_folder(source: Path) -> str:
     root = os.environ.get("NUMBA_CACHE_DIR") or os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache")
     if not os.access(root if Path(root).is_dir() else str(Path.home()), os.W_OK):
         root = tempfile.gettempdir()
-    return str(Path(root) / "wwwserve_rules" / _digest(Path(__file__).parent, source))
+    checkout = hashlib.sha256(bytes(Path(__file__))).hexdigest()[:8]  # numba shares nothing between checkouts
+    return str(Path(root) / "wwwserve_rules" / f"{_digest(Path(__file__).parent, source)}-{checkout}")
 
 
 RULES: list[Callable[..., Any]] = []
