@@ -96,14 +96,14 @@ def _progress_lines(name: str, total: int) -> Callable[..., None]:
         done += steps
         if done < total and time.monotonic() >= last_line_s + LINE_EVERY_S:
             last_line_s = time.monotonic()
-            print(f"{name}: {done / total:.0%}", file=sys.stderr, flush=True)
+            print(f"{name}: {100 * done // total}%", file=sys.stderr, flush=True)
 
     return advance
 
 
 @contextmanager
 def progress_bar(name: str, total: int) -> Iterator[Callable[..., None]]:
-    """Show a bar of `total` steps in a terminal, and lines elsewhere; yields what advances it by one step, or by a number of them."""
+    """Show a bar of `total` steps in a terminal, and lines elsewhere; yields what advances it, by default by one step."""
     if not sys.stderr.isatty():
         yield _progress_lines(name, total)
         return

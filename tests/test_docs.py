@@ -26,7 +26,7 @@ from wwwserve.agents.policies.registry import FOLDER
 from wwwserve.agents.training.run import RunConfig
 from wwwserve.conf import names
 from wwwserve.conf.command_line import legacy_names
-from wwwserve.conf.compose import configure_each
+from wwwserve.conf.compose import configure, configure_each
 
 ROOT = Path(__file__).parents[1]
 DOCS = ROOT / "docs"
@@ -127,6 +127,17 @@ def test_a_tutorial_works_from_top_to_bottom(page: str, tmp_path: Path) -> None:
     for example in (example for example in RUNNABLE if example.page == page):
         done = play(example._replace(text=in_brief(example.text)), tmp_path)
         assert done.returncode == 0, f"{example}: {done.stdout}{done.stderr}"
+
+
+def test_the_tutorials_scenario_takes_recorded_counts(tmp_path):
+    blocks = {
+        match["text"].partition("\n")[0]: match["text"] for match in FENCE.finditer(PAGES["docs/tutorials/train.md"].read_text())
+    }
+    _, _, *scenario, _ = blocks["cat > mine.yaml <<'END'"].splitlines()
+    (tmp_path / "mine.yaml").write_text(blocks["defaults: [recorded]"] + "\n".join(scenario))
+    (tmp_path / "counts.csv").write_text("hour,requests\n" + "".join(f"{hour},{5 + hour % 3}\n" for hour in range(48)))
+    run = configure(RunConfig, ["preset=finetune", f"env={tmp_path / 'mine.yaml'}"])
+    assert (run.env.population, run.env.horizon_s, Path(run.env.recorded.source).name) == (6, 86_400, "counts.csv")
 
 
 @pytest.mark.slow

@@ -103,10 +103,14 @@ def _explain(run: RunConfig, advised: ServedResult, shipped: ServedResult, reaso
     if advised is shipped:
         print("It is the default, so a member who follows it alone changes nothing.")
         return advice | {"gain_alone": 0.0}
+    lead = advised.gain_over(shipped)
+    print(
+        f"In the evaluation above, which does not affect the advice, that gain is {lead.mean():+.3f} ±{standard_error(lead):.3f}."
+    )
     alone = play_served(run, deployment, run.eval_seeds, run.eval_first_seed, among=shipped.deployment)
     gain = alone.gain_over(shipped, providers=1)
     print(
-        f"If only the first member does, it gains {gain.mean():+.3f} ±{standard_error(gain):.3f} "
+        f"If only the first member follows it, it gains {gain.mean():+.3f} ±{standard_error(gain):.3f} "
         f"of the cost of its GPU, and the market attains {alone.attainment.mean():.2%}."
     )
     return advice | {"gain_alone": float(gain.mean())}

@@ -130,7 +130,7 @@ def _next_commands(run: RunConfig, policy: Path, folder: Path) -> str:
 
 
 def _advised_commands(run: RunConfig, policy: Path, folder: Path, advice: dict[str, Any]) -> str:
-    """Rate, objectives and target are those of the scenario. A target that is set would keep a node's only engine running."""
+    """Serve as the scenario's first provider. The default target is left out: once set, it keeps a node's only engine running."""
     served = _as_argument(policy) if advice["policy"] == THIS_POLICY else advice["policy"]
     reward, target = run.env.reward, advice["target_attainment"]
     rate = run.market.miss_price * reward.gpu_cost / max(reward.slo_met + reward.slo_missed, 1e-9)
@@ -143,7 +143,11 @@ def _advised_commands(run: RunConfig, policy: Path, folder: Path, advice: dict[s
             settings += f" {key}.{tier}={min(limits):g}"
     settings += f" service_tier={used[0].service_tier}"
     data_dir = _as_argument(folder / "node")
-    return f"serve it: live_bridge serve --policy {served} --data-dir {data_dir} --engine fake engine.release=sleep {settings}"
+    first = run.env.providers[0]
+    profile = first.profiles[0]
+    cost = run.profiles[profile].cost_per_hour if first.cost_per_hour is None else first.cost_per_hour
+    engine = f"--engine fake --profile {shlex.quote(profile)} engine.cost_per_hour={cost:g} engine.release=sleep"
+    return f"serve it: live_bridge serve --policy {served} --data-dir {data_dir} {engine} {settings}"
 
 
 def _market_argument(run: RunConfig, folder: Path) -> str:

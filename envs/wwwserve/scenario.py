@@ -83,7 +83,7 @@ class Sessions:
 class WorkloadClass:
     """A class of requests: their lengths and their service-level objective."""
 
-    lengths: str  # a table of envs/wwwserve/lengths
+    lengths: str  # agent, chat, code, conversation, reasoning or summary: a table of envs/wwwserve/lengths
     slo_s: Span  # objective for the time to the last token
     max_tokens: Count  # longest answer
     service_tier: Literal[TIER_NAMES]  # type: ignore[valid-type]  # urgent work is served before patient work
@@ -276,9 +276,7 @@ class OwnerLimits:
     learn_profile: bool = True  # providers learn their engine's true speed
     admission: bool | None = None  # admission control; null = under a target, if a workload has ttft_s or tpot_s
     reject_set_back: bool = False  # a request that can no longer be in time fails, instead of waiting for spare capacity
-    reserve: str = (
-        "formula"  # what sizes the market's reserve: formula, learned, fallback, or a trained one's folder; needs a target
-    )
+    reserve: str = "formula"  # what sizes the market's reserve: formula, learned, fallback, or a trained folder; needs a target
 
     @property
     def reserve_headroom(self) -> float:

@@ -66,11 +66,11 @@ def test_fallback_is_the_formula_with_a_small_headroom_and_can_apply_to_one_memb
 
 @pytest.mark.e2e
 def test_the_printed_command_and_the_card_follow_the_advice(tmp_path, capsys):
-    small = "env=tiny", "agents.steps=100", "eval_seeds=2", "finetune.validation_episodes=2"
+    small = "env=tiny", "agents.steps=100", "eval_seeds=2", "finetune.validation_episodes=2", "env.providers.0.cost_per_hour=7"
     result = train(fine_tuning(*small, "env.reward.gpu_cost=50", "env.limits.target_attainment=0.95"), tmp_path)
     advice = read_yaml(result.policy / "card.yaml")["advice"]
     args = shlex.split(capsys.readouterr().out.rpartition("serve it:")[2])
     assert args[3] == (str(result.policy) if advice["policy"] == THIS_POLICY else OPEN_POLICY)
     node = node_settings(None, {key: parse_value(key, text) for key, _, text in (arg.partition("=") for arg in args) if text})
     assert (node.capacity.reserve, node.capacity.target, node.capacity.min_running) == (advice["reserve"], 0.95, 0)
-    assert node.ledger.credits_per_unit == 50
+    assert (node.ledger.credits_per_unit, node.engine.cost_per_hour) == (50, 7)
