@@ -182,6 +182,7 @@ TABLES: dict[str, Callable[[Found], str]] = {
 _FLEET_DETAILS = ("points lost, mean", "the rule's at this attainment", "starts per engine and hour, most")
 EXCERPTS: dict[str, tuple[str, Collection[str]]] = {
     "benchmark: elastic": ("`ppo(_long|_cooperative)?`", ("attainment", "GPU cost", "runs above it")),
+    "benchmark: ablation": ("3 runs", ("attainment", "GPU cost", "runs above it")),
     "benchmark: ceiling": ("hindsight|ppo", ("attainment", "GPU cost", "runs above it")),
     "markets: simulator/markets": ("^(?!`ppo_selfish)", ()),
     "reserve_stress: simulator/reserve": ("", ("within 1, 2 points", "starts per engine")),
