@@ -67,7 +67,7 @@ def scenario(
 
 def varied_wave(episode_s: float) -> dict[str, list[float]]:
     """Return the waves of a training: each episode draws its level, depth, period and phase."""
-    return {"level": [0.3, 0.5], "depth": [0.55, 0.95], "period_s": [0.7 * episode_s, 1.6 * episode_s]}
+    return {"level": [0.35, 0.5], "depth": [0.65, 0.95], "period_s": [0.6 * episode_s, 1.3 * episode_s]}
 
 
 def mean_rps(scenario: Mapping[str, Any]) -> float:

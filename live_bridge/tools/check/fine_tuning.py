@@ -30,8 +30,8 @@ MIN_STEPS, MAX_STEPS, MAX_REQUESTS = 150_000, 500_000, 30_000_000
 PROGRESS_EVERY_S = 30.0
 ENGINE_JITTER = 0.1
 """Covers the error of a calibration."""
-LEARNER = {"peer_weight": 0.7, "balance": "false", "gamma": 0.95, "gae_lambda": 0.8, "networks": 32, "minibatch": 1024}
-"""A check measures the welfare of all providers, so they learn to cooperate. Small batches suit its short training."""
+LEARNER = {"balance": "false", "gamma": 0.95, "gae_lambda": 0.8, "networks": 32, "minibatch": 1024}
+"""Small batches suit a short training."""
 
 
 def check_packages() -> None:
@@ -84,6 +84,8 @@ async def write_twin(experiment: Experiment, profiles: Sequence[str], folder: Pa
         "name": NAME,
     }
     settings |= {f"agents.{key}": value for key, value in LEARNER.items()}
+    # A check measures the welfare of all providers, so they learn to cooperate. Many peers at full weight add too much noise.
+    settings["agents.peer_weight"] = 1.0 if len(profiles) <= 4 else 0.7
     settings |= {"agents.steps": steps, "agents.checkpoint_every": steps // 5}
     settings |= {"eval_seeds": 2, "finetune.validation_episodes": 2}  # the check evaluates it
     settings |= dict(setting.partition("=")[::2] for setting in experiment.fine_tuning.settings)
