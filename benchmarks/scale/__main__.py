@@ -37,7 +37,13 @@ def main() -> int:
     parser = argparse.ArgumentParser(COMMAND, description=__doc__, epilog="It needs root on Linux, and about half an hour.")
     parser.add_argument("--quick", action="store_true", help="8 nodes at 5 times real time: to see that all works")
     parser.add_argument("--nodes", type=int, nargs="+", choices=HOSTS, help="default: 4 16 64")
-    parser.add_argument("--time-scale", type=int, choices=range(1, 9), metavar="1..8", help="times real time (default: 1)")
+    parser.add_argument(
+        "--time-scale",
+        type=int,
+        choices=range(1, 9),
+        metavar="1..8",
+        help="times real time (default: 1); delays do not shrink, so attainment falls",
+    )
     parser.add_argument("--whole", action="store_true", help="play all 900 s of the episode, and not only the first 150")
     parser.add_argument("--out", type=Path, metavar="FOLDER", help="for results, figure and logs (default: in runs/scale)")
     args = parser.parse_args()
