@@ -42,7 +42,7 @@ def main() -> int:
         type=int,
         choices=range(1, 9),
         metavar="1..8",
-        help="times real time (default: 1); delays do not shrink, so attainment falls",
+        help="times real time (default: 1); attainment falls if the host cannot keep up",
     )
     parser.add_argument("--whole", action="store_true", help="play all 900 s of the episode, and not only the first 150")
     parser.add_argument("--out", type=Path, metavar="FOLDER", help="for results, figure and logs (default: in runs/scale)")
@@ -74,7 +74,7 @@ async def measure(nodes: int, time_scale: float, logs: Path, part: Sequence[str]
         found = {"nodes": nodes, "hosts": HOSTS[nodes], "suspect_rounds": episode.terms["suspect_rounds"]}
         found["source"] = source()._asdict()
         try:
-            with World(folder) as world:
+            with World(folder, time_scale) as world:
                 async with HttpClient() as client:
                     for experiment in Experiments(Market(world, HOSTS[nodes], episode, time_scale, folder, client)).in_order():
                         figures = found[experiment.__name__] = await experiment()

@@ -28,6 +28,7 @@ ASK_EVERY_S, ASKED_TOKENS = 2.0, 200
 DELEGATE_ALL = "constant:4-4-4"
 """The policy then: a trained one would keep so few requests at home, where no failure reaches them."""
 SETTLED = 'wwwserve_ledger_transactions_total{kind="settle",result="accepted"}'
+QUOTES = [f'wwwserve_quotes_total{{result="{result}"}}' for result in ("late", "quoted", "declined")]
 Figures = dict[str, float]
 
 
@@ -68,6 +69,7 @@ class Experiments:
         [replays] = episode.played.values()
         live, *simulated = (measure(one, horizon_s=episode.horizon_s) for one in (table, *(replay.rows for replay in replays)))
         attained = [one["slo_attainment"] for one in simulated]
+        late, quoted, declined = [await self._market.total(metric) for metric in QUOTES]
         return costs | {
             "requests": len(results),
             "attainment": live["slo_attainment"],
@@ -76,6 +78,7 @@ class Experiments:
             "simulated_most": max(attained),
             "delegated": live["delegated_share"],
             "simulated_delegated": mean(one["delegated_share"] for one in simulated),
+            "late_quotes": late / max(late + quoted + declined, 1.0),
             "timer_lag_ms": users.punctuality.p99_ms,
         }
 

@@ -155,8 +155,9 @@ class Host(NamedTuple):
 class World:
     """A context in which hosts can be added; it needs `isolate`."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, time_scale: float = 1.0) -> None:
         self._folder = folder
+        self._time_scale = time_scale
         self._hosts: list[Host] = []
         self._wires: list[subprocess.Popen[bytes]] = []
 
@@ -165,7 +166,7 @@ class World:
         centre = self._switch("centre")
         for region in REGIONS:
             a, b = (other for other in REGIONS if other != region)
-            to_centre_ms = 500 * (DELAY_S[region][a] + DELAY_S[region][b] - DELAY_S[a][b])
+            to_centre_ms = 500 * (DELAY_S[region][a] + DELAY_S[region][b] - DELAY_S[a][b]) / self._time_scale
             self._wire("wirefilter", "-v", f"{self._switch(region, '-t', f'tap-{region}')}:{centre}", "-d", f"{to_centre_ms:g}")
             ip(f"link add name {region} up type bridge", f"link set tap-{region} master {region} up")
         return self
