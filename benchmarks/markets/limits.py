@@ -24,7 +24,10 @@ from wwwserve.market.power import RELEASE
 from wwwserve.market.provider import SERVING
 
 SCENARIOS = DRAWN_MARKETS
-POLICIES = "ppo_provider_v2,ppo_provider,benchmarks.markets.limits:Eager,tuned_autoscaler,pricing_rule,random"
+POLICIES = (
+    "ppo_provider_v4,ppo_provider_v3,ppo_provider_v2,ppo_provider,"
+    "benchmarks.markets.limits:Eager,tuned_autoscaler,pricing_rule,random"
+)
 
 
 class Eager:
