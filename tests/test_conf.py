@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from datetime import datetime
 from operator import attrgetter
-from pathlib import Path
+from pathlib import Path, PureWindowsPath
 from typing import Annotated, Any, Literal
 
 import hydra
@@ -200,12 +200,24 @@ def test_a_file_without_settings_is_refused(text: str, said: str, tmp_path: Path
         conf.read_yaml(tmp_path / "x.yaml")
 
 
-@pytest.mark.parametrize(("name", "ending"), [("Müller", "yaml"), ("runs (1)", "yml"), ("it's mine", "yaml"), ("a b", "yml")])
+@pytest.mark.parametrize(
+    ("name", "ending"), [("Müller", "yaml"), ("runs (1)", "yml"), ("it's mine", "yaml"), ("a b", "yml"), (r"Jörg\runs", "yaml")]
+)
 def test_a_file_may_lie_anywhere(name: str, ending: str, tmp_path: Path) -> None:
     file = tmp_path / name / f"mine.{ending}"
-    file.parent.mkdir()
+    file.parent.mkdir(parents=True)
     file.write_text("defaults: [tiny]\nname: mine\n")
     assert configure(Settings, [f"env={file}", f"output={file.parent}", f"policies=[{file.parent}]"], "evaluate").env.name == "mine"
+
+
+def test_hydra_does_not_read_a_file_on_a_windows_drive_itself(monkeypatch) -> None:
+    monkeypatch.setattr("wwwserve.conf.compose.Path", PureWindowsPath)
+    assert force(r"env=D:\markets\mine.yaml") == r"env='D:\markets\mine.YAML'"
+
+
+def test_a_number_in_place_of_a_range_is_shown_the_range() -> None:
+    with pytest.raises(ConfigError, match=r"env.providers.0.start_s must be a list, got 45; .* write \[45, 45\]"):
+        configure(Settings, ["env.providers.0.start_s=45"], "evaluate")
 
 
 def test_a_number_may_be_written_with_an_exponent() -> None:

@@ -123,7 +123,8 @@ def find(text: str) -> Named:
 def _warn_if_ambiguous(name: str) -> None:
     """Say which policy a name selects if the user has trained one with the name of a built-in or shipped one."""
     shipped = ROOT / FOLDER / name
-    if "/" in name or not (name in _BUILT_IN or os.access(shipped / CARD_FILE, os.F_OK)):
+    is_path = "/" in name or os.sep in name
+    if is_path or not (name in _BUILT_IN or os.access(shipped / CARD_FILE, os.F_OK)):
         return
     places = ("", f"{FOLDER}/", "runs/*/*/", "runs/*/*/*/")
     own = [card.parent for place in places for card in sorted(Path().glob(f"{place}{name}/{CARD_FILE}"), reverse=True)]

@@ -160,7 +160,9 @@ def _market_argument(run: RunConfig, folder: Path) -> str:
 
 
 def _as_argument(path: Path) -> str:
-    return shlex.quote(os.path.relpath(path) if path.resolve().is_relative_to(Path.cwd()) else str(path))
+    if path.resolve().is_relative_to(Path.cwd()):
+        path = Path(os.path.relpath(path))
+    return shlex.quote(path.as_posix())  # after a training on Windows, nodes run in WSL
 
 
 def _report(run: RunConfig, result: Result, tracker: Tracker) -> None:

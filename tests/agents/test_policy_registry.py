@@ -1,11 +1,13 @@
 """A name stands for one policy wherever it is read, and an error in it is told without loading any."""
 
+import os
 import re
 import shutil
 import subprocess
 import sys
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -131,6 +133,17 @@ def test_a_name_of_two_policies_says_which_one_it_selects(own, said, tmp_path, m
     assert find(f"./{own}").folder == Path(own) and not caplog.text
     find(Path(own).name)
     assert re.search(said, caplog.text)
+
+
+def test_a_windows_path_is_not_searched_for_as_a_name(tmp_path, monkeypatch, caplog) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(policy_registry, "ROOT", tmp_path)
+    monkeypatch.setattr(policy_registry, "os", SimpleNamespace(**vars(os) | {"sep": "\\"}))
+    name = r"runs\mine"
+    for folder in (Path(name), Path(FOLDER, name)):
+        folder.mkdir(parents=True)
+        (folder / "card.yaml").write_text(str(folder))
+    assert find(name).folder == Path(name) and not caplog.text
 
 
 def test_a_copy_of_a_shipped_policy_gets_no_warning(tmp_path, monkeypatch, caplog) -> None:

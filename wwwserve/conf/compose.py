@@ -11,6 +11,7 @@ import yaml
 from hydra.core.config_store import ConfigStore
 from hydra.core.global_hydra import GlobalHydra
 from hydra.core.override_parser.overrides_parser import OverridesParser
+from hydra.core.override_parser.types import Quote, QuotedString
 from hydra.errors import HydraException, MissingConfigException
 from hydra.version import VersionBase
 from omegaconf import DictConfig, OmegaConf
@@ -153,9 +154,14 @@ def _store_file(group: str, path: str) -> None:
 
 
 def _unshadowed(group: str, option: str) -> str:
-    """Make the path of a user's file absolute if Hydra would find a file of conf/GROUP under it."""
-    is_shadowed = option.endswith(".yaml") and find_file(group, option.removesuffix(".yaml")).is_file()
-    return str(Path(option).absolute()) if is_shadowed else option
+    """Spell the path of a user's file so that Hydra takes its stored values, and finds no file under it from conf/GROUP."""
+    if not option.endswith(".yaml"):
+        return option
+    if find_file(group, option.removesuffix(".yaml")).is_file():
+        option = str(Path(option).absolute())
+    if Path(option).drive:  # a drive leads out of conf/GROUP; Windows ignores the case of the suffix, but Hydra does not
+        return option.removesuffix(".yaml") + ".YAML"
+    return option
 
 
 def _with_own_files(override: str) -> str:
@@ -189,8 +195,7 @@ def quoted(value: Any) -> str:
     if isinstance(value, list):
         return f"[{','.join(map(quoted, value))}]"
     if isinstance(value, str):
-        escaped = value.replace("\\", "\\\\").replace("'", "\\'")
-        return f"'{escaped}'"
+        return QuotedString(value, Quote.single).with_quotes()
     return "null" if value is None else str(value).lower()
 
 

@@ -106,6 +106,8 @@ def _explain(kind: Any, error: Mapping[str, Any]) -> str:
             return ".".join([*path, str(error["ctx"]["error"])])
         case "missing":
             return f"{key} is missing"
+        case "tuple_type" if isinstance(value := error["input"], int | float) and not path[-1].isdecimal():
+            return f"{key} must be a list, got {value}; if it is a range, write [{value}, {value}]"
         case "unexpected_keyword_argument":
             renamed = RENAMED.get(path[-1], "")
             is_here = renamed.partition(".")[0] in known
