@@ -98,16 +98,18 @@ def nat(result: Found) -> str:
 
 def whole_episode(result: Found) -> str:
     [market] = result["markets"]
+    busy = market["busy"]
+    late = f", with {busy['late_quotes']:.0%} of quotes late," if "late_quotes" in busy else ""
     return (
-        f"Over a whole one, {market['nodes']} nodes attain {market['busy']['attainment']:.3f} and the simulator "
-        f"{market['busy']['simulated']:.3f} (`{result['command']}`)."
+        f"Over a whole episode, {market['nodes']} nodes attain {busy['attainment']:.3f}{late} and the simulator "
+        f"{busy['simulated']:.3f} (`{result['command']}`)."
     )
 
 
 def limits() -> str:
     """Write the worst loss and the mean cost of each policy in the three runs of `benchmarks.markets.limits`."""
     runs = {"formula": "limits", "no limits": "limits-none", "formula, slow engines": "limits-slow"}
-    policies = {f"`{name}`": name for name in ("ppo_provider_v3", "ppo_provider_v2", "ppo_provider")}
+    policies = {f"`{name}`": name for name in ("ppo_provider_v4", "ppo_provider_v3", "ppo_provider_v2", "ppo_provider")}
     policies["releases whenever it may"] = "benchmarks.markets.limits:Eager"
 
     def scores(run: str, policy: str) -> str:
