@@ -52,6 +52,7 @@ KEPT = {
     "not_asked": "no need to ask",
 }
 """Why a request runs on the own engine, and the dashboard's words for it. Of several reasons the first counts."""
+VERSION_LABELS = ("name", "checksum", "run", "wandb")
 PEERS = ("alive", "suspect", "gone")
 FAULTS = ("ledger", "disk", "clock", "credit")
 ENGINE_STATES = ("serving", "draining", "stopping", "released", "starting", "paused", "down")
@@ -304,6 +305,12 @@ class NodeMetrics:
             ("id", "name", "policy", "version"),
             registry=self.registry,
         )
+        self._versions = Gauge(
+            "wwwserve_policy_info",
+            "Always 1; the labels identify the policy and the trained reserve that the node runs.",
+            ("kind", *VERSION_LABELS),
+            registry=self.registry,
+        )
         self._age.set(float("inf"))
         self._engines = _Engines()
         self.registry.register(self._engines)
@@ -312,6 +319,13 @@ class NodeMetrics:
         """Export the node's identity; called again when the policy changes."""
         self._node.clear()
         self._node.labels(node_id, name, policy, version).set(1.0)
+
+    def deployed(self, **versions: Mapping[str, str | None] | None) -> None:
+        """Export what the node runs, by kind: policy or reserve."""
+        self._versions.clear()
+        for kind, version in versions.items():
+            if version:
+                self._versions.labels(kind, *(version.get(label) or "" for label in VERSION_LABELS)).set(1.0)
 
     def request(
         self, outcome: str, latency_s: float, ttft_s: float | None, slo_s: float, tier: str, usage: Usage | None = None

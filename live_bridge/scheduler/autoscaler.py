@@ -130,6 +130,16 @@ class Autoscaler:
             engine.node.paper_rules = 0
             protocol.apply_action(engine.world, SELF, accept, forward, decide.level_in_force(engine.node, commit), now, *price)
 
+    def start_for_new_policy(self, now: float) -> list[on.Command]:
+        """Run and hold the engines that a restart would run: the new policy may never start what the old one has released."""
+        engines = [engine for engine in self._engines if not (engine.node.on_demand or engine.is_paused)]
+        released = [engine for engine in engines if engine.node.withdrawn]
+        for engine in released:
+            self.propose(engine, reasons.RESUMED, now)
+        for engine in engines:
+            decide.keep_after_start(engine.node, self.limits, now)
+        return [on.AllStarted("the policy has changed")] if released else []
+
     def block_purchases(self, now: float) -> None:
         self._blocked_until_s = now + decide.WITHOUT_PEERS_S
         self.propose(min(self._engines, key=lambda engine: engine.readiness(now)), reasons.PURCHASE_BLOCKED, now)

@@ -52,6 +52,7 @@ class RequestArrived:
     names_model: bool = False
     sequences: int = 1  # that the engine runs for it; its sizes are sums over them
     samples: int = 1  # sequences for each prompt
+    is_counted: bool = False  # it arrives again, and has counted as demand before
 
 
 class Details(NamedTuple):
@@ -96,6 +97,16 @@ class PaymentRuleLoaded:
 @dataclass(slots=True)
 class PurchaseBlocked:
     """A limit of the owner keeps a request at home, so the node cannot count on its peers."""
+
+
+@dataclass(slots=True)
+class PolicyLoaded:
+    """A start or a reload has put a policy and a reserve in force. Each is given by the fields of its `Version`."""
+
+    policy: dict[str, str | None]
+    reserve: dict[str, str | None] | None
+    decision_interval_s: float
+    starts_engines: bool = False  # a new policy begins as after a restart
 
 
 @dataclass(slots=True)
@@ -162,6 +173,23 @@ class EngineFailed:
 
 
 @dataclass(slots=True)
+class EngineRefused:
+    """An engine has answered a request with an error, or is expected to. It moves to one of `engines`, which may have to start."""
+
+    request: str
+    engines: Sequence[int]
+    skips_queue: bool  # they all serve, and it has had its turn
+
+
+@dataclass(slots=True)
+class EngineAvoided:
+    """An engine fails requests that others serve."""
+
+    engine: int
+    avoid_s: float  # as in EngineFailed
+
+
+@dataclass(slots=True)
 class EngineBusy:
     """An engine has refused a request because its own queue is full. The request waits in the node again."""
 
@@ -184,6 +212,7 @@ class RequestFinished:
     is_missed: bool = False  # it has failed, or missed an objective for its tokens
     billed_micro: int | None = None  # for delegated work; None = the market's fixed price
     prompt_tokens: int = 0  # as the engine has counted them; 0 = unknown
+    arrives_again: bool = False  # so this is not its outcome
 
 
 @dataclass(slots=True)
@@ -444,9 +473,9 @@ Event = (
     | EngineLoad | EngineSize | EngineMeasured | MetricsStale | EngineDown | EngineUp | Tick
     | EngineFailed | EngineAdded | EngineConfigured | EngineStarting | EngineStarted | EnginePaused | LimitsConfigured
     | EngineStopped | EngineOverdue | PaymentRuleLoaded | PurchaseBlocked | EngineBusy | AdmissionDue | EngineProgress
-    | PolicyQueried | PolicyDecided | FallbackActive | QuoteRequested | QuotesReceived | QuoteFunctionLoaded
+    | PolicyQueried | PolicyDecided | FallbackActive | QuoteRequested | QuotesReceived | QuoteFunctionLoaded | PolicyLoaded
     | GossipRound | PeersUpdated | PeersHeard | PeerUnresponsive | PeerLeaving | PeerEvicted
-    | BalancesUpdated | VoteReceived | DuelFinished | ReserveSized | ReserveRestored | Message
+    | BalancesUpdated | VoteReceived | DuelFinished | ReserveSized | ReserveRestored | EngineRefused | EngineAvoided | Message
 )  # fmt: skip
 
 

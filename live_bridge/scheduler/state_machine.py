@@ -206,6 +206,9 @@ class Scheduler:
                 out += self._reroute(request, now, refused=refused)
             case on.EngineFailed(request, avoid_s):
                 self._take_over(self.slots[request], avoid_s, now)
+            case on.EngineRefused(request):
+                self._remove(self.slots[request])
+                out += self.placement.redirect(self.slots[request], event, now)
             case on.EngineBusy(request):
                 self._remove(self.slots[request])
                 self.placement.requeue(self.slots[request], now)
@@ -225,6 +228,10 @@ class Scheduler:
             case on.PolicyDecided():
                 self.guard.apply([event.levels, *event.others], now)
                 out += self.placement.settle(now)
+            case on.PolicyLoaded():
+                if event.starts_engines:
+                    out += self.guard.start_for_new_policy(now)
+                    out += self.placement.settle(now)
             case on.FallbackActive():
                 self._use_paper_rules(now)
                 out += self.placement.settle(now)
@@ -374,6 +381,8 @@ class Scheduler:
             self._patient = self._patient or {}
             self._patient[r] = None
             self._renew_s = min(self._renew_s, now + self.config.slo_s[tier])
+        if event.is_counted and not self.providers.is_plain:
+            self.placement.counted_at[r] = self.providers.able(event.engines)
         if event.peers:
             if self._is_full(tier):
                 return [self._reject(r)]
@@ -385,6 +394,9 @@ class Scheduler:
             # not what the client expects: a low number would get it more than its share
             self._shares[tier].arrive(r, event.client, size[0] + (event.sequences * self._answer_tokens[tier] or size[1]))
             record.key_requests = self._shares[tier].open_requests[event.client]
+        if event.is_counted:
+            protocol.route_request(self.placement.choose_among(r, event.engines, now).world, SELF, r, now)
+            return self._queued(r, now)
         largest = self.world.net[0].max_prompt  # a client can ask for more than the KV cache holds; averages must not follow
         if self.guard.fleets:
             self.guard.record_arrival(self.providers.able(event.engines), record)
@@ -655,8 +667,8 @@ class Scheduler:
             self.placement.end(r, now)
         elif not was_remote and node.queue_head != NONE:
             protocol.admit_to_engine(engine.world, SELF, now)
-        if is_own and not self.providers.is_plain:
-            able = () if r in self._only_at else self.placement.able_for(r)
+        if is_own and not self.providers.is_plain and not event.arrives_again:
+            able = self.placement.counted_at.get(r) or (() if r in self._only_at else self.placement.able_for(r))
             missed = event.is_missed or latency_s > self.config.slo_s[record.tier]
             out += self.guard.record_end(able, now - latency_s, now, missed=missed)
         self._close(r)
