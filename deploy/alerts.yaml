@@ -59,6 +59,14 @@ groups:
           summary: 'The engine {{ $labels.engine }} of {{ $labels.instance }} is down'
           description: *doctor
 
+      - alert: WWWServeEngineFaulty
+        expr: sum without (status) (increase(wwwserve_engine_faults_total[10m])) >= 5
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The engine {{ $labels.engine }} of {{ $labels.instance }} fails requests that retries then serve'
+          description: *doctor
+
       - alert: WWWServeLedgerUnavailable
         expr: wwwserve_fault{cause="ledger"} == 1
         for: 2m

@@ -51,6 +51,16 @@ _GREETING_S = 0.5
 _UNFINISHED = (b'"finish_reason":null', b'"finish_reason": null')
 _OF_THE_LAST = ("system_fingerprint", "timings")
 """Fields that vLLM and llama.cpp put into the last event, which is the one with usage if that is asked for."""
+_QUOTED_STATUS = re.compile(r"\d+ validation errors? for ChatCompletionStreamResponse.*'code': ([45]\d\d)}}", re.DOTALL)
+"""In a stream of /v1/messages, vLLM fails to parse its own error, and sends an `internal_error` that quotes the end of it."""
+_STATUS_BY_TYPE = {
+    "invalid_request_error": 400,
+    "BadRequestError": 400,
+    "permission_error": 403,
+    "not_found_error": 404,
+    "request_too_large": 413,
+    "rate_limit_error": 429,
+}
 
 NO_ANSWER = b'{"error":{"message":"the stream ended without an answer","type":"server_error","param":null,"code":502}}'
 
@@ -82,10 +92,10 @@ def error_in(text: bytes) -> AnswerError | None:
     fields = error if isinstance(error, dict) else {}
     if re.fullmatch("[45][0-9][0-9]", str(fields.get("code"))):
         status = int(fields["code"])
-    elif fields.get("type") == "invalid_request_error":
-        status = HTTPStatus.BAD_REQUEST
+    elif quoted := _QUOTED_STATUS.match(str(fields.get("message"))):
+        status = int(quoted[1])
     else:
-        status = HTTPStatus.INTERNAL_SERVER_ERROR
+        status = _STATUS_BY_TYPE.get(str(fields.get("type")), HTTPStatus.INTERNAL_SERVER_ERROR)
     return AnswerError(status, text if "error" in found else orjson.dumps({"error": error}))
 
 

@@ -10,13 +10,16 @@ from functools import partial
 from typing import Any
 
 from live_bridge.api.auth import ApiKey, TokenBucket, retry_after
+from live_bridge.api.failover import Failover, describe_faults
 from live_bridge.api.models import LISTED, ModelCatalog
 from live_bridge.api.proxy import (
     BUSY,
     FAILED_BEFORE_OUTPUT,
     INTERRUPTED,
     REJECTED,
+    REROUTED,
     SUCCESS,
+    UNAVAILABLE,
     ClientWriter,
     EngineClient,
     ResponseWriter,
@@ -37,6 +40,7 @@ from live_bridge.api.request import (
     TOO_LARGE,
     TOO_SLOW,
     BadRequestError,
+    EngineError,
     InFlightRequest,
     RequestInfo,
     ask_usage,
@@ -52,7 +56,7 @@ from live_bridge.observability.metrics import KEPT, Usage
 from live_bridge.observability.status import FAILURES
 from live_bridge.peers.delegation_client import SELLER_FAULTS, DelegationClient
 from live_bridge.peers.fields import WEB_SEARCH
-from live_bridge.peers.refusals import UNAVAILABLE, Refusal, RefusalCatcher, Search, uses_optional_feature
+from live_bridge.peers.refusals import NO_ROUTE, Refusal, RefusalCatcher, Search, uses_optional_feature
 from live_bridge.scheduler.events import EngineBusy, ExecutorFailed, PurchaseBlocked, RequestArrived, RequestFinished
 from live_bridge.scheduler.state_machine import EXPECTED_LATE, QUEUE_FULL, TOO_LATE
 from live_bridge.trade.asks import Ask
@@ -70,8 +74,6 @@ RETRY_SHARE = 0.1
 RETRY_SAVED = 10.0
 BUDGET_WAIT_S = 30.0
 """Wall-clock seconds that a request without a deadline waits for open escrows to free the owner's budget."""
-SECOND_OPINION_S = 3.0
-"""Wall-clock seconds that a request which seems invalid waits for another peer to accept it."""
 
 
 class RetryBudget:
@@ -85,9 +87,13 @@ class RetryBudget:
         if self._saved < RETRY_SAVED:
             self._saved = min(self._saved + RETRY_SHARE, RETRY_SAVED)
 
+    @property
+    def is_spent(self) -> bool:
+        return self._saved < 1.0
+
     def spend(self) -> bool:
         """Take one retry from the budget; return whether there was one."""
-        if self._saved < 1.0:
+        if self.is_spent:
             return False
         self._saved -= 1.0
         return True
@@ -152,6 +158,8 @@ class CompletionsHandler:
         self.engine_client = engine_client
         self._delegation_client = delegation_client
         self._refusals = delegation_client.refusals
+        self.failover = Failover(node)
+        self._status.faults.describe_engines = lambda: describe_faults(engine_client.engines)
         self._directory = node.directory
         self._models = models
         self.default_max_tokens = node.settings.api.default_max_tokens
@@ -204,6 +212,7 @@ class CompletionsHandler:
             return
         sink = job.sink = ClientWriter(response, job, runner.me, runner.clock.now)
         job.keep_alive = sink.keep_alive
+        job.failover = self.failover
         self._budget.earn()
         runner.jobs[job.id] = job
         self._status.arrived()
@@ -325,6 +334,8 @@ class CompletionsHandler:
         event.max_tokens, event.asks_quotes = facts.most, bool(runner.terms.quote_peers)
         event.engines, event.is_stored = job.engines, job.is_pinned and job.path in PATHS
         event.names_model = bool(facts.model)
+        event.is_counted = job.is_counted
+        job.is_counted = job.is_counted or not peers
         has_peers = runner.scheduler.peers_alive or job.only_at
         has_choice = len(runner.scheduler.engines) > 1 or (event.asks_quotes and has_peers)
         if (has_choice or runner.scheduler.node.admission) and job.path in PATHS:
@@ -364,8 +375,7 @@ class CompletionsHandler:
                 if self._route_elsewhere(job, search, refusal):
                     continue
                 return await self._send_refusal(job, response, search)
-            if outcome == BUSY:
-                self._runner.dispatch(EngineBusy(job.id))
+            if outcome in (BUSY, REROUTED):
                 continue
             refused = job.executions == executions  # nobody works on it: to ask another adds no load
             if stream is not None and stream.began and outcome != SUCCESS:
@@ -383,16 +393,27 @@ class CompletionsHandler:
 
     async def _attempt(self, job: InFlightRequest, sink: ResponseWriter, kind: str, rest: list[Any]) -> tuple[str, Refusal | None]:
         """Execute a request once; return the outcome, and the engine's refusal if the client has not received it."""
-        if kind == LOCAL and not self._substitutes(job):
-            return await self.engine_client.run(job, sink, self._runner.clock.now), None
-        catcher = RefusalCatcher(sink, job)
         if kind == LOCAL:
-            return await self.engine_client.run(job, catcher, self._runner.clock.now), catcher.refusal
+            outcome = await self.engine_client.run(job, sink, self._runner.clock.now)
+            if outcome == BUSY:
+                self._runner.dispatch(EngineBusy(job.id))
+            error = job.engine_error
+            if error and outcome != REROUTED and (error.is_refusal or self._needs_substitute(job)):
+                self._refusals.search(job).has_own_outage = error.is_outage
+                return outcome, Refusal("", error.status, error.response)
+            return outcome, None
+        catcher = RefusalCatcher(sink, job)
+        job.was_delegated = True
         earlier_error = job.error
         outcome = await self._delegation_client.execute(job, catcher, tuple(rest))
         if job.error and job.error is not earlier_error and job.error[0] in (404, 501):  # its engine lacks the route
             await catcher.whole(*job.error)
         return outcome, catcher.refusal
+
+    def _needs_substitute(self, job: InFlightRequest) -> bool:
+        """Return whether peers get a request that the own engines have failed, since it has no retry left."""
+        is_last = job.executions >= self._max_executions or self._budget.is_spent
+        return is_last and self._max_executions > 1 and not job.was_delegated and bool(self._substitutes(job))
 
     def _substitutes(self, job: InFlightRequest) -> list[str]:
         """Return the peers that may serve a request if the own engine refuses it."""
@@ -403,7 +424,8 @@ class CompletionsHandler:
         ):
             return []
         contexts = self._models.sellers(job.facts.model)
-        if contexts and uses_optional_feature(job.body):
+        error = job.engine_error
+        if (error and (error.is_outage or error.status in NO_ROUTE)) or uses_optional_feature(job.body):
             return [*contexts]
         most_tokens = len(job.body) + job.facts.most  # the size of its prompt is only an estimate
         return [peer for peer, context in contexts.items() if 0 < job.own_context < min(context, most_tokens)]
@@ -431,11 +453,14 @@ class CompletionsHandler:
     async def _peer_assignment(self, job: InFlightRequest) -> tuple[Any, ...]:
         """Wait for one of the peers that must serve a request. Those that have refused similar ones are the last resort."""
         search = self._refusals.search(job)
+        since_s = time.monotonic()
         try:
-            async with asyncio.timeout(SECOND_OPINION_S if search.seems_invalid else None):
+            async with asyncio.timeout(search.patience_s if search.seems_invalid else None):
                 assignment = await job.wait_for_assignment()
         except TimeoutError:
             return REJECT, "no other peer has accepted it", 0.0
+        if search.seems_invalid:
+            search.patience_s -= time.monotonic() - since_s
         has_unasked = any(peer in job.only_at and peer not in job.replies for peer in search.avoided)
         if assignment[0] == FAIL and assignment[1] != TOO_LATE and has_unasked and not search.is_last_resort:
             search.is_last_resort = True
@@ -460,7 +485,7 @@ class CompletionsHandler:
         return assignment
 
     def _resubmit(self, job: InFlightRequest) -> None:
-        self._runner.dispatch(RequestFinished(job.id, answered=False, latency_s=0.0))
+        self._runner.dispatch(RequestFinished(job.id, answered=False, latency_s=0.0, arrives_again=True))
         self._runner.dispatch(self._arrival(job))
 
     async def _arrive_again(self, job: InFlightRequest) -> tuple[Any, ...]:
@@ -507,12 +532,12 @@ class CompletionsHandler:
         self._metrics.request("failed", 0.0, None, 0.0, TIER_NAMES[facts.tier], Usage(user.name if user else "", name, 0, 0, False))
         self._record_cause(facts, cause)
 
-    def record_passed(self, facts: RequestInfo, user: ApiKey | None, status: int) -> None:
-        """Record how the own engine has answered a request that bypasses the scheduler. 501 means a route that the model lacks."""
-        if status == 401 or (status >= 500 and status != 501):
-            self._count_failure(facts, user, f"the engine of this node fails with status {status}")
-        elif status < 400:
+    def record_passed(self, facts: RequestInfo, user: ApiKey | None, error: EngineError | None) -> None:
+        """Record how the own engine has answered a request that bypasses the scheduler."""
+        if error is None:
             self._status.faults.requests.clear(self._model_name(facts))
+        elif error.is_outage:
+            self._count_failure(facts, user, f"the engine of this node fails with status {error.status or 502}")
 
     def _model_name(self, facts: RequestInfo) -> str:
         """Return the model under which a request is counted: never a name that only its client knows."""
@@ -542,11 +567,13 @@ class CompletionsHandler:
         assert search.best is not None
         job.executor, status, answer = search.best
         cause = f"the engine of {self._name_of(job.executor)} refuses it with status {status}, and no other takes it"
-        if job.executor and status in UNAVAILABLE - {403, 429}:  # of its gateway; vLLM itself answers 403 on a disabled route
+        is_of_gateway = job.executor and status in UNAVAILABLE - {403, 429}  # vLLM itself answers 403 on a disabled route
+        if is_of_gateway or status in (0, 401):
             _refuse(job, response, 502, cause, "executor_failed")
         else:
             await job.sink.whole(*answer)
-        if search.seems_invalid and status < 500 and status not in UNAVAILABLE:
+        is_invalid = search.seems_invalid and status < 500 and status not in UNAVAILABLE
+        if is_invalid if job.executor else not search.has_own_outage:
             return REJECTED
         self._record_cause(job.facts, cause)
         return OVERLOADED if status == 429 else "failed"
@@ -655,6 +682,8 @@ class CompletionsHandler:
             self._record_cause(facts, f"the answer of {self._name_of(job.executor)} broke off; the log has the details")
         elif outcome == SUCCESS and job.order:
             self._refusals.learn(job)
+            if job.engine_errors:
+                self.failover.record_success(job, None, self.engine_client.engines)
         if bucket:
             bucket.give_back(_unused(job, outcome))
         if job.refused_fields:

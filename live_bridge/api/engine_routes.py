@@ -5,10 +5,26 @@ import sys
 
 from live_bridge.api.auth import ApiKey
 from live_bridge.api.completions import CompletionsHandler
-from live_bridge.api.proxy import is_streamed, token_counts
-from live_bridge.api.request import GENERATING, READING, RESPONSES, ROUTES, TOKENIZING, engine_headers, parse_request, passed_out
+from live_bridge.api.failover import best_error
+from live_bridge.api.proxy import NO_RESPONSE, EngineClient, error_of, is_streamed, token_counts
+from live_bridge.api.request import (
+    GENERATING,
+    READING,
+    RESPONSES,
+    ROUTES,
+    TOKENIZING,
+    EngineError,
+    InFlightRequest,
+    RequestInfo,
+    engine_headers,
+    parse_request,
+    passed_out,
+)
+from live_bridge.engine.monitor import EngineMonitor
+from live_bridge.engine.pool import EnginePool
 from live_bridge.http.server import Response, send_error
 from live_bridge.http.types import HttpError, Request
+from live_bridge.peers.refusals import MAX_REFUSALS
 
 STORED = f"{RESPONSES}/{{response_id}}"
 STORED_ID = re.compile(rf"^{RESPONSES}/(?!render$|input_tokens$)[\w-]+(?=/|$)", re.ASCII)
@@ -47,35 +63,70 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
     if handler.refuse_if_draining(response):
         return
     bucket = user.tokens if user and request.path in (*GENERATING, *READING) else None
-    reserved = used = facts.prompt + facts.most if facts else 0
+    reserved = facts.prompt + facts.most if facts else 0
     if bucket and not handler.reserve(bucket, reserved, response):
         return
     client, stored = handler.engine_client, STORED_ID.match(request.path)
     holder = await client.holder(stored[0].rpartition("/")[2]) if stored else None
     engine = holder or client.engines.pick(model=facts.model if facts else "")
+    used, error = await _send(client, engine, sent, facts, response)
+    if facts and (error or engine.faults):
+        job = InFlightRequest.of("", sent, facts, 0.0)
+        while error and not response.started:
+            job.engine_errors[engine] = error
+            other = _next_replica(client.engines, job)
+            if other is None:
+                error = best_error(job)
+                break
+            engine = other
+            used, error = await _send(client, engine, sent, facts, response)
+        if error is None:
+            handler.failover.record_success(job, engine, client.engines)
+    if bucket:
+        bucket.give_back(reserved if error and not response.started else reserved - (used or reserved))
+    if error:
+        _send_engine_error(response, error)
+    if facts and request.path not in TOKENIZING:
+        handler.record_passed(facts, user, error)
+
+
+async def _send(
+    client: EngineClient, engine: EngineMonitor, request: Request, facts: RequestInfo | None, response: Response
+) -> tuple[int, EngineError | None]:
+    """Forward an engine's answer, but no error. Return the tokens that it reports, and the error."""
     try:
-        with engine.in_use(), await client.send(sent, engine) as reply:
-            status = reply.status
-            if reply.status == 401:  # users would take their own key for wrong
-                used = 0
-                send_error(response, 502, "the engine refuses the node's key; set engine.api_key_file", "executor_failed")
-            elif is_streamed(reply.headers):
-                response.start(reply.status, passed_out(reply.headers))
+        with engine.in_use(), await client.send(request, engine) as reply:
+            status, headers = reply.status, passed_out(reply.headers)
+            if status < 400 and is_streamed(headers):
+                response.start(status, headers)
                 async for chunk in reply:
                     await response.write(chunk)
                 response.end()
-            else:
-                body = await reply.body(sys.maxsize)
-                used = (sum(token_counts(body)) or reserved) if reply.status < 400 else 0
-                response.send(reply.status, passed_out(reply.headers), body)
+                return 0, None
+            body = await reply.body(sys.maxsize)
     except HttpError:
-        status = 502
-        if response.started:
-            response.abort()
-        else:
-            used = 0
-            send_error(response, 502, "the engine does not answer; GET /ready says why", "executor_failed")
-    if facts and request.path not in TOKENIZING:
-        handler.record_passed(facts, user, status)
-    if bucket:
-        bucket.give_back(reserved - used)
+        return 0, NO_RESPONSE
+    answer = status, headers, body
+    if status >= 400:
+        return 0, error_of(engine, facts, status, answer) if facts else EngineError(status, answer)
+    response.send(*answer)
+    return sum(token_counts(body)), None
+
+
+def _next_replica(pool: EnginePool, job: InFlightRequest) -> EngineMonitor | None:
+    if len(job.engine_errors) >= MAX_REFUSALS:
+        return None
+    able = [pool.monitors[index] for index in pool.able(job.facts.model)] or pool.listed
+    untried = [engine for engine in able if engine.is_in_service and engine.alive and engine not in job.engine_errors]
+    return min(untried, key=lambda engine: engine.is_suspect, default=None)
+
+
+def _send_engine_error(response: Response, error: EngineError) -> None:
+    if response.started:
+        response.abort()
+    elif error is NO_RESPONSE:
+        send_error(response, 502, "the engine does not answer; GET /ready says why", "executor_failed")
+    elif error.status == 401:  # users would take their own key for wrong
+        send_error(response, 502, "the engine refuses the node's key; set engine.api_key_file", "executor_failed")
+    else:
+        response.send(*error.response)

@@ -10,8 +10,18 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Protocol
 
-from live_bridge.api.answer_events import ERROR_BYTES, USED_TOKENS, AnswerError, AnswerEvents, error_in
-from live_bridge.api.request import ALL_USAGE, RESPONSES, InFlightRequest, ask_usage, passed_out, read_object, with_fields
+from live_bridge.api.answer_events import ERROR_BYTES, NO_ANSWER, USED_TOKENS, AnswerError, AnswerEvents, error_in
+from live_bridge.api.request import (
+    ALL_USAGE,
+    RESPONSES,
+    EngineError,
+    InFlightRequest,
+    RequestInfo,
+    ask_usage,
+    passed_out,
+    read_object,
+    with_fields,
+)
 from live_bridge.engine.adapters import Adapter
 from live_bridge.engine.monitor import EngineMonitor, Execution
 from live_bridge.engine.pool import EnginePool
@@ -24,17 +34,25 @@ from wwwserve.market.action import TIER_NAMES
 SUCCESS = "success"
 """The answer was delivered completely."""
 REJECTED = "rejected"
-"""The engine rejected the request (4xx), and the client received its error."""
+"""The engine rejected the request (4xx). The client received its error, unless `job.failover` has withheld it."""
 FAILED_BEFORE_OUTPUT = "failed_before_output"
 """The execution failed before any output: another provider may retry."""
 INTERRUPTED = "interrupted"
 """The execution failed midway, and the client received an error."""
 BUSY = "busy"
 """The engine has refused the request because its queue is full. Nothing was executed, and the request waits again."""
+REROUTED = "rerouted"
+"""The request has moved to another replica, and gets a new assignment."""
+UNAVAILABLE = frozenset({402, 403, 407, 408, 429})
+"""Statuses that describe an engine or its gateway, and not the request."""
+_LOST_MODEL = re.compile(rb"model.{0,250}(?:not exist|not.found|not loaded)|(?:no such|unknown) model", re.IGNORECASE)
+_CRASH_TEXT = b"EngineCore encountered an issue"
+"""vLLM's error when it dies. The request may be the cause, so it must not visit every replica."""
 _BUSY_TEXT = re.compile(rb"try again later or on a different instance|ChatCompletionStreamResponse.{0,500}'code': 503")
 """vLLM's 503 for --max-num-queued-reqs and --max-num-queued-tokens. A stream of /v1/messages only quotes its end."""
 _DROPPED = "dropped"
-"""A stream of /v1/responses has ended before any output, without an error. vLLM does that if its queue has just filled up."""
+"""A stream of /v1/responses has ended before any output, without an error. vLLM does that if it is busy or the request invalid."""
+_SHORT_AND_PLAIN = b'"stream":false', b'"store":false', b'"background":false', b'"max_output_tokens":16'
 MOST_BODY = 64 << 20
 """Maximum size of a page of the engine, and of text that a peer sends in one piece."""
 PAGE_S = 3.0
@@ -59,6 +77,7 @@ _STORES_S = 600.0
 """Wall-clock seconds until the engine is asked that again."""
 _MOST_REFUSALS = 3
 """How often a request waits for an engine that refuses its connection, before that counts as a failed execution."""
+NO_RESPONSE = EngineError(0, (502, JSON, NO_ANSWER))
 Now = Callable[[], float]
 """Returns market seconds."""
 
@@ -395,7 +414,7 @@ class EngineClient:
                 engine.stores, engine.stores_until_s = status == 404 and b"resp_none" in body, time.monotonic() + _STORES_S
         return engine.stores
 
-    async def run(self, job: InFlightRequest, sink: ResponseWriter, now: Now) -> str:
+    async def run(self, job: InFlightRequest, sink: ResponseWriter, now: Now) -> str:  # noqa: C901, PLR0912 - all endings
         """Let the engine that the scheduler has chosen execute `job` into `sink`; return the outcome, such as SUCCESS.
 
         With several engines, another one takes over at once from one that refuses connections, stops answering or fails.
@@ -405,6 +424,10 @@ class EngineClient:
         pool, is_retry, refusals = self._engines, False, 0
         while True:
             engine = pool.engine_of(job)
+            if job.failover and engine.faults and job.failover.steer_away(job, engine, pool):
+                job.executions -= 1
+                return REROUTED
+            job.engine_error = None
             engine.in_flight += 1
             engine.requests += 1
             job.is_answered = False
@@ -415,7 +438,7 @@ class EngineClient:
                 try:
                     outcome = await (self._run_in_turn if engine.shared_cache_tokens else self._run)(engine, job, sink, now)
                 finally:  # first, since dropping an engine recalls its executions
-                    _end_execution(engine, job, outcome, now())
+                    _end_execution(pool, engine, job, outcome, now())
             except ConnectFailed as error:
                 job.failure = f"engine: {error}"
                 refusals += 1  # their monitors may reach them all the same
@@ -438,12 +461,25 @@ class EngineClient:
                 return FAILED_BEFORE_OUTPUT
             finally:
                 engine.in_flight -= 1
+            if outcome == SUCCESS:
+                return outcome
             if outcome in (FAILED_BEFORE_OUTPUT, INTERRUPTED):
                 engine.wake()
+            if job.engine_error:
+                return self._after_error(engine, job)
             if outcome != FAILED_BEFORE_OUTPUT or is_retry or not pool.take_over(job, engine):
                 return outcome
             is_retry = True
             job.executions += 1
+
+    def _after_error(self, engine: EngineMonitor, job: InFlightRequest) -> str:
+        """Try another replica; return the outcome."""
+        assert job.failover and job.engine_error
+        if not job.failover.retry(job, engine, self._engines):
+            return REJECTED if job.engine_error.is_refusal else FAILED_BEFORE_OUTPUT
+        if job.engine_errors[engine].is_refusal:  # nothing was executed
+            job.executions -= 1
+        return REROUTED
 
     def _would_mistake(self, engine: EngineMonitor, model: str) -> bool:
         """Return whether an engine would answer with another model: it may have changed while the request waited."""
@@ -459,11 +495,22 @@ class EngineClient:
 
     async def _run(self, engine: EngineMonitor, job: InFlightRequest, sink: ResponseWriter, now: Now) -> str:
         """Send a dropped request again at once: an engine that is still busy then says so. The drop alone does not prove that."""
-        for _ in range(1 + _MOST_REFUSALS):
+        for attempt in range(1 + _MOST_REFUSALS):
             outcome = await self._run_once(engine, job, sink, now)
             if outcome != _DROPPED:
                 return outcome
+            if attempt == 0 and (answer := await self._validation_error(engine, job)):
+                return await _reject(job, sink, EngineError(answer[0], answer, is_outage=False))
         return FAILED_BEFORE_OUTPUT
+
+    async def _validation_error(self, engine: EngineMonitor, job: InFlightRequest) -> tuple[int, Headers, bytes] | None:
+        """Ask for the beginning of a dropped answer without a stream: only then does vLLM say that the request is invalid."""
+        with suppress(HttpError, TimeoutError):
+            status, body = await asyncio.wait_for(self.post(job.path, with_fields(job.body, *_SHORT_AND_PLAIN), engine), PAGE_S)
+            if status in (400, 422):
+                job.failure = ""
+                return status, JSON, body
+        return None
 
     async def _run_once(self, engine: EngineMonitor, job: InFlightRequest, sink: ResponseWriter, now: Now) -> str:
         body, usage = job.body, ALL_USAGE
@@ -472,8 +519,8 @@ class EngineClient:
         if job.facts.model not in engine.models:
             if self._would_mistake(engine, job.facts.model):
                 text = f"model: no {job.facts.model[:100]!r}; its engine has restarted with other models"
-                await sink.whole(404, JSON, json.dumps(error_body(job.path, 404, text, "model_not_found")).encode())
-                return REJECTED
+                answer = 404, JSON, json.dumps(error_body(job.path, 404, text, "model_not_found")).encode()
+                return await _reject(job, sink, EngineError(404, answer, is_outage=False))
             body = _without_alias(body, engine)
         if self._has_priorities:
             body = with_priority(body, job.facts.tier)
@@ -497,7 +544,7 @@ class EngineClient:
         if (job.facts.store or job.facts.needs_store) and job.is_pinned and len(self._engines.monitors) > 1:
             sink = _FirstBytes(sink, partial(self._engines.note_response, engine))
         with reply:
-            return await forward(reply, job, sink, now, usage)
+            return await forward(reply, job, sink, now, usage, engine)
 
 
 def _without_alias(body: bytes, engine: EngineMonitor) -> bytes:
@@ -507,9 +554,33 @@ def _without_alias(body: bytes, engine: EngineMonitor) -> bytes:
     return body if listed is None else with_fields(body, b'"model":' + json.dumps(listed).encode())
 
 
-def _end_execution(engine: EngineMonitor, job: InFlightRequest, outcome: str, now_s: float) -> None:
-    """Take a request off its engine, and record what it shows of the engine's speed."""
+def error_of(engine: EngineMonitor, facts: RequestInfo, status: int, response: tuple[int, Headers, bytes]) -> EngineError:
+    """Classify an engine's error. A 404 is an outage only if the engine denies a model that it lists."""
+    if status == 404:
+        is_listed = not facts.model or bool(engine.listed_name(facts.model))
+        is_outage = is_listed and not facts.needs_store and bool(_LOST_MODEL.search(response[2], 0, ERROR_BYTES))
+    elif status == 403:
+        is_outage = b"--enable-scale-out" not in response[2]  # a route that vLLM disables by default
+    else:
+        is_outage = status == 401 or status in UNAVAILABLE or (status >= 500 and status != 501)
+    return EngineError(status, response, is_outage)
+
+
+async def _reject(job: InFlightRequest, sink: ResponseWriter, error: EngineError) -> str:
+    if job.failover:
+        job.engine_error = error
+    else:
+        await sink.whole(*error.response)
+    return REJECTED
+
+
+def _end_execution(pool: EnginePool, engine: EngineMonitor, job: InFlightRequest, outcome: str, now_s: float) -> None:
+    """Take a request off its engine, and record what it shows of the engine's speed and faults."""
     start_s = engine.executions.pop(job).start_s
+    if outcome in (REJECTED, FAILED_BEFORE_OUTPUT):
+        job.engine_errors[engine] = job.engine_error or NO_RESPONSE
+    elif job.failover and (engine.faults or job.engine_errors) and (outcome == SUCCESS or (job.is_answered and job.is_complete)):
+        job.failover.record_success(job, engine, pool)
     if outcome in (SUCCESS, INTERRUPTED):
         is_whole = outcome == SUCCESS and job.facts.choices == 1
         size = job.prompt_tokens or job.facts.prompt, job.tokens
@@ -519,7 +590,14 @@ def _end_execution(engine: EngineMonitor, job: InFlightRequest, outcome: str, no
             engine.progress.learn(job)
 
 
-async def forward(reply: ClientResponse, job: InFlightRequest, sink: ResponseWriter, now: Now, usage: int = ALL_USAGE) -> str:
+async def forward(
+    reply: ClientResponse,
+    job: InFlightRequest,
+    sink: ResponseWriter,
+    now: Now,
+    usage: int = ALL_USAGE,
+    engine: EngineMonitor | None = None,
+) -> str:
     """Forward an engine's response to `sink`; for `usage` see AnswerEvents."""
     status, headers = reply.status, passed_out(reply.headers)
     stream = StreamWriter(sink, job, now, status, headers, usage) if status < 400 and is_streamed(reply.headers) else None
@@ -545,7 +623,9 @@ async def forward(reply: ClientResponse, job: InFlightRequest, sink: ResponseWri
             job.failure = f"engine: {error}"
             return await stream.cut(error)
         status, body = error.status, error.body
-    if status >= 500 or status == 401:
+    if status >= 400 and job.failover and engine:
+        job.engine_error = error_of(engine, job.facts, status, answer)
+    if job.engine_error or status >= 500 or status == 401:
         return _note_failure(job, status, body, answer)
     job.first_s = job.first_s or now()
     job.prompt_tokens, job.tokens = token_counts(body)
@@ -558,12 +638,17 @@ async def forward(reply: ClientResponse, job: InFlightRequest, sink: ResponseWri
 
 
 def _note_failure(job: InFlightRequest, status: int, body: bytes, answer: tuple[int, Headers, bytes]) -> str:
-    """Return the outcome of an engine's error that is not the client's fault."""
+    """Return the outcome of an engine's error that the client does not get at once."""
+    if job.engine_error and job.engine_error.is_refusal:
+        return REJECTED
     if _BUSY_TEXT.search(body) and (job.facts.choices == 1 or job.refusals < _MOST_REFUSALS):
         if job.facts.choices > 1:  # it may have more choices than the engine ever takes
             job.refusals += 1
         job.executions -= 1
+        job.engine_error = None
         return BUSY
+    if _CRASH_TEXT in body:
+        job.engine_error = None
     job.failure = f"engine: status {status}: {body[:200]!r}"
     if status != 401:  # that is about the node's own key: the engine never gets those of clients
         job.error = answer

@@ -14,6 +14,8 @@ from typing import Any, NamedTuple, Protocol
 import orjson
 
 from live_bridge.engine.conversations import Turn
+from live_bridge.engine.monitor import EngineMonitor
+from live_bridge.engine.pool import EnginePool
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.types import JSON, Headers, Request, header_of
 from wwwserve.former_names import grown_from
@@ -393,6 +395,27 @@ class Costs(Protocol):
     def cost(self) -> Callable[[], float] | None: ...
 
 
+class EngineError(NamedTuple):
+    """How one of the node's engines has failed a request before any output."""
+
+    status: int  # 0 = no answer; a stream that begins with an error is sent with 200
+    response: tuple[int, Headers, bytes]
+    is_outage: bool = True  # it describes the engine or its gateway, and not the request
+
+    @property
+    def is_refusal(self) -> bool:
+        """Whether the engine has declined the request, rather than failed. 401 is about the node's own key."""
+        return self.status == 501 or (400 <= self.status < 500 and self.status != 401)
+
+
+class ReplicaFailover(Protocol):
+    """See failover.py."""
+
+    def steer_away(self, job: "InFlightRequest", engine: EngineMonitor, pool: EnginePool) -> bool: ...
+    def retry(self, job: "InFlightRequest", engine: EngineMonitor, pool: EnginePool) -> bool: ...
+    def record_success(self, job: "InFlightRequest", server: EngineMonitor | None, pool: EnginePool) -> None: ...
+
+
 @dataclass(slots=True, weakref_slot=True, eq=False, repr=False)  # its text would hold a prompt
 class InFlightRequest:
     id: str
@@ -439,6 +462,11 @@ class InFlightRequest:
     ended_choices: int = 0  # of that stream
     samples: int = 1  # choices for each prompt
     may_hide_tokens: bool = False  # its stream can be silent while the engine writes a tool call, or reasons
+    failover: ReplicaFailover | None = None  # with one, an engine's refusal is withheld in `engine_error`
+    engine_error: EngineError | None = None  # of the latest execution on this node
+    engine_errors: dict[EngineMonitor, EngineError] = field(default_factory=dict)
+    was_delegated: bool = False
+    is_counted: bool = False  # as demand for the own engines
 
     def __post_init__(self) -> None:
         self.may_hide_tokens = _HIDES_TOKENS.search(self.body) is not None

@@ -3,9 +3,11 @@
 import asyncio
 import logging
 import math
+import time
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -30,6 +32,8 @@ _REMEMBERED = 2048
 """Latest requests from which an engine's speed is learned."""
 HEALTH_S = 30.0
 """Market seconds between health checks of an engine with valid metrics and no failures. SGLang generates a token for each."""
+AVOID_S = 10.0
+"""Wall-clock seconds until a faulty engine is tried again."""
 MODELS_S = 3.0
 """Time limit (wall clock) for the list of models: users wait for it."""
 
@@ -76,6 +80,22 @@ class Execution:
     def was_recalled(self) -> bool:
         """Return whether `recall` alone has cancelled the task, which may then go on."""
         return self._is_recalled and self._task.uncancel() == 0
+
+
+@dataclass
+class EngineFault:
+    """An engine fails requests that others serve: those for a model that have all of these features, and at least this size."""
+
+    status: int  # 0 = no answer
+    path: str  # of the first such request
+    model: str  # empty = any
+    features: frozenset[str] = frozenset()
+    tokens: int = 0
+    seen_s: float = 0.0  # on the monotonic clock
+
+    @property
+    def is_fresh(self) -> bool:
+        return time.monotonic() - self.seen_s < AVOID_S
 
 
 class EngineMonitor:
@@ -127,6 +147,7 @@ class EngineMonitor:
         self.executions: dict[Job, Execution] = {}
         """Requests that it is executing, and their tasks."""
         self.served: deque[Served] = deque(maxlen=_REMEMBERED)
+        self.faults: list[EngineFault] = []
         self.progress = StreamProgress()
         self._use(ADAPTERS[kind])
         self._detects = self._is_unknown = kind == "auto"
@@ -152,6 +173,14 @@ class EngineMonitor:
         if root != self.root and settings.engine.kind != "fake":
             self.root, self._is_unknown = root, self._detects
             self._use(self.adapter)
+
+    @property
+    def label(self) -> str:
+        return self.settings.engine.label if self.settings else self.root
+
+    def listed_name(self, model: str) -> str:
+        """Return the engine's name for a model or an alias; empty if it has none."""
+        return model if model in self.models else self.aliases.get(model, "")
 
     @property
     def is_in_service(self) -> bool:
@@ -270,6 +299,11 @@ class EngineMonitor:
     def failing(self) -> bool:
         """Return whether a request has failed lately, though the engine may answer its monitor."""
         return self._clock.now() - self._failed_s <= self.stale_s
+
+    @property
+    def is_suspect(self) -> bool:
+        """Return whether it has just failed a request, or refused one that another engine has served."""
+        return self.failing or any(fault.is_fresh for fault in self.faults)
 
     async def run(self) -> None:
         """Monitor until cancelled."""

@@ -62,8 +62,8 @@ class EnginePool:
                 if alias not in owners:
                     engine.aliases.setdefault(alias, alias if is_ambiguous else next(iter(engine.models)))
                 elif alias not in engine.models:
-                    rule = f"aliases must not name a model of another engine, got {alias!r}, which {_label(owners[alias])} lists"
-                    errors.append(f"engine {_label(engine)}: {rule}; remove the alias")
+                    rule = f"aliases must not name a model of another engine, got {alias!r}, which {owners[alias].label} lists"
+                    errors.append(f"engine {engine.label}: {rule}; remove the alias")
         return errors
 
     def able(self, model: str, context_tokens: int = 0) -> tuple[int, ...]:
@@ -86,7 +86,7 @@ class EnginePool:
     def pick(self, body: bytes = b"", *, model: str = "") -> EngineMonitor:
         """Return the idlest engine with a model, for what needs no scheduler: a page, or a question of the node itself."""
         able = [self.monitors[index] for index in self.able(model)] or self.monitors
-        return min(able, key=lambda engine: (not (engine.is_in_service and engine.alive), engine.failing, engine.in_flight))
+        return min(able, key=lambda engine: (not (engine.is_in_service and engine.alive), engine.is_suspect, engine.in_flight))
 
     def engine_of(self, job: Job) -> EngineMonitor:
         if self.reassign:
@@ -159,10 +159,6 @@ class EnginePool:
         async with asyncio.TaskGroup() as group:
             for engine in self.monitors:
                 group.create_task(engine.run())
-
-
-def _label(engine: EngineMonitor) -> str:
-    return engine.settings.engine.label if engine.settings else engine.root
 
 
 restore_former_names(__name__)

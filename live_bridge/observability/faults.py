@@ -3,6 +3,7 @@
 import math
 import tempfile
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 RECENT_S = 600.0
@@ -48,6 +49,7 @@ class Faults:
         self.data_dir: Path | None = None
         self.clocks = RecentFaults()  # by peer
         self.requests = RecentFaults()  # by model; never with an engine's words, which may quote a prompt
+        self.describe_engines: Callable[[], str] = str  # their faults that retries hide
         self._unanswered_since_s = math.inf
 
     def record_transaction(self, *, is_answered: bool) -> None:
@@ -62,7 +64,12 @@ class Faults:
     def report(self, *, is_ledger_away: bool) -> dict[str, str]:
         """Describe the present faults, by the name of their check in `doctor`."""
         disk = disk_fault(self.data_dir) if self.data_dir else ""
-        faults = {"disk": disk, "clock": self.clocks.describe(), "users": self.requests.describe()}
+        faults = {
+            "disk": disk,
+            "clock": self.clocks.describe(),
+            "users": self.requests.describe(),
+            "engine": self.describe_engines(),
+        }
         if is_ledger_away:
             faults["ledger"] = "the node cannot read the accounts, so it buys nothing; its log says why"
         elif self.is_ledger_stalled:

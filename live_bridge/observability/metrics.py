@@ -216,6 +216,11 @@ class NodeMetrics:
         self._retries = self._counter(
             "wwwserve_retries", "Retries after an execution that failed before its first byte.", {"after": ("local", "peer")}
         )
+        self._engine_faults = self._counter(
+            "wwwserve_engine_faults",
+            "Errors of an engine on requests that a retry has served; status 0 means no answer.",
+            {"engine": (), "status": ()},
+        )
 
     def _declare_market(self) -> None:
         self._offers = self._counter(
@@ -360,6 +365,9 @@ class NodeMetrics:
     def retry(self, after: str) -> None:
         """Count a retry; `after` is where the first execution failed, local or peer."""
         self._retries[(after,)] += 1
+
+    def engine_fault(self, engine: str, status: int) -> None:
+        self._engine_faults[engine, str(status)] += 1
 
     def kept(self, reason: str) -> None:
         self._kept[(reason,)] += 1

@@ -11,8 +11,20 @@ from typing import Any, NamedTuple, TypeGuard
 import orjson
 
 from live_bridge.api import request as reading
+from live_bridge.api.failover import Failover
 from live_bridge.api.models import ModelCatalog
-from live_bridge.api.proxy import ASK_USAGE, BUSY, EVENTS, FAILED_BEFORE_OUTPUT, KEEP_ALIVE, SUCCESS, EngineClient, is_streamed
+from live_bridge.api.proxy import (
+    ASK_USAGE,
+    BUSY,
+    EVENTS,
+    FAILED_BEFORE_OUTPUT,
+    KEEP_ALIVE,
+    REJECTED,
+    REROUTED,
+    SUCCESS,
+    EngineClient,
+    is_streamed,
+)
 from live_bridge.api.request import ALL_USAGE, LOCAL, BadRequestError, InFlightRequest, RequestInfo
 from live_bridge.config import is_pool
 from live_bridge.context import NodeContext
@@ -106,6 +118,7 @@ class DelegationServer:
         self._status = node.status
         self._spawn = node.spawn
         self._engine_client = engine_client
+        self._failover = Failover(node)
         self._wallet = wallet
         self._models = models
         self._genesis = wallet.ledger.genesis
@@ -368,6 +381,7 @@ class DelegationServer:
         offer, hold_id = sale.offer, sale.hold_id
         scheduler = self._runner.scheduler
         engine = scheduler.placement.engine_of(scheduler.slots[offer.id])
+        job.engines = self.engines_for(offer)
         job.cached_tokens = engine.load.cached_tokens(offer.details.session, offer.details.shared_tokens)
         encoder = Encoder(self._identity, self.ledger, hold_id)
         response.start(200, [*FRAMES, (DEADLINE, encoder.deadline(sale.until_us, offer.forecast_tokens))])
@@ -396,20 +410,24 @@ class DelegationServer:
                 job.failure = str(rest[0])
                 return FAILED_BEFORE_OUTPUT
             outcome = await self._engine_client.run(job, sink, self._runner.clock.now)
-            if outcome != BUSY:
+            if outcome == BUSY:
+                self._runner.dispatch(EngineBusy(job.id))
+            elif outcome != REROUTED:
                 return outcome
-            self._runner.dispatch(EngineBusy(job.id))
 
     async def run(self, job: InFlightRequest, sink: "FrameWriter", origin: str, sale: Sale | None = None) -> None:
         """Run a peer's request from the arrival of its content to its end."""
         runner = self._runner
         runner.jobs[job.id] = job
+        job.failover = self._failover
         is_only_here = sale is not None and self.is_only_here(origin, sale.offer)
         runner.dispatch(WorkReceived(job.id, bool(job.facts.model), is_only_here))
         outcome = CANCELLED
         try:
             outcome = await self._execute(job, sink)
-            if outcome == FAILED_BEFORE_OUTPUT and job.error is not None:
+            if outcome == REJECTED and job.engine_error:
+                await sink.whole(*job.engine_error.response)
+            elif outcome == FAILED_BEFORE_OUTPUT and job.error is not None:
                 await sink.whole(*job.error)
             elif outcome == FAILED_BEFORE_OUTPUT:
                 await sink.cut("executor_failed", 0)

@@ -13,17 +13,18 @@ from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
 from live_bridge.api.answer_events import ERROR_BYTES, error_in
-from live_bridge.api.proxy import ResponseWriter, is_streamed
+from live_bridge.api.proxy import UNAVAILABLE, ResponseWriter, is_streamed
 from live_bridge.api.request import InFlightRequest, files_in, read_object
 from live_bridge.http.types import Headers
 
 MAX_REFUSALS = 4
-"""After so many, no further peer gets a request."""
-UNAVAILABLE = frozenset({402, 403, 407, 408, 429})
-"""Statuses that describe an engine or its gateway, and not the request."""
+"""After so many, no further peer or replica gets a request."""
+NO_ROUTE = frozenset({404, 405, 501})
+SECOND_OPINION_S = 3.0
+"""Wall-clock seconds that a request which seems invalid waits, in total, for further peers to accept it."""
 UNABLE_S, UNAVAILABLE_S = 300.0, 15.0
 """Wall-clock seconds for which a seller is asked last; the latter after one of those statuses."""
-_MAX_MODELS, _MAX_LIMITATIONS, _MAX_FEATURES = 200, 64, 64
+_MAX_MODELS, _MAX_LIMITATIONS, MAX_FEATURES = 200, 64, 64
 _OPTIONAL = b'"tools"', b'"response_format"', b'logprobs"', b'"image', b'"video', b'audio"', b'"audio'
 
 
@@ -68,7 +69,7 @@ def uses_optional_feature(body: bytes) -> bool:
     return any(marker in body for marker in _OPTIONAL)
 
 
-def _features(job: InFlightRequest) -> frozenset[str]:
+def features_of(job: InFlightRequest) -> frozenset[str]:
     """Return the route, fields and kinds of media of a request."""
     request = read_object(job.body)
     names = {name[:64] for name, value in request.items() if value}
@@ -93,19 +94,24 @@ class Search:
     refused: dict[str, int] = field(default_factory=dict)  # status by executor
     best: Refusal | None = None  # for the client, if nobody serves it
     is_last_resort: bool = False  # avoided sellers are asked, too
+    patience_s: float = SECOND_OPINION_S  # what is left of it
+    has_own_outage: bool = False  # the refusal of the own engine says nothing about the request
 
     def add(self, refusal: Refusal) -> None:
         self.refused[refusal.executor] = refusal.status
         self.best = max(refusal, self.best or refusal, key=self._relevance)
 
     def _relevance(self, refusal: Refusal) -> tuple[bool, bool, bool]:
-        is_about_request = refusal.status not in {*UNAVAILABLE, 404, 501}
+        if self.has_own_outage and not refusal.executor:
+            return False, False, False
+        is_about_request = refusal.status not in {*UNAVAILABLE, *NO_ROUTE}
         return refusal.status == 429, is_about_request, refusal.executor not in self.avoided
 
     @property
     def seems_invalid(self) -> bool:
         """Whether a refusal is neither an outage nor a known limitation."""
-        return any(status not in UNAVAILABLE and executor not in self.avoided for executor, status in self.refused.items())
+        excused = self.avoided | {""} if self.has_own_outage else self.avoided
+        return any(status not in UNAVAILABLE and executor not in excused for executor, status in self.refused.items())
 
     def allows(self, peer: str) -> bool:
         return peer not in self.refused and len(self.refused) < MAX_REFUSALS
@@ -126,7 +132,7 @@ class Refusals:
         if job not in self._searches:
             now_s = time.monotonic()
             known = [one for one in self._limitations.get(job.facts.model, ()) if now_s < one.until_s]
-            features = _features(job) if known else frozenset()
+            features = features_of(job) if known else frozenset()
             avoided = (one.seller for one in known if one.features <= features and one.tokens <= job.facts.context_tokens)
             self._searches[job] = Search(frozenset(avoided))
         return self._searches[job]
@@ -135,8 +141,8 @@ class Refusals:
         """Remember who has refused a request that is now served."""
         if not self.search(job).refused:
             return
-        features, model = _features(job), job.facts.model
-        if len(features) > _MAX_FEATURES:
+        features, model = features_of(job), job.facts.model
+        if len(features) > MAX_FEATURES:
             return
         if model not in self._limitations and len(self._limitations) >= _MAX_MODELS:
             del self._limitations[next(iter(self._limitations))]

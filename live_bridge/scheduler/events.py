@@ -178,7 +178,7 @@ class EngineRefused:
 
     request: str
     engines: Sequence[int]
-    skips_queue: bool  # they all serve, and it has had its turn
+    skips_queue: bool  # one of them serves, and it has had its turn
 
 
 @dataclass(slots=True)

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 from copy import copy
+from functools import cached_property
 
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.autoscaler import Autoscaler
@@ -23,6 +24,11 @@ class Placement:
         self._able = guard.able
         self._stored: dict[int, None] = {}  # requests whose responses an engine will store
 
+    @cached_property
+    def counted_at(self) -> dict[int, Sequence[OwnEngine]]:
+        """The engines in whose demand a refused request counts, by slot. The state in earlier event logs lacks it."""
+        return {}
+
     def handle(self, event: on.Event, now: float) -> list[on.Command]:  # noqa: C901, PLR0912 - one place for these events
         engine = self.engines[getattr(event, "engine", 0)]
         node, load = engine.node, engine.load
@@ -39,6 +45,8 @@ class Placement:
                 load.read(0, 0, 0.0)
                 protocol.admit_to_engine(engine.world, SELF, now)
                 return []
+            case on.EngineAvoided(_, avoid_s):
+                node.avoid_until_s = max(node.avoid_until_s, now + avoid_s)
             case on.ReserveSized(_, outputs):
                 learned.apply_outputs(node, outputs, now)
             case on.ReserveRestored(_, history):
@@ -167,6 +175,16 @@ class Placement:
         engine_model.expect_start(engine.load.record, engine.load.profile, record)
         send(self.world, 0, now, protocol.START, r, SELF)
 
+    def redirect(self, r: int, event: on.EngineRefused, now: float) -> list[on.Command]:
+        """Give a refused request that no engine holds to another replica."""
+        self.counted_at.setdefault(r, self.able_for(r))
+        self._able[r] = event.engines
+        if event.skips_queue:
+            self.move(r, self.able_for(r), now)
+        else:
+            self._enqueue(self.choose(r, now), r, now)
+        return self.settle(now)
+
     def requeue(self, r: int, now: float) -> None:
         """Put a request that its busy engine has refused back at the front of the queue, from where others may take it."""
         engine = self.engine_of(r)
@@ -199,5 +217,5 @@ class Placement:
 
     def forget(self, r: int) -> None:
         if self._stored or not self.providers.is_plain:
-            for table in (self._at, self._able, self._stored):
+            for table in (self._at, self._able, self._stored, self.counted_at):
                 table.pop(r, None)

@@ -70,6 +70,30 @@ class Node:
         return [Counter(self.running.values())[index] for index in range(len(self.scheduler.engines))]
 
 
+def test_a_refused_request_starts_a_released_replica():
+    node = Node(PROFILE, PROFILE)
+    node.decide(KEEP, RELEASE)
+    request = node.ask()
+    assert on.StartEngine(1) in node.tell(on.EngineRefused(request, [1], skips_queue=False)) + node.wait()
+    node.tell(on.EngineStarted(1))
+    assert node.running == {request: 1}
+
+
+def test_a_request_that_arrives_again_counts_once_as_demand_and_as_an_outcome():
+    def counts(retries):
+        node = Node(PROFILE, PROFILE)
+        node.tell(on.LimitsConfigured(1, 0.8, 300.0, 100, False, target_attainment=0.9))
+        request = node.ask()
+        for _ in range(retries):
+            node.tell(on.RequestFinished(request, False, 0.0, arrives_again=True))
+            node.tell(on.RequestArrived(request, PATIENT, 500, 100, is_counted=True))
+        node.finish(request)
+        node.wait()
+        return dump(node.scheduler.guard.fleets[0].demand), [engine.node.rate_fast for engine in node.scheduler.engines]
+
+    assert counts(retries=2) == counts(retries=0)
+
+
 def test_equal_engines_share_equally_and_a_faster_one_gets_more():
     equal, unequal = Node(PROFILE, PROFILE), Node(PROFILE, load_profile("h100_qwen3_8b"))
     equal.ask(20)

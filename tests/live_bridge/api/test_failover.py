@@ -1,0 +1,145 @@
+"""A request that some replica can serve is served, and only a faulty replica is blamed."""
+
+import json
+import re
+from contextlib import asynccontextmanager
+from unittest.mock import Mock
+
+import pytest
+
+from live_bridge.api.failover import Failover, describe_faults
+from live_bridge.api.proxy import error_of
+from live_bridge.engine.monitor import AVOID_S
+from tests.live_bridge.engine.test_pool import listing
+from tests.live_bridge.peers.test_refusals import TOOLS, error_event, job_with
+from tests.live_bridge.real_nodes import EVENTS, NEVER, Engine, broken_off, running_nodes, status, steady, stream, whole
+
+LOST = b'{"error":{"message":"The model `m` does not exist."}}'
+MISSED = re.compile(r'wwwserve_slo_requests_total\{.*"missed".*\} (\S+)')
+REMOTE_IMAGE = {"messages": [{"role": "user", "content": [{"type": "image_url", "image_url": {"url": "http://client/a.png"}}]}]}
+
+
+@asynccontextmanager
+async def replicas(folder, *buyers):
+    """The last node has three replicas of `m`."""
+    async with Engine(model="m") as a, Engine(model="m") as b, Engine(model="m") as c:
+        last = {"engine": {"kind": "vllm", "url": a.url, "replicas": [b.url, c.url], "metrics_max_age_s": 30.0}}
+        async with running_nodes(folder, [*buyers, a], policy=NEVER, last=last, **steady()) as nodes:
+            yield nodes, [a, b, c]
+
+
+def break_first_two(engines, refuse, serve):
+    """The first two engines that are asked refuse from then on; returns their refusals as they happen."""
+    refusers = []
+
+    def script_of(engine):
+        async def script(request, response):
+            if len(refusers) < 2 or engine in refusers:
+                refusers.append(engine)
+            await (refuse if engine in refusers else serve)(request, response)
+
+        return script
+
+    for engine in engines:
+        engine.script = script_of(engine)
+    return refusers
+
+
+async def misses(nodes):
+    return sum(map(float, MISSED.findall(await nodes.get("/metrics"))))
+
+
+@pytest.mark.e2e
+@pytest.mark.parametrize("is_bought", [False, True])
+async def test_the_one_healthy_replica_serves_every_route(tmp_path, is_bought):
+    async with Engine() as buyer, replicas(tmp_path, *([buyer] if is_bought else [])) as (nodes, engines):
+        for path in ("/tokenize", "/rerank", "/v1/embeddings", "/v1/chat/completions", "/v1/messages", "/v1/responses"):
+            for code in (400, 401, 403, 404, 429, 500, 503):
+                refusers = break_first_two(engines, status(code, LOST), whole())
+                assert (await nodes.ask(path=path, model="m", store=False))[0] == 200, (path, code)
+                assert len(refusers) == 2
+        break_first_two(engines, error_event, stream())
+        assert b"error" not in (await nodes.ask(model="m", stream=True))[1]
+        assert await misses(nodes) == 0
+
+
+@pytest.mark.e2e
+@pytest.mark.parametrize("code", [400, 404])
+async def test_faulty_replicas_are_avoided_and_reported(tmp_path, code):
+    async with replicas(tmp_path) as (nodes, engines):
+        refusers = break_first_two(engines, status(code, LOST), whole())
+        assert {(await nodes.ask(model="m"))[0] for _ in range(6)} == {200}
+        assert len(refusers) == 2
+        fault = (await nodes.get("/status"))["faults"]["engine"]
+        assert {engine for engine in engines if engine.url in fault} == set(refusers)
+        assert await nodes.metric(f'wwwserve_engine_faults_total{{engine="127.0.0.1:{refusers[0].port}",status="{code}"}}') == 1
+
+
+async def quoted_error(request, response):
+    text = "2 validation errors for ChatCompletionStreamResponse\nmodel\n  input_value={'error': {'message': 'In..., 'code': 400}}"
+    event = {"type": "error", "error": {"type": "internal_error", "message": text}}
+    response.send(200, EVENTS, b"event: error\ndata: %b\n\n" % json.dumps(event).encode())
+
+
+async def dropped_stream(request, response):
+    script = broken_off(0, b'data: {"type":"response.created"}\n\n') if json.loads(request.body)["stream"] else status(400)
+    await script(request, response)
+
+
+@pytest.mark.e2e
+async def test_a_request_that_all_replicas_refuse_is_a_miss_only_in_an_outage(tmp_path):
+    async with replicas(tmp_path) as (nodes, engines):
+        for path, script, code, missed in (
+            ("/v1/completions", status(400), 400, 0),
+            ("/v1/embeddings", status(404), 404, 0),
+            ("/v1/embeddings", status(501), 501, 0),
+            ("/inference/v1/generate", status(403, b'{"error":"Pass --enable-scale-out"}'), 403, 0),
+            ("/v1/messages", quoted_error, 200, 0),
+            ("/v1/responses", dropped_stream, 400, 0),
+            ("/v1/completions", status(403), 403, 1),
+            ("/v1/completions", status(429), 429, 2),
+            ("/v1/completions", status(404, LOST), 404, 3),
+            ("/v1/completions", status(401), 502, 4),
+        ):
+            for engine in engines:
+                engine.script = script
+            assert (await nodes.ask(path=path, model="m", stream=True, store=False))[0] == code
+            assert await misses(nodes) == missed
+            assert set((await nodes.get("/status"))["faults"]) == ({"users"} if missed else set())
+
+
+@pytest.mark.e2e
+async def test_a_peer_stands_in_during_an_outage_of_the_only_engine(tmp_path):
+    async with Engine() as home, Engine() as peer, running_nodes(tmp_path, [home, peer], policy=NEVER, **steady()) as nodes:
+        for code in (401, 403, 404, 429, 500):
+            home.script = status(code, LOST)
+            assert (await nodes.ask(model="stub"))[0] == 200
+            assert f"status {code}" in (await nodes.get("/status"))["faults"]["engine"]
+
+
+def served_after_400(fields, *, context=4096, by_peer=False):
+    """Return the pool in which the first engine has refused a request that was then served."""
+    pool = listing({"models": ["m"]}, {"models": ["m"]})
+    first, second = pool.monitors
+    first.models["m"]["max_model_len"] = context
+    second.models["m"]["max_model_len"] = 4096
+    job = job_with(fields)
+    job.engine_errors[first] = error_of(first, job.facts, 400, (400, [], b""))
+    Failover(Mock()).record_success(job, None if by_peer else second, pool)
+    return pool
+
+
+@pytest.mark.parametrize(("fields", "how"), [(REMOTE_IMAGE, {}), ({}, {"context": 1024}), ({}, {"by_peer": True})])
+def test_clients_and_peers_cannot_get_a_healthy_engine_blamed(fields, how):
+    assert describe_faults(served_after_400(fields, **how)) == ""
+
+
+def test_an_engine_is_tried_again_and_its_fault_ends_when_it_serves_such_a_request():
+    pool, failover = served_after_400(TOOLS), Failover(Mock())
+    assert not failover.steer_away(job_with({}), pool.first, pool)
+    pool.first.faults[0].seen_s -= AVOID_S
+    assert not failover.steer_away(job_with(TOOLS), pool.first, pool)
+    failover.record_success(job_with({}), pool.first, pool)
+    assert "engine e0" in describe_faults(pool)
+    failover.record_success(job_with(TOOLS), pool.first, pool)
+    assert describe_faults(pool) == ""
