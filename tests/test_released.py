@@ -1,4 +1,4 @@
-"""What users have from releases 0.1.0 to 0.8.0 keeps opening: a test for each row of tests/released/README.md."""
+"""What users have from releases 0.1.0 to 0.9.0 keeps opening: a test for each row of tests/released/README.md."""
 
 import asyncio
 import csv
@@ -31,7 +31,7 @@ from wwwserve.agents.policies.policy import load
 from wwwserve.agents.training.cli import resumed
 from wwwserve.agents.training.loop import read_checkpoint
 from wwwserve.agents.training.run import RunConfig, train
-from wwwserve.conf import read_yaml
+from wwwserve.conf import flatten, read_yaml
 from wwwserve.conf.compose import configure
 
 pytestmark = pytest.mark.e2e
@@ -643,3 +643,93 @@ def test_the_network_of_0_8_0_keeps_its_lines_debts_and_references(eighth: None)
     assert "already confirmed" in repeated
     assert all(part in debts for part in ("-0.414593", "-0.959407", "60000.0", "Zürich 1"))
     assert json.loads(Path("seller/rate.json").read_text())["credits_per_unit"] == 380, "as by the policy of the keeper"
+
+
+@pytest.fixture
+def ninth(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Unpack the data of 0.9.0 into the working directory."""
+    monkeypatch.chdir(tmp_path)
+    with tarfile.open(ROOT / "tests" / "released" / "e63a4f7" / "data.tar.gz") as archive:
+        archive.extractall(filter="data")
+    for file in tmp_path.glob("*/control"):  # its port may be somebody else's
+        file.unlink()
+
+
+@pytest.mark.parametrize(
+    ("folder", "sums", "ends", "served"),
+    [
+        ("ppo_provider_v4", (1670.874, -29576.725), (7.530, 87.125), 3),
+        ("finetune_run/kept", (185.277, -30.058), (12.175, 66.200), 4),
+    ],
+)
+def test_a_policy_of_0_9_0_has_the_same_logits_and_card(ninth: None, folder: str, sums, ends, served: int) -> None:
+    policy = load(str(Path(folder).resolve()), seed=None).policy
+    logits = policy.logits(np.random.default_rng(0).random((4, 106), np.float32))
+    assert (np.abs(logits).sum(), (logits * np.arange(1, 21)).sum()) == pytest.approx(sums, rel=1e-6, abs=2e-3)
+    assert np.sum([*policy.card["observation"]["ranges"].values()], axis=0) == pytest.approx(ends)
+    assert len(policy.card["served"]) == served
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("source", "step"), [("finetune_run", 1024), ("reserve_run", 384)])
+def test_a_run_of_0_9_0_continues_with_its_settings(ninth: None, source: str, step: int) -> None:
+    command = sys.executable, str(ROOT / "train.py"), f"resume={source}", f"agents.steps={2 * step}", "hydra.run.dir=more"
+    subprocess.run(command, check=True)
+    before, after = (dict(flatten(read_yaml(Path(folder, "config.yaml")))) for folder in (source, "more"))
+    assert {key for key in before if before[key] != after[key]} == {"resume", "agents.steps"}
+    steps = [int(line.partition(",")[0]) for line in Path("more/metrics.csv").read_text().splitlines()[1:]]
+    assert step < steps[0] and steps[-1] >= 2 * step
+
+
+def test_a_scenario_of_0_9_0_plays_on_its_export(ninth: None) -> None:
+    assert evaluate.main(["env=own.yaml", "market=terms.yaml", "policies=[finetune_run/kept]", "seeds=2"]) == 0
+
+
+def test_a_benchmark_of_0_9_0_keeps_its_entries(ninth: None) -> None:
+    entries = {file: file.read_bytes() for file in Path("scores").rglob("*.json")}
+    command = sys.executable, "-m", "wwwserve", "benchmark", "benchmark=bench.yaml", "output=scores"
+    table = subprocess.check_output(command, text=True)
+    assert re.findall(r"\| +(\d{3}) \|", table) == ["355", "333", "287", "206"]
+    assert {file: file.read_bytes() for file in Path("scores").rglob("*.json")} == entries
+
+
+@pytest.mark.parametrize(
+    ("folder", "policy", "events", "queries"),
+    [("keeper", "ppo_provider_v4", 2377, 39), ("member", "finetune_run/kept", 2795, 37), ("alone", "ppo_provider_v4", 31, 5)],
+)
+def test_an_event_log_of_0_9_0_replays(ninth: None, folder: str, policy: str, events: int, queries: int) -> None:
+    test_an_event_log_of_0_7_0_replays(ninth, folder, policy, events, queries)
+
+
+@pytest.mark.parametrize("folder", ["keeper", "backup"])
+def test_the_stopped_keeper_of_0_9_0_keeps_its_books_debts_and_rate(ninth: None, folder: str) -> None:
+    audit = live_bridge("ledger", "audit", f"{folder}/ledger.sqlite")
+    assert all(fact in audit for fact in ("237 entries, 3 accounts, 150060.0", "settlements: 3, 420.5", "dae4ad5a"))
+    assert statement_totals(folder)[:2] == [0, 26]
+    debts = " ".join(live_bridge("ledger", "settle", f"--data-dir={folder}").split())
+    assert all(fact in debts for fact in ("at 320 credits", "401.206637 1.25", "178.293363 0.56", "invoice 1", "Zürich 3"))
+
+
+@pytest.mark.slow
+def test_the_network_of_0_9_0_restarts_and_records_payouts(ninth: None) -> None:
+    command = sys.executable, "-m", "live_bridge", "serve", "--config"
+    payout = "ledger", "confirm", "3105a018", "200", "--payee=fd5ec79b", "--data-dir=keeper"
+    with serve(*command, "keeper.yaml"):
+        assert "already confirmed" in live_bridge(*payout, "--reference=invoice 2")
+        assert "now owes 201.2" in live_bridge(*payout, "--reference=invoice 4")
+        for folder in "member", "member_backup":
+            with serve(*command, "member.yaml", f"--data-dir={folder}") as url:
+                assert re.search("fd821b3b .* this node", live_bridge("members", f"--data-dir={folder}"))
+                assert statement_totals(folder)[:2] == [26, 0]
+                assert "at 320 credits" in live_bridge("ledger", "settle", f"--data-dir={folder}")
+                with urlopen(f"{url}/status") as reply:
+                    assert b"ppo_provider_v4" in reply.read(), "the advice of its policy's card"
+
+
+def test_a_single_node_of_0_9_0_restarts_at_its_rate(ninth: None) -> None:
+    audit = live_bridge("ledger", "audit", "alone/ledger.sqlite")
+    assert "5 entries" in audit and "068399df" in audit
+    with serve(sys.executable, "-m", "live_bridge", "serve", "--config=alone.yaml") as url:
+        assert served_by(url, "l4_qwen3_4b") == "1fc991f0"
+        with urlopen(f"{url}/ledger/v1/rate") as reply:
+            assert json.load(reply)["credits_per_unit"] == 125.5

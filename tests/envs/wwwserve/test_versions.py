@@ -190,6 +190,42 @@ def test_recorded_days_and_selected_heads_are_as_in_0_8_0(file, changes, seed, p
     assert digest_and_sums(Episode(arguments=arguments, seed=seed, policy=policy)) == (digest, pytest.approx(sums, abs=0.05))
 
 
+V4 = "./ppo_provider_v4"
+FINETUNED = "finetune_run/config.yaml"
+FALLBACK = {"limits.target_attainment": 0.99, "limits.reserve": "fallback"}
+ANY_HOUR = CLIENTS | FALLBACK | {"recorded.any_hour": True, "limits.headroom": 0.7}
+PROMETHEUS = {"recorded.source": "prometheus.json", "recorded.start_s": 0}
+MIXED_LIMITS = {
+    "workloads.interactive.service_tier": "flex",
+    "workloads.interactive.slo_s": 300,
+    "workloads.interactive.max_tokens": 128,
+}
+TRAINED_RESERVE = {"recorded.split": "test", "limits.reserve": "./reserve_run/kept"}
+DIGESTS_OF_0_9_0 = [
+    (None, {}, 1, V4, "aa63d2028b5725c2", [2907.34, 1565.38, 23867.66]),
+    ("days.yaml", {}, 2, None, "01099ce62dc2a23a", [1244.1, 633.47, 20067.84]),
+    ("days.yaml", {"recorded.source": "azure2024_conv"} | FALLBACK, 3, V4, "80bd9400b005d510", [1068.62, 560.5, 18386.43]),
+    ("days.yaml", ANY_HOUR, 4, None, "f2693ac5d70fe200", [-454.62, -230.29, 18479.37]),
+    ("days.yaml", PROMETHEUS | MIXED_LIMITS, 5, V4, "be10411d797f3328", [1671.42, 733.82, 20535.66]),
+    (FINETUNED, {"recorded.split": "train"}, 6, "finetune_run/kept", "a3c601825c5996ca", [598.44, 289.99, 4736.58]),
+    (FINETUNED, TRAINED_RESERVE, 7, V4, "01ac6d4ac3ecebfb", [668.58, 351.96, 4570.69]),
+]
+
+
+@pytest.mark.parametrize(("file", "changes", "seed", "policy", "digest", "sums"), DIGESTS_OF_0_9_0)
+def test_exported_counts_and_the_fallback_are_as_in_0_9_0(file, changes, seed, policy, digest, sums, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with tarfile.open(ROOT / "tests/released/e63a4f7/data.tar.gz") as archive:
+        archive.extractall(filter="data")
+    arguments = {}
+    if file:
+        stored = read_yaml(tmp_path / file)
+        overrides = {f"env.{key}": value for key, value in (stored.get("env", stored) | changes).items()}
+        overrides |= {f"market.{key}": value for key, value in read_yaml(tmp_path / "terms.yaml").items()}
+        arguments = {"scenario": "recorded", "market": "open", "overrides": overrides}
+    assert digest_and_sums(Episode(arguments=arguments, seed=seed, policy=policy)) == (digest, pytest.approx(sums, abs=0.05))
+
+
 def test_every_id_is_pinned() -> None:
     ids = {*gymnasium.registry, *pettingzoo.parallel_registry, *pettingzoo.aec_registry}
     assert {name for name in ids if name.startswith("wwwserve/")} == {name for name, *_ in PINNED} | {"wwwserve/fleet-v0"}
