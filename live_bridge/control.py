@@ -11,13 +11,13 @@ from pathlib import Path
 
 import orjson
 
-from live_bridge.config import node_settings
 from live_bridge.encoding import parse_json_or_none
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer, Response, send_error
 from live_bridge.http.types import Request
 from live_bridge.private_files import write_private
+from live_bridge.stored_settings import data_folder
 
 CONTROL = "control"
 """File in the data folder with the port and the key."""
@@ -48,7 +48,7 @@ def add_node_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def print_answer(args: argparse.Namespace, *words: object) -> int:
-    data_dir = Path(args.data_dir or node_settings(args.config, {}).data_dir)
+    data_dir = data_folder(args.config, args.data_dir)
     sys.stdout.write(asyncio.run(command(data_dir, *words)) + "\n")
     return 0
 

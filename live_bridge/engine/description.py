@@ -11,11 +11,11 @@ from live_bridge.config import OF_ALL_ENGINES, NodeSettings, defaults, engine_pr
 from live_bridge.engine import learner
 from live_bridge.engine.controller import EngineController
 from live_bridge.private_files import write_private
+from live_bridge.stored_settings import DESCRIPTION_FILE as DESCRIPTION_FILE  # noqa: PLC0414 - programs import it from here
 from wwwserve.conf import YAML
 from wwwserve.conf.roofline import absolute, is_description
 from wwwserve.reserve_model import NAMED_RESERVES
 
-DESCRIPTION_FILE = "description.json"
 _PATHS = {"data_dir", "file", "keys_file", "api_key_file", "cert_file", "key_file", "ca_file"}
 
 

@@ -29,6 +29,7 @@ from live_bridge.ledger.store import Store, StoreError
 from live_bridge.ledger.transactions import Pay, TransactionSigner
 from live_bridge.network import releases
 from live_bridge.peers.gossip import INFO
+from live_bridge.stored_settings import DESCRIPTION_FILE, command_settings, joined_url
 from live_bridge.tools.doctor import node_url
 from live_bridge.trade import books
 from wwwserve.market.market_config import MICRO
@@ -202,7 +203,8 @@ async def _backup(args: argparse.Namespace) -> int:
     for target in (to, args.to / books.FILE):
         if target.exists():
             raise UserError(f"{target}: already exists; name a new folder")
-    names = KEY, "node.key", "members", "invited", releases.FILE, rate.FILE, NETWORK_FILE, TERMS_FILE, QUOTES_MARK
+    names = [KEY, "node.key", "members", "invited", releases.FILE, rate.FILE, rate.OWN_FILE]
+    names += [NETWORK_FILE, TERMS_FILE, QUOTES_MARK, DESCRIPTION_FILE]
     keys = {file.parent / name: args.to / name for name in names if (file.parent / name).is_file()}
     archived = {source: archive_of(to) / source.name for source in archive_files(file)}
     for source, target in (keys | archived).items():
@@ -226,8 +228,8 @@ async def _backup(args: argparse.Namespace) -> int:
 
 
 async def _pay(args: argparse.Namespace) -> int:
-    settings = node_settings(args.config, {})
-    key = Path(args.data_dir or settings.data_dir) / "node.key"
+    settings = command_settings(args.config, args.data_dir)
+    key = Path(settings.data_dir) / "node.key"
     if not 1 / MICRO <= args.credits <= 1e9:
         raise UserError(f"command line: CREDITS must be between 0.000001 and 1e9, got {args.credits:g}")
     if args.url and not is_url(args.url):
@@ -266,13 +268,13 @@ async def _pay(args: argparse.Namespace) -> int:
 
 
 async def _address_of(data_dir: Path, settings: NodeSettings) -> str:
-    """Return the URL of the node that runs on a folder. If none does, only its own settings may name one."""
+    """Return the URL of the node that runs on a folder. Without invites, a stopped node pays through the one that it joined."""
     try:
         return await control.command(data_dir, "address")
     except UserError:
-        if data_dir.resolve() != Path(settings.data_dir).resolve() and (data_dir / NETWORK_FILE).exists():
+        if (data_dir / NETWORK_FILE).exists():
             raise
-    return node_url(settings)
+    return joined_url(data_dir) or node_url(settings)
 
 
 def _say(line: str) -> None:

@@ -9,18 +9,20 @@ from dataclasses import astuple, fields
 from pathlib import Path
 
 from live_bridge import control
-from live_bridge.config import NETWORK_FILE, node_settings
+from live_bridge.config import NETWORK_FILE
 from live_bridge.errors import UserError
 from live_bridge.identity import load
-from live_bridge.ledger.chain import ChainError
+from live_bridge.ledger.chain import ChainError, Genesis
 from live_bridge.ledger.credit import format_credits
-from live_bridge.ledger.rate import SignedRate, own_rate
+from live_bridge.ledger.rate import own_rate, stored_rate
 from live_bridge.ledger.transactions import MAX_LINE_MICRO, MAX_REFERENCE
 from live_bridge.network.roster import Roster
+from live_bridge.stored_settings import command_settings, stored_overrides
 from live_bridge.tables import csv_text, print_csv, print_table, printable
 from live_bridge.trade.books import Books
 from live_bridge.trade.debts import Payment, Position, format_money, plan_payments, read_debts, unpaid_by_day
 from live_bridge.trade.statement import LAST_DAY, add_period_arguments, node_folder, open_journal, parse_period
+from live_bridge.training_terms import DEFAULT_RATE
 from wwwserve.market.market_config import MICRO
 
 _PAYOUT = "the keeper runs `live_bridge ledger confirm PAYER CREDITS --reference TEXT --payee ID`"
@@ -55,7 +57,7 @@ def _to_micro(argument: str, amount: float, minimum: str = "0.000001") -> int:
 
 
 def _member_folder(args: argparse.Namespace) -> Path:
-    data_dir = node_folder(args, node_settings(args.config, {}))
+    data_dir = node_folder(args, command_settings(args.config, args.data_dir))
     if not (data_dir / NETWORK_FILE).exists():
         raise UserError(
             f"{data_dir}: `ledger {args.ledger_job}` needs an invite-only network, since anybody can open an account in others; "
@@ -102,7 +104,7 @@ async def _check_amount(args: argparse.Namespace, amount_micro: int, reference: 
     rate = float(await control.command(data_dir, "credits_per_unit"))
     least_micro = amount_micro - 0.01 * rate * MICRO  # a transfer is rounded
     roster = Roster.load(data_dir)
-    async with open_journal(node_settings(args.config, {}), data_dir) as journal:
+    async with open_journal(command_settings(args.config, args.data_dir), data_dir) as journal:
         positions, confirmed = await read_debts(journal, "", LAST_DAY)
         payer = roster.account("PAYER", args.payer, positions)
         payee = roster.account("--payee", args.payee or load(data_dir / "node.key").id, positions)
@@ -125,14 +127,17 @@ async def _check_amount(args: argparse.Namespace, amount_micro: int, reference: 
 
 async def settle(args: argparse.Namespace) -> int:
     since, until = parse_period(args)
-    settings = node_settings(args.config, {})
+    settings = command_settings(args.config, args.data_dir)
     data_dir = node_folder(args, settings)
-    agreed = await _network_rate(args.config, data_dir)
-    rate = agreed if args.rate is None else _to_micro("--rate", args.rate) / MICRO
-    if not math.isclose(rate, agreed, rel_tol=1e-5):
-        sys.stderr.write(f"warning: --rate is {rate:g}, but the other members see amounts at the network's rate of {agreed:g}\n")
+    given = None if args.rate is None else _to_micro("--rate", args.rate) / MICRO
     async with open_journal(settings, data_dir) as journal:
         positions, confirmed = await read_debts(journal, since, until)
+    agreed = await _network_rate(args.config, data_dir, journal.genesis)
+    rate = given or agreed or DEFAULT_RATE
+    if not (given or agreed):
+        sys.stderr.write(f"warning: {data_dir} stores no rate, so amounts are at the default of {rate:g}; add --rate or --config\n")
+    if agreed and not math.isclose(rate, agreed, rel_tol=1e-5):
+        sys.stderr.write(f"warning: --rate is {rate:g}, but the other members see amounts at the network's rate of {agreed:g}\n")
     planned = plan_payments({account: position.owed for account, position in positions.items()})
     due = [payment for payment in planned if float(format_money(payment.amount_micro, rate))]
     labels = _labels(data_dir, [*positions])
@@ -164,13 +169,15 @@ async def settle(args: argparse.Namespace) -> int:
     return 0
 
 
-async def _network_rate(config: Path | None, data_dir: Path) -> float:
-    """Return the credits per unit of currency by the running node, or else by its folder."""
+async def _network_rate(config: Path | None, data_dir: Path, genesis: Genesis) -> float | None:
+    """Return the credits per unit of currency by the running node, or else by its folder; None if that does not say."""
     with suppress(UserError):
         return float(await control.command(data_dir, "credits_per_unit"))
-    if stored := SignedRate.load(data_dir):
+    if stored := stored_rate(data_dir, bytes.fromhex(genesis.public)):
         return stored.credits_per_unit
-    return own_rate(node_settings(config, {"data_dir": str(data_dir)}), with_policy=True)
+    if not (config or stored_overrides(data_dir)):
+        return None
+    return own_rate(command_settings(config, data_dir, ("market", "capacity.miss_cost")), with_policy=True)
 
 
 def _labels(data_dir: Path, accounts: list[str]) -> dict[str, str]:

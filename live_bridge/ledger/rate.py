@@ -1,5 +1,6 @@
 """A network's rate of credits to money. Its ledger signs the rate, and each node keeps a copy in its data folder."""
 
+import logging
 import math
 from pathlib import Path
 from typing import Annotated, Self
@@ -11,9 +12,13 @@ from live_bridge.encoding import canonical_bytes
 from live_bridge.errors import UserError
 from live_bridge.identity import Identity, verify
 from live_bridge.private_files import write_private
+from live_bridge.stored_settings import joined_url
 from live_bridge.training_terms import DEFAULT_RATE
 
 FILE = "rate.json"
+OWN_FILE = "own-rate.json"
+"""The rate of the folder's own ledger, while its node is in another network."""
+_LOG = logging.getLogger(__name__)
 _DOMAIN = "wwwserve/1/rate"
 
 
@@ -33,13 +38,13 @@ class SignedRate(BaseModel, frozen=True):
         write_private(data_dir / FILE, self.model_dump_json())
 
     @classmethod
-    def load(cls, data_dir: Path) -> Self | None:
+    def load(cls, data_dir: Path, name: str = FILE) -> Self | None:
         try:
-            return cls.model_validate_json((data_dir / FILE).read_bytes())
+            return cls.model_validate_json((data_dir / name).read_bytes())
         except FileNotFoundError:
             return None
         except (OSError, ValueError):
-            raise UserError(f"{data_dir / FILE}: is damaged; copy this file from any other member, or from a backup") from None
+            raise UserError(f"{data_dir / name}: is damaged; copy this file from any other member, or from a backup") from None
 
 
 def implied_rates(settings: NodeSettings, *, with_policy: bool = True) -> dict[str, float]:
@@ -58,15 +63,34 @@ def own_rate(settings: NodeSettings, *, with_policy: bool) -> float:
     return next(iter(implied_rates(settings, with_policy=with_policy).values()), DEFAULT_RATE)
 
 
+def stored_rate(data_dir: Path, public: bytes) -> SignedRate | None:
+    """Return the folder's rate for the ledger with this public key."""
+    rates = (SignedRate.load(data_dir, name) for name in (FILE, OWN_FILE))
+    return next((rate for rate in rates if rate and rate.is_signed_by(public)), None)
+
+
 def rate_of_ledger(settings: NodeSettings, ledger: Identity, *, is_new: bool) -> SignedRate:
     """Return the stored rate, or set it. A ledger of 0.8.0 or older has none, and takes the one that its keeper has used."""
     data_dir = Path(settings.data_dir)
-    if not is_new and (stored := SignedRate.load(data_dir)):
-        if not stored.is_signed_by(ledger.public):
-            raise UserError(f"{data_dir / FILE}: is not signed by this ledger; copy this file from a member, or from a backup")
-        return stored
-    rate = SignedRate.sign(ledger, own_rate(settings, with_policy=not is_new))
-    rate.save(data_dir)
+    last = None if is_new else SignedRate.load(data_dir)
+    rate = None if is_new else stored_rate(data_dir, ledger.public)
+    if rate is None:
+        rate = SignedRate.sign(ledger, own_rate(settings, with_policy=not (is_new or last)))
+        if last and not joined_url(data_dir):
+            raise UserError(
+                f"{data_dir / FILE}: is not signed by this ledger; copy this file from a member or a backup, "
+                "or delete it and set ledger.credits_per_unit"
+            )
+        if last:  # release 0.9.0 overwrote the rate when it joined
+            _LOG.warning(
+                "%s held the rate of another network, so this ledger takes %g credits per unit of currency from the settings; "
+                "to change that, delete the file and restart with ledger.credits_per_unit",
+                data_dir / FILE,
+                rate.credits_per_unit,
+            )
+    if rate != last:
+        rate.save(data_dir)
+        (data_dir / OWN_FILE).unlink(missing_ok=True)
     return rate
 
 

@@ -8,6 +8,7 @@ from tempfile import mkdtemp
 from live_bridge.ledger.audit import PAGE, AuditFailure, Auditor, Pages
 from live_bridge.ledger.chain import ChainEntry, Genesis, TransactionReceipt, genesis_entry
 from live_bridge.ledger.local import FILE, KEY
+from live_bridge.ledger.rate import OWN_FILE
 from live_bridge.ledger.rules import LedgerRules
 from live_bridge.ledger.sqlite import SqliteStore, archive_of
 from live_bridge.ledger.store import OPEN, Batch
@@ -57,7 +58,7 @@ def set_aside(data_dir: Path) -> Path:
     """Move a closed ledger into a new folder, which is returned: it shows what was lost or rewritten."""
     folder = Path(mkdtemp(prefix="ledger-diverged-", dir=data_dir))
     # The database goes last: if this is interrupted, no new copy begins beside the archive of the old one.
-    for path in [data_dir / KEY, archive_of(data_dir / FILE), *data_dir.glob(f"{FILE}*")]:
+    for path in [data_dir / KEY, data_dir / OWN_FILE, archive_of(data_dir / FILE), *data_dir.glob(f"{FILE}*")]:
         if path.exists():
             path.rename(folder / path.name)
     return folder

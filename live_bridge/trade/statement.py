@@ -16,7 +16,7 @@ from typing import Any
 import orjson
 
 from live_bridge import control
-from live_bridge.config import NodeSettings, node_settings
+from live_bridge.config import NETWORK_FILE, NodeSettings
 from live_bridge.errors import UserError
 from live_bridge.factory import certificates
 from live_bridge.http.client import HttpClient
@@ -26,8 +26,11 @@ from live_bridge.ledger.chain import MICROSECONDS, ChainEntry, ChainError, Genes
 from live_bridge.ledger.client import PREFIX, read_json, read_signed_by, read_view
 from live_bridge.ledger.credit import SignedBy
 from live_bridge.ledger.local import FILE, View, with_unbonded_stake
+from live_bridge.ledger.rate import SignedRate
 from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.ledger.wallet import RENEWED
+from live_bridge.network.roster import Roster
+from live_bridge.stored_settings import command_settings, joined_url
 from live_bridge.tables import csv_text, print_csv, print_table, printable
 from live_bridge.trade.asks import Usage
 from live_bridge.trade.books import Books, BooksError, day_of
@@ -246,7 +249,7 @@ def run(args: argparse.Namespace) -> int:
             f"command line: --by must list some of month, {', '.join(KEYS)}, got {args.by!r}; write it as --by day,peer"
         )
     since, until = parse_period(args)
-    settings = node_settings(args.config, {})
+    settings = command_settings(args.config, args.data_dir)
     data_dir = node_folder(args, settings)
     with closing(Books(data_dir)) as books:
         try:
@@ -287,7 +290,12 @@ async def open_journal(settings: NodeSettings, data_dir: Path) -> AsyncIterator[
         try:
             head, rows, _ = await store.holdings(0)
             view = View(head, head.at_us, with_unbonded_stake(rows, head.at_us))
-            yield Journal(read_genesis((await store.journal(0, 1))[0].body), view, store.journal, store.signed_by)
+            genesis = read_genesis((await store.journal(0, 1))[0].body)
+            if _has_left(data_dir, genesis):
+                sys.stderr.write(
+                    f"warning: {data_dir / FILE} is from before this node joined another network; start the node to read that one\n"
+                )
+            yield Journal(genesis, view, store.journal, store.signed_by)
         finally:
             await store.close()
         return
@@ -300,6 +308,14 @@ async def open_journal(settings: NodeSettings, data_dir: Path) -> AsyncIterator[
         genesis = read_genesis((await pages(0, 1))[0].body)
         view = read_view(await read_json(client, "GET", f"{url}{PREFIX}accounts", b""), genesis)
         yield Journal(genesis, view, pages, partial(read_signed_by, client, url))
+
+
+def _has_left(data_dir: Path, genesis: Genesis) -> bool:
+    """Return whether the node last used another ledger than the one in its folder."""
+    if (data_dir / NETWORK_FILE).exists():
+        return genesis.public not in Roster.load(data_dir).genesis
+    rate = SignedRate.load(data_dir)
+    return not rate.is_signed_by(bytes.fromhex(genesis.public)) if rate else joined_url(data_dir) is not None
 
 
 def _print_csv(statement: Statement, by: Sequence[str], *, for_excel: bool) -> None:

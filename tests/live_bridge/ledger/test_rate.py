@@ -1,6 +1,8 @@
 """A network has one rate of credits to money."""
 
+import json
 import time
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -8,6 +10,8 @@ from live_bridge.config import node_settings
 from live_bridge.errors import UserError
 from live_bridge.ledger.local import open_ledger
 from live_bridge.ledger.rate import FILE, SignedRate, rate_conflicts
+from live_bridge.stored_settings import DESCRIPTION_FILE
+from live_bridge.trade.rate_follower import RateFollower
 from tests.live_bridge.ledger.helpers import person
 
 V2 = {"policy": "ppo_provider_v2"}  # trained at 380
@@ -45,3 +49,29 @@ def test_a_setting_that_implies_another_rate_is_named(overrides, source):
     settings = node_settings(None, {"market": "open"} | overrides)
     assert f"{source} implies 380" in rate_conflicts(settings, 400)[0]
     assert not rate_conflicts(settings, 380)
+
+
+async def rate_after_joining(folder, keeper, rate):
+    """A keeper of 0.8.0 has no rate."""
+    node, fleet = Mock(settings=node_settings(None, {"data_dir": str(folder)})), Mock()
+    read_rate = AsyncMock(side_effect=[SignedRate.sign(keeper, rate) if rate else OSError])
+    await RateFollower(node, fleet).refresh(Mock(genesis=Mock(public=keeper.public.hex()), read_rate=read_rate))
+    node.history.event.assert_not_called()
+    return fleet.credits_per_unit
+
+
+@pytest.mark.parametrize("rates", [[50], [50, 60], [None], [50, None]])
+async def test_each_network_has_its_rate_when_a_node_moves_between_them(tmp_path, rates):
+    await rate_with(tmp_path, {"ledger.credits_per_unit": 7})
+    for _ in range(2):
+        for number, rate in enumerate(rates):
+            assert await rate_after_joining(tmp_path, person(number), rate) == (rate or 400)
+        assert await rate_with(tmp_path, {}) == 7
+
+
+@pytest.mark.parametrize("joined", [{"join": ["http://ann"]}, {"ledger": {"url": "http://ann"}}])
+async def test_a_rate_that_0_9_0_overwrote_on_joining_is_set_again(tmp_path, joined):
+    await rate_with(tmp_path, {})
+    SignedRate.sign(person(1), 4).save(tmp_path)
+    (tmp_path / DESCRIPTION_FILE).write_text(json.dumps({"settings": joined, "engines": []}))
+    assert await rate_with(tmp_path, {"ledger.credits_per_unit": 7}) == 7

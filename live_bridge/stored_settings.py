@@ -1,0 +1,54 @@
+"""The settings of a node's last run, for commands that read its data folder."""
+
+from pathlib import Path
+from typing import Any
+
+import orjson
+
+from live_bridge.config import NETWORK_FILE, NodeSettings, given_keys, node_settings
+from live_bridge.errors import UserError
+from wwwserve.conf import flatten
+
+DESCRIPTION_FILE = "description.json"
+_OF_COMMANDS = ("listen", "advertise", "network", "service_tier", "api.keys_file", "slo_s.", "tls.", "ledger.")
+"""Prefixes of the keys that commands use. A policy or profile is not among them, so its files need not exist any more."""
+_REAL_TIME = {"time_scale": 1.0}
+"""A command runs no market clock, and a network's faster one is only valid with the node's fake engines."""
+
+
+def stored_overrides(data_dir: Path) -> dict[str, Any]:
+    """Return the settings of the last run that differ from the defaults, by full key; empty if this user can read none."""
+    path = data_dir / DESCRIPTION_FILE
+    try:
+        description = orjson.loads(path.read_bytes())
+        stored = dict(flatten(description["settings"]))
+        engines = [engine["entry"] for engine in description["engines"]]
+        stored |= dict(flatten({"engine": engines[0]})) if len(engines) == 1 else {"engines": engines}
+    except (FileNotFoundError, NotADirectoryError, PermissionError):
+        return {}
+    except (OSError, ValueError, LookupError, TypeError, AttributeError):
+        raise UserError(f"{path}: is damaged; restart the node, which writes it again, or delete it") from None
+    if (data_dir / NETWORK_FILE).exists():  # the terms are in the folder, which may have moved
+        stored.pop("market", None)
+    return stored | {"data_dir": str(data_dir)}
+
+
+def joined_url(data_dir: Path) -> str | None:
+    """Return the URL of the ledger or node that the last run joined without an invite."""
+    stored = stored_overrides(data_dir)
+    url: str | None = stored.get("ledger.url") or next(iter(stored.get("join", ())), None)
+    return url
+
+
+def data_folder(config: Path | None, data_dir: str | Path | None) -> Path:
+    """Return the folder that --config and --data-dir select."""
+    return Path(data_dir or node_settings(config, _REAL_TIME).data_dir)
+
+
+def command_settings(config: Path | None, data_dir: str | Path | None, extra_keys: tuple[str, ...] = ()) -> NodeSettings:
+    """Return a node's addresses, tiers, certificates, ledger and `extra_keys`: as `config` sets them, or else as stored."""
+    folder = data_folder(config, data_dir)
+    given = given_keys(config, {})
+    used = _OF_COMMANDS + extra_keys
+    stored = {key: value for key, value in stored_overrides(folder).items() if key.startswith(used) and key not in given}
+    return node_settings(config, stored | _REAL_TIME | {"data_dir": str(folder)})
