@@ -64,10 +64,11 @@ class Admin:
     def _list(self) -> str:
         if self.refusal:
             raise UserError(self.refusal)
-        rows = [("id", "name", "role", "address", "link")]
+        rows = [("id", "name", "role", "address", "link", "version")]
         for key, member in self._mesh.roster.members.items():
             route = "this node" if key == self._mesh.me else self.route(key)
-            rows.append((key[:8], member.name or "-", self.role(key), member.address or "-", route or "-"))
+            version = self._mesh.version_of(key)
+            rows.append((key[:8], member.name or "-", self.role(key), member.address or "-", route or "-", version or "-"))
         widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
         return "\n".join("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)
 

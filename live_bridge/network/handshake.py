@@ -6,6 +6,7 @@ the client then signs the server's id and nonce inside the encrypted connection.
 
 import asyncio
 import logging
+import re
 import secrets
 import ssl
 from collections.abc import Callable
@@ -26,7 +27,10 @@ from websockets.exceptions import WebSocketException
 from live_bridge.encoding import canonical_bytes
 from live_bridge.identity import Identity, node_id, verify
 from live_bridge.network.roster import Member, Roster
+from wwwserve.packages import version
 
+VERSION = version()
+"""Read once, since an upgrade on disk does not change what runs."""
 TIMEOUT_S = 5.0
 FAILURES = (OSError, ValueError, EOFError, WebSocketException)
 """What the other side or the network can cause."""
@@ -63,6 +67,7 @@ class Hello(BaseModel):
     knows_prices: bool = False  # releases up to 0.5.0 cannot read the terms of the open market
     knows_settlements: bool = False  # those up to 0.7.0 cannot read lines of credit, settlements, or a list among the terms
     knows_payouts: bool = False  # those up to 0.8.0 know neither payouts nor the network's rate
+    version: str = ""  # of the software; those up to 0.9.0 state none
 
 
 class Welcome(BaseModel):
@@ -70,6 +75,16 @@ class Welcome(BaseModel):
     refusal: str = ""
     knows_settlements: bool = False
     knows_payouts: bool = False
+    version: str = ""
+
+
+def version_of(greeting: Hello | Welcome) -> str:
+    """Return the software version that a peer claims, in a form that is safe to keep and print."""
+    if greeting.version:
+        return greeting.version if re.fullmatch(r"[0-9][0-9A-Za-z.+!_-]{0,39}", greeting.version) else "unknown"
+    if greeting.knows_payouts:
+        return "0.9.0"
+    return "0.8.0" if greeting.knows_settlements else "<=0.7.0"
 
 
 def server_context(identity: Identity, data_dir: Path) -> ssl.SSLContext:
@@ -117,7 +132,7 @@ async def call(
     try:
         async with asyncio.timeout(TIMEOUT_S):
             signature = identity.sign(_HELLO, canonical_bytes(peer, await socket.recv())).hex()
-            own = {"public": identity.public.hex(), "signature": signature}
+            own = {"public": identity.public.hex(), "signature": signature, "version": VERSION}
             features = {"knows_prices": True, "knows_settlements": True, "knows_payouts": True}
             await socket.send(hello.model_copy(update=own | features).model_dump_json())
             return socket, _roster_in(await socket.recv(), on_welcome)

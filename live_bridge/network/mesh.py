@@ -68,6 +68,7 @@ class Mesh:
         self.roster = Roster.load(self._data_dir)
         self.invites = Invites(self._data_dir)
         self.releases = MemberReleases(self._data_dir, self.me)
+        self._versions: dict[str, str] = {}
         self._relay = Relay(settings.members.relay_mbps * 1e6 / 8)
         self._links: dict[str, list[Link]] = {}
         self._dials: dict[tuple[str, bool], asyncio.Task[Link | Exception]] = {}
@@ -149,6 +150,18 @@ class Mesh:
                     link.announce(text)
         self._on_change(former)
 
+    # -- software versions
+
+    def version_of(self, member: str) -> str:
+        """Return the version that a member runs; empty without a link, since it may have restarted."""
+        if member == self.me:
+            return handshake.VERSION
+        return self._versions[member] if self.link_to(member) else ""
+
+    def _record_release(self, peer: str, greeting: Hello | Welcome) -> None:
+        self.releases.record(peer, greeting.knows_settlements, greeting.knows_payouts)
+        self._versions[peer] = handshake.version_of(greeting)
+
     # -- incoming
 
     async def _answer(self, connection: ServerConnection, *, is_direct: bool = True) -> None:
@@ -156,8 +169,8 @@ class Mesh:
             peer, hello = await handshake.identify(connection, self.me)
             try:
                 self._admit(peer, hello)
-                self.releases.record(peer, hello.knows_settlements, hello.knows_payouts)
-                welcome = Welcome(roster=self.roster, knows_settlements=True, knows_payouts=True)
+                self._record_release(peer, hello)
+                welcome = Welcome(roster=self.roster, knows_settlements=True, knows_payouts=True, version=handshake.VERSION)
             except WriteError as error:
                 self._warn(f"node {peer[:8]} cannot join: {error}")
                 welcome = Welcome(refusal="the keeper cannot write to its data_dir; use the same token again once it has room")
@@ -304,9 +317,7 @@ class Mesh:
         await tunnel.socket.close()
 
     async def _call(self, peer: str, **where: Any) -> Link:
-        def record_release(welcome: Welcome) -> None:
-            self.releases.record(peer, welcome.knows_settlements, welcome.knows_payouts)
-
+        record_release = partial(self._record_release, peer)
         connection, roster = await handshake.call(self._identity, peer, Hello(roster=self.roster), record_release, **where)
         link = Link(connection, is_caller=True, is_direct="host" in where)
         try:

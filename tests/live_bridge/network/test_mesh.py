@@ -353,3 +353,19 @@ async def test_both_ends_of_a_link_remember_the_others_release_across_a_restart(
             assert not MemberReleases(tmp_path / name, mesh.me).obstacle(mesh.roster)
         keeper.releases.record(ann.me, knows_settlements=False)
         assert ann.me[:8] in MemberReleases(tmp_path / "keeper", keeper.me).obstacle(keeper.roster)
+
+
+async def test_members_shows_the_version_of_each_start(tmp_path: Path, monkeypatch) -> None:
+    async def shown() -> str:
+        return (await Admin(keeper, Mock(), None).execute(["list"])).split()[-1]
+
+    async with Members(tmp_path) as members:
+        keeper = await members.add("keeper")
+        token = members.invite().encode()
+        for stated, expected in ("", "0.9.0"), ("1.2.0rc1", "1.2.0rc1"), ("1\x1b[2J\n", "unknown"), ("1" * 41, "unknown"):
+            monkeypatch.setattr(handshake, "VERSION", stated)
+            ann = await members.add("ann", token)
+            assert await shown() == ann.version_of(keeper.me) == expected
+            await ann.close()
+            await until(lambda member=ann.me: not keeper.link_to(member))
+            assert await shown() == "-"

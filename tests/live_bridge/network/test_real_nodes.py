@@ -15,6 +15,7 @@ from live_bridge.ledger.audit import audit_url
 from live_bridge.tools.local_cluster import node, reserve_ports
 from tests.live_bridge.forked_nodes import ForkedCluster
 from tests.live_bridge.real_nodes import ALWAYS, NEVER, PATIENCE_S, Engine, RunningNodes, market_file, stream, whole
+from wwwserve.packages import version
 
 FOUNDER, HEIR, ANN, BOB = range(4)
 
@@ -57,7 +58,7 @@ async def test_invited_nodes_trade_through_a_relay_and_outlive_their_founder(tmp
             engines[ANN].model = model
             await nodes.get("/v1/models", ANN)
             await nodes.until(is_true)
-        assert (await command(folders[ANN], "list")).split()[-4:] == ["bob", "member", "-", "relayed"]
+        assert (await command(folders[ANN], "list")).split()[-5:] == ["bob", "member", "-", "relayed", version()]
         await command(folders[FOUNDER], "successor", "heir")
         for at, words, reason in (
             (ANN, ("invite", 1.0), "only the keeper"),
