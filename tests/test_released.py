@@ -33,6 +33,7 @@ from wwwserve.agents.training.loop import read_checkpoint
 from wwwserve.agents.training.run import RunConfig, train
 from wwwserve.conf import flatten, read_yaml
 from wwwserve.conf.compose import configure
+from wwwserve.plan import node_folder
 
 pytestmark = pytest.mark.e2e
 
@@ -733,3 +734,9 @@ def test_a_single_node_of_0_9_0_restarts_at_its_rate(ninth: None) -> None:
         assert served_by(url, "l4_qwen3_4b") == "1fc991f0"
         with urlopen(f"{url}/ledger/v1/rate") as reply:
             assert json.load(reply)["credits_per_unit"] == 125.5
+
+
+def test_a_plan_reads_the_folder_of_a_provider_of_0_9_0(ninth: None) -> None:
+    history, fleet = node_folder.read(Path("keeper"), None)
+    assert len(history.requests) == 35 and "3 requests for models of peers are left out." in history.notes
+    assert [engine.profile.cost_per_hour for engine in fleet.engines] == [0.8]

@@ -29,6 +29,8 @@ _RUNS_AFTER = {"StartEngine": True, "EngineStarted": True, "ReleaseEngine": Fals
 """Commands and events that say whether an engine costs money."""
 _SWITCH = re.compile(rf'\["({"|".join(_RUNS_AFTER)})",(\d+)'.encode())
 _COLUMNS = ("arrival_s", "prompt_tokens", "output_tokens", "session", "shared_tokens", "latency_s", "tier")
+_TUPLES = [kind for kind in replay.STATE if issubclass(kind, tuple)]
+"""A log stores these without field names, so they load only as their own classes."""
 
 
 class _Reader:
@@ -65,7 +67,7 @@ class _Reader:
         advance(path.stat().st_size)
 
     def _begin(self, header: dict[str, Any]) -> None:
-        scheduler = replay.load(header["state"], (SchedulerConfig, EngineProfile))[0]
+        scheduler = replay.load(header["state"], (SchedulerConfig, EngineProfile, *_TUPLES))[0]
         config = SchedulerConfig(*scheduler.config)  # with the defaults of fields that older releases lack
         if self.config is None or config.incarnation != self.config.incarnation:
             self.counts["runs"] += 1
