@@ -5,8 +5,10 @@ import errno
 import importlib
 import sys
 from collections.abc import Sequence
+from contextlib import nullcontext
 from typing import NamedTuple, NoReturn
 
+from live_bridge import hang_up
 from live_bridge.errors import UserError
 from live_bridge.redaction import without_secrets
 
@@ -127,10 +129,11 @@ def main(argv: Sequence[str] | None = None) -> int:
     words = list(sys.argv[1:] if argv is None else argv)
     if not words or words[0] not in JOBS:
         return _no_job(words)
-    from wwwserve.packages import explained
+    with hang_up.deferred() if words[0] == "serve" else nullcontext():
+        from wwwserve.packages import explained
 
-    with explained(f"live_bridge {words[0]}"):
-        return _run(words)
+        with explained(f"live_bridge {words[0]}"):
+            return _run(words)
 
 
 def _run(words: list[str]) -> int:

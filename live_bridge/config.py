@@ -5,17 +5,20 @@ import re
 import shutil
 from collections import Counter
 from collections.abc import Container, Mapping
+from contextlib import suppress
 from dataclasses import asdict, dataclass, field, make_dataclass, replace
+from functools import cached_property
 from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
+from live_bridge.deployment.user_code import import_user_code
 from live_bridge.engine.adapters import ADAPTERS
 from live_bridge.engine.vllm_args import with_scheduler_args
 from live_bridge.training_terms import DEFAULT_RATE, training_of
+from wwwserve.agents.policies.registry import CLASS, TARGET_POLICY, sets_prices, split_quote
 from wwwserve.agents.policies.registry import OPEN_POLICY as OPEN_POLICY  # noqa: PLC0414 - programs import these from here
 from wwwserve.agents.policies.registry import PROVIDER_POLICY as PROVIDER_POLICY  # noqa: PLC0414
-from wwwserve.agents.policies.registry import TARGET_POLICY, sets_prices
 from wwwserve.conf import COMMAND_LINE, FOLDER, ConfigError, Layers, flatten, load, read_yaml, validate
 from wwwserve.conf import parse_value as parse_value  # noqa: PLC0414 - programs import it from here
 from wwwserve.conf.market_choice import MarketChoice, choose_market, kind_of_market
@@ -24,7 +27,7 @@ from wwwserve.market.action import PRICE_LEVELS, TIER_NAMES
 from wwwserve.market.admission import admission_mode
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
 from wwwserve.market.autoscaler.state import NO_LIMITS
-from wwwserve.market.market_config import MarketConfig, Positive, Range, Seconds
+from wwwserve.market.market_config import OPEN_VERSION, MarketConfig, Positive, Range, Seconds
 from wwwserve.market.profile import EngineProfile
 from wwwserve.reserve_model import FORMULA, LEARNED, ReserveModel, load_reserve
 
@@ -230,6 +233,11 @@ class CapacitySettings:
 
     def load_reserve(self) -> ReserveModel | None:
         return load_reserve("capacity.reserve", self.reserve_name)
+
+    @cached_property
+    def reserve_model(self) -> ReserveModel | None:
+        """The reserve as it was first read, so that a node runs the weights that it has checked."""
+        return self.load_reserve()
 
     @property
     def default_policy(self) -> str:
@@ -490,6 +498,11 @@ class NodeSettings:
         return self.capacity.dry_run or any(one.can_stop and not one.is_on_demand(shared) for one in self._listed_engines())
 
     @property
+    def reserve_target(self) -> float:
+        """The target of the market's reserve; 0 unless the node is a provider that trades."""
+        return self.capacity.target if self.capacity.miss_cost and self.policy != "local_only" else 0.0
+
+    @property
     def is_closed_to_peers(self) -> bool:
         """Whether the node listens on all addresses and names none for peers: it then serves clients only."""
         return self.address()[0] in {"0.0.0.0", "::", "*"} and self.advertise is None and not self.is_invite_only  # noqa: S104
@@ -635,6 +648,22 @@ def _default_policy(settings: NodeSettings, terms: MarketConfig) -> str:
     return next((policy for applies, policy in rows if applies), settings.policy)
 
 
+def advised_policy(settings: NodeSettings, terms: MarketConfig) -> str:
+    """Return the policy that the node would run if its owner had named none."""
+    if isinstance(settings.capacity, DerivedCapacity):
+        settings = replace(settings, capacity=replace(settings.capacity, miss_cost=None))
+    capacity = _capacity_of(settings, terms, chosen=())
+    return _default_policy(replace(settings, policy=defaults()["policy"], capacity=capacity), terms)
+
+
+def _sets_prices(policy: str) -> bool:
+    name = split_quote(policy)[0]
+    if CLASS.fullmatch(name):
+        with suppress(ConfigError):  # loading the policy reports it, and other commands do not need the class
+            return getattr(import_user_code("policy", name), "observation_version", None) == OPEN_VERSION
+    return sets_prices(policy)
+
+
 def default_miss_cost(terms: MarketConfig, credits_per_unit: float = DEFAULT_RATE) -> float:
     """Return what the market's `miss_price` is worth in the currency of `cost_per_hour`."""
     return max(terms.miss_price, 1e-9) / credits_per_unit
@@ -651,7 +680,7 @@ def _capacity_of(settings: NodeSettings, terms: MarketConfig, chosen: Container[
         training = training_of(settings.policy) if "policy" in chosen else None
         if training and training.is_elastic and training.is_selfish:
             capacity = replace(derived, miss_cost=training.weights.miss_cost, target_attainment=capacity.target)
-        elif terms.payment and ("policy" not in chosen or sets_prices(settings.policy)):
+        elif terms.payment and ("policy" not in chosen or _sets_prices(settings.policy)):
             capacity = replace(derived, miss_cost=default_miss_cost(terms), target_attainment=capacity.target)
     if not capacity.miss_cost or settings.capacity.target_attainment or len(settings.per_engine()) > 1:
         return capacity
@@ -710,6 +739,7 @@ RELOADED_OF_ENGINE = (
 )
 AT_ONCE = (
     "policy",
+    "decision_interval_s",
     "duels.judging_enabled",
     "log.level",
     "engines",
@@ -717,6 +747,18 @@ AT_ONCE = (
     *map("engine.{}".format, RELOADED_OF_ENGINE),
 )
 """Settings that a reload applies without a restart; so are those under `capacity` and `trade`, and the content of api.keys_file."""
+
+
+def reloaded_settings(now: NodeSettings, fresh: NodeSettings) -> NodeSettings:
+    """Take the sections that a reload applies from `fresh`.
+
+    errors   ConfigError if they are valid only with a change that needs a restart
+    """
+    sections = {"capacity", "trade", *(key.partition(".")[0] for key in AT_ONCE)}
+    try:
+        return replace(now, **{name: getattr(fresh, name) for name in sections})
+    except ValueError as error:
+        raise ConfigError(f"{error}; restart the node to apply {needs_restart(now, fresh)}") from None
 
 
 def needs_restart(now: NodeSettings, fresh: NodeSettings) -> str:

@@ -14,13 +14,16 @@ from pathlib import Path
 from ssl import SSLContext
 from typing import TYPE_CHECKING
 
-from live_bridge import control, factory
+from live_bridge import control, factory, hang_up
 from live_bridge.api.auth import ApiKeysError
 from live_bridge.api.models import ModelCatalog
 from live_bridge.api.router import Router
 from live_bridge.clock import Clock
-from live_bridge.config import TERMS_FILE, NodeSettings, engine_profile, is_pool, load_terms, needs_restart
+from live_bridge.config import NodeSettings, engine_profile, is_pool
 from live_bridge.context import NodeContext
+from live_bridge.deployment.loading import Deployment, load_deployment
+from live_bridge.deployment.reloading import reload_deployment
+from live_bridge.deployment.user_code import fresh_imports
 from live_bridge.duels.audits import ModelAudits
 from live_bridge.duels.coordinator import DuelCoordinator
 from live_bridge.duels.judge_server import JudgeServer
@@ -35,7 +38,7 @@ from live_bridge.ledger.credit import CreditLines
 from live_bridge.ledger.store import StoreError
 from live_bridge.ledger.wallet import Wallet
 from live_bridge.observability.dashboard import DashboardStream
-from live_bridge.observability.json_logs import LEVELS
+from live_bridge.observability.json_logs import LEVELS, redact
 from live_bridge.observability.metrics import NodeMetrics
 from live_bridge.observability.status import History, NodeStatus
 from live_bridge.peers.client import AddressPolicy, PeerClient
@@ -46,21 +49,19 @@ from live_bridge.peers.messenger import Messenger
 from live_bridge.peers.quotes import QUOTE, QuoteExchange
 from live_bridge.peers.signing import MessageSigner, ReplayBounds, ReplayCache
 from live_bridge.scheduler.event_log import EventLog
-from live_bridge.scheduler.events import PaymentRuleLoaded, QuoteFunctionLoaded
+from live_bridge.scheduler.events import PaymentRuleLoaded, PolicyLoaded, QuoteFunctionLoaded
 from live_bridge.scheduler.periodic import PeriodicTasks, Round, every
-from live_bridge.scheduler.policy_runner import PolicyRunner, difference_from_training
+from live_bridge.scheduler.policy_runner import PolicyRunner, load_in_time
 from live_bridge.scheduler.replay import header
 from live_bridge.scheduler.runner import SchedulerRunner
 from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
-from live_bridge.scheduler.user_quote import load_payment_rule, register
+from live_bridge.scheduler.user_quote import register
 from live_bridge.trade.accountant import SAVE_S, Accountant
 from live_bridge.trade.books import Books
 from live_bridge.trade.credit_monitor import UPDATE_S
 from live_bridge.trade.rate_follower import REFRESH_S, RateFollower
 from wwwserve.conf import ConfigError
 from wwwserve.market.action import TIER_NAMES
-from wwwserve.market.market_config import PAYMENT_RULES
-from wwwserve.market.observation import FLEET_VERSION
 from wwwserve.market.rng import derive_key
 
 if TYPE_CHECKING:
@@ -115,6 +116,8 @@ class Node:
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._stop.set)
         loop.add_signal_handler(signal.SIGHUP, self._hang_up.set)
+        if hang_up.received:
+            self._hang_up.set()
         loop.set_exception_handler(lambda _, found: self._failed(found.get("exception") or RuntimeError(found["message"])))
         running, stopped = asyncio.create_task(self._run()), asyncio.create_task(self._stop.wait())
         await asyncio.wait({running, stopped}, return_when=asyncio.FIRST_COMPLETED)
@@ -141,6 +144,7 @@ class Node:
         async with self._cleanup:
             self._start_scheduler()
             node = self._build_context()
+            self._deploy(self._initial)
             if settings.is_invite_only:
                 from live_bridge.network.network import Network
 
@@ -179,65 +183,57 @@ class Node:
     def _start_scheduler(self) -> None:
         """Build the state machine, its policy and its event log."""
         settings = self.settings
+        key = derive_key(secrets.randbits(63), 0)
+        self._seed = key & 0x7FFF_FFFF
+        self._initial = self._deployment = load_deployment(settings, self._seed)
         config = SchedulerConfig(
             me=self.identity.id,
-            terms=load_terms(settings.market),
+            terms=self._deployment.terms,
             profile=engine_profile(settings.per_engine()[0].engine),
             slo_s=tuple(getattr(settings.slo_s, tier) or 0.0 for tier in TIER_NAMES),
             ttft_s=tuple(getattr(settings.ttft_s, tier) or 0.0 for tier in TIER_NAMES),
             tpot_s=tuple(getattr(settings.tpot_s, tier) or 0.0 for tier in TIER_NAMES),
-            key=derive_key(secrets.randbits(63), 0),
+            key=key,
             incarnation=factory.next_incarnation(self._data_dir, time.time()),
             max_waiting=settings.limits.max_waiting,
         )
-        settings.trade.check(config.terms)
-        self.dashboard.set_labels(
-            has_quotes=config.terms.quote_peers > 0, may_release=settings.may_release, markups=config.terms.markups
-        )
-        scheduler, seed = Scheduler(config), config.key & 0x7FFF_FFFF
-        policy_runner = self.policy_runner = PolicyRunner(settings.policy, settings.decision_interval_s, seed)
+        scheduler = Scheduler(config)
+        policy_runner = self.policy_runner = PolicyRunner(self._deployment.policy, settings.decision_interval_s, self._seed)
         self._cleanup.callback(policy_runner.close)
-        self._name_policy()
+
+        def log_header() -> dict[str, object]:
+            state = header(scheduler, policy_runner.name, policy_runner.decision_interval_s, self._seed, policy_runner.asked)
+            return self._deployment.report() | state
+
         self.event_log = EventLog(
             self._data_dir / "event_log.jsonl",
-            lambda: header(scheduler, policy_runner.name, settings.decision_interval_s, seed, policy_runner.asked),
+            log_header,
             lambda flush: asyncio.get_running_loop().call_soon(flush) if self.ready else None,
             self._disk_failed,
             (settings.event_log.max_mb or math.inf) * factory.MB,
         )
         self._cleanup.callback(lambda: self.event_log.close(is_kept=self.ready))  # a failed start leaves no log
         self.runner = SchedulerRunner(scheduler, self.clock, self.event_log, self.metrics, self._failed)
-        self._use_quote_function()
-        if config.terms.payment and config.terms.payment not in PAYMENT_RULES:
-            self._use_payment_rule(config.terms.payment)
 
-    def _use_payment_rule(self, name: str) -> None:
-        """Import a user's rule, but never because a keeper's terms alone name it."""
-        agreed = self._data_dir / TERMS_FILE
-        if self.settings.is_invite_only and self.settings.market == str(agreed):
-            raise UserError(
-                f"market: the network's payment rule is the Python function {name}, which this node runs only if you name it; "
-                f"read its code, copy {agreed}, and set `market` to the copy"
-            )
-        self.runner.dispatch(PaymentRuleLoaded(load_payment_rule(name)))
-
-    def _use_quote_function(self) -> None:
-        policy, terms = self.policy_runner.baseline, self.runner.scheduler.config.terms
-        policy.adapt(terms)
-        if self.settings.may_release and getattr(policy.policy, "observation_version", 2) < 3:
-            LOG.warning("policy: %s never releases an engine; use %s", policy.name, self.settings.capacity.default_policy)
-        if policy.observation_version == FLEET_VERSION and not self.settings.capacity.target:
-            key = "miss_cost" if self.settings.capacity.miss_cost else "miss_worth_s"
-            LOG.warning("policy: %s releases no engine without a target; remove capacity.%s", policy.name, key)
-        if difference := difference_from_training(policy, self.settings):
-            LOG.warning("policy: %s", difference)
-            self.history.event(difference)
+    def _deploy(self, deployment: Deployment) -> None:
+        """Tell the scheduler and the operator what runs from now on, after a start or a reload."""
+        is_new_policy = not deployment.has_policy_of(self._deployment)
+        self._deployment = deployment
+        settings, terms, quote = deployment.settings, deployment.terms, deployment.policy.quote
+        report = self.node_status.deployment = deployment.report()
+        policy, reserve = report["policy_version"], report["reserve_version"]
+        self.runner.dispatch(PolicyLoaded(policy, reserve, settings.decision_interval_s, starts_engines=is_new_policy))
         if terms.quote_peers:
-            self.runner.dispatch(QuoteFunctionLoaded(list(policy.quote.weights), register(policy.quote.function)))
-        elif policy.quote.function:
-            LOG.warning(
-                "policy: the quote function of %s is unused, since the market has no quotes; set market=quotes", policy.name
-            )
+            self.runner.dispatch(QuoteFunctionLoaded(list(quote.weights), register(quote.function)))
+        if deployment.payment_rule:
+            self.runner.dispatch(PaymentRuleLoaded(register(deployment.payment_rule)))
+        self.dashboard.set_labels(has_quotes=terms.quote_peers > 0, may_release=settings.may_release, markups=terms.markups)
+        self.metrics.identify(self.identity.id, self.name, deployment.policy.name, VERSION)
+        self.metrics.deployed(policy=policy, reserve=reserve)
+        self.metrics.target_attainment = settings.capacity.target
+        for warning in deployment.warnings:
+            LOG.warning("policy: %s", warning)
+            self.history.event(warning)
 
     def _build_context(self) -> NodeContext:
         settings, terms = self.settings, self.runner.terms
@@ -256,7 +252,6 @@ class Node:
             self.runner, self.directory, self.policy_runner, self.history, self.metrics, self.name, settings.market
         )
         self.node_status.faults.data_dir = self._data_dir
-        self.metrics.target_attainment = settings.capacity.target
         return NodeContext(
             settings=settings,
             name=self.name,
@@ -398,62 +393,70 @@ class Node:
         if silence_s := self.settings.api.max_silence_s:
             rounds.append((silence_s / 2.0 * self.clock.time_scale, self.completions.keep_alive))
         parts = [asyncio.create_task(every(self.runner, span_s, work, self._failed)) for span_s, work in rounds]
-        interval_s = self.settings.decision_interval_s
-        phase_s = self.clock.phase_s(interval_s) if self.runner.terms.elastic else 0.0  # all decide together, as in training
-        parts.append(asyncio.create_task(every(self.runner, interval_s, self.periodic.decide, self._failed, phase_s)))
+        self._start_deciding()
         self.spawn(self.delegation_client.buyer.recover_open_escrows())
         await self._warn_of_unused_limits()
         self.ready = True
         self.router.report_ready(self.address)
         self.event_log.flush()
-        LOG.info(
-            "ready", extra={"address": self.address, "node": self.identity.id, "policy": self.policy_runner.name} | self._market
-        )
+        LOG.info("ready", extra={"address": self.address, "node": self.identity.id} | self._deployment.log_fields() | self._market)
         await self._stop.wait()
         await self._drain(server)
         for part in parts:
             part.cancel()
         await asyncio.gather(*parts, return_exceptions=True)
+        self._deciding.cancel()  # after any reload, which restarts it
+        await asyncio.wait([self._deciding])
+
+    def _start_deciding(self) -> None:
+        interval_s = self.policy_runner.decision_interval_s
+        phase_s = self.clock.phase_s(interval_s) if self.runner.terms.elastic else 0.0  # all decide together, as in training
+        self._deciding = asyncio.create_task(every(self.runner, interval_s, self.periodic.decide, self._failed, phase_s))
 
     async def _reload_on_signal(self) -> None:
         """Reload after each SIGHUP, until cancelled. Signals that arrive during a reload lead to one further reload."""
         while True:
             await self._hang_up.wait()
             self._hang_up.clear()
-            await self._reload()
+            if not self._stop.is_set():
+                await self._reload()
 
     async def _reload(self) -> None:
-        """Reload policy, engines, settings and API keys. An invalid file is rejected as a whole; the old settings stay."""
+        """Reload policy, engines, settings and API keys. If any of them is invalid, all the old ones stay."""
+        read = partial(reload_deployment, self._initial, self._read_settings, self._seed)
         try:
-            fresh = await asyncio.to_thread(self._read_settings)
-            fresh.trade.check(self.runner.scheduler.config.terms)
-            policy = await self.policy_runner.read_in_time(fresh.policy)
-            policy.adapt(self.runner.scheduler.config.terms)
-            for one in fresh.per_engine():  # files that an engine needs
-                engine_profile(one.engine)
-                factory.engine_key(one)
-            if self.api_keys is not None:
-                self.api_keys.reload()
+            with fresh_imports():
+                deployment, waiting = await load_in_time("the settings and the policy", read)
+                self.fleet.check_aliases(deployment.settings)
+                if self.api_keys is not None:
+                    self.api_keys.reload()
         except (ConfigError, ApiKeysError, UserError, OSError) as error:
-            self.metrics.reload("rejected")
-            self.history.event(f"not reloaded: {error}")
-            LOG.warning("not reloaded", extra={"reason": str(error)})
+            self._record_reload("rejected", f"not reloaded: {error}", [])
+            LOG.warning("not reloaded", extra={"reason": str(error)} | self._deployment.log_fields())
             return
-        self.delegation_client.buyer.limits = self.delegation_server.seller.limits = fresh.trade
-        self.metrics.target_attainment = fresh.capacity.target
-        self._rate.configure(fresh)
-        of_engines = await self.fleet.reload(fresh, self._read_models)
-        self.policy_runner.take(policy)
-        self._use_quote_function()
-        self.judge_server.configure(fresh.duels)
+        settings = deployment.settings
+        logging.getLogger("live_bridge").setLevel(LEVELS[settings.log.level])
+        self.delegation_client.buyer.limits = self.delegation_server.seller.limits = settings.trade
+        self._rate.configure(settings)
+        self.judge_server.configure(settings.duels)
+        self._deciding.cancel()  # neither policy may decide under the limits of the other
+        try:
+            waiting = [*dict.fromkeys(waiting + await self.fleet.reload(settings, self._read_models))]
+        finally:
+            self.policy_runner.take(deployment.policy, settings.decision_interval_s)
+            self._deploy(deployment)
+            self._start_deciding()
         await self._warn_of_unused_limits()
-        logging.getLogger("live_bridge").setLevel(LEVELS[fresh.log.level])
-        waiting = ", ".join(dict.fromkeys(filter(None, [*needs_restart(self.settings, fresh).split(", "), *of_engines])))
-        self.metrics.reload("success")
-        self._name_policy()
-        name = self.policy_runner.name
-        self.history.event(f"reloaded: policy {name}" + (f"; restart the node to apply {waiting}" if waiting else ""))
-        LOG.info("reloaded", extra={"policy": name, "needs_new_start": waiting})
+        keys = ", ".join(waiting)
+        advice = f"; restart the node to apply {keys}" if keys else ""
+        self._record_reload("success", f"reloaded: policy {deployment.policy_version}{advice}", waiting)
+        LOG.log(logging.WARNING if keys else logging.INFO, "reloaded", extra=deployment.log_fields() | {"needs_new_start": keys})
+
+    def _record_reload(self, result: str, message: str, needs_restart: list[str]) -> None:
+        message = redact(message)
+        self.metrics.reload(result)
+        self.history.event(message)
+        self.node_status.last_reload = {"result": result, "message": message, "needs_restart": needs_restart}
 
     async def _warn_of_unused_limits(self) -> None:
         self._accountant.warn_of_unused_limits(self.models.own)
@@ -553,10 +556,6 @@ class Node:
             self._disk_failed(error)
         else:
             LOG.info("old event logs are deleted", extra={"files": gone, "retention_days": days})
-
-    def _name_policy(self) -> None:
-        """Export the node's identity and its policy as metrics."""
-        self.metrics.identify(self.identity.id, self.name, self.policy_runner.name, VERSION)
 
     @property
     def genesis(self) -> Genesis:

@@ -4,7 +4,7 @@ import hashlib
 import io
 import zipfile
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -29,6 +29,7 @@ class ReserveModel:
 
     rule: np.ndarray
     layers: Sequence[np.ndarray] = ()
+    card: Mapping[str, Any] = field(default_factory=dict)  # of the folder that it was loaded from
 
     def __call__(self, inputs: np.ndarray) -> np.ndarray:
         """Map rows of INPUT_NAMES to rows of OUTPUT_NAMES."""
@@ -79,7 +80,7 @@ def load_reserve(key: str, name: str) -> ReserveModel | None:
         raise ConfigError(f"{key}: {folder / WEIGHTS_FILE} must have the checksum on its card; copy the folder again")
     try:
         rule_layer, *layers = np.load(io.BytesIO(weights)).values()
-        model = ReserveModel(rule_layer, layers)
+        model = ReserveModel(rule_layer, layers, card)
         model(np.zeros((1, len(INPUT_NAMES)))).reshape(len(OUTPUT_NAMES))
     except (ValueError, EOFError, zipfile.BadZipFile) as error:
         rule = f"must map {len(INPUT_NAMES)} inputs to {len(OUTPUT_NAMES)} outputs ({error})"

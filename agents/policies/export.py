@@ -94,6 +94,7 @@ class Origin:
     scores: Scores
     quote_weights: Sequence[float] = ()  # learned for the quote function, in the order of WEIGHT_NAMES
     ranges: Ranges | None = None  # of the observed entries
+    run: str | None = None  # name of the run's folder
 
 
 class _OwnHiddenLayers(torch.nn.Module):
@@ -436,6 +437,7 @@ def _card(name: str, origin: Origin, digest: str, actor: torch.nn.Module, markup
             "dirty": origin.source.dirty,
             "policy_sha256": digest,
             "training": {"agent_steps": origin.agent_steps, "wall_s": round(float(origin.wall_s), 1)},
+            **({"run": origin.run} if origin.run else {}),
             "wandb": origin.wandb,
             "seeds": plain(origin.seeds),
             "scores": plain(origin.scores),

@@ -95,6 +95,11 @@ def split_quote(text: str) -> tuple[str, str | None]:
     return (match[1], match[2]) if match else (text, None)
 
 
+def user_code_of(text: str) -> list[str]:
+    """List the classes and functions, as package.module:name, that a policy's name refers to."""
+    return [part for part in split_quote(text) if part and CLASS.fullmatch(part)]
+
+
 def find(text: str) -> Named:
     """Resolve a policy name; wwwserve.agents.policies.policy.load lists the forms.
 
@@ -212,7 +217,8 @@ def sets_prices(name: str) -> bool:
     named = find(name)
     if named.folder:
         return bool(read_card(named.folder)["observation"]["version"] == OPEN_VERSION)
-    return name.partition(":")[0] in {*OPEN_KINDS, *STRANGER_NAMES} or len(named.levels or ()) > len(ACTION_LEVELS)
+    rule = split_quote(name)[0].partition(":")[0]
+    return rule in {*OPEN_KINDS, *STRANGER_NAMES} or len(named.levels or ()) > len(ACTION_LEVELS)
 
 
 def action_levels(observation_version: int, markups: Sequence[float] = PRICE_LEVELS) -> dict[str, Any]:

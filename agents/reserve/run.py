@@ -21,7 +21,7 @@ from wwwserve.agents.training.loop import LoopOptions
 from wwwserve.agents.training.result import METRICS, Result
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import ReserveLearner
-from wwwserve.agents.training.tracker import Tracker
+from wwwserve.agents.training.tracker import Tracker, wandb_run
 from wwwserve.envs.batch import announce_compilation
 from wwwserve.envs.config_files import Simulation
 from wwwserve.envs.count_plot import plot_demand
@@ -48,6 +48,8 @@ def train_reserve(
     card = {
         "name": run.title,
         "command": command,
+        "run": folder.resolve().name,
+        "wandb": wandb_run(tracker),
         "source": source()._asdict(),
         "training": {"seed": run.seed, "cpu_s": cpu_s, "agent_steps": trained.steps, **asdict(settings)},
         "days": [day.name for day in training_days],

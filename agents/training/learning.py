@@ -23,7 +23,7 @@ from wwwserve.agents.training.loop import LoopOptions, Trained
 from wwwserve.agents.training.result import METRICS
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import Learner, SB3Learner
-from wwwserve.agents.training.tracker import Tracker
+from wwwserve.agents.training.tracker import Tracker, wandb_run
 from wwwserve.envs.config_files import Simulation
 from wwwserve.envs.mixture import TrainingBatch, markets_of
 from wwwserve.market.observation import AT
@@ -110,7 +110,8 @@ def export_policy(
         source=source(),
         agent_steps=trained.steps,
         wall_s=trained.wall_s,
-        wandb=tracker.where if tracker.where and tracker.where.startswith("http") else tracker.id,
+        run=folder.resolve().name,
+        wandb=wandb_run(tracker),
         command=command or f"wwwserve train env={run.env.name} agents={run.agents.name} seed={run.seed}  # with the config below",
         scores={},
         quote_weights=quote.weights,

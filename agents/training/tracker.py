@@ -43,3 +43,8 @@ class Tracker(Protocol):
 
     def finish(self, *, failed: bool = False) -> None:
         """Write what is left and close; a second call does nothing."""
+
+
+def wandb_run(tracker: Tracker) -> str | None:
+    """Return the address of the W&B run for a card, or its id if it is offline."""
+    return tracker.where if tracker.where and tracker.where.startswith("http") else tracker.id

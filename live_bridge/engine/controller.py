@@ -44,6 +44,7 @@ class EngineController:
         self.error: UserError | None = None  # the latest failure since it last served
         self.changes = ChangeLog(self._clock, lambda text: tell(f"engine {self.settings.label} {text}", logging.INFO))
         self.starts = self.failures = 0
+        self.is_stopped_by_node = False  # and has not served since
         self.meter = Meter(bill, counted_s=self._clock.now())
         self._has_restart_failed = False  # since the latest reload
         self._pursued = Wanted.RUNNING  # at the latest step
@@ -105,8 +106,16 @@ class EngineController:
 
     @property
     def _can_start(self) -> bool:
-        """A dry run has to launch its child processes, and runs nothing else."""
-        return self._run_by.is_launched or (self._run_by.can_start and not self._is_dry_run)
+        """A dry run has to launch its child processes, and to bring back what the node has stopped before it."""
+        return self._run_by.is_launched or (self._run_by.can_start and (self.is_stopped_by_node or not self._is_dry_run))
+
+    @property
+    def _needs_old_settings_to_start(self) -> bool:
+        """Whether the latest settings could not undo the way in which the node has stopped it."""
+        old, new = self._run_by, self.settings
+        if not self.is_stopped_by_node or self._is_outdated or old.identity != new.identity:
+            return False
+        return new.release != "sleep" if old.release == "sleep" else old.can_start and not new.can_restart
 
     @property
     def _is_busy(self) -> bool:
@@ -275,6 +284,7 @@ class EngineController:
             )
             self._act(self.driver.start)
         elif state is STOPPING:
+            self.is_stopped_by_node = True
             self._failed_starts += former is STARTING and (has_failed or took_s > self._overdue_s)
             if former is SERVING and not has_failed:
                 self._backoff_s = FIRST_RETRY_S
@@ -301,6 +311,7 @@ class EngineController:
         self.changes.last_start = self.changes.last_start or Change(self._entered_s, "it was already running")
         self._cancel_action()
         self.error, self._cause, self._is_failing = None, "", False
+        self.is_stopped_by_node = False
         self._failed_starts = self.failed_stops = 0
         self._retry_s = -math.inf
         self.on_serving()
@@ -379,7 +390,7 @@ class EngineController:
             dispatch(on.EngineOverdue(index))
 
     def _log_dry_run(self, following: Observed, failure: str) -> None:
-        if following not in (STARTING, STOPPING) or (self._run_by.is_launched and (failure or following is STARTING)):
+        if following not in (STARTING, STOPPING) or (self._can_start and (failure or following is STARTING)):
             following = STOPPING if self.provider.node.withdrawn else SERVING
         self.changes.log_dry_run(following, failure or self.provider.explain() or "it was not running", has_failed=bool(failure))
 
@@ -415,7 +426,7 @@ class EngineController:
         old, new = self._run_by, self.settings
         is_foreign = new.is_launched and self.monitor.alive  # it would not be the node's child
         must_stop_first = self._is_outdated and (old.is_launched or bool(old.stop_command) or is_foreign)
-        if old is new or (must_stop_first and self.observed is not STOPPED):
+        if old is new or (must_stop_first and self.observed is not STOPPED) or self._needs_old_settings_to_start:
             return
         if self._is_outdated and self.observed is STOPPED:
             self.monitor.models, self.start_s = {}, 0.0

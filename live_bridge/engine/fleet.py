@@ -6,7 +6,9 @@ import random
 import statistics
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
+from copy import copy
 from dataclasses import asdict, replace
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +18,7 @@ from live_bridge.config import (
     DerivedCapacity,
     EngineSettings,
     NodeSettings,
+    advised_policy,
     default_miss_cost,
     engine_profile,
     load_profile,
@@ -76,6 +79,7 @@ class EngineManager:
         self._told: dict[int, on.EngineConfigured] = {}
         self._alias_errors: list[str] = []
         self._bill = Bill()
+        self._is_open = False
         self.credits_per_unit = DEFAULT_RATE
         self._drawn_markup = random.uniform(0.0, LOT_SPREAD)  # noqa: S311 - no secret
         self._target_note: str | None = None
@@ -102,6 +106,7 @@ class EngineManager:
         self._set_limits(self._node.settings)
         self._run(self.engines, self._node.settings)
         self._reserve.restore(self._providers())
+        self._is_open = True
 
     def _providers(self) -> dict[str, OwnEngine]:
         return {engine.settings.label: engine.provider for engine in self.engines}
@@ -120,6 +125,9 @@ class EngineManager:
             raise UserError("\n".join(map(_describe_error, self.engines)))
 
     async def close(self) -> None:
+        if self._is_open:
+            with suppress(OSError):  # a tick has reported it
+                self._state_file.save(self.engines)
         await asyncio.gather(*(exits.aclose() for exits in self._exits.values()))
 
     async def _add(self, settings: NodeSettings) -> EngineController:
@@ -142,6 +150,7 @@ class EngineManager:
         self._exits[engine] = exits
         saved = self._state_file.entry(settings.engine)
         engine.start_s = saved.get("start_s", 0.0)
+        engine.is_stopped_by_node = saved.get("is_stopped_by_node", False)
         if settings.engine.can_start or saved.get("is_paused"):  # others may come up with another model
             monitor.models = saved.get("models", {})
         if saved.get("is_paused"):
@@ -163,7 +172,7 @@ class EngineManager:
             is_provider=bool(capacity.miss_cost),
             protects_users=bool(target or capacity.target_attainment),
             admission=self._node.settings.admission,
-            reserve_target=capacity.target if capacity.miss_cost and settings.policy != "local_only" else 0.0,
+            reserve_target=settings.reserve_target,
             reserve_headroom=capacity.headroom or (FALLBACK_HEADROOM if capacity.reserve == FALLBACK else HEADROOM),
             own_tiers=[TIER_NAMES.index(settings.service_tier)] if settings.limits.reject_late else [],
             wakes_for_peers=True,
@@ -172,9 +181,13 @@ class EngineManager:
             ignores_outliers=True,
             aligns_turns=True,
         )
-        self._reserve.model = capacity.load_reserve() if limits.reserve_target else None
+        self._reserve.model = capacity.reserve_model if limits.reserve_target else None
         if capacity.reserve not in {None, FORMULA} and not limits.reserve_target:
-            self._tell("capacity.reserve has no effect: only a provider that trades has one; set market=open", logging.WARNING)
+            terms = self._runner.scheduler.config.terms
+            way_out = f"use the policy {advised_policy(settings, terms)}" if terms.payment else "set market=open"
+            self._tell(
+                f"capacity.reserve has no effect: only a provider that trades has one; remove it, or {way_out}", logging.WARNING
+            )
         if capacity.headroom and capacity.headroom < 1.0 and not (capacity.reserve == FALLBACK and limits.reserve_target):
             self._tell(
                 f"capacity.headroom is a factor, so {capacity.headroom:g} runs less capacity than the demand needs; "
@@ -207,18 +220,37 @@ class EngineManager:
         self.describe()
         self.on_change()
 
+    def _match(self, fresh: NodeSettings) -> tuple[dict[EngineController, NodeSettings], list[NodeSettings]]:
+        """Return the new settings of each engine that stays, and those of the engines to add."""
+        kept: dict[EngineController, NodeSettings] = {}
+        new = fresh.per_engine()
+        for key, engine in product(_MATCHES, self.engines):
+            settings = next((one for one in new if key(one.engine) == key(engine.settings) != []), None)
+            if settings and engine not in kept:
+                new.remove(settings)
+                kept[engine] = settings
+        return kept, new
+
+    def check_aliases(self, fresh: NodeSettings) -> None:
+        """Raise a UserError for new aliases that a start would refuse, as far as the engines' models are known."""
+        monitors = []
+        for engine, settings in self._match(fresh)[0].items():
+            if (settings.engine.identity, settings.engine.invocation) == (engine.settings.identity, engine.settings.invocation):
+                monitors.append(copy(engine.monitor))
+                monitors[-1].settings = settings
+        if errors := [error for error in EnginePool(monitors).resolve_aliases() if error not in self._alias_errors]:
+            raise UserError("; ".join(errors))
+
     async def reload(self, fresh: NodeSettings, read_models: Callable[[], Awaitable[None]]) -> list[str]:
         """Apply new settings; return the changed ones that need a restart. A removed engine finishes its requests first."""
         self._set_limits(fresh)  # first, since a dry run forbids restarts
-        new, leaving, waiting = fresh.per_engine(), [*self.engines], []
-        for key in _MATCHES:
-            for engine in [*leaving]:
-                if settings := next((one for one in new if key(one.engine) == key(engine.settings) != []), None):
-                    new.remove(settings)
-                    leaving.remove(engine)
-                    applied = replace(engine.settings, **{name: getattr(settings.engine, name) for name in RELOADED_OF_ENGINE})
-                    waiting += _differences(applied, settings.engine)
-                    engine.configure(applied)
+        kept, new = self._match(fresh)
+        leaving = [engine for engine in self.engines if engine not in kept]
+        waiting = []
+        for engine, settings in kept.items():
+            applied = replace(engine.settings, **{name: getattr(settings.engine, name) for name in RELOADED_OF_ENGINE})
+            waiting += _differences(applied, settings.engine)
+            engine.configure(applied)
         identities = {settings.engine.identity for settings in new}
         while any(engine.settings.identity in identities and engine not in self.engines for engine in self._exits):
             await asyncio.sleep(_POLL_S)  # it is being removed

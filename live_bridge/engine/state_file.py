@@ -35,7 +35,7 @@ class StateFile:
         """Find an engine by its name, or else by its URL. With another command it may have other models."""
         entry = self._entries.get(self._key(engine), {})
         is_same = entry.get("invocation", _digest(engine)) == _digest(engine)
-        return entry if is_same else {"is_paused": entry.get("is_paused")}
+        return entry if is_same else {key: entry.get(key, False) for key in ("is_paused", "is_stopped_by_node")}
 
     def missing(self, engines: Iterable[EngineSettings]) -> list[str]:
         """Return the URLs of the entries that belong to none of these engines."""
@@ -56,6 +56,7 @@ def _entry(engine: EngineController) -> dict[str, Any]:
         "name": engine.settings.label,
         "invocation": _digest(engine.driver.settings.engine),  # that has listed these models
         "is_paused": engine.provider.is_paused,
+        "is_stopped_by_node": engine.is_stopped_by_node,
         "start_s": engine.start_s,
         "models": {name: {key: model.get(key) for key in _MODEL_KEYS} for name, model in engine.monitor.models.items()},
     }

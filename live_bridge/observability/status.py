@@ -242,6 +242,8 @@ class NodeStatus:
         self._kept: Counter[str] = Counter()
         self._told_fields: set[str] = set()
         self.draining = False
+        self.deployment: dict[str, Any] = {}  # as Deployment.report returns it
+        self.last_reload: dict[str, Any] | None = None
         self._member: Callable[[str], dict[str, str]] = lambda _: {}  # role and link, in an invite-only network
         self._audits: Callable[[], dict[str, dict[str, int]]] = dict  # results by peer
         self._engines: Callable[[], dict[str, Any]] = dict
@@ -381,6 +383,8 @@ class NodeStatus:
             "id": self._runner.me,
             "name": self._name,
             "policy": self._policy_runner.name,
+            **self.deployment,
+            "last_reload": self.last_reload,
             "controller": self._controller,
             "now_s": self._runner.clock.now(),
             "totals": self.totals(),
@@ -447,6 +451,8 @@ class NodeStatus:
             "id": self._runner.me,
             "name": self._name,
             "policy": self._policy_runner.name,
+            **self.deployment,
+            "last_reload": self.last_reload,
             "controller": self._controller,
             **self.policy_watch.report(),
             "time_scale": self._runner.clock.time_scale,

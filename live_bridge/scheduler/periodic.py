@@ -152,7 +152,7 @@ class PeriodicTasks:
         if now - self._stirred_s < CALM_S or now - self._decided_s >= IDLE_DECISION_S:
             self._decided_s = now
             if scheduler.guard.awaits_demand:
-                self._policy_runner.baseline.policy.reset(self._settings.decision_interval_s)
+                self._policy_runner.baseline.policy.reset(self._policy_runner.decision_interval_s)
             self._follow(await self._policy_runner.decide(self._observe))
 
     def _observe(self) -> Seen:

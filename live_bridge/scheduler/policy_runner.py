@@ -5,25 +5,32 @@ A policy that returns non-finite values, raises or stalls fails no request: the 
 
 import asyncio
 import logging
-import math
-import sys
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from pathlib import Path
 from queue import SimpleQueue
 from threading import Thread
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 import numpy as np
 
-from live_bridge.config import ELASTIC_POLICY, NodeSettings, is_pool, load_terms
-from live_bridge.ledger.chain import LEDGER_TERMS
-from live_bridge.training_terms import advice_in, training_in
+from live_bridge.deployment.policy_warnings import difference_from_training as difference_from_training  # noqa: PLC0414 - it was here
+from live_bridge.deployment.user_code import as_config_error, import_user_code
 from wwwserve.agents.policies.policy import ORT_ERRORS, LoadedPolicy, Policy, load
-from wwwserve.agents.policies.registry import CARD_FILE, POLICY_FILE, PolicyError, folder_of, members_of, task_difference
+from wwwserve.agents.policies.registry import (
+    CARD_FILE,
+    POLICY_FILE,
+    PolicyError,
+    folder_of,
+    members_of,
+    task_difference,
+    user_code_of,
+)
+from wwwserve.conf import ConfigError
 from wwwserve.former_names import grown_from
 from wwwserve.market.action import LEVELS, MASK_SIZE, head_sizes
 
+T = TypeVar("T")
 LOG = logging.getLogger(__name__)
 LOAD_S = 10.0
 """Wall-clock seconds for loading a policy on reload; the usual time is below one."""
@@ -52,8 +59,8 @@ class PolicyDecision(NamedTuple):
 class PolicyRunner:
     """A policy whose errors and delays cannot harm the node."""
 
-    def __init__(self, name: str, decision_interval_s: float, seed: int = 0) -> None:
-        """Load a policy by name or folder; it is queried every `decision_interval_s` market seconds.
+    def __init__(self, name: str | LoadedPolicy, decision_interval_s: float, seed: int = 0) -> None:
+        """Take a policy, or load one by name or folder; it is queried every `decision_interval_s` market seconds.
 
         errors   PolicyError
         """
@@ -63,9 +70,9 @@ class PolicyRunner:
         """Number of policies loaded before this one."""
         self.asked: tuple[int, object] = 0, None
         """`loads` at the latest query, and the policy's state before it: a replay can start by repeating that query."""
-        self._interval_s, self._seed = decision_interval_s, seed
+        self.decision_interval_s, self._seed = decision_interval_s, seed
         self._stalled: asyncio.Future[PolicyDecision] | None = None
-        self.baseline = load_policy(name, decision_interval_s, seed)
+        self.baseline = name if isinstance(name, LoadedPolicy) else load_policy(name, decision_interval_s, seed)
         self._warn_of_another_task()
         self._thread = InferenceThread()
 
@@ -78,38 +85,23 @@ class PolicyRunner:
 
         errors   PolicyError
         """
-        return load_policy(name, self._interval_s, self._seed)
+        return load_policy(name, self.decision_interval_s, self._seed)
 
     async def read_in_time(self, name: str) -> LoadedPolicy:
-        """Load another policy in a daemon thread: a policy that hangs blocks neither later reloads nor the node's exit.
+        """As `read`, within LOAD_S."""
+        return await load_in_time(f"policy: {name}", lambda: self.read(name))
 
-        errors   PolicyError, also when loading takes longer than LOAD_S
-        """
-        found: Future[LoadedPolicy] = Future()
-
-        def load_it() -> None:
-            found.set_running_or_notify_cancel()
-            try:
-                found.set_result(self.read(name))
-            except Exception as error:  # noqa: BLE001 - it is raised where the result is awaited
-                found.set_exception(error)
-
-        Thread(target=load_it, name="policy load", daemon=True).start()
-        try:
-            return await asyncio.wait_for(asyncio.wrap_future(found), LOAD_S)
-        except TimeoutError:
-            raise PolicyError(f"policy: {name} must load within {LOAD_S:g} s; export it again") from None
-
-    def take(self, baseline: LoadedPolicy) -> None:
+    def take(self, baseline: LoadedPolicy, decision_interval_s: float | None = None) -> None:
         """Use a loaded policy. Late decisions of the old one are ignored, even if its thread still runs."""
         self.baseline = baseline
+        self.decision_interval_s = decision_interval_s or self.decision_interval_s
         self._warn_of_another_task()
         self.loads += 1
-        if self._stalled is not None and not self._stalled.done():
+        if self._stalled is not None:
             self._stalled.cancel()
-            self._thread.close()
-            self._thread = InferenceThread()
         self._stalled = None
+        self._thread.close()
+        self._thread = InferenceThread()
 
     def _warn_of_another_task(self) -> None:
         card = getattr(self.baseline.policy, "card", {})
@@ -212,10 +204,8 @@ def load_policy(name: str, decision_interval_s: float, seed: int) -> LoadedPolic
         check_policy_files(folder)
         if members := members_of(folder):
             raise PolicyError(f"policy: {name} has a policy for each provider, and a node runs one; name it, such as {members[0]}")
-    if ":" in name and "" not in sys.path:
-        sys.path.append("")  # MODULE:CLASS in the current folder; last, so that its files hide no installed module
     try:
-        found = load(name, seed=seed)
+        found = _load_user_policy(name, seed) if user_code_of(name) else load(name, seed=seed)
     except (OSError, MemoryError, RecursionError, *ORT_ERRORS) as error:
         reason = str(error).partition("\n")[0][:300]
         raise PolicyError(f"policy: {name} cannot be used: {type(error).__name__}: {reason}; export it again") from None
@@ -223,53 +213,40 @@ def load_policy(name: str, decision_interval_s: float, seed: int) -> LoadedPolic
         raise PolicyError(
             f"policy: {found.name} is a central scheduler or load balancer; a node can use paper, local_only or a trained policy"
         )
-    found.policy.reset(decision_interval_s)
+    with as_config_error("policy", name):
+        found.policy.reset(decision_interval_s)
     return found
 
 
-def difference_from_training(policy: LoadedPolicy, settings: NodeSettings) -> str:
-    """Say where a node departs from the terms or the advice on the card of its policy; empty if it does not."""
-    return ". ".join(filter(None, (_difference_from_terms(policy, settings), _difference_from_advice(policy, settings))))
+def _load_user_policy(name: str, seed: int) -> LoadedPolicy:
+    try:
+        for part in user_code_of(name):
+            import_user_code("policy", part)
+        with as_config_error("policy", name):
+            return load(name, seed=seed)
+    except ConfigError as error:
+        raise PolicyError(str(error)) from error
 
 
-def _difference_from_advice(policy: LoadedPolicy, settings: NodeSettings) -> str:
-    advice, capacity = advice_in(getattr(policy.policy, "card", {})), settings.capacity
-    if advice is None:
-        return ""
-    if advice.other_policy:
-        way_out = f"set policy={advice.other_policy} capacity.reserve={advice.reserve}"
-        return f"{policy.name} did not pass the validation of its fine-tuning, so its card advises another policy; {way_out}"
-    if capacity.target and capacity.reserve_name != advice.reserve:
-        way_out = f"set capacity.reserve={advice.reserve}"
-        return f"{policy.name} runs under the reserve {capacity.reserve_name}, against the advice on its card; {way_out}"
-    return ""
+async def load_in_time(what: str, work: Callable[[], T]) -> T:
+    """Load in a daemon thread: a policy that hangs blocks neither later reloads nor the node's exit.
 
-
-def _difference_from_terms(policy: LoadedPolicy, settings: NodeSettings) -> str:
-    """Say where a node's terms differ from those on the card of its policy, and how to match them; empty if they agree.
-
-    One operator's machines are exempt: a policy runs their fleet in any market, and routes in a pool as it does for credit.
+    errors   those of `work`, and PolicyError when it takes longer than LOAD_S
     """
-    training, capacity = training_in(getattr(policy.policy, "card", {})), settings.capacity
-    terms, runs_fleet = load_terms(settings.market), capacity.miss_worth_s or policy.name == ELASTIC_POLICY
-    if training is None or (runs_fleet if training.is_elastic else is_pool(terms) or terms.payment):
-        return ""
-    notes = []
-    if changed := training.market_difference(terms, LEDGER_TERMS if settings.is_invite_only or terms.payment else ()):
-        market = training.market_name or "FILE.yaml"
-        advice = f"the keeper can run `live_bridge members amend {market}`" if settings.is_invite_only else f"set market={market}"
-        notes.append(f"{changed}; {advice}{'' if training.market_name else ', with the values of config.market on its card'}")
-    elif terms.payment and capacity.miss_cost:  # its policy sees only ratios, and need not release anything
-        return ""
-    elif training.is_elastic:
-        miss_cost, interval_s = training.weights.miss_cost, training.env.get("decision_interval_s", settings.decision_interval_s)
-        if not math.isclose(capacity.miss_cost or 0.0, miss_cost):
-            notes.append(f"misses that cost {miss_cost:g} each; set capacity.miss_cost={miss_cost:g}")
-        if not settings.may_release:
-            notes.append("an engine that it can release; set engine.release, and how to start and stop it")
-        if interval_s != settings.decision_interval_s:
-            notes.append(f"a decision every {interval_s} s; set decision_interval_s={interval_s}")
-    return f"{policy.name} meets other terms than in its training, which had {'; and '.join(notes)}" if notes else ""
+    loaded: Future[T] = Future()
+
+    def run() -> None:
+        loaded.set_running_or_notify_cancel()
+        try:
+            loaded.set_result(work())
+        except Exception as error:  # noqa: BLE001 - it is raised where the result is awaited
+            loaded.set_exception(error)
+
+    Thread(target=run, name="policy load", daemon=True).start()
+    try:
+        return await asyncio.wait_for(asyncio.wrap_future(loaded), LOAD_S)
+    except TimeoutError:
+        raise PolicyError(f"{what} must load within {LOAD_S:g} s; reload again, or restart the node") from None
 
 
 def check_policy_files(folder: Path) -> None:

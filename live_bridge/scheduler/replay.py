@@ -11,12 +11,13 @@ from typing import Any, NamedTuple, cast
 
 import numpy as np
 
+from live_bridge.deployment.version import Version
 from live_bridge.errors import UserError
 from live_bridge.former_names import former_arguments, upgrade_scheduler
 from live_bridge.scheduler.autoscaler import Autoscaler
 from live_bridge.scheduler.engines import OwnEngine, OwnEngines
 from live_bridge.scheduler.event_log import read
-from live_bridge.scheduler.events import EVENTS, MESSAGES, LimitsConfigured, PolicyDecided, PolicyQueried, to_json
+from live_bridge.scheduler.events import EVENTS, MESSAGES, LimitsConfigured, PolicyDecided, PolicyLoaded, PolicyQueried, to_json
 from live_bridge.scheduler.placement import Placement
 from live_bridge.scheduler.policy_runner import ask, load_policy, player_of
 from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
@@ -134,6 +135,7 @@ class PolicyReplayer:
         errors   PolicyError
         """
         self._as_then = name, head["decision_interval_s"], head["seed"]
+        self._recorded = head.get("policy_version", {})
         self._loads, state = asked
         self._policy = self._load(scheduler)
         self._chosen: list[Any] | None = None
@@ -148,6 +150,11 @@ class PolicyReplayer:
         register(loaded.quote.function)
         return loaded
 
+    def reloaded(self, event: PolicyLoaded) -> None:
+        name, _, seed = self._as_then
+        self._as_then = name, event.decision_interval_s, seed
+        self._recorded = event.policy
+
     def asked(self, loads: int, scheduler: Scheduler) -> None:
         """Query the policy; where the node had reloaded it, restart its random numbers."""
         if loads != self._loads:
@@ -159,7 +166,10 @@ class PolicyReplayer:
 
     def differs(self, action: list[Any]) -> str | None:
         """Compare with the recorded decision."""
-        return None if self._chosen == action else f"the policy chose {action}, now {self._chosen or 'nothing'}"
+        if self._chosen == action:
+            return None
+        ran = f"; the node ran {Version(**self._recorded)}" if self._recorded else ""
+        return f"the policy chose {action}, now {self._chosen or 'nothing'}{ran}"
 
 
 @former_arguments(place="source")
@@ -191,7 +201,9 @@ def replay(lines: Iterator[Any], source: str, policy: str | None = None) -> Repl
         events += 1
         if witness is None:
             continue
-        if isinstance(event, PolicyQueried):
+        if isinstance(event, PolicyLoaded):
+            witness.reloaded(event)
+        elif isinstance(event, PolicyQueried):
             witness.asked(event.loads, scheduler)
         elif isinstance(event, PolicyDecided):
             difference = witness.differs([*event.levels, *event.others])

@@ -3,11 +3,10 @@
 import inspect
 import logging
 import math
-import sys
 from dataclasses import dataclass
 
+from live_bridge.deployment.user_code import import_user_code
 from live_bridge.errors import UserError
-from wwwserve.conf.validation import import_named
 from wwwserve.market.payment import Sale
 from wwwserve.market.quote_function import QuoteError, UserQuote, checked_call
 from wwwserve.market.quotes import QuoteFeatures
@@ -27,12 +26,14 @@ def register(function: UserQuote | None) -> str:
 
 def load_payment_rule(name: str) -> str:
     """Import and register a payment rule that the operator has named as package.module:function."""
-    if "" not in sys.path:
-        sys.path.append("")
-    function = import_named("market.payment", name)
+    return register(import_payment_rule(name))
+
+
+def import_payment_rule(name: str) -> UserQuote:
+    function = import_user_code("market.payment", name)
     if not inspect.isfunction(function):
         raise UserError(f"market.payment: {name} must be a function, got {function!r}; write `def rule(sale): ...`")
-    return register(function)
+    return function
 
 
 @dataclass

@@ -4,8 +4,9 @@ import argparse
 import asyncio
 import os
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
+from dataclasses import asdict
 from functools import cache, partial
 from itertools import product
 from pathlib import Path
@@ -15,6 +16,8 @@ from live_bridge import factory, serve
 from live_bridge.cli import user_errors
 from live_bridge.clock import Clock
 from live_bridge.config import EngineSettings, NodeSettings, is_pool, load_profile, load_terms, node_settings
+from live_bridge.deployment.loading import load_deployment
+from live_bridge.deployment.version import Version, reserve_version
 from live_bridge.engine.driver import COMMAND_LOGS, SLEEP_ADVICE
 from live_bridge.engine.learner import FILE, learns, saved
 from live_bridge.engine.log_files import last_lines
@@ -32,8 +35,8 @@ from live_bridge.observability.status import credit_advice
 from live_bridge.peers.client import AddressError, AddressPolicy, clock_lead_s
 from live_bridge.peers.gossip import INFO, fetch_peer_info, load_known_peers
 from live_bridge.redaction import without_secrets
-from live_bridge.scheduler.policy_runner import difference_from_training, load_policy
 from live_bridge.tools import hardware
+from wwwserve.conf import ConfigError
 from wwwserve.market.action import TIER_NAMES
 
 LOOK_UP_S = 2.0
@@ -68,6 +71,7 @@ async def examine(settings: NodeSettings) -> int:
         checks += [("aliases", "", doctor.aliases)] if any(one.engine.aliases for one in engines) else []
         others = doctor.disk, doctor.peers, doctor.ledger, doctor.credit, doctor.clock, doctor.policy, doctor.users
         checks += [(check.__name__, "", check) for check in others]
+        checks += [("reserve", "", doctor.reserve)] if settings.reserve_target else []
         for name, subject, check in checks:
             try:
                 verdict, text = "ok", await check()
@@ -127,7 +131,9 @@ class Doctor:
             raise UserError(
                 f"{url}: another program answers, or a node of another version; choose another port in `listen`"
             ) from None
-        return f"answers at {url}"
+        reload = status.get("last_reload") or {}
+        is_incomplete = reload.get("result") == "rejected" or reload.get("needs_restart")
+        return f"answers at {url}" + (f"; its last SIGHUP ended with {reload['message']!r}" if is_incomplete else "")
 
     async def engine(self, settings: NodeSettings | None = None) -> str:
         """Read an engine's metrics as the node does; `settings` has that engine as `engine`."""
@@ -322,17 +328,40 @@ class Doctor:
         return f"peers with the same time: {compared}" if compared else "no peer to compare it with"
 
     async def policy(self) -> str:
-        """Load the policy, and ask the running node whether it follows it."""
-        settings, status = self._settings, self._status
-        found = load_policy(settings.policy, settings.decision_interval_s, 0)
-        difference = difference_from_training(found, settings)
-        note = f"; but {difference}" if difference else ""
+        """Load the policy, and ask the running node whether it follows this version."""
+        status = self._status
+        try:
+            deployment = load_deployment(self._settings, 0)
+        except (ConfigError, UserError) as error:
+            if status is None:
+                raise
+            raise UserError(f"{error}. The node still runs {_running_policy(status)}, but would not start again") from None
+        version, warnings = deployment.policy_version, deployment.warnings
         if status is None:
-            return f"{found.name} can be loaded{note}"
-        if status["policy"] != found.name:
-            raise UserError(f"the node runs {status['policy']}, the settings name {found.name}; send the node SIGHUP")
-        if status["actions"] and status["controller"] != found.controller:
-            raise UserError(f"{found.name} fails, and the paper's rules replace it; wwwserve_policy_failures_total says why")
-        if warning := status.get("policy_inputs", {}).get("warning"):
-            note += f"; {'and' if note else 'but'} {warning}"
-        return f"the node follows {found.name}{note}"
+            return f"{version} can be loaded{_caveats(warnings)}"
+        running = status.get("policy_version") or asdict(version) | {"name": status["policy"]}  # 0.9.0 reports only the name
+        if difference := version.difference_from(running):
+            raise UserError(f"{difference}; send the node SIGHUP")
+        if status["actions"] and status["controller"] != deployment.policy.controller:
+            raise UserError(f"{version} fails, and the paper's rules replace it; wwwserve_policy_failures_total says why")
+        return f"the node follows {version}{_caveats([*warnings, status.get('policy_inputs', {}).get('warning')])}"
+
+    async def reserve(self) -> str:
+        """Compare the trained reserve on disk with the one that the node runs."""
+        model = self._settings.capacity.reserve_model
+        untrained = Version("no trained reserve")
+        version = reserve_version(model) if model else untrained
+        if self._status is None or "reserve_version" not in self._status:
+            return f"the settings name {version}"
+        if difference := version.difference_from(self._status["reserve_version"] or asdict(untrained)):
+            raise UserError(f"{difference}; send the node SIGHUP")
+        return f"the node runs {version}"
+
+
+def _running_policy(status: dict[str, Any]) -> Version:
+    return Version(status["policy"], status.get("policy_version", {}).get("checksum"))
+
+
+def _caveats(warnings: Iterable[str | None]) -> str:
+    text = "; and ".join(filter(None, warnings))
+    return f"; but {text}" if text else ""

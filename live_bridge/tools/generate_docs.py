@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from live_bridge.config import FIRST, setting_docs
-from live_bridge.observability.metrics import KEY_RESULTS, GaugeValues, NodeMetrics, Usage
+from live_bridge.observability.metrics import KEY_RESULTS, VERSION_LABELS, GaugeValues, NodeMetrics, Usage
 from live_bridge.tools.metric_diff import BOUNDS, CACHE, EASY, ELASTIC_BOUNDS, HARD, PRICE
 from wwwserve.market.action import TIER_NAMES
 
@@ -51,6 +51,8 @@ def metrics_table() -> str:
     metrics.http_error(ANY)
     metrics.reading(ANY)
     metrics.identify(ANY, ANY, ANY, ANY)
+    version = dict.fromkeys(VERSION_LABELS, ANY)
+    metrics.deployed(policy=version, reserve=version)
     for result in KEY_RESULTS:
         for is_delegated in (False, True):
             outcome = {"attained": "success", "missed": "failed", "abandoned": "cancelled"}[result]

@@ -211,6 +211,7 @@ def targets(panels):
 def test_every_query_of_the_dashboard_names_metrics_and_labels_that_a_node_shows():
     metrics = NodeMetrics()
     metrics.identify("ab12", "berlin", "paper", "0.1.0")
+    metrics.deployed(policy={"name": "paper"})
     metrics.refused("signature")
     metrics.http_error("slow_reader")
     metrics.reading("ok")

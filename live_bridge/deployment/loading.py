@@ -1,0 +1,85 @@
+"""Loads all that a node's settings name, without putting it in force. A start, a reload and `doctor` share this code."""
+
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import Any
+
+from live_bridge.config import TERMS_FILE, NodeSettings, load_terms
+from live_bridge.deployment.policy_warnings import policy_warnings
+from live_bridge.deployment.version import Version, policy_version, reserve_version
+from live_bridge.errors import UserError
+from live_bridge.scheduler.policy_runner import load_policy
+from live_bridge.scheduler.user_quote import import_payment_rule
+from wwwserve.agents.policies.policy import LoadedPolicy
+from wwwserve.market.market_config import PAYMENT_RULES, MarketConfig
+from wwwserve.market.quote_function import UserQuote
+
+
+@dataclass(frozen=True)
+class Deployment:
+    settings: NodeSettings
+    terms: MarketConfig
+    policy: LoadedPolicy
+    payment_rule: UserQuote | None  # None = a built-in one
+    policy_version: Version
+    reserve_version: Version | None  # None = no trained reserve applies
+    warnings: list[str]
+
+    @property
+    def role(self) -> str:
+        """A provider competes in a market, a fleet scales one operator's engines, and a router leaves its engines as they are."""
+        if self.settings.capacity.miss_cost:
+            return "provider"
+        return "fleet" if self.settings.may_release else "router"
+
+    def has_policy_of(self, other: "Deployment") -> bool:
+        return (str(self.policy_version), self.role) == (str(other.policy_version), other.role)
+
+    def report(self) -> dict[str, Any]:
+        """Return its part of GET /status."""
+        return {
+            "policy_version": asdict(self.policy_version),
+            "reserve_version": asdict(self.reserve_version) if self.reserve_version else None,
+            "policy_role": self.role,
+            "policy_warnings": self.warnings,
+            "decision_interval_s": self.settings.decision_interval_s,
+        }
+
+    def log_fields(self) -> dict[str, str]:
+        fields: dict[str, str | None] = {"role": self.role}
+        for kind, version in (("policy", self.policy_version), ("reserve", self.reserve_version)):
+            if version:
+                fields[kind] = version.name
+                fields |= {f"{kind}_{key}": getattr(version, key) for key in ("checksum", "run", "wandb")}
+        return {key: value for key, value in fields.items() if value}
+
+
+def load_deployment(settings: NodeSettings, seed: int) -> Deployment:
+    """Raise a ConfigError or a UserError if a node could not run with these files."""
+    terms = load_terms(settings.market)
+    settings.trade.check(terms)
+    policy = load_policy(settings.policy, settings.decision_interval_s, seed)
+    policy.adapt(terms)
+    reserve = settings.capacity.reserve_model if settings.reserve_target else None
+    return Deployment(
+        settings=settings,
+        terms=terms,
+        policy=policy,
+        policy_version=policy_version(policy, settings.policy),
+        reserve_version=reserve_version(reserve) if reserve else None,
+        payment_rule=_payment_rule(settings, terms),
+        warnings=[*policy_warnings(policy, settings, terms)],
+    )
+
+
+def _payment_rule(settings: NodeSettings, terms: MarketConfig) -> UserQuote | None:
+    """Import a user's rule, but never because a keeper's terms alone name it."""
+    if not terms.payment or terms.payment in PAYMENT_RULES:
+        return None
+    agreed = Path(settings.data_dir, TERMS_FILE)
+    if settings.is_invite_only and settings.market == str(agreed):
+        raise UserError(
+            f"market: the network's payment rule is the Python function {terms.payment}, which this node runs only if you "
+            f"name it; read its code, copy {agreed}, and set `market` to the copy"
+        )
+    return import_payment_rule(terms.payment)

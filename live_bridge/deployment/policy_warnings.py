@@ -1,0 +1,112 @@
+"""Says where a policy does not suit its node. Each warning names a way out that works in the node's market."""
+
+import math
+import shlex
+from collections.abc import Iterator
+
+from live_bridge.config import ELASTIC_POLICY, NodeSettings, advised_policy, default_miss_cost, is_pool, load_terms
+from live_bridge.ledger.chain import LEDGER_TERMS
+from live_bridge.training_terms import Training, advice_in, training_in, training_of
+from wwwserve.agents.policies.policy import LoadedPolicy
+from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
+from wwwserve.market.market_config import OPEN_VERSION, MarketConfig
+from wwwserve.market.observation import FLEET_VERSION
+
+
+def policy_warnings(policy: LoadedPolicy, settings: NodeSettings, terms: MarketConfig) -> Iterator[str]:
+    capacity = settings.capacity
+    if settings.may_release and getattr(policy.policy, "observation_version", 2) < 3:
+        yield f"{policy.name} never releases an engine; use {advised_policy(settings, terms)}"
+    if policy.observation_version == FLEET_VERSION and not capacity.target:
+        key = "miss_cost" if capacity.miss_cost else "miss_worth_s"
+        yield f"{policy.name} releases no engine without a target; remove capacity.{key}"
+    if terms.payment and _lacks_provider_role(policy, settings):
+        yield (
+            f"{policy.name} does not run as a provider, so it does not count on the GPUs of its peers; "
+            f"{'remove capacity.miss_worth_s, and ' if capacity.miss_worth_s else ''}"
+            f"set capacity.miss_cost={default_miss_cost(terms):g} "
+            f"capacity.target_attainment={capacity.target or TARGET_ATTAINMENT:g} capacity.min_running=0"
+        )
+    if difference := difference_from_training(policy, settings):
+        yield difference
+    if policy.quote.function and not terms.quote_peers:
+        yield (
+            f"the quote function of {policy.name} is unused, since the market has no quotes; "
+            "leave it out, or use a new data_dir and set market=quotes"
+        )
+
+
+def _lacks_provider_role(policy: LoadedPolicy, settings: NodeSettings) -> bool:
+    """Whether a rule or class that sets prices or releases its GPU is no provider. For a trained policy, its card decides."""
+    if settings.capacity.miss_cost or hasattr(policy.policy, "card"):
+        return False
+    return policy.observation_version == OPEN_VERSION or (policy.observation_version == 3 and settings.may_release)
+
+
+def difference_from_training(policy: LoadedPolicy, settings: NodeSettings) -> str:
+    """Say where a node departs from the terms or the advice on the card of its policy; empty if it does not."""
+    return ". ".join(filter(None, (_difference_from_terms(policy, settings), _difference_from_advice(policy, settings))))
+
+
+def _difference_from_advice(policy: LoadedPolicy, settings: NodeSettings) -> str:
+    advice, capacity = advice_in(getattr(policy.policy, "card", {})), settings.capacity
+    if advice is None:
+        return ""
+    if advice.other_policy:
+        terms = load_terms(settings.market)
+        way_out = f"set policy={advised_policy(settings, terms)}"
+        if terms.payment and settings.reserve_target:
+            way_out = f"set policy={advice.other_policy} capacity.reserve={advice.reserve}"
+        return f"{policy.name} did not pass the validation of its fine-tuning, so its card advises another policy; {way_out}"
+    if settings.reserve_target and capacity.reserve_name != advice.reserve:
+        way_out = f"set capacity.reserve={advice.reserve}"
+        return f"{policy.name} runs under the reserve {capacity.reserve_name}, against the advice on its card; {way_out}"
+    return ""
+
+
+def _training_to_match(name: str, training: Training | None, settings: NodeSettings, terms: MarketConfig) -> Training | None:
+    """One operator's machines are exempt: a policy runs their fleet in any market, and routes in a pool as it does for credit."""
+    runs_fleet = settings.capacity.miss_worth_s or name == ELASTIC_POLICY
+    if training is None or (runs_fleet if training.is_elastic else is_pool(terms) or terms.payment):
+        return None
+    return training
+
+
+def _changed_terms(training: Training, settings: NodeSettings, terms: MarketConfig) -> str:
+    return training.market_difference(terms, LEDGER_TERMS if settings.is_invite_only or terms.payment else ())
+
+
+def _difference_from_terms(policy: LoadedPolicy, settings: NodeSettings) -> str:
+    """Say where a node's terms differ from those on the card of its policy, and how to match them; empty if they agree."""
+    terms, capacity = load_terms(settings.market), settings.capacity
+    training = _training_to_match(policy.name, training_in(getattr(policy.policy, "card", {})), settings, terms)
+    if training is None:
+        return ""
+    notes = []
+    if changed := _changed_terms(training, settings, terms):
+        notes.append(f"{changed}; {_ways_out_of_other_terms(settings, terms, training.market_name)}")
+    elif terms.payment and capacity.miss_cost:  # its policy sees only ratios, and need not release anything
+        return ""
+    elif training.is_elastic:
+        miss_cost, interval_s = training.weights.miss_cost, training.env.get("decision_interval_s", settings.decision_interval_s)
+        if not math.isclose(capacity.miss_cost or 0.0, miss_cost):
+            notes.append(f"misses that cost {miss_cost:g} each; set capacity.miss_cost={miss_cost:g}")
+        if not settings.may_release:
+            notes.append("an engine that it can release; set engine.release, and how to start and stop it")
+        if interval_s != settings.decision_interval_s:
+            notes.append(f"a decision every {interval_s} s; set decision_interval_s={interval_s}")
+    return f"{policy.name} meets other terms than in its training, which had {'; and '.join(notes)}" if notes else ""
+
+
+def _ways_out_of_other_terms(settings: NodeSettings, terms: MarketConfig, trained_in: str | None) -> str:
+    """Name another policy only if it has no such warning itself. A ledger keeps its terms, so another market needs a new one."""
+    advised = advised_policy(settings, terms)
+    training = _training_to_match(advised, training_of(advised), settings, terms)
+    here = f"use {advised}"
+    if training and _changed_terms(training, settings, terms):
+        here = f"train a policy with market={shlex.quote(settings.market)}"
+    market = trained_in or "FILE.yaml"
+    move = f"set market={market} with a new data_dir"
+    if settings.is_invite_only:
+        move = f"have the keeper run `live_bridge members amend {market}`"
+    return f"{here}, or {move}" + ("" if trained_in else ", where the file has the values of config.market on its card")

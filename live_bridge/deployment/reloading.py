@@ -1,0 +1,28 @@
+"""Reads a running node's files again, and decides whether it can take them without a restart."""
+
+from collections.abc import Callable
+
+from live_bridge.config import NodeSettings, engine_profile, load_terms, needs_restart, reloaded_settings
+from live_bridge.deployment.loading import Deployment, load_deployment
+from live_bridge.engine.monitor import engine_key
+from live_bridge.errors import UserError
+from wwwserve.conf.validation import warn_once
+
+
+def reload_deployment(initial: Deployment, read_settings: Callable[[], NodeSettings], seed: int) -> tuple[Deployment, list[str]]:
+    """Return the new deployment, and the changed settings that it leaves out because they need a restart.
+
+    errors   ConfigError, UserError, OSError
+    """
+    warn_once.cache_clear()
+    fresh = read_settings()
+    if load_terms(fresh.market) != initial.terms:
+        raise UserError(
+            f"market: {fresh.market} has other terms than the node started with, and the policy's role depends on them; "
+            "restart the node, or restore the market and reload"
+        )
+    settings = reloaded_settings(initial.settings, fresh)
+    for one in settings.per_engine():  # files that an engine needs
+        engine_profile(one.engine)
+        engine_key(one)
+    return load_deployment(settings, seed), [*filter(None, needs_restart(initial.settings, fresh).split(", "))]

@@ -1,0 +1,111 @@
+"""A node says which weights and which code it runs."""
+
+import re
+import shutil
+import sys
+from dataclasses import asdict
+
+import pytest
+
+from live_bridge.config import node_settings
+from live_bridge.deployment import user_code
+from live_bridge.deployment.loading import load_deployment
+from tests.live_bridge.deployment.rollout import doctor, roll_out
+from tests.live_bridge.promises.test_policy import reloaded
+from tests.live_bridge.real_nodes import Engine, running_nodes
+from wwwserve.agents.policies.registry import CARD_FILE, PolicyError, folder_of
+from wwwserve.reserve_model import ReserveModel, linear_rule
+
+CLASS = """
+import levels_of_mine
+
+class Mine:
+    def reset(self, decision_interval_s): ...
+
+    def act(self, observation, mask):
+        from levels_of_mine import LEVELS
+        return LEVELS
+"""
+
+
+def deployment(**settings):
+    return load_deployment(node_settings(None, settings), 0)
+
+
+async def test_each_step_of_a_rollout_names_the_weights_that_run(tmp_path):
+    async with Engine() as engine:
+        await roll_out(tmp_path, engine)
+
+
+async def test_a_trained_reserve_is_known_by_its_weights(tmp_path):
+    def export(bias):
+        for name, content in ReserveModel(linear_rule({"load": {"bias": bias}})).files({"run": f"run {bias}"}).items():
+            (tmp_path / name).write_bytes(content)
+
+    export(1.0)
+    settings = {"market": "open", "policy": "pricing_rule", "capacity": {"reserve": str(tmp_path)}}
+    async with Engine() as engine, running_nodes(tmp_path, [engine], last=settings) as nodes:
+        export(2.0)
+        assert "the files on disk hold" in await doctor(nodes, "reserve")
+        await reloaded(nodes, "success", lambda: None)
+        assert (await doctor(nodes, "reserve")).startswith("reserve ok")
+        assert (await nodes.get("/status"))["reserve_version"]["run"] == "run 2.0"
+
+
+def test_a_version_follows_the_card(tmp_path):
+    folder = shutil.copytree(folder_of("ppo_general"), tmp_path / "mine")
+    before = deployment(policy=str(folder)).policy_version
+    card = folder / CARD_FILE
+    card.write_text(re.sub(r"(?m)^wandb: .*", "run: monday_s0\nwandb: abc123", card.read_text()))
+    after = deployment(policy=str(folder)).policy_version
+    assert (after.checksum, after.run, after.wandb) == (before.checksum, "monday_s0", "abc123")
+    assert "the card of mine" in after.difference_from(asdict(before))
+
+
+@pytest.fixture
+def imported_file(tmp_path, monkeypatch):
+    """The file that the class `policy_of_mine:Mine` imports its levels from."""
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setattr(user_code, "_preloaded", set())
+    (tmp_path / "policy_of_mine.py").write_text(CLASS)
+    (tmp_path / "levels_of_mine.py").write_text("LEVELS = [[4, 2, 4]]")
+    yield tmp_path / "levels_of_mine.py"
+    del sys.modules["policy_of_mine"], sys.modules["levels_of_mine"]
+
+
+def test_a_reload_runs_the_edited_code_of_an_imported_module(imported_file):
+    first = deployment(policy="policy_of_mine:Mine")
+    imported_file.write_text("LEVELS = [[1, 2, 3]]")
+    with user_code.fresh_imports():
+        second = deployment(policy="policy_of_mine:Mine")
+    assert second.policy.policy.act(None, None) == [[1, 2, 3]]
+    assert second.policy_version.checksum != first.policy_version.checksum
+
+
+@pytest.mark.parametrize("code", ["LEVELS = [", "1 / 0", "raise SystemExit", "import not_installed"])
+def test_broken_code_is_rejected_and_the_old_code_stays(imported_file, code):
+    first = deployment(policy="policy_of_mine:Mine")
+    imported_file.write_text(code)
+    with pytest.raises(PolicyError, match="policy: policy_of_mine:Mine"), user_code.fresh_imports():
+        deployment(policy="policy_of_mine:Mine")
+    assert first.policy.policy.act(None, None) == [[4, 2, 4]]
+
+
+@pytest.mark.parametrize(
+    ("market", "policy"),
+    [
+        *(("open", policy) for policy in ("ppo_general", "ppo_selfish", "ppo_elastic", "merit_order")),
+        *(("quotes", policy) for policy in ("ppo_wwwserve", "ppo_provider_v4")),
+        ("elastic", "ppo_general"),
+        ("pool", "ppo_selfish"),
+    ],
+)
+def test_following_a_warning_ends_all_warnings_without_leaving_the_market(market, policy):
+    settings = {"market": market, "policy": policy, "engine.release": "sleep"}
+    warnings = deployment(**settings).warnings
+    assert warnings
+    for warning in warnings:
+        change = {key: float(value) for key, value in re.findall(r"(capacity\.\w+)=([\d.]+)", warning)}
+        if advised := re.search(r"use (ppo\w+)", warning):
+            change["policy"] = advised[1]
+        assert deployment(**settings | change).warnings == []
