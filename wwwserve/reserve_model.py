@@ -12,6 +12,7 @@ import numpy as np
 import yaml
 
 from wwwserve.conf import ConfigError, read_yaml
+from wwwserve.conf.paths import warn_of_hidden_reserve
 from wwwserve.market.autoscaler.learned import INPUT_NAMES, VERSION
 from wwwserve.market.autoscaler.reserve_state import OUTPUT_NAMES
 
@@ -64,6 +65,8 @@ def load_reserve(key: str, name: str) -> ReserveModel | None:
 
     errors   ConfigError
     """
+    if name in NAMED_RESERVES:
+        warn_of_hidden_reserve(key, name, Path())
     if name in (FORMULA, FALLBACK):
         return None
     folder = SHIPPED if name == LEARNED else Path(name).expanduser()

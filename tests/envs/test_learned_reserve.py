@@ -1,6 +1,7 @@
 """Simulated providers whose reserve a network sizes."""
 
 import pickle
+import shutil
 
 import numpy as np
 import pytest
@@ -10,7 +11,7 @@ from benchmarks.reserve.cases import CASES, CONTENDERS, DAYS, RESERVE, Case, Con
 from wwwserve.agents.policies.policy import load
 from wwwserve.conf import ConfigError
 from wwwserve.envs.config_files import scenario
-from wwwserve.reserve_model import CARD_FILE, WEIGHTS_FILE, ReserveModel, linear_rule, load_reserve
+from wwwserve.reserve_model import CARD_FILE, SHIPPED, WEIGHTS_FILE, ReserveModel, linear_rule, load_reserve
 
 MARKET = DAYS[12]
 HOURS = {"env.horizon_s": 7200, "env.arrivals_until_s": 7200, "env.providers.0.demand.schedule": [[7200, 0.05, 0.08]]}
@@ -83,3 +84,10 @@ def test_a_damaged_folder_is_refused(tmp_path, file, content, message):
         (tmp_path / file).write_text(content)
     with pytest.raises(ConfigError, match=f"{RESERVE}: .*{message}"):
         load_reserve(RESERVE, str(tmp_path))
+
+
+def test_a_trained_reserve_with_a_built_in_name_is_pointed_out(tmp_path, monkeypatch, caplog):
+    shutil.copytree(SHIPPED, tmp_path / "fallback")
+    monkeypatch.chdir(tmp_path)
+    assert load_reserve("hidden", "fallback") is None and "write ./fallback" in caplog.text
+    assert load_reserve("hidden", "./fallback") is not None

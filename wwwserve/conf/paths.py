@@ -51,12 +51,20 @@ def resolve_paths(values: Any, file: Path, key: str = "") -> Any:
         return with_model(values, lambda model: _resolve(model, file, key, _Evidence.EXISTS))
     is_program = (name in _COMMANDS or name == "python") and "/" in values
     is_reserve_folder = name == "reserve" and values not in {"formula", "learned", "fallback"}
+    if name == "reserve" and not is_reserve_folder and file.parent.resolve() != Path.cwd():
+        warn_of_hidden_reserve(f"{file}: {key}", values, file.parent)
     may_be_file = name in _NAMES_OR_FILES or key.endswith("recorded.source")
     if is_program or is_reserve_folder or (may_be_file and Path(values).suffix):
         return _resolve(values, file, key, _Evidence.EXISTS)
     if name in _POLICIES:
         return _resolve_policy(values, file, key)
     return values
+
+
+def warn_of_hidden_reserve(key: str, name: str, parent: Path) -> None:
+    """Say so if the name of a built-in reserve is also that of a trained one in `parent`."""
+    if os.access(parent / name / "weights.npz", os.F_OK):
+        warn_once(f"{key}: using the built-in reserve {name}; for the trained reserve in the folder of this name, write ./{name}")
 
 
 def _resolve_policy(text: str, file: Path, key: str) -> str:
