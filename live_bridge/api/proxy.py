@@ -427,12 +427,7 @@ class EngineClient:
             if job.failover and engine.faults and job.failover.steer_away(job, engine, pool):
                 job.executions -= 1
                 return REROUTED
-            job.engine_error = None
-            engine.in_flight += 1
-            engine.requests += 1
-            job.is_answered = False
-            job.role_s = 0.0
-            execution = engine.executions[job] = Execution()
+            execution = _begin_execution(engine, job)
             outcome, execution.start_s = INTERRUPTED, now()
             try:
                 try:
@@ -572,6 +567,16 @@ async def _reject(job: InFlightRequest, sink: ResponseWriter, error: EngineError
     else:
         await sink.whole(*error.response)
     return REJECTED
+
+
+def _begin_execution(engine: EngineMonitor, job: InFlightRequest) -> Execution:
+    engine.in_flight += 1
+    engine.requests += 1
+    job.is_answered = False
+    job.role_s = 0.0
+    job.engine_error = None
+    execution = engine.executions[job] = Execution()
+    return execution
 
 
 def _end_execution(pool: EnginePool, engine: EngineMonitor, job: InFlightRequest, outcome: str, now_s: float) -> None:
