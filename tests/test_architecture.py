@@ -64,8 +64,8 @@ SERVING = {
 COMPILING = {"wwwserve.market.numba_pipeline", "wwwserve.market.numba_types", "wwwserve.market.quote_function"}
 """Modules that compile rules and quote functions, and the only ones that import numba."""
 PURE = set("collections dataclasses enum functools math operator typing numpy wwwserve".split())
-CACHE_FOLDER = set("hashlib numba os pathlib re tempfile".split())
-"""What market/jit.py needs to find the folder for compiled code: the one exception to the rule that market/ is pure."""
+OF_JIT = {"numba", "os"}
+"""What market/jit.py needs to read RULES and to compile: the one exception to the rule that market/ is pure."""
 NAMED = re.findall(
     r"`((?:wwwserve|envs|live_bridge|agents|tests)/[\w/]+\.py)(?::(\w+))?`", (ROOT / "docs" / "architecture.md").read_text("utf-8")
 )
@@ -102,7 +102,7 @@ def test_dependencies_point_one_way(package: str) -> None:
             if (package, top) == ("live_bridge", "agents"):
                 assert any(f"{name}.".startswith(f"{served}.") for served in SERVING), f"{module} imports {name}"
             if package == "market" and module not in COMPILING:
-                assert name.split(".")[0] in PURE | (CACHE_FOLDER if module == "wwwserve.market.jit" else set()), (
+                assert name.split(".")[0] in PURE | (OF_JIT if module == "wwwserve.market.jit" else set()), (
                     f"{module} imports {name}"
                 )
 

@@ -2,10 +2,10 @@
 
 from wwwserve.envs import fleets
 from wwwserve.envs.balancers import assign_pools
+from wwwserve.envs.constants import OF_CAPACITY, OF_GOODPUT
 from wwwserve.envs.front_door import open_front_door
 from wwwserve.envs.limits import set_limits
 from wwwserve.envs.membership import empty_engine, next_churn_s
-from wwwserve.envs.scenario import OF_CAPACITY, OF_GOODPUT
 from wwwserve.envs.state import PROVIDER_SIM, ProviderSpec, Rent, SimTables
 from wwwserve.envs.wave import draw_wave
 from wwwserve.envs.workload import next_arrival_s, set_wake, switch_burst

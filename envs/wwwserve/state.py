@@ -10,7 +10,7 @@ from typing import Annotated, Any, Protocol
 
 import numpy as np
 
-from wwwserve.envs.scenario import SEGMENTS
+from wwwserve.envs.constants import SEGMENTS
 from wwwserve.market.action import TIERS
 from wwwserve.market.autoscaler.state import DEMAND, FleetDemand
 from wwwserve.market.duel import DUEL

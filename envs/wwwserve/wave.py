@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from wwwserve.envs.recorded import STEP_S
+from wwwserve.envs.constants import STEP_S
 from wwwserve.envs.state import SimNetwork, SimTables
 from wwwserve.market.jit import jit
 from wwwserve.market.queues import EPISODE

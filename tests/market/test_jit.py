@@ -1,7 +1,6 @@
 """Rules in two forms: records for both, what the simulator is told to use, and which text a compiled rule stands for."""
 
 import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -9,7 +8,6 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from wwwserve.market import jit as room
 from wwwserve.market.jit import allocate_records, compiled, copy_into, jit, record_class, record_dtype, to_array
 
 ROOT = Path(__file__).parents[2]
@@ -112,40 +110,3 @@ def test_an_unknown_mode_is_refused_by_name() -> None:
     run = subprocess.run(words, cwd=ROOT, env=environment, check=False, capture_output=True)
     assert run.returncode != 0
     assert b"environment variable RULES: must be one of compiled, python, got 'nonsense'" in run.stderr
-
-
-@pytest.mark.parametrize("change", ["edit", "add", "rename"])
-def test_the_cache_key_follows_the_text_of_every_rule_file(tmp_path: Path, change: str) -> None:
-    for name in ("a", "b"):
-        shutil.copytree(ROOT / "wwwserve" / "market", tmp_path / name, ignore=shutil.ignore_patterns("__pycache__"))
-    same, other = tmp_path / "a", tmp_path / "b"
-    assert room._digest(same) == room._digest(other)
-    room._digest.cache_clear()
-    for path in sorted(other.rglob("*.py")):
-        text = path.read_bytes()
-        if change == "edit":
-            path.write_bytes(text + b"\n")
-        elif change == "add":
-            (other / f"{path.stem}_more.py").write_bytes(b"")
-        else:
-            path.rename(other / f"{path.stem}_more.py")
-        assert room._digest(same) != room._digest(other), path.name
-        room._digest.cache_clear()
-        (other / f"{path.stem}_more.py").unlink(missing_ok=True)
-        path.write_bytes(text)
-    assert room._digest(same) == room._digest(other)
-    room._digest.cache_clear()
-
-
-def test_the_cache_stands_in_a_folder_of_its_own(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    monkeypatch.setenv("NUMBA_CACHE_DIR", str(tmp_path))
-    folder = Path(room._cache_folder(Path(__file__)))
-    assert folder.parent == tmp_path / "wwwserve_rules"
-    assert folder != Path(room._cache_folder(ROOT / "wwwserve" / "market" / "rule.py"))
-
-
-def test_an_equal_checkout_has_its_own_cache(monkeypatch):
-    monkeypatch.setattr(room, "_digest", lambda *_: "equal")
-    folder = room._cache_folder(Path(__file__))
-    monkeypatch.setattr(room, "__file__", "/elsewhere/jit.py")
-    assert room._cache_folder(Path(__file__)) != folder

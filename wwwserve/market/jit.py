@@ -6,15 +6,14 @@ State is records with named fields: a list of small objects for plain rules, a s
 """
 
 import functools
-import hashlib
 import os
-import re
-import tempfile
 from collections.abc import Callable
-from pathlib import Path
 from typing import Annotated, Any, TypeVar, get_args, get_origin, get_type_hints
 
 import numpy as np
+
+from wwwserve import rule_cache
+from wwwserve.rule_cache import is_cached as is_cached  # noqa: PLC0414 - programs import it from here
 
 MODES = ("compiled", "python")
 _mode = os.environ.get("RULES", "compiled")
@@ -29,35 +28,7 @@ Int32 = Annotated[int, INT32]
 Int8 = Annotated[int, INT8]
 CACHE_LINE_BYTES = 64
 """Bytes of a cache line: tables begin on one."""
-_IMPORT = re.compile(r"^(?:from|import) (?!wwwserve\.market)[^(\n]*(?:\([^)]*\))?", re.MULTILINE)
 F = TypeVar("F", bound=Callable[..., Any])
-
-
-def _with_imports(source: Path) -> list[Path]:
-    """List a file, and the files beside it that it imports, directly or not."""
-    siblings = {path.stem: path for path in source.parent.glob("*.py")}
-    files = [siblings.pop(source.stem)] if source.stem in siblings else []
-    for path in files:
-        names = re.findall(r"\w+", " ".join(_IMPORT.findall(path.read_text("utf-8"))))
-        files += [siblings.pop(name) for name in names if name in siblings]
-    return files
-
-
-@functools.cache
-def _digest(market: Path, source: Path | None = None) -> str:
-    """Name the state of all files that the rules in `source` can read: numba's own cache does not notice an edit in another."""
-    digest = hashlib.sha256()
-    for path in sorted(market.rglob("*.py")) + (_with_imports(source) if source else []):
-        digest.update(path.name.encode() + b"\0" + path.read_bytes())
-    return digest.hexdigest()[:16]
-
-
-def _cache_folder(source: Path) -> str:
-    root = os.environ.get("NUMBA_CACHE_DIR") or os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache")
-    if not os.access(root if Path(root).is_dir() else str(Path.home()), os.W_OK):
-        root = tempfile.gettempdir()
-    checkout = hashlib.sha256(bytes(Path(__file__))).hexdigest()[:8]  # numba shares nothing between checkouts
-    return str(Path(root) / "wwwserve_rules" / f"{_digest(Path(__file__).parent, source)}-{checkout}")
 
 
 RULES: list[Callable[..., Any]] = []
@@ -98,37 +69,14 @@ def compiled(rule: F) -> F:
     import wwwserve.market.numba_types  # noqa: F401 - numba has to know worlds
 
     with numba.core.compiler_lock.global_compiler_lock:  # threads may make their first batches at once
-        numba.config.CACHE_DIR = _cache_folder(Path(rule.__code__.co_filename))
+        numba.config.CACHE_DIR = str(rule_cache.folder_of(rule))
         if PIPELINE[0] <= numba.version_info.short <= PIPELINE[1]:
             from wwwserve.market.numba_pipeline import entry_point
 
-            return _repairing(entry_point(rule, RULES, OPTIONS))
+            return rule_cache.attach(entry_point(rule, RULES, OPTIONS), rule)
         # what numba offers everybody: the same results, after five times as long
         _callable.extend(numba.extending.register_jitable(**OPTIONS)(other) for other in RULES[len(_callable) :])
-        return _repairing(numba.njit(cache=True, **OPTIONS)(rule))
-
-
-def _repairing(dispatcher: Any) -> Any:
-    """Let a compiled rule replace cache files that cannot be read, as after a full disk or a crash."""
-    cache = getattr(dispatcher, "_cache", None)
-    if cache is None:  # NUMBA_DISABLE_JIT
-        return dispatcher
-    load = cache.load_overload
-
-    def load_or_discard(*args: Any) -> Any:
-        try:
-            return load(*args)
-        except Exception:  # noqa: BLE001 - unpickling damaged bytes can raise anything
-            cache.flush()
-            return None
-
-    cache.load_overload = load_or_discard
-    return dispatcher
-
-
-def is_cached(rule: Callable[..., Any]) -> bool:
-    """Whether a process has left `rule` compiled on disk; compiling the whole simulator takes about a minute."""
-    return any(Path(_cache_folder(Path(rule.__code__.co_filename))).rglob(f"*.{rule.__name__}-*.nbi"))
+        return rule_cache.attach(numba.njit(cache=True, **OPTIONS)(rule), rule)
 
 
 @functools.cache
