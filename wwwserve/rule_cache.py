@@ -95,7 +95,8 @@ def attach(dispatcher: Any, rule: Rule) -> Any:
     store = getattr(dispatcher, "_cache", None)
     if store is None:  # NUMBA_DISABLE_JIT
         return dispatcher
-    store._cache_file = IndexDataCacheFile(str(folder_of(rule)), _file_stem(rule), source_stamp=0)  # noqa: SLF001 - no public way
+    files = IndexDataCacheFile(str(folder_of(rule)), _file_stem(rule), source_stamp=0)  # type: ignore[no-untyped-call]
+    store._cache_file = files  # noqa: SLF001 - numba's own depend on the path and time of the source
     load, compile_signature = store.load_overload, dispatcher.compile
 
     def load_or_discard(*args: Any) -> Any:

@@ -19,9 +19,9 @@ from typing import NamedTuple
 
 import orjson
 
-from live_bridge.config import node_settings
 from live_bridge.former_names import former_arguments
 from live_bridge.http.types import JSON, Headers
+from live_bridge.stored_settings import command_settings
 from wwwserve.market.action import TIER_NAMES
 
 WINDOW_S = 60.0
@@ -300,7 +300,7 @@ def run(args: argparse.Namespace) -> int:
 
     errors   ApiKeysError, ConfigError
     """
-    settings = node_settings(args.config, {})
+    settings = command_settings(args.config, None)
     file = args.file or Path(settings.api.keys_file or Path(settings.data_dir) / "users.keys")
     key = f"sk-{secrets.token_urlsafe(32)}"
     words = [sha256(key.encode()).hexdigest(), args.name, args.requests, args.until, args.tokens, args.tier]

@@ -15,7 +15,7 @@ from typing import Any
 from live_bridge import factory, serve
 from live_bridge.cli import user_errors
 from live_bridge.clock import Clock
-from live_bridge.config import EngineSettings, NodeSettings, is_pool, load_profile, load_terms, node_settings
+from live_bridge.config import EngineSettings, NodeSettings, defaults, is_pool, load_profile, load_terms, node_settings
 from live_bridge.deployment.loading import load_deployment
 from live_bridge.deployment.version import Version, reserve_version
 from live_bridge.engine.driver import COMMAND_LOGS, SLEEP_ADVICE
@@ -35,6 +35,7 @@ from live_bridge.observability.status import credit_advice
 from live_bridge.peers.client import AddressError, AddressPolicy, clock_lead_s
 from live_bridge.peers.gossip import INFO, fetch_peer_info, load_known_peers
 from live_bridge.redaction import without_secrets
+from live_bridge.stored_settings import data_folder, stored_overrides
 from live_bridge.tools import hardware
 from wwwserve.conf import ConfigError
 from wwwserve.market.action import TIER_NAMES
@@ -47,8 +48,12 @@ add_arguments = serve.add_arguments
 
 
 def run(args: argparse.Namespace) -> int:
-    """Print a line for each check; return 1 if something is wrong."""
-    return asyncio.run(examine(node_settings(args.config, serve.overrides(args))))
+    """Print a line for each check; return 1 if something is wrong. Given only a folder, it takes the settings of its last run."""
+    given = serve.overrides(args)
+    names_only_folder = args.config is None and given.keys() <= {"data_dir"}
+    if names_only_folder and (stored := stored_overrides(data_folder(None, given.get("data_dir")))):
+        given = {key: defaults()[key] for key in ("policy", "decision_interval_s")} | stored  # so that neither is derived again
+    return asyncio.run(examine(node_settings(args.config, given)))
 
 
 async def examine(settings: NodeSettings) -> int:
@@ -233,6 +238,7 @@ class Doctor:
     async def users(self) -> str:
         """Ask the running node why the latest request for a model has failed, if it has."""
         self._raise_reported("users")
+        self._raise_reported("engine")
         return "no model is failing" if self._status else "only a running node knows whether their requests fail"
 
     async def peers(self) -> str:

@@ -76,7 +76,7 @@ def test_a_process_finds_wholes_in_the_cache_and_keeps_no_parts(tmp_path: Path) 
         subprocess.run([sys.executable, module], env=environment, capture_output=True, text=True, check=True).stdout for _ in "12"
     ]
     assert said == ["3 0\n", "3 1\n"]
-    assert [path.name.split("-")[0] for path in tmp_path.glob("cache/**/*.nbc")] == ["chain.outer"]
+    assert [path.name.split("-")[0] for path in tmp_path.glob("cache/**/*.nbc")] == ["outer"]
 
 
 def test_a_numba_of_another_version_compiles_in_its_own_way(tmp_path: Path) -> None:

@@ -1,5 +1,6 @@
 """`live_bridge doctor` names each thing that is wrong, and the way out; docs/monitoring.md runs it on real nodes."""
 
+import asyncio
 import time
 from email.utils import formatdate
 from pathlib import Path
@@ -8,13 +9,14 @@ from typing import Any
 import orjson
 import pytest
 
+from live_bridge import cli
 from live_bridge.config import node_settings
 from live_bridge.http.server import HttpServer, Response
 from live_bridge.http.types import Request
 from live_bridge.tools import doctor
 from live_bridge.tools.local_cluster import reserve_ports
 from tests.live_bridge.promises.test_load import metrics_of
-from tests.live_bridge.real_nodes import Engine
+from tests.live_bridge.real_nodes import Engine, running_nodes, status
 
 PAGES: dict[str, Any] = {
     "/status": {"alive": [], "policy": "local_only", "actions": {}, "controller": "policy"}
@@ -99,3 +101,16 @@ async def test_an_alias_that_another_engine_lists_is_found(capsys: pytest.Captur
         engines = [{"name": "a", "url": small.url, "aliases": ["large"]}, {"name": "b", "url": large.url}]
         settings = {"engines": engines, "listen": f"127.0.0.1:{reserve_ports(1)[0]}", "policy": "paper", "data_dir": str(tmp_path)}
         assert "large" in (await lines_of(settings, capsys))["aliases"]
+
+
+async def test_given_only_a_folder_it_finds_the_node_and_a_replica_that_retries_hide(tmp_path, capsys):
+    async with (
+        Engine(status(404)) as lost,
+        Engine() as healthy,
+        running_nodes(tmp_path, [lost], engine={"replicas": [healthy.url]}) as nodes,
+    ):
+        while not lost.asked:
+            assert (await nodes.ask(model="stub"))[0] == 200
+        assert await asyncio.to_thread(cli.main, ["doctor", "--data-dir", str(nodes.data_dirs[0])]) == 1
+    [wrong] = [line for line in capsys.readouterr().out.splitlines() if " wrong " in line]
+    assert str(lost.port) in wrong and "404" in wrong
