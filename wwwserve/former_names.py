@@ -266,14 +266,17 @@ _UNUSED: dict[str, tuple[object, ...]] = {
     "markup_s": (70,),
     "masked": (False,),
     "reserve": ("formula",),
+    **dict.fromkeys(("values", "gaps", "time_column", "label_columns", "demand_format"), (None,)),
 }
+UNUSED_IN_0_8 = _UNUSED | {"any_hour": (False,), "zero_gaps": (False,)}
+"""The digests of 0.9.0 include these two defaults, and those of 0.8.0 do not."""
 
 
-def without_unused(values: Any) -> Any:
+def without_unused(values: Any, unused: Mapping[str, tuple[object, ...]] = _UNUSED) -> Any:
     """Drop the settings that earlier releases lacked where they change nothing, so that their benchmark entries stay valid."""
     if isinstance(values, dict):
-        return {key: without_unused(value) for key, value in values.items() if value not in _UNUSED.get(key, ())}
-    return [without_unused(value) for value in values] if isinstance(values, list) else values
+        return {key: without_unused(value, unused) for key, value in values.items() if value not in unused.get(key, ())}
+    return [without_unused(value, unused) for value in values] if isinstance(values, list) else values
 
 
 def upgrade_state(saved: dict[str, Any], current: dict[str, Any]) -> dict[str, Any]:

@@ -17,19 +17,19 @@ _JITTER = 0.1
 _OFFSET = re.compile(r":\d\d[.\d]*\s*(Z|UTC|GMT|[+-]\d\d)")
 
 
-def assign_bins(sheet: Sheet, series: list[np.ndarray], notes: list[str]) -> tuple[np.ndarray, float]:
+def assign_bins(sheet: Sheet, series: list[np.ndarray], gaps: str | None, key: str, notes: list[str]) -> tuple[np.ndarray, float]:
     """Return the bin of each row, and its length in s. `series` has the row indices of each series."""
     times = _seconds(sheet.rows, sheet.time_name)
     series = [rows[::-1] if times[rows[0]] > times[rows[-1]] else rows for rows in series]
     first = sheet.rows[0][1][0]
     if traces.is_date(first) and not _OFFSET.search(first):
-        times = _without_clock_changes(times, series, notes)
+        times = _without_clock_changes(times, series, gaps, key, notes)
     series = [rows[np.argsort(times[rows], kind="stable")] for rows in series]
     earlier = np.concatenate([rows[:-1] for rows in series])
     later = np.concatenate([rows[1:] for rows in series])
     steps = times[later] - times[earlier]
-    _check_repeats(sheet.rows, earlier[steps == 0], later[steps == 0], notes)
-    step_s = _bin_length_s(sheet.rows, later[steps > 0], steps[steps > 0])
+    _check_repeats(sheet.rows, earlier[steps == 0], later[steps == 0], key, notes)
+    step_s = _bin_length_s(sheet.rows, later[steps > 0], steps[steps > 0], gaps == "zero" or sheet.omits_zeros)
     bins = np.zeros(len(times), np.int64)
     start_s = times.min()
     for rows in series:
@@ -45,7 +45,9 @@ def _seconds(rows: list[Row], label: str) -> np.ndarray:
         dates = [[trace_dates.parse(cell, order) for cell in cells] for order in trace_dates.possible_orders(cells[0])]
         readings = [np.array([date.timestamp() if date else np.nan for date in reading]) for reading in dates]
     else:
-        readings = [np.array([traces.parse_number(cell, mark) for cell in cells]) for mark in ".,"]
+        readings = [
+            np.array([float(cell) if cell.isdecimal() else traces.parse_number(cell, mark) for cell in cells]) for mark in ".,"
+        ]
     times = min(readings, key=lambda reading: (np.isnan(reading).sum(), np.ptp(np.diff(np.sort(reading)))))
     if not np.isfinite(times).all():
         line, row = rows[int(np.isfinite(times).argmin())]
@@ -55,8 +57,8 @@ def _seconds(rows: list[Row], label: str) -> np.ndarray:
 
 
 def _unit_s(first: Row, label: str, times: np.ndarray) -> float:
-    name = TIME_NAME.fullmatch(traces.plain_name(label))
-    if name and name["unit"]:
+    name = TIME_NAME.fullmatch(traces.plain_name(label).rpartition("_")[2])
+    if name and name["unit"] and (times[0] < 1e9 or name["unit"] == "ms"):
         return _UNITS_S.get(name["unit"]) or _UNITS_S[name["unit"].removesuffix("s")]
     if times[0] >= 1e9:  # Unix time in s, ms, us or ns
         return 1000.0 ** (3 - int(np.log10(times[0])) // 3)
@@ -71,7 +73,7 @@ def _may_change_clock(time_s: float) -> bool:
     return moment.month in {3, 4, 9, 10, 11} and moment.isoweekday() == 7 and moment.hour <= 4
 
 
-def _without_clock_changes(times: np.ndarray, series: list[np.ndarray], notes: list[str]) -> np.ndarray:
+def _without_clock_changes(times: np.ndarray, series: list[np.ndarray], gaps: str | None, key: str, notes: list[str]) -> np.ndarray:
     """Convert local times that repeat or skip one hour to true time."""
     is_repeat = np.ones(len(times), bool)
     for rows in series:
@@ -82,32 +84,32 @@ def _without_clock_changes(times: np.ndarray, series: list[np.ndarray], notes: l
     for hour in filter(_may_change_clock, sorted(repeated)):
         if is_repeat[hours == hour].mean() > 0.4 and not repeated & {hour - HOUR_S, hour + HOUR_S}:
             shifted[(hours > hour) | (is_repeat & (hours == hour))] += HOUR_S
-            notes.append(f"read the repeated hour at {datetime.fromtimestamp(hour, UTC):%Y-%m-%d %H:%M} as a change of the clock")
+            notes.append(f"read the repeated hour at {np.datetime64(int(hour), 's')} as a clock change")
     distinct = np.unique(times)
     steps = np.diff(distinct)
     for time_s in distinct[2:][(steps[1:] == steps[:-1] + HOUR_S) & (steps[:-1] <= HOUR_S)]:
         hour = (time_s // HOUR_S - 1) * HOUR_S
-        if _may_change_clock(hour) and hour not in hours:
+        if not gaps and _may_change_clock(hour) and hour not in hours:
             shifted[hours > hour] -= HOUR_S
-            notes.append(f"read the missing hour at {datetime.fromtimestamp(hour, UTC):%Y-%m-%d %H:%M} as a change of the clock")
+            notes.append(f"read the gap at {np.datetime64(int(hour), 's')} as a clock change (otherwise set {key}.gaps)")
     return shifted
 
 
-def _check_repeats(rows: list[Row], earlier: np.ndarray, later: np.ndarray, notes: list[str]) -> None:
+def _check_repeats(rows: list[Row], earlier: np.ndarray, later: np.ndarray, key: str, notes: list[str]) -> None:
     """Accept copies of some rows, as where two exports overlap."""
     for first, second in zip(earlier, later, strict=True):
         line, cells = rows[second]
         if cells != rows[first][1] or 3 * len(later) > len(rows):
-            advice = "keep one row per bin and series, label series with text, and write times in UTC if the clock has changed"
+            advice = f"keep one row per bin and series, set {key}.label_columns, or write times in UTC if the clock has changed"
             raise ValueError(f"line {line}: repeats the time of line {rows[first][0]}, {cells[0]!r}; {advice}")
     if len(later):
         notes.append(f"skipped {len(later)} of the rows as copies, such as line {rows[later[0]][0]}")
 
 
-def _bin_length_s(rows: list[Row], later: np.ndarray, steps: np.ndarray) -> float:
+def _bin_length_s(rows: list[Row], later: np.ndarray, steps: np.ndarray, is_sparse: bool) -> float:
     if not len(steps):
         raise ValueError("needs at least 2 times of one series, got 1; export a longer time range, with one row per bin")
-    step_s = float(np.quantile(steps, 0.25, method="lower"))
+    step_s = float(np.quantile(steps, 0.0 if is_sparse else 0.25, method="lower"))
     step_s = float(np.quantile(steps[steps < 1.5 * step_s], 0.5, method="lower"))
     multiples = np.maximum(np.rint(steps / step_s), 1.0)
     is_uneven = np.abs(steps / multiples - step_s) > _JITTER * step_s

@@ -6,31 +6,30 @@ from pathlib import Path
 import numpy as np
 
 from wwwserve.envs import recorded
-from wwwserve.envs.count_table import DAY_S
+from wwwserve.envs.count_table import DAY_S, KEY
 
 _MAX_POINTS = 1500
 _MAX_SERIES = 6
 
 
-def plot_demand(demand: recorded.RecordedDemand | None, folder: Path) -> Path | None:
+def plot_demand(demand: recorded.RecordedDemand | None, folder: Path, key: str = KEY) -> Path | None:
     """Write demand.png, with the series that play, the bins that were filled in, and the test days; None without a user's file."""
-    table = recorded.own_table(demand.source) if demand else None
+    table = recorded.own_table(demand.source, demand.format, key) if demand else None
     if demand is None or table is None:
         return None
     from matplotlib.figure import Figure  # slow to load
 
-    columns = [table.columns.index(name) for name in demand.columns] if demand.columns else list(table.requests)
     edges = np.linspace(0, len(table.counts), min(len(table.counts), _MAX_POINTS) + 1).round().astype(int)
     edges_days = edges * table.step_s / DAY_S
-    rates = np.add.reduceat(table.counts[:, columns], edges[:-1]) / (np.diff(edges)[:, None] * table.step_s)
-    is_filled = np.logical_or.reduceat(table.is_filled[:, columns].any(axis=1), edges[:-1])
+    rates = np.add.reduceat(table.counts, edges[:-1]) / (np.diff(edges)[:, None] * table.step_s)
+    is_filled = np.logical_or.reduceat(table.is_filled.any(axis=1), edges[:-1])
     total = rates.sum(axis=1)
 
     figure = Figure(figsize=(11, 5), layout="constrained")
     axes = figure.subplots()
     axes.stairs(total, edges_days, fill=True, color="0.82", label="all series")
     for index in np.argsort(-rates.sum(axis=0))[:_MAX_SERIES]:
-        axes.stairs(rates[:, index], edges_days, baseline=None, label=table.columns[columns[index]][-40:].replace("$", r"\$"))
+        axes.stairs(rates[:, index], edges_days, baseline=None, label=table.columns[index][-40:].replace("$", r"\$"))
     if is_filled.any():
         axes.plot(edges_days[:-1][is_filled], total[is_filled], "x", color="crimson", label="filled in")
     split = recorded.split_of(table)

@@ -194,9 +194,9 @@ from pettingzoo.utils.wrappers import OrderEnforcingWrapper
 
 from wwwserve.conf.files import scenario_for
 from wwwserve.conf.unused import warn_of_unknown_options, warn_of_unused
-from wwwserve.conf.validation import warn_once
 from wwwserve.envs import config_files
 from wwwserve.envs.batch import BatchedMarket
+from wwwserve.envs.recorded import warn_of_test_days
 from wwwserve.envs.render import FRAMES_PER_S, MODES, Renderer
 from wwwserve.envs.scenario import FrontDoor, RewardFunction, Scenario
 from wwwserve.envs.selection import Names, Selection
@@ -276,8 +276,7 @@ class MarketView:
         if settings := _as_overrides(chosen, providers, reward) | dict(overrides or {}):
             chosen, terms = config_files.with_overrides(chosen, terms, settings)
         warn_of_unused({"env": scenario, "market": market} | settings, unused_settings(chosen, terms))
-        if chosen.recorded and chosen.recorded.split is None:
-            warn_once("env.recorded.split: playing the test days; to train, pass overrides={'env.recorded.split': 'train'}")
+        warn_of_test_days(chosen.recorded, "pass overrides={'env.recorded.split': 'train'}")
         if decision_interval_s is not None:
             try:
                 chosen = replace(chosen, decision_interval_s=decision_interval_s)

@@ -10,6 +10,8 @@ from numpy.typing import NDArray
 
 from wwwserve.conf.unused import warn_of_unknown_options
 from wwwserve.envs.batch import BatchedMarket
+from wwwserve.envs.mixture import markets_of
+from wwwserve.envs.recorded import warn_of_test_days
 from wwwserve.envs.render import FRAMES_PER_S, MODES, Renderer
 from wwwserve.envs.selection import Names, Selection
 from wwwserve.envs.spaces import Levels, noop_where_masked, observation_box
@@ -51,6 +53,8 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
             raise ValueError("MarketVectorEnv: batch must be made with autoreset=True, got False; the autoreset mode is SAME_STEP")
         if invalid_action not in INVALID_ACTION:
             raise ValueError(f"MarketVectorEnv: invalid_action must be one of {', '.join(INVALID_ACTION)}, got {invalid_action!r}")
+        for market in markets_of(batch):
+            warn_of_test_days(market.scenario.recorded)
         self.batch, self.invalid_action, self.render_mode = batch, invalid_action, render_mode
         self.metadata = {"autoreset_mode": AutoresetMode.SAME_STEP, "render_modes": list(MODES), "render_fps": FRAMES_PER_S}
         self.num_envs = batch.networks * batch.providers

@@ -1,7 +1,7 @@
 """Recorded demand: days of request counts, bundled or from a user's file, split into training and test days."""
 
 import math
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import cache, lru_cache
 from pathlib import Path
 from typing import Annotated, Literal
@@ -9,9 +9,10 @@ from typing import Annotated, Literal
 import numpy as np
 
 from wwwserve.conf import read_yaml, suggest
+from wwwserve.conf.count_format import CountFormat
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.count_bins import DAY_S, HOUR_S
-from wwwserve.envs.count_table import CountTable, read_counts
+from wwwserve.envs.count_table import KEY, CountTable, read_counts
 from wwwserve.market.market_config import Range
 
 BUNDLED = "bundled"
@@ -38,7 +39,16 @@ class RecordedDemand:
     start_s: Annotated[float, Range(0.0, DAY_S - 1.0, "s")] = 0.0  # time into the day at which an episode begins
     normalize: bool = True  # the mean factor is 1 in the training days' busiest 10 minutes; false: it is the requests per s
     any_hour: bool = False  # episodes also begin any whole number of hours after start_s; the split's days form a cycle
-    zero_gaps: bool = False  # a gap of more than an hour in a file had no requests; false: it is an error
+    zero_gaps: bool = False  # gaps of more than an hour had no requests, or all gaps if none is that long; `gaps` overrides it
+    values: Literal["counts", "counters", "rates", "rates_per_minute"] | None = None  # per bin, cumulative, per s or per minute
+    gaps: Literal["zero", "previous"] | None = None  # a missing value means no requests, or repeats the one before it
+    time_column: str | None = None  # null = found by its name or its dates
+    label_columns: tuple[str, ...] | None = None  # those that name the series of a row; null = found by their names or text
+
+    @property
+    def format(self) -> CountFormat:
+        columns, labels = (None if names is None else tuple(names) for names in (self.columns, self.label_columns))
+        return CountFormat(columns, self.values, self.gaps, self.time_column, labels, self.zero_gaps)
 
 
 @dataclass(frozen=True, eq=False)
@@ -55,23 +65,24 @@ def names() -> list[str]:
     return sorted(file.stem for file in _FOLDER.glob("*.csv"))
 
 
-def days(source: str, split: str) -> list[Day]:
+def days(source: str, split: str, stated: CountFormat | None = None, key: str = KEY) -> list[Day]:
     """Return the days of a split, by recording and in order of time.
 
     source   "bundled" for the totals of all bundled services, one of `names`, or the path of a CSV file
     errors   ValueError
     """
-    selected = []
-    for recording in _recordings(source, split):
-        columns = _playable_columns(recording, RecordedDemand())
-        selected += [replace(day, counts=day.counts.take(columns, axis=1)) for day in _days_of(recording, split)]
-    return selected
+    return [day for recording in _recordings(source, split) for day in _days_of(recording, _table(recording, stated, key), split)]
 
 
-def own_table(source: str) -> CountTable | None:
+def warn_of_test_days(demand: RecordedDemand | None, way_out: str = "make the batch from scenario.for_training()") -> None:
+    if demand and demand.split is None:
+        warn_once(f"env.recorded.split: playing the test days; to train, {way_out}")
+
+
+def own_table(source: str, stated: CountFormat | None = None, key: str = KEY) -> CountTable | None:
     """Return a user's file as it was read; None for bundled recordings."""
     recording = _recordings(source, "all")[0]
-    return None if recording in names() else _table(recording)
+    return None if recording in names() else _table(recording, stated, key)
 
 
 def split_of(table: CountTable) -> dict[str, list[int]]:
@@ -92,13 +103,15 @@ def factors(demand: RecordedDemand, providers: int, until_s: float) -> np.ndarra
     edges_s = demand.start_s + STEP_S * np.arange(math.ceil(until_s / STEP_S) + 1)
     episodes = []
     for recording in _recordings(demand.source, split):
-        table = _table(recording)
-        shares = _shares(len(table.columns), _playable_columns(recording, demand), providers)
-        peak = _training_peak(recording, shares.mean(axis=1))
+        table = _table(recording, demand.format)
+        available = _days_of(recording, table, split)
+        indices = [table.columns.index(name) if demand.columns else index for index, name in enumerate(table.columns)]
+        shares = _shares(len(table.columns), indices, providers)
+        peak = _training_peak(recording, table, shares.mean(axis=1))
         if demand.any_hour:
-            rates = _rates_from_each_hour(_days_of(recording, split), shares, edges_s)
+            rates = _rates_from_each_hour(available, shares, edges_s)
         else:
-            windows = _windows(recording, split, demand.start_s + until_s)
+            windows = _windows(recording, available, split, demand.start_s + until_s)
             rates = [_mean_rates(counts @ shares, table.step_s, edges_s) for counts in windows]
         if not any(one.any() for one in rates):
             raise ValueError(f"{recording}: has no requests in these episodes; choose another split, start_s or columns")
@@ -106,25 +119,6 @@ def factors(demand: RecordedDemand, providers: int, until_s: float) -> np.ndarra
             warn_once(f"{recording}: episodes without requests are left out of split={split}")
         episodes += [one / peak if demand.normalize else one for one in rates if one.any()]
     return np.array(episodes)
-
-
-def _playable_columns(recording: str, demand: RecordedDemand) -> list[int]:
-    """Return the columns that play, or refuse a file that needs a decision by the user."""
-    table = _table(recording)
-    if table.long_gap and not demand.zero_gaps:
-        advice = "export a range without it; if it had no requests, write rows with 0, or set env.recorded.zero_gaps=true"
-        raise ValueError(f"{recording}: {table.long_gap}; {advice}")
-    if demand.columns is None:
-        if not table.requests:
-            advice = "export requests; to play one of these as requests, rename it, or set env.recorded.columns=[NAME]"
-            raise ValueError(f"{recording}: needs a column that counts requests, got {', '.join(table.columns[:8])}; {advice}")
-        return list(table.requests)
-    if not demand.columns:
-        raise ValueError("columns must name at least one, or be null for all, got []")
-    for name in demand.columns:
-        if name not in table.columns:
-            raise ValueError(f"{recording}: has no column {name}; {suggest(name, table.columns)}")
-    return [table.columns.index(name) for name in demand.columns]
 
 
 def _shares(columns: int, indices: list[int], providers: int) -> np.ndarray:
@@ -136,24 +130,18 @@ def _shares(columns: int, indices: list[int], providers: int) -> np.ndarray:
     return shares[:, :1] if len(indices) == 1 else shares
 
 
-def _training_peak(recording: str, weights: np.ndarray) -> float:
+def _training_peak(recording: str, table: CountTable, weights: np.ndarray) -> float:
     """Return the requests per s that scale every split. Test days count only if there is nothing to train on."""
-    table = _table(recording)
-    if len(table.counts) * table.step_s >= 2 * DAY_S:
-        counts = np.concatenate([day.counts for day in _days_of(recording, "train")]) @ weights
-        if counts.any():
-            return _peak_rate(counts, table.step_s)
-    return _peak_rate(table.counts @ weights, table.step_s)
+    counts = table.counts @ weights
+    if len(counts) * table.step_s >= 2 * DAY_S:
+        training = np.concatenate([day.counts for day in _days_of(recording, table, "train")]) @ weights
+        counts = training if training.any() else counts
+    bins = min(math.ceil(_PEAK_S / table.step_s), len(counts))
+    return float(np.convolve(counts, np.ones(bins), "valid").max() / (bins * table.step_s))
 
 
-def _peak_rate(counts: np.ndarray, step_s: float) -> float:
-    bins = min(math.ceil(_PEAK_S / step_s), len(counts))
-    return float(np.convolve(counts, np.ones(bins), "valid").max() / (bins * step_s))
-
-
-def _windows(recording: str, split: str, span_s: float) -> list[np.ndarray]:
+def _windows(recording: str, available: list[Day], split: str, span_s: float) -> list[np.ndarray]:
     """Join successive days of a split into counts that last at least `span_s`."""
-    available = _days_of(recording, split)
     day_s = len(available[0].counts) * available[0].step_s
     needed = math.ceil(span_s / day_s)
     if needed > len(available):
@@ -200,8 +188,7 @@ def _bundled_splits() -> dict[str, dict[str, list[int]]]:
     return splits | {"all": {name: sorted(test + splits["train"].get(name, [])) for name, test in splits["test"].items()}}
 
 
-def _days_of(recording: str, split: str) -> list[Day]:
-    table = _table(recording)
+def _days_of(recording: str, table: CountTable, split: str) -> list[Day]:
     bins = math.ceil(DAY_S / table.step_s)
     if recording in names():
         indices = _bundled_splits()[split].get(recording.removesuffix(_BY_CLIENT))
@@ -222,16 +209,16 @@ def _describe_split(table: CountTable) -> str:
     return f"its {whole} whole days are split into {train} for training and {test} for tests"
 
 
-def _table(recording: str) -> CountTable:
+def _table(recording: str, stated: CountFormat | None, key: str = KEY) -> CountTable:
     path = _FOLDER / f"{recording}.csv" if recording in names() else Path(recording).expanduser()
     if not path.is_file():
         raise ValueError(f"{recording}: is neither a file nor a bundled recording; {suggest(recording, [BUNDLED, *names()])}")
     status = path.stat()
-    return _read_once(path, (status.st_ino, status.st_ctime_ns, status.st_size))
+    return _read_once(path, stated, key, (status.st_ino, status.st_ctime_ns, status.st_size))
 
 
 @lru_cache(maxsize=32)
-def _read_once(path: Path, _version: object) -> CountTable:
-    table = read_counts(path)
+def _read_once(path: Path, stated: CountFormat | None, key: str, _version: object) -> CountTable:
+    table = read_counts(path, stated, key)
     table.counts.flags.writeable = False
     return table

@@ -14,6 +14,7 @@ from stable_baselines3.common.vec_env import VecEnv
 
 from wwwserve.conf.unused import warn_of_unknown_options
 from wwwserve.envs.mixture import TrainingBatch, markets_of
+from wwwserve.envs.recorded import warn_of_test_days
 from wwwserve.envs.render import Renderer
 from wwwserve.envs.selection import Names, Selection
 from wwwserve.envs.spaces import noop_where_masked, observation_box
@@ -51,6 +52,8 @@ class MarketVecEnv(VecEnv):
     ) -> None:
         if not batch.autoreset:
             raise ValueError("MarketVecEnv: batch must be made with autoreset=True, got False; SB3 never resets a slot by itself")
+        for market in markets_of(batch):
+            warn_of_test_days(market.scenario.recorded)
         self.batch, self.render_mode = batch, render_mode
         self._renderer = Renderer(markets_of(batch)[0], render_mode) if render_mode is not None else None
         slots = batch.networks * batch.providers

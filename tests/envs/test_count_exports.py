@@ -9,6 +9,7 @@ from zoneinfo import ZoneInfo
 import numpy as np
 import pytest
 
+from wwwserve.conf.count_format import CountFormat
 from wwwserve.envs import count_layout, recorded
 from wwwserve.envs.count_plot import plot_demand
 from wwwserve.envs.count_table import read_counts
@@ -103,6 +104,46 @@ def test_a_refusal_names_the_setting_that_plays_the_file(tmp_path, text, setting
         recorded.days(source, "test")
     demand = recorded.RecordedDemand(source, normalize=False, **{setting: value})
     assert recorded.factors(demand, 1, 7260).sum() * recorded.STEP_S == pytest.approx(total)
+
+
+@pytest.mark.parametrize(
+    ("text", "stated", "counts"),
+    [
+        ("minute,a_total\n0,1\n1,3\n2,6", {"values": "counts"}, [1, 3, 6]),
+        ("minute,rps\n0,1\n1,3\n2,6", {"values": "counters"}, [2, 3, 3]),
+        ("minute,requests\n0,1\n1,3", {"values": "rates"}, [60, 180]),
+        ("minute,a\n0,1 req/s\n2,3 req/s", {"values": "rates_per_minute"}, [2, 6]),
+        ("hour,count(*)\n0,1\n1,3\n4,6", {"gaps": "previous"}, [1, 3, 3, 3, 6]),
+        ("minute,a\n0,0\n1,3\n3,6", {"gaps": "zero"}, [0, 3, 0, 6]),
+        ("minute,a\n0,0\n1,3\n3,6", {"zero_gaps": True}, [0, 3, 0, 6]),
+        ("minute,requests,code,day\n0,1,2,3\n1,?,4,5", {"columns": ("code", "day")}, [5, 9]),
+        ("minute,team,a,b\n0,x,1,9\n0,y,2,9\n1,x,4,9", {"columns": ("a",)}, [3, 4]),
+        ("minute,tenant,a\n0,7,1\n0,8,2\n1,7,4", {"label_columns": ("tenant",)}, [3, 4]),
+        ("elapsed_s,a\n0,1\n60,3", {"time_column": "elapsed_s"}, [1, 3]),
+    ],
+)
+def test_what_is_stated_wins(tmp_path, text, stated, counts):
+    table = read_counts(write(tmp_path, text), recorded.RecordedDemand(**stated).format)
+    assert table.counts.sum(axis=1).tolist() == counts
+
+
+@pytest.mark.parametrize(("name", "bins"), [("requests", 48), ("search", 30)])
+def test_a_ramp_is_read_as_counts_and_the_summary_names_the_setting(tmp_path, name, bins):
+    table = read_counts(write(tmp_path, f"Time,{name}" + rows("{t},{sum}", SAMPLES[:bins])), CountFormat(), "agents.demand_format")
+    assert table.counts[:, 0].tolist() == [sample["sum"] for sample in SAMPLES[:bins]]
+    assert "agents.demand_format.values" in table.summary
+
+
+def test_services_play_and_other_quantities_do_not(tmp_path):
+    services = "code", "ms_teams", "batch_queue", "price_bot", "back_end", "gpu", "token_service"
+    names = *services, "latency_ms", "queue_depth", "InputTokenCount", "errors"
+    assert read_counts(write(tmp_path, ",".join(["time", *names]) + rows("{t}" + ",{n}" * len(names)))).columns == services
+
+
+def test_cloudwatch_omits_bins_without_requests(tmp_path):
+    kept = SAMPLES[:4] + SAMPLES[5:20] + SAMPLES[40:]
+    answer = {"Label": "a", "Datapoints": [{"Timestamp": sample["iso"], "Sum": 1} for sample in kept]}
+    assert read_counts(write(tmp_path, answer)).counts[:, 0].tolist() == [sample in kept for sample in SAMPLES]
 
 
 def test_a_series_that_omits_its_zeros_gets_zeros(tmp_path):

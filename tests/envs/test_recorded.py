@@ -1,6 +1,7 @@
 """Recorded demand: the bundled days, users' files, and the episodes that follow them."""
 
 from pathlib import Path
+from pkgutil import resolve_name
 
 import numpy as np
 import pytest
@@ -84,6 +85,11 @@ def test_columns_drive_providers_in_true_time_and_repeat_with_a_warning(tmp_path
     assert "its demand repeats" in caplog.text
 
 
+def test_a_column_that_is_named_twice_is_shared(tmp_path):
+    demand = recorded.RecordedDemand(write(tmp_path, "t_s,a,b\n0,60,90\n30,0,0"), columns=("a", "a", "b"), normalize=False)
+    assert recorded.factors(demand, 3, 30).ravel().tolist() == [1, 1, 3]
+
+
 def test_a_week_follows_its_recording_and_its_training_days_peak_at_the_schedule():
     (week,) = recorded.factors(recorded.RecordedDemand("servegen_m_large_clients", "all"), 12, 7 * 86_400)
     counts = np.concatenate([day.counts.sum(axis=1) for day in recorded.days("servegen_m_large_clients", "all")])
@@ -124,3 +130,10 @@ def test_demand_that_ends_before_the_episode_is_reported(name, keys, cause, capl
     assert not caplog.text
     simulation(name, dict.fromkeys(keys, 4800))
     assert f"env.{cause}:" in caplog.text
+
+
+@pytest.mark.parametrize("interface", ["gym:MarketVectorEnv", "sb3:MarketVecEnv"])
+@pytest.mark.parametrize("split", [None, "train"])
+def test_vector_environments_warn_of_test_days(interface, split, caplog):
+    resolve_name(f"wwwserve.envs.{interface}")(simulation("recorded", {"recorded.split": split}).batch())
+    assert ("playing the test days" in caplog.text) == (split is None)
