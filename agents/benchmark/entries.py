@@ -28,7 +28,7 @@ from wwwserve.agents.training.settings import Learner
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
 from wwwserve.conf.validation import warn_once
-from wwwserve.former_names import without_unused
+from wwwserve.former_names import UNUSED_IN_0_8, without_unused
 from wwwserve.market.market_config import Range
 from wwwserve.market.quote_function import QuoteFunction
 
@@ -73,6 +73,11 @@ class Task:
 def settings_digest(simulation: Simulation, episodes: int, entrant: object) -> str:
     """Name the settings of an entry, so that entries of other settings are never mixed with it."""
     return digest(without_unused([PROTOCOL_VERSION, *simulation_inputs(simulation), episodes, entrant]), ())
+
+
+def former_settings_digest(simulation: Simulation, episodes: int, entrant: object) -> str:
+    """Name the same settings as release 0.8.0 did."""
+    return digest(without_unused([PROTOCOL_VERSION, *simulation_inputs(simulation), episodes, entrant], UNUSED_IN_0_8), ())
 
 
 def simulation_inputs(simulation: Simulation) -> list[Any]:

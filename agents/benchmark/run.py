@@ -26,7 +26,9 @@ from wwwserve.agents.benchmark.entries import (
     enter_policy,
     enter_training,
     fingerprints,
+    former_settings_digest,
     population_facts,
+    read_entry,
     settings_digest,
     simulation_inputs,
 )
@@ -167,7 +169,7 @@ def policy_jobs(settings: Settings) -> Iterator[Job]:
             facts |= fingerprints(task, list(named_contents(name)), is_trained=False)
             if any(has_class(Entrant(one)) for one in (name, *task.population)):
                 of_classes.append(path)
-            if path in of_classes or _is_missing(path, facts):
+            if path in of_classes or _is_missing(path, facts, former_settings_digest(simulation, task.episodes, depends)):
                 yield Job(f"{task_name}: {name}", path, partial(enter_policy, name, task, facts))
     for path in of_classes:  # only now: a command that is refused deletes nothing
         path.unlink(missing_ok=True)
@@ -186,12 +188,13 @@ def training_jobs(settings: Settings, threads: int) -> Iterator[Job]:
             raise ConfigError(f"benchmark.learners.{learner}: agents={run.agents.name} learns nothing; name it under policies")
         search = [asdict(run.quote_search)] if run.quote_search and run.market.quote_peers else []
         agents = asdict(run.agents) | ({} if run.market.quote_peers else {"imitation": None})
-        made_by = settings_digest(task.simulation, task.episodes, [*simulation_inputs(run), agents, *search, *run.mixture])
+        depends = [*simulation_inputs(run), agents, *search, *run.mixture]
+        made_by = settings_digest(task.simulation, task.episodes, depends)
         inputs = fingerprints(task, run, is_trained=True)
         for seed in range(settings.seeds or benchmark.seeds):
             path = settings.folder / task_name / f"{_file_name(learner)}.seed_{seed}.json"
             facts = {"name": learner, "seed": seed, "settings": made_by, **population_facts(task), **inputs}
-            if _is_missing(path, facts):
+            if _is_missing(path, facts, former_settings_digest(task.simulation, task.episodes, depends)):
                 missing[seed, overrides][path] = task, facts
     for (seed, overrides), entries in missing.items():
         path = next(iter(entries))
@@ -203,8 +206,10 @@ def _file_name(name: str) -> str:
     return re.sub(r"[^\w-]", "_", name)
 
 
-def _is_missing(path: Path, facts: Mapping[str, Any]) -> bool:
+def _is_missing(path: Path, facts: Mapping[str, Any], former_settings: str) -> bool:
     """Whether an entry has yet to be made; ConfigError where one of other settings has its name."""
+    if path.exists() and read_entry(path)["settings"] == former_settings:
+        facts = {**facts, "settings": former_settings}
     check_entry(path, facts)
     return not path.exists()
 

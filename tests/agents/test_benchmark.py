@@ -121,6 +121,21 @@ def test_an_edited_payment_rule_is_refused_and_released_entries_are_announced(do
     assert "may be stale" in caplog.text
 
 
+@pytest.mark.parametrize("settings", ["3b33e446c047efe13aeb", "a20f2e5c022a0b32d3c2"], ids=["0.8.0", "0.9.0"])
+def test_released_entries_on_recorded_demand_stay_valid(done, settings):
+    Path("load.csv").write_text("minute,requests\n" + "".join(f"{minute},{40 + minute % 7}\n" for minute in range(60)))
+    market = ["env=recorded", "env.horizon_s=600", "env.arrivals_until_s=600", "market=open"]
+    market += ["env.recorded.source=load.csv", "env.recorded.normalize=false"]
+    entry = {"name": "tuned_autoscaler", "settings": settings, "welfare": [1, 2], "attainment": [1, 1], "gpu_cost": [1, 1]}
+    Path("mine/own").mkdir(parents=True)
+    Path("mine/own/tuned_autoscaler.json").write_text(json.dumps(entry | {"hosted": 1, "careless": 0, "duels": 0}))
+    for changes, status in (([], 0), (["env.recorded.zero_gaps=true"], 2), (["env.recorded.values=rates"], 2)):
+        tasks = {"own": TINY | {"set": market + changes, "episodes": 2}}
+        Path("mine.yaml").write_text(yaml.safe_dump(MINE | {"report": "elastic", "tasks": tasks}))
+        assert benchmark("learners=[]") == status
+    assert not done
+
+
 def test_a_training_in_other_drawn_markets_is_not_reused(done):
     def jobs(weight):
         learners = {"ppo": ["preset=provider_v3", f"drawn_markets.gpu_weight={weight}"]}
