@@ -12,6 +12,7 @@ from typing import Annotated, Any, Literal, get_args, get_origin
 from live_bridge.tools.generate_docs import table
 from wwwserve import conf
 from wwwserve.conf.files import read_yaml
+from wwwserve.envs.lengths import StoredLog
 from wwwserve.envs.scenario import Scenario
 from wwwserve.envs.traces import TraceFormat
 from wwwserve.market.market_config import Range
@@ -35,6 +36,8 @@ def comments(kind: type) -> dict[str, str]:
 
 def allowed_values(hint: Any) -> str:
     origin, args = get_origin(hint), get_args(hint)
+    if is_dataclass(hint):
+        return "mapping"
     if origin is Annotated:
         limits = args[1]
         return f"{limits.low:,.10g} to {limits.high:,.10g}" if isinstance(limits, Range) else allowed_values(args[0])
@@ -74,6 +77,9 @@ def sections(kind: type, key: str, base: dict[str, Any]) -> Iterator[str]:
     if kind is TraceFormat:
         yield f"{heading}See [Request traces](scenarios.md#columns-units-and-block-size).\n\n"
         return
+    if kind is StoredLog:
+        yield heading
+        return
     base_comments = re.findall(r"^ *(\w+):.*?# (.*)", BASE.read_text("utf-8"), re.MULTILINE)
     meanings = {name: comment for name, comment in base_comments if name in base} | comments(kind)
     rows = []
@@ -82,7 +88,7 @@ def sections(kind: type, key: str, base: dict[str, Any]) -> Iterator[str]:
         nested = nested_class(field.type, f"{key}.{field.name}".lstrip("."))
         if nested:
             children += sections(*nested, base.get(field.name) or {})
-        else:
+        if not nested or field.name == "lengths":
             rows.append((f"`{field.name}`", default_of(field, base), allowed_values(field.type), meanings.get(field.name, "")))
     yield heading + table(("key", "default", "values", "meaning"), rows) + "\n"
     yield from children

@@ -19,7 +19,7 @@ def read(documents: Iterable[Any]) -> tuple[np.ndarray, int]:
     """Return the answered requests as a trace that starts at 0, and the number of failed ones; ValueError."""
     rows, failed = [], 0
     for number, record in enumerate((record for document in documents for record in _records(document)), 1):
-        if _lookup(record, "error") or not _field(number, record, _FIELDS[2], 0):
+        if not all(_tokens(number, record)):
             failed += 1
         else:
             rows.append([_field(number, record, paths, least) for paths, least in zip(_FIELDS, (0, 1, 1), strict=True)])
@@ -28,6 +28,17 @@ def read(documents: Iterable[Any]) -> tuple[np.ndarray, int]:
     trace = np.array(sorted(rows, key=lambda row: row[0]))
     trace[:, 0] = np.round(trace[:, 0] - trace[0, 0], 6)
     return trace, failed
+
+
+def token_counts(documents: Iterable[Any]) -> Iterator[tuple[float, float]]:
+    """Yield the prompt and output tokens of each request, which needs no start time; a failed one has a 0."""
+    for number, record in enumerate((record for document in documents for record in _records(document, _VLLM[1:])), 1):
+        yield _tokens(number, record)
+
+
+def _tokens(number: int, record: Any) -> tuple[float, float]:
+    output = 0.0 if _lookup(record, "error") else _field(number, record, _FIELDS[2], 0)
+    return (_field(number, record, _FIELDS[1], 1), output) if output else (0.0, 0.0)
 
 
 def keys(documents: Iterable[Any]) -> list[str]:
@@ -40,7 +51,7 @@ def time_unit(key: str) -> str:
     return "ns" if key.endswith("_ns") else "s"
 
 
-def _records(document: Any) -> Iterator[Any]:
+def _records(document: Any, vllm_keys: tuple[str, ...] = _VLLM) -> Iterator[Any]:
     if isinstance(document, list):  # inference-perf
         yield from document
     elif isinstance(benchmarks := _lookup(document, "benchmarks"), list):  # GuideLLM
@@ -49,10 +60,10 @@ def _records(document: Any) -> Iterator[Any]:
             for status in ("errored", "incomplete"):
                 yield from ({"error": status} for _ in _lookup(benchmark, f"requests.{status}") or ())
     elif _lookup(document, "total_input_tokens") is not None or _lookup(document, "input_lens"):  # vLLM
-        columns = [document.get(name) for name in _VLLM]
+        columns = [document.get(name) for name in vllm_keys]
         if not all(isinstance(column, list) and len(column) == len(columns[0]) for column in columns):
-            raise ValueError(f"needs {', '.join(_VLLM)} of every request; run `vllm bench serve --save-result --save-detailed`")
-        yield from (dict(zip(_VLLM, row, strict=True)) for row in zip(*columns, strict=True))
+            raise ValueError(f"needs {', '.join(vllm_keys)} of every request; run `vllm bench serve --save-result --save-detailed`")
+        yield from (dict(zip(vllm_keys, row, strict=True)) for row in zip(*columns, strict=True))
     else:  # a line of AIPerf
         yield document
 

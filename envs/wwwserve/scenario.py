@@ -9,8 +9,9 @@ import numpy as np
 
 from wwwserve.conf import suggest
 from wwwserve.conf.roofline import advice_for_unknown
-from wwwserve.conf.validation import warn_once
+from wwwserve.conf.validation import MAPPING, TEXT, TEXT_OR_MAPPING, warn_once
 from wwwserve.envs import lengths, traces
+from wwwserve.envs.constants import OF_CAPACITY, OF_GOODPUT, SEGMENTS, UNITS  # noqa: F401 - released from here
 from wwwserve.envs.recorded import RecordedDemand, factors
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.demand import FLOOR_HEADROOM, TARGET_ATTAINMENT
@@ -27,16 +28,13 @@ Weight = Annotated[float, Range(0.0, 1e6, "reward")]
 Rate = Annotated[float, Range(0.0, 1000.0, "rate")]
 Count = Annotated[int, Range(1, 100_000, "count")]
 _Slots = Annotated[int, Range(4, 100_000_000, "requests")]
-SEGMENTS = 24
-"""Most segments of constant rate in a provider's schedule."""
-UNITS = ("requests_per_s", "share_of_capacity", "share_of_goodput")
-_, OF_CAPACITY, OF_GOODPUT = range(len(UNITS))
 LEAST_BLOCKS = 8
 """Least KV blocks of an engine (market/profile.py)."""
 _TOLERATED_CUT = 0.05
 """Share of a trace's prompt or output tokens that may be truncated without a warning."""
 _DRAIN_SHARE = 0.3
 """Share of an episode, or of an hour, that may pass without arrivals at its end without a warning."""
+_Lengths = Annotated[Annotated[str, TEXT] | Annotated[lengths.Lengths, MAPPING], TEXT_OR_MAPPING]
 RewardFunction = Callable[[dict[str, np.ndarray]], Any]
 """Maps the parts of rewards by name, each (networks, providers), to rewards of that shape."""
 if TYPE_CHECKING:  # a program may give the function itself, and a file only its name
@@ -83,7 +81,7 @@ class Sessions:
 class WorkloadClass:
     """A class of requests: their lengths and their service-level objective."""
 
-    lengths: str  # agent, chat, code, conversation, reasoning or summary: a table of envs/wwwserve/lengths
+    lengths: _Lengths  # agent, chat, code, conversation, reasoning or summary; the path of a request log; or four numbers
     slo_s: Span  # objective for the time to the last token
     max_tokens: Count  # longest answer
     service_tier: Literal[TIER_NAMES]  # type: ignore[valid-type]  # urgent work is served before patient work
@@ -93,8 +91,7 @@ class WorkloadClass:
     weight: Annotated[float, Range(0.0, 1000.0, "ratio")] = 1.0  # in the mix of workloads; 0: its tier exists without demand
 
     def __post_init__(self) -> None:
-        known = lengths.names()
-        require(self.lengths in known, f"lengths names no length table: {self.lengths}; {suggest(self.lengths, known)}")
+        object.__setattr__(self, "lengths", lengths.resolve(self.lengths))
 
 
 @dataclass(frozen=True)
@@ -486,6 +483,29 @@ def _truncate(key: str, kind: WorkloadClass, rows: np.ndarray, max_context: int)
     return played
 
 
+def _report_lengths(key: str, kind: WorkloadClass, max_context: int) -> None:
+    """Describe a user's own lengths, and warn where `draw_request` cuts their 95th percentile or much of their tokens."""
+    if isinstance(kind.lengths, str):
+        return
+    warn_once(f"env.{key}.lengths: {lengths.describe(kind.lengths)}")
+    longest = max(min(kind.max_tokens, max_context // 2), 1)
+    more_cache = "choose profiles with more KV cache for a longer context"
+    prompt_cut = max_context - longest, more_cache
+    if kind.sessions:
+        warn_once(f"env.{key}.lengths: gives the first prompt of each session; later turns are longer")
+        prompt_cut = kind.sessions.max_context - kind.max_tokens, f"raise {key}.sessions.max_context"
+    cuts = {"prompt": prompt_cut, "output": (longest, f"raise {key}.max_tokens" if longest == kind.max_tokens else more_cache)}
+    shares, *columns = lengths.load(kind.lengths).T
+    for (name, (limit, remedy)), tokens in zip(cuts.items(), columns, strict=True):
+        median, p95 = lengths.median_and_p95(tokens)
+        lost = 1.0 - np.trapezoid(np.minimum(tokens, limit), shares) / np.trapezoid(tokens, shares)
+        if p95 > limit or lost > _TOLERATED_CUT:
+            warn_once(
+                f"env.{key}: {name}s are truncated to {limit} tokens, which drops {lost:.0%} of their tokens and plays "
+                f"median {min(median, limit):.0f}, p95 {min(p95, limit):.0f}; if that is not meant, {remedy}"
+            )
+
+
 def _warn_of_objectives(key: str, kind: WorkloadClass, prompt: float, output: float, engines: list[EngineProfile]) -> None:
     """Warn of an objective that a request of these median lengths misses even on the fastest engine."""
     for name, objective_s, tokens in (("ttft_s", kind.ttft_s, 1.0), ("slo_s", kind.slo_s, min(output, kind.max_tokens))):
@@ -562,6 +582,7 @@ def check(scenario: Scenario, profiles: Mapping[str, EngineProfile]) -> None:
             if dealt:
                 prompt, output = np.median(_truncate(key, kind, np.concatenate(dealt), max_context), axis=0)
             else:
+                _report_lengths(key, kind, max_context)
                 shares, *quantiles = lengths.load(kind.lengths).T
                 prompt, output = (np.interp(0.5, shares, tokens) for tokens in quantiles)
             _warn_of_objectives(key, kind, prompt, output, engines)

@@ -73,7 +73,7 @@ def static_tables(
             changes = {"segments": 0, "shift_s": 0.0} if is_unscheduled else {}
             _fill_spec(spec[len(trace_rows)], values | changes, schedule)
             trace_rows.append(np.add(mine, (0, 0, 0, numbered, 0)) if group.demand.sessions else np.pad(mine, ((0, 0), (0, 2))))
-    tables = _length_tables([scenario.workloads[name].lengths for name in kinds])
+    tables = _length_tables([scenario.workloads[name] for name in kinds])
     made = {
         "setting": _setting(scenario, terms, networks, dispatch, log, tables.shape[1], table_sizes(scenario, terms, profiles)),
         "terms": to_array(to_record(terms, scenario.population), TERMS),
@@ -123,9 +123,9 @@ def _trace_table(rows: list[np.ndarray]) -> np.ndarray:
     return table
 
 
-def _length_tables(names: list[str]) -> np.ndarray:
+def _length_tables(kinds: list[WorkloadClass]) -> np.ndarray:
     """Stack length tables of unequal length; short ones repeat their last row at p just above 1, which is never drawn."""
-    tables = [lengths.load(name) for name in names]
+    tables = [lengths.played_table(kind.lengths, kind.max_tokens) for kind in kinds]
     rows = max(len(table) for table in tables)
     out = np.empty((len(tables), rows, 3))
     for i, table in enumerate(tables):
@@ -388,7 +388,7 @@ def most_requests(scenario: Scenario, profiles: dict[str, EngineProfile]) -> int
 
 def _requests_per_s(profile: EngineProfile, kind: WorkloadClass, unit: str, error: float) -> float:
     """Requests per s that are a load of 1 (as at the start of an episode), were all coefficients at their fastest."""
-    table = lengths.load(kind.lengths)
+    table = lengths.played_table(kind.lengths, kind.max_tokens)
     node = allocate_records(PROVIDER, 1)[0]
     forecast = min(float(np.trapezoid(table[:, 2], table[:, 0])), float(kind.max_tokens))
     node.mean_prompt, node.mean_forecast = float(np.trapezoid(table[:, 1], table[:, 0])), forecast

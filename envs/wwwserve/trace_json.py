@@ -33,12 +33,12 @@ def rows(text: TextIO, has_columns: Callable[[list[str]], bool]) -> Iterator[tup
 
     has_columns   whether an object with these keys is a request
     """
-    records = _records(text, has_columns)
-    first = list(itertools.islice(records, _HEAD))
+    numbered = records(text, has_columns)
+    first = list(itertools.islice(numbered, _HEAD))
     keys = list(dict.fromkeys(key for _, record in first if isinstance(record, dict) for key in _cells(record)))
     yield 0, keys
     known = set(keys)
-    for number, record in itertools.chain(first, records):
+    for number, record in itertools.chain(first, numbered):
         if not isinstance(record, dict):
             raise ValueError(f"row {number}: must be one JSON object, got {json.dumps(record)[:40]}")  # noqa: TRY004 - of the file
         cells = _cells(record)
@@ -47,7 +47,7 @@ def rows(text: TextIO, has_columns: Callable[[list[str]], bool]) -> Iterator[tup
         yield number, [cells.get(key, "") for key in keys]
 
 
-def _records(text: TextIO, has_columns: Callable[[list[str]], bool]) -> Iterator[tuple[int, Any]]:
+def records(text: TextIO, has_columns: Callable[[list[str]], bool]) -> Iterator[tuple[int, Any]]:
     """Number the lines of JSON Lines, which are read as needed, or the elements of an array."""
     first = None
     with suppress(json.JSONDecodeError):

@@ -68,6 +68,8 @@ NAMES = {
 SPREADSHEET_ERROR = re.compile(r"#([^\W\d_]/[^\W\d_]|NV|[^a-z\s,;]+[!?])[,;\t]")
 """#N/A, #REF!, #NAME? and their translations, at the beginning of a row; any other line that begins with # is a comment."""
 DATE = re.compile(r"\d{4}-")
+ZERO = re.compile(r"0+([.,]0+)?([eE][+-]?0+)?")
+"""The token count of a failed request."""
 Row = tuple[int, list[str]]
 """Number of a row in its file, and its cells."""
 _BLOCK = 16_384
@@ -122,10 +124,15 @@ class _Trace(NamedTuple):
     order: np.ndarray  # index of each request in the file
     disorder_s: float = 0.0  # the most by which a request precedes one above it in the file
     providers: tuple[str, ...] = ()  # by index, if the file has names for them
+    failed_rows: frozenset[int] = frozenset()  # numbers of the rows that are left out
 
 
 class AmbiguousError(ValueError):
     """The rows so far can be read in two ways; later rows may decide."""
+
+
+class MissingColumnsError(ValueError):
+    """No row of a file names the columns that are needed."""
 
 
 def names() -> list[str]:
@@ -163,20 +170,26 @@ def played_rows(
     return dealt
 
 
-def _array(path: str | Path) -> np.ndarray:
-    """Map an array into memory, and check it."""
+def map_array(path: str | Path) -> np.ndarray:
+    """Map an array into memory, and check its shape."""
     try:
         values: np.ndarray = np.load(path, mmap_mode="r")
     except (OSError, ValueError, EOFError) as error:
         raise ValueError(f"{path}: cannot be read: {error}") from None
     if values.dtype != np.float64 or values.shape[1:] not in {(3,), (5,)}:
         raise ValueError(f"{path}: must be float64 with 3 or 5 columns, got {values.dtype} of shape {values.shape}")
+    return np.asarray(values)
+
+
+def _array(path: str | Path) -> np.ndarray:
+    """Map an array into memory, and check its rows."""
+    values = map_array(path)
     least = np.array([0.0, 1.0, 1.0, 1.0, 0.0])[: values.shape[1]]
     is_valid = ((values >= least) & (values < 1e12)).all(axis=1) & (np.diff(values[:, 0], prepend=0.0) >= 0.0)
     if not is_valid.all():
         rule = f"must be sorted by arrival and have at least the values {least.tolist()}"
         raise ValueError(f"{path}: row {is_valid.argmin() + 1}: {rule}, got {values[is_valid.argmin()].tolist()}; correct the row")
-    return np.asarray(values)
+    return values
 
 
 def _array_played(path: str, count: int, until_s: float, *, has_sessions: bool) -> tuple[list[np.ndarray], tuple[float, int]]:
@@ -262,7 +275,7 @@ def _turns(path: str, form: TraceFormat, trace: _Trace) -> list[trace_sessions.T
             header, table, _ = find_table(text, trace_json.is_json(text), form)
         except ValueError:  # `_read` has accepted the file
             raise ValueError(f"{path}: sessions are not read from a load generator's results; set sessions: false") from None
-        rows = list(itertools.islice(table, len(trace.order)))
+        rows = list(itertools.islice((row for row in table if row[0] not in trace.failed_rows), len(trace.order)))
     columns = [plain_name(name) for name in header]
     return [
         (rows[i][0], dict(zip(columns, map(str.strip, rows[i][1]), strict=False)), int(prompt))
@@ -316,11 +329,12 @@ def _read(path: str | Path, form: TraceFormat, enough: Callable[[_Trace], bool] 
                 if form != TraceFormat():
                     raise ValueError(f"{error}. For a load generator's results, remove trace_format") from None
             else:
-                return _parse(*table, form, enough)
+                trace = _parse(*table, form, enough, skips_failed=True)
+                _warn_of_failed(source, len(trace.failed_rows), len(trace.values))
+                return trace
             documents = list(trace_json.documents(text))
             values, failed = load_generators.read(documents)
-            if failed:
-                _LOG.warning("%s: %d of %d requests have no answer and are left out", source, failed, failed + len(values))
+            _warn_of_failed(source, failed, len(values))
             labels = load_generators.keys(documents)
             time_unit = f"{load_generators.time_unit(labels[0])} (inferred from the load generator's keys)"
             return _Trace(values, labels, time_unit, np.arange(len(values)))
@@ -330,23 +344,45 @@ def _read(path: str | Path, form: TraceFormat, enough: Callable[[_Trace], bool] 
         raise ValueError(f"{source}: {error}") from None
 
 
+def _warn_of_failed(source: str, failed: int, answered: int) -> None:
+    if failed:
+        _LOG.warning("%s: %d of %d requests have no answer and are left out", source, failed, failed + answered)
+
+
 def _parse(
-    header: list[str], rows: Iterator[Row], separator: str, form: TraceFormat, enough: Callable[[_Trace], bool] | None
+    header: list[str],
+    rows: Iterator[Row],
+    separator: str,
+    form: TraceFormat,
+    enough: Callable[[_Trace], bool] | None,
+    *,
+    skips_failed: bool = False,
 ) -> _Trace:
     found = find_columns(header, form)
     labels = [header[i].strip() for i in found.values()]
     table: list[Row] = []
+    failed: set[int] = set()
+
+    def answered() -> Iterator[Row]:
+        for number, row in rows:
+            cells = pick_cells(number, row, len(header), found)
+            if skips_failed and (ZERO.fullmatch(cells[1]) or ZERO.fullmatch(cells[2])):
+                failed.add(number)
+            else:
+                yield number, cells
+
     while True:
         wanted = max(_BLOCK, 2 * len(table))
-        block = itertools.islice(rows, wanted - len(table) if enough else None)
-        table += [(number, _pick(number, row, len(header), found)) for number, row in block]
+        table += itertools.islice(answered(), wanted - len(table) if enough else None)
+        if failed and not table:
+            raise ValueError(f"holds no answered request, and {len(failed)} with 0 tokens; export the token counts, too")
         if not table:
             raise ValueError("holds no request")
         if late := [header[i] for i in find_columns(header, form).values() if i not in found.values()]:
             raise ValueError(f"row {table[0][0]}: lacks {late[0]}, which later rows have; give it in every row or in none")
         try:
             numbered, providers = _number_providers(table)
-            values = _values(numbered, labels, separator)
+            values = parse_values(numbered, labels, separator)
             values[:, 0], time_unit = _seconds(table, values[:, 0], labels[0], header, form)
         except AmbiguousError:
             if len(table) != wanted:
@@ -354,7 +390,7 @@ def _parse(
         else:
             order = np.argsort(values[:, 0], kind="stable")
             disorder_s = float((np.maximum.accumulate(values[:, 0]) - values[:, 0]).max())
-            trace = _Trace(values[order], labels, time_unit, order, disorder_s, providers)
+            trace = _Trace(values[order], labels, time_unit, order, disorder_s, providers, frozenset(failed))
             if enough is None or len(table) != wanted or enough(trace):
                 return trace
 
@@ -423,13 +459,15 @@ def _lines(text: TextIO) -> Iterator[str]:
     yield from iter(text.readline, "")
 
 
-def find_table(text: TextIO, is_json: bool, form: TraceFormat) -> tuple[list[str], Iterator[Row], str]:
+def find_table(
+    text: TextIO, is_json: bool, form: TraceFormat, columns: tuple[str, ...] = COLUMNS
+) -> tuple[list[str], Iterator[Row], str]:
     """Find the row that names the columns, below a title if there is one; returns it, the rows below, and the separator."""
     if is_json:
-        tables = [(",", trace_json.rows(text, lambda keys: find_columns(keys, form).keys() >= set(COLUMNS)))]
+        tables = [(",", trace_json.rows(text, lambda keys: find_columns(keys, form).keys() >= set(columns)))]
     else:
         tables = [(separator, csv_rows(_lines(text), separator)) for separator in ",;\t"]
-    needed = dict(zip(COLUMNS, COLUMNS, strict=True)) | form.columns
+    needed = dict(zip(columns, columns, strict=True)) | form.columns
     best: dict[str, int] = {}
     for separator, rows in tables:
         for _, header in itertools.islice(rows, 100):
@@ -438,7 +476,9 @@ def find_table(text: TextIO, is_json: bool, form: TraceFormat) -> tuple[list[str
                 return header, rows, separator
             best = max(best, found, key=len)
     missing = ", ".join(name for column, name in needed.items() if column not in best)
-    raise ValueError(f"needs the columns {', '.join(needed.values())}; {missing} missing; name the file's columns in trace_format")
+    raise MissingColumnsError(
+        f"needs the columns {', '.join(needed.values())}; {missing} missing; name the file's columns in trace_format"
+    )
 
 
 def csv_rows(lines: Iterable[str], separator: str) -> Iterator[Row]:
@@ -481,7 +521,7 @@ def plain_name(name: str) -> str:
     return re.sub(r"\W+", "_", name.strip().lower()).strip("_")
 
 
-def _pick(number: int, row: list[str], width: int, found: dict[str, int]) -> list[str]:
+def pick_cells(number: int, row: list[str], width: int, found: dict[str, int]) -> list[str]:
     """Return the cells of the columns that were found; a row that ends early has empty ones."""
     if len(row) > width and any(re.fullmatch(r"\s*\d[\d.]*\s*", cell) for cell in row[width:]):
         raise ValueError(
@@ -491,7 +531,7 @@ def _pick(number: int, row: list[str], width: int, found: dict[str, int]) -> lis
     return [row[i].strip() if i < len(row) else "" for i in found.values()]
 
 
-def _values(table: list[Row], labels: list[str], separator: str) -> np.ndarray:
+def parse_values(table: list[Row], labels: list[str], separator: str) -> np.ndarray:
     """Read all numbers; what decimal commas, points and separated thousands mean is what fits the whole file."""
     cells = [row for _, row in table]
     if is_date(cells[0][0]):

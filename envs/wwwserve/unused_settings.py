@@ -34,6 +34,10 @@ def unused_settings(env: Scenario, market: MarketConfig) -> Iterator[Unused]:
         yield ("env.mix_s",), "where each provider has one workload; add another to env.providers.N.workloads"
     for name in env.workloads.keys() - {name for group in env.providers for name in group.workloads}:
         yield (f"env.workloads.{name}",), f"while no provider has this workload; add {name} to env.providers.N.workloads"
+    for name, kind in env.workloads.items():
+        traces = [group.demand.trace for group in env.providers if name in group.workloads]
+        if traces and all(traces) and not isinstance(kind.lengths, str):
+            yield (f"env.workloads.{name}.lengths",), "on the requests of a trace, which have their own; set demand.trace=null"
     if env.limits.reserve != FORMULA and env.limits.headroom == HEADROOM:
         yield ("env.limits.headroom",), "on this reserve at its default; any other value is a lower bound"
     if env.reward.function:

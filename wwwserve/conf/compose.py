@@ -23,6 +23,7 @@ from wwwserve.conf.command_line import parser as parser  # noqa: PLC0414 - progr
 from wwwserve.conf.files import find_file, parse_yaml, scenario_for, source_of
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.search_path import register_subfolders
+from wwwserve.conf.stored_lengths import restore_lengths
 from wwwserve.conf.unused import warn_of_unused
 from wwwserve.conf.validation import warn_once
 
@@ -61,7 +62,7 @@ def configure(kind: type[T], overrides: Sequence[str] = (), config: str = "confi
     errors     ConfigError
     """
     complete = getattr(kind, "complete_overrides", list)
-    return _compose(kind, complete(overrides), config)
+    return configure_as_given(kind, complete(overrides), config)
 
 
 def resolve_setting(key: str, overrides: Sequence[str], config: str) -> Any:
@@ -77,7 +78,8 @@ def resolve_setting(key: str, overrides: Sequence[str], config: str) -> Any:
         raise ConfigError(f"command line: {' '.join(str(error).split())}") from None
 
 
-def _compose(kind: type[T], overrides: Sequence[str], config: str) -> T:
+def configure_as_given(kind: type[T], overrides: Sequence[str], config: str = "config") -> T:
+    """As `configure`, without `complete_overrides`."""
     composed = _compose_unchecked(overrides, config)
     values = OmegaConf.masked_copy(composed, [str(key) for key in composed if key != "hydra"])
     return checked(kind, values, composed.hydra, config)
@@ -127,12 +129,13 @@ def checked(kind: type[T], values: DictConfig, hydra_config: Any, config: str = 
         chosen = hydra_config.runtime.choices.get("env")
         if (meant := scenario_for(chosen, _is_elastic(values))) != chosen:
             others = [word for word in overrides if not word.startswith("env=")]
-            settings = _compose(kind, [f"env={meant}", f"env.name={chosen}", *others], config)
+            settings = configure_as_given(kind, [f"env={meant}", f"env.name={chosen}", *others], config)
             warn_once(f"env={chosen}: using conf/env/{meant}.yaml, the default scenario where GPUs cost money")
             return settings
         plain = OmegaConf.to_container(values, resolve=True)
     except OmegaConfBaseException as error:
         raise ConfigError(f"command line: {' '.join(str(error).split())}") from None
+    restore_lengths(plain, _resumed_folder(values, hydra_config))
     layers = Layers(plain, f"conf/{config}.yaml")
     for group, choice in hydra_config.runtime.choices.items():
         layers.note_source(group, source_of(group, str(choice)), f"{group}.")
@@ -143,6 +146,15 @@ def checked(kind: type[T], values: DictConfig, hydra_config: Any, config: str = 
     if hasattr(settings, "unused_settings"):
         warn_of_unused(values_of(overrides), settings.unused_settings())
     return settings
+
+
+def _resumed_folder(values: DictConfig, hydra_config: Any) -> Path | None:
+    path = values.get("resume")
+    if path == "auto":  # a job knows its folder; before that, only the command line does
+        path = OmegaConf.select(hydra_config, "runtime.output_dir") or values_of(hydra_config.overrides.hydra).get("hydra.run.dir")
+    if not isinstance(path, str):
+        return None
+    return Path(path).parent if Path(path).is_file() else Path(path)
 
 
 def _store_file(group: str, path: str) -> None:

@@ -74,6 +74,8 @@ def _with_parents(group: str, path: Path) -> dict[str, Any]:
     A name stands for a file of conf/GROUP, NAME.yaml for a file in the same folder.
     """
     own = read_yaml(path)
+    if group == "env" and (stored := stored_scenario(own)):
+        return stored
     parents = own.pop("defaults", [])
     if not isinstance(parents, list):
         raise ConfigError(f"{path}: defaults must be a list of names, such as [{parents}], got {parents}")
@@ -87,6 +89,13 @@ def _with_parents(group: str, path: Path) -> dict[str, Any]:
             raise ConfigError(f"{path}: defaults names {parent}, which does not exist; {suggest(parent, names(group))}")
         values = merge(values, _with_parents(group, file))
     return values
+
+
+def stored_scenario(values: Mapping[str, Any]) -> dict[str, Any] | None:
+    """Return the scenario in a run's config.yaml or a policy's card.yaml; None for any other file."""
+    run = values.get("config", values)
+    is_run = isinstance(run, dict) and "market" in run and isinstance(run.get("env"), dict)
+    return run["env"] if is_run else None
 
 
 def merge(values: Mapping[str, Any], more: Mapping[str, Any]) -> dict[str, Any]:

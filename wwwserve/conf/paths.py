@@ -49,6 +49,8 @@ def resolve_paths(values: Any, file: Path, key: str = "") -> Any:
         return _resolve(values, file, key, _Evidence.NONE)
     if name in {"profile", "profiles"} and is_description(values):
         return with_model(values, lambda model: _resolve(model, file, key, _Evidence.EXISTS))
+    if key.endswith(".lengths.log") or (name == "lengths" and (Path(values).suffix or "/" in values)):
+        return _resolve(values, file, key, _Evidence.EXISTS)
     is_program = (name in _COMMANDS or name == "python") and "/" in values
     is_reserve_folder = name == "reserve" and values not in {"formula", "learned", "fallback"}
     if name == "reserve" and not is_reserve_folder and file.parent.resolve() != Path.cwd():

@@ -10,7 +10,7 @@ from dataclasses import fields, is_dataclass
 from functools import cache, lru_cache
 from typing import Any, TypeVar, get_args, get_type_hints
 
-from pydantic import ConfigDict, TypeAdapter, ValidationError
+from pydantic import ConfigDict, Discriminator, Tag, TypeAdapter, ValidationError
 
 T = TypeVar("T")
 RENAMED = {
@@ -20,6 +20,9 @@ RENAMED = {
 """Names that settings had before the first release, and that a user may still guess."""
 NONE = "None"
 """Null as Python writes it, for example in the arguments of a sweep agent."""
+TEXT, MAPPING = Tag("<text>"), Tag("<mapping>")
+TEXT_OR_MAPPING = Discriminator(lambda value: MAPPING.tag if isinstance(value, dict) else TEXT.tag)
+"""Annotates a union of the two, so that an error speaks only of the form that was written."""
 _NUMBER = re.compile(r"[+-]?(\d+(_\d+)*(\.\d*)?|\.\d+)([eE][+-]?\d+)?", re.ASCII)
 
 
@@ -121,6 +124,8 @@ def _follow(kind: Any, location: Sequence[str | int]) -> tuple[list[str], list[s
     """Follow a location of pydantic's through the types: the parts of its key, and the names that are known where it ends."""
     path, holder = [], kind
     for part in location:
+        if part in {TEXT.tag, MAPPING.tag}:
+            continue
         holders = list(_dataclasses(kind))
         named = [one for one in holders if part in get_args(get_type_hints(one)["name"])] if len(holders) > 1 else []
         if named:  # of several kinds that `name` tells apart, pydantic puts the name into the location

@@ -262,7 +262,8 @@ def test_a_parquet_file_is_read_or_says_what_it_needs(tmp_path: Path) -> None:
         (HEAD + "1,1\n", "row 2: output_tokens must be a number >= 1, got ''"),
         (HEAD + "-1,1,1\n", "row 2: arrival_s must be a number >= 0 .*, got '-1'"),
         (HEAD + "nan,1,1\n", "row 2: arrival_s must be a number >= 0 .*, got 'nan'"),
-        (HEAD + "1,0,1\n", "row 2: prompt_tokens must be a number >= 1, got '0'"),
+        (HEAD + "1,0,1\n", "holds no answered request, and 1 with 0 tokens"),
+        (HEAD + "1,-1,1\n", "row 2: prompt_tokens must be a number >= 1, got '-1'"),
         (HEAD + "1,1,inf\n", "row 2: output_tokens must be a number >= 1, got 'inf'"),
         (HEAD + "# a comment, later\n1,1,1\n#N/A,374,44\n", "row 4: arrival_s .* got '#N/A'; correct the row or leave it out"),
         (HEAD + "1,1,1\n#BEZUG!,374,44\n", "row 3: arrival_s .* got '#BEZUG!'"),
@@ -296,6 +297,14 @@ def test_a_bad_trace_is_refused(tmp_path: Path, text: str, words: str) -> None:
     file.write_bytes(text.encode("latin-1"))
     with pytest.raises(ValueError, match=rf"trace.csv: {words}"):
         traces.load(file)
+
+
+def test_failed_requests_are_counted_and_leave_sessions_intact(tmp_path, caplog):
+    file = tmp_path / "trace.csv"
+    file.write_text(HEAD.strip() + ",session\n1,10,5,a\n2,7,0,b\n3,0.0,,c\n4,20,5,a\n")
+    [rows] = traces.played_rows(str(file), 1, 60.0, 1000)
+    assert rows.tolist() == [[1, 10, 5, 1, 0], [4, 20, 5, 1, 10]]
+    assert "2 of 4 requests" in caplog.text
 
 
 def test_a_trace_that_is_not_there_is_refused(tmp_path: Path) -> None:
