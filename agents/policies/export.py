@@ -32,6 +32,7 @@ from stable_baselines3.common.vec_env import VecNormalize
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.git_info import Source
 from wwwserve.agents.policies.export_check import log_prob_gap, next_logits, real_observations
+from wwwserve.agents.policies.export_layers import WARM_START_RULE, linear_layers
 from wwwserve.agents.policies.fleet_rules import CEILING
 from wwwserve.agents.policies.input_ranges import Ranges
 from wwwserve.agents.policies.policy import (
@@ -485,33 +486,29 @@ def put_start(settings: Learner, hidden: torch.nn.Module, heads: torch.nn.Module
     folder = folder_of(str(settings.warm_start))
     assert folder is not None, "the settings refuse a policy that is not there"
     policy, actor = OnnxPolicy(folder), torch.nn.Sequential(OrderedDict(hidden=hidden, heads=heads))
-    if "memory" in policy.card:
-        raise PolicyError(f"agents.warm_start: {policy.name} is recurrent, and this learner is not; continue its run with resume=")
-    if policy.card["observation"].get("normalized"):
-        raise PolicyError(f"agents.warm_start: {policy.name} normalises observations, and this learner does not; choose another")
-    stored = onnx.load(folder / POLICY_FILE).graph.initializer  # named by wwwserve.agents.policies.export as in `actor`
-    layers = [weight for weight in stored if weight.name.startswith(("hidden.", "heads.weight", "heads.bias"))]  # not constants
-    weights = {weight.name: torch.from_numpy(onnx.numpy_helper.to_array(weight).copy()) for weight in layers}
+    layers = linear_layers(folder)
+    sizes = [len(bias) for _, bias in layers[:-1]]
+    if sizes != list(settings.hidden):
+        raise PolicyError(
+            f"agents.warm_start: {policy.name} has hidden layers {sizes}, and agents.hidden is {list(settings.hidden)}; "
+            f"write agents.hidden={str(sizes).replace(' ', '')}, or start from another policy"
+        )
+    weights = dict(zip(actor.state_dict(), (torch.tensor(array) for layer in layers for array in layer), strict=True))
     first, own = next(iter(actor.state_dict().items()))
     added = max(own.shape[1] - SIZE_BY_VERSION[policy.observation_version], 0) if own.shape[1] in SIZE_BY_VERSION.values() else 0
-    if first in weights and own.shape[1] in SIZE_BY_VERSION.values():
+    if own.shape[1] in SIZE_BY_VERSION.values():
         newer = max(own.shape[1] - len(policy.card["observation"]["names"]), 0)
         weights[first] = torch.nn.functional.pad(weights[first], (0, newer))  # an older policy ignores the newer entries
     new_logits = len(actor.state_dict()["heads.bias"]) - MASK_SIZE - len(markups_of(policy.card))
     if new_logits < 0:
         raise PolicyError(f"agents.warm_start: {policy.name} sets prices, and this market has none; use market=open")
-    for name in weights.keys() & {"heads.weight", "heads.bias"}:  # a new price head draws all levels alike
+    for name in ("heads.weight", "heads.bias"):  # a new price head draws all levels alike
         weights[name] = torch.cat([weights[name], torch.zeros(new_logits, *weights[name].shape[1:])])
     if {name: weight.shape for name, weight in weights.items()} != {name: own.shape for name, own in actor.state_dict().items()}:
-        sizes = [len(weights[name]) for name in sorted(weights) if name.startswith("hidden.") and name.endswith(".bias")]
-        if sizes == list(settings.hidden):
-            raise PolicyError(
-                f"agents.warm_start: {policy.name} has other inputs than this learner, or a policy class of its own; "
-                "use the env, market, agents.entries and agents.observation of its card, or start from another policy"
-            )
         raise PolicyError(
-            f"agents.warm_start: {policy.name} has hidden layers {sizes}, and agents.hidden is {list(settings.hidden)}; "
-            f"write agents.hidden={str(sizes).replace(' ', '')}, or start from another policy"
+            f"agents.warm_start: the layers of {policy.name} map {layers[0][0].shape[1]} inputs to {len(layers[-1][1])} logits, "
+            f"and this learner's map {own.shape[1]} to {len(actor.state_dict()['heads.bias'])}; "
+            "use the env, market, agents.entries and agents.observation of its card, or start from another policy"
         )
     actor.load_state_dict(weights)
     stored_heads = PartlyFixedHeads(heads, policy.card["action"].get("fixed_levels", {}))
@@ -526,7 +523,7 @@ def put_start(settings: Learner, hidden: torch.nn.Module, heads: torch.nn.Module
     if not found <= TOLERANCE:
         raise PolicyError(
             f"agents.warm_start: the layers of {policy.name} compute something else in this learner (logits differ by {found:g}); "
-            "start from a policy of agents=ppo, maskable_ppo, mappo or league"
+            f"{WARM_START_RULE}, and the same agents.entries and agents.observation"
         )
 
 

@@ -73,15 +73,30 @@ class Learner:
         if self.copies and self.networks % self.copies:
             raise ValueError(f"copies must divide networks, got {self.copies} and {self.networks}")
         if self.warm_start is not None:
-            from wwwserve.agents.policies.registry import folder_of, read_card
+            self._resolve_warm_start(self.warm_start)
 
-            folder = folder_of(self.warm_start)
-            if folder is None:
-                way_out = "name a folder in policies_trained, or give its path"
-                raise ValueError(f"warm_start is {self.warm_start}, and there is no such trained policy; {way_out}")
-            if not self.hidden:
-                learner = (read_card(folder).get("config") or {}).get("agents") or {}
-                object.__setattr__(self, "hidden", tuple(learner.get("hidden", ())))
+    def _resolve_warm_start(self, name: str) -> None:
+        """Replace a run's folder by the policy in it, and empty `hidden` by that policy's sizes."""
+        from wwwserve.agents.policies.registry import CARD_FILE, folder_of, read_card
+
+        folder = folder_of(name)
+        if folder is None:
+            way_out = "name a folder in policies_trained, or give its path"
+            raise ValueError(f"warm_start is {name}, and there is no such trained policy; {way_out}")
+        if (folder / "config.yaml").exists() and not (folder / CARD_FILE).exists():
+            inside = sorted(card.parent for card in folder.glob(f"[!.]*/{CARD_FILE}"))
+            if len(inside) != 1:
+                way_out = f"name one of {', '.join(map(str, inside))}" if inside else f"finish it with resume={name}"
+                raise ValueError(f"warm_start is {name}, a run with {len(inside)} exported policies; {way_out}")
+            folder = inside[0]
+            object.__setattr__(self, "warm_start", str(folder))
+        if not self.hidden:
+            sizes = ((read_card(folder).get("config") or {}).get("agents") or {}).get("hidden")
+            if sizes is None:  # another trainer exported it
+                from wwwserve.agents.policies.export_layers import linear_layers
+
+                sizes = [len(bias) for _, bias in linear_layers(folder)[:-1]]
+            object.__setattr__(self, "hidden", tuple(sizes))
 
 
 @dataclass(frozen=True)

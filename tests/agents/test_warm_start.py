@@ -81,3 +81,16 @@ def test_a_policy_with_three_heads_gets_a_uniform_price_head() -> None:
     rows = np.random.default_rng(1).random((5, SIZE_BY_VERSION[5]), np.float32)
     older, price = np.split(actor(torch.from_numpy(rows)).detach().numpy(), [15], axis=1)
     assert older == pytest.approx(load("ppo_selfish").policy.logits(rows[:, : SIZE_BY_VERSION[3]]), abs=1e-3) and not price.any()
+
+
+def test_a_network_of_another_trainer_is_found_in_a_run_and_gives_its_sizes(tmp_path: Path) -> None:
+    linear, tanh = torch.nn.Linear, torch.nn.Tanh()
+    network = torch.nn.Sequential(linear(106, 8), tanh, linear(8, 8, bias=False), tanh, linear(8, 20))
+    torch.nn.init.zeros_(network[0].bias)
+    export(network, tmp_path / "mine")
+    (tmp_path / "config.yaml").touch()
+    settings = replace(MAPPO, warm_start=str(tmp_path), hidden=())
+    actor = Actor(settings.hidden, inputs=106)
+    put_start(settings, actor.hidden, actor.heads)
+    rows = torch.rand(5, 106)
+    torch.testing.assert_close(actor(rows), network(rows))
