@@ -32,7 +32,9 @@ def choose_mode(wanted: str = "auto") -> str:
 
 
 def _may_go_online(wanted: str) -> bool:
-    """`wandb.login` fails while the calling program has a run open; `auto` then follows that run."""
+    """`wandb.login` fails if wandb is set to be offline, or the calling program has a run open; `auto` follows that run."""
+    if resolved().mode in {"offline", "dryrun", "disabled"}:
+        return bool(resolved().api_key) or has_wandb_key({**os.environ, "WANDB_BASE_URL": resolved().base_url})
     if wandb.run is None:
         return wandb.login(prompt=False, verify=False)
     return not (wandb.run.offline or wandb.run.disabled) or (wanted != "auto" and has_wandb_key(os.environ))
