@@ -12,7 +12,7 @@ defaults:
 
 seed: 0                     # of networks, weights and exploration; the same seed gives the same run
 name: null                  # of the run and the policy; null = AGENTS_ENV, such as ppo_tiny
-resume: null                # checkpoint or run folder to continue from
+resume: null                # checkpoint or run folder to continue from; auto = start a run, or continue the one that this command started
 output: null                # folder that gets a copy of the exported policy; output=policies_trained ships what was learned
 eval_seeds: ${recorded:8,64}  # episodes of the evaluation, the same for the trained policy and every baseline; published results have more
 eval_first_seed: 4_000_000  # seed of those episodes, which training must not use
@@ -31,6 +31,7 @@ quote_search:               # in a market with quotes, evolution strategies then
   mixture: null             # scenarios that take turns with env; null = those above
 
 hydra:
+  output_subdir: null  # the run writes .hydra itself, once it has locked its folder
   job:
     chdir: false
   run:

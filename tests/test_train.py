@@ -8,6 +8,7 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import Mock
 from urllib.request import Request, urlopen
 
 import pytest
@@ -227,7 +228,8 @@ def test_a_run_is_resumed_by_its_path_alone(tmp_path: Path) -> None:
     assert again.returncode == 0, again.stderr
     card = yaml.safe_load((tmp_path / "policies_trained" / "mine" / "card.yaml").read_text())
     assert card["training"]["agent_steps"] == 384 and card["seeds"]["train"] == 2
-    assert "resume=" not in card["reproduce"]
+    first_leg, second_leg = card["reproduce"].split(" && ")
+    assert "agents.steps=256" in first_leg and second_leg.endswith("resume=runs/mine/leg_1/checkpoint_256.pt")
 
 
 @pytest.mark.slow
@@ -283,9 +285,9 @@ def test_of_runs_side_by_side_a_refused_one_stops_no_other(tmp_path: Path) -> No
     [([], "ppo_wwwserve_open"), (["market=wwwserve"], "ppo_wwwserve"), (["name=ppo_wwwserve"], "ppo_wwwserve")],
 )
 def test_a_default_name_replaces_no_shipped_policy_of_another_market(overrides, name, tmp_path, monkeypatch) -> None:
-    monkeypatch.setattr("wwwserve.agents.training.stages.learn_export_evaluate", lambda run, *_: run.title)
+    monkeypatch.setattr("wwwserve.agents.training.stages.learn_export_evaluate", lambda run, *_: Mock(title=run.title, score=0.0))
     settings = configure(program.RunConfig, [f"output={ROOT / 'policies_trained'}", "tracking=none", *TINY, *overrides])
-    assert program.train(settings, tmp_path) == name
+    assert program.train(settings, tmp_path).title == name
 
 
 def test_runs_with_one_output_lose_no_policy(tmp_path: Path) -> None:

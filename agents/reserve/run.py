@@ -19,6 +19,7 @@ from wwwserve.agents.progress import progress_bar
 from wwwserve.agents.reserve.ppo import learn
 from wwwserve.agents.training.loop import LoopOptions
 from wwwserve.agents.training.result import METRICS, Result
+from wwwserve.agents.training.resume import AUTO
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import ReserveLearner
 from wwwserve.agents.training.tracker import Tracker, wandb_run
@@ -51,7 +52,7 @@ def train_reserve(
         "run": folder.resolve().name,
         "wandb": wandb_run(tracker),
         "source": source()._asdict(),
-        "training": {"seed": run.seed, "cpu_s": cpu_s, "agent_steps": trained.steps, **asdict(settings)},
+        "training": {"seed": run.seed, "cpu_s": cpu_s, "agent_steps": trained.steps, **asdict(run.agents)},
         "days": [day.name for day in training_days],
     }
     exported = _write(folder / run.title, model.files(card))
@@ -67,7 +68,10 @@ def train_reserve(
     write_results(folder / "evaluation.json", to_json(evaluation, config=asdict(run), source=card["source"]))
     _report(scores, result, settings.eval_split, tracker)
     tracker.artifact(
-        exported, result.artifact_name("reserve", resumed.steps if resumed else None), {"scores": scores}, trained.steps
+        exported,
+        result.artifact_name("reserve", resumed.steps if resumed and run.resume != AUTO else None),
+        {"scores": scores},
+        trained.steps,
     )
     path = shlex.quote(str(exported))
     data_dir = shlex.quote(str(folder / "node"))

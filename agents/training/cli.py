@@ -12,15 +12,16 @@ import hydra
 import yaml
 from hydra.core.hydra_config import HydraConfig
 from hydra.errors import CompactHydraException
-from omegaconf import DictConfig
+from omegaconf import DictConfig, OmegaConf
 
 from wwwserve.agents.signals import exit_status
-from wwwserve.agents.training.resume import resume_path, with_stored_settings
-from wwwserve.agents.training.run import train
+from wwwserve.agents.training.resume import AUTO, command_of, resume_path, run_folder_of, with_stored_settings
+from wwwserve.agents.training.run import finished_score, train_in
 from wwwserve.agents.training.run_config import RunConfig, announce_market, check_fits
+from wwwserve.agents.training.run_state import CHECKPOINT_FILE, auto_folder, locked
 from wwwserve.conf import FOLDER, ConfigError
 from wwwserve.conf.command_line import parser
-from wwwserve.conf.compose import checked, configure, configure_each, force, options_of, readable, text_of
+from wwwserve.conf.compose import checked, configure, configure_each, force, key_of, options_of, readable, text_of
 from wwwserve.conf.run_folder import new_folder
 
 STOPPED = 130
@@ -33,6 +34,7 @@ EXAMPLES = {
     "agents=hpa tracking=none": "evaluate a baseline, without training",
     "market.duel_rate=0.2 agents.steps=2_000_000": "other values; --cfg job prints them all",
     "-m seed=0,1,2 hydra/launcher=joblib": "several runs in parallel; sequential without joblib",
+    "resume=auto": "start a run; the same line continues it after a preemption",
     "resume=runs/wwwserve/ppo/2026-01-31_12-00-00_s0": "resume from a run's checkpoint",
 }
 
@@ -44,7 +46,7 @@ def main(arguments: Sequence[str] | None = None, command: str = "wwwserve train"
     line.add_argument("--cfg", choices=["job"], help="print every value, and run nothing")
     given = line.parse_intermixed_args(arguments)
     try:
-        overrides = resumed(given.overrides)
+        overrides = _with_auto_folder(resumed(given.overrides), is_sweep=given.multirun)
         runs = list(configure_each(RunConfig, overrides)) if given.multirun else [configure(RunConfig, overrides)]
         for run in () if given.cfg else runs:
             check_fits(run)
@@ -53,7 +55,7 @@ def main(arguments: Sequence[str] | None = None, command: str = "wwwserve train"
     if given.cfg:
         print(yaml.safe_dump(asdict(runs[0]), sort_keys=False), end="")
         return
-    announce_market(runs[0], given.overrides, is_resumed=bool(runs[0].resume))
+    announce_market(runs[0], given.overrides, is_resumed=resume_path(overrides) is not None)
     sweep = _sweep(overrides) if given.multirun else []
     sys.argv = [sys.argv[0], *sweep, *map(force, overrides)]  # Hydra's launchers and sweepers have no other public entry
     try:
@@ -65,6 +67,25 @@ def main(arguments: Sequence[str] | None = None, command: str = "wwwserve train"
             from wwwserve.agents.evaluation.results import show, sweep_table
 
             show(sweep_table(Path(text_of(sweep[-1]))))
+
+
+def _with_auto_folder(overrides: list[str], *, is_sweep: bool) -> list[str]:
+    """Give a command line with resume=auto the same folder each time."""
+    by_key = {key_of(override): override for override in overrides}
+    if "resume" not in by_key or text_of(by_key["resume"]) != AUTO:
+        return overrides
+    key = "hydra.sweep.dir" if is_sweep else "hydra.run.dir"
+    if key in by_key:
+        folder = Path(text_of(by_key[key]))
+    else:
+        folder = auto_folder({name: override for name, override in by_key.items() if not name.startswith("hydra")})
+        overrides = [*overrides, f"{key}={folder.as_posix()}"]
+    if not is_sweep and (folder / "config.yaml").exists():
+        try:
+            configure(RunConfig, overrides)
+        except ConfigError:  # a file that the first start read may be gone; any other error is raised again
+            return with_stored_settings(RunConfig, folder, overrides)
+    return overrides
 
 
 def _sweep(overrides: Sequence[str]) -> list[str]:
@@ -86,24 +107,37 @@ def resumed(overrides: Sequence[str]) -> list[str]:
         return list(overrides)
     if not path.exists():
         raise ConfigError(f"command line: resume must be a checkpoint or a run's folder, and {path} does not exist")
-    folder = path if path.is_dir() else path.parent
-    return with_stored_settings(RunConfig, folder, overrides)
+    return with_stored_settings(RunConfig, run_folder_of(path), overrides)
 
 
 def job(config: DictConfig) -> float:
     """Do one run under Hydra; returns its score. A multirun continues after a failed run."""
-    from wwwserve.agents.training.loop import CHECKPOINT_FILE, CheckpointError, LearningError
+    from wwwserve.agents.training.loop import CheckpointError, LearningError
 
     folder = Path(HydraConfig.get().runtime.output_dir)
     try:
-        words = [override.lstrip("+") for override in HydraConfig.get().overrides.task if not override.startswith("++resume=")]
-        return train(checked(RunConfig, config, HydraConfig.get()), folder, command=shlex.join(["wwwserve", "train", *words])).score
+        run = checked(RunConfig, config, HydraConfig.get())
+        check_fits(run)
+        with locked(folder):
+            score = finished_score(run, folder)
+            if score is not None:
+                print(f"resume=auto: the run in {folder} has finished; nothing is left to do")
+                return score
+            return train_in(run, folder, None, command_of(HydraConfig.get().overrides.task), _hydra_files(config)).score
     except (ConfigError, CheckpointError, LearningError) as error:
         raise CompactHydraException(str(error)) from None
     except KeyboardInterrupt as stop:
         way_on = f"; resume with: wwwserve train {shlex.quote(f'resume={folder}')}" if (folder / CHECKPOINT_FILE).exists() else ""
+        if config.resume == AUTO:
+            way_on = "; run the same command again to continue"
         sys.stderr.write(f"stopped{way_on}\n")
         sys.exit(exit_status(stop))
+
+
+def _hydra_files(config: DictConfig) -> dict[str, str]:
+    """Return Hydra's record of a job. Hydra itself would overwrite that of an earlier run before this one can be refused."""
+    parts = {"config": config, "hydra": HydraConfig.instance().cfg, "overrides": HydraConfig.get().overrides.task}
+    return {f".hydra/{name}.yaml": OmegaConf.to_yaml(part) for name, part in parts.items()}
 
 
 if __name__ == "__main__":

@@ -14,16 +14,19 @@ import torch
 from wwwserve.agents.evaluation.plots import draw_curves
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.export import Origin
-from wwwserve.agents.policies.input_ranges import RangeRecorder
+from wwwserve.agents.policies.input_ranges import RangeRecorder, Ranges
 from wwwserve.agents.policies.lineup import export_trained
+from wwwserve.agents.policies.registry import CARD_FILE, read_card
 from wwwserve.agents.training import curve
 from wwwserve.agents.training.drawn_markets import DrawnBatch
 from wwwserve.agents.training.learners import learner_of
 from wwwserve.agents.training.loop import LoopOptions, Trained
 from wwwserve.agents.training.result import METRICS
+from wwwserve.agents.training.resume import AUTO, default_command, run_folder_of
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import Learner, SB3Learner
 from wwwserve.agents.training.tracker import Tracker, wandb_run
+from wwwserve.conf.validation import warn_once
 from wwwserve.envs.config_files import Simulation
 from wwwserve.envs.mixture import TrainingBatch, markets_of
 from wwwserve.market.observation import AT
@@ -61,6 +64,10 @@ def learn(
             simulation, run.curve_seeds, baselines, interval_s, tracker, settings.steps, run.first_quote(), points
         )
     recorder = RangeRecorder(batch.observations.shape[-1])
+    resumed = options.get("resumed")
+    if resumed and resumed.input_counts is not None and resumed.input_counts.shape == recorder.counts.shape:
+        recorder.counts += resumed.input_counts.numpy()
+    options["recorder"] = recorder
     options["probe"] = partial(_probe, run, batch, recorder)
     try:
         trained = learner_of(settings)(batch, settings, tracker, seed=seed, **options)
@@ -71,7 +78,18 @@ def learn(
         draw_curves(folder / METRICS, folder / "curves.png")
     if "on_update" in options and (folder / "curves.png").exists():
         tracker.picture("curve/all", folder / "curves.png", trained.steps)
-    return replace(trained, wall_s=trained.wall_s + time.perf_counter() - began_s, ranges=recorder.ranges()), quote
+    ranges = recorder.ranges() or _exported_ranges(run, folder)
+    return replace(trained, wall_s=trained.wall_s + time.perf_counter() - began_s, ranges=ranges), quote
+
+
+def _exported_ranges(run: RunConfig, folder: Path) -> Ranges:
+    """Checkpoints of older releases have no input ranges, but the policy that their run exported may."""
+    earlier = run_folder_of(Path(run.resume)) if run.resume and run.resume != AUTO else folder
+    for card in sorted(earlier.glob(f"[!.]*/{CARD_FILE}")):
+        if ranges := read_card(card.parent).get("observation", {}).get("ranges"):
+            return dict(ranges)
+    warn_once(f"{earlier}: has no input ranges, so the policy cannot warn of unfamiliar inputs; raise agents.steps to record them")
+    return {}
 
 
 def _probe(run: RunConfig, batch: TrainingBatch, recorder: RangeRecorder) -> dict[str, float]:
@@ -112,7 +130,7 @@ def export_policy(
         wall_s=trained.wall_s,
         run=folder.resolve().name,
         wandb=wandb_run(tracker),
-        command=command or f"wwwserve train env={run.env.name} agents={run.agents.name} seed={run.seed}  # with the config below",
+        command=command or default_command(asdict(run)),
         scores={},
         quote_weights=quote.weights,
         ranges=trained.ranges,

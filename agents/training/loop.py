@@ -8,6 +8,7 @@ import io
 import math
 import time
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from pickle import UnpicklingError
@@ -18,12 +19,13 @@ from zipfile import is_zipfile
 import torch
 
 from wwwserve.agents.atomic_io import write_whole
-from wwwserve.agents.policies.input_ranges import Ranges
+from wwwserve.agents.policies.input_ranges import RangeRecorder, Ranges
 from wwwserve.agents.progress import LearningProgress
+from wwwserve.agents.training.run_state import CHECKPOINT_FILE, checkpoint_files
 from wwwserve.agents.training.settings import Learner, ReserveLearner
 from wwwserve.agents.training.tracker import Tracker
+from wwwserve.conf.validation import warn_once
 
-CHECKPOINT_FILE = "checkpoint.pt"
 Probe = Callable[[], Mapping[str, float]]
 """Returns metrics after every step of the environment; they are logged as means over an iteration."""
 
@@ -63,6 +65,7 @@ class Checkpoint(NamedTuple):
     wall_s: float  # of learning so far
     tracker_id: str | None  # the tracker's own name for the run
     states: dict[str, dict[str, Any]]  # part -> its state_dict
+    input_counts: torch.Tensor | None = None  # the histograms of a RangeRecorder
 
 
 def write_checkpoint(path: Path, checkpoint: Checkpoint) -> None:
@@ -87,9 +90,21 @@ def read_checkpoint(path: Path) -> Checkpoint:
     if is_zipfile(file):
         try:
             return Checkpoint(**torch.load(file, weights_only=True))
-        except (RuntimeError, UnpicklingError, TypeError) as error:
+        except (RuntimeError, UnpicklingError, TypeError, ValueError, EOFError) as error:
             reason = str(error).partition("\n")[0]
     raise CheckpointError(f"{file}: is not a valid checkpoint of this version ({reason}); start again without resume")
+
+
+def latest_checkpoint(folder: Path) -> Checkpoint:
+    """Read the newest checkpoint of a run that is not damaged; CheckpointError if there is none."""
+    files = checkpoint_files(folder)
+    for file in files:
+        with suppress(CheckpointError):
+            checkpoint = read_checkpoint(file)
+            if file != files[0]:
+                warn_once(f"resume: {files[0]} is damaged; continuing from {file.name}")
+            return checkpoint
+    return read_checkpoint(files[0] if files else folder)  # raises the reason
 
 
 def restore(checkpoint: Checkpoint, parts: Mapping[str, Part]) -> None:
@@ -122,6 +137,8 @@ class LoopOptions(TypedDict, total=False):
     probe: Probe | None
     on_checkpoint: Callable[[Trained], None]
     on_update: Callable[[Trained], None]
+    recorder: RangeRecorder
+    saves_every_update: bool
 
 
 class TrainingLoop:
@@ -132,6 +149,8 @@ class TrainingLoop:
     resumed   checkpoint that the run goes on from
     on_save   called with agent-steps and seconds of learning at each checkpoint
     on_update called likewise before the first iteration, and after each
+    recorder  of the inputs, to be kept in checkpoints
+    saves_every_update  whether checkpoint.pt is also written between the numbered checkpoints
     """
 
     def __init__(
@@ -144,7 +163,12 @@ class TrainingLoop:
         probe: Probe | None = None,
         on_save: Callable[[int, float], None] = lambda _steps, _wall_s: None,
         on_update: Callable[[int, float], None] = lambda _steps, _wall_s: None,
+        *,
+        recorder: RangeRecorder | None = None,
+        saves_every_update: bool = False,
     ) -> None:
+        self._recorder = recorder
+        self._saves_every_update = saves_every_update
         self._on_save, self._on_update = on_save, on_update
         self.steps = resumed.steps if resumed else 0  # agent-steps so far
         self.wall_s = self._before_s = resumed.wall_s if resumed else 0.0  # of learning so far
@@ -173,7 +197,18 @@ class TrainingLoop:
 
         on_save = with_policy(options.get("on_checkpoint"))
         on_update = with_policy(options.get("on_update"))
-        return cls(settings, tracker, parts, options["folder"], resumed, options.get("probe"), on_save, on_update)
+        return cls(
+            settings,
+            tracker,
+            parts,
+            options["folder"],
+            resumed,
+            options.get("probe"),
+            on_save,
+            on_update,
+            recorder=options.get("recorder"),
+            saves_every_update=options.get("saves_every_update", False),
+        )
 
     def __enter__(self) -> Self:
         if self.steps == 0:
@@ -214,14 +249,20 @@ class TrainingLoop:
             self._progress.expect(min(expected, self._settings.steps))
         self._progress.show(steps, rate, means["train/reward_mean"])
         self.over = steps >= self._settings.steps or (limit_s is not None and now_s - self._began_s >= limit_s)
+        self._on_update(self.steps, self.wall_s)  # before the checkpoint, so that a kill loses no point of the curve
         if self.over or steps - self._saved_at >= self._settings.checkpoint_every:
             self._save()
-        self._on_update(self.steps, self.wall_s)
+        elif self._saves_every_update:
+            write_checkpoint(self._path, self._checkpoint())
+
+    def _checkpoint(self) -> Checkpoint:
+        states = {name: part.state_dict() for name, part in self._parts.items()}
+        counts = torch.from_numpy(self._recorder.counts) if self._recorder else None
+        return Checkpoint(self.steps, self.wall_s, self._tracker.id, states, counts)
 
     def _save(self) -> None:
-        states = {name: part.state_dict() for name, part in self._parts.items()}
         for path in self._path, self._path.with_stem(f"checkpoint_{self.steps}"):
-            write_checkpoint(path, Checkpoint(self.steps, self.wall_s, self._tracker.id, states))
+            write_checkpoint(path, self._checkpoint())
         self._saved_at = self.steps
         self._on_save(self.steps, self.wall_s)
 

@@ -1,20 +1,33 @@
 """Restores the settings of a stored run, so that it continues as it began, whatever the defaults are today."""
 
 import json
+import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
 import yaml
+from hydra.core.config_store import ConfigStore
 
+from wwwserve.agents.policies.registry import folder_of
+from wwwserve.agents.training.run_state import SEE_CONFIG
 from wwwserve.conf import YAML, ConfigError, names, read_yaml
-from wwwserve.conf.compose import configure, key_of, quoted, text_of
+from wwwserve.conf.compose import configure_as_given, key_of, quoted, text_of, values_of
 from wwwserve.conf.files import merge
 from wwwserve.conf.market_choice import kind_of_market
 from wwwserve.conf.validation import NONE, warn_once
 from wwwserve.former_names import BEFORE
 
+AUTO = "auto"
+WARM_START_COPY = ".warm_start"
+_STORED = "_stored"
+"""The option of a group that stands for the settings in a run's config.yaml."""
+NOT_LEARNED_FROM = (
+    *("name", "output", "tracking", "eval_seeds", "eval_first_seed", "table_episodes", "curve_seeds", "sweep_metric"),
+    *("agents.steps", "agents.time_limit_s", "agents.checkpoint_every", "agents.torch_threads", "agents.eval_split"),
+)
+"""Settings that say how long a run learns, and how it is reported."""
 GROUPS = ("env", "market", "agents")
 _TIED_TO_WEIGHTS = {
     "env": ("name",),
@@ -26,7 +39,26 @@ _TIED_TO_WEIGHTS = {
 
 def resume_path(overrides: Sequence[str]) -> Path | None:
     texts = [text_of(override) for override in overrides if key_of(override) == "resume"]
-    return Path(texts[-1]) if texts and texts[-1] not in {"null", NONE} else None
+    return Path(texts[-1]) if texts and texts[-1] not in {"null", NONE, AUTO} else None
+
+
+def run_folder_of(path: Path) -> Path:
+    return path if path.is_dir() else path.parent
+
+
+def command_of(overrides: Sequence[str]) -> str:
+    return shlex.join(["wwwserve", "train", *(override.lstrip("+") for override in overrides if key_of(override) != "resume")])
+
+
+def default_command(settings: Mapping[str, Any]) -> str:
+    return f"wwwserve train env={settings['env']['name']} agents={settings['agents']['name']} seed={settings['seed']}{SEE_CONFIG}"
+
+
+def stored_command(folder: Path) -> str:
+    """Return the command of a run that has no record of its legs."""
+    if (folder / ".hydra" / "overrides.yaml").exists():
+        return command_of(yaml.safe_load((folder / ".hydra" / "overrides.yaml").read_bytes()))
+    return default_command(_stored_settings(folder)) if (folder / "config.yaml").exists() else "wwwserve train UNKNOWN_SETTINGS"
 
 
 def with_stored_settings(
@@ -57,12 +89,28 @@ def with_stored_settings(
         named.remove("tracking")
     for group, name in chosen.items():
         is_named_again = group != "market" and not command_file.exists()  # the loop below compares the stored names
-        if name != former.get(group, name) and not is_named_again:
+        is_gone = name.lower().endswith(YAML) and not Path(name).exists() and former.get(group) in {name, _STORED}
+        if is_gone or name == _STORED:
+            derived = {"max_requests": None, "max_duels": None} if group == "env" else {}
+            ConfigStore.instance().store(_STORED, derived | stored[group], group)
+            lines = [f"{group}={_STORED}" if key_of(line) == group else line for line in lines]
+        elif name != former.get(group, name) and not is_named_again:
             named.add(group)
         elif name.lower().endswith(YAML) and (group in given or group == "env"):  # the user may have edited or moved it
             named.update(_keys(read_yaml(Path(name)), group))
+    start = values_of(overrides).get("agents.warm_start", stored.get("agents", {}).get("warm_start"))
+    if start and "agents" not in named and (folder / WARM_START_COPY).exists() and folder_of(str(start)) is None:
+        warn_once(f"agents.warm_start: {start} does not exist; using the copy of the run's warm start in {folder}")
+        lines = [line for line in lines if key_of(line) != "agents.warm_start"]
+        lines.append(f"agents.warm_start={quoted(str(folder / WARM_START_COPY))}")
+        named.add("agents.warm_start")
+    return _with_differences(kind, stored, lines, named)
+
+
+def _with_differences(kind: type[Any], stored: Mapping[str, Any], lines: list[str], named: set[str]) -> list[str]:
+    """Prepend an override for each stored setting that `lines` would not give, unless it is `named`."""
     while True:  # a restored setting can change the defaults of others
-        run = configure(kind, [line for line in lines if key_of(line) != "resume"])
+        run = configure_as_given(kind, lines)
         today = json.loads(json.dumps(asdict(run)))
         named.update(group for group in GROUPS if stored.get(group, {}).get("name") != today[group].get("name"))
         changed = dict(_differences(stored, today, named))
@@ -72,10 +120,24 @@ def with_stored_settings(
         named.update(changed)
 
 
+def changed_settings(folder: Path, settings: Mapping[str, Any], skip: Collection[str] = ()) -> dict[str, Any]:
+    """Return the stored values of the run in `folder` that differ in `settings`, by dotted key."""
+    stored = _stored_settings(folder) if (folder / "config.yaml").exists() else {}
+    if any(str(one.get("agents", {}).get("warm_start")).endswith(WARM_START_COPY) for one in (stored, settings)):
+        skip = {*skip, "agents.warm_start"}
+    return dict(_differences(stored, json.loads(json.dumps(settings, default=str)), {"resume", *skip}))
+
+
+def refuse_changes(folder: Path, settings: Mapping[str, Any], skip: Collection[str], way_out: str) -> None:
+    changed = [f"{key}={quoted(value)}" for key, value in changed_settings(folder, settings, skip).items()]
+    if changed:
+        more = f" and {len(changed) - 1} more" if len(changed) > 1 else ""
+        raise ConfigError(f"resume: this run changes settings of the one in {folder}, which has {changed[0]}{more}; {way_out}")
+
+
 def check_changes(folder: Path, settings: Mapping[str, Any]) -> None:
     """Report where the weights of the run in `folder` were learned under other settings; other entries are a ConfigError."""
-    stored = _stored_settings(folder) if (folder / "config.yaml").exists() else {}
-    for key, value in _differences(stored, json.loads(json.dumps(settings, default=str)), ()):
+    for key, value in changed_settings(folder, settings).items():
         group, _, name = key.partition(".")
         fact = f"resume: the weights in {folder} were learned with {key}={quoted(value)}"
         if key == "agents.entries":

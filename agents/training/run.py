@@ -5,24 +5,36 @@ stages.py shows a whole run. cli.py is the command line; from Python, call
 """
 
 import os
+import secrets
 import shutil
+import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from pkgutil import resolve_name
 from typing import TYPE_CHECKING
 
+from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.git_info import source
 from wwwserve.agents.signals import interrupt_on_sigterm
 from wwwserve.agents.training.result import METRICS, Result
-from wwwserve.agents.training.resume import check_changes
+from wwwserve.agents.training.resume import (
+    AUTO,
+    NOT_LEARNED_FROM,
+    changed_settings,
+    check_changes,
+    default_command,
+    refuse_changes,
+    run_folder_of,
+    stored_command,
+)
 from wwwserve.agents.training.run_config import RunConfig, announce_test_days, check_fits, keep_shipped_policy
+from wwwserve.agents.training.run_state import RunState, auto_folder, back_up_checkpoints, checkpoint_files, locked
 from wwwserve.agents.training.settings import Learner, ReserveLearner
 from wwwserve.agents.training.tracker import Run, Tracker
 from wwwserve.agents.training.tracking import MetricsFile, WatchedTracker, open_tracker
 from wwwserve.conf.run_folder import new_folder
-from wwwserve.conf.validation import warn_once
 from wwwserve.former_names import restore
 
 if TYPE_CHECKING:
@@ -37,49 +49,120 @@ def train(
 ) -> Result:
     """Do one run: train where there is something to learn, export, evaluate beside every baseline, log.
 
-    folder   of the run, for checkpoint, metrics, curves and report; None: runs/NAME/TIME
+    folder   of the run, for checkpoint, metrics, curves and report; None: runs/NAME/TIME, or runs/auto/DIGEST for resume=auto
     watch    called with the metrics and agent-steps of each log entry; an exception ends the run
     command  that does this run again, for the policy's card
     errors   ConfigError, CheckpointError, LearningError; a failed run is marked so in its tracker
     """
     check_fits(run)
+    if folder is None:
+        folder = auto_folder(asdict(run)) if run.resume == AUTO else new_folder(f"runs/{run.title}", f"_s{run.seed}")
+    with locked(folder):
+        return train_in(run, folder, watch, command, {})
+
+
+def finished_score(run: RunConfig, folder: Path) -> float | None:
+    """Return the score if resume=auto finds this run finished."""
+    if run.resume != AUTO or changed_settings(folder, asdict(keep_shipped_policy(run))):
+        return None
+    return RunState.read(folder).score
+
+
+def train_in(
+    run: RunConfig,
+    folder: Path,
+    watch: Callable[[Mapping[str, float], int], None] | None,
+    command: str | None,
+    files: Mapping[str, str],
+) -> Result:
+    """Do `train` in a folder that the caller has locked. `files` are written there unless the run is refused."""
     from wwwserve.agents.training.stages import learn_export_evaluate
 
     run = keep_shipped_policy(run)
     announce_test_days(run)
-    resumed, resumed_id = None, None
-    if run.resume:
-        resumed, resumed_id = _resume(run, Path(run.resume))
-    folder = folder or new_folder(f"runs/{run.title}", f"_s{run.seed}")
-    folder.mkdir(parents=True, exist_ok=True)
-    if not resumed:  # else an earlier run there left what this one continues
-        if (folder / "checkpoint.pt").exists():
-            warn_once(f"{folder}: replacing the run in this folder; to keep it, stop now and choose another folder, or add resume=")
-        (folder / METRICS).unlink(missing_ok=True)
-    tracker = _open_tracker(run, folder, resumed_id)
+    resumed, state = _prepare_folder(run, folder)
+    state.legs.append((resumed.steps if resumed else 0, command or default_command(asdict(run))))
+    state.write(folder)
+    for name, text in files.items():
+        write_whole(folder / name, text.encode())
+    tracker = _open_tracker(run, folder, state.tracker_id)
     if watch:
         tracker = WatchedTracker(tracker, watch)
     failed = True
     try:
         with interrupt_on_sigterm(), _torch_cache(folder / "torch"):
-            result = learn_export_evaluate(run, folder, tracker, resumed, command)
+            result = learn_export_evaluate(run, folder, tracker, resumed, state.reproduce_command(run.title))
         failed = False
-        return result
     finally:
         tracker.finish(failed=failed)
+    replace(state, score=float(result.score)).write(folder)
+    return result
+
+
+def _prepare_folder(run: RunConfig, folder: Path) -> "tuple[Checkpoint | None, RunState]":
+    """Find where the run starts, and clear its folder of what does not lead up to that."""
+    earlier, resumed, tracker_id = folder, None, None
+    if run.resume == AUTO:
+        resumed, tracker_id = _resume_auto(run, folder)
+    elif run.resume:
+        earlier = run_folder_of(Path(run.resume))
+        resumed, tracker_id = _resume(run, Path(run.resume))
+    state = RunState(tracker_id=tracker_id)
+    if resumed:
+        legs = RunState.read(earlier).legs or [(0, stored_command(earlier))]
+        state.legs = [(start, command) for start, command in legs if start < resumed.steps]
+    if resumed and earlier.samefile(folder):
+        if not _is_latest(resumed, folder):
+            back_up_checkpoints(folder, resumed.steps)
+        MetricsFile(folder / METRICS).rewind(resumed.steps)
+    else:
+        back_up_checkpoints(folder)
+        (folder / METRICS).unlink(missing_ok=True)
+    return resumed, state
+
+
+def _resume_auto(run: RunConfig, folder: Path) -> "tuple[Checkpoint | None, str]":
+    """Return the folder's latest checkpoint, if any, and the id under which all starts are tracked."""
+    state = RunState.read(folder)
+    new_id = os.environ.get("WANDB_RUN_ID") or secrets.token_hex(6)
+    if checkpoint_files(folder) or state.score is not None:
+        way_out = f"restore them, start a new run in another hydra.run.dir, or continue with the new settings by resume={folder}"
+        refuse_changes(folder, asdict(run), NOT_LEARNED_FROM, way_out)
+    if not checkpoint_files(folder):
+        print(f"resume=auto: no checkpoint in {folder}; starting from the beginning", file=sys.stderr)
+        return None, state.tracker_id or new_id
+    from wwwserve.agents.training.loop import latest_checkpoint
+
+    resumed = latest_checkpoint(folder)
+    print(f"resume=auto: continuing {folder} from {resumed.steps:,} agent-steps", file=sys.stderr)
+    return resumed, resumed.tracker_id or state.tracker_id or new_id
+
+
+def _is_latest(checkpoint: "Checkpoint", folder: Path) -> bool:
+    from wwwserve.agents.training.loop import CheckpointError, read_checkpoint
+
+    try:
+        return read_checkpoint(folder).steps == checkpoint.steps
+    except CheckpointError:
+        return False
 
 
 def _resume(run: RunConfig, path: Path) -> "tuple[Checkpoint, str | None]":
     """Return the checkpoint, and the id of the tracked run if this one extends it. A branch would overwrite that record."""
-    from wwwserve.agents.training.loop import CHECKPOINT_FILE, read_checkpoint
+    from wwwserve.agents.training.loop import latest_checkpoint, read_checkpoint
 
-    resumed = read_checkpoint(path)
-    folder = path if path.is_dir() else path.parent
+    resumed = latest_checkpoint(path) if path.is_dir() else read_checkpoint(path)
+    folder = run_folder_of(path)
+    is_learner = isinstance(run.agents, Learner | ReserveLearner)
+    learns = getattr(run.agents, "steps", 0) > resumed.steps
+    if is_learner and not learns:  # the card would name settings that the weights never met
+        way_out = (
+            f"no steps are left to learn with the new ones, so raise agents.steps above {resumed.steps}, or use `wwwserve evaluate`"
+        )
+        refuse_changes(folder, asdict(run), (*NOT_LEARNED_FROM, "quote_search"), way_out)
     check_changes(folder, asdict(run))
-    is_latest = (folder / CHECKPOINT_FILE).exists() and read_checkpoint(folder).steps == resumed.steps
-    learns = isinstance(run.agents, Learner | ReserveLearner) and run.agents.steps > resumed.steps
     is_scored_again = not learns and (folder / "evaluation.json").exists()
-    if not resumed.tracker_id or not is_latest or is_scored_again:
+    if not resumed.tracker_id or not _is_latest(resumed, folder) or is_scored_again:
         return resumed, None
     try:
         (folder / f".continued_{resumed.steps}").touch(exist_ok=False)
@@ -103,6 +186,7 @@ def _torch_cache(folder: Path) -> Iterator[None]:
 
 
 def _open_tracker(run: RunConfig, folder: Path, resumed_id: str | None) -> Tracker:
+    metrics = MetricsFile(folder / METRICS)
     about = Run(
         name=f"{run.title}_s{run.seed}",
         group=run.env.name,
@@ -111,8 +195,9 @@ def _open_tracker(run: RunConfig, folder: Path, resumed_id: str | None) -> Track
         config=asdict(run),
         source=source(),
         resumed_id=resumed_id,
+        history=metrics.history() if run.resume == AUTO else None,
     )
-    return WatchedTracker(open_tracker(run.tracking, folder, about), MetricsFile(folder / METRICS).log)
+    return WatchedTracker(open_tracker(run.tracking, folder, about), metrics.log)
 
 
 def main(arguments: Sequence[str] | None = None, command: str = "wwwserve train") -> None:

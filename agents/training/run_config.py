@@ -10,7 +10,7 @@ from wwwserve.agents.evaluation.episodes import check_tables
 from wwwserve.agents.evaluation.metrics import BUYER_METRICS, METRICS, RELATIVE
 from wwwserve.agents.policies.registry import ELASTIC_KINDS, FLEET_KINDS, KINDS, OPEN_KINDS, check_markups, folder_of, read_card
 from wwwserve.agents.reserve.checks import check_drawn_markets, check_training
-from wwwserve.agents.training.resume import resume_path, with_stored_settings
+from wwwserve.agents.training.resume import AUTO, resume_path, run_folder_of, with_stored_settings
 from wwwserve.agents.training.settings import (
     Agents,
     DrawnMarkets,
@@ -74,7 +74,7 @@ class RunConfig(Simulation):
         path = resume_path(overrides)
         if path is None or not path.exists():
             return overrides
-        return with_stored_settings(RunConfig, path if path.is_dir() else path.parent, overrides, needs_files=False)
+        return with_stored_settings(RunConfig, run_folder_of(path), overrides, needs_files=False)
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -183,7 +183,7 @@ class RunConfig(Simulation):
         yield from super().unused_settings()
         agents = self.agents
         if not isinstance(agents, Learner):
-            yield from _unused_without_policy(agents)
+            yield from _unused_without_policy(agents, self.resume)
             return
         yield from self._unused_in_training()
         if self.curve_seeds and not self.market.elastic:
@@ -317,9 +317,12 @@ class RunConfig(Simulation):
         return QuoteFunction(load(start).quote.weights) if start else QuoteFunction()
 
 
-def _unused_without_policy(agents: Agents) -> Iterator[Unused]:
+def _unused_without_policy(agents: Agents, resume: str | None) -> Iterator[Unused]:
     if not isinstance(agents, ReserveLearner):
-        yield ("mixture", "output", "quote_search", "resume"), f"with agents={agents.name}, which does not learn; use agents=ppo"
+        reason = f"with agents={agents.name}, which does not learn; use agents=ppo"
+        yield ("mixture", "output", "quote_search"), reason
+        if resume != AUTO:
+            yield ("resume",), reason
         return
     drawn = "env.horizon_s", "env.arrivals_until_s", "env.mix_s", "env.wave", "env.limits.reserve"
     yield ("mixture", "quote_search", "curve_seeds", "table_episodes", *drawn), "on the training of a reserve; remove it"

@@ -5,7 +5,7 @@ import shlex
 from dataclasses import asdict, replace
 from itertools import islice, product
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import yaml
 
@@ -19,6 +19,7 @@ from wwwserve.agents.policies.registry import THIS_POLICY, folder_of, member_fol
 from wwwserve.agents.training.advice import report_served
 from wwwserve.agents.training.baselines import evaluating_baselines
 from wwwserve.agents.training.result import Result
+from wwwserve.agents.training.resume import AUTO, WARM_START_COPY
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import Fixed, Learner, ReserveLearner, Wandb
 from wwwserve.agents.training.tracker import Tracker
@@ -31,7 +32,9 @@ from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
 from wwwserve.reserve_model import LEARNED
 
 if TYPE_CHECKING:
-    from wwwserve.agents.training.loop import Checkpoint
+    from wwwserve.agents.training.loop import Checkpoint, LoopOptions
+
+Settings = TypeVar("Settings", Learner, ReserveLearner)
 
 
 def learn_export_evaluate(
@@ -40,17 +43,20 @@ def learn_export_evaluate(
     """The whole run: make the environment, learn, export, evaluate."""
     write_whole(folder / "config.yaml", yaml.safe_dump(asdict(run), sort_keys=False).encode())
     seed = 2**31 + (run.seed + resumed.steps) % 2**31 if resumed else run.seed  # a resumed run gets episodes of no other
+    options: LoopOptions = {"folder": folder, "resumed": resumed, "saves_every_update": run.resume == AUTO}
     if isinstance(run.agents, ReserveLearner):
         from wwwserve.agents.reserve.run import train_reserve  # loads torch
 
-        return train_reserve(run, run.agents, tracker, command, seed, folder=folder, resumed=resumed)
+        return train_reserve(run, _with_time_left(run, run.agents, resumed), tracker, command, seed, **options)
     policy, steps, wall_s = None, 0, 0.0
     if isinstance(run.agents, Learner):
         from wwwserve.agents.training.learning import export_policy, learn  # only a learner needs torch
 
+        if run.agents.warm_start:
+            _keep_warm_start(Path(run.agents.warm_start), folder)
         batch = run.training_batch(seed, os.cpu_count() or 1)
         with evaluating_baselines(run) as evaluate:
-            trained, quote = learn(run, run.agents, batch, tracker, seed=seed, folder=folder, resumed=resumed)
+            trained, quote = learn(run, _with_time_left(run, run.agents, resumed), batch, tracker, seed=seed, **options)
             policy = export_policy(run, trained, quote, tracker, folder=folder, command=command)
             subject = load_trained(policy, sample_seed=run.eval_first_seed)  # as `wwwserve evaluate` draws
             evaluation = evaluate(subject)
@@ -68,8 +74,24 @@ def learn_export_evaluate(
     if run.table_episodes:
         _report_tables(run, subject, result, tracker)
     if policy:
-        return replace(result, policy=_publish(run, policy, result, tracker, resumed.steps if resumed else None))
+        return replace(
+            result, policy=_publish(run, policy, result, tracker, resumed.steps if resumed and run.resume != AUTO else None)
+        )
     return result
+
+
+def _with_time_left(run: RunConfig, settings: Settings, resumed: "Checkpoint | None") -> Settings:
+    """Under resume=auto, all starts of a run share one time limit."""
+    if run.resume != AUTO or resumed is None or settings.time_limit_s is None:
+        return settings
+    left_s = settings.time_limit_s - resumed.wall_s
+    return replace(settings, time_limit_s=left_s) if left_s > 0 else replace(settings, steps=resumed.steps)
+
+
+def _keep_warm_start(policy: Path, folder: Path) -> None:
+    """Copy a policy that was given by its path: a resumed run still needs its quote function."""
+    for file in policy_files(policy):
+        write_whole(folder / WARM_START_COPY / file.relative_to(policy), file.read_bytes())
 
 
 def _publish(run: RunConfig, policy: Path, result: Result, tracker: Tracker, resumed_steps: int | None) -> Path:

@@ -85,16 +85,27 @@ class MetricsFile:
         new = [name for name in row if name not in self._columns]
         if new or not self._path.exists():
             self._columns += new
-            self._widen()
+            self._rewrite(self._rows())
         with self._path.open("a", newline="", encoding="utf-8") as text:
             csv.DictWriter(text, self._columns, restval="").writerow(row)
 
-    def _widen(self) -> None:
-        """Write the file anew under the wider header; the old one stands until the new one is whole."""
-        rows: list[dict[str, str]] = []
-        if self._path.exists():
-            with self._path.open(newline="", encoding="utf-8") as text:
-                rows = list(csv.DictReader(text))
+    def history(self) -> list[tuple[dict[str, float], int]]:
+        """Return the arguments of each call of `log`."""
+        rows = self._rows()
+        return [({name: float(row[name]) for name in self._columns[1:] if row[name]}, int(row["agent_steps"])) for row in rows]
+
+    def rewind(self, step: int) -> None:
+        """Drop the rows after `step`, which a resumed run logs again."""
+        self._rewrite([row for row in self._rows() if int(row["agent_steps"]) <= step])
+
+    def _rows(self) -> list[dict[str, str]]:
+        if not self._path.exists():
+            return []
+        with self._path.open(newline="", encoding="utf-8") as text:
+            return list(csv.DictReader(text))
+
+    def _rewrite(self, rows: Sequence[Mapping[str, str]]) -> None:
+        """Replace the file atomically."""
         fresh = self._path.with_suffix(".csv.tmp")
         with fresh.open("w", newline="", encoding="utf-8") as text:
             writer = csv.DictWriter(text, self._columns, restval="")

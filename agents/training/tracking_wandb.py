@@ -33,10 +33,20 @@ class WandbTracker:
         self.id: str | None = self._run.id
         self.where: str | None = str(Path(self._run.dir).parent) if self._run.offline else self._run.url
         self._finished = False
+        self._uploaded_step = -1  # by earlier starts of this run
         if self._run.offline:
             sys.stderr.write(f"W&B: offline; to upload this run later: wandb login && wandb sync {self.where}\n")
+        elif run.history is not None:  # after a kill, the server may be behind the checkpoint or ahead of it
+            self._uploaded_step = self._run.summary.get(STEP, -1)
+            for values, step in run.history:
+                if step > self._uploaded_step:
+                    self.log(values, step)
 
     def log(self, values: Mapping[str, float], step: int) -> None:
+        if "train/wall_s" in values and step <= self._uploaded_step:
+            return
+        if "curve/welfare" in values and step < self._uploaded_step:
+            return
         self._run.log({**values, STEP: step})
 
     def table(self, name: str, columns: Sequence[str], rows: Sequence[Row], step: int) -> None:

@@ -92,6 +92,14 @@ def test_a_stopped_run_is_resumed_scored_tracked_and_exported(settings, monkeypa
 
 
 @pytest.mark.slow
+def test_resume_auto_continues_in_the_same_folder(settings):
+    stop_after_one_iteration([*settings, "resume=auto"], "job")
+    steps = read_checkpoint(Path("job")).steps
+    stop_after_one_iteration([*settings, "resume=auto"], "job")
+    assert read_checkpoint(Path("job")).steps == 2 * steps > 0
+
+
+@pytest.mark.slow
 def test_each_group_of_settings_changes_the_weights_or_is_reported(settings, caplog):
     unchanged = stop_after_one_iteration(settings, "first")
     assert stop_after_one_iteration(settings, "again") == unchanged

@@ -11,6 +11,10 @@ from wandb_server import WandbServer
 
 from live_bridge.tools.report import finish_wandb, start_wandb
 from wwwserve import ConfigError, RunConfig, configure, train
+from wwwserve.agents.git_info import Source
+from wwwserve.agents.training.tracker import Run
+from wwwserve.agents.training.tracking import open_tracker
+from wwwserve.wandb_mode import choose_mode
 
 pytestmark = pytest.mark.e2e
 
@@ -63,3 +67,22 @@ def test_a_refused_key_leaves_a_run_offline_unless_it_must_be_online(server, tmp
     assert list(tmp_path.glob("wandb/offline-run-*/*.wandb"))
     with pytest.raises(ConfigError, match="tracking.mode=online"):
         run("run", "agents=paper tracking.mode=online")
+
+
+@pytest.mark.parametrize("mode", ["offline", "disabled"])
+def test_online_mode_overrides_that_of_wandb(server, mode):
+    os.environ["WANDB_MODE"] = mode
+    assert (choose_mode("auto"), choose_mode("online")) == (mode, "online")
+
+
+@pytest.mark.parametrize(("uploaded", "sent"), [(1, [2, 3, 4]), (3, [4])])
+def test_a_repeated_job_uploads_each_update_once(server, tmp_path, uploaded, sent):
+    server.summaries["job"] = {"global_step": uploaded}
+    row = {"train/wall_s": 1.0}
+    about = Run("name", "group", "train", (), {}, Source(None, dirty=False), "job", [(row, 1), (row, 2)])
+    with patch.object(wandb.Run, "log") as log:
+        tracker = open_tracker(configure(RunConfig).tracking, tmp_path, about)
+        tracker.log(row, 3)
+        tracker.log(row, 4)
+        tracker.finish()
+    assert [call.args[0]["global_step"] for call in log.call_args_list] == sent

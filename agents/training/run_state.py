@@ -1,0 +1,101 @@
+"""What a run's folder records between starts, and how it is protected from other runs."""
+
+import hashlib
+import json
+import shutil
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import asdict, dataclass, field
+from itertools import pairwise
+from pathlib import Path
+from typing import Self
+
+from wwwserve.agents.atomic_io import write_whole
+from wwwserve.conf import ConfigError
+from wwwserve.conf.run_folder import new_folder
+from wwwserve.conf.validation import warn_once
+
+CHECKPOINT_FILE = "checkpoint.pt"
+STATE_FILE = ".state.json"
+SEE_CONFIG = "  # with the config below"
+"""Ends the command of a run from Python, which names only its main settings."""
+
+
+@dataclass
+class RunState:
+    legs: list[tuple[int, str]] = field(default_factory=list)  # the agent-steps and the command of each start
+    tracker_id: str | None = None  # under resume=auto, which needs it before the first checkpoint
+    score: float | None = None  # once the run has finished
+
+    @classmethod
+    def read(cls, folder: Path) -> Self:
+        file = folder / STATE_FILE
+        try:
+            return cls(**json.loads(file.read_bytes())) if file.exists() else cls()
+        except (ValueError, TypeError) as error:
+            raise ConfigError(f"{file}: is damaged ({error}); delete it to continue from the checkpoint alone") from None
+
+    def write(self, folder: Path) -> None:
+        write_whole(folder / STATE_FILE, json.dumps(asdict(self)).encode())
+
+    def reproduce_command(self, name: str) -> str:
+        """Chain the legs, so that each writes the checkpoint from which the next one started."""
+        earlier = resume = ""
+        for number, ((start, command), (end, _)) in enumerate(pairwise(self.legs), 1):
+            folder = f"runs/{name}/leg_{number}"
+            earlier += (
+                f"{command.removesuffix(SEE_CONFIG)}{resume} agents.checkpoint_every={end - start} hydra.run.dir={folder} && "
+            )
+            resume = f" resume={folder}/checkpoint_{end}.pt"
+        last, comment, _ = self.legs[-1][1].partition(SEE_CONFIG)
+        return earlier + last + resume + comment
+
+
+def auto_folder(settings: object) -> Path:
+    """Name the folder of a run with resume=auto that was given none."""
+    digest = hashlib.sha256(json.dumps(settings, sort_keys=True, default=str).encode())
+    return Path("runs/auto", digest.hexdigest()[:12])
+
+
+def checkpoint_files(folder: Path, after_steps: int = -1) -> list[Path]:
+    """List checkpoint.pt, then the numbered checkpoints beyond `after_steps`, newest first."""
+    numbered = {file.stem.removeprefix("checkpoint_"): file for file in folder.glob("checkpoint_*.pt")}
+    later = [steps for steps in numbered if steps.isdecimal() and int(steps) > after_steps]
+    return [*folder.glob(CHECKPOINT_FILE), *(numbered[steps] for steps in sorted(later, key=int, reverse=True))]
+
+
+def back_up_checkpoints(folder: Path, after_steps: int = -1) -> None:
+    """Move the checkpoints that a run would overwrite to a folder from which they can be resumed."""
+    files = checkpoint_files(folder, after_steps)
+    if not files:
+        return
+    backup = new_folder(folder / "replaced")
+    for pattern in ("config.yaml", "metrics.csv", "evaluation.json", STATE_FILE, ".hydra/*.yaml"):
+        for file in folder.glob(pattern):
+            write_whole(backup / file.relative_to(folder), file.read_bytes())
+    for file in files:
+        shutil.move(file, backup)
+    advice = "; add resume=auto to continue a run instead" if after_steps < 0 else ""
+    warn_once(f"{folder}: replacing checkpoints in this folder; the former ones are now in {backup}{advice}")
+
+
+@contextmanager
+def locked(folder: Path) -> Iterator[None]:
+    """Keep other runs out of a folder. The system releases the lock if the process is killed."""
+    folder.mkdir(parents=True, exist_ok=True)
+    with (folder / ".lock").open("ab") as file:
+        try:
+            if sys.platform == "win32":
+                import msvcrt
+
+                msvcrt.locking(file.fileno(), msvcrt.LK_NBLCK, 1)
+            else:
+                import fcntl
+
+                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except (BlockingIOError, PermissionError):
+            raise ConfigError(f"{folder}: another run is using this folder; wait for it, or set another hydra.run.dir") from None
+        except OSError as error:  # some cluster file systems have no locks
+            warn_once(f"{folder}: cannot lock this folder ({error.strerror}); start only one run in it at a time")
+        yield
