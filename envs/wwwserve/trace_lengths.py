@@ -3,6 +3,7 @@
 import csv
 import gc
 import itertools
+import os
 import sys
 import zlib
 from collections.abc import Iterator
@@ -64,10 +65,10 @@ class _LimitedText:
         return text
 
 
-def _check_size(size: int) -> None:
+def _check_size(size: int, more_advice: str = "") -> None:
     if size > MAX_BYTES:
         raise ValueError(
-            f"must have at most {MAX_BYTES / 1e9:g} GB unpacked, got at least {size:,} bytes; use a sample of its rows"
+            f"must have at most {MAX_BYTES / 1e9:g} GB unpacked, got at least {size:,} bytes; use a sample of its rows{more_advice}"
         )
 
 
@@ -99,7 +100,8 @@ def _summarize(path: Path, form: TraceFormat, _version: object) -> Summary:
             gc.disable()  # rows form no cycles, and looking for some would double the time
         while block := list(itertools.islice(rows, _BLOCK)):
             tokens = _answered(block, labels, separator)
-            np.add.at(histograms, ([0, 1], tokens), np.uint32(1))
+            for histogram, column in zip(histograms, tokens.T, strict=True):
+                np.add.at(histogram, column, np.uint32(1))
             requests += len(tokens)
             total += len(block)
             if total % (128 * _BLOCK) == 0:
@@ -136,7 +138,11 @@ def _open(path: Path, form: TraceFormat, files: ExitStack) -> _Table:
     if path.is_file():
         _check_size(path.stat().st_size)
         with path.open("rb") as file:
-            if file.read(4) == b"PAR1":
+            head = file.read(4)
+            if head.startswith(b"\x1f\x8b"):  # gzip ends with the unpacked size, modulo 4 GiB
+                file.seek(-4, os.SEEK_END)
+                _check_size(int.from_bytes(file.read(), "little"), ", or check whether the file is truncated")
+            if head == b"PAR1":
                 return _parquet_table(path, form, files)
     if path.suffix == traces.ARRAY_SUFFIX:
         rows = ([str(prompt), str(output)] for prompt, output in traces.map_array(path)[:, 1:3])

@@ -1,5 +1,6 @@
 """A workload takes its lengths from a request log or from four numbers."""
 
+import gzip
 import json
 from dataclasses import asdict
 
@@ -121,6 +122,13 @@ def test_a_bad_or_oversized_log_is_refused(tmp_path, monkeypatch, text, words):
 def test_bad_lengths_get_one_error_with_their_key(mine, value, words):
     with pytest.raises(ConfigError, match=f"^overrides: {KEY}{words}.*$"):
         with_overrides(scenario(mine), terms(), {KEY: value})
+
+
+def test_an_oversized_gzip_file_is_refused_before_it_is_read(tmp_path, monkeypatch):
+    monkeypatch.setattr(trace_lengths, "MAX_BYTES", 1000)
+    (tmp_path / "log.gz").write_bytes(gzip.compress(b"x" * 2000))
+    with pytest.raises(ValueError, match="got at least 2,000 bytes"):
+        lengths.resolve(tmp_path / "log.gz")
 
 
 def test_truncation_is_allowed_and_reported(mine, caplog):
