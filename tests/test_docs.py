@@ -130,14 +130,12 @@ def test_a_tutorial_works_from_top_to_bottom(page: str, tmp_path: Path) -> None:
 
 
 def test_the_tutorials_scenario_takes_recorded_counts(tmp_path):
-    blocks = {
-        match["text"].partition("\n")[0]: match["text"] for match in FENCE.finditer(PAGES["docs/tutorials/train.md"].read_text())
-    }
-    _, _, *scenario, _ = blocks["cat > mine.yaml <<'END'"].splitlines()
-    (tmp_path / "mine.yaml").write_text(blocks["defaults: [recorded]"] + "\n".join(scenario))
-    (tmp_path / "counts.csv").write_text("hour,requests\n" + "".join(f"{hour},{5 + hour % 3}\n" for hour in range(48)))
+    for example in RUNNABLE:
+        if example.page == "docs/tutorials/train.md" and " > " in example.text:
+            play(example, tmp_path).check_returncode()
     run = configure(RunConfig, ["preset=finetune", f"env={tmp_path / 'mine.yaml'}"])
-    assert (run.env.population, run.env.horizon_s, Path(run.env.recorded.source).name) == (6, 86_400, "counts.csv")
+    assert (run.env.population, run.env.horizon_s, Path(run.env.recorded.source).name) == (4, 86_400, "counts.csv")
+    assert run.env.workloads["chat"].lengths.stored.requests == 4
 
 
 @pytest.mark.slow
