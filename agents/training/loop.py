@@ -175,6 +175,8 @@ class TrainingLoop:
         self.over = self.steps >= settings.steps
         self._settings, self._tracker, self._parts, self._probe = settings, tracker, parts, probe
         self._path, self._saved_at = folder / CHECKPOINT_FILE, self.steps
+        if saves_every_update:  # frequent restarts must not postpone the next numbered checkpoint
+            self._saved_at -= self.steps % settings.checkpoint_every
         self._progress = LearningProgress(settings.name, self.steps, settings.steps)
         self._sums: dict[str, float] = {}  # over the steps of this iteration
         self._began_s = self._closed_s = time.perf_counter()

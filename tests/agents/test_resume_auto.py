@@ -69,14 +69,14 @@ def contents():
 
 
 def test_a_run_killed_at_each_stage_has_one_curve_and_one_tracked_run(open_tracker):
-    line = f"env=tiny {SMALL} resume=auto"
+    line = f"env=tiny {SMALL} agents.checkpoint_every=192 resume=auto"
     kill_at(96, line)
     kill_at(192, line)
     origin = kill_at_export(line)
     cli.main(line.split())
     cli.main(line.split())
     (folder,) = Path("runs/auto").iterdir()
-    assert updates(folder) == UPDATES
+    assert updates(folder) == UPDATES and (folder / "checkpoint_192.pt").exists()
     ids = [call.args[2].resumed_id for call in open_tracker.call_args_list]
     assert ids[0] and ids == 4 * ids[:1], "the finished run is not opened again"
     ranges = read_yaml(folder / "ppo_tiny" / "card.yaml")["observation"]["ranges"]
