@@ -15,7 +15,7 @@ def check_training(env: Scenario, settings: ReserveLearner) -> None:
     folder = find(settings.providers).folder
     rule = f"must be one trained policy without memory, got {settings.providers}; try ppo_provider_v2"
     require(folder is not None and not {"memory", "members"} & read_card(folder).keys(), f"agents.providers {rule}")
-    _check_demand("env", env, "agents.demand", settings.demand)
+    _check_demand("env", env, "agents.demand", settings)
 
 
 def check_drawn_markets(env: Scenario, settings: DrawnMarkets) -> None:
@@ -28,14 +28,15 @@ def check_drawn_markets(env: Scenario, settings: DrawnMarkets) -> None:
             require(find(name)[:2] == ("policy", "market"), f"drawn_markets.{key} {rule}")
     shares = settings.env_share + settings.synthetic_share
     require(shares <= 1.0, f"drawn_markets.env_share and synthetic_share must add up to at most 1, got {shares:g}; lower one")
-    _check_demand("drawn_markets.scenario", env, "drawn_markets.demand", settings.demand)
+    _check_demand("drawn_markets.scenario", env, "drawn_markets.demand", settings)
 
 
-def _check_demand(env_key: str, env: Scenario, key: str, source: str) -> None:
+def _check_demand(env_key: str, env: Scenario, key: str, settings: ReserveLearner | DrawnMarkets) -> None:
     is_generated = not env.recorded and all(group.demand.schedule and not group.demand.trace for group in env.providers)
     require(is_generated, f"{env_key} must have neither recorded demand nor a trace, got {env.name}; name your counts in {key}")
     for split in ("train", "test"):
         try:
-            require(any(day.counts.any() for day in days(source, split)), f"its {split} days have no requests")
+            selected = days(settings.demand, split, settings.demand_format, f"{key}_format")
+            require(any(day.counts.any() for day in selected), f"its {split} days have no requests")
         except ValueError as error:
             raise ValueError(f"{key} cannot be used: {error}") from None

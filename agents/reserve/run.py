@@ -1,5 +1,6 @@
 """The stages of `preset=reserve`: learn, compare with the formula on test days, and export."""
 
+import json
 import shlex
 import time
 from collections.abc import Mapping
@@ -39,12 +40,13 @@ def train_reserve(
 ) -> Result:
     announce_compilation()
     folder, resumed = options["folder"], options.get("resumed")
-    training_days = days(settings.demand, "train")
+    training_days = days(settings.demand, "train", settings.demand_format, "agents.demand_format")
     begun_cpu_s = time.process_time()
     trained, model = learn(MarketSampler(run, training_days, seed), settings, tracker, seed=seed, **options)
     cpu_s = None if resumed else round(time.process_time() - begun_cpu_s)
     draw_curves(folder / METRICS, folder / "curves.png")
-    if picture := plot_demand(RecordedDemand(settings.demand), folder):
+    stated = asdict(settings.demand_format) if settings.demand_format else {}
+    if picture := plot_demand(RecordedDemand(settings.demand, **stated), folder, "agents.demand_format"):
         tracker.picture("eval/demand", picture, trained.steps)
     card = {
         "name": run.title,
@@ -78,7 +80,8 @@ def train_reserve(
     print(f"reserve: {exported}")
     policies = shlex.quote(f"policies=[{settings.providers},always_on]")
     limits = f"env.limits.target_attainment={run.env.limits.target_attainment} env.limits.reserve={path}"
-    demand = shlex.quote(f"env.recorded.source={settings.demand}")
+    reading = [f"env.recorded.{key}={json.dumps(value, ensure_ascii=False)}" for key, value in stated.items() if value is not None]
+    demand = shlex.join([f"env.recorded.source={settings.demand}", *reading])
     print(f"simulate it: wwwserve evaluate env=recorded {demand} market=open {policies} seeds=2 {limits}")
     print(f"serve it: live_bridge serve --data-dir {data_dir} --engine fake market=open capacity.reserve={path}")
     return result
@@ -92,7 +95,7 @@ def _write(folder: Path, files: Mapping[str, bytes]) -> Path:
 
 def _evaluate(run: RunConfig, settings: ReserveLearner, exported: Path) -> Evaluation:
     """Play drawn markets, each under one day. They take the place of an evaluation's seeds."""
-    scored_days = days(settings.demand, settings.eval_split)
+    scored_days = days(settings.demand, settings.eval_split, settings.demand_format, "agents.demand_format")
     hours = len(scored_days[0].counts) * scored_days[0].step_s / 3600.0
     sampler = MarketSampler(run, scored_days, run.eval_first_seed)
     reserves = {_TRAINED: str(exported), FORMULA: FORMULA, "always_on": FORMULA}

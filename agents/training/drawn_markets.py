@@ -105,7 +105,8 @@ class DrawnBatch:
         self.networks, self.copies, self.terms = networks, copies, template.market
         self.providers = max(given.env.population, *(group.count for group in template.env.providers))
         self._given, self._settings = given, settings
-        self._sampler = MarketSampler(template, days(settings.demand, "train"), seed)
+        training_days = days(settings.demand, "train", settings.demand_format, "drawn_markets.demand_format")
+        self._sampler = MarketSampler(template, training_days, seed)
         self.reset()
 
     def reset(self, seed: int | None = None) -> None:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 from pydantic import Field
 
 from wwwserve.agents.policies.registry import ELASTIC_KINDS, FLEET_KINDS, HINDSIGHT, KINDS, OPEN_KINDS
+from wwwserve.conf.count_format import CountFormat
 from wwwserve.market.action import LEVELS
 from wwwserve.market.autoscaler.learned import INPUT_NAMES
 from wwwserve.market.autoscaler.reserve_state import OUTPUT_NAMES
@@ -220,6 +221,7 @@ class ReserveLearner:
     checkpoint_every: Annotated[int, Range(1, 10**12, "minutes")] = 50_000
     time_limit_s: Annotated[float, Range(0.001, math.inf, "s")] | None = None
     eval_split: Literal["train", "test"] = "test"
+    demand_format: CountFormat | None = None
 
     def is_synthetic(self, slot: int) -> bool:
         return slot < self.synthetic_share * self.markets
@@ -251,6 +253,7 @@ class DrawnMarkets:
     overcharge_weight: Annotated[float, Range(0, 1e6, "")] = 0.0
     env_share: Share = 0.0
     env_opponents: tuple[str, ...] = ()
+    demand_format: CountFormat | None = None
 
 
 @dataclass(frozen=True)

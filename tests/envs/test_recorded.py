@@ -137,3 +137,12 @@ def test_demand_that_ends_before_the_episode_is_reported(name, keys, cause, capl
 def test_vector_environments_warn_of_test_days(interface, split, caplog):
     resolve_name(f"wwwserve.envs.{interface}")(simulation("recorded", {"recorded.split": split}).batch())
     assert ("playing the test days" in caplog.text) == (split is None)
+
+
+@pytest.mark.parametrize(("preset", "key"), [("reserve", "agents.demand"), ("provider_v3", "drawn_markets.demand")])
+def test_drawn_markets_read_counts_as_stated(tmp_path, preset, key):
+    source = write(tmp_path, "hour,a\n0,1\n1,1\n9,1")
+    overrides = [f"preset={preset}", f"{key}={source}"]
+    with pytest.raises(ConfigError, match=f"{key}_format.gaps=zero"):
+        configure(RunConfig, overrides)
+    configure(RunConfig, [*overrides, f"{key}_format.gaps=zero"])
