@@ -23,7 +23,7 @@ from wwwserve.envs import memory, tables
 from wwwserve.envs.reserve import ReserveSizer
 from wwwserve.envs.scenario import Scenario, check, warn_if_superseded
 from wwwserve.envs.state import NETWORK_SIM, REQUEST_LOG, REWARD_TERMS, STATE, STEP_TRADE, World, allocate
-from wwwserve.envs.step import PARTS, first_illegal_action, replace_masked, reset_networks, step_networks
+from wwwserve.envs.step import PARTS, first_illegal_action, replace_masked, step_networks
 from wwwserve.envs.user_functions import compiled_address
 from wwwserve.former_names import upgrade_state
 from wwwserve.market.action import ACTION_NAMES, by_head
@@ -125,9 +125,8 @@ class BatchedMarket:
         self._quotes: dict[int, QuoteFunction] = {}  # by absolute index of the provider
         self._has_user_quote = False
         self._allocate(scenario)
-        rules: list[Any] = [reset_networks, step_networks, first_illegal_action]
-        self._reset_networks, self._step_networks, self._first_illegal_action = map(compile_rule, rules) if compiled else rules
-        self._replace_masked = compile_rule(replace_masked) if compiled else replace_masked
+        rules: list[Any] = [step_networks, first_illegal_action, replace_masked]
+        self._step_networks, self._first_illegal_action, self._replace_masked = map(compile_rule, rules) if compiled else rules
         self._reserve = load_reserve("env.limits.reserve", scenario.limits.reserve)
         self._sizer = ReserveSizer(networks * self.providers, is_compiled=compiled) if self._reserve else None
         function = scenario.reward.function
@@ -247,7 +246,7 @@ class BatchedMarket:
             for n in range(self.networks):
                 put(self.world.net[n], "base_key", derive_key(seed, (first + n) // self.copies))
                 put(self.world.net[n], "episode", 0)
-        self._reset_networks(self.world, 0, self.networks, self._observations, self._masks)
+        self._step_share(0, self.networks, np.zeros((1, 1), np.int64), reset=True)
         if self.stagger and seed is not None:
             for n in range(self.networks):
                 turn = (n // self.copies + 1) * self.copies
@@ -302,7 +301,8 @@ class BatchedMarket:
             raise ValueError(f"actions must be integers of shape {want}, got {actions.dtype} of shape {actions.shape}")
         if heads < len(self.action_names):
             warn_once(f"actions: have no level of price, so providers ask a fixed markup of {self.terms.fixed_markup:g}")
-        return np.ascontiguousarray(actions, np.int64).reshape(self._rewards.size, -1)
+        rows = np.ascontiguousarray(actions, np.int64).reshape(self._rewards.size, -1)
+        return rows if rows.flags.writeable else rows.copy()  # numba would compile the simulator again for a read-only array
 
     def replace_masked(self, actions: NDArray[np.int64]) -> NDArray[np.bool_]:
         """Replace masked levels by the lowest allowed ones, in place; returns which rows have changed.
@@ -377,10 +377,9 @@ class BatchedMarket:
         self._unshaped_rewards[:] = self.rewards + np.reshape(self.world.latency_penalty, shape)
         self.rewards[:] = found + self.scenario.reward.team_share * (found.mean(axis=1, keepdims=True) - found)
 
-    def _step_share(self, first: int, last: int, flat: NDArray[np.int64]) -> None:
-        self._step_networks(
-            self.world, first, last, flat, self._observations, self._masks, self._rewards, self._parts, self.truncated, self._final
-        )
+    def _step_share(self, first: int, last: int, flat: NDArray[np.int64], *, reset: bool = False) -> None:
+        outputs = self._observations, self._masks, self._rewards, self._parts, self.truncated, self._final
+        self._step_networks(self.world, first, last, flat, *outputs, reset)
 
     def _say_wrong(self, row: int, action: NDArray[np.int64]) -> str:
         who = f"network {row // self.providers}, provider {row % self.providers}"

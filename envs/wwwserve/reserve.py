@@ -5,21 +5,17 @@ from typing import Any
 
 import numpy as np
 
+from wwwserve.envs.events import time_of
 from wwwserve.envs.state import SimTables
 from wwwserve.market.autoscaler import learned
 from wwwserve.market.jit import compiled, jit
 
 
 @jit
-def _now(world: SimTables, index: int) -> float:
-    return world.net[world.node[index].network].step * world.setting[0].ticks * world.setting[0].tick_s
-
-
-@jit
 def _observe(world: SimTables, inputs: Any, due: Any) -> int:
     count = 0
     for index in range(len(due)):
-        if learned.is_due(world.node[index], _now(world, index)):
+        if learned.is_due(world.node[index], time_of(world, world.node[index].network)):
             learned.write_inputs(inputs[count], world.node[index])
             due[count] = index
             count += 1
@@ -29,7 +25,8 @@ def _observe(world: SimTables, inputs: Any, due: Any) -> int:
 @jit
 def _apply(world: SimTables, outputs: Any, due: Any) -> None:
     for row in range(len(outputs)):
-        learned.apply_outputs(world.node[due[row]], outputs[row], _now(world, due[row]))
+        node = world.node[due[row]]
+        learned.apply_outputs(node, outputs[row], time_of(world, node.network))
 
 
 class ReserveSizer:

@@ -364,6 +364,7 @@ class SimTables(Tables, Protocol):
     reward_terms: Sequence[RewardTerms]
     step_trade: Sequence[StepTrade]
     chooser: Sequence[Chooser]
+    wake: MutableSequence[float]
     latency: MutableSequence[float]
     latency_penalty: MutableSequence[float]
     dollars: MutableSequence[float]
