@@ -1,6 +1,7 @@
 """The disk cache of compiled rules. It is keyed by their source, since numba's own key misses an edit in an imported file."""
 
 import ast
+import gc
 import hashlib
 import logging
 import os
@@ -107,7 +108,7 @@ def attach(dispatcher: Any, rule: Rule) -> Any:
             return None
 
     def compile_once(signature: Any) -> Any:
-        with _turn_to_compile(rule):
+        with _turn_to_compile(rule), _rare_garbage_collection():
             return compile_signature(signature)
 
     store.load_overload = load_or_discard
@@ -125,3 +126,14 @@ def _turn_to_compile(rule: Rule) -> Iterator[None]:
             with suppress(OSError, NotImplementedError):  # on a file system without locks, each process compiles
                 stack.enter_context(FileLock(folder_of(rule) / f"{_file_stem(rule)}.lock", fallback_to_soft=False))
         yield
+
+
+@contextmanager
+def _rare_garbage_collection() -> Iterator[None]:
+    """The compiler keeps millions of objects, and each full collection walks through all of them."""
+    thresholds = gc.get_threshold()
+    gc.set_threshold(1_000_000, 100, 100)
+    try:
+        yield
+    finally:
+        gc.set_threshold(*thresholds)

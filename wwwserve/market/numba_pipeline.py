@@ -6,15 +6,17 @@ assembled once. That takes a third of the time, and lets LLVM move a rule that h
 """
 
 from collections.abc import Callable
+from types import CodeType
 from typing import Any
 
 import numba
-from llvmlite.binding import Linkage
+from llvmlite.binding import Linkage, create_new_module_pass_manager
 from numba.core.codegen import JITCodeLibrary
 from numba.core.compiler import CompilerBase, DefaultPassBuilder
 from numba.core.compiler_machinery import register_pass
 from numba.core.registry import cpu_target
-from numba.core.typed_passes import NativeLowering
+from numba.core.typed_passes import NativeLowering, NopythonRewrites
+from numba.core.untyped_passes import InlineClosureLikes
 
 from wwwserve import former_names
 
@@ -30,6 +32,14 @@ class _Library(JITCodeLibrary):
 
 class _Callee(_Library):
     """Code of a rule that other rules call: translated to LLVM IR, but not linked, optimised or assembled."""
+
+    def _optimize_functions(self, module: Any) -> None:
+        """Only shrink the code for linking: numba's full passes would run again for the entry point."""
+        module.data_layout = self._codegen._data_layout
+        passes = create_new_module_pass_manager()
+        passes.add_sroa_pass()
+        passes.add_simplify_cfg_pass()
+        passes.run(module, self._codegen._pass_builder())
 
     def finalize(self) -> None:
         self._raise_if_finalized()
@@ -87,13 +97,18 @@ class _Name:
 
 
 def _pipeline(lowering: type[_Lowering]) -> type[CompilerBase]:
+    managers: dict[bool, Any] = {}  # building one takes as long as some passes
+
     class Pipeline(CompilerBase):
         def define_pipelines(self) -> list[Any]:
-            passes = DefaultPassBuilder.define_nopython_pipeline(self.state)
-            index = next(k for k, (kind, _) in enumerate(passes.passes) if kind is NativeLowering)
-            passes.passes[index] = (lowering, "rule lowering")
-            passes.finalize()
-            return [passes]
+            has_closures = any(isinstance(constant, CodeType) for constant in self.state.func_id.code.co_consts)
+            if has_closures not in managers:
+                skipped = [NopythonRewrites] if has_closures else [NopythonRewrites, InlineClosureLikes]  # no rule fuses arrays
+                manager = managers[has_closures] = DefaultPassBuilder.define_nopython_pipeline(self.state)
+                kept = [(kind, text) for kind, text in manager.passes if kind not in skipped]
+                manager.passes = [(lowering if kind is NativeLowering else kind, text) for kind, text in kept]
+                manager.finalize()
+            return [managers[has_closures]]
 
     return Pipeline
 
