@@ -68,7 +68,9 @@ def play(policy: str | Path | LoadedPolicy, env: Any, *, seed: int = 0, episode:
         raise ValueError(f"play: episode must be >= 0, got {episode}")
     loaded = copy.deepcopy(policy) if isinstance(policy, LoadedPolicy) else load(policy, seed=seed)
     simulation = Simulation(env=market.own_batch.scenario.for_policy(loaded.name), market=market.own_batch.terms)
-    batch = simulation.batch(seed=seed, first_network=episode, dispatch=loaded.dispatch, record=True, autoreset=False)
+    batch = simulation.batch(
+        seed=seed, first_network=episode, dispatch=loaded.dispatch, record=True, autoreset=False, compiled=None
+    )
     loaded.install(batch)
     chunks = seed_chunks(simulation, episode + 1)
     loaded.seek(networks=episode - chunks[-1].start, decisions=(len(chunks) - 1) * batch.steps_per_episode)

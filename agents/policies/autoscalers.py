@@ -56,7 +56,7 @@ class Autoscaler:
     def _runs_by_model(self, observation: Array) -> Array:
         if not hasattr(self, "_market") or isinstance(self, MeritOrder) or not self._market.scenario.model_names:
             return self.runs(observation).ravel()
-        models = to_array(self._market.world.node, PROVIDER)["model"]
+        models = to_array(self._market.records.node, PROVIDER)["model"]
         runs = np.zeros(len(models), bool)
         for model in np.unique(models).tolist():
             self._model = model
@@ -78,7 +78,7 @@ class Autoscaler:
             raise ValueError(
                 f"{type(self).__name__} is central: call install(batch) of the loaded policy, or use wwwserve.evaluate"
             )
-        engines = to_array(self._market.world.node, PROVIDER).reshape(self._market.networks, -1)
+        engines = to_array(self._market.records.node, PROVIDER).reshape(self._market.networks, -1)
         for name in ("online", "queued", "tier_running"):
             engines[name][engines["model"] != self._model] = 0
         engines["tier_rate"][engines["named_model"] != self._model] = 0.0

@@ -177,7 +177,7 @@ class LoadedPolicy:
         for provider in range(market.providers):
             policy = self.overrides.get(provider, default).policy
             if isinstance(policy, RulePolicy) and policy.name == "always_on" and market.scenario.limits.target_attainment:
-                for node in market.world.node[provider :: market.providers]:
+                for node in market.records.node[provider :: market.providers]:
                     put(node, "keep_until_s", np.inf)
 
     def attach(self, market: "BatchedMarket") -> None:

@@ -4,7 +4,6 @@ Rewards, observations and masks are written into arrays that stay the same from 
 """
 
 import inspect
-import sys
 import warnings
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -25,9 +24,10 @@ from wwwserve.envs.scenario import Scenario, check, warn_if_superseded
 from wwwserve.envs.state import NETWORK_SIM, REQUEST_LOG, REWARD_TERMS, STATE, STEP_TRADE, World, allocate
 from wwwserve.envs.step import PARTS, first_illegal_action, replace_masked, step_networks
 from wwwserve.envs.user_functions import compiled_address
+from wwwserve.envs.warm_up import WARM_UP, announce_compilation
 from wwwserve.former_names import upgrade_state
 from wwwserve.market.action import ACTION_NAMES, by_head
-from wwwserve.market.jit import COMPILED, copy_into, is_cached, to_array
+from wwwserve.market.jit import COMPILED, copy_into, to_array
 from wwwserve.market.jit import compiled as compile_rule
 from wwwserve.market.market_config import MICRO, PAYMENT_RULES, MarketConfig, put
 from wwwserve.market.observation import FLEET_VERSION, SIZE_BY_VERSION, action_names, mask_size
@@ -61,7 +61,8 @@ class BatchedMarket:
     stagger    for training only: shorten the first episodes of a seed evenly, so that the networks are at different times
     copies     as many networks in a row meet the same users, crashes and delays; it divides `networks`
     threads    threads that share the networks of a step; 1 is fastest unless measured otherwise (benchmarks.simulator)
-    compiled   False runs the rules as plain Python, which a debugger can follow: the same results, some hundred times slower
+    compiled   False runs the rules as plain Python, which a debugger can follow: the same results, some hundred times slower;
+               None starts in plain Python unless compiled rules are cached, and compiles once that pays
     first_network  index i of the first network, to run the networks of a seed in several batches
     errors     ValueError for impossible arguments, and for more networks than fit in memory
     """
@@ -80,7 +81,7 @@ class BatchedMarket:
         stagger: bool = False,
         copies: int = 1,
         threads: int = 1,
-        compiled: bool = COMPILED,
+        compiled: bool | None = COMPILED,
         first_network: int = 0,
     ) -> None:
         for name, value, low in (("networks", networks, 1), ("seed", seed, 0), ("threads", threads, 1), ("copies", copies, 1)):
@@ -124,11 +125,11 @@ class BatchedMarket:
         self.needs_seed = False  # and not seeded since
         self._quotes: dict[int, QuoteFunction] = {}  # by absolute index of the provider
         self._has_user_quote = False
-        self._allocate(scenario)
-        rules: list[Any] = [step_networks, first_illegal_action, replace_masked]
-        self._step_networks, self._first_illegal_action, self._replace_masked = map(compile_rule, rules) if compiled else rules
         self._reserve = load_reserve("env.limits.reserve", scenario.limits.reserve)
-        self._sizer = ReserveSizer(networks * self.providers, is_compiled=compiled) if self._reserve else None
+        if compiled is None and COMPILED and (self._payment_rule or self._choice):
+            announce_compilation()
+            compiled = True  # only the compiler can tell whether it takes a user's function
+        self._use_rules(WARM_UP.initial_form() if compiled is None else compiled)
         function = scenario.reward.function
         self._reward_function = (
             import_named("env.reward.function", function) if function and isinstance(function, str) else function
@@ -152,36 +153,63 @@ class BatchedMarket:
             )
         super().__setattr__(name, value)
 
+    @property
+    def world(self) -> World:
+        """The tables in the form that they keep: arrays, unless plain rules were asked for. `records` is their present form."""
+        self._end_warm_up()
+        return self.records
+
+    def _use_rules(self, compiled: bool | None) -> None:
+        """Make empty tables for compiled or plain rules; None is plain until the warm-up ends."""
+        self._is_compiled = bool(compiled)
+        self._is_warming_up = compiled is None
+        self._allocate(self.scenario)
+        rules: list[Any] = [step_networks, first_illegal_action, replace_masked]
+        self._step_networks, self._first_illegal_action, self._replace_masked = map(compile_rule, rules) if compiled else rules
+        self._sizer = ReserveSizer(self.networks * self.providers, is_compiled=self._is_compiled) if self._reserve else None
+
+    def _end_warm_up(self) -> None:
+        """Continue the episodes with compiled rules."""
+        if not self._is_warming_up:
+            return
+        announce_compilation()
+        state, plain = self.save(), self.records
+        self._use_rules(compiled=True)
+        self.restore(state)
+        for name in ("quoter", "reward_terms", "step_trade"):  # which a saved state leaves out
+            table = getattr(self.records, name)
+            copy_into(table, to_array(getattr(plain, name), table.dtype))
+
     def _allocate(self, scenario: Scenario) -> None:
-        profiles, record, dispatch, compiled = (self._made_of[key] for key in ("profiles", "record", "dispatch", "compiled"))
-        terms, networks = self.terms, self.networks
+        profiles, record, dispatch = (self._made_of[key] for key in ("profiles", "record", "dispatch"))
+        terms, networks, compiled = self.terms, self.networks, self._is_compiled
         memory.require("networks", networks, tables.network_bytes(scenario, terms, profiles, record))
         log = tables.most_requests(scenario, profiles) if record else 0
         static = tables.static_tables(scenario, terms, profiles, networks, dispatch, log, compiled)
         sizes = tables.table_sizes(scenario, terms, profiles)
-        self.world: World = allocate(static, networks=networks, providers=self.providers, log=log, compiled=compiled, **sizes)
-        put(self.world.setting[0], "autoreset", int(self.autoreset))
+        self.records: World = allocate(static, networks=networks, providers=self.providers, log=log, compiled=compiled, **sizes)
+        put(self.records.setting[0], "autoreset", int(self.autoreset))
         # Slots are first used in order, so the last usable one holds a prompt only if its table has been full.
         self._last_slots = {
             name: (sizes[name], table[sizes[name] - 1 - spare :: sizes[name]])
-            for name, table, spare in (("requests", self.world.request, SPARE), ("duels", self.world.duel, 0))
+            for name, table, spare in (("requests", self.records.request, SPARE), ("duels", self.records.duel, 0))
         }
         if compiled:
             self._last_slots = {name: (size, last["prompt_tokens"]) for name, (size, last) in self._last_slots.items()}
         self._watches_caches = scenario.has_sessions
         if self._payment_rule:
             function = self._for_rules(self._payment_rule, Sale)
-            for quoter in self.world.quoter:
+            for quoter in self.records.quoter:
                 put(quoter, "payment_function", function)
         if self._choice:
             function = self._for_rules(self._choice, Offer)
-            for chooser in self.world.chooser:
+            for chooser in self.records.chooser:
                 put(chooser, "function", function)
 
     def _for_rules(self, function: UserFunction, argument: type) -> Any:
         """Give a user's function the form that `call_function` takes."""
         with _as_config_error():
-            return compiled_address(function, argument) if self._made_of["compiled"] else partial(checked_call, function)
+            return compiled_address(function, argument) if self._is_compiled else partial(checked_call, function)
 
     def _warn_of_full_tables(self) -> None:
         for name, (size, last) in list(self._last_slots.items()):
@@ -200,8 +228,11 @@ class BatchedMarket:
         def column(table: Any, name: str) -> np.ndarray:
             return np.asarray(table[name] if hasattr(table, "dtype") else [getattr(row, name) for row in table])
 
-        is_full = column(self.world.engine, "cache_entries") == MAX_ENTRIES
-        if is_full.any() and (column(self.world.engine, "cache_blocks") < column(self.world.profile, "kv_blocks"))[is_full].any():
+        is_full = column(self.records.engine, "cache_entries") == MAX_ENTRIES
+        if (
+            is_full.any()
+            and (column(self.records.engine, "cache_blocks") < column(self.records.profile, "kv_blocks"))[is_full].any()
+        ):
             self._watches_caches = False
             warnings.warn(
                 f"env={self.scenario.name}: a prefix cache holds its limit of {MAX_ENTRIES} sessions and evicts them before its KV "
@@ -241,16 +272,18 @@ class BatchedMarket:
                 stacklevel=2,
             )
         self.needs_seed = False
+        if self._is_warming_up and WARM_UP.is_over(at_reset=True):
+            self._end_warm_up()
         if seed is not None:
             first = self._made_of["first_network"] + skip_networks
             for n in range(self.networks):
-                put(self.world.net[n], "base_key", derive_key(seed, (first + n) // self.copies))
-                put(self.world.net[n], "episode", 0)
+                put(self.records.net[n], "base_key", derive_key(seed, (first + n) // self.copies))
+                put(self.records.net[n], "episode", 0)
         self._step_share(0, self.networks, np.zeros((1, 1), np.int64), reset=True)
         if self.stagger and seed is not None:
             for n in range(self.networks):
                 turn = (n // self.copies + 1) * self.copies
-                put(self.world.net[n], "end_step", max(1, self.steps_per_episode * turn // self.networks))
+                put(self.records.net[n], "end_step", max(1, self.steps_per_episode * turn // self.networks))
         self._rewards[:] = self._unshaped_rewards[:] = 0.0
         self._parts[:] = self.latencies[:] = self.latency_penalties[:] = self.dollars[:] = 0.0
         self.truncated[:] = False
@@ -261,7 +294,7 @@ class BatchedMarket:
             raise ValueError(f"controller must be paper or policy, got {controller!r}")
         for p in range(self.providers) if providers is None else providers:
             for n in range(self.networks) if networks is None else networks:
-                put(self.world.node[n * self.providers + p], "paper_rules", int(controller == "paper"))
+                put(self.records.node[n * self.providers + p], "paper_rules", int(controller == "paper"))
 
     def set_quote(self, quote: QuoteFunction, providers: list[int] | None = None, networks: list[int] | None = None) -> None:
         """Give providers (indices within a network; None = all) of networks a quote function, such as a policy's `quote`.
@@ -272,6 +305,7 @@ class BatchedMarket:
         if quote.function is not None:
             if self.terms.quote_peers == 0:
                 raise ConfigError(f"market.quote_peers: must be > 0 for {quote.function.__name__}, got 0; use market=quotes")
+            self._end_warm_up()
             self._has_user_quote = True
             function = self._for_rules(quote.function, QuoteFeatures)
         for n, p in product(
@@ -279,20 +313,20 @@ class BatchedMarket:
         ):
             index = n * self.providers + p
             self._quotes[index] = quote
-            put(self.world.quoter[index], "weights", list(quote.weights))
-            put(self.world.quoter[index], "function", function)
+            put(self.records.quoter[index], "weights", list(quote.weights))
+            put(self.records.quoter[index], "function", function)
 
     def _raise_user_failure(self) -> None:
-        for index in np.flatnonzero(self.world.quoter["failures"])[:1].tolist():
-            function, features = self._quotes[index].function, QuoteFeatures(*self.world.quoter["failed_on"][index].tolist())
-            self.world.quoter["failures"] = 0
+        for index in np.flatnonzero(self.records.quoter["failures"])[:1].tolist():
+            function, features = self._quotes[index].function, QuoteFeatures(*self.records.quoter["failed_on"][index].tolist())
+            self.records.quoter["failures"] = 0
             _repeat_failure(function, features)
-        for index in np.flatnonzero(self.world.quoter["payment_failures"])[:1].tolist():
-            self.world.quoter["payment_failures"] = 0
-            _repeat_failure(self._payment_rule, Sale(*self.world.quoter["failed_sale"][index].tolist()))
-        for index in np.flatnonzero(self.world.chooser["failures"])[:1].tolist():
-            self.world.chooser["failures"] = 0
-            _repeat_failure(self._choice, Offer(*self.world.chooser["failed_on"][index].tolist()))
+        for index in np.flatnonzero(self.records.quoter["payment_failures"])[:1].tolist():
+            self.records.quoter["payment_failures"] = 0
+            _repeat_failure(self._payment_rule, Sale(*self.records.quoter["failed_sale"][index].tolist()))
+        for index in np.flatnonzero(self.records.chooser["failures"])[:1].tolist():
+            self.records.chooser["failures"] = 0
+            _repeat_failure(self._choice, Offer(*self.records.chooser["failed_on"][index].tolist()))
 
     def _as_rows(self, actions: NDArray[Any]) -> NDArray[np.int64]:
         heads = actions.size / self._rewards.size
@@ -320,32 +354,30 @@ class BatchedMarket:
         actions   (networks, providers, heads) levels of accept, forward, commit and, in the open market, price
         errors    ValueError for a wrong shape, a level out of range, or one that the mask forbids
         """
+        if self._is_warming_up and WARM_UP.is_over(at_reset=False):
+            self._end_warm_up()
         flat = self._as_rows(np.asarray(actions))
         wrong = self._first_illegal_action(self._masks, flat)
         if wrong >= 0:
             raise ValueError(self._say_wrong(wrong, flat[wrong]))
         presence = self._presence() if self._reward_function else {}  # before the step, which may start new episodes
         traded = self.trade() if self._reward_function else {}
-        if self._pool is None:
-            self._step_share(0, self.networks, flat)
-        else:
-            for done in [self._pool.submit(self._step_share, first, last, flat) for first, last in self._shares]:
-                done.result()
+        self._step_all(flat)
         if self._sizer and self._reserve:
-            self._sizer.size(self.world, self._reserve)
+            self._sizer.size(self.records, self._reserve)
         self._warn_of_full_tables()
         if self._watches_caches:
             self._warn_of_full_caches()
-        if (self._has_user_quote or self._payment_rule or self._choice) and self._made_of["compiled"]:
+        if (self._has_user_quote or self._payment_rule or self._choice) and self._is_compiled:
             self._raise_user_failure()
         if self.latency_weight:
-            self.latencies.ravel()[:] = self.world.latency
+            self.latencies.ravel()[:] = self.records.latency
         if self.terms.elastic:
-            self.dollars.ravel()[:] = self.world.dollars
+            self.dollars.ravel()[:] = self.records.dollars
         if callable(self._reward_function):
             self._reward_by(self._reward_function, RewardParts(self.named_parts(), presence | self._trade_since(traded)))
         elif self.latency_weight:
-            self.latency_penalties.ravel()[:] = self.world.latency_penalty
+            self.latency_penalties.ravel()[:] = self.records.latency_penalty
 
     def named_parts(self) -> dict[str, NDArray[np.float64]]:
         """Copy the unweighted parts of the last rewards, each (networks, providers); `latency` and `dollars` where they count."""
@@ -363,7 +395,7 @@ class BatchedMarket:
 
     def _trade_since(self, before: dict[str, NDArray[Any]]) -> dict[str, NDArray[Any]]:
         """The trade of the last step, given `trade()` before it."""
-        after = to_array(self.world.step_trade, STEP_TRADE).reshape(self.networks, self.providers)
+        after = to_array(self.records.step_trade, STEP_TRADE).reshape(self.networks, self.providers)
         sales = (after["sales"] - before["sales"]).astype(np.float64)
         revenue = after["revenue_micro"] / MICRO - before["revenue"]
         return {"sales": sales, "revenue": revenue, "price": revenue / np.maximum(sales, 1.0), "markup": after["markup"]}
@@ -374,12 +406,22 @@ class BatchedMarket:
         if found.shape != shape or not np.isfinite(found).all():
             text = f"must return a finite reward for each of (networks, providers) = {shape}"
             raise ConfigError(f"env.reward.function: {self.scenario.reward.function} {text}, got {found}")
-        self._unshaped_rewards[:] = self.rewards + np.reshape(self.world.latency_penalty, shape)
+        self._unshaped_rewards[:] = self.rewards + np.reshape(self.records.latency_penalty, shape)
         self.rewards[:] = found + self.scenario.reward.team_share * (found.mean(axis=1, keepdims=True) - found)
+
+    def _step_all(self, flat: NDArray[np.int64]) -> None:
+        if self._is_warming_up:
+            with WARM_UP.timing():
+                self._step_share(0, self.networks, flat)
+        elif self._pool is None:
+            self._step_share(0, self.networks, flat)
+        else:
+            for done in [self._pool.submit(self._step_share, first, last, flat) for first, last in self._shares]:
+                done.result()
 
     def _step_share(self, first: int, last: int, flat: NDArray[np.int64], *, reset: bool = False) -> None:
         outputs = self._observations, self._masks, self._rewards, self._parts, self.truncated, self._final
-        self._step_networks(self.world, first, last, flat, *outputs, reset)
+        self._step_networks(self.records, first, last, flat, *outputs, reset)
 
     def _say_wrong(self, row: int, action: NDArray[np.int64]) -> str:
         who = f"network {row // self.providers}, provider {row % self.providers}"
@@ -395,22 +437,22 @@ class BatchedMarket:
 
         copy   False: a single network may return a view, which later steps change
         """
-        log = self.world.setting[0]["log"] if hasattr(self.world.setting, "dtype") else self.world.setting[0].log
+        log = self.records.setting[0]["log"] if hasattr(self.records.setting, "dtype") else self.records.setting[0].log
         if log == 0:
             raise ValueError("outcomes are not recorded; make the BatchedMarket with record=True")
-        rows = len(self.world.log) // self.networks
-        net = to_array(self.world.net, NETWORK_SIM)
+        rows = len(self.records.log) // self.networks
+        net = to_array(self.records.net, NETWORK_SIM)
         used = net["logged"]
         if (net["arrived"] > used).any():
             most = int(net["arrived"].max())
             raise ValueError(f"outcomes: {most} requests arrived in a network, and the record holds {rows}; shorten the episode")
-        if not copy and self.networks == 1 and isinstance(self.world.log, np.ndarray):
-            return self.world.log[: used[0]]
-        parts = (self.world.log[n * rows : n * rows + used[n]] for n in range(self.networks))
+        if not copy and self.networks == 1 and isinstance(self.records.log, np.ndarray):
+            return self.records.log[: used[0]]
+        parts = (self.records.log[n * rows : n * rows + used[n]] for n in range(self.networks))
         return np.concatenate([part if isinstance(part, np.ndarray) else to_array(part, REQUEST_LOG) for part in parts])
 
     def _per_provider(self, table: str, name: str) -> NDArray[Any]:
-        records = getattr(self.world, table)
+        records = getattr(self.records, table)
         array = records if isinstance(records, np.ndarray) else to_array(records, STATE[table])
         return np.array(array[name]).reshape(self.networks, self.providers)
 
@@ -446,21 +488,21 @@ class BatchedMarket:
     @property
     def reward_terms(self) -> NDArray[Any]:
         """The last step's RewardTerms, (networks, providers)."""
-        return to_array(self.world.reward_terms, REWARD_TERMS).reshape(self.networks, self.providers)
+        return to_array(self.records.reward_terms, REWARD_TERMS).reshape(self.networks, self.providers)
 
     def present(self) -> NDArray[np.int64]:
         """Number of providers that take part in each network's episode, (networks,); those with higher indices stay offline."""
-        return np.array(to_array(self.world.net, NETWORK_SIM)["present"], np.int64)
+        return np.array(to_array(self.records.net, NETWORK_SIM)["present"], np.int64)
 
     def totals(self) -> dict[str, NDArray[np.int64]]:
         """Requests of users since each network's last reset, (networks,): arrived, answered, failed."""
-        net = to_array(self.world.net, NETWORK_SIM)
+        net = to_array(self.records.net, NETWORK_SIM)
         return {name: net[name] for name in ("arrived", "answered", "failed")}
 
     def save(self) -> dict[str, NDArray[Any]]:
         """Copy the whole state, also within an episode, as arrays by name for np.savez."""
-        state = {name: to_array(getattr(self.world, name), dtype) for name, dtype in STATE.items()}
-        state["wake"] = np.array(self.world.wake, np.float64)
+        state = {name: to_array(getattr(self.records, name), dtype) for name, dtype in STATE.items()}
+        state["wake"] = np.array(self.records.wake, np.float64)
         for name in ("observations", "final", "masks", "rewards", "parts"):
             state[name] = getattr(self, f"_{name}").copy()
         return state | {"truncated": self.truncated.copy()}
@@ -471,7 +513,7 @@ class BatchedMarket:
         errors   ValueError naming the first array that does not fit
         """
         slots = [len(state.get(name, ())) // self.networks for name in ("request", "duel")]
-        sized = len(self.world.request) + len(self.world.duel) > self.networks * sum(slots)
+        sized = len(self.records.request) + len(self.records.duel) > self.networks * sum(slots)
         if sized and slots == [self.scenario.max_requests, self.scenario.max_duels] and len(state["node"]) == self._rewards.size:
             self._allocate(replace(self.scenario, request_slots=None, duel_slots=None))  # saved with fixed tables, as by 0.2.0
         mine = self.save()
@@ -482,8 +524,8 @@ class BatchedMarket:
                     f"saved state: {name} must be {array.dtype} of shape {array.shape}; it is of another scenario, size or version"
                 )
         for name in STATE:
-            copy_into(getattr(self.world, name), state[name])
-        self.world.wake[:] = state["wake"] if hasattr(self.world.wake, "dtype") else state["wake"].tolist()
+            copy_into(getattr(self.records, name), state[name])
+        self.records.wake[:] = state["wake"] if hasattr(self.records.wake, "dtype") else state["wake"].tolist()
         for name in ("observations", "final", "masks", "rewards", "parts"):
             getattr(self, f"_{name}")[:] = state[name]
         self.truncated[:] = state["truncated"]
@@ -526,12 +568,6 @@ def _repeat_failure(function: UserFunction | None, argument: QuoteFeatures | Sal
     with _as_config_error():
         checked_call(function, argument)
     raise ConfigError(f"{function.__code__.co_filename}: {function.__name__} fails only when compiled, for {argument}")
-
-
-def announce_compilation() -> None:
-    """Write to stderr that the first simulation takes longer, where no process has compiled the market's rules yet."""
-    if not is_cached(step_networks):
-        sys.stderr.write("compiling the market's rules, once for this version: about a minute\n")
 
 
 def _revive(

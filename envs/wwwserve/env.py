@@ -286,7 +286,7 @@ class MarketView:
             chosen = replace(chosen, request_slots=None, duel_slots=None)
         profiles = config_files.profiles(chosen.profile_names)
         shows_buyers = bool(render_mode and chosen.buyers)
-        self.batch = BatchedMarket(chosen, terms, profiles, networks=1, autoreset=False, record=shows_buyers)
+        self.batch = BatchedMarket(chosen, terms, profiles, networks=1, autoreset=False, record=shows_buyers, compiled=None)
         if terms.quote_peers > 0:
             version = 4 if terms.payment else 1 + terms.elastic
             self.metadata = self.metadata | {"name": f"wwwserve_market_v{3 if chosen.front_door else version}"}

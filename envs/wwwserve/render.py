@@ -130,10 +130,10 @@ class Renderer:
         return due
 
     def _rows(self, table: str, dtype: np.dtype, count: int) -> NDArray[Any]:
-        return to_array(getattr(self.batch.world, table)[:count], dtype)
+        return to_array(getattr(self.batch.records, table)[:count], dtype)
 
     def _flows(self) -> NDArray[np.int64]:
-        jobs = self._rows("request", REQUEST_SIM, len(self.batch.world.request) // self.batch.networks)
+        jobs = self._rows("request", REQUEST_SIM, len(self.batch.records.request) // self.batch.networks)
         jobs = jobs[(jobs["origin"] != jobs["executor"]) & np.isin(jobs["state"], (REMOTE, RUNNING)) & (jobs["executor"] >= 0)]
         flows = np.zeros((self.batch.providers, self.batch.providers), np.int64)
         np.add.at(flows, (jobs["origin"], jobs["executor"]), 1)

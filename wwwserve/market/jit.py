@@ -16,10 +16,10 @@ from wwwserve import rule_cache
 from wwwserve.rule_cache import is_cached as is_cached  # noqa: PLC0414 - programs import it from here
 
 MODES = ("compiled", "python")
-_mode = os.environ.get("RULES", "compiled")
-if _mode not in MODES:
-    raise ValueError(f"environment variable RULES: must be one of {', '.join(MODES)}, got {_mode!r}; unset it for compiled rules")
-COMPILED = _mode == "compiled"
+MODE = os.environ.get("RULES")
+if MODE not in (None, *MODES):
+    raise ValueError(f"environment variable RULES: must be one of {', '.join(MODES)}, got {MODE!r}; unset it for compiled rules")
+COMPILED = MODE != "python"
 """Whether a market is simulated by compiled rules where its maker does not say; RULES=python makes it plain, for debuggers."""
 
 INT32 = np.int32
