@@ -5,8 +5,8 @@ from dataclasses import replace
 import numpy as np
 
 from benchmarks.measure import command_line, report
-from wwwserve.envs import lengths
 from wwwserve.envs.config_files import profiles
+from wwwserve.envs.demand import lengths
 from wwwserve.market import engine_model
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.profile import to_record

@@ -12,9 +12,9 @@ from typing import Annotated, Any, Literal, get_args, get_origin
 from live_bridge.tools.generate_docs import table
 from wwwserve import conf
 from wwwserve.conf.files import read_yaml
-from wwwserve.envs.lengths import StoredLog
+from wwwserve.envs.demand.lengths import StoredLog
+from wwwserve.envs.demand.traces import TraceFormat
 from wwwserve.envs.scenario import Scenario
-from wwwserve.envs.traces import TraceFormat
 from wwwserve.market.market_config import Range
 
 BASE = conf.FOLDER / "env" / "_base.yaml"

@@ -1,5 +1,7 @@
 """Programs that were written for commit 2a9b608 keep running: its modules, imports and commands, as tests/released lists them."""
 
+import json
+import lzma
 import pickle
 import shlex
 import shutil
@@ -132,3 +134,13 @@ def test_a_grown_tuple_keeps_its_later_fields_when_it_is_copied() -> None:
     assert decision._replace(failure="timeout") == (None, "timeout", [(4, 4, 4)])
     with pytest.raises(ValueError, match="failures"):
         decision._replace(failures="timeout")
+
+
+def test_every_module_of_the_flat_envs_folder_imports_and_unpickles_by_its_former_path():
+    files = json.loads(lzma.decompress((Path(__file__).parent / "released/e63a4f7/api.json.xz").read_bytes()))
+    names = [Path(file).stem for file in files if file.startswith("wwwserve/envs/") and "__" not in file]
+    assert len(names) == 47
+    for name in names:
+        module = import_module(f"wwwserve.envs.{name}")
+        assert sys.modules[module.__spec__.name] is module
+    assert pickle.loads(b"cwwwserve.envs.recorded\nRecordedDemand\n.").__module__ == "wwwserve.envs.demand.recorded"

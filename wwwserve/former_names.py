@@ -40,13 +40,28 @@ MOVED = {f"agents.{name}": f"wwwserve.agents.{folder}.{name}" for folder, names 
     "agents.policy_registry": "wwwserve.agents.policies.registry",
     "agents.training_loop": "wwwserve.agents.training.loop",
 }
+ENV_FOLDERS = {
+    "sim": (
+        *("balancers", "buyers", "central", "fleets", "front_door", "limits", "membership", "requests"),
+        *("reserve", "reset", "reward", "state", "step", "tables", "transport"),
+    ),
+    "demand": (
+        *("count_bins", "count_layout", "count_plot", "count_table", "curves", "lengths", "load_generators", "recorded"),
+        *("sessions", "trace_dates", "trace_json", "trace_sessions", "traces", "wave", "workload"),
+    ),
+    "render": ("snapshot",),
+}
+"""Modules that stood in envs/wwwserve itself up to 0.9.0."""
+MOVED |= {f"wwwserve.envs.{name}": f"wwwserve.envs.{folder}.{name}" for folder, names in ENV_FOLDERS.items() for name in names}
+MOVED["wwwserve.envs.render_image"] = "wwwserve.envs.render.image"
 
 
 def new_name(name: str) -> str:
     """Translate the former name of a module; `envs` held the package `envs.wwwserve`, and nothing else."""
     top, _, rest = name.partition(".")
     if top == "envs":
-        return f"wwwserve.envs{rest.removeprefix('wwwserve')}"
+        name = f"wwwserve.envs{rest.removeprefix('wwwserve')}"
+        return MOVED.get(name, name)
     return MOVED.get(name) or ".".join(filter(None, (TOP[top], rest)))
 
 
@@ -57,11 +72,21 @@ def moved(name: str) -> ModuleType:
     return import_module(MOVED[f"agents.{name}"])
 
 
+def moved_in_envs(name: str) -> ModuleType:
+    if f"wwwserve.envs.{name}" not in MOVED:
+        raise AttributeError(f"module 'wwwserve.envs' has no attribute {name!r}")
+    return import_module(MOVED[f"wwwserve.envs.{name}"])
+
+
 class FormerNames(MetaPathFinder, Loader):
     """Finds modules inside packages that were imported under their former names, and gives those of today."""
 
     def __init__(self) -> None:
         self.imported: set[str] = set()
+
+    def install(self) -> None:
+        if self not in sys.meta_path:
+            sys.meta_path.insert(0, self)
 
     def find_last(self, fullname: str) -> ModuleSpec | None:
         """Give what nobody else has, also beside a folder of the user's own that is no package, such as conf/ with YAML files."""
@@ -71,7 +96,8 @@ class FormerNames(MetaPathFinder, Loader):
     def find_spec(self, fullname: str, _path: Sequence[str] | None, _target: ModuleType | None = None) -> ModuleSpec | None:
         """Leave alone what is not ours."""
         top, _, rest = fullname.partition(".")
-        return self.spec(fullname) if rest and top in self.imported else None
+        is_former = fullname in MOVED if top == "wwwserve" else rest and top in self.imported
+        return self.spec(fullname) if is_former else None
 
     def spec(self, name: str) -> ModuleSpec | None:
         """Describe a module by its former name."""
@@ -86,8 +112,7 @@ class FormerNames(MetaPathFinder, Loader):
         """Let a former name mean today's module, and the names inside it those of today."""
         if "." not in name:
             self.imported.add(name)
-        if self not in sys.meta_path:
-            sys.meta_path.insert(0, self)
+        self.install()
         if name != "envs":
             sys.modules[name] = import_module(new_name(name))
         if name == "agents":
@@ -165,7 +190,7 @@ def _compiled(function: Callable[..., Any]) -> Any:
 
 def _toggle_burst(w: Any, g: int, place: Any = None, driver: Any = None, *, spec: Any = None) -> None:
     """Release 0.1.0 called the third argument `place`, and 0.2.0 `spec`."""
-    resolve_name("wwwserve.envs.workload:switch_burst")(w, g, spec if place is None else place, driver)
+    resolve_name("wwwserve.envs.demand.workload:switch_burst")(w, g, spec if place is None else place, driver)
 
 
 FORMER: dict[str, dict[str, Any]] = {
@@ -183,7 +208,7 @@ FORMER: dict[str, dict[str, Any]] = {
         **{name: f"wwwserve.agents.training.cli:{name}" for name in ("ABOUT", "EXAMPLES", "STOPPED", "job", "resumed")},
     },
     "wwwserve.agents.training.tracking_wandb": {"has_key": has_wandb_key, "choose_mode": _choose_mode},
-    "wwwserve.envs.workload": {"toggle_burst": _toggle_burst},
+    "wwwserve.envs.demand.workload": {"toggle_burst": _toggle_burst},
     "wwwserve.market.numba_pipeline": {"OPTIONS": "wwwserve.market.jit:OPTIONS", "compiled": _compiled},
     "wwwserve.market.tables": {name: f"wwwserve.market.numba_types:{name}" for name in ("TableType", "WorldType")},
 }

@@ -18,9 +18,10 @@ from wwwserve.conf.compose import configure, resolve_setting
 from wwwserve.conf.market_choice import MarketChoice
 from wwwserve.conf.unused import Unused
 from wwwserve.conf.validation import NONE, warn_once
-from wwwserve.envs import memory, tables
+from wwwserve.envs import memory
 from wwwserve.envs.config_files import Simulation
-from wwwserve.envs.count_table import DAY_S
+from wwwserve.envs.demand.count_table import DAY_S
+from wwwserve.envs.sim import tables
 from wwwserve.market.action import head_sizes
 from wwwserve.market.market_config import Range
 

@@ -251,7 +251,7 @@ def _make_networks(setup: EpisodeSetup, dispatch: str, replays: int) -> "Batched
 def earlier_histories(setup: EpisodeSetup) -> list[dict[str, Any]]:
     """Play episodes with all engines on until the learned reserve has enough history; none if they record too little."""
     from wwwserve.agents.policies.policy import load
-    from wwwserve.envs.state import PROVIDER
+    from wwwserve.envs.sim.state import PROVIDER
 
     policy = load("always_on")
     batch = _make_networks(replace(setup, seed=HISTORY_SEED), policy.dispatch, 1)
@@ -278,7 +278,7 @@ def restore_histories(batch: "BatchedMarket", histories: Sequence[Mapping[str, A
 
 def _places(batch: "BatchedMarket", setup: EpisodeSetup) -> list[dict[str, Any]]:
     """Describe each provider of this episode, with its drawn coefficients."""
-    from wwwserve.envs.state import PROFILE, PROVIDER
+    from wwwserve.envs.sim.state import PROFILE, PROVIDER
 
     nodes = to_array(batch.world.node, PROVIDER)
     drawn = to_array(batch.world.profile, PROFILE)

@@ -2,7 +2,7 @@
 
 from wwwserve.agents.policies.registry import find, read_card
 from wwwserve.agents.training.settings import DrawnMarkets, ReserveLearner
-from wwwserve.envs.recorded import days
+from wwwserve.envs.demand.recorded import days
 from wwwserve.envs.scenario import Scenario, require
 from wwwserve.market.autoscaler.learned import INTERVAL_S
 

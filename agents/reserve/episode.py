@@ -9,8 +9,8 @@ import numpy as np
 from wwwserve.agents.policies.policy import LoadedPolicy
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.config_files import Simulation
-from wwwserve.envs.reserve import ReserveSizer
 from wwwserve.envs.scenario import Scenario
+from wwwserve.envs.sim.reserve import ReserveSizer
 from wwwserve.market.autoscaler.learned import INTERVAL_S
 from wwwserve.market.autoscaler.reserve_state import OUTPUT_NAMES
 from wwwserve.reserve_model import FORMULA

@@ -8,7 +8,7 @@ from wwwserve.agents.reserve.episode import Episode, Totals
 from wwwserve.agents.training.settings import ReserveLearner
 from wwwserve.envs.market_sampler import MarketSampler
 from wwwserve.envs.scenario import Scenario
-from wwwserve.envs.tables import mean_requests
+from wwwserve.envs.sim.tables import mean_requests
 
 _DAY_HOURS, _SYNTHETIC_HOURS = (4.0, 9.0), (0.8, 1.6)
 _BUSY_RPS = 4.0

@@ -26,9 +26,9 @@ from wwwserve.agents.training.settings import ReserveLearner
 from wwwserve.agents.training.tracker import Tracker, wandb_run
 from wwwserve.envs.batch import announce_compilation
 from wwwserve.envs.config_files import Simulation
-from wwwserve.envs.count_plot import plot_demand
+from wwwserve.envs.demand.count_plot import plot_demand
+from wwwserve.envs.demand.recorded import BUNDLED, RecordedDemand, days
 from wwwserve.envs.market_sampler import MarketSampler
-from wwwserve.envs.recorded import BUNDLED, RecordedDemand, days
 from wwwserve.reserve_model import FORMULA, LEARNED
 
 _METRICS = "slo_attainment", "gpu_cost", "engine_starts"

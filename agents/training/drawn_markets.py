@@ -10,12 +10,12 @@ from wwwserve.agents.policies.policy import load
 from wwwserve.agents.policies.rules import unsquash
 from wwwserve.agents.training.settings import DrawnMarkets
 from wwwserve.agents.training.shaped_reward import TERMS, ShapedReward
-from wwwserve.envs import tables
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.config_files import Simulation
+from wwwserve.envs.demand.recorded import days
 from wwwserve.envs.market_sampler import MarketSampler
-from wwwserve.envs.recorded import days
 from wwwserve.envs.scenario import Endowment, Scenario
+from wwwserve.envs.sim import tables
 from wwwserve.market.observation import AT, PRICE_AT
 
 _RECORDED_HOURS, _SYNTHETIC_HOURS = (1.0, 4.0), (0.3, 1.5)

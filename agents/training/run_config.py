@@ -368,7 +368,8 @@ def check_fits(run: RunConfig) -> None:
     """Refuse, before it trains, a run that has no demand or does not fit in memory."""
     from wwwserve.agents.evaluation.episodes import check_size
     from wwwserve.agents.policies.registry import KINDS
-    from wwwserve.envs import memory, tables
+    from wwwserve.envs import memory
+    from wwwserve.envs.sim import tables
     from wwwserve.market.observation import OBSERVATION_SIZE
 
     check_size(run, "eval_seeds", run.eval_seeds, 1 + len(KINDS))

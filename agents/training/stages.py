@@ -26,7 +26,7 @@ from wwwserve.agents.training.tracker import Tracker
 from wwwserve.conf import names
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.envs import config_files
-from wwwserve.envs.count_plot import plot_demand
+from wwwserve.envs.demand.count_plot import plot_demand
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
 from wwwserve.reserve_model import LEARNED

@@ -13,8 +13,8 @@ import numpy as np
 from benchmarks.study import FLEET_SCENARIOS
 from wwwserve.agents.evaluation.episodes import play_episodes
 from wwwserve.agents.policies.policy import load
-from wwwserve.envs import traces
 from wwwserve.envs.config_files import Simulation, scenario, terms
+from wwwserve.envs.demand import traces
 from wwwserve.plan.history import DAY_S
 
 FLEETS = (

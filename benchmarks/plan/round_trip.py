@@ -21,7 +21,7 @@ from live_bridge.http.client import HttpClient
 from live_bridge.tools.load_generator import LoadGenerator, Target
 from live_bridge.tools.local_cluster import reserve_ports
 from live_bridge.tools.scenario import RequestSpec
-from wwwserve.envs import traces
+from wwwserve.envs.demand import traces
 from wwwserve.market.action import TIER_NAMES
 
 _CURVE = (0.3, 0.9, 1.0, 0.6, 0.2, 0.1, 0.1, 0.3, 0.35, 1.0, 0.8, 0.4, 0.15, 0.1, 0.15, 0.3)

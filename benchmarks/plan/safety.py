@@ -7,8 +7,8 @@ from typing import Any
 import numpy as np
 
 from wwwserve.conf import ConfigError
-from wwwserve.envs import traces
-from wwwserve.envs.fleets import goodput_rps
+from wwwserve.envs.demand import traces
+from wwwserve.envs.sim.fleets import goodput_rps
 from wwwserve.plan import fleet
 from wwwserve.plan.fitting import Fit
 from wwwserve.plan.history import HOUR_S, REQUEST, History, Requests, divide, in_order

@@ -18,8 +18,8 @@ from wwwserve.agents.reserve.objective import Cost, draw_market
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import COPIES, ReserveLearner
 from wwwserve.conf.compose import configure
+from wwwserve.envs.demand.recorded import days
 from wwwserve.envs.market_sampler import MarketSampler
-from wwwserve.envs.recorded import days
 from wwwserve.envs.scenario import Scenario
 from wwwserve.reserve_model import ReserveModel, linear_rule
 

@@ -18,11 +18,12 @@ from numpy.typing import NDArray
 
 from wwwserve.conf import ConfigError, import_named
 from wwwserve.conf.validation import warn_once
-from wwwserve.envs import memory, tables
-from wwwserve.envs.reserve import ReserveSizer
+from wwwserve.envs import memory
 from wwwserve.envs.scenario import Scenario, check, warn_if_superseded
-from wwwserve.envs.state import NETWORK_SIM, REQUEST_LOG, REWARD_TERMS, STATE, STEP_TRADE, World, allocate
-from wwwserve.envs.step import PARTS, first_illegal_action, replace_masked, step_networks
+from wwwserve.envs.sim import tables
+from wwwserve.envs.sim.reserve import ReserveSizer
+from wwwserve.envs.sim.state import NETWORK_SIM, REQUEST_LOG, REWARD_TERMS, STATE, STEP_TRADE, World, allocate
+from wwwserve.envs.sim.step import PARTS, first_illegal_action, replace_masked, step_networks
 from wwwserve.envs.user_functions import compiled_address
 from wwwserve.envs.warm_up import WARM_UP, announce_compilation
 from wwwserve.former_names import upgrade_state
@@ -433,7 +434,7 @@ class BatchedMarket:
         raise AssertionError(f"{who}: action {action} is legal")
 
     def outcomes(self, *, copy: bool = True) -> NDArray[Any]:
-        """One row a user request since each network's last reset (REQUEST_LOG of envs/wwwserve/state.py); needs record=True.
+        """One row a user request since each network's last reset (REQUEST_LOG of envs/wwwserve/sim/state.py); needs record=True.
 
         copy   False: a single network may return a view, which later steps change
         """

@@ -196,7 +196,7 @@ from wwwserve.conf.files import scenario_for
 from wwwserve.conf.unused import warn_of_unknown_options, warn_of_unused
 from wwwserve.envs import config_files
 from wwwserve.envs.batch import BatchedMarket
-from wwwserve.envs.recorded import warn_of_test_days
+from wwwserve.envs.demand.recorded import warn_of_test_days
 from wwwserve.envs.render import FRAMES_PER_S, MODES, Renderer
 from wwwserve.envs.scenario import FrontDoor, RewardFunction, Scenario
 from wwwserve.envs.selection import Names, Selection

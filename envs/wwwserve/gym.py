@@ -10,8 +10,8 @@ from numpy.typing import NDArray
 
 from wwwserve.conf.unused import warn_of_unknown_options
 from wwwserve.envs.batch import BatchedMarket
+from wwwserve.envs.demand.recorded import warn_of_test_days
 from wwwserve.envs.mixture import markets_of
-from wwwserve.envs.recorded import warn_of_test_days
 from wwwserve.envs.render import FRAMES_PER_S, MODES, Renderer
 from wwwserve.envs.selection import Names, Selection
 from wwwserve.envs.spaces import Levels, noop_where_masked, observation_box

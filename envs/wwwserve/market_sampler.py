@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import numpy as np
 
-from wwwserve.envs import tables
 from wwwserve.envs.config_files import Simulation
-from wwwserve.envs.curves import drawn_curves
-from wwwserve.envs.recorded import Day
+from wwwserve.envs.demand.curves import drawn_curves
+from wwwserve.envs.demand.recorded import Day
 from wwwserve.envs.scenario import Draw, Group, Scenario, Wave, WorkloadClass
+from wwwserve.envs.sim import tables
 
 HOUR_S = 3600.0
 _PEAK_S = 600.0

@@ -13,8 +13,8 @@ from stable_baselines3.common.monitor import Monitor
 from stable_baselines3.common.vec_env import VecEnv
 
 from wwwserve.conf.unused import warn_of_unknown_options
+from wwwserve.envs.demand.recorded import warn_of_test_days
 from wwwserve.envs.mixture import TrainingBatch, markets_of
-from wwwserve.envs.recorded import warn_of_test_days
 from wwwserve.envs.render import Renderer
 from wwwserve.envs.selection import Names, Selection
 from wwwserve.envs.spaces import noop_where_masked, observation_box

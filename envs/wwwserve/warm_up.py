@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import cache
 
-from wwwserve.envs.step import step_networks
+from wwwserve.envs.sim.step import step_networks
 from wwwserve.market.jit import COMPILED, MODE
 from wwwserve.rule_cache import is_cached
 

@@ -10,9 +10,9 @@ import numpy as np
 import pytest
 
 from wwwserve.conf.count_format import CountFormat
-from wwwserve.envs import count_layout, recorded
-from wwwserve.envs.count_plot import plot_demand
-from wwwserve.envs.count_table import read_counts
+from wwwserve.envs.demand import count_layout, recorded
+from wwwserve.envs.demand.count_plot import plot_demand
+from wwwserve.envs.demand.count_table import read_counts
 
 COUNTS = [600] * 12 + [1800] * 24 + [300] * 12
 """Requests in bins of 5 minutes."""

@@ -9,8 +9,8 @@ import pytest
 from wwwserve import ConfigError, RunConfig, Simulation, configure, load, scenario, terms
 from wwwserve.agents.evaluation.episodes import play_episodes
 from wwwserve.conf.validation import warn_once
-from wwwserve.envs import recorded
 from wwwserve.envs.config_files import with_overrides
+from wwwserve.envs.demand import recorded
 
 
 def write(folder: Path, text: str) -> str:

@@ -9,7 +9,7 @@ import numba
 import pytest
 
 from wwwserve import rule_cache
-from wwwserve.envs import reserve, step
+from wwwserve.envs.sim import reserve, step
 from wwwserve.market.jit import compiled
 
 
@@ -31,7 +31,7 @@ def test_a_damaged_cache_is_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyP
 
 def test_the_cache_key_covers_the_simulators_rules_and_no_wrapper() -> None:
     keyed = {path for module in (step, reserve) for path in rule_cache.sources_of(module.__name__)}
-    rules = {path for path in Path(step.__file__).parent.rglob("*.py") if "@jit" in path.read_text()}
+    rules = {path for path in Path(step.__file__).parents[1].rglob("*.py") if "@jit" in path.read_text()}
     assert keyed >= rules | set(rule_cache.MARKET.rglob("*.py"))
     assert not {path.stem for path in keyed} & {"env", "batch", "scenario", "traces"}
 

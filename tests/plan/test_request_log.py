@@ -9,8 +9,8 @@ import numpy as np
 import pytest
 
 from wwwserve.conf import ConfigError
-from wwwserve.envs import traces
-from wwwserve.envs.traces import TraceFormat
+from wwwserve.envs.demand import traces
+from wwwserve.envs.demand.traces import TraceFormat
 from wwwserve.plan import request_log
 
 HEAD = "arrival_s,prompt_tokens,output_tokens"

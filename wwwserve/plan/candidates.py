@@ -19,7 +19,7 @@ from wwwserve.agents.policies.registry import TARGET_POLICY
 from wwwserve.agents.policies.schedule import Schedule
 from wwwserve.agents.progress import progress_bar
 from wwwserve.conf import T
-from wwwserve.envs.fleets import goodput_rps
+from wwwserve.envs.sim.fleets import goodput_rps
 from wwwserve.plan.fleet import Engine, Fleet
 from wwwserve.plan.history import History, Part, Requests, rates
 from wwwserve.plan.twin import Score, Twin

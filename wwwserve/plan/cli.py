@@ -19,7 +19,7 @@ from rich.table import Table
 from wwwserve.conf import ConfigError, parse_value, validate
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.envs.batch import announce_compilation
-from wwwserve.envs.traces import TraceFormat
+from wwwserve.envs.demand.traces import TraceFormat
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.plan import deployment, example, fleet, prometheus, report, request_log, summary
 from wwwserve.plan.fitting import Fitter

@@ -4,7 +4,7 @@ from importlib import resources
 
 import numpy as np
 
-from wwwserve.envs import traces
+from wwwserve.envs.demand import traces
 from wwwserve.plan.history import REQUEST, History, in_order
 
 FLAGS = {"gpus": ["6xrtx4090_qwen3_8b"], "slo_s": 30.0, "start_s": 120.0}

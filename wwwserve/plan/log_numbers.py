@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import numpy as np
 
-from wwwserve.envs.traces import parse_number
+from wwwserve.envs.demand.traces import parse_number
 
 SECONDS = {
     **dict.fromkeys(("s", "sec", "secs", "seconds"), 1.0),

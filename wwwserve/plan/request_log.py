@@ -18,8 +18,8 @@ import numpy as np
 
 from wwwserve.agents.progress import progress_bar
 from wwwserve.conf import ConfigError
-from wwwserve.envs import load_generators, trace_dates, trace_json, trace_sessions, traces
-from wwwserve.envs.traces import Row, TraceFormat
+from wwwserve.envs.demand import load_generators, trace_dates, trace_json, trace_sessions, traces
+from wwwserve.envs.demand.traces import Row, TraceFormat
 from wwwserve.plan import log_numbers
 from wwwserve.plan.history import MAX_TOKENS, MINUTE_S, REQUEST, History, Requests, choose_model, in_order
 

@@ -10,8 +10,8 @@ import pytest
 from tests.envs.small_market import PROFILES, Tables, market, who
 from tests.envs.wwwserve.play import BatchedMarket, make
 from tests.market.rows import TERMS
-from wwwserve.envs.central import schedule
-from wwwserve.envs.state import CENTRAL, PAPER_CENTRAL
+from wwwserve.envs.sim.central import schedule
+from wwwserve.envs.sim.state import CENTRAL, PAPER_CENTRAL
 from wwwserve.market import engine_model, provider
 from wwwserve.market.action import TIERS
 from wwwserve.market.protocol import enqueue

@@ -113,7 +113,7 @@ def test_importing_the_package_brings_in_no_simulator() -> None:
     words = "import sys, wwwserve.envs; print(sorted(sys.modules))"
     found = subprocess.run([sys.executable, "-c", words], capture_output=True, text=True, check=True)
     assert "wwwserve.envs" in found.stdout
-    assert not [name for name in ("numba", "torch", "stable_baselines3", "wwwserve.envs.step") if f"'{name}'" in found.stdout]
+    assert not [name for name in ("numba", "torch", "stable_baselines3", "wwwserve.envs.sim.step") if f"'{name}'" in found.stdout]
 
 
 def test_spaces_are_the_tables() -> None:

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from wwwserve.envs import lengths
+from wwwserve.envs.demand import lengths
 
 
 @pytest.mark.parametrize("name", lengths.names())

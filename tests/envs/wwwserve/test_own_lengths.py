@@ -15,8 +15,8 @@ from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
 from wwwserve.conf.validation import warn_once
-from wwwserve.envs import lengths, trace_lengths
 from wwwserve.envs.config_files import scenario, terms, with_overrides
+from wwwserve.envs.demand import lengths, trace_lengths
 
 KEY = "env.workloads.batch.lengths"
 NUMBERS = {"prompt_median": 1700, "prompt_p95": 5100, "output_median": 3, "output_p95": 20}

@@ -9,7 +9,7 @@ from tests.envs.wwwserve.play import Players, make
 from wwwserve.agents.evaluation.metrics import met_objectives
 from wwwserve.envs.env import parallel_env
 from wwwserve.envs.render import Renderer, Snapshot, text
-from wwwserve.envs.render_image import BAD, GOOD, PAPER, draw
+from wwwserve.envs.render.image import BAD, GOOD, PAPER, draw
 
 
 def played(name: str, steps: int) -> Renderer:

@@ -14,8 +14,8 @@ from wwwserve.conf import validate
 from wwwserve.envs import config_files
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.scenario import Demand, Scenario, check
-from wwwserve.envs.state import STATE
-from wwwserve.envs.tables import most_requests
+from wwwserve.envs.sim.state import STATE
+from wwwserve.envs.sim.tables import most_requests
 from wwwserve.market.jit import to_array
 
 PROFILES = config_files.profiles()

@@ -12,8 +12,8 @@ import pytest
 from wwwserve.agents.evaluation.evaluate import Settings
 from wwwserve.conf import ConfigError, load
 from wwwserve.conf.compose import configure
-from wwwserve.envs import traces
-from wwwserve.envs.traces import TraceFormat
+from wwwserve.envs.demand import traces
+from wwwserve.envs.demand.traces import TraceFormat
 
 HEAD = "arrival_s,prompt_tokens,output_tokens\n"
 
@@ -385,14 +385,14 @@ def test_a_bad_owner_is_refused(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("name", traces.names())
 def test_a_shipped_trace_is_read_number_by_number(name: str) -> None:
-    lines = (Path(traces.__file__).parent / "traces" / f"{name}.csv").read_text(encoding="utf-8").splitlines()
+    lines = (Path(traces.__file__).parent / "data" / "traces" / f"{name}.csv").read_text(encoding="utf-8").splitlines()
     table = np.loadtxt([line for line in lines if not line.startswith("#")][1:], delimiter=",")  # its second column is the provider
     assert traces.load(name).tobytes() == table[:, [0, 2, 3]].tobytes()
 
 
 @pytest.mark.parametrize("name", traces.names())
 def test_a_shipped_trace_says_source_and_licence_and_gives_each_provider_work(name: str) -> None:
-    text = (Path(traces.__file__).parent / "traces" / f"{name}.csv").read_text(encoding="utf-8")
+    text = (Path(traces.__file__).parent / "data" / "traces" / f"{name}.csv").read_text(encoding="utf-8")
     head = [line.split()[1] for line in text.splitlines() if line.startswith("# ") and not line.startswith("#  ")]
     assert head[1:] == ["source", "licence", "changed"]
     dealt = traces.deal(name, 8)

@@ -9,11 +9,12 @@ import numpy as np
 import pytest
 
 from tests.envs.small_market import PROFILES, Tables, market, who
-from wwwserve.envs import config_files, workload
+from wwwserve.envs import config_files
 from wwwserve.envs.batch import BatchedMarket
+from wwwserve.envs.demand import workload
+from wwwserve.envs.demand.workload import draw_request, next_arrival_s
 from wwwserve.envs.scenario import Burst, Demand, WorkloadClass
-from wwwserve.envs.state import REQUEST_SIM
-from wwwserve.envs.workload import draw_request, next_arrival_s
+from wwwserve.envs.sim.state import REQUEST_SIM
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.queues import NEVER
 

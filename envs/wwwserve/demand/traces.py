@@ -1,0 +1,652 @@
+"""Reads recorded request traces, and distributes their requests to providers; docs/scenarios.md describes the files."""
+
+import codecs
+import csv
+import gzip
+import io
+import itertools
+import logging
+import math
+import re
+import reprlib
+import sys
+import zlib
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack
+from dataclasses import dataclass, replace
+from functools import lru_cache
+from importlib import import_module, resources
+from pathlib import Path
+from typing import Annotated, Any, Literal, NamedTuple, TextIO
+
+import numpy as np
+
+from wwwserve.envs.demand import load_generators, trace_dates, trace_json, trace_sessions
+from wwwserve.market.market_config import Range
+
+COLUMNS = ("arrival_s", "prompt_tokens", "output_tokens")
+PROVIDER = "provider"
+"""Column with the name of the provider, or its index within its group; without it, requests are distributed in turn."""
+NAMES = {
+    "arrival_s": (
+        "arrival_s",
+        "arrival_ms",
+        "arrival_days",
+        "timestamp",
+        "arrived_at",
+        "arrival_time_us",
+        "arrival_time_ns",
+        "starttime",
+        "start_time",
+        "started_at",
+        "created",
+        "created_at",
+    ),
+    "prompt_tokens": (
+        "prompt_tokens",
+        "input_tokens",
+        "input_length",
+        "contexttokens",
+        "request_tokens",
+        "num_prefill_tokens",
+        "input_toks",
+        "context_tokens",
+    ),
+    "output_tokens": (
+        "output_tokens",
+        "completion_tokens",
+        "output_length",
+        "generatedtokens",
+        "response_tokens",
+        "num_decode_tokens",
+        "output_toks",
+        "generated_tokens",
+    ),
+    PROVIDER: (PROVIDER,),
+}
+"""What public traces and the APIs of engines call the columns, in small letters with _ for spaces; the first one found counts."""
+SPREADSHEET_ERROR = re.compile(r"#([^\W\d_]/[^\W\d_]|NV|[^a-z\s,;]+[!?])[,;\t]")
+"""#N/A, #REF!, #NAME? and their translations, at the beginning of a row; any other line that begins with # is a comment."""
+DATE = re.compile(r"\d{4}-")
+ZERO = re.compile(r"0+([.,]0+)?([eE][+-]?0+)?")
+"""The token count of a failed request."""
+Row = tuple[int, list[str]]
+"""Number of a row in its file, and its cells."""
+_BLOCK = 16_384
+"""Rows that are always read; then the number doubles until they cover an episode."""
+ARRAY_SUFFIX = ".npy"
+"""Of a trace that NumPy has saved: COLUMNS, then session and shared tokens if it has sessions."""
+_PER_SECOND = {"s": 1.0, "ms": 1e3, "us": 1e6, "ns": 1e9}
+_UNITS = {"arrival_ms": "ms", "arrival_time_us": "us", "arrival_time_ns": "ns", "arrival_days": "days"}
+"""Columns whose names state their unit."""
+SPREADSHEET_DAYS = 36_526, 73_051
+"""The years 2000 to 2099 as day numbers of a spreadsheet."""
+_MAX_UNIX_S = 4.1e9
+"""The year 2100. A larger number is a rescaled time, or that of a monotonic clock."""
+_TOLERATED_DISORDER_S = 600.0
+"""A log that is written as requests end is out of order by up to their duration."""
+_BY_FRACTIONS, _BY_HASHES = "inferred from the fractions", "inferred from integers beside hash_ids, as in Mooncake"
+_LOG = logging.getLogger(__name__)
+csv.field_size_limit(2**31 - 1)  # logs may hold whole prompts
+# columns and numbers are the same in all 8-bit encodings of spreadsheets
+codecs.register_error("wwwserve.latin-1", lambda error: (error.object[error.start : error.end].decode("latin-1"), error.end))  # type: ignore[attr-defined]
+
+
+@dataclass(frozen=True)
+class TraceFormat:
+    """How to read a trace; what is null is inferred from the file."""
+
+    arrival_column: str | None = None
+    prompt_column: str | None = None
+    output_column: str | None = None
+    provider_column: str | None = None
+    session_column: str | None = None
+    time_unit: Literal["s", "ms", "us", "ns", "days"] | None = None  # of numbers in the arrival column
+    block_tokens: Annotated[int, Range(1, 1_000_000, "tokens")] | None = None  # that one of hash_ids stands for
+    date_order: trace_dates.DateOrder | None = None  # of dates such as 05/10/2024
+    round_robin: bool = False  # deal the requests in turn, even if the file has a provider column
+
+    def __post_init__(self) -> None:
+        if self.round_robin and self.provider_column:
+            raise ValueError(f"provider_column must be null if round_robin is true, got {self.provider_column}; remove one of them")
+
+    @property
+    def columns(self) -> dict[str, str]:
+        """The names that are given, by the keys of NAMES."""
+        given = self.arrival_column, self.prompt_column, self.output_column, self.provider_column
+        return {column: name for column, name in zip(NAMES, given, strict=True) if name}
+
+
+class _Trace(NamedTuple):
+    values: np.ndarray  # COLUMNS, then PROVIDER if the file has it; sorted by arrival
+    labels: list[str]  # what the file calls them
+    time_unit: str  # and how it is known
+    order: np.ndarray  # index of each request in the file
+    disorder_s: float = 0.0  # the most by which a request precedes one above it in the file
+    providers: tuple[str, ...] = ()  # by index, if the file has names for them
+    failed_rows: frozenset[int] = frozenset()  # numbers of the rows that are left out
+
+
+class AmbiguousError(ValueError):
+    """The rows so far can be read in two ways; later rows may decide."""
+
+
+class MissingColumnsError(ValueError):
+    """No row of a file names the columns that are needed."""
+
+
+def names() -> list[str]:
+    """List the names of the traces in the folder `traces`."""
+    return sorted(
+        entry.name[:-4]
+        for entry in (resources.files("wwwserve.envs.demand") / "data" / "traces").iterdir()
+        if entry.name.endswith(".csv")
+    )
+
+
+def deal(path: str | Path, count: int) -> list[np.ndarray]:
+    """Read a trace and distribute its requests to `count` providers: by its column `provider`, or in turn.
+
+    returns   as `load`, for each provider
+    errors    as `load`; ValueError when the column names others than these providers
+    """
+    return _deal(path, count, _read(path, TraceFormat()))
+
+
+def played_rows(
+    path: str, count: int, until_s: float, max_context: float | None = None, form: TraceFormat | None = None
+) -> list[np.ndarray]:
+    """Deal the requests of an episode as `deal` does; a file is read once, only as far as needed, and summarised on stderr.
+
+    max_context   tokens that a turn may have. If given, sessions are dealt whole, and rows end with session and shared tokens
+    """
+    status = Path(path).stat() if Path(path).is_file() else None
+    version = status and (status.st_ino, status.st_ctime_ns, status.st_size)
+    if path.endswith(ARRAY_SUFFIX):
+        dealt, (tokens, row) = _array_played(path, count, until_s, has_sessions=max_context is not None)
+    else:
+        dealt, (tokens, row) = _read_played(path, count, until_s, form or TraceFormat(), max_context is not None, version)
+    if max_context is not None and tokens > max_context:
+        rule = f"must fit the smallest KV cache, {max_context:.0f} tokens, got {tokens:.0f}"
+        raise ValueError(f"{path}: row {row}: prompt and answer {rule}; choose larger profiles, or leave the row out")
+    return dealt
+
+
+def map_array(path: str | Path) -> np.ndarray:
+    """Map an array into memory, and check its shape."""
+    try:
+        values: np.ndarray = np.load(path, mmap_mode="r")
+    except (OSError, ValueError, EOFError) as error:
+        raise ValueError(f"{path}: cannot be read: {error}") from None
+    if values.dtype != np.float64 or values.shape[1:] not in {(3,), (5,)}:
+        raise ValueError(f"{path}: must be float64 with 3 or 5 columns, got {values.dtype} of shape {values.shape}")
+    return np.asarray(values)
+
+
+def _array(path: str | Path) -> np.ndarray:
+    """Map an array into memory, and check its rows."""
+    values = map_array(path)
+    least = np.array([0.0, 1.0, 1.0, 1.0, 0.0])[: values.shape[1]]
+    is_valid = ((values >= least) & (values < 1e12)).all(axis=1) & (np.diff(values[:, 0], prepend=0.0) >= 0.0)
+    if not is_valid.all():
+        rule = f"must be sorted by arrival and have at least the values {least.tolist()}"
+        raise ValueError(f"{path}: row {is_valid.argmin() + 1}: {rule}, got {values[is_valid.argmin()].tolist()}; correct the row")
+    return values
+
+
+def _array_played(path: str, count: int, until_s: float, *, has_sessions: bool) -> tuple[list[np.ndarray], tuple[float, int]]:
+    """As `_read_played`."""
+    values = _array(path)
+    values = values[: np.searchsorted(values[:, 0], until_s)]
+    if not has_sessions:
+        return [values[k::count, :3] for k in range(count)], (0.0, 0)
+    if values.shape[1] == len(COLUMNS):
+        raise ValueError(f"{path}: needs 5 columns for its sessions, got 3; set sessions: false")
+    tokens = np.append(0.0, values[:, 1] + values[:, 2])
+    owners = values[:, 3].astype(int) % count
+    return [values[owners == k] for k in range(count)], (float(tokens.max()), int(tokens.argmax()))
+
+
+@lru_cache(maxsize=64)
+def _read_played(
+    path: str, count: int, until_s: float, form: TraceFormat, has_sessions: bool, _version: object
+) -> tuple[list[np.ndarray], tuple[float, int]]:
+    """Return the rows of each provider, and the tokens and the row of the longest turn of a session."""
+
+    def covers(trace: _Trace) -> bool:
+        values = trace.values
+        everyone = values.shape[1] == len(COLUMNS) or len(np.unique(values[:, -1])) >= count
+        return everyone and bool(values[-1, 0] - values[0, 0] >= until_s + 2.0 * trace.disorder_s)
+
+    trace = _read(path, form, covers)
+    values = trace.values
+    if (first_s := values[0, 0]) >= until_s:
+        _LOG.warning(
+            "%s: starts at %.12g s, after arrivals_until_s = %g; playing it from its first request", path, first_s, until_s
+        )
+        values[:, 0] -= first_s
+    played = values[:, 0] < until_s
+    links, sessions, longest = np.zeros((len(values), 0)), "not read (sessions: false)", (0.0, 0)
+    if has_sessions:
+        turns = _turns(path, form, trace)
+        links, sessions = trace_sessions.link(
+            path, turns, form.session_column and plain_name(form.session_column), form.block_tokens
+        )
+        longest = max(zip(values[played, 1:3].sum(axis=1), (row for row, _, _ in turns), strict=False), default=longest)
+    if not _is_shipped(path):
+        _report(path, trace, until_s, sessions)
+    if has_sessions and not _has_owners(trace, count):
+        return [np.hstack([values[:, :3], links])[(links[:, 0] % count == k) & played] for k in range(count)], longest
+    dealt = _deal(path, count, trace, links)
+    # each provider keeps a row, even a late one: without rows it would skip random draws, and its episodes would change
+    return [mine[: max(1, int(np.searchsorted(mine[:, 0], until_s)))].copy() for mine in dealt], longest
+
+
+def _report(path: str, trace: _Trace, until_s: float, sessions: str) -> None:
+    """Summarise how a file was read, and warn of signs that it was meant otherwise."""
+    times = trace.values[:, 0]
+    played = int((times < until_s).sum())
+    lines = [
+        f"{path}: read {len(times)} requests, {times[0]:.6g} to {times[-1]:.6g} s; {played} are played",
+        f"columns: {', '.join(f'{name} from {label}' for name, label in zip(NAMES, trace.labels, strict=False))}",
+        f"time unit: {trace.time_unit}",
+        f"sessions: {sessions}",
+    ]
+    if trace.disorder_s:
+        lines.append(f"sorted: rows were out of order by up to {trace.disorder_s:.6g} s")
+    if trace.providers:
+        lines.append(f"providers, in order: {', '.join(trace.providers)}")
+    sys.stderr.write("\n  ".join(lines) + "\n")
+    advice = "set trace_format.time_unit to s or ms"
+    if _BY_FRACTIONS in trace.time_unit and played < len(times) / 2:
+        _LOG.warning("%s: read in seconds, only %d of %d requests are played; %s", path, played, len(times), advice)
+    if _BY_HASHES in trace.time_unit and 0.0 < np.ptp(times) < until_s / 100:
+        _LOG.warning("%s: read in milliseconds, all requests arrive within %.3g s; %s", path, np.ptp(times), advice)
+    if trace.disorder_s > _TOLERATED_DISORDER_S:
+        _LOG.warning(
+            "%s: rows were out of order by up to %.6g s and are sorted; check that they share one clock", path, trace.disorder_s
+        )
+    if trace.time_unit.startswith(("ISO", "dates")) and not (times % 60.0).any() and not np.diff(times).all():
+        _LOG.warning("%s: dates have no seconds, so the requests of a minute arrive at once; save them with seconds", path)
+
+
+def _turns(path: str, form: TraceFormat, trace: _Trace) -> list[trace_sessions.Turn]:
+    with ExitStack() as files:
+        text = open_text(path, files)
+        try:
+            header, table, _ = find_table(text, trace_json.is_json(text), form)
+        except ValueError:  # `_read` has accepted the file
+            raise ValueError(f"{path}: sessions are not read from a load generator's results; set sessions: false") from None
+        rows = list(itertools.islice((row for row in table if row[0] not in trace.failed_rows), len(trace.order)))
+    columns = [plain_name(name) for name in header]
+    return [
+        (rows[i][0], dict(zip(columns, map(str.strip, rows[i][1]), strict=False)), int(prompt))
+        for i, prompt in zip(trace.order, trace.values[:, 1], strict=True)
+    ]
+
+
+def _has_owners(trace: _Trace, count: int) -> bool:
+    """Whether the file assigns requests to providers; one name in all rows, such as that of a vendor, does not."""
+    return trace.values.shape[1] > len(COLUMNS) and (len(trace.providers) != 1 or count == 1)
+
+
+def _deal(path: str | Path, count: int, trace: _Trace, *more: np.ndarray) -> list[np.ndarray]:
+    """Distribute the COLUMNS of a trace, followed by `more` columns."""
+    rows = np.hstack([trace.values[:, :3], *more])
+    if not _has_owners(trace, count):
+        return [rows[k::count] for k in range(count)]
+    owners, whose = np.unique(trace.values[:, 3].astype(int), return_inverse=True)
+    if len(owners) != count:
+        got = reprlib.repr(list(trace.providers) or owners.tolist())
+        advice = f"set the group's count to {len(owners)}, or trace_format.round_robin to true"
+        raise ValueError(f"{path}: column {PROVIDER} must have {count} different values, one per provider, got {got}; {advice}")
+    return [rows[whose == k] for k in range(count)]
+
+
+def load(path: str | Path) -> np.ndarray:
+    """Read a trace.
+
+    path      a name of `names`, or a file of one of the forms in docs/scenarios.md
+    returns   (requests, 3) float64: arrival (s, not falling), prompt tokens, output tokens (>= 1)
+    errors    ValueError naming file, row, column, rule and value
+    """
+    return _read(path, TraceFormat()).values[:, :3]
+
+
+def _read(path: str | Path, form: TraceFormat, enough: Callable[[_Trace], bool] | None = None) -> _Trace:
+    """Read a trace as `load` does, or until the rows are `enough`."""
+    if str(path).endswith(ARRAY_SUFFIX):
+        values = np.array(_array(path)[:, :3])
+        return _Trace(values, list(COLUMNS), "s", np.arange(len(values)))
+    source = f"envs/wwwserve/demand/data/traces/{path}.csv" if _is_shipped(path) else str(path)
+    try:
+        with ExitStack() as files:
+            text = open_text(path, files)
+            is_json = trace_json.is_json(text)
+            try:
+                table = find_table(text, is_json, form)
+            except ValueError as error:
+                if not is_json or not any(map(load_generators.MARKS.search, _lines(text))):
+                    raise
+                if form != TraceFormat():
+                    raise ValueError(f"{error}. For a load generator's results, remove trace_format") from None
+            else:
+                trace = _parse(*table, form, enough, skips_failed=True)
+                _warn_of_failed(source, len(trace.failed_rows), len(trace.values))
+                return trace
+            documents = list(trace_json.documents(text))
+            values, failed = load_generators.read(documents)
+            _warn_of_failed(source, failed, len(values))
+            labels = load_generators.keys(documents)
+            time_unit = f"{load_generators.time_unit(labels[0])} (inferred from the load generator's keys)"
+            return _Trace(values, labels, time_unit, np.arange(len(values)))
+    except (OSError, EOFError, zlib.error) as error:
+        raise ValueError(f"{source}: cannot be read: {error}") from None
+    except (ValueError, csv.Error) as error:
+        raise ValueError(f"{source}: {error}") from None
+
+
+def _warn_of_failed(source: str, failed: int, answered: int) -> None:
+    if failed:
+        _LOG.warning("%s: %d of %d requests have no answer and are left out", source, failed, failed + answered)
+
+
+def _parse(
+    header: list[str],
+    rows: Iterator[Row],
+    separator: str,
+    form: TraceFormat,
+    enough: Callable[[_Trace], bool] | None,
+    *,
+    skips_failed: bool = False,
+) -> _Trace:
+    found = find_columns(header, form)
+    labels = [header[i].strip() for i in found.values()]
+    table: list[Row] = []
+    failed: set[int] = set()
+
+    def answered() -> Iterator[Row]:
+        for number, row in rows:
+            cells = pick_cells(number, row, len(header), found)
+            if skips_failed and (ZERO.fullmatch(cells[1]) or ZERO.fullmatch(cells[2])):
+                failed.add(number)
+            else:
+                yield number, cells
+
+    while True:
+        wanted = max(_BLOCK, 2 * len(table))
+        table += itertools.islice(answered(), wanted - len(table) if enough else None)
+        if failed and not table:
+            raise ValueError(f"holds no answered request, and {len(failed)} with 0 tokens; export the token counts, too")
+        if not table:
+            raise ValueError("holds no request")
+        if late := [header[i] for i in find_columns(header, form).values() if i not in found.values()]:
+            raise ValueError(f"row {table[0][0]}: lacks {late[0]}, which later rows have; give it in every row or in none")
+        try:
+            numbered, providers = _number_providers(table)
+            values = parse_values(numbered, labels, separator)
+            values[:, 0], time_unit = _seconds(table, values[:, 0], labels[0], header, form)
+        except AmbiguousError:
+            if len(table) != wanted:
+                raise
+        else:
+            order = np.argsort(values[:, 0], kind="stable")
+            disorder_s = float((np.maximum.accumulate(values[:, 0]) - values[:, 0]).max())
+            trace = _Trace(values[order], labels, time_unit, order, disorder_s, providers, frozenset(failed))
+            if enough is None or len(table) != wanted or enough(trace):
+                return trace
+
+
+def parse_block(header: list[str], rows: list[Row], separator: str, form: TraceFormat) -> tuple[np.ndarray, str, TraceFormat]:
+    """Read some rows of a table that `find_table` has found.
+
+    returns   COLUMNS in the order of the rows; how the times were read; and the format in which further rows read the same
+    errors    ValueError naming the row; AmbiguousError if more rows may help
+    """
+    trace = _parse(header, iter(rows), separator, form, None)
+    unit = re.search(r"\b(s|ms|us|ns|days) \(", trace.time_unit)
+    order = next((order for order in trace_dates.ORDERS if order in trace.time_unit), form.date_order)
+    settled: dict[str, Any] = {"time_unit": unit[1] if unit else form.time_unit, "date_order": order}
+    return trace.values[trace.order.argsort(), :3], trace.time_unit, replace(form, **settled)
+
+
+def _number_providers(table: list[Row]) -> tuple[list[Row], tuple[str, ...]]:
+    """Replace the names in the provider column by indices, in natural order: gpu2 precedes gpu10. Also returns the names."""
+    if len(table[0][1]) == len(COLUMNS):
+        return table, ()
+    if not any(row[-1] for _, row in table):
+        return [(number, [*row[:-1], "0"]) for number, row in table], ("(empty)",)
+    found = {name for _, row in table for name in row[len(COLUMNS) :] if name and not SPREADSHEET_ERROR.match(f"{name},")}
+    if all(re.fullmatch(r"[+-]?\d+([.,]\d*)?([eE][+-]?\d+)?", name) for name in found):
+        return table, ()
+    providers = tuple(sorted(found, key=lambda name: (re.sub(r"\d+", lambda digits: digits[0].zfill(20), name), name)))
+    indices = {name: str(index) for index, name in enumerate(providers)}
+    for number, row in table:
+        if row[-1] not in indices:
+            raise ValueError(f"row {number}: {PROVIDER} must be a name, got {row[-1]!r}; correct the row or leave it out")
+    return [(number, [*row[:-1], indices[row[-1]]]) for number, row in table], providers
+
+
+def _is_shipped(path: str | Path) -> bool:
+    return str(path) in names() and not Path(path).is_file()
+
+
+def open_text(path: str | Path, files: ExitStack) -> TextIO:
+    """Open a shipped trace or a file, which may be packed by gzip, be a parquet table, and be in any usual encoding."""
+    file = resources.files("wwwserve.envs.demand") / "data" / "traces" / f"{path}.csv" if _is_shipped(path) else Path(path)
+    if not file.is_file():
+        raise ValueError(
+            f"no such trace; give one of {', '.join(names())}, or the path of a file with columns {', '.join(COLUMNS)}"
+        )
+    data: Any = files.enter_context(file.open("rb"))
+    if data.peek(2).startswith(b"\x1f\x8b"):
+        data = files.enter_context(gzip.GzipFile(fileobj=data))
+    head = data.peek(4)
+    if head.startswith(b"PK"):
+        raise ValueError("is a workbook or a zip archive; save its table as CSV")
+    if head.startswith(b"PAR1"):
+        try:
+            return io.StringIO(import_module("pandas").read_parquet(io.BytesIO(data.read())).to_csv(index=False))
+        except ImportError as error:
+            raise ValueError(
+                f"a parquet file needs pandas and pyarrow (pip install pandas pyarrow), or save it as CSV: {error}"
+            ) from None
+    encoding = "utf-16" if head.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig"
+    return files.enter_context(io.TextIOWrapper(data, encoding, "wwwserve.latin-1"))
+
+
+def _lines(text: TextIO) -> Iterator[str]:
+    """Lines from the start of a file, which is rewound when the first one is asked for."""
+    text.seek(0)
+    yield from iter(text.readline, "")
+
+
+def find_table(
+    text: TextIO, is_json: bool, form: TraceFormat, columns: tuple[str, ...] = COLUMNS
+) -> tuple[list[str], Iterator[Row], str]:
+    """Find the row that names the columns, below a title if there is one; returns it, the rows below, and the separator."""
+    if is_json:
+        tables = [(",", trace_json.rows(text, lambda keys: find_columns(keys, form).keys() >= set(columns)))]
+    else:
+        tables = [(separator, csv_rows(_lines(text), separator)) for separator in ",;\t"]
+    needed = dict(zip(columns, columns, strict=True)) | form.columns
+    best: dict[str, int] = {}
+    for separator, rows in tables:
+        for _, header in itertools.islice(rows, 100):
+            found = find_columns(header, form)
+            if found.keys() >= needed.keys():
+                return header, rows, separator
+            best = max(best, found, key=len)
+    missing = ", ".join(name for column, name in needed.items() if column not in best)
+    raise MissingColumnsError(
+        f"needs the columns {', '.join(needed.values())}; {missing} missing; name the file's columns in trace_format"
+    )
+
+
+def csv_rows(lines: Iterable[str], separator: str) -> Iterator[Row]:
+    """Rows of a CSV file that are neither blank nor comments."""
+    begins_row = True  # otherwise a line continues a quoted cell
+
+    def uncommented() -> Iterator[str]:
+        nonlocal begins_row
+        for line in lines:
+            is_comment = begins_row and line.startswith("#") and not SPREADSHEET_ERROR.match(line)
+            begins_row = False
+            yield "\n" if is_comment else line
+
+    reader = csv.reader(uncommented(), delimiter=separator)
+    for row in reader:
+        begins_row = True
+        if "".join(row).strip():
+            yield reader.line_num, row
+
+
+def find_columns(header: list[str], form: TraceFormat) -> dict[str, int]:
+    """Find COLUMNS and PROVIDER in a row; where all have their exact names, capitals and public traces don't matter."""
+    given = form.columns
+    if not {*COLUMNS, *given.values()} <= set(header):
+        header, given = [plain_name(name) for name in header], {column: plain_name(name) for column, name in given.items()}
+    index = {name: i for i, name in enumerate(header)}
+    nested = {name.rpartition("usage_")[2]: i for name, i in index.items() if "usage_" in name}  # usage.prompt_tokens
+    aliases = NAMES | {column: (name,) for column, name in given.items()}
+    found = {}
+    for column, known in aliases.items():
+        matches = [columns[name] for columns in (index, nested) for name in known if name in columns]
+        if matches and not (column == PROVIDER and form.round_robin):
+            found[column] = matches[0]
+    return found
+
+
+@lru_cache(maxsize=1024)
+def plain_name(name: str) -> str:
+    """Write a name in small letters, with _ for all that stands between words."""
+    return re.sub(r"\W+", "_", name.strip().lower()).strip("_")
+
+
+def pick_cells(number: int, row: list[str], width: int, found: dict[str, int]) -> list[str]:
+    """Return the cells of the columns that were found; a row that ends early has empty ones."""
+    if len(row) > width and any(re.fullmatch(r"\s*\d[\d.]*\s*", cell) for cell in row[width:]):
+        raise ValueError(
+            f"row {number}: has {len(row)} cells, and the header {width}; put a number with a comma into quotes, "
+            "or separate the columns by semicolons"
+        )
+    return [row[i].strip() if i < len(row) else "" for i in found.values()]
+
+
+def parse_values(table: list[Row], labels: list[str], separator: str) -> np.ndarray:
+    """Read all numbers; what decimal commas, points and separated thousands mean is what fits the whole file."""
+    cells = [row for _, row in table]
+    if is_date(cells[0][0]):
+        cells = [["0", *row[1:]] for row in cells]  # _seconds reads them
+    try:
+        readings = [np.fromiter(map(float, itertools.chain.from_iterable(cells)), float).reshape(len(cells), -1)]
+    except ValueError:
+        readings = []
+    if separator != "," or not readings:
+        readings = [np.array([[parse_number(cell, mark) for cell in row] for row in cells]) for mark in ".,"]
+    elif (readings[0][:, 1:] != np.trunc(readings[0][:, 1:])).any():  # 1.150 tokens may be 1150
+        readings.append(np.array([[parse_number(cell, ",") for cell in row] for row in cells]))
+    fits = [values for values in readings if not np.isnan(values).any()]
+    fits = [values for values in fits if (values[:, 1:] == np.trunc(values[:, 1:])).all()] or fits  # tokens are whole
+    if len(fits) == 2 and (fits[0] != fits[1]).any():
+        i, k = np.argwhere(fits[0] != fits[1])[0]
+        less, more = sorted(float(values[i, k]) for values in fits)
+        raise AmbiguousError(
+            f"row {table[i][0]}: {labels[k]} can be {less:.12g} or {more:.12g}, got {cells[i][k]!r}; write {more:.12g}, "
+            f"or separate the columns by commas and write {less:.12g}"
+        )
+    values = fits[0] if fits else max(readings, key=lambda one: int(np.isnan(one).argmax()))  # the one that fits more rows
+    least, most = np.array([0.0, 1.0, 1.0, 0.0])[: len(labels)], np.array([1e20, 1e12, 1e12, 1e12])[: len(labels)]
+    for i, k in np.argwhere(~((values >= least) & (values < most)))[:1]:
+        rule = f"a number >= {least[k]:g}{'' if k else ' or a date such as 2024-05-10 09:30:00'}"
+        raise ValueError(f"row {table[i][0]}: {labels[k]} must be {rule}, got {cells[i][k]!r}; correct the row or leave it out")
+    return values
+
+
+def parse_number(cell: str, mark: str) -> float:
+    """Read a number with this decimal mark and, perhaps, separated thousands; NaN: it is none."""
+    thousands = rf"[{'.,'.replace(mark, '')}\s'\u2019]"
+    if re.fullmatch(rf"(\d+|[1-9]\d{{0,2}}({thousands}\d{{3}})+)([{mark}]\d+)?([eE][+-]?\d+)?", cell):
+        return float(re.sub(thousands, "", cell).replace(mark, "."))
+    return math.nan
+
+
+def _seconds(table: list[Row], times: np.ndarray, label: str, header: list[str], form: TraceFormat) -> tuple[np.ndarray, str]:
+    """Return arrivals in seconds, and how they were read. Dates, days and Unix times count from the first request."""
+    if is_date(table[0][1][0]):
+        return _seconds_of_dates(table, label, form.date_order)
+    unit, reason = (form.time_unit, "set by trace_format") if form.time_unit else _infer_unit(table, times, label, header)
+    first = times.min()
+    if unit == "days":
+        return np.round((times - first) * 86_400.0, 4), f"{unit} ({reason})"
+    if first >= 1e9 * _PER_SECOND[unit]:
+        return np.round((times - first) / _PER_SECOND[unit], 6), f"Unix time in {unit} ({reason})"
+    return times / _PER_SECOND[unit], f"{unit} ({reason})"
+
+
+def _infer_unit(table: list[Row], times: np.ndarray, label: str, header: list[str]) -> tuple[str, str]:
+    """Return the unit of arrival times, and the reason for it."""
+    first, name, others = float(times[0]), plain_name(label), {plain_name(other) for other in header}
+    is_whole, is_neutral = not (times % 1.0).any(), name not in {"arrival_s", "arrived_at"}
+    if name in _UNITS:
+        return _UNITS[name], "inferred from the column's name"
+    if first >= 1e9:
+        unit = list(_PER_SECOND)[int(math.log10(first)) // 3 - 3]
+        if first < _MAX_UNIX_S * _PER_SECOND[unit]:
+            return unit, "inferred from the size of the numbers"
+        if is_neutral:
+            raise ValueError(f"row {table[0][0]}: {label} is no Unix time, got {table[0][1][0]!r}; set trace_format.time_unit")
+    if name == "timestamp" and "hash_ids" in others and is_whole:
+        return "ms", _BY_HASHES
+    if (
+        SPREADSHEET_DAYS[0] <= first < SPREADSHEET_DAYS[1]
+        and not is_whole
+        and (is_neutral or np.ptp(times) < 0.01 * (len(times) - 1))
+    ):
+        raise ValueError(
+            f"row {table[0][0]}: {label} can be seconds or a spreadsheet's day number, got {table[0][1][0]!r}; "
+            "call the column arrival_days, or set trace_format.time_unit"
+        )
+    if not is_neutral:
+        return "s", "inferred from the column's name"
+    if name == "timestamp" and "request_tokens" in others:
+        return "s", "inferred from the columns of BurstGPT"
+    if name != "timestamp" or (is_whole and times.any()):
+        number, row = table[int(times.argmax())]
+        raise AmbiguousError(
+            f"row {number}: {label} can be in seconds or milliseconds, got {row[0]!r}; "
+            "call the column arrival_s or arrival_ms, or set trace_format.time_unit"
+        )
+    return "s", _BY_FRACTIONS
+
+
+def is_date(cell: str) -> bool:
+    return bool(DATE.match(cell)) or trace_dates.is_date(cell)
+
+
+def _seconds_of_dates(table: list[Row], label: str, order: trace_dates.DateOrder | None) -> tuple[np.ndarray, str]:
+    """Read dates in the order of day and month that fits all rows; both orders may fit if they give the same arrivals."""
+    first = table[0][1][0]
+    readings, misfits = {}, []
+    for one in [order] if order else trace_dates.possible_orders(first):
+        parsed = [trace_dates.parse(row[0], one) for _, row in table]
+        if None in parsed:
+            misfits.append(table[parsed.index(None)])
+            continue
+        dates = [date for date in parsed if date]
+        start = min(dates)
+        readings[one] = np.array([(date - start).total_seconds() for date in dates])
+    if not readings:
+        number, row = max(misfits)
+        example = "2024-05-10 09:30:00" if order is None else f"2024-05-10 09:30:00, or one with the {order.replace('_', ' ')}"
+        raise ValueError(f"row {number}: {label} must be a date such as {example}, got {row[0]!r}; correct the row or leave it out")
+    (chosen, times), *others = readings.items()
+    if any((other != times).any() for _, other in others):
+        raise AmbiguousError(
+            f"row {table[0][0]}: {label} can begin with the day or the month, got {first!r}; "
+            "set trace_format.date_order to day_first or month_first"
+        )
+    if DATE.match(first):
+        return times, "ISO dates (UTC by default)"
+    is_ordered = not others and not first[:4].isdecimal()
+    return times, f"dates ({chosen}, UTC by default)" if is_ordered else "dates (UTC by default)"
