@@ -28,6 +28,8 @@ from wwwserve.conf.validation import warn_once
 
 Probe = Callable[[], Mapping[str, float]]
 """Returns metrics after every step of the environment; they are logged as means over an iteration."""
+_RECORDER = "input_ranges"
+"""The entry of a checkpoint's states that belongs to no part of the learner."""
 
 
 class LearningError(RuntimeError):
@@ -65,7 +67,11 @@ class Checkpoint(NamedTuple):
     wall_s: float  # of learning so far
     tracker_id: str | None  # the tracker's own name for the run
     states: dict[str, dict[str, Any]]  # part -> its state_dict
-    input_counts: torch.Tensor | None = None  # the histograms of a RangeRecorder
+
+    @property
+    def input_counts(self) -> torch.Tensor | None:
+        """The histograms of a RangeRecorder; checkpoints up to 0.9.0 have none."""
+        return self.states.get(_RECORDER, {}).get("counts")
 
 
 def write_checkpoint(path: Path, checkpoint: Checkpoint) -> None:
@@ -112,8 +118,9 @@ def restore(checkpoint: Checkpoint, parts: Mapping[str, Part]) -> None:
 
     errors   CheckpointError when they are of another learner, or of networks of another size
     """
-    if checkpoint.states.keys() != parts.keys():
-        found, wanted = (", ".join(names) for names in (checkpoint.states, parts))
+    stored = [name for name in checkpoint.states if name != _RECORDER]
+    if set(stored) != parts.keys():
+        found, wanted = (", ".join(names) for names in (stored, parts))
         raise CheckpointError(f"resume: the checkpoint holds {found}, and this learner needs {wanted}; give agents= of that run")
     for name, part in parts.items():
         try:
@@ -259,8 +266,9 @@ class TrainingLoop:
 
     def _checkpoint(self) -> Checkpoint:
         states = {name: part.state_dict() for name, part in self._parts.items()}
-        counts = torch.from_numpy(self._recorder.counts) if self._recorder else None
-        return Checkpoint(self.steps, self.wall_s, self._tracker.id, states, counts)
+        if self._recorder:
+            states[_RECORDER] = {"counts": torch.from_numpy(self._recorder.counts)}
+        return Checkpoint(self.steps, self.wall_s, self._tracker.id, states)
 
     def _save(self) -> None:
         for path in self._path, self._path.with_stem(f"checkpoint_{self.steps}"):

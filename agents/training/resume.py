@@ -173,7 +173,7 @@ def _stored_choices(folder: Path, stored: Mapping[str, Any]) -> dict[str, str]:
 
 def _keys(values: Mapping[str, Any], prefix: str) -> Iterator[str]:
     for name, value in values.items():
-        yield from _keys(value, f"{prefix}.{name}") if isinstance(value, dict) else [f"{prefix}.{name}"]
+        yield from _keys(value, f"{prefix}.{name}") if isinstance(value, dict) and name != "lengths" else [f"{prefix}.{name}"]
 
 
 def _differences(stored: Any, today: Any, named: Collection[str], key: str = "") -> Iterator[tuple[str, Any]]:
