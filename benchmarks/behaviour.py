@@ -15,7 +15,7 @@ from wwwserve.agents.policies.policy import load
 from wwwserve.envs.config_files import Simulation
 from wwwserve.envs.config_files import scenario as load_scenario
 from wwwserve.envs.config_files import terms as load_terms
-from wwwserve.market.action import ACCEPT_LEVELS, COMMIT_LEVELS
+from wwwserve.market.action import ACCEPT, ACCEPT_LEVELS, COMMIT, COMMIT_LEVELS
 from wwwserve.market.observation import AT
 
 KEPT = ROOT / "runs" / "behaviour.json"
@@ -50,10 +50,10 @@ def watch(name: str) -> tuple[np.ndarray, np.ndarray]:
 
 def summary(seen: np.ndarray, chosen: np.ndarray) -> dict[str, Any]:
     """Sum up decisions: share of the hosts of urgent work by mix and hardware; their commitment by pace."""
-    urgent = np.isin(chosen[:, 0], (ACCEPT_LEVELS.index("priority"), ACCEPT_LEVELS.index("all")))
+    urgent = np.isin(chosen[:, ACCEPT], (ACCEPT_LEVELS.index("priority"), ACCEPT_LEVELS.index("all")))
     mix, faster, pace = seen[:, AT.mix_priority], seen[:, AT.faster], seen[:, AT.pace_priority]
     pace = pace / np.maximum(1.0 - pace, 1e-6)
-    commit = np.array(COMMIT_LEVELS)[chosen[:, 2]]
+    commit = np.array(COMMIT_LEVELS)[chosen[:, COMMIT]]
     hosts = {
         label: _means(urgent[(faster >= low) & (faster < high)], mix[(faster >= low) & (faster < high)], MIXES)
         for label, (low, high) in HARDWARE.items()

@@ -26,6 +26,7 @@ from live_bridge.tools.scenario import Episode
 from wwwserve.agents.evaluation import statistics
 from wwwserve.conf import validate
 from wwwserve.market import engine_model, ledger, membership, payment
+from wwwserve.market.action import ACCEPT, COMMIT, FORWARD, PRICE
 from wwwserve.market.autoscaler import learned
 from wwwserve.market.autoscaler.reserve import HEADROOM
 from wwwserve.market.autoscaler.state import HOUR_S, NO_LIMITS
@@ -154,7 +155,7 @@ class VirtualNode:
         self.tell(on.PolicyQueried(0, self.market.terms.observation_version))
         levels = ask(player_of(self.policy, self.scheduler.seen), *self.scheduler.seen).action
         assert levels is not None
-        self.tell(on.PolicyDecided(levels[0], levels[1], levels[2], (), *levels[3:]))
+        self.tell(on.PolicyDecided(levels[ACCEPT], levels[FORWARD], levels[COMMIT], (), *levels[PRICE:]))
 
 
 class VirtualMarket:

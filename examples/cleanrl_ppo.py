@@ -18,9 +18,11 @@ from torch.distributions import Categorical
 import wwwserve
 from wwwserve import market_v4
 from wwwserve.agents.policies.price_head import with_assumed_prices
+from wwwserve.market.action import HEAD_TABLE, LEVELS
 
 FOLDER = Path("runs/cleanrl_ppo")
-OBSERVATION_SIZE, HEADS, LEVELS = 106, 4, 5
+OBSERVATION_SIZE = 106
+HEADS = len(HEAD_TABLE)
 DECISION_INTERVAL_S = 20
 REWARD_SCALE = 0.02  # keeps returns near 1
 LEARNING_RATE = 2e-3  # at the start; falls to 0

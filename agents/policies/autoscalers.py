@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 from wwwserve.agents.policies.price_head import with_assumed_prices
 from wwwserve.agents.policies.rules import specialist_with_quotes, unsquash, within_mask
-from wwwserve.market.action import ALL_TIERS, PRICE_LEVELS
+from wwwserve.market.action import ALL_TIERS, COMMIT, FORWARD, PRICE_LEVELS
 from wwwserve.market.jit import to_array
 from wwwserve.market.market_config import OPEN_VERSION
 from wwwserve.market.observation import AT, OBSERVATION_SIZE
@@ -47,7 +47,7 @@ class Autoscaler:
         runs = self.wanted_engines(observation)
         self._now_s += self._interval_s
         levels = self.routing(observation)
-        levels[:, 2] = np.where(runs | (observation[:, AT.releasable] == 0.0), START, RELEASE)
+        levels[:, COMMIT] = np.where(runs | (observation[:, AT.releasable] == 0.0), START, RELEASE)
         return within_mask(levels, mask)
 
     def wanted_engines(self, observation: Array) -> Array:
@@ -236,7 +236,7 @@ class TunedAutoscaler(Autoscaler):
     def routing(self, observation: Array) -> NDArray[np.int64]:
         levels = super().routing(observation)
         levels[1.0 + unsquash(observation[:, AT.peers_alive], 8.0) < self.specialise_from, 0] = ALL_TIERS
-        levels[:, 1] = round(self.forward)
+        levels[:, FORWARD] = round(self.forward)
         return levels
 
 

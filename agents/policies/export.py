@@ -62,7 +62,7 @@ from wwwserve.agents.policies.registry import (
 )
 from wwwserve.agents.policies.selection_layers import PartlyFixedHeads, card_entries, selection_of, widen
 from wwwserve.agents.training.settings import Learner
-from wwwserve.market.action import ACTION_NVEC, ACTION_VERSION, MASK_SIZE, PRICE_LEVELS
+from wwwserve.market.action import ACTION_NVEC, ACTION_VERSION, MASK_SIZE, PRICE, PRICE_LEVELS, mask_width
 from wwwserve.market.market_config import OPEN_VERSION
 from wwwserve.market.observation import FLEET_VERSION, NAMES_BY_VERSION, OBSERVATION_SIZE, SIZE_BY_VERSION, action_names, mask_size
 from wwwserve.market.quotes import WEIGHT_NAMES
@@ -402,7 +402,7 @@ def _check_layout(policy: SB3Policy, name: str) -> None:
         not fits
         or not isinstance(spaces[1], MultiDiscrete)
         or spaces[1].shape != (heads,)
-        or tuple(spaces[1].nvec[:3]) != ACTION_NVEC
+        or tuple(spaces[1].nvec[:PRICE]) != ACTION_NVEC
     ):
         expected = f"Box({SIZE_BY_VERSION[3]},) or Box({OBSERVATION_SIZE},) to MultiDiscrete({list(ACTION_NVEC)})"
         expected += f", or Box({SIZE_BY_VERSION[OPEN_VERSION]},) to four such heads"
@@ -412,7 +412,7 @@ def _check_layout(policy: SB3Policy, name: str) -> None:
 def _check_logits(actor: torch.nn.Module, name: str, prices: int) -> None:
     rule = (
         f"{name}: the actor must map observations (n, {SIZE_BY_VERSION[3]}) or (n, {OBSERVATION_SIZE}) to logits (n, {MASK_SIZE})"
-        f", or (n, {SIZE_BY_VERSION[OPEN_VERSION]}) to (n, {MASK_SIZE + prices}) for {prices} price_levels"
+        f", or (n, {SIZE_BY_VERSION[OPEN_VERSION]}) to (n, {mask_width(prices)}) for {prices} price_levels"
     )
     try:
         logits = ActorPolicy(actor, 0).step(np.zeros((2, SIZE_BY_VERSION[version_of(actor)]), np.float32))
@@ -499,7 +499,7 @@ def put_start(settings: Learner, hidden: torch.nn.Module, heads: torch.nn.Module
     if own.shape[1] in SIZE_BY_VERSION.values():
         newer = max(own.shape[1] - len(policy.card["observation"]["names"]), 0)
         weights[first] = torch.nn.functional.pad(weights[first], (0, newer))  # an older policy ignores the newer entries
-    new_logits = len(actor.state_dict()["heads.bias"]) - MASK_SIZE - len(markups_of(policy.card))
+    new_logits = len(actor.state_dict()["heads.bias"]) - mask_width(len(markups_of(policy.card)))
     if new_logits < 0:
         raise PolicyError(f"agents.warm_start: {policy.name} sets prices, and this market has none; use market=open")
     for name in ("heads.weight", "heads.bias"):  # a new price head draws all levels alike

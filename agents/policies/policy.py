@@ -51,12 +51,17 @@ from wwwserve.conf import ConfigError, import_named, validate
 from wwwserve.conf.validation import warn_once
 from wwwserve.market.action import (
     ACTION_NVEC,
+    COMMIT,
     LEVELS,
     MASK_SIZE,
     NOOP,
     OPEN_ACTION_NAMES,
+    PRICE,
     by_head,
     head_sizes,
+    level_count,
+    mask_index,
+    mask_width,
 )
 from wwwserve.market.market_config import OPEN_VERSION, MarketConfig, put
 from wwwserve.market.observation import AT, FLEET_VERSION, NAMES_BY_VERSION, OBSERVATION_SIZE, SIZE_BY_VERSION, action_names
@@ -238,8 +243,8 @@ def _adapt_prices(policy: Policy, terms: MarketConfig) -> None:
 
 
 def _check_price_level(name: str, levels: Sequence[int], count: int) -> None:
-    if len(levels) > HEADS and levels[HEADS] >= count:
-        raise PolicyError(f"{name}: the level of price must be in [0, {count - 1}], got {levels[HEADS]}; see market.price_levels")
+    if len(levels) > HEADS and levels[PRICE] >= count:
+        raise PolicyError(f"{name}: the level of price must be in [0, {count - 1}], got {levels[PRICE]}; see market.price_levels")
 
 
 def _sets_prices(policy: Policy) -> bool:
@@ -253,11 +258,11 @@ def without_release(act: Callable[[np.ndarray, np.ndarray], Actions], observatio
     if np.shape(observation)[-1:] != (SIZE_BY_VERSION[3],):
         return act(observation, mask)
     older_mask = np.array(mask)
-    older_mask[:, 2 * LEVELS + RELEASE] = 1
+    older_mask[:, mask_index(COMMIT, RELEASE)] = 1
     levels = np.array(act(np.ascontiguousarray(observation[:, :OBSERVATION_SIZE]), older_mask))
     if levels.shape == (len(observation), HEADS):  # the market refuses any other
-        releases = (levels[:, 2] == RELEASE) & (observation[:, AT.online] > 0.0)
-        levels[releases, 2] = RELEASE + 1 + older_mask[releases, 2 * LEVELS + RELEASE + 1 : 3 * LEVELS].argmax(axis=1)
+        releases = (levels[:, COMMIT] == RELEASE) & (observation[:, AT.online] > 0.0)
+        levels[releases, COMMIT] = RELEASE + 1 + by_head(older_mask)[releases, COMMIT, RELEASE + 1 :].argmax(axis=1)
     return levels
 
 
@@ -299,8 +304,8 @@ class OnOrOff(_Adapter):
 
     def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
         older_mask = np.array(mask) | (observation[:, [AT.online]] > 0.0)
-        older_mask[:, 2 * LEVELS + RELEASE] = mask[:, 2 * LEVELS + RELEASE]
-        commit = np.asarray(self._policy.act(np.ascontiguousarray(observation[:, : SIZE_BY_VERSION[3]]), older_mask))[:, 2]
+        older_mask[:, mask_index(COMMIT, RELEASE)] = mask[:, mask_index(COMMIT, RELEASE)]
+        commit = np.asarray(self._policy.act(np.ascontiguousarray(observation[:, : SIZE_BY_VERSION[3]]), older_mask))[:, COMMIT]
         return switch((commit == START) | ((commit != RELEASE) & (observation[:, AT.committed] > 0.0)), mask)
 
 
@@ -334,7 +339,7 @@ class ConstantPolicy:
 
     def _act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
         allowed = _allowed(mask, len(observation), _heads_of(observation))
-        _check_price_level(self.name, self.levels[: allowed.shape[1]], mask.shape[1] - MASK_SIZE)
+        _check_price_level(self.name, self.levels[: allowed.shape[1]], level_count(PRICE, mask.shape[1]))
         return within_mask(np.asarray(self.wanted(observation))[..., : allowed.shape[1]], allowed)
 
     def wanted(self, observation: np.ndarray) -> Actions:
@@ -564,7 +569,7 @@ class OnnxPolicy(Sampling):
             # an older market: the engine runs, and cannot be released
             observation, mask = np.pad(observation, ((0, 0), (0, SIZE_BY_VERSION[3] - OBSERVATION_SIZE))), np.array(mask)
             observation[:, [AT.committed, AT.powered]] = 1.0
-            mask[:, 2 * LEVELS + RELEASE] = observation[:, AT.online] == 0.0
+            mask[:, mask_index(COMMIT, RELEASE)] = observation[:, AT.online] == 0.0
         if self.observation_version == OPEN_VERSION:
             return with_assumed_prices(self._act, observation, mask, len(markups_of(self.card)))
         return self._act(observation, mask)
@@ -599,7 +604,7 @@ def decide_switches(logits: np.ndarray, observation: np.ndarray, mask: np.ndarra
     The first engine runs while there is demand, and none without: in training, `min_running` takes that choice from a policy.
     No engine runs beyond the ceiling, whatever a network makes of a fleet unlike those of its training.
     """
-    is_wanted = (logits[:, 2 * LEVELS + START] > logits[:, 2 * LEVELS + RELEASE]) & ~is_surplus(observation, ceiling)
+    is_wanted = (logits[:, mask_index(COMMIT, START)] > logits[:, mask_index(COMMIT, RELEASE)]) & ~is_surplus(observation, ceiling)
     return switch((is_wanted | (observation[:, AT.fleet_ahead] == 0.0)) & has_load(observation), mask)
 
 
@@ -618,14 +623,14 @@ class PartlyFixedPolicy(OnnxPolicy):
     def __init__(self, folder: str | Path, levels: Sequence[int], *, sample_seed: int | None = 0) -> None:
         """Take a level for each head, -1 for the policy's own; the rest and the errors as in OnnxPolicy."""
         prices = len(markups_of(read_card(Path(folder))))
-        heads = len(head_sizes(MASK_SIZE + prices))
+        heads = len(head_sizes(mask_width(prices)))
         if len(levels) > heads:
             raise PolicyError(f"{folder}: has {heads} heads, got {len(levels)} levels to hold; leave out the last")
         _check_price_level(str(folder), levels, prices)
-        self._held_logits = np.zeros(MASK_SIZE + prices, np.float32)
+        self._held_logits = np.zeros(mask_width(prices), np.float32)
         for head, level in enumerate(levels):
             if level >= 0:
-                self._held_logits[head * LEVELS + level] = CERTAIN
+                self._held_logits[mask_index(head, level)] = CERTAIN
         super().__init__(folder, sample_seed=sample_seed)
 
     def logits(self, observation: np.ndarray) -> NDArray[np.float32]:
@@ -882,7 +887,7 @@ def _open(path: Path, card: Mapping[str, Any], content: bytes) -> Any:
     inputs = len(card["observation"]["names"])
     for kind, nodes, name, width, memory in (
         ("input", session.get_inputs(), INPUT, inputs, MEMORY_INPUT),
-        ("output", session.get_outputs(), OUTPUT, MASK_SIZE + len(markups_of(card)), MEMORY_OUTPUT),
+        ("output", session.get_outputs(), OUTPUT, mask_width(len(markups_of(card))), MEMORY_OUTPUT),
     ):
         shapes = [(node.name, node.type, node.shape[1:], isinstance(node.shape[0], int)) for node in nodes]
         widths = {name: width} | ({memory: card["memory"]["size"]} if "memory" in card else {})
@@ -900,8 +905,8 @@ def _heads_of(observation: np.ndarray) -> int:
 def _allowed(mask: np.ndarray, count: int, heads: int, width: int | None = None) -> NDArray[np.bool_]:
     """Check an action mask and split it by head, each of which must have a possible level; `width` None: any number of prices."""
     if width is None:
-        has_price_head = heads > HEADS and np.ndim(mask) == 2 and np.shape(mask)[1] > MASK_SIZE
-        width = np.shape(mask)[1] if has_price_head else heads * LEVELS
+        prices = level_count(PRICE, np.shape(mask)[1]) if np.ndim(mask) == 2 else 0
+        width = mask_width(prices if prices > 0 else LEVELS) if heads > HEADS else MASK_SIZE
     if np.shape(mask) != (count, width):
         raise PolicyError(f"mask must have shape ({count}, {width}), as many rows as the observation, got {np.shape(mask)}")
     allowed = by_head(np.asarray(mask != 0))

@@ -5,7 +5,15 @@ from collections.abc import Callable
 import numpy as np
 from numpy.typing import NDArray
 
-from wwwserve.market.action import ACTION_NAMES, LEVELS, MASK_SIZE, middle_price
+from wwwserve.market.action import (
+    ACTION_NAMES,
+    LEVELS,
+    PRICE,
+    level_count,
+    middle_price,
+    with_price_head,
+    without_price_head,
+)
 from wwwserve.market.market_config import OPEN_VERSION
 from wwwserve.market.observation import PRICE_AT, SIZE_BY_VERSION
 
@@ -20,10 +28,10 @@ def at_fixed_markup(act: Act, observation: np.ndarray, mask: np.ndarray) -> NDAr
     """Ask a policy with three heads; in the open market, add the level of price that keeps the initial markup."""
     if not has_prices(observation):
         return act(observation, mask)
-    levels = act(np.ascontiguousarray(observation[:, : SIZE_BY_VERSION[3]]), mask[:, :MASK_SIZE])
+    levels = act(np.ascontiguousarray(observation[:, : SIZE_BY_VERSION[3]]), without_price_head(mask))
     if np.shape(levels) != (len(observation), len(ACTION_NAMES)):  # the market refuses it
         return levels
-    return np.pad(levels, ((0, 0), (0, 1)), constant_values=middle_price(mask.shape[1] - MASK_SIZE))
+    return np.pad(levels, ((0, 0), (0, 1)), constant_values=middle_price(level_count(PRICE, mask.shape[1])))
 
 
 def with_assumed_prices(act: Act, observation: np.ndarray, mask: np.ndarray, price_count: int = LEVELS) -> NDArray[np.int64]:
@@ -32,4 +40,4 @@ def with_assumed_prices(act: Act, observation: np.ndarray, mask: np.ndarray, pri
         return act(observation, mask)
     padded = np.pad(observation, ((0, 0), (0, len(PRICE_AT))), constant_values=0.5)
     padded[:, PRICE_AT.runway] = 1.0
-    return act(padded, np.pad(mask, ((0, 0), (0, price_count)), constant_values=1))[:, :-1]
+    return act(padded, with_price_head(mask, price_count))[:, :PRICE]

@@ -6,7 +6,7 @@ from typing import Any
 import torch
 
 from wwwserve.envs.selection import Names, Selection
-from wwwserve.market.action import LEVELS, OPEN_ACTION_NAMES, head_sizes
+from wwwserve.market.action import OPEN_ACTION_NAMES, head_sizes, mask_index
 from wwwserve.market.observation import AT
 
 _GAP = 30.0
@@ -37,8 +37,8 @@ class PartlyFixedHeads(torch.nn.Linear):
         for name, fixed_level in fixed.items():
             head = OPEN_ACTION_NAMES.index(name)
             for level in range(head_sizes(self.out_features)[head]):
-                self.is_fixed[head * LEVELS + level] = True
-                self.fixed_logits[head * LEVELS + level] = 0.0 if level == fixed_level else -_GAP * (level + 1)
+                self.is_fixed[mask_index(head, level)] = True
+                self.fixed_logits[mask_index(head, level)] = 0.0 if level == fixed_level else -_GAP * (level + 1)
 
     def forward(self, features: torch.Tensor) -> torch.Tensor:
         return torch.where(self.is_fixed, self.fixed_logits, super().forward(features))

@@ -6,7 +6,7 @@ import numpy as np
 
 from wwwserve.agents.policies.autoscalers import Array, PricingRule
 from wwwserve.agents.policies.rules import unsquash
-from wwwserve.market.action import LEVELS
+from wwwserve.market.action import ACCEPT, FORWARD, LEVELS
 from wwwserve.market.observation import PRICE_AT
 
 UNDERCUT = 0.97
@@ -48,7 +48,7 @@ class FreeRider(PricingRule):
 
     def routing(self, observation: Array) -> Array:
         levels = super().routing(observation)
-        levels[:, :2] = 0, LEVELS - 1
+        levels[:, [ACCEPT, FORWARD]] = 0, LEVELS - 1
         return levels
 
     def runs(self, observation: Array) -> Array:

@@ -7,13 +7,11 @@ from numpy.typing import NDArray
 
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.policies.rules import unsquash, within_mask
-from wwwserve.market.action import ALL_TIERS, LEVELS
+from wwwserve.market.action import ACCEPT, ALL_TIERS, COMMIT, FORWARD, PRICE, mask_index
 from wwwserve.market.capacity import TREND_S
 from wwwserve.market.market_config import OPEN_VERSION
 from wwwserve.market.observation import AT
 from wwwserve.market.power import RELEASE, START
-
-ACCEPT, FORWARD, COMMIT, PRICE = range(4)
 
 
 @dataclass
@@ -37,7 +35,7 @@ class ProviderTeacher:
     def act(self, observation: np.ndarray, mask: np.ndarray) -> NDArray[np.int64]:
         levels = np.array(self._policy.act(observation, mask))
         has_target = (observation[:, AT.own_demand_risk] == 0.0) & (observation[:, AT.load_slow] > 0.0)
-        levels[has_target & (mask[:, COMMIT * LEVELS + RELEASE] == 1), COMMIT] = RELEASE
+        levels[has_target & (mask[:, mask_index(COMMIT, RELEASE)] == 1), COMMIT] = RELEASE
         is_exposed = ~has_target & (unsquash(observation[:, AT.start_time], 60.0) > self.slow_start_s)
         levels[is_exposed & self._is_needed(observation), COMMIT] = START
         levels[is_exposed, PRICE] = np.minimum(levels[is_exposed, PRICE], self.max_price)

@@ -13,6 +13,7 @@ from wwwserve.agents.policies.policy import LoadedPolicy, Policy, load
 from wwwserve.agents.policies.rules import unsquash, within_mask
 from wwwserve.conf import ConfigError
 from wwwserve.envs.config_files import Simulation
+from wwwserve.market.action import PRICE
 from wwwserve.market.market_config import OPEN_VERSION
 from wwwserve.market.observation import PRICE_AT
 
@@ -84,7 +85,7 @@ class _Deviation:
     def act(self, observation: np.ndarray, mask: np.ndarray) -> np.ndarray:
         levels = self.player.act(observation, mask)
         if self._step in self.steps:
-            levels[:: self.sellers, -1] = self.level
+            levels[:: self.sellers, PRICE] = self.level
         self._step += 1
         return levels
 

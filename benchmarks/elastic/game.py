@@ -22,7 +22,7 @@ from wwwserve.agents.training.mappo import Actor
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import Learner
 from wwwserve.conf.compose import configure
-from wwwserve.market.action import LEVELS, TIER_NAMES
+from wwwserve.market.action import COMMIT, TIER_NAMES, mask_index
 from wwwserve.market.observation import SIZE_BY_VERSION
 from wwwserve.market.power import RELEASE
 
@@ -63,7 +63,7 @@ def plant_weakness(name: str, folder: Path, overrides: Sequence[str] = ELASTIC) 
     actor = Actor(settings.hidden, inputs=SIZE_BY_VERSION[run.market.observation_version])
     put_start(settings, actor.hidden, actor.heads)
     with torch.no_grad():
-        actor.heads.bias[2 * LEVELS + RELEASE] += EAGERNESS
+        actor.heads.bias[mask_index(COMMIT, RELEASE)] += EAGERNESS
     return export(actor, folder)
 
 

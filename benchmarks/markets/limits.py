@@ -18,7 +18,7 @@ from wwwserve.agents.policies.rules import specialist_with_quotes, within_mask
 from wwwserve.conf import ConfigError, parse_value
 from wwwserve.envs.config_files import Simulation
 from wwwserve.envs.scenario import Scenario
-from wwwserve.market.action import LEVELS
+from wwwserve.market.action import COMMIT, mask_index
 from wwwserve.market.observation import OBSERVATION_SIZE
 from wwwserve.market.power import RELEASE
 from wwwserve.market.provider import SERVING
@@ -40,7 +40,7 @@ class Eager:
 
     def act(self, observation: np.ndarray, mask: np.ndarray) -> NDArray[np.int64]:
         levels = specialist_with_quotes(observation[:, :OBSERVATION_SIZE])
-        levels[mask[:, 2 * LEVELS + RELEASE] == 1, 2] = RELEASE
+        levels[mask[:, mask_index(COMMIT, RELEASE)] == 1, COMMIT] = RELEASE
         return within_mask(levels, mask)
 
 

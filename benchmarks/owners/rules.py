@@ -5,12 +5,10 @@ from numpy.typing import NDArray
 
 from wwwserve.agents.policies.policy import load
 from wwwserve.agents.policies.rules import unsquash, within_mask
-from wwwserve.market.action import ALL_TIERS, LEVELS
+from wwwserve.market.action import ALL_TIERS, COMMIT, FORWARD, PRICE, mask_index
 from wwwserve.market.market_config import OPEN_VERSION
 from wwwserve.market.observation import PRICE_AT
 from wwwserve.market.power import RELEASE, START
-
-FORWARD, COMMIT, PRICE = 1, 2, 3
 
 
 class MakeOrBuy:
@@ -44,6 +42,6 @@ class MarkupThreshold:
     def act(self, observation: np.ndarray, mask: np.ndarray) -> NDArray[np.int64]:
         peers_markup = unsquash(observation[:, PRICE_AT.peers_markup], 2.0)
         levels = np.tile([ALL_TIERS, 1, START, 1], (len(observation), 1))
-        levels[(mask[:, COMMIT * LEVELS + RELEASE] == 1) & (peers_markup < 3.0), COMMIT] = RELEASE
+        levels[(mask[:, mask_index(COMMIT, RELEASE)] == 1) & (peers_markup < 3.0), COMMIT] = RELEASE
         levels[peers_markup > 5.0, PRICE] = 3
         return within_mask(levels, mask)

@@ -23,11 +23,11 @@ from wwwserve.envs.scenario import Scenario, check, warn_if_superseded
 from wwwserve.envs.sim import tables
 from wwwserve.envs.sim.reserve import ReserveSizer
 from wwwserve.envs.sim.state import NETWORK_SIM, REQUEST_LOG, REWARD_TERMS, STATE, STEP_TRADE, World, allocate
-from wwwserve.envs.sim.step import PARTS, first_illegal_action, replace_masked, step_networks
+from wwwserve.envs.sim.step import PARTS, step_networks
 from wwwserve.envs.user_functions import compiled_address
 from wwwserve.envs.warm_up import WARM_UP, announce_compilation
 from wwwserve.former_names import upgrade_state
-from wwwserve.market.action import ACTION_NAMES, by_head
+from wwwserve.market.action import ACTION_NAMES, by_head, first_illegal_action, replace_masked
 from wwwserve.market.jit import COMPILED, copy_into, to_array
 from wwwserve.market.jit import compiled as compile_rule
 from wwwserve.market.market_config import MICRO, PAYMENT_RULES, MarketConfig, put

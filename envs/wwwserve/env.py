@@ -29,9 +29,9 @@ An agent does not route single requests. It sets four levels, which apply to eve
 
 | head    | 0       | 1        | 2       | 3    | 4      | meaning                                                               |
 |---------|---------|----------|---------|------|--------|-----------------------------------------------------------------------|
-| accept  | none    | priority | default | flex | all    | accept peers' requests of this tier                                   |
+| accept  | none    | priority | default | flex | all    | quote for peers' requests of this tier                                |
 | forward | never   | 1        | 0.7     | 0.4  | always | how readily own requests are delegated to the peer that quotes lowest |
-| commit  | release | 20 %     | 40 %    | 70 % | 100 %  | accept requests while less than this share of the places is in use    |
+| commit  | release | 20%      | 40%     | 70%  | 100%   | quote while the waiting queue is at most this share of the places     |
 | price   | 0.6     | 1.1      | 2       | 3.6  | 6.5    | markup on the cost of a request                                       |
 
 A *tier* is a request's urgency: priority, default or flex. A *place* is the room that one typical request takes in a full batch.
@@ -43,7 +43,7 @@ A *tier* is a request's urgency: priority, default or flex. A *place* is the roo
   request stays without quotes only if it needs less than half of that. With a released GPU, *never* counts as level 1.
 * **Commit.** The lower the level, the faster the agent's quotes rise with its load. Level 0 releases the GPU: the provider offers
   its requests to peers, finishes its running work, and then stops paying. The engine starts again at level 4, or when no peer
-  takes one of the provider's requests.
+  takes one of the provider's requests. For a conversation that the provider has cached, the queue may be four times as long.
 * **Price.** The agent's markup moves a quarter of the way to this level in 20 s. See docs/market.md for the resulting ask.
 
 All agents act at once. In the AEC API they act in turn, and the market advances after the last one. With `actions="flat"`, an
@@ -202,7 +202,7 @@ from wwwserve.envs.scenario import FrontDoor, RewardFunction, Scenario
 from wwwserve.envs.selection import Names, Selection
 from wwwserve.envs.spaces import FlatLevels, Levels, flat_levels, flat_masks, observation_box
 from wwwserve.envs.unused_settings import unused_settings
-from wwwserve.market.action import LEVELS, head_sizes
+from wwwserve.market.action import LEVELS, head_sizes, mask_index
 from wwwserve.market.market_config import MarketConfig
 
 Thing = TypeVar("Thing")
@@ -609,8 +609,8 @@ class MarketAECEnv(MarketView, AECEnv[str, Any, Any]):  # type: ignore[misc]  # 
         for head, level in enumerate(levels):
             if not 0 <= level < self._sizes[head]:
                 raise ValueError(f"{agent}: {self._say_action(action)}")
-            if self._strict and not allowed[head * LEVELS + level]:
-                possible = [k for k in range(self._sizes[head]) if allowed[head * LEVELS + k]]
+            if self._strict and not allowed[mask_index(head, level)]:
+                possible = [k for k in range(self._sizes[head]) if allowed[mask_index(head, k)]]
                 name = self._head_names[head]
                 raise ValueError(
                     f"{agent}: {name} must be one of the levels {possible} that its action mask allows now, got {level}"

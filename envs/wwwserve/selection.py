@@ -10,7 +10,7 @@ from gymnasium.spaces import Box, Space
 
 from wwwserve.conf import suggest
 from wwwserve.envs.spaces import FlatLevels, Levels, noop_where_masked, observation_box
-from wwwserve.market.action import ALL_TIERS, LEVELS, head_sizes, middle_price
+from wwwserve.market.action import ALL_TIERS, LEVELS, head_sizes, mask_index, middle_price
 from wwwserve.market.observation import NAMES_BY_VERSION, action_names, mask_size
 
 if TYPE_CHECKING:
@@ -80,7 +80,7 @@ class Selection:
 
     @cached_property
     def mask_indices(self) -> list[int]:
-        return [head * LEVELS + level for head in self.head_indices for level in range(self.all_sizes[head])]
+        return [mask_index(head, level) for head in self.head_indices for level in range(self.all_sizes[head])]
 
     @cached_property
     def entry_indices(self) -> list[int]:

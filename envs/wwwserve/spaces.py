@@ -8,7 +8,7 @@ import numpy as np
 from gymnasium.spaces import Box, Discrete, MultiDiscrete
 from numpy.typing import NDArray
 
-from wwwserve.market.action import ACTION_NVEC, LEVELS, by_head, head_sizes
+from wwwserve.market.action import ACTION_NVEC, LEVELS, by_head, head_sizes, mask_indices, split_heads
 from wwwserve.market.observation import OBSERVATION_SIZE
 
 HEADS = len(ACTION_NVEC)
@@ -44,7 +44,7 @@ class Levels(MultiDiscrete[np.int64]):
         return super().sample(_as_int8(self._per_head(mask)), self._per_head(probability))
 
     def _per_head(self, row: Any) -> Any:
-        return tuple(_split(row.ravel(), self.nvec.tolist())) if isinstance(row, np.ndarray) else row
+        return tuple(split_heads(row.ravel(), self.nvec.tolist())) if isinstance(row, np.ndarray) else row
 
 
 class FlatLevels(Discrete[np.int64]):
@@ -61,13 +61,9 @@ def _as_int8(mask: Any) -> Any:
     return mask.astype(np.int8) if isinstance(mask, np.ndarray) and mask.dtype == np.bool_ else mask
 
 
-def _split(masks: NDArray[Any], sizes: Sequence[int]) -> list[NDArray[Any]]:
-    return [masks[..., head * LEVELS : head * LEVELS + size] for head, size in enumerate(sizes)]
-
-
 def flat_masks(masks: NDArray[np.int8], sizes: Sequence[int] | None = None) -> NDArray[np.int8]:
     """Turn masks of heads, (n, sum of their sizes), into masks of flat actions, (n, product of their sizes)."""
-    product, *others = _split(masks, sizes or head_sizes(masks.shape[-1]))
+    product, *others = split_heads(masks, sizes or head_sizes(masks.shape[-1]))
     for head in others:
         product = (product[..., :, None] & head[..., None, :]).reshape(*masks.shape[:-1], -1)
     return product
@@ -76,7 +72,7 @@ def flat_masks(masks: NDArray[np.int8], sizes: Sequence[int] | None = None) -> N
 @functools.cache
 def _places(rows: int, heads: int, width: int) -> NDArray[np.int64]:
     """Where level 0 of each head stands in `rows` masks one after another, (rows, heads)."""
-    return width * np.arange(rows)[:, None] + LEVELS * np.arange(heads)
+    return width * np.arange(rows)[:, None] + mask_indices(np.zeros(heads, np.int64))
 
 
 def noop_where_masked(levels: NDArray[np.int64], masks: NDArray[np.int8]) -> NDArray[np.int64]:

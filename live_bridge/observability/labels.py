@@ -3,7 +3,16 @@
 from collections.abc import Sequence
 from typing import Any
 
-from wwwserve.market.action import ACCEPT_LEVELS, COMMIT_LEVELS, FORWARD_LEVELS, NO_LIMIT, PRICE_LEVELS
+from wwwserve.market.action import (
+    ACCEPT,
+    COMMIT,
+    FORWARD,
+    FORWARD_LEVELS,
+    HEAD_TABLE,
+    NO_LIMIT,
+    PRICE,
+    PRICE_LEVELS,
+)
 from wwwserve.market.observation import OBSERVATION_NAMES, OBSERVATION_TABLE
 from wwwserve.market.power import RELEASE, START
 
@@ -26,17 +35,20 @@ FULLEST = 0.9999
 
 def label_tables(*, has_quotes: bool = False, may_release: bool = False, markups: Sequence[float] = PRICE_LEVELS) -> dict[str, Any]:
     """Build the labels that the dashboard receives once: of each level of an action, and of each observation feature by name."""
-    commit = [_commit_by_quotes(level) if has_quotes else _commit(level) for level in COMMIT_LEVELS]
+    commit = [_commit_by_quotes(share) if has_quotes else _commit(share) for share in HEAD_TABLE[COMMIT].labels]
     if may_release:
         commit[RELEASE] = {"short": "release", "long": "Releases the engine once it is drained."}
         commit[START]["long"] += " Starts a released engine."
-    return {
-        "accept": [_accept(tiers) for tiers in ACCEPT_LEVELS],
-        "forward": [_forward_by_quotes(level) if has_quotes else _forward(level) for level in FORWARD_LEVELS],
-        "commit": commit,
-        "price": [
+    labels = {
+        ACCEPT: [_accept(tiers) for tiers in HEAD_TABLE[ACCEPT].labels],
+        FORWARD: [_forward_by_quotes(level) if has_quotes else _forward(level) for level in FORWARD_LEVELS],
+        COMMIT: commit,
+        PRICE: [
             {"short": f"{level:g}x", "long": f"Moves its price towards {level:g}x the cost at full load."} for level in markups
         ],
+    }
+    return {
+        **{head.name: labels[index] for index, head in enumerate(HEAD_TABLE)},
         "entries": {entry.name: {"meaning": entry.meaning, "unit": entry.unit, "half": entry.half} for entry in OBSERVATION_TABLE},
     }
 
@@ -75,8 +87,8 @@ def _forward(level: float) -> dict[str, str]:
     }
 
 
-def _commit(level: float) -> dict[str, str]:
-    return {"short": f"{level:.0%}", "long": f"Accepts peers' work while less than {level:.0%} of its engine's places are taken."}
+def _commit(share: str) -> dict[str, str]:
+    return {"short": share, "long": f"Accepts peers' work while less than {share} of its engine's places are taken."}
 
 
 def _forward_by_quotes(level: float) -> dict[str, str]:
@@ -87,8 +99,8 @@ def _forward_by_quotes(level: float) -> dict[str, str]:
     return {"short": lean, "long": f"Sends a request to the lowest quote, and {lean}."}
 
 
-def _commit_by_quotes(level: float) -> dict[str, str]:
-    return {"short": f"{level:.0%}", "long": f"Quotes for peers' work while at most {level:.0%} of a batch waits in its queue."}
+def _commit_by_quotes(share: str) -> dict[str, str]:
+    return {"short": share, "long": f"Quotes for peers' work while at most {share} of a batch waits in its queue."}
 
 
 _INDEX = {name: index for index, name in enumerate(OBSERVATION_NAMES)}

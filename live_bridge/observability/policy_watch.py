@@ -13,12 +13,11 @@ from live_bridge.scheduler.policy_runner import PolicyDecision
 from live_bridge.scheduler.state_machine import Scheduler
 from wwwserve.agents.policies.input_drift import InputDrift, drift_warning
 from wwwserve.agents.policies.policy import ConstantPolicy, LoadedPolicy, OnnxPolicy, RulePolicy
-from wwwserve.market.action import LEVELS
+from wwwserve.market.action import COMMIT, mask_index
 from wwwserve.market.observation import AT, OBSERVATION_SIZE
 from wwwserve.market.power import RELEASE, START
 
 _LOG = logging.getLogger(__name__)
-_COMMIT = 2
 
 
 class PolicyWatch:
@@ -79,15 +78,15 @@ class PolicyWatch:
             if node.down or not node.online:
                 continue
             if unmasked is not None:
-                self._count("routing", "followed" if np.array_equal(unmasked[row, :_COMMIT], action[:_COMMIT]) else "masked")
+                self._count("routing", "followed" if np.array_equal(unmasked[row, :COMMIT], action[:COMMIT]) else "masked")
             if not node.releasable or node.on_demand or observations.shape[1] == OBSERVATION_SIZE:
                 continue
             was_on = bool(observations[row, AT.committed])
-            wants_on = _runs(action[_COMMIT], was_on=was_on)
+            wants_on = _runs(action[COMMIT], was_on=was_on)
             if unmasked is None:
-                is_masked = not masks[row, _COMMIT * LEVELS + (RELEASE if wants_on else START)]
+                is_masked = not masks[row, mask_index(COMMIT, RELEASE if wants_on else START)]
             else:
-                is_masked = can_release and _runs(unmasked[row, _COMMIT], was_on=was_on) != wants_on
+                is_masked = can_release and _runs(unmasked[row, COMMIT], was_on=was_on) != wants_on
             is_overridden = wants_on == bool(node.withdrawn) or was_on != self._left_on.get(engine.index, was_on)
             self._count("power", "overridden" if is_overridden else "masked" if is_masked else "followed")
 

@@ -24,7 +24,7 @@ from live_bridge.scheduler.runner import SchedulerRunner
 from live_bridge.scheduler.state_machine import DUPLICATE_SUFFIX
 from live_bridge.training_terms import RewardWeights, training_in
 from wwwserve.market import membership, payment, protocol
-from wwwserve.market.action import MASK_SIZE, TIER_NAMES
+from wwwserve.market.action import ACTION_NAMES, MASK_SIZE, OPEN_ACTION_NAMES, TIER_NAMES
 from wwwserve.market.ledger import total_balance
 from wwwserve.market.market_config import MICRO
 from wwwserve.market.observation import OBSERVATION_SIZE
@@ -108,14 +108,11 @@ class History:
         failure   why the policy made no decision, if it should have
         why       observation features by name
         """
-        accept, forward, commit = levels[:3] if levels is not None else (None, None, None)
+        by_name = dict.fromkeys(ACTION_NAMES) if levels is None else dict(zip(OPEN_ACTION_NAMES, levels, strict=False))
         self._decisions.append(
             {
                 "at_s": self._now(),
-                "accept": accept,
-                "forward": forward,
-                "commit": commit,
-                **({"price": levels[3]} if levels and levels[3:] else {}),
+                **by_name,
                 "controller": "paper" if levels is None else "policy",
                 "failure": failure,
                 "why": why,

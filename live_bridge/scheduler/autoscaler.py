@@ -9,6 +9,7 @@ from live_bridge.scheduler.engines import OwnEngine
 from live_bridge.scheduler.replayed_limits import limits_in_force
 from live_bridge.scheduler.tables import SELF
 from wwwserve.market import capacity, payment, power, protocol
+from wwwserve.market.action import COMMIT
 from wwwserve.market.autoscaler import decide, demand, forecast, reasons, reserve, state
 from wwwserve.market.autoscaler.state import NO_LIMITS, FleetState
 from wwwserve.market.jit import allocate_records
@@ -125,7 +126,7 @@ class Autoscaler:
             actions = [power.WARM_UP_ACTION] * len(self._engines)
         added = [power.START - 1] * (len(self._engines) - len(actions))  # since the policy was asked
         for fleet in self.fleets or [self.all]:
-            decide.follow_policy(fleet, [action[2] for action in actions] + added, now)
+            decide.follow_policy(fleet, [action[COMMIT] for action in actions] + added, now)
         for engine, (accept, forward, commit, *price) in zip(self._engines, actions, strict=False):
             engine.node.paper_rules = 0
             protocol.apply_action(engine.world, SELF, accept, forward, decide.level_in_force(engine.node, commit), now, *price)

@@ -28,7 +28,7 @@ from wwwserve.agents.policies.registry import (
 )
 from wwwserve.conf import ConfigError
 from wwwserve.former_names import grown_from
-from wwwserve.market.action import LEVELS, MASK_SIZE, head_sizes
+from wwwserve.market.action import PRICE, head_sizes, level_count, mask_indices
 
 T = TypeVar("T")
 LOG = logging.getLogger(__name__)
@@ -172,7 +172,7 @@ def _answer(asked: "asyncio.Future[PolicyDecision]", verdict: PolicyDecision) ->
 def player_of(policy: LoadedPolicy, seen: Seen) -> Policy:
     """In the open market, a policy without a price head plays at a fixed markup."""
     observation, mask = seen
-    return policy.player_for(observation.shape[-1]) if mask.shape[-1] > MASK_SIZE else policy.player
+    return policy.player_for(observation.shape[-1]) if level_count(PRICE, mask.shape[-1]) > 0 else policy.player
 
 
 def ask(policy: Policy, observation: np.ndarray, mask: np.ndarray, *, _log_level: int = logging.DEBUG) -> PolicyDecision:
@@ -187,7 +187,7 @@ def ask(policy: Policy, observation: np.ndarray, mask: np.ndarray, *, _log_level
     heads = len(sizes)
     if levels.shape != (len(mask), heads) or levels.dtype.kind != "i" or not ((levels >= 0) & (levels < sizes)).all():
         return PolicyDecision(None, "wrong_shape")
-    if not np.take_along_axis(mask, levels + LEVELS * np.arange(heads), axis=1).all():
+    if not np.take_along_axis(mask, mask_indices(levels), axis=1).all():
         return PolicyDecision(None, "masked_action")
     first, *others = levels.tolist()
     return PolicyDecision(tuple(first), None, others or ())

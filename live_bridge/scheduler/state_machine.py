@@ -42,7 +42,7 @@ from wwwserve.market import (
     saturation,
     selection,
 )
-from wwwserve.market.action import LEVELS, TIERS
+from wwwserve.market.action import COMMIT, TIERS, mask_index
 from wwwserve.market.autoscaler import decide, demand, reasons
 from wwwserve.market.duel import ABSTAIN, DUEL, FOR_A, FOR_B, PENDING
 from wwwserve.market.engine_model import BLOCK_TOKENS
@@ -868,7 +868,7 @@ class Scheduler:
                 if fleet:
                     write_fleet(row, fleet, engine.index, now)
                 elif engine.node.online and not engine.node.withdrawn:  # the policy sees no demand, so it must not release it
-                    mask[2 * LEVELS + power.RELEASE] = 0
+                    mask[mask_index(COMMIT, power.RELEASE)] = 0
                 write_fleet_mask(mask, engine.node, decide.may_run(fleet or self.guard.all, engine.index, now))
         return np.array(seen, np.float32), np.array(masks, np.int8)
 

@@ -1,24 +1,22 @@
 """The action of an agent, and the participation rules that it sets for its provider until the next decision.
 
-    accept    the service tier that the provider hosts for others: none, priority, default, flex, all
-    forward   the provider offers own work to others when its forecast completion here exceeds this share of its remaining time
-    commit    the provider accepts others' work while the engine, own work included, is less full than this share
-    price     in the open market only: the markup towards which the provider's own moves
+An action has one level for each head of `HEAD_TABLE`. Masks and logits have one entry for each level, and only this module knows
+where: use `mask_index`, `level_count` and `split_heads`.
 
 A provider that hosts a single tier has specialised: it offers its own work of the other tiers, unless forward is "never".
 """
 
-from typing import Annotated
+from collections.abc import MutableSequence, Sequence
+from typing import Annotated, NamedTuple
 
 import numpy as np
 
-from wwwserve.market.jit import fields_of, jit, record_dtype
+from wwwserve.market.jit import fields_of, hot, jit, record_dtype
 
 TIER_NAMES = ("priority", "default", "flex")
 """Service tiers of requests, the most urgent first."""
 TIERS = len(TIER_NAMES)
 ACTION_VERSION = 2
-ACTION_NAMES = ("accept", "forward", "commit")
 NO_LIMIT = 1e9
 ACCEPT_LEVELS = ("none", *TIER_NAMES, "all")
 """Values of the accept level: which tiers of others' work a provider accepts."""
@@ -26,13 +24,11 @@ ALL_TIERS = len(ACCEPT_LEVELS) - 1
 FORWARD_LEVELS = (NO_LIMIT, 1.0, 0.7, 0.4, 0.0)
 """Offer own work whose forecast completion here exceeds this share of its remaining time (NO_LIMIT = never, 0 = always)."""
 COMMIT_LEVELS = (0.1, 0.2, 0.4, 0.7, 1.0)
-"""Take others' work while fewer than this share of the engine's places are taken."""
+"""Shares of the engine's places."""
 LEVELS = len(ACCEPT_LEVELS)
 assert len(FORWARD_LEVELS) == len(COMMIT_LEVELS) == LEVELS, (
     f"market/action.py: {TIERS} service tiers make {LEVELS} levels of accept; give FORWARD_LEVELS and COMMIT_LEVELS as many"
 )
-ACTION_NVEC = (LEVELS, LEVELS, LEVELS)
-MASK_SIZE = sum(ACTION_NVEC)
 NOOP = (0, 0, 0)
 """Host nothing, never forward: the only action of a provider that is offline."""
 PRICE_LEVELS = (0.6, 1.1, 2.0, 3.6, 6.5)
@@ -42,13 +38,97 @@ MARKUP_S = 70.0
 """Default time constant with which the markup follows the level of price: a quarter of the way in 20 s."""
 FIXED_PRICE = 2
 """The level of price at the start, of an offline provider, and of a policy with three heads: the middle one."""
-OPEN_ACTION_NAMES = (*ACTION_NAMES, "price")
-OPEN_MASK_SIZE = MASK_SIZE + LEVELS
+
+
+class Head(NamedTuple):
+    name: str
+    labels: tuple[str, ...]  # one for each level
+    with_quotes: str  # its meaning in a market with quotes
+    without_quotes: str | None  # None: such a market lacks the head
+
+
+HEAD_TABLE = (
+    Head(
+        "accept",
+        ACCEPT_LEVELS,
+        with_quotes="quote for peers' requests of this tier",
+        without_quotes="accept peers' requests of this tier",
+    ),
+    Head(
+        "forward",
+        ("never", *(f"{share:g}" for share in FORWARD_LEVELS[1:-1]), "always"),
+        with_quotes="how readily own requests are delegated to the peer that quotes lowest",
+        without_quotes="offer a request to peers if it needs more than this share of its time left",
+    ),
+    Head(
+        "commit",
+        tuple(f"{share:.0%}" for share in COMMIT_LEVELS),
+        with_quotes="quote while the waiting queue is at most this share of the places",
+        without_quotes="accept a request if it fits, with all running and waiting ones, into this share of the places",
+    ),
+    Head(
+        "price",
+        tuple(f"{markup:g}" for markup in PRICE_LEVELS),
+        with_quotes="markup on the cost of a request",
+        without_quotes=None,
+    ),
+)
+"""Price comes last: only the open market has it, and sets its number of levels. Every other head has LEVELS levels."""
+ACCEPT, FORWARD, COMMIT, PRICE = range(len(HEAD_TABLE))
+OPEN_ACTION_NAMES = tuple(head.name for head in HEAD_TABLE)
+OPEN_MASK_SIZE = sum(len(head.labels) for head in HEAD_TABLE)
+ACTION_NAMES = OPEN_ACTION_NAMES[:PRICE]
+"""The heads that every market has."""
+ACTION_NVEC = tuple(len(head.labels) for head in HEAD_TABLE[:PRICE])
+MASK_SIZE = sum(ACTION_NVEC)
+
+
+@hot
+def mask_index(head: int, level: int) -> int:
+    """The position of a level in a mask or in logits."""
+    return head * LEVELS + level
+
+
+def mask_indices(actions: np.ndarray) -> np.ndarray:
+    """The `mask_index` of every level in actions of shape (..., heads)."""
+    indices: np.ndarray = LEVELS * np.arange(actions.shape[-1]) + actions
+    return indices
+
+
+@hot
+def level_count(head: int, width: int) -> int:
+    """The number of levels that a head has in a mask or logits of this width; 0 for price where there is none."""
+    return width - MASK_SIZE if head == PRICE else LEVELS
+
+
+def mask_width(price_count: int) -> int:
+    return MASK_SIZE + price_count
+
+
+@hot
+def has_price_head(actions: np.ndarray) -> bool:
+    """Whether actions of shape (rows, heads) set a price."""
+    heads: int = actions.shape[1]
+    return heads > PRICE
+
+
+def without_price_head(masks: np.ndarray) -> np.ndarray:
+    return masks[:, :MASK_SIZE]
+
+
+def with_price_head(masks: np.ndarray, price_count: int) -> np.ndarray:
+    """Extend masks by levels of price, all of them allowed."""
+    return np.pad(masks, ((0, 0), (0, price_count)), constant_values=1)
 
 
 def head_sizes(width: int) -> tuple[int, ...]:
     """The number of levels of each head in a mask or logits of this width."""
     return (*ACTION_NVEC, width - MASK_SIZE) if width > MASK_SIZE else ACTION_NVEC
+
+
+def split_heads(rows: np.ndarray, sizes: Sequence[int]) -> list[np.ndarray]:
+    """Split masks or logits, (..., sum of sizes), into a view for each head."""
+    return [rows[..., head * LEVELS : head * LEVELS + size] for head, size in enumerate(sizes)]
 
 
 def by_head(rows: np.ndarray) -> np.ndarray:
@@ -72,7 +152,7 @@ def middle_price(count: int) -> int:
 class Participation:
     hosts: Annotated[list[int], TIERS]  # 1: takes others' work of this tier
     forward_above: Annotated[list[float], TIERS]  # offer own work when forecast completion > this x remaining time, by tier
-    commit: float  # share of places up to which others' work is taken
+    commit: float  # share of places that limits others' work: see HEAD_TABLE
     stake_target_micro: int  # < 0: collateral for the places committed
     usage_target: float  # offer when KV use >= this
     accept_usage: float  # accept only when KV use < this
@@ -145,16 +225,43 @@ def apply_paper_rules(posted, terms, usage, engine_waiting, queued):
 
 
 @jit
-def write_mask(mask, offset, online, credit_micro, price_micro):
-    """Write the 15 entries of an action mask at `offset`: 1 = possible.
+def write_mask(mask: MutableSequence[int], offset: int, online: int, credit_micro: int, price_micro: int) -> None:
+    """Write the MASK_SIZE entries of an action mask at `offset`: 1 = possible.
 
     An offline provider may only idle; one without credit for a request cannot forward.
     """
     for k in range(MASK_SIZE):
         mask[offset + k] = online
-    mask[offset] = 1
-    mask[offset + LEVELS] = 1
-    mask[offset + 2 * LEVELS] = 1
+    mask[offset + ACCEPT * LEVELS] = 1
+    mask[offset + FORWARD * LEVELS] = 1
+    mask[offset + COMMIT * LEVELS] = 1
     if credit_micro < price_micro:
-        for k in range(LEVELS + 1, 2 * LEVELS):
-            mask[offset + k] = 0
+        for level in range(1, LEVELS):
+            mask[offset + FORWARD * LEVELS + level] = 0
+
+
+@jit
+def replace_masked(masks: np.ndarray, actions: np.ndarray, replaced: np.ndarray) -> None:
+    """Replace masked levels by the lowest allowed one, in place, and write for each row whether it has changed."""
+    for row in range(actions.shape[0]):
+        replaced[row] = False
+        for head in range(actions.shape[1]):
+            count = level_count(head, masks.shape[1])
+            level = actions[row, head]
+            if 0 <= level < count and masks[row, head * LEVELS + level] == 0:
+                level = 0
+                while level < count and masks[row, head * LEVELS + level] == 0:
+                    level += 1
+                actions[row, head] = level
+                replaced[row] = True
+
+
+@jit
+def first_illegal_action(masks: np.ndarray, actions: np.ndarray) -> int:
+    """Index of the first row whose action is out of range or masked, -1 when there is none."""
+    for row in range(actions.shape[0]):
+        for head in range(actions.shape[1]):
+            level = actions[row, head]
+            if not 0 <= level < level_count(head, masks.shape[1]) or masks[row, head * LEVELS + level] == 0:
+                return row
+    return -1

@@ -11,7 +11,20 @@ from collections.abc import MutableSequence
 from typing import Any, NamedTuple
 
 from wwwserve.market import pricing
-from wwwserve.market.action import ACTION_NAMES, ALL_TIERS, LEVELS, MASK_SIZE, OPEN_ACTION_NAMES, TIER_NAMES, TIERS
+from wwwserve.market.action import (
+    ACCEPT,
+    ACTION_NAMES,
+    ALL_TIERS,
+    COMMIT,
+    FORWARD,
+    LEVELS,
+    MASK_SIZE,
+    OPEN_ACTION_NAMES,
+    TIER_NAMES,
+    TIERS,
+    mask_index,
+    mask_width,
+)
 from wwwserve.market.autoscaler import demand as fleets
 from wwwserve.market.autoscaler import state
 from wwwserve.market.capacity import load
@@ -191,7 +204,7 @@ def action_names(observation_size: int) -> tuple[str, ...]:
 
 def mask_size(observation_size: int, price_count: int = LEVELS) -> int:
     """The entries of the mask that comes with an observation."""
-    return MASK_SIZE + price_count if observation_size == SIZE_BY_VERSION[OPEN_VERSION] else MASK_SIZE
+    return mask_width(price_count) if observation_size == SIZE_BY_VERSION[OPEN_VERSION] else MASK_SIZE
 
 
 @jit
@@ -409,9 +422,9 @@ def write_fleet_mask(mask: MutableSequence[int], node: Provider, may_start: bool
     """Narrow a mask for version 4, in which a policy decides only whether an engine runs."""
     if node.online == 0:
         return
-    forward = FLEET_ROUTING[1] if mask[LEVELS + FLEET_ROUTING[1]] == 1 else 0
+    forward = FLEET_ROUTING[FORWARD] if mask[mask_index(FORWARD, FLEET_ROUTING[FORWARD])] == 1 else 0
     for level in range(LEVELS):
-        mask[level] = int(level == FLEET_ROUTING[0])
-        mask[LEVELS + level] = int(level == forward)
+        mask[mask_index(ACCEPT, level)] = int(level == FLEET_ROUTING[ACCEPT])
+        mask[mask_index(FORWARD, level)] = int(level == forward)
         if level != RELEASE:
-            mask[2 * LEVELS + level] = int(level == START and may_start)
+            mask[mask_index(COMMIT, level)] = int(level == START and may_start)

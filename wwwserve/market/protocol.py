@@ -32,11 +32,13 @@ from wwwserve.market import (
     selection,
 )
 from wwwserve.market.action import (
-    LEVELS,
-    MASK_SIZE,
+    COMMIT,
     NO_LIMIT,
+    PRICE,
     apply_levels,
     apply_paper_rules,
+    level_count,
+    mask_index,
     middle_price,
     write_mask,
 )
@@ -566,10 +568,11 @@ def observe(w: quotes.Tables, g: int, now: float, observation: MutableSequence[f
         if w.terms[0].observation_version == 2:  # a node whose policy is newer than the terms of its network
             survey_capacity(w, g, now)
         write_capacity(observation, node, now)
-        mask[2 * LEVELS + power.RELEASE] = node.releasable if node.online == 1 else 1
-    if len(mask) > MASK_SIZE:
+        mask[mask_index(COMMIT, power.RELEASE)] = node.releasable if node.online == 1 else 1
+    prices = level_count(PRICE, len(mask))
+    if prices > 0:
         write_prices(observation, node, account.credit_micro, w.terms[0].miss_price_micro)
         node.lacks_sellers = int(lacks_sellers(node, can_pay=account.credit_micro >= reserve))
-        prices = len(mask) - MASK_SIZE
         for level in range(prices):
-            mask[MASK_SIZE + level] = 1 if level == middle_price(prices) else node.online
+            mask[mask_index(PRICE, level)] = node.online
+        mask[mask_index(PRICE, middle_price(prices))] = 1

@@ -8,6 +8,7 @@ from wwwserve.envs.sim.events import providers_of, time_of
 from wwwserve.envs.sim.reward import write_rewards
 from wwwserve.envs.sim.state import SimTables
 from wwwserve.envs.sim.transport import run_engine
+from wwwserve.market.action import ACCEPT
 from wwwserve.market.jit import jit
 
 
@@ -16,7 +17,7 @@ def step_fleet(world: SimTables, network: int, actions: Any, observations: Any, 
     """The arrays are as in `step.step_network`."""
     setting = world.setting[0]
     for index in providers_of(world, network):
-        events.begin_step(world, index, actions[index, 0])
+        events.begin_step(world, index, actions[index, ACCEPT])
     front_door.apply_actions(world, network, actions, time_of(world, network))
     _run_ticks(world, network)
     now = time_of(world, network)

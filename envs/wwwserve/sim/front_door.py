@@ -11,7 +11,7 @@ from wwwserve.envs.demand.sessions import remember_host
 from wwwserve.envs.demand.workload import set_wake
 from wwwserve.envs.sim.state import SimRequest, SimTables
 from wwwserve.market import capacity, engine_model, membership, protocol, provider
-from wwwserve.market.action import TIERS
+from wwwserve.market.action import ACCEPT, COMMIT, FORWARD, TIERS
 from wwwserve.market.autoscaler import decide, demand, placement, reasons
 from wwwserve.market.autoscaler.state import FleetState
 from wwwserve.market.jit import inlined, jit
@@ -161,10 +161,10 @@ def tick(world: SimTables, network: int, now: float) -> None:
 @jit
 def apply_actions(world: SimTables, network: int, actions: Any, now: float) -> None:
     fleet = _fleet(world, network)
-    decide.follow_policy(fleet, actions[:, 2], now)
+    decide.follow_policy(fleet, actions[:, COMMIT], now)
     for index in fleet.members:
-        commit = decide.level_in_force(world.node[index], actions[index, 2])
-        protocol.apply_action(world, index, actions[index, 0], actions[index, 1], commit, now)
+        commit = decide.level_in_force(world.node[index], actions[index, COMMIT])
+        protocol.apply_action(world, index, actions[index, ACCEPT], actions[index, FORWARD], commit, now)
 
 
 @jit

@@ -13,7 +13,9 @@ from wwwserve.envs.sim.reward import write_rewards
 from wwwserve.envs.sim.state import MARKET_DISPATCH, SimTables
 from wwwserve.envs.sim.transport import run_engine
 from wwwserve.market import protocol
-from wwwserve.market.action import LEVELS, MASK_SIZE
+from wwwserve.market.action import ACCEPT, COMMIT, FORWARD, PRICE, has_price_head
+from wwwserve.market.action import first_illegal_action as first_illegal_action  # noqa: PLC0414 - programs import it from here
+from wwwserve.market.action import replace_masked as replace_masked  # noqa: PLC0414 - programs import it from here
 from wwwserve.market.autoscaler import decide
 from wwwserve.market.jit import jit
 from wwwserve.market.queues import NONE
@@ -36,11 +38,11 @@ def apply_actions(world: SimTables, network: int, actions: Any) -> None:
     """Put each provider's levels in force. Its owner's limits decide whether its GPU follows its level of commit."""
     now = time_of(world, network)
     for index in providers_of(world, network):
-        accept = events.begin_step(world, index, actions[index, 0])
-        commit = actions[index, 2]
-        price = actions[index, 3] if actions.shape[1] > 3 else NONE
+        accept = events.begin_step(world, index, actions[index, ACCEPT])
+        commit = actions[index, COMMIT]
+        price = actions[index, PRICE] if has_price_head(actions) else NONE
         decide.decide(fleet_of(world, network, range(index, index + 1)), index, decide.proposal_of(commit), now)
-        protocol.apply_action(world, index, accept, actions[index, 1], commit, now, price)
+        protocol.apply_action(world, index, accept, actions[index, FORWARD], commit, now, price)
 
 
 @jit
@@ -127,34 +129,3 @@ def step_networks(
         return
     for network in range(first, last):
         step_network(w, network, actions, observations, masks, rewards, parts, truncated, final)
-
-
-@jit
-def _level_exists(masks: Any, head: int, level: int) -> bool:
-    count: int = LEVELS if head * LEVELS < MASK_SIZE else masks.shape[1] - MASK_SIZE
-    return 0 <= level < count
-
-
-@jit
-def replace_masked(masks: Any, actions: Any, replaced: Any) -> None:
-    """Do what `spaces.noop_where_masked` does in place, and write for each row whether it has changed."""
-    for row in range(actions.shape[0]):
-        replaced[row] = False
-        for head in range(actions.shape[1]):
-            if _level_exists(masks, head, actions[row, head]) and masks[row, head * LEVELS + actions[row, head]] == 0:
-                level = 0
-                while _level_exists(masks, head, level) and masks[row, head * LEVELS + level] == 0:
-                    level += 1
-                actions[row, head] = level
-                replaced[row] = True
-
-
-@jit
-def first_illegal_action(masks: Any, actions: Any) -> int:
-    """Index of the first row whose action is out of range or masked, -1 when there is none."""
-    for g in range(actions.shape[0]):
-        for head in range(actions.shape[1]):
-            level = actions[g, head]
-            if not _level_exists(masks, head, level) or masks[g, head * LEVELS + level] == 0:
-                return g
-    return -1

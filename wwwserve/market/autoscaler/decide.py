@@ -4,7 +4,7 @@ import math
 from collections.abc import MutableSequence, Sequence
 
 from wwwserve.market import pricing
-from wwwserve.market.action import LEVELS
+from wwwserve.market.action import COMMIT, mask_index
 from wwwserve.market.autoscaler import demand, reasons, routing, state
 from wwwserve.market.autoscaler.reserve_state import DEFERRED_PATIENCE
 from wwwserve.market.autoscaler.state import HOUR_S, FleetState, Limits, Outcomes
@@ -303,10 +303,10 @@ def write_mask(mask: MutableSequence[int], fleet: FleetState, index: int, now: f
         return
     reason = verdict(fleet, index, reasons.POLICY_RELEASE, now)
     if node.withdrawn == 0 and reason >= 0:
-        mask[2 * LEVELS + RELEASE] = 0
+        mask[mask_index(COMMIT, RELEASE)] = 0
     elif reason > 0:
         for level in range(START):
-            mask[2 * LEVELS + level] = 0
+            mask[mask_index(COMMIT, level)] = 0
 
 
 @jit

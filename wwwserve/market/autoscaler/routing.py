@@ -2,7 +2,7 @@
 
 from collections.abc import MutableSequence
 
-from wwwserve.market.action import ALL_TIERS, LEVELS, TIERS
+from wwwserve.market.action import ACCEPT, ALL_TIERS, COMMIT, FORWARD, LEVELS, PRICE, TIERS, level_count, mask_index, middle_price
 from wwwserve.market.autoscaler.reserve_state import FORCED_ROUTING
 from wwwserve.market.jit import jit
 from wwwserve.market.pricing import has_expensive_peers
@@ -56,29 +56,24 @@ def _keeps_tiers_covered(node: Provider, level: int) -> bool:
 
 @jit
 def _keep_level(mask: MutableSequence[int], head: int, count: int, kept: int) -> None:
-    if count > 0 and mask[head * LEVELS + kept] == 1:
+    if count > 0 and mask[mask_index(head, kept)] == 1:
         for level in range(count):
-            mask[head * LEVELS + level] = int(level == kept)
-
-
-@jit
-def _keep_levels_of_always_on(mask: MutableSequence[int]) -> None:
-    """Other levels of forward, commit and price steer requests away from the best quote."""
-    prices = len(mask) - 3 * LEVELS
-    _keep_level(mask, 1, LEVELS, 1)
-    _keep_level(mask, 2, LEVELS, LEVELS - 1)
-    _keep_level(mask, 3, prices, prices // 2)
+            mask[mask_index(head, level)] = int(level == kept)
 
 
 @jit
 def write_mask(mask: MutableSequence[int], node: Provider) -> None:
     may_refuse_to_buy = has_expensive_peers(node) and node.power == SERVING and not is_cautious(node)
     if not may_refuse_to_buy:
-        mask[LEVELS] = 1 - mask[LEVELS + 1]
+        mask[mask_index(FORWARD, 0)] = 1 - mask[mask_index(FORWARD, 1)]
     for level in range(LEVELS):
-        mask[level] = int(may_accept(node, level))
+        mask[mask_index(ACCEPT, level)] = int(may_accept(node, level))
     if is_cautious(node) and node.in_reserve == 1 and node.withdrawn == 0:
-        _keep_levels_of_always_on(mask)
+        # the levels of `always_on`: others steer requests away from the best quote
+        prices = level_count(PRICE, len(mask))
+        _keep_level(mask, FORWARD, LEVELS, 1)
+        _keep_level(mask, COMMIT, LEVELS, LEVELS - 1)
+        _keep_level(mask, PRICE, prices, middle_price(prices))
 
 
 @jit
