@@ -35,7 +35,7 @@ PROGRAMS = {
     "wwwserve.agents.policies.export_check": {"envs"},
     "wwwserve.agents.policies.hindsight": {"envs"},  # for the type checker only
     "wwwserve.agents.policies.list_policies": {"envs"},
-    "wwwserve.agents.policies.policy": {"envs"},  # for the type checker only
+    "wwwserve.agents.policies.mixtures": {"envs"},  # for the type checker only
     "wwwserve.agents.policies.selection_layers": {"envs"},
     **{f"wwwserve.agents.reserve.{name}": {"envs"} for name in ("checks", "episode", "objective", "ppo", "run")},
     **{

@@ -117,7 +117,7 @@ def test_the_only_host_of_a_model_keeps_its_engine(peers_model, keeps_engine):
 
 def test_a_policy_with_three_heads_plays_at_a_fixed_markup_and_says_so(monkeypatch):
     said = []
-    monkeypatch.setattr("wwwserve.agents.policies.policy.warn_once", said.append)
+    monkeypatch.setattr("wwwserve.agents.policies.mixtures.warn_once", said.append)
     assert played([BUYER, SELLER], "ppo_selfish").trade()["markup"].tolist() == [[2.0, 2.0]]
     assert said == ["ppo_selfish: has no price head, so it plays at a fixed markup of 2"]
 

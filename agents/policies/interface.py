@@ -1,0 +1,101 @@
+"""What a policy is, and the checks of masks and levels that all policies share."""
+
+import copy
+import warnings
+from collections.abc import Sequence
+from typing import Any, Protocol, Self
+
+import numpy as np
+from numpy.typing import NDArray
+
+from wwwserve.agents.policies.registry import PolicyError
+from wwwserve.market.action import ACTION_NVEC, LEVELS, MASK_SIZE, OPEN_ACTION_NAMES, PRICE, by_head, level_count, mask_width
+from wwwserve.market.observation import action_names
+
+HEADS = len(ACTION_NVEC)
+
+Actions = NDArray[np.int64]
+
+
+class Policy(Protocol):
+    """Chooses the actions of providers.
+
+    One that releases GPUs has the attribute `observation_version = 3`. Others get version 2, and their commit level 0 becomes 1.
+    With `observation_version = 4`, it plays behind a front door with a target for attainment. With 5, it sets prices in the
+    open market: its mask has one more entry per level of price, and its action a fourth level.
+    """
+
+    def reset(self, decision_interval_s: float) -> None:
+        """Begin an episode.
+
+        decision_interval_s    s between two decisions of a row
+        """
+
+    def act(self, observation: np.ndarray, mask: np.ndarray) -> Actions:
+        """Choose an action for each row.
+
+        observation  (n, OBSERVATION_SIZE) float32
+        mask         (n, MASK_SIZE) int8 or bool, 1 = possible
+        returns      (n, 3) int64 levels of accept, forward, commit; never one that the mask forbids
+        """
+
+
+class Sampling:
+    """A policy whose random draws follow from a seed."""
+
+    _seed: Any
+
+    @property
+    def sample_seed(self) -> int | None:
+        """None if it takes the most probable levels."""
+        return None if self._seed is None else int(self._seed)
+
+    def with_seed(self, seed: int) -> Self:
+        twin = copy.deepcopy(self)
+        twin._seed = seed  # noqa: SLF001 - of this class
+        return twin
+
+
+def check_price_level(name: str, levels: Sequence[int], count: int) -> None:
+    if len(levels) > HEADS and levels[PRICE] >= count:
+        raise PolicyError(f"{name}: the level of price must be in [0, {count - 1}], got {levels[PRICE]}; see market.price_levels")
+
+
+class NeedsMarket(Protocol):
+    name: str
+    lacks_market: bool
+
+
+def warn_without_market(policy: NeedsMarket, observation: np.ndarray) -> None:
+    """Warn once that a policy plays a whole market without its quotes."""
+    if policy.lacks_market and len(observation) > 1:
+        policy.lacks_market = False
+        warnings.warn(
+            f"{policy.name}: in a market with quotes, act() alone scores less than in evaluate, since the policy also decides "
+            "how providers quote; use wwwserve.play(policy, env), or install(batch) of the loaded policy",
+            stacklevel=3,
+        )
+
+
+def head_count(observation: np.ndarray) -> int:
+    return len(action_names(np.shape(observation)[-1]))
+
+
+def allowed_levels(mask: np.ndarray, count: int, heads: int, width: int | None = None) -> NDArray[np.bool_]:
+    """Check an action mask and split it by head, each of which must have a possible level; `width` None: any number of prices."""
+    if width is None:
+        prices = level_count(PRICE, np.shape(mask)[1]) if np.ndim(mask) == 2 else 0
+        width = mask_width(prices if prices > 0 else LEVELS) if heads > HEADS else MASK_SIZE
+    if np.shape(mask) != (count, width):
+        raise PolicyError(f"mask must have shape ({count}, {width}), as many rows as the observation, got {np.shape(mask)}")
+    allowed = by_head(np.asarray(mask != 0))
+    if not allowed.any(axis=2).all():
+        row, head = np.argwhere(~allowed.any(axis=2))[0]
+        raise PolicyError(f"mask must leave a level of {OPEN_ACTION_NAMES[head]} possible, got none in row {row}")
+    return allowed
+
+
+def best_levels(score: np.ndarray, allowed: NDArray[np.bool_]) -> Actions:
+    """Take the possible level of the highest score: (n, heads, 5) -> (n, heads)."""
+    best: Actions = np.where(allowed, score, -np.inf).argmax(axis=2).astype(np.int64, copy=False)
+    return best

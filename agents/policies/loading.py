@@ -1,0 +1,148 @@
+"""Loads a policy by its name, folder or class."""
+
+import inspect
+import os
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from wwwserve.agents.policies.autoscalers import AUTOSCALERS
+from wwwserve.agents.policies.built_in import ConstantPolicy, MarketRules, RulePolicy, UniformPolicy
+from wwwserve.agents.policies.fleet_rules import FloorOnly, TargetRule
+from wwwserve.agents.policies.hindsight import Hindsight
+from wwwserve.agents.policies.inference import OnnxPolicy, PartlyFixedPolicy
+from wwwserve.agents.policies.interface import Policy
+from wwwserve.agents.policies.mixtures import Lineup, LoadedPolicy, member_seed
+from wwwserve.agents.policies.registry import (
+    CLASS,
+    HINDSIGHT,
+    TARGET,
+    Dispatch,
+    PolicyError,
+    find,
+    members_of,
+    read_card,
+    split_quote,
+)
+from wwwserve.agents.policies.rules import RULES
+from wwwserve.agents.policies.strangers import STRANGERS
+from wwwserve.conf import ConfigError, import_named
+from wwwserve.market.action import NOOP
+from wwwserve.market.observation import FLEET_VERSION
+from wwwserve.market.quote_function import QuoteFunction
+from wwwserve.market.quotes import WEIGHT_NAMES
+
+_NEUTRAL = (4, 2, 4)
+"""Levels that leave routing to the quotes: host everything, and slightly prefer the own engine."""
+
+_RULE_CLASSES: dict[str, Callable[[], Any]] = {"floor_only": FloorOnly, HINDSIGHT: Hindsight, **STRANGERS}
+
+
+def load(name_or_path: str | Path, *, seed: int = 0) -> LoadedPolicy:
+    """Find a policy by name or folder.
+
+    name_or_path  a built-in policy (`KINDS` in registry.py), constant:ACCEPT-FORWARD-COMMIT (levels 0..4), the name of a folder in
+                  policies_trained, or the path of a folder; behind these two, levels that are held fixed: ppo_wwwserve:x-x-4;
+                  or package.module:Class, a class with the methods of Policy that is made without arguments;
+                  package.module:function, a quote function, alone or behind a policy: specialist+package.module:function
+    seed          of the draws of `random` and of trained policies
+    errors        PolicyError for a name that is not known and for a folder that cannot be used
+    """
+    text = str(name_or_path)
+    levels, quote = split_quote(text)
+    if quote or (CLASS.fullmatch(text) and inspect.isfunction(_import(text))):
+        function = _import(quote or text)
+        base = load(levels, seed=seed) if quote else LoadedPolicy(text, "policy", "market", ConstantPolicy(text, _NEUTRAL))
+        if not inspect.isfunction(function) or isinstance(base.policy, MarketRules):
+            raise PolicyError(f"policies: {text} must be a policy that sets levels and a function, such as specialist+mine:quote")
+        return replace(base, name=text, quote=QuoteFunction(function=function))
+    found = find(text)
+    policy: Policy
+    if found.folder is not None:
+        if found.levels is None:
+            return load_trained(found.folder, sample_seed=seed)
+        policy = PartlyFixedPolicy(found.folder, found.levels, sample_seed=seed)
+    elif CLASS.fullmatch(text):
+        policy = _make(text)
+    elif scaler := TARGET.fullmatch(text):
+        policy = (AUTOSCALERS | {"target_rule": TargetRule})[scaler[1]](*([float(scaler[2])] if scaler[2] else []))
+    elif text in _RULE_CLASSES:
+        policy = _RULE_CLASSES[text]()
+    elif text in RULES:
+        policy = RulePolicy(text, RULES[text])
+        policy.lacks_market = text == "specialist"
+    elif text == "random":
+        policy = UniformPolicy(seed)
+    elif found.controller == "paper":
+        policy = MarketRules(text, "call set_controller('paper') of a BatchedMarket")
+    elif found.dispatch != "market":
+        policy = MarketRules(text, f"make a BatchedMarket with dispatch='{found.dispatch}'")
+    else:
+        policy = ConstantPolicy(text, found.levels or NOOP, releases=found.levels is not None)
+    return LoadedPolicy(text, found.controller, _dispatch_of(policy, found.dispatch), policy, quote=_quote_of(policy))
+
+
+def load_trained(folder: str | Path, *, sample_seed: int | None = 0) -> LoadedPolicy:
+    """Load the trained policy of a folder; errors as in OnnxPolicy."""
+    members = [
+        load_trained(member, sample_seed=None if sample_seed is None else member_seed(sample_seed, index))
+        for index, member in enumerate(members_of(Path(folder)))
+    ]
+    if members:
+        name = Path(folder).resolve().name
+        return replace(members[0], name=name, policy=Lineup(name, members, read_card(Path(folder))))
+    policy = OnnxPolicy(folder, sample_seed=sample_seed)
+    policy.lacks_market = "quote_weights" in policy.card
+    return LoadedPolicy(policy.name, "policy", _dispatch_of(policy, "market"), policy, quote=_quote_of(policy))
+
+
+def with_distinct_names(policies: Sequence[LoadedPolicy]) -> list[LoadedPolicy]:
+    """Tell trained policies of the same name apart by their folders, as seed0/ppo_wwwserve and seed1/ppo_wwwserve."""
+
+    def folder(loaded: LoadedPolicy) -> Path | None:
+        if isinstance(loaded.policy, Lineup):
+            member = folder(loaded.policy.members[0])
+            return member.parent if member else None
+        return loaded.policy.folder.resolve() if isinstance(loaded.policy, OnnxPolicy) else None
+
+    def renamed(loaded: LoadedPolicy) -> LoadedPolicy:
+        own, namesakes = folder(loaded), {folder(other) for other in policies if other.name == loaded.name}
+        if own is None or len(namesakes) == 1:
+            return loaded
+        root = os.path.commonpath([own.parent.parent, *filter(None, namesakes)])
+        return replace(loaded, name=own.relative_to(root).as_posix())
+
+    return [renamed(loaded) for loaded in policies]
+
+
+def _dispatch_of(policy: Policy, usual: Dispatch) -> Dispatch:
+    return "front_door" if getattr(policy, "observation_version", 2) == FLEET_VERSION else usual
+
+
+def _quote_of(policy: Policy) -> QuoteFunction:
+    weights = policy.card.get("quote_weights", {}) if isinstance(policy, OnnxPolicy) else {}
+    return QuoteFunction(tuple(float(weights.get(name, 0.0)) for name in WEIGHT_NAMES))
+
+
+def _import(text: str) -> Any:
+    try:
+        return import_named("policies", text)
+    except ConfigError as error:
+        raise PolicyError(str(error)) from None
+
+
+def _make(text: str) -> Policy:
+    """Make a policy of the class that package.module:Class names.
+
+    errors  PolicyError when there is no such class, when it is no policy, or when it does not find a file
+    """
+    kind = _import(text)
+    missing = [method for method in ("reset", "act") if not hasattr(kind, method)]
+    if missing:
+        raise PolicyError(f"policies: {text} has no {missing[0]}; it needs reset(decision_interval_s) and act(observation, mask)")
+    try:
+        policy: Policy = kind()
+    except OSError as error:
+        raise PolicyError(f"policies: {text}: {error}") from error
+    return policy
