@@ -5,15 +5,7 @@ from collections.abc import Callable
 import numpy as np
 from numpy.typing import NDArray
 
-from wwwserve.market.action import (
-    ACTION_NAMES,
-    LEVELS,
-    PRICE,
-    level_count,
-    middle_price,
-    with_price_head,
-    without_price_head,
-)
+from wwwserve.market.action import ACTION_NAMES, LEVELS, PRICE, level_count, middle_price, with_price_head, without_price_head
 from wwwserve.market.market_config import OPEN_VERSION
 from wwwserve.market.observation import PRICE_AT, SIZE_BY_VERSION
 

@@ -8,12 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from wwwserve.envs import env
-from wwwserve.market.action import (
-    COMMIT,
-    HEAD_TABLE,
-    LEVELS,
-    TIER_NAMES,
-)
+from wwwserve.market.action import COMMIT, HEAD_TABLE, LEVELS, TIER_NAMES
 from wwwserve.market.market_config import OPEN_VERSION
 from wwwserve.market.observation import CAPACITY_TABLE, FLEET_TABLE, OBSERVATION_TABLE, PRICE_TABLE, SIZE_BY_VERSION, TIER_ENTRIES
 from wwwserve.market.power import RELEASE

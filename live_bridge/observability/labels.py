@@ -3,16 +3,7 @@
 from collections.abc import Sequence
 from typing import Any
 
-from wwwserve.market.action import (
-    ACCEPT,
-    COMMIT,
-    FORWARD,
-    FORWARD_LEVELS,
-    HEAD_TABLE,
-    NO_LIMIT,
-    PRICE,
-    PRICE_LEVELS,
-)
+from wwwserve.market.action import ACCEPT, COMMIT, FORWARD, FORWARD_LEVELS, HEAD_TABLE, NO_LIMIT, PRICE, PRICE_LEVELS
 from wwwserve.market.observation import OBSERVATION_NAMES, OBSERVATION_TABLE
 from wwwserve.market.power import RELEASE, START
 

@@ -110,6 +110,20 @@ def small(**more):
     }
 
 
+@pytest.mark.parametrize("price", [{}, {"price": 4}])
+def test_history_of_decisions_has_a_row_for_each_head(browser, price):
+    [earlier] = small()["decisions"]
+    labels = ["Accept", "Forward", "Commit", *map(str.title, price)]
+
+    async def scene(page, feed, address):
+        latest = page.locator(".strip button").last
+        assert await page.locator(".striplabels .labels span").all_text_contents() == labels
+        assert await latest.locator(".bar").count() == len(labels)
+        assert (await latest.get_attribute("title")).endswith("Price 6.5x" if price else "Commit 70%")
+
+    look(browser, scene, small(decisions=[earlier, earlier | price | {"at_s": 98.0}]))
+
+
 def test_tiles_say_what_the_snapshot_says(browser):
     async def scene(page, feed, address):
         tiles = await page.evaluate(
