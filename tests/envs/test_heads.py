@@ -44,7 +44,7 @@ def takes_offer(game, *, accept=ALL_TIERS, commit=HIGHEST, tier=0, running=0, qu
     world.engine[1].running = running
     request.tier = tier
     request.prompt_tokens = request.forecast_tokens = 10
-    request.deadline_s = request.slo_s = 1e4
+    request.deadline_s = 1e4
     protocol.apply_action(world, 1, accept, 0, commit, 0.0)
     return protocol.consider_offer(world, 1, 0, 0.0)
 
