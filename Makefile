@@ -3,7 +3,7 @@
 SHELL := /bin/bash -euo pipefail
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help dev train evaluate suite results up test test-nodes test-rest test-e2e test-slow test-live test-adapters test-newest gpu-proof vllm llama ollama prometheus clients coding-agents adapters compile lint format docs site lock clean
+.PHONY: help dev train evaluate suite results up test test-long test-nodes test-rest test-e2e test-slow test-live test-adapters test-newest gpu-proof vllm llama ollama prometheus clients coding-agents adapters compile lint types format docs site lock clean
 
 VENV ?= .venv
 VLLM_VENV ?= .venv-vllm
@@ -19,10 +19,11 @@ RUN := $(VENV)/bin/python
 # `--dist loadgroup` runs those that share a browser or a market in one process
 PYTEST := -m pytest --dist worksteal -n
 USUAL := not slow and not live and not adapters
+KIND := not e2e and not long
 # tests start hundreds of processes: where bytecode is not to be written, each would compile all sources anew
-test test-e2e test-slow test-live: export PYTHONDONTWRITEBYTECODE =
+test test-long test-e2e test-slow test-live types: export PYTHONDONTWRITEBYTECODE =
 # idle threads of NumPy and torch would spin, while other tests wait for a core
-test test-e2e: export OMP_NUM_THREADS = 1
+test test-long test-e2e: export OMP_NUM_THREADS = 1
 # exact versions of everything that is installed; PINS=/dev/null takes the newest that pyproject.toml allows
 PINS ?= constraints/dev.txt
 # older versions of pip apply the first to build tools as well, newer ones the second
@@ -33,6 +34,12 @@ PYTHON ?= $(shell for p in python3 python3.14 python3.13 python3.12 python3.11; 
 FITS := import sys; sys.exit(not (3, 11) <= sys.version_info[:2] <= (3, 14))
 # uv reads none of pip's settings: it gets the folder of wheels that pip uses
 WHEELS = $${PIP_FIND_LINKS:+--find-links "$$PIP_FIND_LINKS"}
+# and pip's mirror. It compiles bytecode only where Python will not keep it later
+UV_INSTALL = mirror=$${UV_DEFAULT_INDEX:-$${PIP_INDEX_URL:-$$($(RUN) -m pip config get global.index-url 2>/dev/null || true)}}; \
+	env $${mirror:+UV_DEFAULT_INDEX="$$mirror"} $(VENV)/bin/uv pip install --python $(@D)/bin/python \
+	-c $(PINS) -b $(PINS) $(WHEELS) $${PYTHONDONTWRITEBYTECODE:+--compile-bytecode}
+# training runs on the CPU, and torch's build for CUDA is some GB larger
+CPU_TORCH = $(if $(wildcard $(PIP_FIND_LINKS)/torch-*+cpu-*),,--torch-backend cpu)
 # vLLM for a CPU needs the CPU build of torch; what plays a part with pictures and sound alone is large, and left out
 VLLM_TORCH = $(WHEELS) $$(test -n "$${PIP_FIND_LINKS:-}" || echo --torch-backend cpu) --override constraints/vllm-without.txt
 VLLM_DEVICE ?= $(shell if nvidia-smi -L 2>/dev/null | grep '^GPU' >/dev/null; then echo cuda; elif test -e /dev/kfd; then echo rocm; else echo cpu; fi)
@@ -63,15 +70,19 @@ up: $(VENV)/.live ## a market on this machine: live_bridge up ARGS
 
 dev: $(VENV)/.dev ## install what the tests need
 
-test: ## lint, types and the tests that are marked neither slow nor e2e; ARGS go to pytest
-	$(MAKE) -j 2 lint compile
-	$(MAKE) -j 2 $(addprefix --,$(filter output-sync,$(.FEATURES))) test-nodes test-rest
+test: $(VENV)/.dev ## the tests to run before a commit, which cover every part; ARGS go to pytest
+	$(MAKE) $(SIDE_BY_SIDE)
 
-# nodes wait most of the time, and the other tests take the processor meanwhile
+test-long: KIND := not e2e and long
+test-long: $(VENV)/.dev ## further cases and benchmarks, which take seconds each; ARGS go to pytest
+	$(MAKE) $(SIDE_BY_SIDE)
+
+# nodes wait most of the time, so the compiler and the other tests take the processor meanwhile
+SIDE_BY_SIDE = -j 2 $(addprefix --,$(filter output-sync,$(.FEATURES))) test-nodes test-rest KIND="$(KIND)"
 test-nodes: $(VENV)/.dev
-	$(RUN) $(PYTEST) 3 -m "$(USUAL) and not e2e" --dist loadgroup tests/live_bridge $(ARGS)
-test-rest: $(VENV)/.dev
-	nice -n 19 $(RUN) $(PYTEST) auto -m "$(USUAL) and not e2e" --ignore tests/live_bridge $(ARGS)
+	$(RUN) $(PYTEST) 3 -m "$(USUAL) and $(KIND)" --dist loadgroup tests/live_bridge $(ARGS)
+test-rest: compile
+	nice -n 19 $(RUN) $(PYTEST) auto -m "$(USUAL) and $(KIND)" --ignore tests/live_bridge $(ARGS)
 
 test-e2e: compile clients $(if $(shell command -v micromamba),prometheus) ## the page in a browser, other people's clients, examples, whole commands, trainings, earlier releases, crashes; ARGS go to pytest
 	$(RUN) $(PYTEST) 3 -m "$(USUAL) and e2e" --dist loadgroup $(ARGS)
@@ -114,12 +125,14 @@ clients: $(CLIENTS_VENV)/.clients ## programs that chat with a node in tests, in
 
 coding-agents: .venv-coding-agents/.installed ## Codex and Claude Code for tests, by npm
 
-compile: $(VENV)/.dev ## compile the market's rules now: otherwise each process that needs them first would, at the same time
-	$(RUN) -c "from wwwserve.market_v2 import parallel_env; e = parallel_env(market='elastic'); e.reset(0); e.step({a: e.action_space(a).sample() for a in e.agents})"
+compile: $(VENV)/.dev ## compile the market's rules now, which takes about a minute
+	RULES=compiled $(RUN) -c "from wwwserve.market_v2 import parallel_env; e = parallel_env(market='elastic'); e.reset(0); e.step({a: e.action_space(a).sample() for a in e.agents})"
 
-lint: $(VENV)/.dev ## ruff and mypy, on what git tracks
+lint: $(VENV)/.dev ## ruff, on what git tracks
 	$(TRACKED) '*.py' '*.md' pyproject.toml | xargs $(RUN) -m ruff check --force-exclude
 	$(TRACKED) '*.py' '*.md' | xargs $(RUN) -m ruff format --force-exclude --check
+
+types: $(VENV)/.dev ## mypy
 	$(RUN) -m mypy
 
 format: $(VENV)/.dev ## format the code and apply ruff's fixes
@@ -174,17 +187,20 @@ $(RAY_VENV)/.adapter: PINS := constraints/ray.txt
 $(RAY_VENV)/.adapter: WANTED := -e .[ray]
 $(TORCHRL_VENV)/.adapter: PINS := constraints/torchrl.txt
 $(TORCHRL_VENV)/.adapter: WANTED := -e .[torchrl]
-$(VENV)/.uv: WANTED := uv
 $(VENV)/.run: WANTED := -e .
 $(VENV)/.live: WANTED := -e .[live]
 $(VENV)/.dev: WANTED := -e .[dev]
 $(RAY_VENV)/.adapter: constraints/ray.txt
 $(TORCHRL_VENV)/.adapter: constraints/torchrl.txt
-# uv comes first, so that `make -j` can fill the other environments while pip fills this one
-$(VENV)/.dev: | $(VENV)/.uv
-$(VENV)/.uv $(VENV)/.run $(VENV)/.live $(VENV)/.dev: $(PINS)
-$(VENV)/.uv $(VENV)/.run $(VENV)/.live $(VENV)/.dev $(RAY_VENV)/.adapter $(TORCHRL_VENV)/.adapter: pyproject.toml
+$(VENV)/.run $(VENV)/.live $(VENV)/.dev: $(PINS)
+$(VENV)/.run $(VENV)/.live $(VENV)/.dev $(RAY_VENV)/.adapter $(TORCHRL_VENV)/.adapter: pyproject.toml | $(VENV)/.uv
 	$(make_venv)
-	@echo "make: installing $(WANTED) into $(@D); the first time this takes some minutes"
-	$(PIP_INSTALL) $(WANTED)
+	@echo "make: installing $(WANTED) into $(@D)"
+	@($(UV_INSTALL) $(CPU_TORCH) $(WANTED)) \
+		|| (echo "make: trying again with torch's default build" >&2; $(UV_INSTALL) $(WANTED)) \
+		|| (echo "make: trying again with pip, which takes some minutes" >&2; $(PIP_INSTALL) $(WANTED))
 	@touch $@
+
+$(VENV)/.uv: constraints/dev.txt
+	$(make_venv)
+	$(RUN) -m pip install --disable-pip-version-check -c $< uv && touch $@ || echo "make: uv cannot be installed; pip takes its place" >&2

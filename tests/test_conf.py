@@ -203,6 +203,7 @@ def test_a_file_without_settings_is_refused(text: str, said: str, tmp_path: Path
 @pytest.mark.parametrize(
     ("name", "ending"), [("Müller", "yaml"), ("runs (1)", "yml"), ("it's mine", "yaml"), ("a b", "yml"), (r"Jörg\runs", "yaml")]
 )
+@pytest.mark.long
 def test_a_file_may_lie_anywhere(name: str, ending: str, tmp_path: Path) -> None:
     file = tmp_path / name / f"mine.{ending}"
     file.parent.mkdir(parents=True)

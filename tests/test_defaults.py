@@ -45,6 +45,7 @@ RELEASES = {"engine.release": "sleep"}
         ("suite", "quotes", "wwwserve"),
     ],
 )
+@pytest.mark.long
 def test_defaults_of_the_simulator(line: str, market: str, env: str) -> None:
     command, *args = line.split()
     settings = COMMANDS[command](args)
@@ -131,6 +132,7 @@ def terms_of(monkeypatch: pytest.MonkeyPatch):
         ("--policy pricing_rule", "open", "pricing_rule"),
     ],
 )
+@pytest.mark.long
 def test_defaults_of_up(monkeypatch: pytest.MonkeyPatch, terms_of, line: str, market: str, policy: str) -> None:
     read = cluster_config.read
 

@@ -148,6 +148,7 @@ def test_the_notebook_runs(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("example", LONG, ids=str)
+@pytest.mark.long
 def test_a_long_example_says_why_and_names_what_exists(example: Example) -> None:
     assert example.note[1], f"write <!-- {example.note[0]}: WHY -->"
     if example.language == "python":

@@ -31,6 +31,7 @@ def reported(caplog: pytest.LogCaptureFixture):
         ("output=policies market.late_fee_per_mille=1", "env=fleets agents=hpa", ""),
     ],
 )
+@pytest.mark.long
 def test_a_setting_is_reported_only_where_it_has_no_effect(reported, settings: str, unused_with: str, used_with: str) -> None:
     configure(RunConfig, f"env=tiny {used_with} {settings}".split())
     assert not reported()

@@ -15,6 +15,7 @@ SWEEP = read_yaml(FOLDER / "wandb_sweep.yaml")
 
 
 @pytest.mark.parametrize("end", [0, -1])
+@pytest.mark.long
 def test_both_ends_of_every_parameter_are_settings_of_train(end: int) -> None:
     def value(parameter: dict[str, Any]) -> Any:
         return (

@@ -15,6 +15,7 @@ from wwwserve.conf.compose import configure
 
 
 @pytest.mark.parametrize("kind", [np.asarray, torch.tensor])
+@pytest.mark.long
 def test_the_mean_of_the_others_is_taken_from_each(kind) -> None:
     gains = kind([[[1.0, 5.0], [2.0, 5.0], [6.0, 5.0], [0.0, 1.0], [0.0, 2.0], [3.0, 3.0]]])
     found = above_copies(gains, 3)
@@ -22,6 +23,7 @@ def test_the_mean_of_the_others_is_taken_from_each(kind) -> None:
     assert found[0, :3, 1].tolist() == [0.0] * 3 and above_copies(gains, 1) is gains
 
 
+@pytest.mark.long
 def test_copies_meet_the_same_demand_whatever_they_do() -> None:
     batch = make(ROUGH, networks=4, seed=1, copies=2, record=True, autoreset=False)
     players = Players(4)
@@ -32,6 +34,7 @@ def test_copies_meet_the_same_demand_whatever_they_do() -> None:
     assert came[0] == came[1] != came[2] == came[3]
 
 
+@pytest.mark.long
 def test_copies_divide_the_networks_or_are_refused() -> None:
     learner = configure(RunConfig).agents
     assert [replace(learner, networks=n, minibatch=2).same_demand for n in (96, 6, 2, 7)] == [4, 3, 2, 1]
@@ -60,6 +63,7 @@ def test_balance_gives_calm_and_overloaded_episodes_a_similar_weight() -> None:
         ("ppo", ["agents.peer_weight=0.6", "market=quotes"], (0.6, False, 0.8)),
     ],
 )
+@pytest.mark.long
 def test_learners_are_selfish_by_default_and_one_setting_makes_them_cooperate(agents, overrides, expected) -> None:
     learner = configure(RunConfig, [f"agents={agents}", *overrides]).agents
     assert (learner.peer_weight, learner.balance, learner.gae_lambda) == expected

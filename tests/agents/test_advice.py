@@ -28,6 +28,7 @@ def fine_tuning(*overrides):
         ((-0.1, 0.3), 0.995, 0.99, (OPEN_POLICY, "learned")),
     ],
 )
+@pytest.mark.long
 def test_the_advice_needs_a_clear_gain_and_the_target_in_validation(
     gains, attainment, slow_attainment, advice, monkeypatch, tmp_path
 ):
@@ -53,6 +54,7 @@ def test_it_trains_without_limits_at_any_hour_of_training_days():
         fine_tuning("env=buyers")
 
 
+@pytest.mark.long
 def test_fallback_is_the_formula_with_a_small_headroom_and_can_apply_to_one_member():
     run = fine_tuning()
     learned = control(run.market)

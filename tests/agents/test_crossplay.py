@@ -33,6 +33,7 @@ def test_a_cell_is_the_reward_of_the_focal_provider_among_the_others(tmp_path: P
     ("word", "error"),
     [("policies=[paper]", "at least two"), ("policies=[paper,central]", "central"), ("focal=[9]", "min_providers")],
 )
+@pytest.mark.long
 def test_an_impossible_table_is_refused(word: str, error: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["crossplay", word]) == 2
     assert error in capsys.readouterr().err

@@ -15,6 +15,7 @@ def run_of(*overrides):
     return configure(RunConfig, ["preset=provider_v3", "agents.networks=2", *overrides])
 
 
+@pytest.mark.long
 def test_a_learner_meets_its_opponents_until_another_market_is_drawn():
     settings = "opponent_share=1", "opponents=['constant:4-1-4-4']", "synthetic_share=1", "env_share=0"
     settings += "short_share=1", "short_hours=0.1"
@@ -60,6 +61,7 @@ def test_episodes_of_env_have_limits_and_count_money_at_face_value():
         ("mixture=[waves-chat]", "mixture does not work beside drawn_markets"),
     ],
 )
+@pytest.mark.long
 def test_unusable_settings_are_refused_before_the_training(setting, error):
     with pytest.raises(ConfigError, match=error):
         run_of(*setting.split())

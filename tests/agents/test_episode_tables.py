@@ -9,6 +9,7 @@ from wwwserve.agents.evaluation.episodes import Settings, configure_for_policies
 from wwwserve.agents.policies.policy import UniformPolicy
 
 
+@pytest.mark.long
 def test_the_tables_add_up_to_the_evaluation(tmp_path):
     settings = configure_for_policies(Settings, ["env=buyers", "env.providers.0.count=2"], "evaluate")
     policy = load("random")
@@ -41,6 +42,7 @@ def test_tables_are_of_the_scored_episodes_even_if_a_policy_cannot_repeat_them()
     assert requests["attained"][requests["due"] == 1].mean() == metrics["slo_attainment"][0]
 
 
+@pytest.mark.long
 def test_tables_hold_only_evaluated_episodes():
     with pytest.raises(ConfigError, match="table_episodes must be <= seeds = 2"):
         configure_for_policies(Settings, ["seeds=2", "table_episodes=3"], "evaluate")

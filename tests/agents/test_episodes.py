@@ -16,12 +16,14 @@ MOSTLY_IDLE = replace(scenario("tiny"), horizon_s=7200.0, decision_interval_s=20
 
 
 @pytest.mark.parametrize("door", [None, FrontDoor()])
+@pytest.mark.long
 def test_always_on_keeps_idle_engines_under_a_target(door):
     fleet = Simulation(env=replace(MOSTLY_IDLE, front_door=door), market=terms("elastic"))
     evaluation = episodes.run_seeds(fleet if door else simulation_of(MOSTLY_IDLE, {}), load("always_on"), 2, 0)
     assert evaluation.played["always_on"].metrics["gpu_cost"] == pytest.approx(1.0)
 
 
+@pytest.mark.long
 def test_always_on_keeps_only_its_own_engine_among_others():
     policy = mix_policies(load("pricing_rule"), {0: load("always_on")}, MOSTLY_IDLE.population)
     batch = episodes.make_batch(simulation_of(MOSTLY_IDLE, {}), policy, 0, range(2), record=False)
@@ -41,6 +43,7 @@ def test_latencies_beyond_a_day_are_thinned_only_for_memory_and_with_a_warning(m
 
 
 @pytest.mark.parametrize("market", ["open", "quotes"])
+@pytest.mark.long
 def test_tables_show_the_mean_welfare_beside_the_interquartile_mean(market, capsys):
     evaluation = episodes.run_seeds(Simulation(env=scenario("tiny"), market=terms(market)), load("specialist"), 4, 0)
     evaluation.played["specialist"].metrics["welfare"][:] = 777, 777, 777, 4777

@@ -26,6 +26,7 @@ def evaluation() -> Evaluation:
     return evaluate(SmallMarket, [load(name) for name in NAMES], 5, 1_000_000)
 
 
+@pytest.mark.long
 def test_the_json_has_every_metric_of_every_policy_and_seed(evaluation: Evaluation) -> None:
     found = json.loads(json.dumps(to_json(evaluation), allow_nan=False))
     assert found["protocol"] == PROTOCOL_VERSION and found["seeds"] == 5 and list(found["policies"]) == list(NAMES)

@@ -83,6 +83,7 @@ def agrees(model: Any, policy: OnnxPolicy) -> bool:
     return bool(np.abs(found - expected).max() < 1e-5 and same > 0.9995)  # two logits may lie within rounding of each other
 
 
+@pytest.mark.long
 def test_the_exported_policy_acts_as_the_trained_one(exported: tuple[PPO, Path]) -> None:
     assert agrees(exported[0], OnnxPolicy(exported[1], sample_seed=None))
 
@@ -203,6 +204,7 @@ def normalized_env() -> VecNormalize:
 
 
 @pytest.mark.parametrize(("kind", "network"), [(PPO, "MlpPolicy"), (RecurrentPPO, "MlpLstmPolicy")])
+@pytest.mark.long
 def test_the_statistics_of_vec_normalize_are_exported(kind, network, tmp_path) -> None:
     env, rows = normalized_env(), observations(500)
     model = kind(network, env, seed=0, device="cpu")

@@ -25,6 +25,7 @@ def user_files(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("edited", ["fee_rule.py", "fee_table.py", "reserve/weights.npz"])
+@pytest.mark.long
 def test_no_cache_reuses_a_result_after_a_named_file_changes(edited):
     limits = ["env.limits.target_attainment=0.99", "env.limits.reserve=reserve"]
     task = Task("?", ["env=tiny", "market=open", "market.payment=fee_rule:pay", *limits], 2)

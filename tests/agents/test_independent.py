@@ -32,6 +32,7 @@ class OwnTargets(FakeBatch):
 
 
 @pytest.mark.parametrize("name", ["ppo", "maskable_ppo"])
+@pytest.mark.long
 def test_providers_learn_different_actions_for_the_same_observation(tmp_path, name):
     batch = OwnTargets()
     trained = train(tmp_path, name, batch, independent=True, steps=10 * ROWS, gamma=0.0, learning_rate=0.03)
@@ -60,6 +61,7 @@ def test_resume_restores_every_provider_even_one_that_was_absent(tmp_path):
 
 
 @pytest.mark.parametrize("setting", ["agents=recurrent_ppo", "agents.peer_weight=0.5", "mixture=[waves]", "quote_search.share=1"])
+@pytest.mark.long
 def test_settings_that_need_a_shared_policy_are_refused(setting):
     with pytest.raises(ConfigError, match="independent"):
         configure(program.RunConfig, [setting, "agents.independent=true"])

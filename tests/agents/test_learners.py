@@ -32,6 +32,7 @@ def test_the_same_seed_gives_the_same_weights_and_another_seed_others(tmp_path: 
 
 
 @pytest.mark.parametrize("name", ["ppo", "maskable_ppo", "recurrent_ppo", "mappo"])
+@pytest.mark.long
 def test_absent_providers_teach_nothing(tmp_path: Path, name: str) -> None:
     absent = np.zeros((NETWORKS, PROVIDERS), bool)
     absent[:, 1] = absent[0] = True  # also where all of a network are absent
@@ -43,6 +44,7 @@ def test_absent_providers_teach_nothing(tmp_path: Path, name: str) -> None:
 
 
 @every_learner
+@pytest.mark.long
 def test_a_stopped_run_goes_on_from_its_latest_checkpoint(tmp_path: Path, name: str) -> None:
     with pytest.raises(KeyboardInterrupt):
         train(tmp_path / "part", name, FakeBatch(NETWORKS, PROVIDERS, stopped_at=2 * ROLLOUT + 3))

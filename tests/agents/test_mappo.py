@@ -14,6 +14,7 @@ from wwwserve.agents.training.loop import TrainingLoop, read_checkpoint
 from wwwserve.agents.training.mappo import MappoAlgorithm, advantages
 
 
+@pytest.mark.long
 def test_the_critic_learns_what_a_return_is(tmp_path: Path) -> None:
     notes = Notes()
     train(tmp_path, batch=FakeBatch(16, 2), notes=notes, steps=20 * 32 * ROLLOUT, minibatch=128, epochs=4, gamma=0.0)

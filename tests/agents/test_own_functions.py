@@ -111,6 +111,7 @@ def test_a_policy_carries_its_view_with_it(learner: str, tmp_path: Path) -> None
         ("nothing", "name package.module:name"),
     ],
 )
+@pytest.mark.long
 def test_a_view_that_cannot_be_used_is_refused(view: str, said: str, tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=rf"agents.observation: .*{said}"):
         train(configure(RunConfig, [*QUICK, f"agents.observation={__name__}:{view}"]), tmp_path)

@@ -31,6 +31,7 @@ def played(*names: str, **market: Any) -> Evaluation:
         (("local_only", "ppo"), {"providers": 30}),
     ],
 )
+@pytest.mark.long
 def test_a_picture_is_drawn_and_nothing_else_is_left(names: tuple[str, ...], market: dict[str, Any], tmp_path: Path) -> None:
     draw(played(*names, **market), tmp_path / "report.png")
     assert [path.name for path in tmp_path.iterdir()] == ["report.png"]

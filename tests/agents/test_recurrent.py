@@ -43,6 +43,7 @@ def folder(network: RecurrentActorCriticPolicy, tmp_path_factory: pytest.TempPat
 
 
 @torch.no_grad()
+@pytest.mark.long
 def test_the_export_follows_sb3_at_the_pace_of_its_training(network: RecurrentActorCriticPolicy, folder: Path) -> None:
     policy = load(folder).policy
     for interval_s in (20, 5):

@@ -73,6 +73,7 @@ def test_best_periods_match_an_exhaustive_search():
     assert np.array_equal(hindsight.best_periods(gains, np.full(30, 0.8)), paths[values.argmax(axis=1)])
 
 
+@pytest.mark.long
 def test_hindsight_earns_what_its_search_found_and_is_the_top_of_the_scale():
     small = ["env.providers.0.count=3", "env.min_providers=3", "env.decision_interval_s=120"]
     simulation = entries.Task("?", ["env=waves", "market=open", "env.wave.level=[0.1,0.1]", *small], 2).simulation

@@ -117,6 +117,7 @@ def test_a_poor_trial_is_pruned(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
         ("space={agents.gamma: {low: 1, high: 0.5}}", "low must be below high"),
     ],
 )
+@pytest.mark.long
 def test_what_cannot_be_searched_is_refused_before_the_first_trial(
     override: str, said: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

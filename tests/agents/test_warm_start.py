@@ -40,6 +40,7 @@ def test_an_actor_starts_as_the_policy_on_disk(tmp_path: Path) -> None:
     assert all(torch.equal(value, actor.state_dict()[name]) for name, value in expert.state_dict().items())
 
 
+@pytest.mark.long
 def test_ppo_starts_from_a_policy_of_mappo_and_mappo_from_one_of_ppo(tmp_path: Path, start: tuple[Actor, str]) -> None:
     expert, folder = start
     ppo = train(tmp_path / "ppo", "ppo", warm_start=folder, learning_rate=1e-9)

@@ -28,6 +28,7 @@ def test_a_profile_states_its_measured_error(points: list[fidelity.Point]) -> No
         assert profile.error == round(max(throughput, tpot), 2), name
 
 
+@pytest.mark.long
 def test_the_page_is_up_to_date_and_its_plot_can_be_drawn(points: list[fidelity.Point], tmp_path: Path) -> None:
     assert fidelity._table(points) in fidelity._PAGE.read_text(encoding="utf-8"), "run `python -m benchmarks.fidelity`"
     assert draw_figure(tmp_path / "fidelity.png", partial(fidelity._plot, points), (11.0, 6.4)).is_file()

@@ -17,6 +17,7 @@ from benchmarks.gateway.servers import Missing, Running
 from benchmarks.gateway.stub_engine import CHUNKS, GAP_S
 
 
+@pytest.mark.long
 def test_loads_through_a_node_count_every_answer_and_fail_with_it():
     with servers.engine() as url, servers.server("node", url) as node:
         whole = uvloop.run(requests(node.url, node.pid, connections=4, seconds=0.1))

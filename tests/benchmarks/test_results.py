@@ -33,6 +33,7 @@ ESTIMATE = re.compile(r"[-+]?\d+\.\d+ \[[-+]?\d+\.\d+, [-+]?\d+\.\d+\]")
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
+@pytest.mark.long
 def test_a_page_is_what_the_kept_results_say(page: Path) -> None:
     text = page.read_text(encoding="utf-8")
     assert text == fill(text), f"{page.name} is stale; run make results"

@@ -184,6 +184,7 @@ def test_plain_and_compiled_rules_play_the_same_episode():
     assert batches[0].engines()["starts"].any() and batches[0].observations == pytest.approx(batches[1].observations, abs=1e-6)
 
 
+@pytest.mark.long
 def test_evaluate_puts_all_policies_behind_the_front_door_that_one_needs(tmp_path):
     assert evaluate.main(["env=tiny", "policies=[ppo_fleet_v2,always_on]", "seeds=2", f"output={tmp_path}"]) == 0
     assert json.loads((tmp_path / "evaluation.json").read_text())["config"]["env"]["front_door"]["min_running"] == 1

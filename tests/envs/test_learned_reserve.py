@@ -28,6 +28,7 @@ def scored(reserve, **settings):
     return score(MARKET, Case([], settings=HOURS | settings), Contender(reserve))
 
 
+@pytest.mark.long
 def test_the_shipped_reserve_costs_less_than_the_formula_on_a_recorded_day():
     attainment, cost, starts = score(MARKET, CASES["days"], CONTENDERS["learned"])
     _, formula_cost, formula_starts = score(MARKET, CASES["days"], CONTENDERS["formula"])
@@ -50,6 +51,7 @@ def test_the_owners_limits_override_a_reserve_that_is_too_small(tmp_path, limit)
     assert scored(small, **limit)[1] >= scored("formula", **limit)[1] - 0.02 > scored(small)[1]
 
 
+@pytest.mark.long
 def test_a_copy_in_plain_python_continues_with_the_same_reserve():
     simulation = simulation_of(scenario(str(MARKET)), HOURS | {RESERVE: "learned"})
     batch = simulation.batch()

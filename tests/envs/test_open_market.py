@@ -46,6 +46,7 @@ def played(groups, *names, compiled=True, seed=3, check=None, **changes):
 
 
 @pytest.mark.parametrize("rule", [*PAYMENT_RULES, f"{__name__}:greedy"])
+@pytest.mark.long
 def test_credit_is_conserved_under_every_rule(rule):
     crashing = replace(who(0.5, count=5, mtbf_s=60.0), cost_per_hour=2.0, start_s=(2.0, 2.0))
     changes = {"initial_credit": TERMS.initial_credit, "initial_stake": TERMS.initial_stake, "duel_rate": 0.5}
@@ -151,6 +152,7 @@ def test_an_evaluation_takes_the_market_of_its_policies(overrides, rule):
         (["market.payment=flat", "market.price_flex=0.2"], "flat"),
     ],
 )
+@pytest.mark.long
 def test_a_training_command_that_assumes_fixed_prices_keeps_them(overrides, rule):
     assert configure(RunConfig, overrides).market.payment == rule
 

@@ -30,6 +30,7 @@ def means(simulation, policy, episodes=2):
 
 @pytest.mark.parametrize("policy", [EAGER, "random", "constant:0-0-0-4"])
 @pytest.mark.parametrize("name", ["02-reasoning", "10-chat", "14-agents"])
+@pytest.mark.long
 def test_the_target_holds_under_any_policy(name, policy):
     limited = means(market(name), policy)
     assert limited["slo_attainment"] > means(market(name), "always_on")["slo_attainment"] - 0.03
@@ -56,6 +57,7 @@ def test_misses_enlarge_the_reserve_of_providers_that_overrate_their_engines():
     assert means(market("10-chat", **slow), EAGER)["gpu_cost"] > means(market("10-chat"), EAGER)["gpu_cost"] + 0.03
 
 
+@pytest.mark.long
 def test_unequal_engines_that_are_slower_than_believed_attain_about_as_much_as_always_on():
     slow = simulation_of(scenario("benchmarks/paced/four.yaml"), {"env.engine_slowdown": 1.3})
     episodes = 48  # the difference in one episode has a standard deviation of about 3 points
@@ -91,6 +93,7 @@ def test_limits_that_cannot_apply_are_refused():
 
 
 @pytest.mark.parametrize("name", ["chats", "summaries", "changing lengths"])
+@pytest.mark.long
 def test_admission_control_beats_a_cap_in_an_overload_and_recovers(name):
     def play(policy, settings):
         return overload.play(overload.TRAFFIC[name], 2.0, policy, settings, seed=7, episodes=2)

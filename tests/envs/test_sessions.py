@@ -97,6 +97,7 @@ def test_a_trace_that_loses_many_tokens_warns(tmp_path, caplog, row, text):
     assert sum(text in message for message in caplog.messages) == 1
 
 
+@pytest.mark.long
 def test_no_bundled_scenario_warns(caplog):
     for name in names("env"):
         Simulation(env=scenario(name), market=terms("quotes"))

@@ -94,6 +94,7 @@ def test_the_help_of_serve_lists_every_setting_with_default_and_meaning(capsys: 
     "words",
     [pytest.param(("up", "--duration", "1"), marks=pytest.mark.e2e), ("ledger", "serve", "--data-dir", "{}")],
 )
+@pytest.mark.long
 def test_a_command_whose_output_nobody_reads_ends_silently(tmp_path: Path, words: tuple[str, ...]) -> None:
     process = started(*(word.format(tmp_path) for word in words))
     process.stdout.close()
@@ -285,6 +286,7 @@ def log_as_before() -> Iterator[None]:
     root.handlers[:] = before
 
 
+@pytest.mark.long
 async def test_the_wrong_network_is_named_with_the_right_one(tmp_path: Path) -> None:
     async with Engine() as engine, running_nodes(tmp_path, [engine], network="berlin") as nodes:
         words = ["serve", *HERE, "--data-dir", str(tmp_path / "data"), "--join", nodes.urls[0]]
@@ -293,6 +295,7 @@ async def test_the_wrong_network_is_named_with_the_right_one(tmp_path: Path) -> 
         assert err == (f"live_bridge serve: join: {nodes.urls[0]} is in network berlin, this node in paris; set network=berlin\n")
 
 
+@pytest.mark.long
 async def test_what_answers_but_is_no_node_cannot_be_joined(tmp_path: Path) -> None:
     async with Engine() as engine:
         words = ["serve", *HERE, "--data-dir", str(tmp_path / "data"), "--join", engine.url]
@@ -303,6 +306,7 @@ async def test_what_answers_but_is_no_node_cannot_be_joined(tmp_path: Path) -> N
         )
 
 
+@pytest.mark.long
 async def test_one_data_dir_is_not_shared_by_two_nodes(tmp_path: Path) -> None:
     async with Engine() as engine, running_nodes(tmp_path, [engine]) as nodes:
         words = ["serve", *HERE, "--engine", engine.url, "--data-dir", str(nodes.data_dirs[0])]
@@ -339,6 +343,7 @@ def rss_mb(pid: int) -> float:
 
 
 @pytest.mark.skipif(not Path("/proc/self/status").exists(), reason="memory is read from /proc")
+@pytest.mark.long
 async def test_a_node_needs_little_memory(tmp_path: Path) -> None:
     async with Engine() as engine, running_nodes(tmp_path, [engine]) as nodes:
         member = nodes.members[0]

@@ -91,6 +91,7 @@ def _id(path: Path) -> str:
     return load(path).id
 
 
+@pytest.mark.long
 def test_processes_that_start_at_once_have_one_key_or_are_reported(tmp_path: Path) -> None:
     """The file is made by one of them; another sees it whole, or sees that it is not a key yet."""
     with multiprocessing.get_context("spawn").Pool(2) as pool:

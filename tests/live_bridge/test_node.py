@@ -47,6 +47,7 @@ async def test_the_own_engine_answers_while_the_node_waits_for_its_ledger(tmp_pa
             starting.cancel()
 
 
+@pytest.mark.long
 def test_a_node_starts_before_its_engine_and_its_log_says_when_that_comes_and_goes(tmp_path: Path) -> None:
     async def scene() -> list[str]:
         engine, client = Engine(), HttpClient()
@@ -88,6 +89,7 @@ async def test_the_event_log_holds_events_and_no_prompt(tmp_path: Path) -> None:
     assert events.index("RequestArrived") < events.index("RequestFinished")
 
 
+@pytest.mark.long
 async def test_a_node_starts_when_one_of_the_nodes_that_it_joins_answers_and_finds_the_others_later(tmp_path: Path) -> None:
     settings = {"engine": {"kind": "fake"}, "policy": "paper", "time_scale": 50.0}
     there, late, new = reserve_ports(3)
@@ -120,6 +122,7 @@ async def open_accounts(url: str, count: int) -> None:
     await client.close()
 
 
+@pytest.mark.long
 def test_an_idle_node_writes_a_few_megabytes_a_day_whatever_the_number_of_accounts(tmp_path: Path, accounts: int = 1000) -> None:
     async def scene() -> float:
         settings = {"engine": {"kind": "fake"}, "policy": NEVER, "time_scale": 50.0}

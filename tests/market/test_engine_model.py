@@ -77,6 +77,7 @@ def assert_close(requests: np.ndarray, jobs: list[oracle.Job]) -> None:
 
 
 @given(workloads())
+@pytest.mark.long
 def test_jumping_equals_stepping_every_iteration(load: Workload) -> None:
     requests, _, _, _ = served(load)
     assert_close(requests, judged(load))

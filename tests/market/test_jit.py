@@ -94,6 +94,7 @@ def test_the_same_rule_gives_the_same_bytes_in_both_forms() -> None:
     assert to_array(tables[0], KIND).tobytes() == to_array(tables[1], KIND).tobytes() != rows().tobytes()
 
 
+@pytest.mark.long
 def test_the_simulator_is_compiled_by_two_threads_in_a_process_that_imported_a_node_first() -> None:
     program = (
         "import live_bridge.scheduler.state_machine; from wwwserve import parallel_env; from wwwserve.market import rng\n"

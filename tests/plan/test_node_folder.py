@@ -47,6 +47,7 @@ def test_older_folders_open_and_leave_out_the_models_of_peers(tmp_path, release,
     assert len(own.engines) == 1 and not len(history.requests) and "models of peers" in history.notes[-1]
 
 
+@pytest.mark.long
 def test_a_folder_of_0_5_0_is_planned(tmp_path):
     with tarfile.open(RELEASED / "8ddb45e" / "data.tar.gz") as archive:
         archive.extractall(tmp_path, filter="data")

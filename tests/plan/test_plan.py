@@ -46,6 +46,7 @@ def log(tmp_path):
     return str(tmp_path / "log.json")
 
 
+@pytest.mark.long
 def test_a_log_becomes_a_recommendation_a_report_and_a_scenario_without_its_secrets(tmp_path, log, capsys):
     out = tmp_path / "out"
     assert main(["plan", log, *FLAGS, "--output", str(out)]) == 0
@@ -122,6 +123,7 @@ def test_a_recommendation_holds_at_an_early_peak_with_more_load(tmp_path):
         (11.0, np.nan, {}, "with 20 % more load"),
     ],
 )
+@pytest.mark.long
 def test_nothing_is_recommended_that_is_unsafe_or_saves_nothing(tmp_path, rate, latency_s, known, cause):
     requests = requests_at(rate, span_s=1300.0)
     requests["latency_s"] = latency_s
@@ -146,6 +148,7 @@ def write_config(folder, profile="rtx4090_qwen3_8b"):
     return folder / "node.yaml"
 
 
+@pytest.mark.long
 def test_a_node_keeps_its_file_and_gets_new_settings_even_if_keda_wins(tmp_path, log, capsys, monkeypatch):
     monkeypatch.setattr(Row, "cost", property(lambda row: {"keda": 1.0, "rule": 2.0}.get(row.key, 3.0)))
     config = write_config(tmp_path)
@@ -156,6 +159,7 @@ def test_a_node_keeps_its_file_and_gets_new_settings_even_if_keda_wins(tmp_path,
     assert "slo_s.flex: 60.0 -> 30.0" in printed and "-> target_rule:" in printed
 
 
+@pytest.mark.long
 def test_a_second_plan_takes_the_place_of_the_first_unless_its_settings_were_edited(tmp_path):
     rows = [f"{10 * step},50,{5 * (step % 2)}" for step in range(300)]  # refused at once, for its missing tokens
     (tmp_path / "log.csv").write_text("\n".join(["arrival_s,prompt_tokens,output_tokens", *rows]))

@@ -87,6 +87,7 @@ class Watch:
 @settings(max_examples=12, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 @example(name=ELASTIC, seed=0, networks=3)
 @given(name=worlds, seed=st.integers(0, 2**31), networks=st.integers(1, 3))
+@pytest.mark.long
 def test_money_requests_sight_and_time_are_in_order_at_every_step(name: str, seed: int, networks: int) -> None:
     batch = make(name, networks=networks, seed=seed)
     watch, players = Watch(batch), Players(networks, first=seed % 1000)

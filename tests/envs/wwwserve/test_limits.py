@@ -35,6 +35,7 @@ def test_a_full_table_warns_once_and_names_its_setting(key: str, compiled: bool)
     assert len(warned) == 1
 
 
+@pytest.mark.long
 def test_a_state_that_was_saved_with_fixed_tables_is_restored() -> None:
     fixed, sized = wwwserve.market_v0.parallel_env(), wwwserve.market_v0.parallel_env(fixed_tables=False)
     assert len(fixed.batch.world.request) < len(sized.batch.world.request)

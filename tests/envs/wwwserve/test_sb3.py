@@ -200,6 +200,7 @@ def test_pictures_are_of_the_first_network() -> None:
     market.close()
 
 
+@pytest.mark.long
 def test_evaluate_policy_leaves_out_episodes_that_stagger_has_shortened() -> None:
     market = view(networks=4, stagger=True)
     _, lengths = evaluate_policy(PPO("MlpPolicy", market), market, market.num_envs, return_episode_rewards=True)

@@ -126,6 +126,7 @@ def test_outcomes_are_asked_for_in_advance_and_brains_by_name() -> None:
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
+@pytest.mark.long
 def test_a_shipped_scenario_is_sound_and_says_its_own_name(name: str) -> None:
     scenario = config_files.scenario(name)
     check(scenario, PROFILES)
@@ -198,6 +199,7 @@ def test_whoever_asks_in_an_experiment_of_the_paper_only_asks(name: str) -> None
     assert all(row[1] == row[2] == 0 for group in workers for row in group.demand.schedule)
 
 
+@pytest.mark.long
 def test_the_record_of_demand_by_capacity_is_bounded_closely() -> None:
     scenario = config_files.scenario("wwwserve")
     batch = make("wwwserve", networks=20, seed=3, record=True, autoreset=False)

@@ -153,6 +153,7 @@ def test_every_step_of_an_episode_is_as_in_0_6_0(episode: Episode, digest: str, 
 
 
 @pytest.mark.parametrize(("episode", "digest", "sums"), DIGESTS_OF_0_7_0)
+@pytest.mark.long
 def test_episodes_with_buyers_or_limits_are_as_in_0_7_0(episode: Episode, digest: str, sums: list[float], tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     with tarfile.open(ROOT / "tests/released/5e71136/data.tar.gz") as archive:
@@ -177,6 +178,7 @@ DIGESTS_OF_0_8_0 = [
 
 
 @pytest.mark.parametrize(("file", "changes", "seed", "policy", "digest", "sums"), DIGESTS_OF_0_8_0)
+@pytest.mark.long
 def test_recorded_days_and_selected_heads_are_as_in_0_8_0(file, changes, seed, policy, digest, sums, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     with tarfile.open(ROOT / "tests/released/9f4d8fe/data.tar.gz") as archive:

@@ -51,6 +51,7 @@ def steady(rate: float, until_s: float = HORIZON_S, **more: Any) -> Demand:
     return Demand(**(whole | more))
 
 
+@pytest.mark.long
 def test_bursts_leave_the_mean_rate_as_it_is_and_crowd_the_requests() -> None:
     burst = Burst(factor=10.0, burst_s=50.0, calm_s=150.0)
     world, calm = worlds(steady(0.5, burst=burst)), worlds(steady(0.5))

@@ -108,6 +108,7 @@ CHUNKS = st.builds(
     usage=st.sampled_from([NO_USAGE, LAST_USAGE, ALL_USAGE]),
     chance=st.randoms(use_true_random=False),
 )
+@pytest.mark.long
 def test_openais_client_reads_the_engines_events_and_the_node_its_tokens(
     chunks: list[tuple[str, int, str]], end: str, usage: int, chance: random.Random
 ) -> None:

@@ -12,6 +12,7 @@ from tests.live_bridge.real_nodes import ALWAYS, NEVER, Engine, running_nodes, s
 
 
 @pytest.mark.promise("R14")
+@pytest.mark.long
 def test_a_request_goes_to_a_peer_that_serves_its_model_though_the_node_never_delegates(tmp_path: Path) -> None:
     async def scene() -> None:
         async with (
@@ -29,6 +30,7 @@ def test_a_request_goes_to_a_peer_that_serves_its_model_though_the_node_never_de
 
 
 @pytest.mark.parametrize(("policy", "code"), [("constant:1-4-0", 200), ("local_only", 503)])
+@pytest.mark.long
 def test_an_idle_peer_takes_work_for_its_model_whatever_tier_it_hosts(tmp_path: Path, policy: str, code: int) -> None:
     async def scene() -> None:
         engines = Engine(model="small"), Engine(model="large")
@@ -50,6 +52,7 @@ def test_a_request_stays_when_no_peer_serves_its_model_though_the_node_delegates
 
 
 @pytest.mark.promise("R14")
+@pytest.mark.long
 def test_a_model_that_nobody_serves_is_a_404_that_names_those_there_are_and_costs_nothing(tmp_path: Path) -> None:
     async def scene() -> None:
         async with (
@@ -71,6 +74,7 @@ def test_a_model_that_nobody_serves_is_a_404_that_names_those_there_are_and_cost
     asyncio.run(scene())
 
 
+@pytest.mark.long
 def test_models_are_listed_with_context_providers_and_price(tmp_path: Path) -> None:
     async def scene() -> None:
         terms = steady(price_flex=2, price_per_ktoken=0.5)
@@ -95,6 +99,7 @@ def test_models_are_listed_with_context_providers_and_price(tmp_path: Path) -> N
 
 
 @pytest.mark.promise("R14", "P15")
+@pytest.mark.long
 def test_a_peer_that_announces_a_model_without_serving_it_is_paid_nothing_and_the_user_is_answered(tmp_path: Path) -> None:
     async def scene() -> None:
         unknown = status(404, b'{"error":{"message":"The model `large` does not exist.","code":404}}')

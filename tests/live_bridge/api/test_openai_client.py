@@ -160,6 +160,7 @@ def check_that_all_was_told(ask: Ask, answers: list[Any]) -> None:
 
 
 @pytest.mark.promise("S3", "V2")
+@pytest.mark.long
 def test_the_client_gets_from_a_node_what_it_gets_from_the_engine(tmp_path: Path) -> None:
     async def scene() -> None:
         async with (

@@ -21,6 +21,7 @@ async def echo(request, response) -> None:
 
 
 @pytest.mark.promise("V2")
+@pytest.mark.long
 async def test_every_route_that_names_a_model_reaches_the_peer_that_serves_it(tmp_path: Path) -> None:
     async with (
         Engine() as home,
@@ -37,6 +38,7 @@ async def test_every_route_that_names_a_model_reaches_the_peer_that_serves_it(tm
         assert not home.asked and len(ROUTES) > len(PATHS)
 
 
+@pytest.mark.long
 async def test_a_client_hears_at_once_whether_to_change_its_request_or_to_try_again(tmp_path: Path) -> None:
     async with (
         Engine() as home,
@@ -80,6 +82,7 @@ async def test_a_prompt_goes_to_the_context_that_holds_it_or_else_to_the_own_eng
         assert (await nodes.get("/status"))["kept"] == {"not_asked": 1, "restricted_field": 1}
 
 
+@pytest.mark.long
 async def test_comments_of_a_slow_engine_reach_the_client_through_one_node_or_two(tmp_path: Path) -> None:
     heard = asyncio.Event()
 
@@ -102,6 +105,7 @@ async def test_comments_of_a_slow_engine_reach_the_client_through_one_node_or_tw
                 assert (await reply.body(1 << 20)).endswith(b"[DONE]\n\n")
 
 
+@pytest.mark.long
 async def test_eight_conversations_of_coding_agents_are_shared_and_stay_where_they_are_cached(tmp_path: Path) -> None:
     hosts: list[list[int]] = [[] for _ in range(8)]
 

@@ -240,6 +240,7 @@ def many(count: int) -> Scene:
 
 
 @pytest.mark.promise("M12")
+@pytest.mark.long
 def test_nothing_is_left_of_a_thousand_duels_in_which_all_kinds_of_things_fail() -> None:
     scene = many(1000)
     results = Counter(path for path, _ in scene.peers.asked)

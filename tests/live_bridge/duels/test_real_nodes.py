@@ -96,6 +96,7 @@ async def with_engines(count: int, scene: Any) -> None:
 
 
 @pytest.mark.promise("M11")
+@pytest.mark.long
 def test_the_better_answer_wins_and_judges_are_neither_duellist_nor_origin(tmp_path: Path) -> None:
     requests = 16
 
@@ -161,6 +162,7 @@ async def stakes_have_moved(nodes: RunningNodes, before: dict[str, int], others:
     ids=["it does not judge", "its fee cannot be set aside"],
 )
 @pytest.mark.promise("M13")
+@pytest.mark.long
 def test_a_judge_that_does_not_vote_loses_nothing_and_the_other_settles_the_duel(tmp_path: Path, how: dict[str, Any]) -> None:
     """Two are drawn for each duel; three credits pay two executors and one judge."""
 
@@ -205,6 +207,7 @@ def by_turn(first: Script | None, second: Script | None) -> Script:
 
 @pytest.mark.parametrize(("fault", "result"), [(hang, "cancelled"), pytest.param(drop, "undecided", marks=pytest.mark.slow)])
 @pytest.mark.promise("M12")
+@pytest.mark.long
 def test_a_duel_ends_when_its_judges_hang_or_break(tmp_path: Path, fault: Script, result: str) -> None:
     async def scene(engines: list[Engine]) -> None:
         for k, engine in enumerate(engines):
@@ -228,6 +231,7 @@ def test_a_duel_ends_when_its_judges_hang_or_break(tmp_path: Path, fault: Script
     "faults", [(hang, None), (None, hang), *(pytest.param(both, marks=pytest.mark.slow) for both in ((drop, None), (None, drop)))]
 )
 @pytest.mark.promise("M12")
+@pytest.mark.long
 def test_a_user_gets_an_answer_and_the_duel_ends_when_an_executor_hangs_or_breaks(
     tmp_path: Path, faults: tuple[Script | None, Script | None]
 ) -> None:
@@ -249,6 +253,7 @@ def test_a_user_gets_an_answer_and_the_duel_ends_when_an_executor_hangs_or_break
 
 
 @pytest.mark.promise("M12")
+@pytest.mark.long
 def test_a_duplicate_answers_the_user_when_the_first_executor_breaks_and_no_retry_is_left(tmp_path: Path) -> None:
     async def slow(request: Any, response: Any) -> None:
         await asyncio.sleep(0.3)

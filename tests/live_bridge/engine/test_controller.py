@@ -348,6 +348,7 @@ async def disturb(node, chance):
 
 @pytest.mark.parametrize("seed", [*range(3), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(3, 200))])
 @in_virtual_time
+@pytest.mark.long
 async def test_whatever_happens_requests_end_states_converge_a_gpu_is_exclusive_and_the_bill_is_true(tmp_path, seed):
     limits, overlaps = {"start_timeout_s": 60, "silence_timeout_s": 20}, []
     poet, coder = (Machine(name, name, is_on=False, gpu=0, **limits) for name in ("poet", "coder"))

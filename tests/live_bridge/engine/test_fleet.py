@@ -200,6 +200,7 @@ async def test_pause_drains_and_stops_an_engine_and_outlasts_a_crash_of_the_node
     [(["sh", "-c", "echo no GPU; exit 3"], "status 3; .* 'no GPU'"), (["sleep", "1000"], "raise start_timeout_s")],
     ids=["fails", "hangs"],
 )
+@pytest.mark.long
 async def test_a_start_that_goes_wrong_is_retried_and_doctor_says_why(tmp_path, capsys, start, cause):
     async with switched(tmp_path, "good") as (_, one), switched(tmp_path, "bad", is_on=False) as (_, two):
         entries = [one, two | {"start_command": start, "start_timeout_s": 1.0 if "sleep" in start else 60.0}]
@@ -267,6 +268,7 @@ async def test_sighup_replaces_an_engine_without_losing_a_request_that_runs_or_w
         assert (len(old.asked), len(new.asked)) == (12, 3)
 
 
+@pytest.mark.long
 async def test_a_launched_engine_is_restarted_after_a_crash_and_ends_with_its_node(tmp_path):
     [port] = reserve_ports(1)
     async with node_with(tmp_path, [launched("gpu", port)]) as nodes:
@@ -283,6 +285,7 @@ async def test_a_launched_engine_is_restarted_after_a_crash_and_ends_with_its_no
 
 
 @pytest.mark.parametrize("cause", ["frozen", "new command"])
+@pytest.mark.long
 async def test_a_launched_engine_in_sleep_mode_gets_a_new_process_when_sleep_would_not_help(tmp_path, cause):
     [port] = reserve_ports(1)
     entry = launched("gpu", port) | {"release": "sleep", "metrics_max_age_s": 1.0}

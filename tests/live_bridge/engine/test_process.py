@@ -86,6 +86,7 @@ async def listening(engine: EngineProcess, folder: Path) -> None:
     engine.url = f"http://127.0.0.1:{(folder / 'port').read_text(encoding='utf-8')}"
 
 
+@pytest.mark.long
 def test_an_engine_is_ready_when_it_is_healthy_and_gone_when_stopped(tmp_path: Path) -> None:
     pids: list[int] = []
 
@@ -111,6 +112,7 @@ def test_an_engine_that_ends_early_is_an_error_with_its_last_words(tmp_path: Pat
     wait_until(lambda: not alive(child_of(tmp_path)))
 
 
+@pytest.mark.long
 def test_an_engine_that_is_never_healthy_is_given_up(tmp_path: Path) -> None:
     async def scenario(engine: EngineProcess, client: HttpClient) -> None:
         await listening(engine, tmp_path)
@@ -153,6 +155,7 @@ asyncio.run(main())
 
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGINT])
+@pytest.mark.long
 def test_nothing_outlives_a_node_however_it_ends(number: int, tmp_path: Path) -> None:
     words = [sys.executable, "-c", NODE, str(tmp_path / "engine.log"), *script(tmp_path)]
     node = subprocess.Popen(words, stderr=subprocess.DEVNULL, start_new_session=True)

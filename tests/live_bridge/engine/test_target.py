@@ -35,6 +35,7 @@ def miss(node, count, **arrival):
 
 @pytest.mark.parametrize("policy", ["ppo_fleet", "random"])
 @in_virtual_time
+@pytest.mark.long
 async def test_no_engine_starts_without_a_request(tmp_path, policy):
     machines = [Machine(name, name, cost_per_hour=cost) for name, cost in zip("abcd", (0.5, 1.1, 2.0, 4.2), strict=True)]
     async with virtual_node(tmp_path, *machines, min_running=0) as node:
@@ -56,6 +57,7 @@ async def test_the_cheapest_engine_that_suffices_stays_for_the_night_or_takes_ov
 
 
 @in_virtual_time
+@pytest.mark.long
 async def test_a_target_that_all_engines_miss_keeps_them_on_and_is_reported(tmp_path):
     async with virtual_node(tmp_path, Machine("a"), Machine("b"), min_attainment=0.0) as node:
         await asyncio.sleep(70.0)

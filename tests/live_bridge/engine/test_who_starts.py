@@ -3,6 +3,8 @@
 import asyncio
 import json
 
+import pytest
+
 from live_bridge.peers.delegation_server import MAX_ABANDONED_STARTS
 from tests.live_bridge.engine.test_fleet import RELEASES, node_with, reach, switched
 from tests.live_bridge.real_nodes import NEVER, Engine, calm, running_nodes
@@ -44,6 +46,7 @@ async def test_an_objective_does_not_end_a_request_that_waits_for_a_start_unless
             assert (await patient)[0] == 200
 
 
+@pytest.mark.long
 async def test_a_peer_that_hangs_up_during_a_start_pays_and_soon_cannot_start_engines(tmp_path):
     async with Engine(model="other") as mine, switched(tmp_path, "gpu") as (engine, entry):
         seller = {"engine": {"kind": "vllm"}, "engines": [gated(entry, engine, tmp_path / "gate") | {"release_after_idle_s": 0.2}]}

@@ -403,6 +403,7 @@ async def test_a_server_sees_at_once_that_we_leave(how):
         assert await until(lambda: left == [b""]) < 0.1
 
 
+@pytest.mark.long
 async def test_a_caller_that_leaves_as_the_head_comes_leaves_no_connection():
     async def speak(request, response):
         response.start(200, [])

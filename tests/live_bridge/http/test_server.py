@@ -632,6 +632,7 @@ async def test_an_answer_is_begun_once():
 # -- the end
 
 
+@pytest.mark.long
 async def test_a_drain_ends_what_is_under_way_and_takes_nothing_new():
     gate = asyncio.Event()
 

@@ -52,6 +52,7 @@ async def ask(client, method: str, url: str, body: bytes = b""):
     return reply.status, orjson.loads(await reply.body(10**7))
 
 
+@pytest.mark.long
 async def test_a_remote_ledger_behaves_as_a_local_one(engine) -> None:
     async with ledger_on(await engine(), FakeWallClock()) as ledger, ledger_at(ledger) as (remote, client, url):
         ann, bob = await opened(remote, 2)
@@ -343,6 +344,7 @@ def serve(data_dir: Path, port: int) -> subprocess.Popen:
     return process
 
 
+@pytest.mark.long
 def test_transactions_outlive_the_kill_of_their_ledger(tmp_path: Path, capsys) -> None:
     """A real process, killed while transactions come in and started again: each is done once, and has its receipt."""
     [port] = reserve_ports(1)

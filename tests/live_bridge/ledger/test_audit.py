@@ -59,6 +59,7 @@ async def lively(store) -> list[ChainEntry]:
         return await store.journal(0, 1000)
 
 
+@pytest.mark.long
 async def test_a_good_journal_is_proved_to_the_last_micro_credit(engine) -> None:
     journal = await lively(await engine())
     async with ledger_on(await engine(), FakeWallClock()) as ledger:
@@ -232,6 +233,7 @@ def test_the_command_says_what_it_has_proved(tmp_path: Path, capsys) -> None:
     assert sum(float(word) for line in lines[1:] for word in line.split()[1:]) == pytest.approx(510.0)
 
 
+@pytest.mark.long
 def test_the_command_reads_a_server_too(postgres: str, capsys) -> None:
     from live_bridge.ledger.postgres import PostgresStore
 

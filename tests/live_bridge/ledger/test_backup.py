@@ -157,6 +157,7 @@ async def test_sqlite_before_3_37_has_tables_without_types(tmp_path: Path, monke
         assert not file.execute("SELECT name FROM sqlite_master WHERE sql LIKE '%STRICT%'").fetchall()
 
 
+@pytest.mark.long
 async def test_an_archive_makes_room_in_the_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sqlite, "LATEST", 100)
 

@@ -221,11 +221,13 @@ def play(dsn: str | None, examples: int, steps: int, machine: type[Engines] = En
 
 
 @pytest.mark.promise("M1")
+@pytest.mark.long
 def test_memory_and_sqlite_stay_equal_whatever_is_asked() -> None:
     assert play(None, examples=8, steps=12) > 100
 
 
 @pytest.mark.promise("M1")
+@pytest.mark.long
 def test_all_three_stores_stay_equal_whatever_is_asked(postgres: str) -> None:
     assert play(postgres, examples=8, steps=12) > 100
 

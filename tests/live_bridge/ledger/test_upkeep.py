@@ -103,6 +103,7 @@ async def test_two_ledgers_on_one_file_see_each_others_transactions(tmp_path: Pa
         await audit_store(one.store)
 
 
+@pytest.mark.long
 async def test_many_writers_on_one_store_keep_one_chain(tmp_path: Path, postgres: str) -> None:
     """Holds, settlements and expiries by four ledgers at once."""
     from live_bridge.ledger.postgres import PostgresStore

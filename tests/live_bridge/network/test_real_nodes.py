@@ -21,6 +21,7 @@ FOUNDER, HEIR, ANN, BOB = range(4)
 
 
 @pytest.mark.parametrize("market", ["quotes", pytest.param("pool", marks=pytest.mark.e2e)])
+@pytest.mark.long
 async def test_invited_nodes_trade_through_a_relay_and_outlive_their_founder(tmp_path: Path, market: str, capsys) -> None:
     async with AsyncExitStack() as stack:
         client = await stack.enter_async_context(HttpClient())

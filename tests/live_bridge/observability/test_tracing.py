@@ -96,6 +96,7 @@ def test_a_request_and_its_execution_are_spans_between_client_and_engine(tmp_pat
     asyncio.run(scene())
 
 
+@pytest.mark.long
 def test_a_peers_span_is_linked_but_not_in_the_clients_trace(tmp_path: Path) -> None:
     async def scene() -> None:
         async with (
@@ -122,6 +123,7 @@ def test_the_last_export_delays_an_exit_by_two_seconds_at_most(monkeypatch: pyte
     tracing.OTLPSpanExporter.assert_called_once_with(timeout=2.0)
 
 
+@pytest.mark.long
 def test_a_node_serves_and_stops_though_nobody_collects_its_traces(tmp_path: Path) -> None:
     async def scene() -> None:
         async with Engine() as engine, LocalCluster(HttpClient(), ready_s=PATIENCE_S, stop_s=10.0) as cluster:

@@ -205,6 +205,7 @@ async def test_the_sides_of_a_long_partition_find_each_other_again() -> None:
     assert [len(one.alive()) for one in all_of] == [5] * 6
 
 
+@pytest.mark.long
 async def test_a_record_is_kept_as_long_as_a_network_of_its_size_waits_for_news() -> None:
     first, *others, last = await network(16)
     first.directory.allow_silence(12.0)  # as for a node without peers
@@ -213,6 +214,7 @@ async def test_a_record_is_kept_as_long_as_a_network_of_its_size_waits_for_news(
     assert first.directory.get(last.id) is not None
 
 
+@pytest.mark.long
 async def test_a_heartbeat_without_new_content_is_one_character_of_the_event_log_and_replays() -> None:
     a, *_ = all_of = await network(8)
     begun = len(a.lines)

@@ -244,6 +244,7 @@ def test_a_new_node_defaults_to_quotes_and_an_existing_one_keeps_its_terms(tmp_p
 
 
 @pytest.mark.parametrize(("peers_terms", "result"), [({"quote_peers": 4}, "quoted"), ({}, "unsupported")])
+@pytest.mark.long
 async def test_real_nodes_trade_with_and_without_a_quote_and_the_log_replays(tmp_path, peers_terms, result):
     (tmp_path / "peer").mkdir()
     last = {"market": str(market_file(tmp_path / "peer", duel_rate=0, **steady(**peers_terms)["terms"]))}

@@ -16,6 +16,7 @@ async def command(*words: object) -> int:
 
 
 @pytest.mark.promise("M15")
+@pytest.mark.long
 async def test_a_node_without_credit_says_so_until_it_is_paid(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     async with (
         Engine() as theirs,
@@ -54,6 +55,7 @@ async def test_a_pool_shares_without_credit_and_without_its_first_node(tmp_path:
         assert [await nodes.metric("wwwserve_unexpected_errors_total", at) for at in (1, 2)] == [0, 0]
 
 
+@pytest.mark.long
 async def test_a_request_that_cannot_be_paid_for_names_the_ledger(tmp_path: Path) -> None:
     async with (
         Engine() as mine,
@@ -70,6 +72,7 @@ async def test_a_request_that_cannot_be_paid_for_names_the_ledger(tmp_path: Path
         await nodes.until(is_refused_at_once)
 
 
+@pytest.mark.long
 async def test_a_node_that_is_restored_from_a_backup_gets_work_again(tmp_path: Path) -> None:
     settings = steady() | {"policy": [NEVER, ALWAYS]}
     async with Engine() as first, Engine() as second, running_nodes(tmp_path, [first, second], **settings) as nodes:

@@ -203,6 +203,7 @@ class Freezing(Engine):
 
 
 @pytest.mark.promise("R16")
+@pytest.mark.long
 async def test_unanswered_requests_leave_a_frozen_engine_for_another_or_for_a_peer(tmp_path: Path) -> None:
     async with Freezing(silent) as one, Freezing(whole()) as other, Engine(whole()) as theirs:
         settings: dict[str, Any] = {"engine": {"replicas": [other.url]}, "last": {"engine": {"kind": "vllm", "url": theirs.url}}}
@@ -251,6 +252,7 @@ async def test_embeddings_of_the_own_engine_may_be_large(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize("at", [0, 1], ids=["bought", "own"])
+@pytest.mark.long
 async def test_a_full_queue_of_vllm_means_busy_and_not_failed(tmp_path: Path, at: int) -> None:
     text = "The engine is currently busy and cannot accept new requests. Please try again later or on a different instance."
     refusal = {"message": text, "code": 503}
@@ -266,6 +268,7 @@ async def test_a_full_queue_of_vllm_means_busy_and_not_failed(tmp_path: Path, at
         assert await nodes.metric('wwwserve_retries_total{after="local"}', 1) == 0
 
 
+@pytest.mark.long
 async def test_busy_inside_a_stream_of_messages_or_responses_is_no_failure(tmp_path: Path) -> None:
     quoted = (
         "2 validation errors for ChatCompletionStreamResponse: input_value={'error': {'message': 'Th...am': None, 'code': 503}}"
@@ -291,6 +294,7 @@ async def test_busy_inside_a_stream_of_messages_or_responses_is_no_failure(tmp_p
 
 
 @pytest.mark.parametrize("stream_usage", ["final", "continuous"])
+@pytest.mark.long
 async def test_the_scheduler_sees_the_progress_of_a_stream_with_several_tokens_per_event(tmp_path: Path, stream_usage: str) -> None:
     async with Engine(lumps(160, 16)) as engine, running_nodes(tmp_path, [engine], engine={"stream_usage": stream_usage}) as nodes:
         await nodes.ask(stream=True, max_tokens=500)

@@ -122,6 +122,7 @@ async def all_leave(engine: Engine, tasks: list[asyncio.Task[Any]]) -> None:
 
 
 @pytest.mark.promise("R7")
+@pytest.mark.long
 async def test_a_node_whose_engine_tells_nothing_goes_by_its_own_count(tmp_path: Path) -> None:
     metrics: dict[str, Any] = {"metrics_interval_s": 0.1, "metrics_max_age_s": STALE_S}
     async with Engine(silent) as engine:

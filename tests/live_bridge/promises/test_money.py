@@ -183,6 +183,7 @@ OUTCOMES = {
 
 
 @pytest.mark.promise("M6")
+@pytest.mark.long
 async def test_an_executor_is_paid_for_what_it_has_delivered_whatever_it_claims(tmp_path: Path) -> None:
     disputes: dict[str, float] = {}
     async with origin_and_executor(
@@ -206,6 +207,7 @@ async def test_an_executor_is_paid_for_what_it_has_delivered_whatever_it_claims(
 
 
 @pytest.mark.promise("M14")
+@pytest.mark.long
 async def test_a_late_answer_is_refunded_and_its_host_pays_a_fee(tmp_path: Path) -> None:
     terms = steady(late_fee_per_mille=500, stake_rate=0)
     async with origin_and_executor(tmp_path, slo_s={"flex": 2}, **terms) as (_, theirs, nodes):

@@ -152,6 +152,7 @@ async def test_work_has_the_tier_that_was_offered_whatever_its_body_says(tmp_pat
 
 @pytest.mark.parametrize(("per_ktoken", "paid_micro"), [(0, PRICE), (1000, PRICE + (8 + 3) * PRICE)])
 @pytest.mark.promise("S8")
+@pytest.mark.long
 async def test_a_user_may_expect_less_than_the_answer_may_have(tmp_path: Path, per_ktoken: int, paid_micro: int) -> None:
     """A peer does the work all the same; where tokens cost, it is paid for those of its answer."""
     terms = steady(price_per_ktoken=per_ktoken, initial_credit=10_000)
@@ -206,6 +207,7 @@ class Liar:
 
 
 @pytest.mark.promise("S8")
+@pytest.mark.long
 async def test_users_are_served_while_peers_send_whatever_they_like(tmp_path: Path) -> None:
     async with Engine(stream(20)) as engine, running_nodes(tmp_path, [engine], **steady()) as nodes:
         (node,) = await ids(nodes)

@@ -147,6 +147,7 @@ async def shown(nodes: RunningNodes, *words: str) -> bool:
 
 
 @pytest.mark.promise("R10")
+@pytest.mark.long
 async def test_an_invalid_reload_is_reported_and_changes_nothing(tmp_path: Path) -> None:
     good = policies.folder_of(tmp_path / "good", policies.well((3, 0, 2)))
     async with Engine() as engine, running_nodes(tmp_path, [engine], policy=str(good), **calm()) as nodes:
@@ -185,6 +186,7 @@ MOODS = [
 
 
 @pytest.mark.promise("R11")
+@pytest.mark.long
 async def test_a_policy_that_fails_in_service_is_replaced_by_the_papers_rules_until_it_recovers(tmp_path: Path) -> None:
     folder = policies.folder_of(tmp_path / "moody", policies.moody())
 
@@ -286,6 +288,7 @@ def test_a_policy_of_another_kind_is_not_even_looked_at(tmp_path: Path, name: st
 
 
 @pytest.mark.promise("S6")
+@pytest.mark.long
 async def test_a_serving_node_loads_neither_learners_nor_compilers_and_unpickles_nothing(tmp_path: Path) -> None:
     (tmp_path / "watch").mkdir()
     (tmp_path / "watch" / "sitecustomize.py").write_text(READER)

@@ -54,6 +54,7 @@ def holds(data_dir: Path) -> list[tuple[int, int, int, int]]:
 
 
 @pytest.mark.promise("R1")
+@pytest.mark.long
 async def test_streams_arrive_byte_for_byte_through_one_node_and_through_two(tmp_path: Path) -> None:
     async with (
         Engine(by_seed) as mine,

@@ -137,6 +137,7 @@ def test_without_admission_control_an_overload_makes_most_requests_late():
 
 
 @pytest.mark.parametrize("beliefs", [{}, {"estimate": 0.4}, {"believed": 0.7}, {"believed": 2.0}], ids=str)
+@pytest.mark.long
 def test_only_the_excess_is_late_and_all_are_answered(beliefs):
     node = Node(**beliefs)
     sent = node.send(14, 60)
@@ -175,6 +176,7 @@ def test_own_users_pass_the_batch_of_a_peer():
 
 
 @pytest.mark.parametrize(("mode", "ending"), [(WAIT, on.Fail), (REJECT, on.Reject)])
+@pytest.mark.long
 def test_a_request_that_is_set_back_ends_at_its_deadline_or_is_rejected_on_request(mode, ending):
     node = Node(mode, slo_s=30.0)
     node.send(20, 50, is_patient=False)
@@ -183,6 +185,7 @@ def test_a_request_that_is_set_back_ends_at_its_deadline_or_is_rejected_on_reque
 
 
 @pytest.mark.parametrize("favoured", [{"tier": PRIORITY, "client": "flood"}, {"client": "modest"}], ids=str)
+@pytest.mark.long
 def test_urgent_tiers_and_modest_api_keys_stay_in_time(favoured):
     node = Node()
     node.send(18, 30, client="flood")

@@ -285,6 +285,7 @@ STEPS = ("ask", "finish", "fail", "decide", "wait", "started", "down", "up", "pa
 
 @settings(max_examples=20, deadline=None)
 @given(st.lists(st.tuples(st.sampled_from(STEPS), st.integers(0, 2), st.integers(0, 124)), min_size=40, max_size=200))
+@pytest.mark.long
 def test_whatever_happens_to_engines_no_request_runs_on_a_stopped_one_or_hangs(steps):
     node = Node(SMALL, SMALL, SMALL, min_running=0)
     for step, index, number in steps:

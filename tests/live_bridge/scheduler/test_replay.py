@@ -378,6 +378,7 @@ def test_a_policy_that_is_not_there_is_refused() -> None:
         replay(Log(EVENTS).read(), "here", "nope")
 
 
+@pytest.mark.long
 def test_a_journal_that_is_not_there_is_one_line_and_status_2(tmp_path: Path) -> None:
     code, content, error = command(str(tmp_path / "none.jsonl"))
     assert (code, content) == (2, "")

@@ -70,6 +70,7 @@ def experiment(folder, **changes):
         (["--episode-s=33"], "divides horizon_s = 33"),
     ],
 )
+@pytest.mark.long
 def test_a_mistake_is_reported_before_a_launch(tmp_path, monkeypatch, capsys, args, text):
     python = gpu_host.install(tmp_path, monkeypatch, 2)
     assert cli.main(["check", "--model=m", f"--python={python}", f"--out={tmp_path}", *args]) == 2
@@ -142,6 +143,7 @@ def test_answers_fit_the_context():
 
 
 @pytest.mark.parametrize("waits", [0, 1])
+@pytest.mark.long
 def test_requests_fail_during_a_start_unless_the_market_waits_for_it(tmp_path, waits):
     settings = [f"market.wait_for_start={waits}", "env.limits.target_attainment=null"]
     config = experiment(tmp_path, load=0.05, settings=settings).cluster(["l4_qwen3_8b"] * 2, 0, 200.0, tmp_path)

@@ -222,6 +222,7 @@ def test_remarks_name_what_a_reader_must_know() -> None:
     assert "above load 0.9 times are shown and not judged" in overload and "late by" not in overload
 
 
+@pytest.mark.long
 def test_the_picture_shows_every_judged_difference(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     drawn: list[Any] = []
     real = Figure.savefig
@@ -286,6 +287,7 @@ def test_a_mistake_is_one_line_and_nothing_is_started(
     assert text in output and "Traceback" not in output
 
 
+@pytest.mark.long
 def test_a_rehearsal_is_read_back_as_it_was_written(tmp_path: Path) -> None:
     found = simulate(["env=tiny", "policies=[local_only,paper]", "replays=2", "seed=3"])
     assert list(found.played) == ["local_only", "paper"] and [len(plays) for plays in found.played.values()] == [2, 2]

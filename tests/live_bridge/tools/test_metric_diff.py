@@ -68,6 +68,7 @@ def test_more_repetitions_leave_less_to_noise() -> None:
     assert often.noise == pytest.approx(ratio * once.noise)
 
 
+@pytest.mark.long
 def test_noise_is_what_separate_plays_of_the_simulator_differ_by(monkeypatch: pytest.MonkeyPatch) -> None:
     """Of plays that differ by chance alone, about one in twenty lies outside two standard deviations."""
     monkeypatch.setattr("live_bridge.tools.metric_diff.busiest_load", lambda *_: 0.5)  # it takes longest, and is not asked about

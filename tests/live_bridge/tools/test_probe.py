@@ -128,6 +128,7 @@ async def test_an_engine_tells_its_model_its_load_and_its_version() -> None:
 
 
 @pytest.mark.parametrize("places", [5, 24])
+@pytest.mark.long
 async def test_the_batch_size_of_an_engine_is_found_out_by_asking_for_more(places: int) -> None:
     async with fake(dataclasses.replace(PROFILE, max_num_seqs=places)) as (client, url, _):
         assert await HttpProbe(client, url, "m", Clock(), []).places() == places

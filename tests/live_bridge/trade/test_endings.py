@@ -77,6 +77,7 @@ async def test_an_escrow_that_arrives_after_its_request_has_ended_is_released():
 
 
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.long
 async def test_random_endings_repeats_and_crashes_conserve_credit_and_both_sides_agree(seed):
     rng = random.Random(seed)
     async with traders({"trade.budget_per_day": 1000}) as pair:

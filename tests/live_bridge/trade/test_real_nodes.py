@@ -68,6 +68,7 @@ async def settled(nodes):
 
 
 @pytest.mark.promise("M6")
+@pytest.mark.long
 async def test_each_ending_is_billed_by_its_tokens_and_the_statements_agree(tmp_path, capsys):
     async with market(tmp_path) as (engine, nodes):
         seller = (await ids(nodes))[SELLER]

@@ -134,6 +134,7 @@ def test_every_route_that_reports_tokens_has_a_case():
 
 @pytest.mark.promise("M6")
 @pytest.mark.parametrize("allowed", [[], ["*"]])
+@pytest.mark.long
 async def test_the_tokens_used_are_paid_or_the_seller_declines(allowed):
     async with traders({}, {"peers.allowed_fields": allowed}) as pair:
         paid = {name: await pair.buy(case.path, case.request, case.answer) for name, case in CASES.items()}

@@ -90,6 +90,7 @@ CALL = {"name": "search", "arguments": json.dumps(ARGUMENTS)}
         ("/v1/messages", {"messages": [{"content": [{"type": "tool_use", "input": {"rows": [1] * 2000}}]}]}, 6000),
     ],
 )
+@pytest.mark.long
 async def test_the_limit_covers_what_chat_templates_add(path, body, honest_tokens):
     by_words = Mock(count=AsyncMock(side_effect=lambda text: len(text.split())))
     for tokenizer in (None, by_words):
