@@ -72,7 +72,8 @@ def flat_masks(masks: NDArray[np.int8], sizes: Sequence[int] | None = None) -> N
 @functools.cache
 def _places(rows: int, heads: int, width: int) -> NDArray[np.int64]:
     """Where level 0 of each head stands in `rows` masks one after another, (rows, heads)."""
-    return width * np.arange(rows)[:, None] + mask_indices(np.zeros(heads, np.int64))
+    places: NDArray[np.int64] = width * np.arange(rows)[:, None] + mask_indices(np.zeros(heads, np.int64))
+    return places
 
 
 def noop_where_masked(levels: NDArray[np.int64], masks: NDArray[np.int8]) -> NDArray[np.int64]:
