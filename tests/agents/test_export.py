@@ -83,7 +83,6 @@ def agrees(model: Any, policy: OnnxPolicy) -> bool:
     return bool(np.abs(found - expected).max() < 1e-5 and same > 0.9995)  # two logits may lie within rounding of each other
 
 
-@pytest.mark.long
 def test_the_exported_policy_acts_as_the_trained_one(exported: tuple[PPO, Path]) -> None:
     assert agrees(exported[0], OnnxPolicy(exported[1], sample_seed=None))
 
