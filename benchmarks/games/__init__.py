@@ -1,0 +1,1 @@
+"""The open market and the dispatch game: what is learned, and what each head is worth."""
