@@ -20,6 +20,7 @@ RUN := $(VENV)/bin/python
 PYTEST := -m pytest --dist worksteal -n
 USUAL := not slow and not live and not adapters
 KIND := not e2e and not long
+NODE_WORKERS := 2
 # tests start hundreds of processes: where bytecode is not to be written, each would compile all sources anew
 test test-long test-e2e test-slow test-live types: export PYTHONDONTWRITEBYTECODE =
 # idle threads of NumPy and torch would spin, while other tests wait for a core
@@ -74,13 +75,14 @@ test: $(VENV)/.dev ## the tests to run before a commit, which cover every part; 
 	$(MAKE) $(SIDE_BY_SIDE)
 
 test-long: KIND := not e2e and long
+test-long: NODE_WORKERS := 3
 test-long: $(VENV)/.dev ## further cases and benchmarks, which take seconds each; ARGS go to pytest
 	$(MAKE) $(SIDE_BY_SIDE)
 
 # nodes wait most of the time, so the compiler and the other tests take the processor meanwhile
-SIDE_BY_SIDE = -j 2 $(addprefix --,$(filter output-sync,$(.FEATURES))) test-nodes test-rest KIND="$(KIND)"
+SIDE_BY_SIDE = -j 2 $(addprefix --,$(filter output-sync,$(.FEATURES))) test-nodes test-rest KIND="$(KIND)" NODE_WORKERS=$(NODE_WORKERS)
 test-nodes: $(VENV)/.dev
-	$(RUN) $(PYTEST) 3 -m "$(USUAL) and $(KIND)" --dist loadgroup tests/live_bridge $(ARGS)
+	$(RUN) $(PYTEST) $(NODE_WORKERS) -m "$(USUAL) and $(KIND)" --dist loadgroup tests/live_bridge $(ARGS)
 test-rest: compile
 	nice -n 19 $(RUN) $(PYTEST) auto -m "$(USUAL) and $(KIND)" --ignore tests/live_bridge $(ARGS)
 

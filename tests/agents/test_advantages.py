@@ -42,6 +42,7 @@ def test_copies_divide_the_networks_or_are_refused() -> None:
         configure(RunConfig, ["agents.networks=6", "agents.copies=4"])
 
 
+@pytest.mark.long
 def test_a_provider_counts_the_advantages_of_present_peers_in_its_own_scenario() -> None:
     gains, present = np.array([[[1.0, 2.0, 9.0, 4.0, 8.0]]], np.float32), np.array([[[True, True, False, True, True]]])
     assert refined(gains, present, 1, peer_weight=0.5, bounds=[3])[present].tolist() == [2.0, 2.5, 8.0, 10.0]

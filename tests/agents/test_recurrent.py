@@ -60,6 +60,7 @@ def test_the_export_follows_sb3_at_the_pace_of_its_training(network: RecurrentAc
 
 
 @pytest.mark.parametrize("name", ["{}", "ppo_wwwserve", "ppo_wwwserve:x-x-4"])
+@pytest.mark.long
 def test_a_policy_continues_from_a_pickle_and_from_the_header_of_an_event_log(folder: Path, name: str) -> None:
     policy, replayed = (load(name.format(folder)).policy for _ in range(2))
     policy.act(SEEN[0], MASK)

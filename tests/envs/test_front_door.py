@@ -77,6 +77,7 @@ def test_the_floor_follows_the_peak_of_ten_minutes_whatever_the_policy_wants():
 
 
 @pytest.mark.parametrize("policy", ["random", "ppo_fleet_v2"])
+@pytest.mark.long
 def test_no_policy_starts_an_engine_in_twelve_idle_hours(policy):
     batch = fleet([(43_200, 0.0)], front_door=FrontDoor(min_running=0))
     _, states = play(batch, policy)

@@ -46,6 +46,7 @@ def test_an_invalid_output_leaves_the_formula_in_force(tmp_path):
 
 
 @pytest.mark.parametrize("limit", [{"env.limits.headroom": 2.0}, {"env.limits.min_running": 1}])
+@pytest.mark.long
 def test_the_owners_limits_override_a_reserve_that_is_too_small(tmp_path, limit):
     small = write_reserve(tmp_path, -2.0)
     assert scored(small, **limit)[1] >= scored("formula", **limit)[1] - 0.02 > scored(small)[1]

@@ -79,6 +79,7 @@ def test_the_lower_markup_wins_more_requests_at_a_lower_price():
     ("rule", "offset", "text"),
     [(negative, 0, "price >= 0, got -0.25"), (infinite, 0, "got inf"), (failing, 1, "ZeroDivisionError")],
 )
+@pytest.mark.long
 def test_a_bad_payment_rule_is_reported_with_file_line_and_value(rule, offset, text, compiled):
     place = re.escape(f"{__file__}:{rule.__code__.co_firstlineno + offset}: payment rule {rule.__name__}")
     with pytest.raises(ValueError, match=f"{place} .*{text}"):
@@ -138,6 +139,7 @@ def test_a_policy_with_four_heads_plays_at_fixed_prices(name):
         (["market.payment=cost_plus"], "cost_plus"),
     ],
 )
+@pytest.mark.long
 def test_an_evaluation_takes_the_market_of_its_policies(overrides, rule):
     assert configure_for_policies(Settings, ["env=tiny", *overrides], "evaluate").market.payment == rule
 

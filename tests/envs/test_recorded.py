@@ -140,6 +140,7 @@ def test_vector_environments_warn_of_test_days(interface, split, caplog):
 
 
 @pytest.mark.parametrize(("preset", "key"), [("reserve", "agents.demand"), ("provider_v3", "drawn_markets.demand")])
+@pytest.mark.long
 def test_drawn_markets_read_counts_as_stated(tmp_path, preset, key):
     source = write(tmp_path, "hour,a\n0,1\n1,1\n9,1")
     overrides = [f"preset={preset}", f"{key}={source}"]

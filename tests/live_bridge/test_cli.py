@@ -103,6 +103,7 @@ def test_a_command_whose_output_nobody_reads_ends_silently(tmp_path: Path, words
 
 
 @pytest.mark.parametrize("words", [("serve", "--engine", "fake"), ("ledger", "audit", "http://127.0.0.1:1")])
+@pytest.mark.long
 def test_ctrl_c_ends_a_command_silently_however_early(tmp_path: Path, words: tuple[str, ...]) -> None:
     """Python itself must run by then: what it imports before the program is not ours."""
     program = "import _thread, sys; from live_bridge import cli; cli.importlib.import_module = lambda _: _thread.interrupt_main(); "

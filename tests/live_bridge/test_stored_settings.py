@@ -44,6 +44,7 @@ def test_a_stopped_keeper_of_0_8_0_and_its_backup_settle_at_its_rate(capsys):
 
 
 @pytest.mark.parametrize("command", ["statement", "ledger settle", "members", "invite", "pause", "ledger pay 01234567 1"])
+@pytest.mark.long
 def test_commands_accept_a_default_folder_with_a_faster_clock(command, capsys):
     unpack("9f4d8fe")
     Path("moved/keeper").rename(".live_bridge")

@@ -87,6 +87,7 @@ def test_jumping_equals_stepping_every_iteration(load: Workload) -> None:
     ("kv_blocks", "seqs", "gap_s", "preempts"),
     [(3000, 64, 0.3, False), (400, 64, 0.25, True), (300, 200, 0.16, True), (3000, 8, 0.25, False)],
 )
+@pytest.mark.long
 def test_jumping_equals_stepping_in_a_long_run(kv_blocks: int, seqs: int, gap_s: float, preempts: bool) -> None:
     load = draw(sizes(kv_blocks, seqs, 2048), 1, 120, gap_s, 800)
     requests, _, _, most = served(load)

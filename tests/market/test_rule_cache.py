@@ -81,6 +81,7 @@ def constants(tmp_path):
     return tmp_path / "elsewhere" / "constants.py"
 
 
+@pytest.mark.long
 def test_editing_a_constant_in_another_folder_recompiles(tmp_path, constants):
     assert output_of(start_job(tmp_path)) == "2 compiled\n"
     constants.write_text("FACTOR = 3")

@@ -206,12 +206,14 @@ def test_a_row_that_fails_gives_way_to_its_safer_setting_or_the_next_cheapest():
 
 
 @pytest.mark.parametrize("gpu", latency.RUNS)
+@pytest.mark.long
 def test_a_description_and_its_fit_predict_unseen_requests_on_gpus(tmp_path, gpu):
     described, fitted = (max(map(abs, errors.values())) for errors in latency.errors(tmp_path, gpu).values())
     assert described < 0.25 and fitted < min(described, 0.1)
 
 
 @pytest.mark.parametrize(("slowdown", "expected"), [(1.6, 1.6), (0.2, 1.0)])
+@pytest.mark.long
 def test_a_fit_finds_the_speed_of_the_engines_that_ran_unless_it_is_implausible(tmp_path, slowdown, expected):
     own, requests = four_engines(), requests_at(1.5)
     real = replace(own, engines=own.engines[:2]).slowed(slowdown)

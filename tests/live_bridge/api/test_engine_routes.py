@@ -33,6 +33,7 @@ async def versatile(request: Request, response: Response) -> None:
 
 
 @pytest.mark.promise("V2")
+@pytest.mark.long
 async def test_messages_are_delegated_and_other_routes_stay_with_the_own_engine(tmp_path: Path) -> None:
     (tmp_path / "keys").write_text(f"{sha256(b'sk-ann').hexdigest()} ann - - 5000\n")
     settings = steady() | {"api": {"keys_file": str(tmp_path / "keys")}, "policy": [ALWAYS, NEVER]}

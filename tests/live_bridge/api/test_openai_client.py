@@ -242,6 +242,7 @@ async def fail(user: "AsyncOpenAI", engine: Engine, far: bool) -> None:
 
 
 @pytest.mark.promise("V2")
+@pytest.mark.long
 def test_a_client_that_leaves_or_is_failed_sees_what_it_would_see_at_the_engine(tmp_path: Path) -> None:
     async def scene() -> None:
         async with (

@@ -72,6 +72,7 @@ async def told(user: AsyncOpenAI) -> list[Any]:
 
 
 @pytest.mark.promise("V2")
+@pytest.mark.long
 def test_responses_and_embeddings_are_those_of_the_engine_over_one_hop_and_two(tmp_path: Path) -> None:
     async def scene() -> None:
         async with (

@@ -67,6 +67,7 @@ async def test_a_client_hears_at_once_whether_to_change_its_request_or_to_try_ag
         assert code == 503 and b"retry-after" in dict(headers) and not home.asked
 
 
+@pytest.mark.long
 async def test_a_prompt_goes_to_the_context_that_holds_it_or_else_to_the_own_engine(tmp_path: Path) -> None:
     async with (
         Engine() as short,

@@ -278,6 +278,7 @@ NUMBERS = st.integers() | st.floats() | st.booleans() | st.none() | st.text("012
 
 
 @given(NUMBERS | NUMBERS.map(str))
+@pytest.mark.long
 def test_numbers_and_flags_are_read_as_engines_read_them(given: Any) -> None:
     """Python's engines take a request by pydantic."""
     for kind, read in ((int, whole_number), (bool, is_true)):
@@ -328,6 +329,7 @@ def test_an_engine_gets_json_and_no_headers_of_one_hop() -> None:
     assert passed_out(answered) == [(b"x-two", b"2")]
 
 
+@pytest.mark.long
 def test_a_large_body_is_parsed_under_a_memory_limit() -> None:
     program = """
 import re, resource

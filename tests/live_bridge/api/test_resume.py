@@ -105,6 +105,7 @@ async def test_long_answers_are_passed_on_and_not_held() -> None:
     assert sink.text == b"".join(pieces) and not writer.resume()
 
 
+@pytest.mark.long
 async def test_a_user_gets_a_whole_answer_though_its_provider_dies_and_each_provider_is_paid_for_its_part(tmp_path: Path) -> None:
     asked: list[Any] = []
 

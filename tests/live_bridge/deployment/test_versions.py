@@ -100,6 +100,7 @@ def test_broken_code_is_rejected_and_the_old_code_stays(imported_file, code):
         ("pool", "ppo_selfish"),
     ],
 )
+@pytest.mark.long
 def test_following_a_warning_ends_all_warnings_without_leaving_the_market(market, policy):
     settings = {"market": market, "policy": policy, "engine.release": "sleep"}
     warnings = deployment(**settings).warnings

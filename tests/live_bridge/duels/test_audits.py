@@ -54,6 +54,7 @@ def test_only_plain_greedy_requests_are_audited() -> None:
     assert list(map(audits.selects, jobs)) == [True, False, False, False]
 
 
+@pytest.mark.long
 async def test_a_peer_that_fails_repeatedly_gets_no_more_requests(tmp_path: Path) -> None:
     async def honest(request, response) -> None:
         response.send(200, JSON, reply(request.path, request.body))

@@ -115,6 +115,7 @@ async def test_a_start_that_dies_after_its_command_has_succeeded_frees_its_users
 
 @pytest.mark.parametrize(("listens", "attempts"), [(True, 1), (False, 3)])
 @in_virtual_time
+@pytest.mark.long
 async def test_a_start_that_has_become_ten_times_slower_still_succeeds(tmp_path, listens, attempts):
     machine = Machine("a", is_on=False)
     async with released_after_one_start(tmp_path, machine) as node:
@@ -291,6 +292,7 @@ async def test_a_busy_model_keeps_another_waiting_for_one_turn_and_loses_no_requ
 
 
 @in_virtual_time
+@pytest.mark.long
 async def test_neither_a_first_start_that_dies_nor_a_frozen_drain_holds_a_shared_gpu_for_long(tmp_path):
     poet, coder = sharing()
     coder.faults = ["dies"]

@@ -100,6 +100,7 @@ def pids(port):
     return found
 
 
+@pytest.mark.long
 async def test_the_policy_stops_the_costlier_engine_and_its_log_replays(tmp_path):
     async with (
         switched(tmp_path, "cheap") as (cheap, one),
@@ -164,6 +165,7 @@ async def test_a_released_engine_keeps_its_models_and_a_request_waits_for_it_wit
             assert (await reports(nodes))["gpu"]["start_s"] > 0.0
 
 
+@pytest.mark.long
 async def test_pause_drains_and_stops_an_engine_and_outlasts_a_crash_of_the_node(tmp_path):
     hold = asyncio.Event()
     async with (
@@ -376,6 +378,7 @@ async def test_a_start_command_may_stay_in_the_foreground_and_a_slow_launch_hold
             assert await command(nodes.data_dirs[0], "pause", "attached") == "attached: paused"
 
 
+@pytest.mark.long
 async def test_a_node_for_remote_clients_needs_no_address_for_peers_and_is_closed_to_them(tmp_path):
     [port] = reserve_ports(1)
     args = ["serve", "--engine", "fake", "--engine", "fake", "--listen", f"0.0.0.0:{port}", "--data-dir", str(tmp_path)]

@@ -58,6 +58,7 @@ def test_the_formula_applies_until_there_is_history_which_survives_a_restart(tmp
     [('"saved_s":', '"saved_s":0,"x":'), ("}}}", ""), ('"mean_load":[', '"mean_load":[-')],
     ids=["stale", "cut", "negative"],
 )
+@pytest.mark.long
 def test_an_unusable_history_starts_again(tmp_path, old, new):
     LearnedNode(tmp_path).runs_after(900, demand=400.0)
     file = tmp_path / HISTORY_FILE
@@ -114,6 +115,7 @@ def test_a_switch_is_attributed_to_the_reserve_in_force(tmp_path):
     assert node.engines["a"].decider() == "learned reserve" and 150 < node.reserve.applied_s < 300
 
 
+@pytest.mark.long
 def test_an_engine_starts_when_credit_is_short_and_says_so(tmp_path):
     node = LearnedNode(tmp_path, bias=0.0)
 

@@ -122,6 +122,7 @@ def test_an_engine_that_is_never_healthy_is_given_up(tmp_path: Path) -> None:
     launched(tmp_path, script(tmp_path, ready_at=time.time() + 600.0), scenario)
 
 
+@pytest.mark.long
 def test_an_engine_that_ignores_sigterm_is_killed(tmp_path: Path) -> None:
     words = script(tmp_path, before="import signal; signal.signal(signal.SIGTERM, signal.SIG_IGN); print('deaf', flush=True)")
 
@@ -166,6 +167,7 @@ def test_nothing_outlives_a_node_however_it_ends(number: int, tmp_path: Path) ->
     wait_until(lambda: not alive(child))
 
 
+@pytest.mark.long
 def test_the_keeper_passes_on_how_a_command_ended() -> None:
     for words, code in (([sys.executable, "-c", "raise SystemExit(7)"], 7), (["sh", "-c", "kill -9 $$"], 137)):
         with subprocess.Popen([*KEEPER, "1", *words], stdin=subprocess.PIPE) as done:

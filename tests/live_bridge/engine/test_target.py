@@ -45,6 +45,7 @@ async def test_no_engine_starts_without_a_request(tmp_path, policy):
 
 @pytest.mark.parametrize("is_costly_left", [False, True])
 @in_virtual_time
+@pytest.mark.long
 async def test_the_cheapest_engine_that_suffices_stays_for_the_night_or_takes_over(tmp_path, is_costly_left):
     machines = [Machine(name, cost_per_hour=cost) for name, cost in (("costly", 3.0), ("cheap", 0.7), ("middling", 1.8))]
     async with virtual_node(tmp_path, *machines) as node:

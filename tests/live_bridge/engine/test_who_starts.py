@@ -33,6 +33,7 @@ async def test_a_node_without_keys_serves_no_foreign_web_page(tmp_path):
         assert len(engine.asked) == 3
 
 
+@pytest.mark.long
 async def test_an_objective_does_not_end_a_request_that_waits_for_a_start_unless_it_names_its_tier(tmp_path):
     async with switched(tmp_path, "gpu") as (engine, entry):
         settings = {"engine": {"kind": "vllm"}, "engines": [gated(entry, engine, tmp_path / "gate")], "policy": RELEASES}
@@ -77,6 +78,7 @@ async def test_a_peer_that_hangs_up_during_a_start_pays_and_soon_cannot_start_en
             assert (await nodes.ask(model="stub"))[0] == 503 and not engine.asked
 
 
+@pytest.mark.long
 async def test_a_peers_web_search_is_judged_by_the_engine_that_would_get_it(tmp_path):
     async with Engine(model="other") as mine, Engine() as vllm, Engine(model="finder") as finder:
         seller = {"engine": {"kind": "vllm"}, "engines": [{"url": vllm.url}, {"url": finder.url, "kind": "openai"}]}

@@ -229,6 +229,7 @@ CHECKS = [check_plain, check_trick, check_foul]
 
 @pytest.mark.parametrize("check", CHECKS)
 @pytest.mark.promise("S2")
+@pytest.mark.long
 def test_mutated_requests_hide_nothing(check):
     for seed in range(300):
         check(seed)

@@ -183,6 +183,7 @@ LIES = {
 
 
 @pytest.mark.parametrize("name", LIES)
+@pytest.mark.long
 async def test_a_receipt_that_the_ledger_has_not_signed_is_rejected(name: str) -> None:
     def lie(path, value) -> None:
         if path == "transactions":
@@ -385,6 +386,7 @@ def test_transactions_outlive_the_kill_of_their_ledger(tmp_path: Path, capsys) -
     assert "203 entries" in capsys.readouterr().out
 
 
+@pytest.mark.long
 def test_the_commands_reach_a_ledger_by_its_url(tmp_path: Path, capsys) -> None:
     [port] = reserve_ports(1)
     process = serve(tmp_path, port)

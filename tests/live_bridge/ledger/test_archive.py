@@ -77,6 +77,7 @@ async def test_a_store_that_is_overtaken_keeps_the_archive_file_of_the_other(tmp
     await fast.close()
 
 
+@pytest.mark.long
 async def test_two_stores_that_archive_during_payments_keep_the_whole_journal(engine) -> None:
     async with ledger_on(await engine()) as ledger, ledger_on(await engine()) as other:
         ann, bob = await opened(ledger, 2)

@@ -51,6 +51,7 @@ async def sent(ledger: LocalLedger, signer: TransactionSigner, *terms: Any) -> l
 
 
 @pytest.mark.promise("M13", "T8")
+@pytest.mark.long
 async def test_nobody_loses_stake_in_three_hundred_duels_that_name_it_as_an_absent_judge() -> None:
     async with ledger_on(MemoryStore()) as ledger:
         (origin, a, b, judge), others = await staked(ledger, 2)

@@ -113,6 +113,7 @@ async def test_a_ledger_whose_process_was_killed_opens_where_it_was(tmp_path: Pa
     await killed.close()
 
 
+@pytest.mark.long
 async def test_old_transactions_move_to_an_archive_that_audits_read(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

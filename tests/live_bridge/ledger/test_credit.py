@@ -44,6 +44,7 @@ async def test_the_audit_finds_a_negative_line():
 
 
 @pytest.mark.promise("T11")
+@pytest.mark.long
 async def test_a_reference_counts_once_per_payer_in_all_processes(engine):
     async with ledger_on(await engine()) as ledger, ledger_on(await engine()) as other:
         ann, bob, _ = await opened(ledger, 3)

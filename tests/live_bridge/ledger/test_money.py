@@ -88,6 +88,7 @@ def test_an_account_is_read_as_it_was_written(values) -> None:
     verdicts=st.lists(st.sampled_from(["A", "B", "abstain"]), min_size=1, max_size=3),
     bond=st.integers(0, 60),
 )
+@pytest.mark.long
 def test_a_duel_of_the_ledger_is_a_duel_of_the_market(stakes, leaving, verdicts, bond) -> None:
     """The same stakes and votes through wwwserve.market.duel on records of its own."""
 

@@ -71,6 +71,7 @@ async def test_a_sequence_number_serves_one_transaction(engine) -> None:
         assert (await ledger.accounts())[bob.identity.id].credit_micro == 101 * MICRO
 
 
+@pytest.mark.long
 async def test_a_refused_transaction_uses_its_sequence_number_too(engine) -> None:
     async with ledger_on(await engine()) as ledger:
         ann, bob = await opened(ledger, 2)

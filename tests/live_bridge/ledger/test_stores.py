@@ -399,6 +399,7 @@ async def test_transactions_after_the_end_are_told_so(engine) -> None:
         await ledger.submit(ann.write(Pay(bob.identity.id, 1)))
 
 
+@pytest.mark.long
 async def test_a_host_that_dies_in_a_transaction_does_not_keep_the_lock(postgres: str, monkeypatch: pytest.MonkeyPatch) -> None:
     living = await driver.PostgresStore.connect(postgres, "dead_host")
     monkeypatch.setattr(driver, "_DEAD", "1s")

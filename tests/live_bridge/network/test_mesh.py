@@ -101,6 +101,7 @@ async def test_a_bad_token_is_refused_in_one_line_and_creates_nothing(tmp_path: 
 
 
 @pytest.mark.parametrize("file", ["keeper/invites", "keeper/members", "ann/joining.key", "ann/members"])
+@pytest.mark.long
 async def test_a_join_that_cannot_be_stored_says_so_and_can_be_repeated(tmp_path: Path, file: str) -> None:
     async with Members(tmp_path) as members:
         keeper = await members.add("keeper")
@@ -190,6 +191,7 @@ async def test_strangers_impostors_and_removed_members_get_no_link(tmp_path: Pat
                 await handshake.call(identity, keeper.me, hello, **where)
 
 
+@pytest.mark.long
 async def test_a_tunnel_outlives_an_impatient_caller_and_a_stalled_stream_and_is_encrypted(tmp_path: Path, monkeypatch) -> None:
     seen, copy = bytearray(), relay.Pipe.data_received
     monkeypatch.setattr(relay.Pipe, "data_received", lambda pipe, data: (seen.extend(data), copy(pipe, data)))
@@ -207,6 +209,7 @@ async def test_a_tunnel_outlives_an_impatient_caller_and_a_stalled_stream_and_is
         assert len(seen) > len(data) and data[100:120] not in seen
 
 
+@pytest.mark.long
 async def test_a_dead_relay_is_replaced_by_one_that_is_willing(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setattr("live_bridge.network.mesh._RETRY_S", 0.0)
     async with Members(tmp_path) as members:
@@ -224,6 +227,7 @@ async def test_a_dead_relay_is_replaced_by_one_that_is_willing(tmp_path: Path, m
 
 
 @pytest.mark.parametrize("has_spare", [False, True])
+@pytest.mark.long
 async def test_a_stopping_relay_waits_for_requests_under_way_but_not_for_idle_connections(
     tmp_path: Path, has_spare: bool, monkeypatch
 ) -> None:
@@ -328,6 +332,7 @@ async def test_pages_are_for_the_own_host() -> None:
 
 
 @pytest.mark.parametrize("market", sorted(set(names("market")) - {"paper_duels", "reference_code"}))  # no node runs these
+@pytest.mark.long
 async def test_every_market_survives_an_invite_and_an_amendment(tmp_path: Path, market: str) -> None:
     terms, folder = load_terms(market), tmp_path / "ann"
     other = replace(load_terms("pool" if market == "pool" else "fine-prices"), gossip_s=7.0)

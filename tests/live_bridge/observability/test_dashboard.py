@@ -129,6 +129,7 @@ def test_a_slow_browser_loses_old_snapshots_and_ends_with_the_newest():
     asyncio.run(scene())
 
 
+@pytest.mark.long
 def test_browsers_that_never_read_cost_bounded_memory():
     async def scene():
         async with served() as (shown, port, _):

@@ -139,6 +139,7 @@ NAMES = st.text(st.characters(codec="ascii", categories=["L"]), min_size=1)
 
 
 @given(st.dictionaries(NAMES, st.recursive(VALUES, lambda inner: st.lists(inner) | st.tuples(inner))), st.text())
+@pytest.mark.long
 def test_whatever_is_logged_gives_one_line_of_json(extra, message):
     taken = set(vars(logging.makeLogRecord({}))) | {"message", "asctime"}
     line = line_of("%s", message, **{name: value for name, value in extra.items() if name not in taken})

@@ -266,6 +266,7 @@ def haunted(carol: Watched, haunt: list[list[Any]], now_s: float = 0.0) -> int:
 
 
 @pytest.mark.promise("P7")
+@pytest.mark.long
 def test_a_hundred_thousand_dead_peers_fill_no_more_than_the_table() -> None:
     """The first thousand are signed and come in; the rest are dropped unread, so it does not matter what they hold."""
     carol = Watched()

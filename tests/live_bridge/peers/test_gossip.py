@@ -195,6 +195,7 @@ async def network(count: int) -> list[Member]:
     return all_of
 
 
+@pytest.mark.long
 async def test_the_sides_of_a_long_partition_find_each_other_again() -> None:
     all_of = await network(6)
     all_of[4].side = all_of[5].side = 1

@@ -98,6 +98,7 @@ TEXT = event(choices=[{"index": 0, "text": " a"}])
 
 
 @pytest.mark.promise("R16")
+@pytest.mark.long
 async def test_an_error_in_a_stream_counts_as_one_whatever_its_status(tmp_path: Path) -> None:
     async with origin_and_executor(tmp_path, **steady()) as (mine, theirs, nodes):
         for at, asked in (

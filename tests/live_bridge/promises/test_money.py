@@ -48,6 +48,7 @@ async def at_rest(nodes: RunningNodes) -> bool:
 
 
 @pytest.mark.promise("M7")
+@pytest.mark.long
 async def test_work_without_its_payment_is_refused_and_reaches_no_engine(tmp_path: Path) -> None:
     async with Engine() as mine, Engine() as theirs, running_nodes(tmp_path, [mine, theirs], **steady()) as nodes:
         founder, executor = await ids(nodes)
@@ -236,6 +237,7 @@ async def test_a_late_answer_is_refunded_and_its_host_pays_a_fee(tmp_path: Path)
 
 
 @pytest.mark.promise("M7")
+@pytest.mark.long
 async def test_an_origin_without_credit_serves_its_users_locally(tmp_path: Path) -> None:
     """It has credit for three: of ten at once three are delegated, seven run at home, and none is refused."""
     async with origin_and_executor(tmp_path, **steady(initial_credit=3, stake_rate=0)) as (mine, theirs, nodes):

@@ -153,6 +153,7 @@ def test_nothing_is_set_back_below_capacity():
     assert node.scheduler.set_backs() == 0
 
 
+@pytest.mark.long
 def test_a_request_that_has_yielded_for_its_slo_gets_a_turn_and_the_others_stay_in_time():
     node = Node(slo_s=40.0)
     sent = node.send(14, 100)

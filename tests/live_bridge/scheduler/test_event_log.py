@@ -394,6 +394,7 @@ def test_a_file_that_cannot_be_begun_leaves_the_full_one_in_use(tmp_path, monkey
     assert len(list(Path("/proc/self/fd").iterdir())) <= in_use
 
 
+@pytest.mark.long
 def test_after_kill_9_every_line_that_had_an_effect_is_there(tmp_path):
     program = f"""
         import asyncio, itertools, os

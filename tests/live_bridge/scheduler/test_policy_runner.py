@@ -138,6 +138,7 @@ class Gate:
         return levels(1, 2, 3)
 
 
+@pytest.mark.long
 def test_a_policy_that_stalls_is_given_up_at_once_and_asked_again_when_it_has_answered(monkeypatch: pytest.MonkeyPatch) -> None:
     gate = Gate()
     policy = Scripted(gate.act)
@@ -168,6 +169,7 @@ def test_a_policy_that_stalls_is_given_up_at_once_and_asked_again_when_it_has_an
     asyncio.run(run())
 
 
+@pytest.mark.long
 def test_the_loop_goes_on_while_a_policy_is_asked() -> None:
     runner = runner_with(Scripted(Gate().act))
 
@@ -205,6 +207,7 @@ def test_a_new_policy_is_asked_though_the_old_one_stalls_and_the_old_ones_answer
     assert (late, runner.name, runner.loads) == ([], "new", 1)
 
 
+@pytest.mark.long
 def test_a_runner_that_is_closed_hears_no_late_answer() -> None:
     gate = Gate()
     runner = runner_with(Scripted(gate.act))
@@ -221,6 +224,7 @@ def test_a_runner_that_is_closed_hears_no_late_answer() -> None:
     assert late == []
 
 
+@pytest.mark.long
 def test_a_policy_that_never_answers_keeps_no_process_from_ending() -> None:
     threads = {thread for thread in threading.enumerate() if thread.name == "policy"}
     runner = runner_with(Scripted(Gate().act))

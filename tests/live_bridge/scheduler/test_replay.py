@@ -304,6 +304,7 @@ def test_a_policy_that_draws_begins_anew_when_it_was_loaded_anew() -> None:
     assert different is not None and "the policy chose [" in different
 
 
+@pytest.mark.long
 def test_a_log_can_begin_after_any_event() -> None:
     """With a policy that draws and answers late, with duels, and with work of peers."""
     name = "random"

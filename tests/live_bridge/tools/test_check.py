@@ -101,6 +101,7 @@ def test_a_launch_follows_the_syntax_and_token_budget_of_vllm(tmp_path, length, 
 
 
 @pytest.mark.parametrize("profile", ["l4_qwen3_8b", pytest.param("h100_qwen3_8b", marks=pytest.mark.slow)])
+@pytest.mark.long
 def test_engines_that_are_always_on_can_serve_the_demand(tmp_path, profile):
     episode = experiment(tmp_path).cluster([profile] * 2, 0, 200.0, tmp_path).simulate(["always_on"])
     assert len(episode.demand) > 300 and numbers(episode.played["always_on"][0], episode)["slo_attainment"] > 0.97
@@ -200,6 +201,7 @@ async def test_policies_alternate_and_a_drifted_run_is_repeated_once(tmp_path):
         ({"engines": [engines.Engine("a fake", {"kind": "fake"}, ["another model"], 2048)] * 2}, 5),
     ],
 )
+@pytest.mark.long
 async def test_only_steps_with_changed_inputs_run_again(tmp_path, changes, count):
     await steps_taken(experiment(tmp_path))
     taken, _ = await steps_taken(experiment(tmp_path, **changes))

@@ -334,6 +334,7 @@ def test_words_become_a_stage(argv: list[str], check: Callable[[ClusterConfig], 
     assert check(words(argv))
 
 
+@pytest.mark.long
 def test_every_node_gets_the_spec_that_the_episode_gave_it(tmp_path: Path) -> None:
     from live_bridge.config import Objectives, load_profile, load_terms, node_settings
 
@@ -365,6 +366,7 @@ def test_launched_engines_have_ports_of_their_own_and_no_workers_that_spin(tmp_p
     assert all(member.environment["VLLM_ENABLE_V1_MULTIPROCESSING"] == "0" for member in members)
 
 
+@pytest.mark.long
 def test_paced_engines_get_the_slowdown_and_the_conversations_of_the_scenario(tmp_path: Path) -> None:
     from live_bridge.config import node_settings
 

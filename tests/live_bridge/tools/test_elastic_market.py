@@ -87,6 +87,7 @@ def test_nodes_and_simulated_providers_of_the_open_market_have_the_limits_of_ser
         ("ppo_provider_v3", [], "learned", "policy=ppo_provider_v3 capacity.reserve=fallback"),
     ],
 )
+@pytest.mark.long
 def test_nodes_follow_the_advice_of_a_card_or_say_that_they_do_not(tmp_path, advised, args, reserve, way_out):
     folder = shutil.copytree(ROOT / "policies_trained/ppo_provider", tmp_path / "mine")
     with (folder / "card.yaml").open("a") as card:

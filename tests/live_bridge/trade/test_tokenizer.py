@@ -46,6 +46,7 @@ async def test_doubled_counts_are_corrected_or_marked_as_unverified(tmp_path, mo
 
 
 @pytest.mark.parametrize("variable", ["HF_HUB_CACHE", "HUGGINGFACE_HUB_CACHE"])
+@pytest.mark.long
 def test_tokenizers_are_found_in_the_hugging_face_cache_and_nowhere_outside(tmp_path, monkeypatch, variable):
     monkeypatch.delenv("HF_HUB_CACHE", raising=False)
     monkeypatch.setenv(variable, str(tmp_path / "hub"))
