@@ -10,8 +10,8 @@ import pytest
 from live_bridge.api.proxy import INTERRUPTED, SUCCESS
 from live_bridge.api.request import ABOVE_MAX_PRICE, ABOVE_MISS_PRICE, OVER_BUDGET, RequestInfo
 from live_bridge.config import OPEN_POLICY, TokenPrice, TradeSettings, load_terms, node_settings
+from live_bridge.deployment.loading import load_deployment
 from live_bridge.errors import UserError
-from live_bridge.node import Node
 from live_bridge.peers.delegation_server import Offer
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.tables import NO_CAPACITY, OTHER_MODEL
@@ -322,7 +322,7 @@ def test_a_rule_that_only_the_keeper_names_is_not_imported(tmp_path):
     (tmp_path / "network.yaml").write_text("{network: ours, time_scale: 1}")
     market_file(tmp_path, defaults=["open"], payment="theirs:rule").rename(tmp_path / "terms.yaml")
     with pytest.raises(UserError, match="runs only if you name it"):
-        Node(node_settings(None, {"data_dir": str(tmp_path)}), Mock())._use_payment_rule("theirs:rule")
+        load_deployment(node_settings(None, {"data_dir": str(tmp_path)}), 0)
 
 
 def test_a_low_quote_does_not_hide_a_high_ask():
