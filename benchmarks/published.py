@@ -12,6 +12,7 @@ from wwwserve.conf.compose import configure
 
 KEPT = ROOT / "benchmarks" / "results"
 LEARNED = "ppo_general"
+TUNED = "paper, tuned"
 SETTINGS = ("setting-1", "setting-2", "setting-3", "setting-4")
 PAPER_RANGE_S = (200.0, 450.0)
 """SLO thresholds that the paper sweeps."""

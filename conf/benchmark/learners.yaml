@@ -21,9 +21,9 @@ tasks:
     episodes: 48
   paper-2:
     question: How do four unlike providers share a load that changes?
-    set: [env=paper-2, market=wwwserve]
+    set: [env=paper-2, market=wwwserve, &lengths env.workloads.reasoning.lengths=reasoning]  # as released, so that entries stay valid
     best_constant: "constant:3-3-4"
-    train: [env=paper-2, market=wwwserve, agents.networks=128]  # as many providers as in the other tasks
+    train: [env=paper-2, market=wwwserve, *lengths, agents.networks=128]  # as many providers as in the other tasks
     episodes: 192
   three-tiers:
     question: Does a division of labour emerge for three service tiers?

@@ -2,12 +2,12 @@
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cache, partial
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import numpy as np
 
-from wwwserve.conf import suggest
+from wwwserve.conf import FOLDER, read_yaml, suggest
 from wwwserve.conf.roofline import advice_for_unknown
 from wwwserve.conf.validation import MAPPING, TEXT, TEXT_OR_MAPPING, warn_once
 from wwwserve.envs.demand import lengths, traces
@@ -483,12 +483,21 @@ def _truncate(key: str, kind: WorkloadClass, rows: np.ndarray, max_context: int)
     return played
 
 
+@cache
+def _paper_workload() -> WorkloadClass:
+    """The only shipped workload with four numbers for its lengths. The paper truncates its answers, too."""
+    return WorkloadClass(**read_yaml(FOLDER / "env" / "paper" / "_paper.yaml")["workloads"]["reasoning"])
+
+
 def _report_lengths(key: str, kind: WorkloadClass, max_context: int) -> None:
     """Describe a user's own lengths, and warn where `draw_request` cuts their 95th percentile or much of their tokens."""
     if isinstance(kind.lengths, str):
         return
-    warn_once(f"env.{key}.lengths: {lengths.describe(kind.lengths)}")
     longest = max(min(kind.max_tokens, max_context // 2), 1)
+    shipped = _paper_workload()
+    if kind.lengths == shipped.lengths and longest >= shipped.max_tokens and not kind.sessions:
+        return
+    warn_once(f"env.{key}.lengths: {lengths.describe(kind.lengths)}")
     more_cache = "choose profiles with more KV cache for a longer context"
     prompt_cut = max_context - longest, more_cache
     if kind.sessions:

@@ -5,4 +5,11 @@ request_slots: 1024
 duel_slots: 128
 engine_jitter: 0       # one machine
 reward: {credit: 0.5}
-workloads: {reasoning: {lengths: reasoning, slo_s: 250, max_tokens: 8192, service_tier: flex}}  # slo_s: the paper sweeps 200 to 450
+workloads:
+  reasoning:
+    # Unpublished. output_median is fitted to the latency of single nodes in setting 1: python -m benchmarks.paper latencies
+    # The prompts and the ratio of output_p95 to the median are those of the table `reasoning`
+    lengths: {prompt_median: 75, prompt_p95: 203, output_median: 7010, output_p95: 40308}
+    slo_s: 250         # the paper sweeps 200 to 450
+    max_tokens: 8192   # as in the paper
+    service_tier: flex

@@ -1,7 +1,7 @@
 # Setting 1 of WWW.Serve (arXiv 2603.20661): four equal providers, two of them busy in turn
 # source    nodes: the paper's appendix; arrivals: tests/generate_poisson.py of the released code, the one version in which only
 #           nodes 1 and 4 switch between high and low, as the paper says
-# inferred  lengths of answers (envs/wwwserve/demand/data/lengths/reasoning.csv); the engines, which are roofline estimates (conf/serving)
+# inferred  lengths of answers (_paper.yaml); the engines, which are roofline estimates (conf/serving)
 # reported  mean latency 200.4 s single, 188.4 s centralised, 184.4 s WWW.Serve
 defaults: [_paper]
 name: paper-1

@@ -1,0 +1,1 @@
+"""Comparisons with WWW.Serve that `wwwserve evaluate --suite paper` does not cover."""
