@@ -27,6 +27,7 @@ PROGRAMS = {
     "wwwserve.agents.evaluation.metrics": {"envs"},  # for the type checker only
     "wwwserve.agents.evaluation.play": {"envs"},
     "wwwserve.agents.evaluation.record_episode": {"envs"},
+    "wwwserve.agents.evaluation.report.behaviour": {"envs"},  # for the type checker only
     "wwwserve.agents.evaluation.sample_episodes": {"envs"},
     "wwwserve.agents.evaluation.served": {"envs"},
     "wwwserve.agents.evaluation.drift_check": {"envs"},

@@ -24,7 +24,7 @@ def reported(caplog: pytest.LogCaptureFixture):
             "market=quotes market.duel_rate=0.1",
         ),
         (
-            "market.miss_price=3 market.quote_timeout_s=1 env.reward.gpu_cost=9 env.providers.0.releasable=0 curve_seeds=2",
+            "market.miss_price=3 market.quote_timeout_s=1 env.reward.gpu_cost=9 env.providers.0.releasable=0",
             "market=wwwserve",
             "market=open",
         ),

@@ -110,10 +110,15 @@ def write(evaluation: Evaluation, folder: Path, **more: Any) -> list[Path]:
     """
     from wwwserve.agents.evaluation.plots import draw
 
-    paths = [folder / "evaluation.json", folder / "marl_eval.json", folder / "report.png"]
+    paths = [*write_json(evaluation, folder, **more), folder / "report.png"]
+    draw(evaluation, paths[-1])
+    return paths
+
+
+def write_json(evaluation: Evaluation, folder: Path, **more: Any) -> list[Path]:
+    paths = [folder / "evaluation.json", folder / "marl_eval.json"]
     write_results(paths[0], to_json(evaluation, **more))
     write_results(paths[1], marl_eval(evaluation, "wwwserve"))
-    draw(evaluation, paths[2])
     return paths
 
 

@@ -41,6 +41,10 @@ LEGEND_MOST = 8
 INK = "#333333"
 CURVE_COLUMNS = 4
 WELFARE_CURVE = "curve/welfare"
+ROUNDING_NOISE = 1e-12
+
+Curves = dict[str, list[tuple[float, float]]]
+"""Agent-steps and values, by metric."""
 
 
 def draw(evaluation: Evaluation, path: Path) -> None:
@@ -59,19 +63,23 @@ def draw(evaluation: Evaluation, path: Path) -> None:
     save(figure, path)
 
 
-def draw_curves(metrics: Path, path: Path) -> None:
-    """Write a PNG file with every metric of a training that changes, over agent-steps; nothing before the second row of metrics.
-
-    metrics   a file of wwwserve.agents.training.tracking.MetricsFile
-    """
-    rows: list[dict[str, str]] = []
+def read_curves(metrics: Path) -> Curves:
+    """Read a file of wwwserve.agents.training.tracking.MetricsFile, if it exists."""
+    curves: Curves = {}
     if metrics.exists():
         with metrics.open(newline="", encoding="utf-8") as text:
-            rows = list(csv.DictReader(text))
-    series = {
-        name: [(float(row["agent_steps"]), float(row[name])) for row in rows if row[name]] for name in (rows[0] if rows else ())
-    }
-    names = [name for name, points in series.items() if name != "agent_steps" and len({value for _, value in points}) > 1]
+            for row in csv.DictReader(text):
+                steps = float(row.pop("agent_steps"))
+                for name, value in row.items():
+                    if value and math.isfinite(float(value)):
+                        curves.setdefault(name, []).append((steps, float(value)))
+    return curves
+
+
+def draw_curves(metrics: Path, path: Path) -> None:
+    """Write a PNG file with every metric of a training that changes, over agent-steps; nothing before the second row of metrics."""
+    series = read_curves(metrics)
+    names = [name for name, points in series.items() if np.ptp([value for _, value in points]) > ROUNDING_NOISE]
     names.sort(key=lambda name: name != WELFARE_CURVE)
     if not names:
         return

@@ -119,6 +119,16 @@ class Evaluation:
         shown = (*SHOWN, *_BUYER_COLUMNS) if self.has_buyers else SHOWN
         return (*shown, "unshaped_welfare") if self.is_shaped else shown
 
+    @property
+    def ranking(self) -> list[str]:
+        """The policies by mean welfare, the highest first."""
+        return sorted(self.played, key=lambda name: -self.played[name].metrics["welfare"].mean())
+
+    def best_baseline(self, subject: str | None) -> str | None:
+        """Return the best untrained policy but `subject`. Where GPUs are free, central schedulers are bounds and do not count."""
+        rules = [name for name in self.ranking if name != subject and self.played[name].agent_steps is None]
+        return next((name for name in rules if self.is_elastic or self.played[name].dispatch == "market"), None)
+
     def estimate(self, policy: str, metric: str) -> Estimate | None:
         """Give the interquartile mean over seeds and its 95 % interval; None when a seed has no value.
 
@@ -197,6 +207,12 @@ class Evaluation:
         return values if np.isfinite(values).all() else None
 
 
+def mean_of(metrics: Mapping[str, Array], metric: str) -> float:
+    """Average a metric over the episodes that have a value; nan if none has."""
+    values = metrics.get(metric, np.zeros(0))
+    return float(np.nanmean(values)) if np.isfinite(values).any() else math.nan
+
+
 def merge(evaluations: Sequence[Evaluation]) -> Evaluation:
     """Merge evaluations of different policies on the same episodes."""
     return replace(evaluations[0], played={name: result for one in evaluations for name, result in one.played.items()})
@@ -204,11 +220,9 @@ def merge(evaluations: Sequence[Evaluation]) -> Evaluation:
 
 @dataclass(frozen=True)
 class ResultsTable:
-    """The terminal table: one column a policy, each cell with the interquartile mean and its interval.
+    """The terminal table: a ranking by mean welfare, where GPUs cost money or `subject` names the policy of a run.
 
-    subject   the policy that is compared below it, with the best two others that are no schedulers; None: all, with REFERENCES
-
-    Policies that do not fit side by side continue in a further table.
+    Otherwise it has one column a policy, with interquartile means, and continues in a further table if they do not fit.
     """
 
     evaluation: Evaluation
@@ -216,8 +230,8 @@ class ResultsTable:
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
         """Give the title, the tables and the comparisons, as rich asks for them."""
-        if self.evaluation.is_elastic:
-            yield _elastic_table(self.evaluation)
+        if self.evaluation.is_elastic or self.subject:
+            yield _ranking_table(self.evaluation, self.subject)
             return
         yield Text(f"{self.evaluation.scenario}: interquartile mean of {self.evaluation.seeds} seeds, and its 95 % interval")
         has_sessions = any(np.isfinite(one.metrics.get("cache_hit_rate", np.nan)).any() for one in self.evaluation.played.values())
@@ -238,36 +252,46 @@ class ResultsTable:
                 shown.add_row(*row)
             yield shown
             columns = columns[fitting:]
-        for line in _gains(self.evaluation, self.subject):
+        for line in _gains(self.evaluation):
             yield Text(line)
 
 
-def _elastic_table(evaluation: Evaluation) -> Table:
-    """One row a policy, the highest welfare first, with its paired difference from the best rule."""
-    welfare = {name: statistics.estimate(one.metrics["welfare"]).point for name, one in evaluation.played.items()}
-    ranked = sorted(welfare, key=lambda name: -welfare[name])
-    best_rule = next((name for name in ranked if evaluation.played[name].agent_steps is None), ranked[0])
-    title = f"{evaluation.scenario}: interquartile means of {evaluation.seeds} episodes"
-    shown = Table(title=title, caption="gpu_cost: share of always on. Differences are paired, with 95 % intervals.")
-    shown.add_column("policy", overflow="fold", max_width=20)
-    formats = {"slo_attainment": ".3f", "gpu_cost": ".2f", "latency_s_mean": ".1f", "welfare": ",.0f"}
-    headers = ["attainment", "gpu_cost", "latency (s)", "welfare"]
+def _ranking_table(evaluation: Evaluation, subject: str | None) -> Table:
+    """One row a policy. It shows means, since only they subtract to the paired difference."""
+    reference = evaluation.best_baseline(subject) or evaluation.ranking[0]
     if evaluation.has_buyers:
-        formats = _BUYER_COLUMNS | {"welfare": ",.0f"}
-        headers = [name.replace("_", "\n") for name in formats]
-        shown.caption = "welfare: of the providers. Differences are paired, with 95 % intervals."
-    for header in headers:
-        shown.add_column(header, justify="right")
+        formats = dict(_BUYER_COLUMNS)
+        note = "welfare: of the providers"
+    elif evaluation.is_elastic:
+        formats = {"slo_attainment": ".3f", "gpu_cost": ".2f", "latency_s_mean": ".1f"}
+        note = "gpu_cost: share of always on"
+    else:
+        formats = {"slo_attainment": ".3f", "latency_s_mean": ".1f", "delegated_share": ".2f"}
+        note = "delegated: executed by peers"
     if evaluation.is_shaped:
         formats["unshaped_welfare"] = ",.0f"
-        shown.add_column("unshaped\nwelfare", justify="right")
-    shown.add_column("mean\nwelfare", justify="right")
-    shown.add_column(Text(f"welfare minus\n{best_rule}"), justify="right", overflow="fold", max_width=25)
-    for name in ranked:
-        cells = [format(one.point, spec) if (one := evaluation.estimate(name, key)) else "-" for key, spec in formats.items()]
-        cells.append(f"{evaluation.played[name].metrics['welfare'].mean():,.0f}")
-        gain = None if name == best_rule else evaluation.difference(name, best_rule, "welfare")
-        shown.add_row(Text(name), *cells, Text("{:+,.0f} [{:+,.0f}, {:+,.0f}]".format(*gain) if gain else "-"))
+    headers = {"slo_attainment": "attainment", "gpu_cost": "gpu_cost", "latency_s_mean": "latency\n(s)"}
+    caption = f"{note}. IQM: interquartile mean. Differences are paired, with 95 % intervals."
+    shown = Table(title=f"{evaluation.scenario}: means of {evaluation.seeds} episodes", caption=caption)
+    shown.add_column("policy", overflow="fold", max_width=20)
+    shown.add_column("welfare", justify="right")
+    shown.add_column(Text(f"welfare minus\n{reference}"), justify="right", overflow="fold", max_width=28)
+    for metric in formats:
+        shown.add_column(headers.get(metric, metric.replace("_", "\n")), justify="right")
+    shown.add_column("IQM of\nwelfare", justify="right")
+    for name in evaluation.ranking:
+        metrics = evaluation.played[name].metrics
+        welfare = metrics["welfare"]
+        gain = statistics.paired_difference(welfare, evaluation.played[reference].metrics["welfare"], statistics.mean)
+        means = {metric: mean_of(metrics, metric) for metric in formats}
+        shown.add_row(
+            Text(name),
+            f"{welfare.mean():,.0f}",
+            Text("-" if name == reference else statistics.cell(gain, "+,.0f")),
+            *("-" if math.isnan(mean) else format(mean, formats[metric]) for metric, mean in means.items()),
+            f"{statistics.iqm(welfare[:, None]):,.0f}",
+            style="bold" if name == subject else None,
+        )
     return shown
 
 
@@ -360,17 +384,11 @@ def _policy_json(evaluation: Evaluation, played: PolicyResult) -> dict[str, Any]
     }
 
 
-def _gains(evaluation: Evaluation, subject: str | None) -> list[str]:
+def _gains(evaluation: Evaluation) -> list[str]:
     """Summarise the gain of each policy over its references in a line."""
-    played = evaluation.played
-    if subject:
-        rivals = [name for name, one in played.items() if name != subject and one.dispatch == "market"]
-        rivals.sort(key=lambda name: -played[name].metrics["slo_attainment"].mean())
-        pairs = [(subject, other) for other in (*rivals[:2], "least_requests") if other in played and other != subject]
-    else:
-        references = [name for name in REFERENCES if name in played]
-        subjects = [name for name in played if name not in references] or references[:1]
-        pairs = [(name, other) for name in subjects for other in references if other != name]
+    references = [name for name in REFERENCES if name in evaluation.played]
+    subjects = [name for name in evaluation.played if name not in references] or references[:1]
+    pairs = [(name, other) for name in subjects for other in references if other != name]
     lines = []
     for name, other in pairs:
         gain, latency = (evaluation.difference(name, other, metric) for metric in ("slo_attainment", "latency_s_mean"))

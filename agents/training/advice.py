@@ -5,6 +5,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from wwwserve.agents.evaluation.report.summary import Comparison
 from wwwserve.agents.evaluation.results import show
 from wwwserve.agents.evaluation.served import (
     COLUMNS,
@@ -33,8 +34,11 @@ _SLOW_TOLERANCE = 0.01
 """Attainment that a candidate may lose to the shipped provider on slower engines, below the target."""
 
 
-def report_served(run: RunConfig, policy: Path, tracker: Tracker, steps: int) -> dict[str, Any]:
-    """Print and log the policy as served, and the advice of a fine-tuning. Return both as entries of its card."""
+def report_served(run: RunConfig, policy: Path, tracker: Tracker, steps: int) -> tuple[dict[str, Any], Comparison | None]:
+    """Print and log the policy as served, and the advice of a fine-tuning.
+
+    returns  both as entries of its card, and for a fine-tuning the comparison that its report shows
+    """
     shipped = shipped_provider(run.market)
     reserves = (FALLBACK, LEARNED) if run.finetune else (run.served_reserve,)
     candidates = [Deployment(THIS_POLICY, str(policy.resolve()), reserve) for reserve in reserves]
@@ -46,9 +50,10 @@ def report_served(run: RunConfig, policy: Path, tracker: Tracker, steps: int) ->
     rows = served_rows(results)
     tracker.table("eval/served", COLUMNS, rows, steps)
     entries: dict[str, Any] = {"served": [dict(zip(COLUMNS, row, strict=True)) for row in rows]}
-    if advised:
-        entries["advice"] = _explain(run, results[deployments.index(advised)], results[deployments.index(shipped)], reason)
-    return entries
+    if not advised:
+        return entries, None
+    entries["advice"] = _explain(run, results[deployments.index(advised)], results[deployments.index(shipped)], reason)
+    return entries, Comparison.as_served(results, advised if advised in candidates else candidates[-1], shipped)
 
 
 def _compare(simulation: Simulation, deployments: Sequence[Deployment], episodes: int, seed: int, title: str) -> list[ServedResult]:

@@ -8,6 +8,7 @@ from threading import Event
 
 from wwwserve.agents.evaluation.episodes import run_seeds
 from wwwserve.agents.evaluation.evaluate import evaluate_in
+from wwwserve.agents.evaluation.report.behaviour import Behaviour, BehaviourRecorder
 from wwwserve.agents.evaluation.results import Evaluation, merge
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.training.run_config import RunConfig
@@ -15,7 +16,7 @@ from wwwserve.agents.training.settings import Learner
 
 
 @contextmanager
-def evaluating_baselines(run: RunConfig) -> Iterator[Callable[[LoadedPolicy], Evaluation]]:
+def evaluating_baselines(run: RunConfig) -> Iterator[Callable[[LoadedPolicy], tuple[Evaluation, Behaviour]]]:
     """Yield the function that evaluates the run's own policy, and the baselines that have not begun by then."""
     stopped = Event()
 
@@ -23,12 +24,14 @@ def evaluating_baselines(run: RunConfig) -> Iterator[Callable[[LoadedPolicy], Ev
         if stopped.is_set():
             raise CancelledError
 
-    def finish(subject: LoadedPolicy) -> Evaluation:
+    def finish(subject: LoadedPolicy) -> tuple[Evaluation, Behaviour]:
         names = [name for name in baselines if name != subject.name]
         waiting = [name for name in names if name not in early or early[name].cancel()]
-        own = evaluate_in(run, [subject, *(baselines[name] for name in waiting)], run.eval_seeds, run.eval_first_seed)
+        recorder = BehaviourRecorder(subject)
+        policies = [subject, *(baselines[name] for name in waiting)]
+        own = evaluate_in(run, policies, run.eval_seeds, run.eval_first_seed, recorder.begin)
         played = merge([own, *(early[name].result() for name in names if name not in waiting)]).played
-        return replace(own, played={name: played[name] for name in (subject.name, *names)})
+        return replace(own, played={name: played[name] for name in (subject.name, *names)}), recorder.behaviour
 
     baselines = {name: load(name, seed=run.eval_first_seed) for name in run.baselines}
     # a time limit is for learning alone, and a user's reward function may keep state

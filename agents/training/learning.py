@@ -33,6 +33,7 @@ from wwwserve.market.observation import AT
 from wwwserve.market.quote_function import QuoteFunction
 
 CURVE_BASELINES = ("tuned_autoscaler", "hpa", "always_on")
+FREE_GPU_BASELINES = ("specialist", "paper", "local_only")
 
 
 def learn(
@@ -54,9 +55,10 @@ def learn(
         settings = replace(settings, reward_scale=settings.reward_scale * (np.count_nonzero(dollars_per_s) / rent if rent else 1.0))
     if on_save:
         options["on_checkpoint"] = on_save
-    if run.market.elastic and run.curve_seeds:
+    if run.curve_seeds:
         interval_s = run.training_env.decision_interval_s
-        baselines = run.baselines[:2] if run.env.front_door or run.env.buyers else list(CURVE_BASELINES)
+        baselines = list(CURVE_BASELINES if run.market.elastic else FREE_GPU_BASELINES)
+        baselines = run.baselines[:2] if run.env.front_door or run.env.buyers else baselines
         baselines = baselines[:1] if run.env.recorded else baselines
         points = curve.RECORDED_POINTS if run.env.recorded else None
         simulation = Simulation(env=run.env.for_training(), market=run.market)

@@ -249,7 +249,8 @@ class TrainingLoop:
         now_s = time.perf_counter()
         rate, self.steps = (steps - self.steps) / (now_s - self._closed_s), steps
         self.wall_s, self._closed_s = self._before_s + now_s - self._began_s, now_s
-        means = {f"train/{name}": total / self._settings.rollout for name, total in self._sums.items()}
+        # payments between providers cancel only up to rounding, which a tracker would plot as a curve
+        means = {f"train/{name}": round(total / self._settings.rollout, 12) for name, total in self._sums.items()}
         self._sums = {}
         self._tracker.log({**means, "train/agent_steps_per_s": rate, "train/wall_s": self.wall_s, **figures}, steps)
         limit_s = self._settings.time_limit_s

@@ -186,8 +186,6 @@ class RunConfig(Simulation):
             yield from _unused_without_policy(agents, self.resume)
             return
         yield from self._unused_in_training()
-        if self.curve_seeds and not self.market.elastic:
-            yield ("curve_seeds",), "where GPUs are free, since only elastic markets have a learning curve; use market=open"
         if self.market.quote_peers and agents.most_losses:
             yield ("agents.most_losses",), "in a market with quotes; set market.most_losses"
         if self.quote_search and not self.quote_search.share:

@@ -11,14 +11,16 @@ import yaml
 
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.evaluation.episode_tables import MAX_LOGGED_ROWS, record_tables, row_count, rows_of, write_tables
-from wwwserve.agents.evaluation.evaluate import write
+from wwwserve.agents.evaluation.evaluate import write_json
+from wwwserve.agents.evaluation.report.behaviour import Behaviour
+from wwwserve.agents.evaluation.report.summary import Comparison, describe_learning, describe_result
 from wwwserve.agents.evaluation.results import ResultsTable, show
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.policy import LoadedPolicy, load, load_trained
 from wwwserve.agents.policies.registry import THIS_POLICY, folder_of, member_folder, policy_files
 from wwwserve.agents.training.advice import report_served
 from wwwserve.agents.training.baselines import evaluating_baselines
-from wwwserve.agents.training.result import Result
+from wwwserve.agents.training.result import METRICS, Result
 from wwwserve.agents.training.resume import AUTO, WARM_START_COPY
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import Fixed, Learner, ReserveLearner, Wandb
@@ -59,7 +61,7 @@ def learn_export_evaluate(
             trained, quote = learn(run, _with_time_left(run, run.agents, resumed), batch, tracker, seed=seed, **options)
             policy = export_policy(run, trained, quote, tracker, folder=folder, command=command)
             subject = load_trained(policy, sample_seed=run.eval_first_seed)  # as `wwwserve evaluate` draws
-            evaluation = evaluate(subject)
+            evaluation, behaviour = evaluate(subject)
         steps, wall_s = trained.steps, trained.wall_s
     else:
         if isinstance(run.agents, Fixed):
@@ -67,17 +69,21 @@ def learn_export_evaluate(
         else:
             subject = load(run.agents.name, seed=run.eval_first_seed)
         with evaluating_baselines(run) as evaluate:
-            evaluation = evaluate(subject)
+            evaluation, behaviour = evaluate(subject)
 
     result = Result(run.title, folder, policy, steps, wall_s, subject.name, evaluation, run.scored_metric)
-    _report(run, result, tracker)
+    _report_scores(run, result, tracker)
     if run.table_episodes:
         _report_tables(run, subject, result, tracker)
+    served, comparison = report_served(run, policy, tracker, steps) if policy and run.trains_provider else ({}, None)
     if policy:
-        return replace(
-            result, policy=_publish(run, policy, result, tracker, resumed.steps if resumed and run.resume != AUTO else None)
-        )
-    return result
+        resumed_steps = resumed.steps if resumed and run.resume != AUTO else None
+        policy = _publish(run, policy, result, served, tracker, resumed_steps)
+    comparison = comparison or Comparison.with_baselines(evaluation, subject.name)
+    _report(run, result, comparison, behaviour, served.get("advice"), tracker)
+    if policy:
+        print(_advised_commands(run, policy, folder, served["advice"]) if run.finetune else _next_commands(run, policy, folder))
+    return replace(result, policy=policy)
 
 
 def _with_time_left(run: RunConfig, settings: Settings, resumed: "Checkpoint | None") -> Settings:
@@ -94,12 +100,13 @@ def _keep_warm_start(policy: Path, folder: Path) -> None:
         write_whole(folder / WARM_START_COPY / file.relative_to(policy), file.read_bytes())
 
 
-def _publish(run: RunConfig, policy: Path, result: Result, tracker: Tracker, resumed_steps: int | None) -> Path:
-    """Complete the card, copy the policy to `output`, log it, and say how to serve it. Returns its folder."""
+def _publish(
+    run: RunConfig, policy: Path, result: Result, served: dict[str, Any], tracker: Tracker, resumed_steps: int | None
+) -> Path:
+    """Complete the card, copy the policy to `output`, and log it. Returns its folder."""
     from wwwserve.agents.policies.export import add_scores  # loads torch
 
     steps, scores = result.agent_steps, result.evaluation.card_scores()
-    served = report_served(run, policy, tracker, steps) if run.trains_provider else {}
     add_scores(policy, scores, **served)
     if run.output:
         policy = _copy_policy(policy, Path(run.output, run.title))
@@ -108,10 +115,6 @@ def _publish(run: RunConfig, policy: Path, result: Result, tracker: Tracker, res
     print(f"policy: {policy}")
     if (other := folder_of(run.title)) and other.resolve() != policy.resolve():
         print(f"select it by this path: the name {run.title} alone means {other}")
-    if run.finetune:
-        print(_advised_commands(run, policy, result.folder, served["advice"]))
-    else:
-        print(_next_commands(run, policy, result.folder))
     return policy
 
 
@@ -172,11 +175,14 @@ def _advised_commands(run: RunConfig, policy: Path, folder: Path, advice: dict[s
     return f"serve it: live_bridge serve --policy {served} --data-dir {data_dir} {engine} {settings}"
 
 
+def _shipped_market(run: RunConfig) -> str | None:
+    return next((name for name in names("market") if config_files.terms(name) == run.market), None)
+
+
 def _market_argument(run: RunConfig, folder: Path) -> str:
     """Name the terms of a run. Those that no shipped market has are written to its folder."""
-    for name in names("market"):
-        if config_files.terms(name) == run.market:
-            return name
+    if name := _shipped_market(run):
+        return name
     write_whole(folder / "market.yaml", yaml.safe_dump(asdict(run.market), sort_keys=False).encode())
     return _as_argument(folder / "market.yaml")
 
@@ -187,20 +193,40 @@ def _as_argument(path: Path) -> str:
     return shlex.quote(path.as_posix())  # after a training on Windows, nodes run in WSL
 
 
-def _report(run: RunConfig, result: Result, tracker: Tracker) -> None:
+def _report_scores(run: RunConfig, result: Result, tracker: Tracker) -> None:
     """Show the comparison in the terminal, write it to the run's folder, and log it."""
     evaluation, folder, steps = result.evaluation, result.folder, result.agent_steps
     show(ResultsTable(evaluation, result.subject))
-    write(evaluation, folder, config=asdict(run), source=source()._asdict())
-    print(f"report: {folder / 'report.png'}, and evaluation.json beside it")
+    write_json(evaluation, folder, config=asdict(run), source=source()._asdict())
     points = {f"eval/{name}": estimate.point for name, estimate in evaluation.summary(result.subject).items() if estimate}
     tracker.log(points | {"eval/sweep_score": result.score}, steps)
     tracker.table("eval/scores", *evaluation.rows(), steps)
     if evaluation.has_prices:
         tracker.table("eval/providers", *evaluation.provider_rows(result.subject), steps)
-    tracker.picture("eval/report", folder / "report.png", steps)
     if picture := plot_demand(run.env.recorded, folder):
         tracker.picture("eval/demand", picture, steps)
+
+
+def _report(
+    run: RunConfig, result: Result, comparison: Comparison, behaviour: Behaviour, advice: dict[str, Any] | None, tracker: Tracker
+) -> None:
+    """Draw and log report.png, and print its sentences."""
+    from wwwserve.agents.evaluation.plots import WELFARE_CURVE, read_curves  # loads matplotlib
+    from wwwserve.agents.evaluation.report.figure import draw_report
+
+    curves = read_curves(result.folder / METRICS)
+    sentences = describe_result(comparison)
+    if advice:
+        sentences.append(f"Validation on other episodes advises serving {advice['policy']} under reserve={advice['reserve']}.")
+    else:
+        sentences = describe_learning(curves.get(WELFARE_CURVE, [])) + sentences
+    path = result.folder / "report.png"
+    title = f"{result.subject}, simulated in env={run.env.name}"
+    if market := _shipped_market(run):
+        title += f" market={market}"
+    draw_report(path, title, sentences, curves, comparison, behaviour)
+    tracker.picture("eval/report", path, result.agent_steps)
+    print(f"report: {path}, and evaluation.json beside it", "", *sentences, "", sep="\n")
 
 
 def _report_tables(run: RunConfig, subject: LoadedPolicy, result: Result, tracker: Tracker) -> None:

@@ -41,7 +41,7 @@ def test_the_advice_needs_a_clear_gain_and_the_target_in_validation(
         return ServedResult(deployment, np.full(2, attained), np.ones(2), sign * share * np.array([gains]).T, np.ones((2, 1)))
 
     monkeypatch.setattr("wwwserve.agents.training.advice.play_served", play)
-    given = report_served(fine_tuning("env=recorded"), tmp_path, Mock(), 0)["advice"]
+    given = report_served(fine_tuning("env=recorded"), tmp_path, Mock(), 0)[0]["advice"]
     assert (given["policy"], given["reserve"]) == advice
 
 

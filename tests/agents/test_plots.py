@@ -50,6 +50,9 @@ def test_curves_are_drawn_of_every_metric_that_changes(tmp_path: Path) -> None:
     metrics.write_text("agent_steps,reward,clip\n100,1.5,0.2\n")
     draw_curves(metrics, picture)
     assert not picture.exists(), "a single row is no curve"
+    metrics.write_text("agent_steps,reward_wealth\n100,4e-18\n200,-2e-17\n")
+    draw_curves(metrics, picture)
+    assert not picture.exists(), "rounding noise is no change"
     metrics.write_text("agent_steps,reward,clip,eval\n100,1.5,0.2,\n200,2.5,0.2,\n200,,0.2,0.9\n")
     draw_curves(metrics, picture)
     assert picture.read_bytes().startswith(b"\x89PNG")

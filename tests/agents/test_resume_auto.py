@@ -35,9 +35,9 @@ class Killed(BaseException):
 def open_tracker(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(sys, "argv", ["train.py"])
-    monkeypatch.setattr("wwwserve.agents.evaluation.plots.draw", Mock())
+    monkeypatch.setattr("wwwserve.agents.evaluation.report.figure.draw_report", Mock())
     monkeypatch.setattr("wwwserve.agents.training.learning.draw_curves", Mock())
-    monkeypatch.setattr("wwwserve.agents.training.stages.report_served", Mock(return_value={}))
+    monkeypatch.setattr("wwwserve.agents.training.stages.report_served", Mock(return_value=({}, None)))
     monkeypatch.setattr(RunConfig, "baselines", [])
     with patch("wwwserve.agents.training.run.open_tracker", return_value=Mock(id=None, where=None)) as opener:
         yield opener

@@ -44,7 +44,7 @@ def settings(request, tmp_path, monkeypatch):
     """The overrides of a tiny run, without the plots and most baselines, which take longer than it does."""
     monkeypatch.chdir(tmp_path)
     Path("counts.csv").write_text("t_s,requests\n" + "".join(f"{60 * minute},{50 + minute % 7}\n" for minute in range(20)))
-    monkeypatch.setattr("wwwserve.agents.evaluation.plots.draw", Mock())
+    monkeypatch.setattr("wwwserve.agents.evaluation.report.figure.draw_report", Mock())
     monkeypatch.setattr(RunConfig, "baselines", ["random"])
     if request.param == "tutorial":
         module = {}

@@ -1,0 +1,104 @@
+"""Compares the policy of a run with others, and states the result in sentences. All figures are means over episodes."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+import numpy as np
+
+from wwwserve.agents.evaluation import statistics
+from wwwserve.agents.evaluation.metrics import Array
+from wwwserve.agents.evaluation.results import Evaluation, mean_of
+from wwwserve.agents.evaluation.served import Deployment, ServedResult
+from wwwserve.reserve_model import LEARNED
+
+
+@dataclass(frozen=True)
+class Comparison:
+    metrics: Mapping[str, Mapping[str, Array]]  # policy -> metric -> (episodes,)
+    subject: str
+    reference: str | None
+    reference_role: str
+    is_served: bool = False
+
+    @classmethod
+    def with_baselines(cls, evaluation: Evaluation, subject: str) -> "Comparison":
+        metrics = {name: result.metrics for name, result in evaluation.played.items()}
+        other = "other " if evaluation.played[subject].agent_steps is None else ""
+        kind = "baseline" if evaluation.is_elastic else "decentralised baseline"
+        return cls(metrics, subject, evaluation.best_baseline(subject), f"the best {other}{kind}")
+
+    @classmethod
+    def as_served(cls, results: Sequence[ServedResult], subject: Deployment, shipped: Deployment) -> "Comparison":
+        metrics = {
+            _name(one.deployment): {"slo_attainment": one.attainment, "gpu_cost": one.gpu_cost, "welfare": one.rewards.sum(axis=1)}
+            for one in results
+        }
+        return cls(metrics, _name(subject), _name(shipped), "the shipped provider", is_served=True)
+
+    @property
+    def episodes(self) -> int:
+        return len(self.metrics[self.subject]["welfare"])
+
+    @property
+    def trade_off(self) -> tuple[str, str]:
+        """The metrics of cost and of service that tell policies apart in this market."""
+        if np.isfinite(self.mean(self.subject, "demand_served")):
+            return "price", "demand_served"
+        costs = [self.mean(name, "gpu_cost") for name in self.metrics]
+        return "gpu_cost" if self.is_served or np.ptp(costs) > 1e-6 else "latency_s_mean", "slo_attainment"
+
+    def mean(self, policy: str, metric: str) -> float:
+        return mean_of(self.metrics[policy], metric)
+
+    def gain(self, policy: str, other: str) -> statistics.Estimate:
+        return statistics.paired_difference(self.metrics[policy]["welfare"], self.metrics[other]["welfare"], statistics.mean)
+
+
+def _name(deployment: Deployment) -> str:
+    return deployment.label if deployment.reserve == LEARNED else f"{deployment.label} (reserve={deployment.reserve})"
+
+
+def describe_learning(curve: Sequence[tuple[float, float]]) -> list[str]:
+    """Describe the ends of a curve of agent-steps and welfare, if it has two."""
+    if len(curve) < 2:
+        return []
+    (first_step, first), (last_step, last) = curve[0], curve[-1]
+    span = f"From agent-step {first_step:,.0f} to {last_step:,.0f}" if first_step else f"In {last_step:,.0f} agent-steps"
+    return [f"{span}, welfare on the learning curve's episodes went from {first:,.0f} to {last:,.0f}."]
+
+
+def describe_result(comparison: Comparison) -> list[str]:
+    """A policy is ahead or behind only if the interval of the paired difference excludes 0."""
+    subject, reference = comparison.subject, comparison.reference
+    opening = f"{'As served on' if comparison.is_served else 'On'} {comparison.episodes} evaluation episodes, {subject}"
+    welfare = comparison.mean(subject, "welfare")
+    if reference is None:
+        return [f"{opening} has a welfare of {welfare:,.0f}.", f"It {_service(comparison, subject)}."]
+    gain = comparison.gain(subject, reference)
+    has_buyers = "demand_served" in comparison.trade_off  # welfare leaves out their surplus, so competition lowers it
+    verdict = "does not differ clearly from"
+    if gain.low > 1e-6:
+        verdict = "earns providers more than" if has_buyers else "beats"
+    elif gain.high < -1e-6:
+        verdict = "earns providers less than" if has_buyers else "loses to"
+    spec = "+,.0f" if min(abs(gain.low), abs(gain.high)) >= 1 else "+,.2f"
+    result = (
+        f"{opening} {verdict} {comparison.reference_role}, {reference}: "
+        f"welfare {welfare:,.0f} against {comparison.mean(reference, 'welfare'):,.0f} "
+        f"({gain.point:{spec}}, 95% interval {gain.low:{spec}} to {gain.high:{spec}})."
+    )
+    return [result, f"It {_service(comparison, subject)}; {reference} {_service(comparison, reference, is_brief=True)}."]
+
+
+def _service(comparison: Comparison, policy: str, *, is_brief: bool = False) -> str:
+    cost, share = (comparison.mean(policy, metric) for metric in comparison.trade_off)
+    match comparison.trade_off[0]:
+        case "price" if np.isnan(cost):
+            return "sells nothing"
+        case "price":
+            brief, full = f"{cost:.3g}", f"of paying users at a mean price of {cost:.3g} credits"
+        case "gpu_cost":
+            brief, full = f"{cost:.0%}", f"of requests within the SLO at {cost:.0%} of the cost of running all GPUs"
+        case _:
+            brief, full = f"{cost:.1f} s", f"of requests within the SLO at a mean latency of {cost:.1f} s"
+    return f"serves {share:.1%} at {brief}" if is_brief else f"serves {share:.1%} {full}"

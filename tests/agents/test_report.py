@@ -1,0 +1,90 @@
+"""The report of a run says what its evaluation measured."""
+
+from itertools import combinations
+
+import numpy as np
+import pytest
+from matplotlib.figure import Figure
+from stand_ins import SmallMarket
+
+from wwwserve.agents.evaluation.episodes import run_seeds
+from wwwserve.agents.evaluation.evaluate import evaluate
+from wwwserve.agents.evaluation.report.behaviour import BehaviourRecorder
+from wwwserve.agents.evaluation.report.labels import label_points
+from wwwserve.agents.evaluation.report.summary import Comparison, describe_learning, describe_result
+from wwwserve.agents.evaluation.results import ResultsTable, show
+from wwwserve.agents.policies.policy import load
+from wwwserve.envs.config_files import Simulation, scenario, terms
+
+
+def compared(gains=(0, 0, 0, 0), **own):
+    rule = {"welfare": np.array([0.0, 100, 200, 900]), "slo_attainment": np.full(4, 0.9), "gpu_cost": np.ones(4)}
+    mine = rule | {"welfare": rule["welfare"] + gains} | {name: np.full(4, value) for name, value in own.items()}
+    return Comparison({"mine": mine, "rule": rule}, "mine", "rule", "the best baseline")
+
+
+@pytest.mark.parametrize(
+    ("gains", "verdict"),
+    [
+        ([1, 2, 3, 4], "beats"),
+        ([-1, -2, -3, -4], "loses"),
+        ([-50, 60, -10, 40], "does not differ"),
+        ([1e-13] * 4, "does not differ"),
+    ],
+)
+def test_the_verdict_follows_the_paired_interval(gains, verdict):
+    assert f"mine {verdict}" in describe_result(compared(gains))[0]
+
+
+def test_the_trade_off_suits_the_market():
+    assert compared(gpu_cost=0.5).trade_off == ("gpu_cost", "slo_attainment")
+    assert compared(gpu_cost=np.nan).trade_off == compared().trade_off == ("latency_s_mean", "slo_attainment")
+    assert compared(demand_served=0.5).trade_off == ("price", "demand_served")
+
+
+def test_a_resumed_curve_names_its_first_step():
+    assert "500 to 900" in describe_learning([(500, 2.0), (900, 1.0)])[0]
+    assert not describe_learning([(900, 1.0)])
+
+
+def test_the_table_and_the_sentences_subtract_the_mean_of_the_same_baseline(capsys):
+    welfare = {"random": [10, 10, 10, 410], "paper": [0, 0, 0, 80], "local_only": [5] * 4, "central": [999] * 4}
+    evaluation = evaluate(SmallMarket, [load(name) for name in welfare], 4, 0)
+    for name, values in welfare.items():
+        evaluation.played[name].metrics["welfare"][:] = values
+    show(ResultsTable(evaluation, "random"))
+    assert "random│110│+90[" in capsys.readouterr().out.replace(" ", "")
+    assert "paper: welfare 110 against 20 (+90," in describe_result(Comparison.with_baselines(evaluation, "random"))[0]
+
+
+def test_labels_of_equal_points_do_not_overlap():
+    axes = Figure().subplots()
+    points = {f"constant:{index}": (0.9, 0.9) for index in range(8)}
+    label_points(axes, points, dict.fromkeys(points, "black"))
+    boxes = [label.get_window_extent() for label in axes.texts]
+    assert len(boxes) == 8 and not any(one.overlaps(other) for one, other in combinations(boxes, 2))
+
+
+def recorded(policy, market, env="tiny"):
+    recorder = BehaviourRecorder(policy)
+    evaluation = run_seeds(Simulation(env=scenario(env), market=terms(market)), policy, 2, 0, on_batch=recorder.begin)
+    return recorder.behaviour, evaluation.played[policy.name].metrics
+
+
+@pytest.mark.long
+def test_the_behaviour_agrees_with_the_metrics_and_leaves_out_absent_providers():
+    behaviour, metrics = recorded(load("constant:4-1-4-3"), "open", "waves")
+    missed = (metrics["requests"] * (1 - metrics["slo_attainment"]))[behaviour.episode]
+    assert behaviour.timeline["requests/s"]["missed"].mean() * behaviour.horizon_s == pytest.approx(missed)
+    assert behaviour.timeline["GPUs"]["running"].max() == behaviour.providers
+    assert (behaviour.levels["price"]["3.6x"] == 1).all() and (np.diff(behaviour.loads) > 0).all()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("policy", "market", "heads"),
+    [("paper", "open", []), ("hpa", "open", ["commit"]), ("random", "wwwserve", ["accept", "forward", "commit"])],
+)
+def test_only_heads_with_an_effect_are_shown(policy, market, heads):
+    behaviour, _ = recorded(load(policy), market)
+    assert list(behaviour.levels) == heads
