@@ -1,28 +1,45 @@
 # Every experiment of WWW.Serve (arXiv 2603.20661), and what learning adds to it
 # reported  figures of the paper, its appendix and project page; what of a scenario is inferred stands in its file
+# tuned     the result of python -m benchmarks.paper tune
 about: every experiment of WWW.Serve
 experiments:
   setting-1:
     title: "Setting 1: four equal nodes, of which two switch between high and low load"
     set: [env=paper-1]
     policies: [local_only, paper, paper_central, central, specialist, round_robin, least_requests, power_of_two, ppo_general]
+    entrants:
+      paper, tuned:
+        policy: paper
+        set: [market.paper_usage_target=0.2, market.paper_offload=1, market.paper_accept=0.8, market.paper_queue=1]
     reported: {local_only: {latency_s_mean: 200.380}, paper_central: {latency_s_mean: 188.419}, paper: {latency_s_mean: 184.400}}
   setting-2:
     title: "Setting 2: two models on two sorts of GPU"
     set: [env=paper-2]
     policies: [local_only, paper, paper_central, central, specialist, round_robin, least_requests, power_of_two, ppo_general]
-    entrants: {ppo_paper-2: {policy: ppo_paper-2, set: [market=wwwserve]}}
+    entrants:
+      paper, tuned:
+        policy: paper
+        set: [market.paper_usage_target=0.4, market.paper_offload=1, market.paper_accept=1, market.paper_queue=0.05]
+      ppo_paper-2: {policy: ppo_paper-2, set: [market=wwwserve]}
     reported: {local_only: {latency_s_mean: 226.578}, paper_central: {latency_s_mean: 168.221}, paper: {latency_s_mean: 168.485}}
   setting-3:
     title: "Setting 3: four models on four sorts of GPU, two serving backends"
     set: [env=paper-3]
     policies: [local_only, paper, paper_central, central, specialist, round_robin, least_requests, power_of_two, ppo_general]
-    entrants: {ppo_paper-3: {policy: ppo_paper-3, set: [market=wwwserve]}}
+    entrants:
+      paper, tuned:
+        policy: paper
+        set: [market.paper_usage_target=0.2, market.paper_offload=1, market.paper_accept=1, market.paper_queue=0.2]
+      ppo_paper-3: {policy: ppo_paper-3, set: [market=wwwserve]}
     reported: {local_only: {latency_s_mean: 237.925}, paper_central: {latency_s_mean: 206.123}, paper: {latency_s_mean: 198.306}}
   setting-4:
     title: "Setting 4: eight mixed nodes"
     set: [env=paper-4]
     policies: [local_only, paper, paper_central, central, specialist, round_robin, least_requests, power_of_two, ppo_general]
+    entrants:
+      paper, tuned:
+        policy: paper
+        set: [market.paper_usage_target=0.3, market.paper_offload=1, market.paper_accept=1, market.paper_queue=0.05]
     # reported: not known
   model-size:
     title: "Duels by model size: Qwen3 8B, 4B and 0.6B, two providers each"
@@ -73,11 +90,19 @@ experiments:
     title: "Newcomers: three providers join one that has too much to do, at 300, 450 and 600 s"
     set: [env=join]
     policies: [local_only, paper, central, round_robin, least_requests, power_of_two, ppo_general]
+    entrants:
+      paper, tuned:
+        policy: paper
+        set: [market.paper_usage_target=0.9, market.paper_offload=0.8, market.paper_accept=0.8, market.paper_queue=0.2]
     # reported: a picture of latency over time
   leave:
     title: "Departures: three of four providers leave, at 300, 450 and 600 s"
     set: [env=leave]
     policies: [paper, central, round_robin, least_requests, power_of_two, ppo_general]
+    entrants:
+      paper, tuned:
+        policy: paper
+        set: [market.paper_usage_target=0.2, market.paper_offload=1, market.paper_accept=1, market.paper_queue=0]
     # reported: a picture of latency over time
   stake:
     title: "Stake: workers that commit, and stake for, 20, 40, 70 and 100 % of their places; all accept everything"
