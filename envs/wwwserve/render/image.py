@@ -1,6 +1,6 @@
-"""Draws a market as an image: providers on a circle, delegated requests between them, and their credits.
+"""Draws a market as an image: providers on a circle, delegated requests between them, and their earnings.
 
-Size = work ahead, colour = SLO attainment, ring = stake, arrows = requests at peers, bars = credits.
+Size = work ahead, colour = SLO attainment, ring = stake, arrows = requests at peers, bars = profit and reward.
 """
 
 import functools
@@ -11,7 +11,7 @@ import numpy as np
 from numpy.typing import NDArray
 from PIL import Image, ImageDraw, ImageFont
 
-from wwwserve.envs.render.snapshot import Snapshot
+from wwwserve.envs.render.snapshot import Earnings, Snapshot
 from wwwserve.market.provider import RELEASED, STARTING
 
 WIDTH, HEIGHT = 960, 640
@@ -19,11 +19,12 @@ FINE = 2
 """Supersampling factor, for smooth edges."""
 CENTRE, RADIUS = (300.0, 352.0), 205.0
 BARS = 620.0
-"""Left edge of the credit bars."""
-PAPER, INK, FAINT, GREY = (250, 250, 247), (38, 40, 46), (150, 152, 158), (205, 206, 210)
+"""Left edge of the table of providers."""
+PAPER, INK, FAINT, GREY = (250, 250, 247), (38, 40, 46), (116, 119, 126), (205, 206, 210)
 BAD, FAIR, GOOD = (201, 64, 54), (232, 184, 58), (58, 148, 92)
 RING, FLOW = (62, 84, 168), (118, 128, 156)
 PARTS = {"credit": (96, 125, 190), "stake": RING, "escrow": (196, 150, 92), "unbonding": (170, 174, 198)}
+PROFIT, REWARD = (214, 126, 44), (96, 125, 190)
 MOST_BARS = 24
 
 Colour = tuple[int, int, int]
@@ -59,9 +60,16 @@ class _Canvas:
         self._draw.text((x * FINE, y * FINE), words, fill=colour, font=_font(size), anchor=anchor)
 
 
-def draw(scene: Snapshot) -> NDArray[np.uint8]:
-    """Draw a network: (640, 960, 3) uint8."""
+def draw(scene: Snapshot, earnings: Earnings | None = None) -> NDArray[np.uint8]:
+    """Draw a network: (640, 960, 3) uint8. Without `earnings`, it shows all providers and their credits."""
     canvas = _Canvas()
+    if earnings:
+        present = len(earnings.profit)
+        power = None if scene.power is None else scene.power[:present]
+        scene = scene._replace(online=scene.online[:present], power=power, flows=scene.flows[:present, :present])
+        _earnings(canvas, scene, earnings)
+    else:
+        _bars(canvas, scene)
     places = _places(len(scene.online))
     sizes = _sizes(scene)
     _head(canvas, scene)
@@ -69,7 +77,6 @@ def draw(scene: Snapshot) -> NDArray[np.uint8]:
         _arrow(canvas, places[origin], places[executor], sizes[origin], sizes[executor], int(scene.flows[origin, executor]))
     for p, centre in enumerate(places):
         _provider(canvas, scene, p, centre, sizes[p])
-    _bars(canvas, scene)
     _legend(canvas)
     return np.asarray(canvas.image.reduce(FINE))
 
@@ -115,7 +122,7 @@ def _provider(canvas: _Canvas, scene: Snapshot, p: int, centre: tuple[float, flo
         canvas.disc(x, y, 17, PAPER, *((GREY, 2) if scene.power[p] == RELEASED else (FAIR, 4)))
         canvas.text(x, y, "off" if scene.power[p] == RELEASED else "start", 11, FAINT, "mm")
     else:
-        stakes = scene.credits["stake"]
+        stakes = scene.credits["stake"][: len(scene.online)]
         ring = 8.0 * float(stakes[p] / max(stakes.max(), 1e-9))
         share = float(scene.attainment[p])
         if ring > 0.3:
@@ -124,7 +131,7 @@ def _provider(canvas: _Canvas, scene: Snapshot, p: int, centre: tuple[float, flo
         canvas.disc(x, y, size, GREY if math.isnan(share) else _blend(share))
         if size >= 12:
             busy = int(scene.running[p] + scene.waiting[p])
-            light = math.isnan(share) or share >= 0.5
+            light = math.isnan(share) or 0.4 <= share < 0.9
             canvas.text(x, y, str(busy), 13, INK if light else PAPER, "mm")
     if len(scene.online) <= MOST_BARS:
         distance = size + 24 if scene.online[p] else 30
@@ -168,15 +175,60 @@ def _bars(canvas: _Canvas, scene: Snapshot) -> None:
             canvas.bar(x, y, width, 0.6 * step, colour if scene.online[p] else GREY)
             x += width
         canvas.text(x + 8, y + 0.3 * step, f"{wealth[p]:,.0f}", 12, FAINT)
-
-
-def _legend(canvas: _Canvas) -> None:
     x = BARS
     for name, colour in PARTS.items():
         canvas.bar(x, 566, 11, 11, colour)
         canvas.text(x + 17, 572, name, 12, FAINT)
         x += 36 + 7.2 * len(name)
-    canvas.text(BARS, 594, "disc: work ahead, requests in it; ring: stake; arrow: requests at a peer", 10, FAINT)
-    for i in range(60):
-        canvas.bar(BARS + 3 * i, 608, 3, 10, _blend(i / 59))
-    canvas.text(BARS + 190, 613, "SLO attainment 0 to 100 %", 11, FAINT)
+
+
+def _gpu_state(scene: Snapshot, provider: int) -> tuple[str, Colour]:
+    if not scene.online[provider]:
+        return "down", BAD
+    if scene.power is None:
+        return "on", GOOD
+    return {RELEASED: ("off", GREY), STARTING: ("start", FAIR)}.get(int(scene.power[provider]), ("on", GOOD))
+
+
+def _earnings(canvas: _Canvas, scene: Snapshot, earnings: Earnings) -> None:
+    """Draw a row for each provider: its GPU, its price, and bars for its profit and reward."""
+    count = len(earnings.profit)
+    shown = min(count, MOST_BARS)
+    canvas.text(BARS, 32, "providers" if shown == count else f"first {shown} of {count} providers", 22)
+    canvas.text(BARS + 22, 58, "GPU", 13, FAINT)
+    if earnings.markup is not None:
+        canvas.text(BARS + 158, 58, "price", 13, FAINT, "rm")
+    canvas.text(BARS + 186, 58, "profit", 13, PROFIT)
+    canvas.text(BARS + 232, 58, "reward", 13, REWARD)
+    step = min(54.0, 480.0 / shown)
+    amounts = np.r_[0.0, earnings.profit[:shown], earnings.reward[:shown]]
+    scale = 108.0 / max(float(np.ptp(amounts)), 1.0)
+    zero = BARS + 174 - scale * amounts.min()
+    for provider in range(shown):
+        y = 76.0 + step * (provider + 0.5)
+        state, colour = _gpu_state(scene, provider)
+        ink = INK if state == "on" else FAINT
+        canvas.bar(BARS, y - step / 2, 322, 0.2, GREY)
+        canvas.text(BARS, y, str(provider))
+        canvas.disc(BARS + 27, y, 5, colour)
+        canvas.text(BARS + 37, y, state, 13, ink)
+        if earnings.dollars_per_hour.any():
+            canvas.text(BARS + 78, y, f"${earnings.dollars_per_hour[provider]:.2f}/h", 11, FAINT)
+        if earnings.markup is not None:
+            canvas.text(BARS + 158, y, f"{earnings.markup[provider]:.1f}x", 13, ink, "rm")
+        for values, colour, middle in ((earnings.profit, PROFIT, y - 0.2 * step), (earnings.reward, REWARD, y + 0.2 * step)):
+            width = scale * float(values[provider])
+            canvas.bar(zero + min(width, 0.0), middle - 0.15 * step, abs(width), 0.3 * step, colour)
+            canvas.text(zero + max(width, 0.0) + 5, middle, f"{round(values[provider]):+,}", min(12, int(0.45 * step)), colour)
+    canvas.text(BARS, 576, "profit: sales minus purchases and GPU cost", 12, PROFIT)
+    canvas.text(BARS, 595, "reward: profit plus the value of serving own users", 12, REWARD)
+    if earnings.markup is not None:
+        canvas.text(BARS, 614, "price: markup on the cost of a request", 12, FAINT)
+
+
+def _legend(canvas: _Canvas) -> None:
+    for row, line in enumerate(("arrow: forwarded requests", "disc: work and requests held", "ring: stake")):
+        canvas.text(28, 580 + 17 * row, line, 12, FAINT)
+    canvas.text(572, 597, "SLO attainment, 0 to 100%", 12, FAINT, "rm")
+    for i in range(48):
+        canvas.bar(428 + 3 * i, 609, 3, 10, _blend(i / 47))

@@ -7,9 +7,9 @@ from numpy.typing import NDArray
 
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.batch import BatchedMarket
-from wwwserve.envs.render.snapshot import Snapshot
+from wwwserve.envs.render.snapshot import Earnings, Snapshot
 from wwwserve.envs.render.terminal import table, text
-from wwwserve.envs.sim.state import NETWORK_SIM, REQUEST_SIM
+from wwwserve.envs.sim.state import NETWORK_SIM, REQUEST_SIM, STATE
 from wwwserve.market.engine_model import ENGINE
 from wwwserve.market.jit import to_array
 from wwwserve.market.observation import AT
@@ -40,14 +40,20 @@ class Renderer:
         self.batch, self.mode = batch, mode
         self._keep = float(np.exp(-batch.scenario.decision_interval_s / MEMORY_S))
         self._due = np.zeros((2, batch.providers))
+        self._rewards = np.zeros(batch.providers)
         self._live: Live | None = None
 
     def __getstate__(self) -> dict[str, Any]:
         """Leave the terminal to the original: a copy opens a display of its own."""
         return self.__dict__ | {"_live": None}
 
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        self._rewards = np.zeros(state["_due"].shape[1])  # which older pickles lack
+        self.__dict__.update(state)
+
     def restart(self) -> None:
         self._due[:] = 0.0
+        self._rewards[:] = 0.0
 
     def note(self) -> None:
         """Record the last step."""
@@ -56,6 +62,7 @@ class Renderer:
             return
         self._due *= self._keep
         self._due += self.batch.reward_parts[0, :, :2].T
+        self._rewards += self.batch.rewards[0] + self.batch.latency_penalties[0]
 
     def render(self) -> str | NDArray[np.uint8] | None:
         """Render the current state; returns None in mode human, which shows it."""
@@ -63,7 +70,7 @@ class Renderer:
         if self.mode == "rgb_array":
             from wwwserve.envs.render.image import draw
 
-            return draw(scene)
+            return draw(scene, self.earnings())
         if self.mode == "ansi":
             return text(scene)
         from rich.live import Live
@@ -106,6 +113,13 @@ class Renderer:
             flows=self._flows(),
             power=node["power"] if batch.terms.elastic else None,
         )
+
+    def earnings(self) -> Earnings:
+        batch = self.batch
+        present = int(batch.present()[0])
+        driver = self._rows("driver", STATE["driver"], present)
+        markup = batch.trade()["markup"][0, :present] if batch.terms.payment else None
+        return Earnings(driver["profit"], self._rewards[:present].copy(), markup, 3600.0 * driver["dollars_per_s"])
 
     def _buyers_due(self, now_s: float) -> NDArray[np.float64]:
         """Count paying users as the metrics do: at their seller, or at their origin if turned away, and not if they left."""

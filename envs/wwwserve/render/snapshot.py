@@ -1,5 +1,6 @@
 """What is drawn of a market at one moment, as a table or as a picture."""
 
+from dataclasses import dataclass
 from typing import NamedTuple
 
 import numpy as np
@@ -27,3 +28,13 @@ class Snapshot(NamedTuple):
     credits: dict[str, NDArray[np.float64]]  # credit, stake, escrow, unbonding, wealth
     flows: NDArray[np.int64]  # (providers, providers) requests of row's provider that column's provider executes
     power: NDArray[np.int64] | None = None  # in an elastic market, indices of power.STATE_NAMES
+
+
+@dataclass(frozen=True)
+class Earnings:
+    """Of the providers that take part in the episode, which are the first of a snapshot. Sums are since the reset."""
+
+    profit: NDArray[np.float64]  # credits earned less costs, in units of the reward
+    reward: NDArray[np.float64]  # without the latency term
+    markup: NDArray[np.float64] | None  # in the open market
+    dollars_per_hour: NDArray[np.float64]  # of a running GPU; 0 where GPUs are free

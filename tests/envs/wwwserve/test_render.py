@@ -99,6 +99,23 @@ def test_markets_of_any_size_are_drawn(count: int) -> None:
     assert len(text(scene).splitlines()) >= count
 
 
+def test_the_picture_has_the_earnings_of_present_providers_only() -> None:
+    batch = parallel_env(scenario="waves", market="open").batch
+    batch.reset(19)
+    renderer = Renderer(batch, "rgb_array")
+    for _ in range(3):
+        actions = np.full((batch.providers, 4), 4)
+        batch.replace_masked(actions)
+        batch.step(actions)
+        renderer.note()
+    scene, earnings = renderer.scene(), renderer.earnings()
+    assert len(earnings.profit) == batch.present()[0] < batch.providers
+    assert earnings.profit.sum() == pytest.approx(-400 * earnings.dollars_per_hour.sum() / 60), "trade cancels"
+    assert earnings.reward.sum() > earnings.profit.sum() and (earnings.markup > 2).all()
+    scene.online[-1] = True
+    assert np.array_equal(draw(scene, earnings), renderer.render())
+
+
 def test_the_terminal_shows_the_table_and_is_left_in_order(capsys: pytest.CaptureFixture[str]) -> None:
     renderer = Renderer(make("tiny"), "human")
     assert renderer.render() is None
