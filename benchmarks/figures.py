@@ -23,6 +23,8 @@ LEARNED_STYLE: dict[str, Any] = {"color": RED, "linestyle": "-", "linewidth": 2.
 
 def style(name: str) -> dict[str, Any]:
     """The line style of an entrant, the same in all figures."""
+    if name == published.TUNED:
+        return style("paper") | {"linestyle": "--"}
     return LEARNED_STYLE if name == published.LEARNED else STYLES.get(name, {"color": PURPLE}) | {"linewidth": 1.6}
 
 
@@ -32,10 +34,12 @@ def settings(figure: Figure) -> None:
         found = published.kept(f"paper/{name}")
         thresholds = found["thresholds"]["values"]
         for entrant, part in found["entrants"].items():
+            if entrant.startswith("ppo_paper"):  # trained on shorter answers, and absent from the legend
+                continue
             point, low, high = np.array(part["curve"]).T
             axes.plot(thresholds, point, label=entrant, **style(entrant))
             axes.fill_between(thresholds, low, high, color=style(entrant)["color"], alpha=0.12, linewidth=0)
-        axes.set(title=name, xlabel="SLO threshold, s", xlim=published.PAPER_RANGE_S, ylim=(0.5, 1.02))
+        axes.set(title=name, xlabel="SLO threshold, s", xlim=published.PAPER_RANGE_S, ylim=(0.3, 1.02))
     figure.axes[0].set_ylabel("SLO attainment (IQM, 95 %)")
     figure.axes[0].legend(loc="lower right", frameon=False, fontsize=8)
 

@@ -16,7 +16,8 @@ from benchmarks.live import report as live
 from benchmarks.markets import report as markets
 from benchmarks.measure import ROOT
 from benchmarks.owners import report as owners
-from benchmarks.published import LEARNED, SETTINGS, Found, benchmark, kept, settings_of
+from benchmarks.paper import report as paper
+from benchmarks.published import LEARNED, SETTINGS, TUNED, Found, benchmark, kept, settings_of
 from benchmarks.reserve import report as reserve
 from benchmarks.scale import report as scale
 from benchmarks.served import report as served
@@ -25,7 +26,7 @@ from wwwserve.agents.evaluation.statistics import cell
 
 PAGES = (*(ROOT / "docs" / f"{page}.md" for page in ("leaderboard", "results", "paper", "pricing_game")), ROOT / "README.md")
 FIGURES = ROOT / "docs" / "figures"
-ENTRANTS = ("local_only", "paper", "paper_central", "least_requests", "specialist", LEARNED)
+ENTRANTS = ("local_only", "paper", TUNED, "paper_central", "least_requests", "specialist", LEARNED)
 """The rows of `scheduling`. The files in benchmarks/results have all entrants and metrics."""
 MISBEHAVIOUR = (
     (
@@ -63,13 +64,11 @@ MISBEHAVIOUR = (
 
 
 def scheduling() -> str:
-    """Write attainment and mean latency in the paper's settings, with the latency that the paper reports."""
+    """Write attainment and mean latency in the paper's settings."""
 
     def scores(experiment: Found, name: str) -> str:
         summary = experiment["entrants"][name]["summary"]
-        text = f"{summary['slo_attainment'][0]:.3f}, {summary['latency_s_mean'][0]:.0f}"
-        reported_s = experiment["reported"].get(name, {}).get("latency_s_mean")
-        return f"{text} ({reported_s:.0f})" if reported_s else text
+        return f"{summary['slo_attainment'][0]:.3f}, {summary['latency_s_mean'][0]:.0f}"
 
     def margin(metric: str) -> float:
         estimates = (one["entrants"][name]["summary"][metric] for one in experiments for name in ENTRANTS)
@@ -78,7 +77,7 @@ def scheduling() -> str:
     experiments = [kept(f"paper/{setting}") for setting in SETTINGS]
     table = markdown(["policy", *SETTINGS], [[f"`{name}`", *(scores(one, name) for one in experiments)] for name in ENTRANTS])
     return (
-        f"{table}\n\nSLO attainment and mean latency in s, with the paper's latency in brackets. "
+        f"{table}\n\nSLO attainment and mean latency in s. "
         f"All intervals are within {margin('slo_attainment'):.3f} and {margin('latency_s_mean'):.1f} s."
     )
 
@@ -94,22 +93,6 @@ def misbehaviour() -> str:
     for what, cheating, baseline, honest in MISBEHAVIOUR:
         lines.append(f"| {what} | {reward(*cheating)} | {baseline} | {reward(*honest)} |")
     return "\n".join(lines)
-
-
-def gains() -> str:
-    """Write what the market gains over providers that stay alone, beside the paper's claim."""
-
-    def ratio(experiment: str, name: str, metric: str) -> float:
-        entrants = kept(experiment)["entrants"]
-        return float(entrants[name]["summary"][metric][0] / entrants["local_only"]["summary"][metric][0])
-
-    saved = [100 * (1 - ratio(f"paper/{setting}", LEARNED, "latency_s_mean")) for setting in SETTINGS]
-    attained = max(ratio(f"paper/{setting}", LEARNED, "slo_attainment") for setting in SETTINGS)
-    return (
-        "Compared with providers that never delegate, the paper reports up to 1.5x the SLO attainment and 27.6 % lower latency.\n"
-        f"In its four settings, `{LEARNED}` reaches up to {attained:.2f}x the attainment "
-        f"and {min(saved):.0f} to {max(saved):.0f} % lower mean latency."
-    )
 
 
 def live_fleets() -> str:
@@ -135,7 +118,7 @@ def excerpt(text: str, rows: str, without: Collection[str]) -> str:
 
 
 WRITERS: dict[str, Callable[[], str]] = {
-    "gains": gains,
+    "gains": paper.gains,
     "live_fleets": live_fleets,
     "scheduling": scheduling,
     "misbehaviour": misbehaviour,
@@ -145,6 +128,9 @@ WRITERS: dict[str, Callable[[], str]] = {
 TABLES: dict[str, Callable[[Found], str]] = {
     "scale": scale.table,
     "routing": routing.table,
+    "paper_latencies": paper.latencies,
+    "paper_settings": paper.tuned_settings,
+    "paper_tuned": paper.tuned_in_open_market,
     "harm": harm.summary,
     "deviation": elastic.deviation,
     "markets": markets.table,

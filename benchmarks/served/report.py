@@ -2,7 +2,7 @@
 
 import numpy as np
 
-from benchmarks.published import Found
+from benchmarks.published import TUNED, Found, kept
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.served import standard_error
 from wwwserve.agents.evaluation.statistics import cell, estimate, mean
@@ -18,17 +18,19 @@ _HEADLINE = {
     "tuned_autoscaler": ("best tuned rule, central", "none"),
     "always_on": ("shared GPUs, always on", "none"),
     "hpa": ("Kubernetes' HPA", "none"),
-    "paper": ("the paper's rules", "none"),
+    TUNED: ("the paper's rules, tuned", "none"),
+    "paper": ("the paper's rules, as published", "none"),
     "random": ("random actions", "none"),
     "local_only": ("no sharing", "none"),
 }
 
 
 def default_table(results: Found) -> str:
-    """Trained policies are averaged over their seeds in each episode."""
+    """Trained policies are averaged over their seeds in each episode. The paper's tuned rules come from `benchmarks.paper`."""
+    others = kept("simulator/paper-tuned")["default"] | results["others"]
     rows = []
     for name, labels in _HEADLINE.items():
-        runs = [one[name] for one in (results["others"], *results["seeds"].values()) if name in one]
+        runs = [one[name] for one in (others, *results["seeds"].values()) if name in one]
         attainment, cost, welfare = (np.mean([run[key] for run in runs], axis=0) for key in ("attainment", "gpu_cost", "welfare"))
         lead = estimate(welfare - results["others"][CONTROL]["welfare"], mean)
         figures = f"{attainment.mean():.1%}", f"{cost.mean():.0%}", f"{welfare.mean():,.0f}"
