@@ -76,7 +76,7 @@ def over_time(figure: Figure) -> None:
             axes.axvline(at_s, color=INK, linewidth=0.6, linestyle=":")
         axes.set(title=name, xlabel="arrival, s", xlim=(0, 900))
     figure.axes[0].set_ylabel("mean latency, s")
-    figure.axes[0].legend(frameon=False, fontsize=8)
+    figure.axes[1].legend(*figure.axes[0].get_legend_handles_labels(), loc="lower right", ncols=2, frameon=False, fontsize=8)
 
 
 def wealth(figure: Figure) -> None:
