@@ -27,6 +27,7 @@ from wwwserve.agents.training.settings import Fixed, Learner, ReserveLearner, Wa
 from wwwserve.agents.training.tracker import Tracker
 from wwwserve.conf import names
 from wwwserve.conf.run_folder import new_folder
+from wwwserve.conf.validation import warn_once
 from wwwserve.envs import config_files
 from wwwserve.envs.demand.count_plot import plot_demand
 from wwwserve.market.action import TIER_NAMES
@@ -80,6 +81,9 @@ def learn_export_evaluate(
         resumed_steps = resumed.steps if resumed and run.resume != AUTO else None
         policy = _publish(run, policy, result, served, tracker, resumed_steps)
     comparison = comparison or Comparison.with_baselines(evaluation, subject.name)
+    if subject.dispatch == "front_door" and not run.env.front_door:
+        warn_once(f"{subject.name} has a fleet's reward, so its welfare is not comparable with the baselines'; use env=fleets")
+        comparison = replace(comparison, reference=None)
     _report(run, result, comparison, behaviour, served.get("advice"), tracker)
     if policy:
         print(_advised_commands(run, policy, folder, served["advice"]) if run.finetune else _next_commands(run, policy, folder))
@@ -201,7 +205,7 @@ def _report_scores(run: RunConfig, result: Result, tracker: Tracker) -> None:
     points = {f"eval/{name}": estimate.point for name, estimate in evaluation.summary(result.subject).items() if estimate}
     tracker.log(points | {"eval/sweep_score": result.score}, steps)
     tracker.table("eval/scores", *evaluation.rows(), steps)
-    if evaluation.has_prices:
+    if "price" in evaluation.played[result.subject].metrics:
         tracker.table("eval/providers", *evaluation.provider_rows(result.subject), steps)
     if picture := plot_demand(run.env.recorded, folder):
         tracker.picture("eval/demand", picture, steps)

@@ -7,6 +7,7 @@ import pytest
 from matplotlib.figure import Figure
 from stand_ins import SmallMarket
 
+from wwwserve import RunConfig, configure, train
 from wwwserve.agents.evaluation.episodes import run_seeds
 from wwwserve.agents.evaluation.evaluate import evaluate
 from wwwserve.agents.evaluation.report.behaviour import BehaviourRecorder
@@ -63,6 +64,12 @@ def test_labels_of_equal_points_do_not_overlap():
     label_points(axes, points, dict.fromkeys(points, "black"))
     boxes = [label.get_window_extent() for label in axes.texts]
     assert len(boxes) == 8 and not any(one.overlaps(other) for one, other in combinations(boxes, 2))
+
+
+@pytest.mark.long
+def test_a_fleet_rule_in_the_open_market_gets_a_report_without_a_verdict(tmp_path, capsys):
+    train(configure(RunConfig, ["env=tiny", "agents=target_rule", "eval_seeds=2", "tracking=none"]), tmp_path)
+    assert "target_rule has a welfare of" in capsys.readouterr().out and (tmp_path / "report.png").exists()
 
 
 def recorded(policy, market, env="tiny"):

@@ -4,6 +4,7 @@ import math
 import textwrap
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 from matplotlib import colormaps, rc_context
@@ -20,7 +21,7 @@ from wwwserve.agents.evaluation.report.summary import Comparison
 
 GREY, PALE = "#6b7078", "#d9dde3"
 MAX_LEGEND_LEVELS = 7
-STYLE = {
+STYLE: dict[Any, Any] = {
     "font.size": 10.5,
     "text.color": INK,
     "text.parse_math": False,
@@ -68,9 +69,9 @@ def draw_report(
         summary.set_fontsize(12 * min(1.0, 0.93 * figure.bbox.width / summary.get_window_extent().width))
         for x, y, question in ((0.02, 0.84, "Did it learn?"), (0.34, 0.84, "Is it good?"), (0.02, 0.435, "What does it do?")):
             figure.text(x, y, question, fontsize=15, fontweight="bold")
-        _learning(figure.add_axes((0.055, 0.52, 0.26, 0.285)), curves, comparison)
-        _trade_off(figure.add_axes((0.38, 0.52, 0.295, 0.285)), comparison)
-        _ranking(figure.add_axes((0.795, 0.52, 0.14, 0.285)), comparison)
+        _learning(figure.add_axes((0.055, 0.535, 0.26, 0.27)), curves, comparison)
+        _trade_off(figure.add_axes((0.38, 0.535, 0.295, 0.27)), comparison)
+        _ranking(figure.add_axes((0.795, 0.535, 0.14, 0.27)), comparison)
         _episode(figure, behaviour, ", not as served" if comparison.is_served else "")
         _heads(figure, behaviour)
         save(figure, path)
@@ -105,7 +106,7 @@ def _learning(axes: Axes, curves: Curves, comparison: Comparison) -> None:
     else:
         _note(axes, "This run did not train.")
         return
-    axes.legend(loc="upper left", bbox_to_anchor=(-0.14, -0.13), ncols=4, handlelength=1.8, columnspacing=1, handletextpad=0.4)
+    axes.legend(loc="upper left", bbox_to_anchor=(-0.14, -0.145), ncols=4, handlelength=1.8, columnspacing=1, handletextpad=0.4)
     axes.locator_params(nbins=6)
     axes.xaxis.set_major_formatter(EngFormatter(sep=""))
     axes.set_xlabel("agent-steps")

@@ -21,8 +21,9 @@ def label_points(axes: Axes, points: Mapping[str, tuple[float, float]], colours:
     to_data = axes.transData.inverted().transform
     for name, pixel in pixels.items():
         label = axes.text(*points[name], name, color=colours[name], fontsize=10, ha="center", va="center")
-        box = _free_place(pixel, label.get_window_extent().size / 2, taken, axes.bbox)
+        box = _free_place(pixel, np.array(label.get_window_extent().size) / 2, taken, axes.bbox)
         label.set_position(tuple(to_data(box.get_points().mean(axis=0))))
+        label.set_bbox({"facecolor": "white", "edgecolor": "none", "pad": 0})  # hides the lines of other labels
         end = np.clip(pixel, box.min, box.max)
         axes.plot(*to_data([pixel, end]).T, color=colours[name], linewidth=0.6, alpha=0.6)
         taken += [box.padded(2), *(Bbox([dot, dot]) for dot in np.linspace(pixel, end, 8)[1:])]
