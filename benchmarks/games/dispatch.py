@@ -5,7 +5,7 @@ from typing import Any
 
 from benchmarks import tuned_paper
 from benchmarks.games.heads import welfare
-from benchmarks.games.search import SEARCH_SEED, TEST_EPISODES, TEST_SEED, best_of
+from benchmarks.games.search import SEARCH_SEED, TEST_SEED, best_of
 from wwwserve import Simulation, load
 from wwwserve.agents.evaluation.episodes import run_seeds
 from wwwserve.market.action import ACTION_NVEC
@@ -14,11 +14,11 @@ RULES = "specialist", "paper", "random", "local_only"
 ROUTERS = "central", "tier_pools", "least_requests", "power_of_two", "round_robin"
 METRICS = "slo_attainment", "latency_s_mean", "delegated_share", "welfare"
 CONSTANT_ROUNDS = (4, 25), (12, 5), (48, 1)
-PAPER_EPISODES = 32
+EPISODES, PAPER_SEARCH_EPISODES = 128, 32
 
 
 def score(simulation: Simulation, policy: str) -> dict[str, Any]:
-    [result] = run_seeds(simulation, load(policy, seed=TEST_SEED), TEST_EPISODES, TEST_SEED).played.values()
+    [result] = run_seeds(simulation, load(policy, seed=TEST_SEED), TEST_SEED).played.values()
     return {key: result.metrics[key].round(4).tolist() for key in METRICS}
 
 
@@ -32,5 +32,5 @@ def best_constant(simulation: Simulation) -> dict[str, Any]:
 
 
 def best_paper(simulation: Simulation) -> dict[str, Any]:
-    settings = tuned_paper.tune(simulation, PAPER_EPISODES)
+    settings = tuned_paper.tune(simulation, PAPER_SEARCH_EPISODES)
     return {"settings": settings, **score(tuned_paper.with_settings(simulation, settings), "paper")}

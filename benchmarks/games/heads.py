@@ -5,13 +5,14 @@ from typing import Any
 
 import numpy as np
 
-from benchmarks.games.search import SEARCH_SEED, TEST_EPISODES, TEST_SEED, best_of
+from benchmarks.games.search import SEARCH_SEED, TEST_SEED, best_of
 from wwwserve import Simulation, load, mix_policies
 from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
 from wwwserve.agents.evaluation.statistics import Array
 from wwwserve.market.action import ACTION_NAMES, LEVELS, OPEN_ACTION_NAMES
 
-ROUNDS = (10, 2), (20, 1)
+EPISODES = 64
+ROUNDS = (8, 2), (12, 1)
 
 
 def heads_of(simulation: Simulation) -> tuple[str, ...]:
@@ -41,7 +42,7 @@ SCOPES = {"all": welfare, "deviators": deviator_reward}
 
 def score(simulation: Simulation, policies: Sequence[str], scope: str, suffix: str = "") -> list[list[float]]:
     """Score each policy in each test episode."""
-    return [SCOPES[scope](simulation, policy, suffix, TEST_SEED, range(TEST_EPISODES)).round().tolist() for policy in policies]
+    return [SCOPES[scope](simulation, policy, suffix, TEST_SEED, range(EPISODES)).round().tolist() for policy in policies]
 
 
 def hold(simulation: Simulation, policies: Sequence[str], scope: str, head: str) -> dict[str, Any]:

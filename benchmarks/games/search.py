@@ -5,7 +5,6 @@ from typing import TypeVar
 
 Candidate = TypeVar("Candidate")
 SEARCH_SEED, TEST_SEED = 2_000_000, 4_000_000
-TEST_EPISODES = 128
 
 
 def best_of(
