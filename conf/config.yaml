@@ -17,7 +17,7 @@ output: null                # folder that gets a copy of the exported policy; ou
 eval_seeds: ${recorded:8,64}  # episodes of the evaluation, the same for the trained policy and every baseline; published results have more
 eval_first_seed: 4_000_000  # seed of those episodes, which training must not use
 table_episodes: 0           # of those, episodes to write as steps.csv and requests.csv, and to log to W&B
-curve_seeds: ${recorded:2,16}  # fixed episodes of the learning curve in an elastic market; 0 = no curve
+curve_seeds: ${recorded:2,16}  # fixed episodes of the learning curve; 0 = no curve
 sweep_metric: null          # metric that tune and sweepers optimise; null = welfare where GPUs cost money, else slo_attainment
 mixture: []                 # further scenarios to train on beside env, by name or file; with agents=ppo, maskable_ppo or recurrent_ppo
 drawn_markets: null         # train on markets drawn under recorded days instead of env; preset=provider_v4 sets it
