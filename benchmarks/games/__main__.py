@@ -9,7 +9,7 @@ from benchmarks.measure import command_line
 from benchmarks.study import ResultFile
 from wwwserve.agents.fingerprint import TRAINING_SOURCES, fingerprint
 
-TIME_SCALE = 10
+TIME_SCALES = 4, 10
 
 
 def train_all(file: ResultFile, seeds: range) -> None:
@@ -50,9 +50,9 @@ def score_heads(file: ResultFile, seeds: range) -> None:
 
 
 def compare_live(file: ResultFile, seeds: range) -> None:
-    for seed, policy in enumerate(trained_policies("dispatch", seeds)):
-        inputs = ["benchmarks.games.live:compare", policy, TIME_SCALE]
-        file.update(("live", str(seed)), inputs, partial(live.compare, policy, seed, TIME_SCALE))
+    [policy] = trained_policies("dispatch", seeds[:1])
+    for scale in TIME_SCALES:
+        file.update(("live", str(scale)), ["benchmarks.games.live:compare", policy, scale], partial(live.compare, policy, scale))
 
 
 PARTS = {"train": train_all, "dispatch": score_dispatch, "heads": score_heads, "live": compare_live}

@@ -18,7 +18,7 @@ EPISODES, PAPER_SEARCH_EPISODES = 128, 32
 
 
 def score(simulation: Simulation, policy: str) -> dict[str, Any]:
-    [result] = run_seeds(simulation, load(policy, seed=TEST_SEED), TEST_SEED).played.values()
+    [result] = run_seeds(simulation, load(policy, seed=TEST_SEED), EPISODES, TEST_SEED).played.values()
     return {key: result.metrics[key].round(4).tolist() for key in METRICS}
 
 

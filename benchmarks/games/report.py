@@ -58,11 +58,11 @@ def heads_tables(results: Found) -> str:
 
 def live_table(results: Found) -> str:
     rows = []
-    for seed, run in results["live"].items():
+    for run in results["live"].values():
         lines = {line["metric"]: line for line in run["lines"]}
         pairs = [f"{lines[key]['simulated']:{form}}, {lines[key]['live']:{form}}" for key, form in FORMATS.items() if key in lines]
         beyond = [f"`{key}` ({line['verdict']})" for key, line in lines.items() if line["verdict"] in {"noise", "missed"}]
-        rows.append([f"seed {seed}", f"{run['requests']:,}", *pairs, ", ".join(beyond) or "none"])
+        rows.append([f"{run['time_scale']}x real time", f"{run['requests']:,}", *pairs, ", ".join(beyond) or "none"])
     return markdown(["simulated, live", "requests", "attainment", "latency, s", "delegated", "bounds exceeded"], rows)
 
 
