@@ -11,6 +11,7 @@ from benchmarks import figures, routing, summaries
 from benchmarks.collusion import report as collusion
 from benchmarks.elastic import report as elastic
 from benchmarks.fleets import report as fleets
+from benchmarks.games import report as games
 from benchmarks.harm import report as harm
 from benchmarks.live import report as live
 from benchmarks.markets import report as markets
@@ -24,7 +25,10 @@ from benchmarks.served import report as served
 from wwwserve.agents.benchmark.reports import REPORTS, markdown
 from wwwserve.agents.evaluation.statistics import cell
 
-PAGES = (*(ROOT / "docs" / f"{page}.md" for page in ("leaderboard", "results", "paper", "pricing_game")), ROOT / "README.md")
+PAGES = (
+    *(ROOT / "docs" / f"{page}.md" for page in ("leaderboard", "results", "paper", "pricing_game", "games")),
+    ROOT / "README.md",
+)
 FIGURES = ROOT / "docs" / "figures"
 ENTRANTS = ("local_only", "paper", TUNED, "paper_central", "least_requests", "specialist", LEARNED)
 """The rows of `scheduling`. The files in benchmarks/results have all entrants and metrics."""
@@ -153,6 +157,9 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "gateway": summaries.gateway,
     "nat": summaries.nat,
     "whole_episode": summaries.whole_episode,
+    "dispatch": games.dispatch_table,
+    "dispatch_live": games.live_table,
+    "heads": games.heads_tables,
     "served": served.default_table,
     "providers": served.providers_table,
     "finetune": served.finetune_table,

@@ -1,4 +1,4 @@
-# A market of service tiers: hosting is a promise that costs stake when it is broken
+# The dispatch game: the paper's protocol, in which policies decide what is accepted and forwarded
 defaults: [paper]
 initial_credit: 1000     # credits
 initial_stake: 20        # credits
