@@ -89,8 +89,11 @@ class Adapter:
         return None
 
     def calibration_request(self, prompt: list[int], output: int) -> dict[str, Any]:
-        """Return the fields with which /v1/completions streams exactly `output` tokens after these token ids."""
-        fields = {"prompt": prompt, "max_tokens": output, "ignore_eos": True, "temperature": 0.0, "stream": True}
+        """Return the fields with which /v1/completions streams exactly `output` tokens after these token ids.
+
+        It samples as clients do by default: greedy decoding skips the sampler, whose time grows with the batch.
+        """
+        fields = {"prompt": prompt, "max_tokens": output, "ignore_eos": True, "temperature": 1.0, "stream": True}
         if self.counts_tokens:  # a busy server may send several tokens per event
             fields["stream_options"] = {"include_usage": True, "continuous_usage_stats": True}
         return fields

@@ -49,10 +49,11 @@ class ProgressSampler:
         elif gains:
             tokens = fmean((local or gains).values())
         self._sampled_s = now
-        read = self._count_read(jobs, now)
-        return EngineProgress(
-            self.monitor.index, tokens, jobs[read - 1].id if read else "", sorted({job.facts.tier for job in streams})
-        )
+        read = self._read_prompts(jobs, now)
+        last = max((position for position, job in enumerate(jobs) if job in read), default=0)
+        overtaken = [job.id for job in jobs[:last] if job not in read]
+        tiers = sorted({job.facts.tier for job in streams})
+        return EngineProgress(self.monitor.index, tokens, jobs[last].id if read else "", tiers, overtaken)
 
     def scrape_if_silent(self, now: float) -> None:
         if all(job.first_s < now - _SCRAPE_S for job in self.monitor.executions):
@@ -95,19 +96,28 @@ class ProgressSampler:
                 generated -= load.prompt_tokens - before.prompt_tokens
             self._tokens_per_s = max(generated, 0.0) / request_s or None  # some count only finished answers
 
-    def _count_read(self, jobs: list[Job], now: float) -> int:
-        """Engines read prompts in order, so count up to the latest request that has a token or is not known to wait."""
+    def _read_prompts(self, jobs: list[Job], now: float) -> set[Job]:
+        """Return the requests that have a token, those that were ahead of them, and those that are not known to wait."""
         executions, load = self.monitor.executions, self.monitor.load()
-        if load is None:
-            is_read = [not job.facts.stream or executions[job].start_s < now - _SILENT_S for job in jobs]
-        else:
-            sent = sum(_open_sequences(job) for job in jobs if executions[job].start_s < load.read_s)
-            started = min(load.running, sent - load.waiting)
-            is_read = [ahead < started for ahead in accumulate(map(_open_sequences, jobs), initial=0)]
-        for position in reversed(range(len(jobs))):
-            if is_read[position] or jobs[position].is_answered or self.monitor.first_token_s(jobs[position]):
-                return position + 1
-        return 0
+        read: set[Job] = set()
+        least_urgent = -1  # among the later requests that have been read
+        for job in reversed(jobs):
+            is_assumed = load is None and (not job.facts.stream or executions[job].start_s < now - _SILENT_S)
+            if self._priority(job) <= least_urgent or is_assumed or job.is_answered or self.monitor.first_token_s(job):
+                read.add(job)
+                least_urgent = max(least_urgent, self._priority(job))
+        if load is not None:
+            sent = [job for job in jobs if executions[job].start_s < load.read_s]
+            started = min(load.running, sum(map(_open_sequences, sent)) - load.waiting)
+            sent.sort(key=lambda job: (job not in read, self._priority(job)))
+            ahead = accumulate(map(_open_sequences, sent), initial=0)
+            read.update(job for job, count in zip(sent, ahead, strict=False) if count < started)
+        return read
+
+    def _priority(self, job: Job) -> int:
+        """Engines read prompts by this number, and then in order of arrival."""
+        settings = self.monitor.settings
+        return job.facts.tier if settings and settings.engine.priority_scheduling else 0
 
 
 def _open_sequences(job: Job) -> int:

@@ -125,10 +125,13 @@ class OwnEngine:
         if self.node.admission:
             pacing.record_unread(self.node, self.load.unread(generated), now)
 
-    def record_progress(self, event: EngineProgress, last_read: int, answer_tokens: Sequence[float], now: float) -> None:
-        """`last_read` is the slot of that request, and `answer_tokens` the mean length of answers by tier."""
-        running = [self.world.request[r] for r in self.load.running]
-        read = list(self.load.running).index(last_read) + 1 if last_read in self.load.running else 0
+    def record_progress(
+        self, event: EngineProgress, last_read: int, overtaken: set[int], answer_tokens: Sequence[float], now: float
+    ) -> None:
+        """`last_read` and `overtaken` are the slots of those requests, and `answer_tokens` the mean length of answers by tier."""
+        slots = sorted(self.load.running, key=lambda slot: slot in overtaken)
+        running = [self.world.request[slot] for slot in slots]
+        read = slots.index(last_read) + 1 if last_read in slots else 0
         saturation.record_progress(self.node, running, read, event.tokens, event.stream_tiers, answer_tokens, now)
 
     def readiness(self, now: float) -> int:

@@ -233,6 +233,7 @@ class EngineProgress:
     tokens: float | None  # that an answer has gained since the last such event, on average; None = unknown
     last_read: str  # the latest request whose prompt no longer waits in the engine; empty = none
     stream_tiers: Sequence[int]  # those with a running stream
+    overtaken: Sequence[str] = ()  # requests before `last_read` that still wait, under priority scheduling
 
 
 @dataclass(slots=True)

@@ -213,7 +213,8 @@ class Scheduler:
                 self._remove(self.slots[request])
                 self.placement.requeue(self.slots[request], now)
             case on.EngineProgress(index, _, last_read):
-                self.engines[index].record_progress(event, self.slots.get(last_read, NONE), self._answer_tokens, now)
+                overtaken = {self.slots.get(request, NONE) for request in event.overtaken}
+                self.engines[index].record_progress(event, self.slots.get(last_read, NONE), overtaken, self._answer_tokens, now)
             case on.EngineAdded(index, profile):
                 self.placement.add_engine(index, EngineProfile(**profile), self.slots.values())
             case on.LimitsConfigured():

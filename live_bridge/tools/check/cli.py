@@ -56,7 +56,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("--episode-s", type=float, metavar="S", help="a multiple of the decision interval (default: chosen by simulation)")
     add("--calibration-s", type=float, default=60.0, metavar="S", help="of the calibration's run under load (default: 60)")
     add("--load", type=float, default=1.0, metavar="X", help="multiplier of the demand (default: 1)")
-    add("--retries", type=int, default=1, metavar="N", help="of a step in which the engines' speed drifted (default: 1)")
+    add("--retries", type=int, default=1, metavar="N", help="of a step that was disturbed (default: 1)")
     add("--out", type=Path, default=Path("runs/check"), metavar="FOLDER", help="for steps and report (default: %(default)s)")
     add("--dry-run", action="store_true", help="only check the set-up, and estimate duration, cost and the chance of a verdict")
     add("--no-wandb", action="store_true", help="do not log to Weights & Biases, which is offline without an API key")

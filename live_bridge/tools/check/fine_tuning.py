@@ -28,6 +28,8 @@ PACKAGES = "torch", "stable_baselines3", "sb3_contrib", "onnx", "onnxscript"
 MIN_STEPS, MAX_STEPS, MAX_REQUESTS = 150_000, 500_000, 30_000_000
 """Agent-steps of up to four providers. The simulator's time grows with the requests, so faster engines get fewer steps."""
 PROGRESS_EVERY_S = 30.0
+WITHOUT_GPUS = {"CUDA_VISIBLE_DEVICES": "", "HIP_VISIBLE_DEVICES": ""}
+"""The trainer needs none, and must not open a context on a card that vLLM has filled."""
 ENGINE_JITTER = 0.1
 """Covers the error of a calibration."""
 LEARNER = {"balance": "false", "gamma": 0.95, "gae_lambda": 0.8, "networks": 32, "minibatch": 1024}
@@ -49,7 +51,7 @@ async def check_settings(experiment: Experiment, profiles: Sequence[str], folder
 
 
 async def _run_trainer(args: Sequence[str], log: Path, wandb_group: str | None = None) -> int:
-    environment = os.environ | ({"WANDB_RUN_GROUP": wandb_group} if wandb_group else {})
+    environment = os.environ | WITHOUT_GPUS | ({"WANDB_RUN_GROUP": wandb_group} if wandb_group else {})
     with log.open("ab") as output:
         command = sys.executable, "-m", "wwwserve", "train", *args
         process = await asyncio.create_subprocess_exec(*command, stdout=output, stderr=output, env=environment)

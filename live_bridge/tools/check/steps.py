@@ -9,7 +9,7 @@ import shutil
 import sys
 import time
 from collections import Counter, defaultdict, deque
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -38,7 +38,7 @@ OBSERVATIONS_FILE = "observations.npz"
 REPLAYS = 10
 """Simulations of each real run."""
 MAX_DRIFT = 0.15
-"""Change of an engine's decode step beyond which a step is repeated. The rule never looks at a run's result."""
+"""Change of an engine's decode step beyond which a step is repeated."""
 Result = dict[str, Any]
 
 
@@ -56,7 +56,8 @@ class Steps:
         """
         experiment = self._experiment
         engines = [[engine.identity for engine in experiment.engines], [server.engine.can_stop for server in self.servers]]
-        calibration = await self._steady("calibration", [engines, experiment.calibration_s], self._calibrate)
+        measured = [engines, experiment.calibration_s]
+        calibration = await self._undisturbed("calibration", measured, self._calibrate, renews_retries=False)
         terms = [experiment.settings, *filter(None, map(training_of, experiment.policies))]
         named = [*self._profiles(calibration), *(setting.partition("=")[2] for setting in experiment.settings)]
         files = [*(_digest(Path(name)) for name in named if os.path.isfile(name)), *_module_digests(str(terms))]  # noqa: PTH113 - never raises
@@ -77,7 +78,7 @@ class Steps:
         for episode in range(plan.design.episodes):
             for role, policy in turns:
                 play = partial(self._play, calibration, policy, episode, episode_s)
-                result = await self._steady(f"episode-{episode + 1}-{role}", [inputs, episode_s, _policy_digest(policy)], play)
+                result = await self._undisturbed(f"episode-{episode + 1}-{role}", [inputs, episode_s, _policy_digest(policy)], play)
                 runs.append({"episode": episode + 1, "role": role} | result)
             turns.rotate(-1)
         return {"calibration": calibration, "runs": runs, "episode_s": episode_s, "fine_tuning": training} | vars(plan)
@@ -91,14 +92,22 @@ class Steps:
                 experiment = replace(experiment, episode_s=episode_s)
         return experiment
 
-    async def _steady(self, name: str, inputs: Any, work: Callable[[Path], Awaitable[Result]]) -> Result:
-        """Repeat a step while the engines' speed drifts, up to `retries` times; the last attempt counts."""
-        for attempt in range(self._experiment.retries + 1):
-            result = await once(self._experiment.folder, name, [inputs, attempt], work)
-            if abs(result["drift"]) <= MAX_DRIFT:
+    async def _undisturbed(self, name: str, inputs: Any, work: planning.Work, *, renews_retries: bool = True) -> Result:
+        """Repeat a disturbed step up to `retries` times; the last attempt counts.
+
+        renews_retries   attempts of earlier commands use up none. Not for a calibration: a new one would void all its runs
+        """
+        folder, attempts = self._experiment.folder, 0
+        left = self._experiment.retries + 1
+        while left:
+            if not (renews_retries and _result_file(folder, name, [inputs, attempts]).exists()):
+                left -= 1
+            result = await once(folder, name, [inputs, attempts], work)
+            attempts += 1
+            if not disturbances(result):
                 break
-            say(f"{name}: an engine's decode step has changed by {result['drift']:+.0%}, more than {MAX_DRIFT:.0%}")
-        return result | {"attempts": attempt + 1}
+            say(f"{name}: {', and '.join(disturbances(result))}")
+        return result | {"attempts": attempts}
 
     def _profiles(self, calibration: Result) -> list[str]:
         return [str(self._experiment.folder / calibration["folder"] / f"engine-{i}.yaml") for i in range(len(self.servers))]
@@ -200,6 +209,16 @@ class Steps:
 
         await self._start_all()
         return await asyncio.gather(*map(measure, self.servers))
+
+
+def disturbances(step: Result) -> list[str]:
+    """Say what makes a step unfit for a verdict. This never looks at its welfare, attainment or cost."""
+    signs = {
+        f"an engine's speed was more than {MAX_DRIFT:.0%} off its calibration": abs(step["drift"]) > MAX_DRIFT,
+        "this host was too busy to send requests on time": step.get("timer_lag_ms", 0.0) > compare_simulator.LATE_MS,
+        "the paper's rules replaced a late or failing policy": step.get("fallbacks", 0) > 0,
+    }
+    return [text for text, is_present in signs.items() if is_present]
 
 
 def _result_file(parent: Path, name: str, inputs: Any) -> Path:

@@ -16,8 +16,7 @@ from live_bridge.tools.check.fine_tuning import NAME
 from live_bridge.tools.check.planning import reserve_alone_note
 from live_bridge.tools.check.power import CONTROL_LEVEL, LEVEL, VERDICTS, interval_text, verdicts
 from live_bridge.tools.check.sizing import Design
-from live_bridge.tools.check.steps import MAX_DRIFT
-from live_bridge.tools.compare_simulator import LATE_MS
+from live_bridge.tools.check.steps import MAX_DRIFT, disturbances
 from live_bridge.tools.metric_diff import BOUNDS, ELASTIC_BOUNDS
 
 ROLES, WORLDS = ("policy", "baseline"), ("real", "simulated")
@@ -81,15 +80,13 @@ class Summary:
     @property
     def flaws(self) -> list[str]:
         """What makes the runs unfit for a verdict."""
-        counts = {
-            f"an engine's speed was more than {MAX_DRIFT:.0%} off its calibration": [
-                abs(run["drift"]) > MAX_DRIFT for run in self.runs
-            ],
-            "this host was too busy to send requests on time": [run["timer_lag_ms"] > LATE_MS for run in self.runs],
-            "the paper's rules replaced a late or failing policy": [run["fallbacks"] > 0 for run in self.runs],
-            "the ledger's audit failed": [bool(run["audit_error"]) for run in self.runs],
-        }
-        return [f"In {sum(hits)} of {len(hits)} runs, {text}." for text, hits in counts.items() if any(hits)]
+        counts = Counter(text for run in self.runs for text in disturbances(run))
+        flaws = [
+            f"In {count} of {len(self.runs)} runs, {text}. Repeat the command to run these again." for text, count in counts.items()
+        ]
+        if failed := sum(bool(run["audit_error"]) for run in self.runs):
+            flaws.append(f"In {failed} of {len(self.runs)} runs, the ledger's audit failed.")
+        return flaws
 
     @property
     def verdict(self) -> str:

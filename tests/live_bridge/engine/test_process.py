@@ -213,13 +213,16 @@ def test_the_words_of_vllm() -> None:
             command(sys.executable, "m", url, [])
 
 
-def test_the_flashinfer_sampler_is_turned_off_only_without_nvcc(tmp_path, monkeypatch):
+@pytest.mark.parametrize(("release", "setting"), [(None, "0"), ("12.4", "0"), ("unknown", "0"), ("13.0", None)])
+def test_the_flashinfer_sampler_is_turned_off_unless_nvcc_can_compile_it(tmp_path, monkeypatch, release, setting):
     monkeypatch.setenv("CUDA_HOME", str(tmp_path))
+    monkeypatch.setenv("CXX", "c++")
     monkeypatch.delenv("VLLM_USE_FLASHINFER_SAMPLER", raising=False)
-    assert environment_of(["vllm"])["VLLM_USE_FLASHINFER_SAMPLER"] == "0"
-    (tmp_path / "bin").mkdir()
-    (tmp_path / "bin" / "nvcc").touch(0o755)
-    assert "VLLM_USE_FLASHINFER_SAMPLER" not in environment_of(["vllm"])
+    if release:
+        (tmp_path / "bin").mkdir()
+        (tmp_path / "bin" / "nvcc").touch(0o755)
+        (tmp_path / "bin" / "nvcc").write_text(f"#!/bin/sh\necho 'Cuda compilation tools, release {release}, V1'")
+    assert environment_of(["vllm"]).get("VLLM_USE_FLASHINFER_SAMPLER") == setting
 
 
 def test_only_an_engine_that_the_node_starts_gets_the_key_in_its_environment(monkeypatch):

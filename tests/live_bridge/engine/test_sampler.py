@@ -134,3 +134,12 @@ def test_hidden_reasoning_is_not_timed_as_prefill(kind, path, events, first_toke
         times_s.append(now)
         asyncio.run(writer.write(f"data: {json.dumps(event)}\n\n".encode()))
     assert (sampler_of(kind=kind).monitor.first_token_s(stream), stream.first_s) == (first_token_s, 9.0)
+
+
+@pytest.mark.parametrize(("has_priorities", "overtaken"), [(False, []), (True, ["flex"])])
+def test_a_token_of_an_urgent_request_does_not_prove_that_earlier_prompts_were_read(has_priorities, overtaken):
+    urgent = {"service_tier": "priority"}
+    sampler = sampler_of(job("flex"), job("first", fields=urgent), job("second", fields=urgent, is_answered=True))
+    sampler.monitor.settings = SimpleNamespace(engine=SimpleNamespace(priority_scheduling=has_priorities))
+    progress = sampler.sample(0.5)
+    assert (progress.last_read, progress.overtaken) == ("second", overtaken)

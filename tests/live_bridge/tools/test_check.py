@@ -362,3 +362,21 @@ async def test_ctrl_c_wakes_a_server_that_the_policy_has_released(tmp_path, monk
             await asyncio.sleep(0.2)
         check.send_signal(signal.SIGINT)
         assert await check.wait() == 130 and await server.is_running()
+
+
+@pytest.mark.parametrize("disturbance", [{"drift": 0.2}, {"timer_lag_ms": 900.0}, {"fallbacks": 1}])
+async def test_repeating_the_command_repeats_a_disturbed_run_until_one_is_clean(tmp_path, disturbance):
+    work = AsyncMock(side_effect=[{"drift": 0.0} | disturbance] * 2 + [{"drift": 0.0}])
+    attempts = [(await Steps(experiment(tmp_path), None)._undisturbed("run", [], work))["attempts"] for _ in range(3)]
+    assert attempts == [2, 3, 3]
+
+
+def test_a_dry_run_names_all_that_a_host_lacks(tmp_path, monkeypatch, capsys):
+    python = gpu_host.install(tmp_path, monkeypatch, gpus=0)
+    (tmp_path / "nvidia-smi").write_text("#!/bin/sh\necho '| Driver Version: 550.54.15  CUDA Version: 12.4 |'")
+    with next(tmp_path.rglob("torch.py")).open("a") as torch:
+        torch.write("\nversion = S(cuda='13.0')\nimport sysconfig\nsysconfig.get_path = lambda *_: '/nowhere/python3.12'")
+    monkeypatch.setenv("CC", "absent-cc")
+    assert cli.main(["check", "--dry-run", "--model", "m", "--python", python]) == 2
+    driver, compiler, headers = capsys.readouterr().err.splitlines()[-3:]
+    assert "a driver for CUDA 13.0" in driver and "build-essential" in compiler and "python3.12-dev" in headers
