@@ -2,10 +2,23 @@
 """
 # WWW.Serve market
 
-LLM providers compete in a decentralised market (WWW.Serve, arXiv 2603.20661), and each agent controls one of them. A provider
-serves its own users on its own inference engine. It can earn credits by executing its peers' requests at a price that it
-sets, and spend credits to delegate its own. Its GPU costs money until it is released, and takes time to start again. Demand rises
-and falls for all.
+![Providers with their load, GPU, price and profit, and the requests that they delegate to each other](episode.gif)
+
+Each agent controls one *provider* in a decentralised market for LLM inference (WWW.Serve, arXiv 2603.20661). A provider has an
+*engine*, which is an inference server on a GPU, and users who send it *local requests*. Each request has an *SLO*: the time within
+which its answer must be complete. A request that is late or gets no answer is a *miss*.
+
+The other providers are its *peers*. It can *delegate* a local request to a peer, and pays for that in *credits*, the market's
+currency. Its own GPU costs money until it *releases* (stops) the engine, and starting again takes 38 to 98 s. Demand rises and
+falls for all providers together. Every 20 simulated seconds, each agent:
+
+* **sees** its own load, hardware and credit, and a summary of its peers;
+* **chooses** which work to accept, how readily to delegate, whether its engine runs, and its price;
+* **earns** 1 for each local request that meets its SLO, plus its sales. It pays for misses, latency, purchases and GPU time.
+
+The game has mixed motives: providers compete for sales, but all gain when idle GPUs take work from busy ones.
+This page describes the *open market*, `market-v4`. In the *dispatch game*, `market-v0`, engines always run, the price is fixed, and
+the agents' thresholds decide who serves a request. docs/games.md compares the two games.
 
 | Import             | `from wwwserve import market_v4`                 |
 |--------------------|--------------------------------------------------|
@@ -16,16 +29,58 @@ and falls for all.
 | Agents             | set by the scenario, 12 by default               |
 | Action Shape       | (4,), or () with `actions="flat"`                |
 | Action Values      | MultiDiscrete([5, 5, 5, 5]), or Discrete(625)    |
-| Observation Shape  | (OBSERVATION_SIZE,)                                            |
+| Observation Shape  | (OBSERVATION_SIZE,)                                           |
 | Observation Values | [0, 1]                                           |
-| State Shape        | (OBSERVATION_SIZE * agents,)                                   |
+| State Shape        | (OBSERVATION_SIZE * agents,)                                  |
 
-This is a mixed-motive game. A provider is rewarded only for its own users and its own wealth, but all providers gain when idle
-hardware takes work from busy hardware.
+### The path of one request
+
+**Agents do not route single requests. The market's rules do**, with the settings that the agents last chose. In this example, four
+providers take the same action for two steps: accept all work, delegate moderately, keep the engine on, and ask the middle price.
+
+``` python
+from wwwserve import market_v4
+
+env = market_v4.parallel_env(providers=4)
+observations, infos = env.reset(seed=0)
+for _ in range(2):
+    observations, rewards, terminations, truncations, infos = env.step({agent: [4, 2, 4, 2] for agent in env.agents})
+assert round(infos["provider_0"]["wealth"], 3) == 0.070  # the sale that is traced below
+assert round(rewards["provider_0"], 2) == 1.29
+```
+
+**At 1.72 s, a request arrives** at `provider_3`, with a prompt of 86 tokens and an SLO of 35 s. Its answer's length is unknown,
+so the provider forecasts 1,000 tokens. It asks its three peers for quotes; in a larger market, it would ask up to four.
+
+**At 1.87 s, it compares the quotes.** A *quote* is the expected cost of serving the request at one provider, counted in misses. It
+adds up the chance of a miss, 0.1 x latency / SLO, and the seller's price or *ask*, of which 2 credits count as one miss.
+For `provider_0`, that is 0.017 + 0.1 x 10.3 / 35 + 0.036 / 2 = 0.064. A busy engine also charges for slowing its other requests.
+
+| provider            | forecast latency | chance of a miss | ask, credits | quote     |
+|---------------------|------------------|------------------|--------------|-----------|
+| `provider_0`        | 10.3 s           | 0.017            | 0.036        | **0.064** |
+| `provider_1`        | 11.6 s           | 0.022            | 0.048        | 0.079     |
+| `provider_2`        | 12.8 s           | 0.027            | 0.109        | 0.118     |
+| `provider_3` itself | 12.5 s           | 0.026            |              | 0.119     |
+
+The last row is the cost of keeping the request, in which `provider_3` values its engine's time at its own price.
+
+**At 1.88 s, `provider_0` accepts the request**, which it was offered because its quote is the lowest. The buyer sets aside 0.072
+credits, enough for the longest answer allowed, of 2,048 tokens.
+
+**At 23.15 s, the answer is back.** It has 1,972 tokens and took 21.4 s, so it meets its SLO. The buyer pays 0.070 credits for the
+tokens used. The request adds 0.070 to the seller's [reward](#rewards), and 1 - 0.070 - 0.2 x 21.4 / 35 = 0.81 to the buyer's.
+
+docs/market.md has the complete rules.
 
 ### Actions
 
-An agent does not route single requests. It sets four levels, which apply to every request until its next action.
+An action has four parts, called *heads*. For each head, the agent picks a *level* from 0 to 4, which holds until its next action.
+The table uses three more terms:
+
+* A *tier* is a request's urgency: priority, default or flex. The default scenario has priority (SLO 35 s) and flex (300 s).
+* A *place* is the room for one typical request in an engine's batch. An engine that can run 50 at once has 50 places.
+* The *markup* is the factor by which a seller multiplies the cost of a request's GPU time in its ask.
 
 | head    | 0       | 1        | 2       | 3    | 4      | meaning                                                               |
 |---------|---------|----------|---------|------|--------|-----------------------------------------------------------------------|
@@ -34,63 +89,80 @@ An agent does not route single requests. It sets four levels, which apply to eve
 | commit  | release | 20%      | 40%     | 70%  | 100%   | quote while the waiting queue is at most this share of the places     |
 | price   | 0.6     | 1.1      | 2       | 3.6  | 6.5    | markup on the cost of a request                                       |
 
-A *tier* is a request's urgency: priority, default or flex. A *place* is the room that one typical request takes in a full batch.
+* **Accept** selects the work that the provider sells. If it accepts a single tier, it also offers its local requests of the other
+  tiers to peers, unless forward is *never*. Choosing a tier for which there is no demand accepts all tiers.
+* **Forward** sets how much the provider buys. A higher level raises its cost of keeping a request, so peers' quotes win more often.
+  The values 1, 0.7 and 0.4 are shares of the time until the request's deadline. The provider skips asking for quotes only if its
+  own engine needs less than half of that share, and is almost as fast as when idle. While the engine is released, *never* acts as
+  level 1.
+* **Commit** sets how much of the engine the provider offers. The lower the level, the faster its quotes rise with its load, and the
+  shorter the queue at which it stops quoting. For the next turn of a conversation that it has cached, it allows a queue four times
+  as long. Level 0 releases the engine: the provider offers its requests to peers, finishes its running work, and then stops paying
+  for the GPU. The engine starts again at level 4, or when no peer takes a local request.
+* **Price** sets the markup. The markup changes gradually: in 20 s, it moves a quarter of the way to the chosen value, on a
+  logarithmic scale.
 
-* **Accept.** An agent that accepts a single tier also offers its own requests of the other tiers to peers, unless forward is
-  *never*. A level whose tier has no demand accepts all tiers.
-* **Forward.** Each request goes to the provider that quotes the lowest sum of price, expected misses and latency. A higher forward
-  level raises the agent's cost of keeping a request, so it delegates more. The level's value is a share of the time left: a
-  request stays without quotes only if it needs less than half of that. With a released GPU, *never* counts as level 1.
-* **Commit.** The lower the level, the faster the agent's quotes rise with its load. Level 0 releases the GPU: the provider offers
-  its requests to peers, finishes its running work, and then stops paying. The engine starts again at level 4, or when no peer
-  takes one of the provider's requests. For a conversation that the provider has cached, the queue may be four times as long.
-* **Price.** The agent's markup moves a quarter of the way to this level in 20 s. See docs/market.md for the resulting ask.
-
-All agents act at once. In the AEC API they act in turn, and the market advances after the last one. With `actions="flat"`, an
-action is the number 125 * accept + 25 * forward + 5 * commit + price.
+All agents act at once. In PettingZoo's turn-based AEC API, the market advances after the last agent has acted.
+With `actions="flat"`, an action is the single number 125 * accept + 25 * forward + 5 * commit + price.
 
 #### Action masks
 
-`infos[agent]["action_mask"]` has one entry per level, in the order of the heads (625 entries for flat actions), and 1
-means allowed. Pass it to `env.action_space(agent).sample(mask)`. `env.action_masks()` returns the masks of all agents.
+Some levels are not always allowed:
 
-A provider cannot forward without credit, and cannot choose commit level 0 unless its engine is releasable. Nor can it release an
-engine while its users need a model or tier that no peer offers, or that it cannot pay for. Without credit, or without a running
-peer, it must start the engine for them. An offline provider remains an agent, and its mask allows only (0, 0, 0, 2).
+* A provider cannot forward if it lacks the credit for a request.
+* It cannot choose commit level 0 if the scenario does not let it release its engine.
+* It cannot release its engine while its users need a model or tier that no peer offers, or that it cannot pay for.
+* It must start its engine for its users if it has no credit, or if no peer's engine runs.
+* A provider that is offline remains an agent, but its only allowed action is (0, 0, 0, 2).
 
-Algorithms without masking work too: a masked level is replaced by the lowest allowed level of its head, and the agent's info has
-`invalid_action: True`.
+`infos[agent]["action_mask"]` holds 1 for each allowed level and 0 for the others. It has 20 entries in the order of the heads, or
+625 for flat actions. Pass it to `env.action_space(agent).sample(mask)`. `env.action_masks()` returns the masks of all agents.
 
-### Observations
-
-The observation is a vector whose length does not depend on the number of providers. A provider sees its own load, hardware, demand
-and balance exactly. Of its peers, it sees only aggregates that it has learned by gossip. It never sees the true length of an
-answer.
-
-`env.state()` concatenates the observations of all agents. `wwwserve.market.observation.AT` gives the index of an entry by its
-name; docs/environment.md lists them.
+Algorithms without masking work too. The environment replaces a masked level with the lowest allowed level of its head, and sets
+`invalid_action: True` in the agent's info.
 
 ### Rewards
 
-An agent's reward is a weighted sum of these parts. The scenario's `reward` sets the weights, and the agent's info holds the
-unweighted parts.
+With the default weights, an agent's reward for one step is:
 
-| info       | part                                                              | weight        | default |
-|------------|-------------------------------------------------------------------|---------------|---------|
-| `attained` | own requests that met their objectives                            | `slo_met`     | 1       |
-| `missed`   | own requests that missed them, counted at the deadline            | -`slo_missed` | -1      |
-| `wealth`   | change of own wealth, in credits                                  | `credit`      | 1       |
-| `dollars`  | cost of the provider's GPU                                        | -`gpu_cost`   | -400    |
-| `energy`   | tokens executed                                                   | -`token_cost` | 0       |
-| `latency`  | latency / objective, summed over own requests; a miss counts as 1 | -`latency`    | -0.2    |
+``` text
+reward = attained - missed + wealth - 400 * dollars - 0.2 * latency
+```
 
-The weight `latency` defaults to the market's `latency_cost` * (`slo_met` + `slo_missed`). `team_share`, from 0 (the default) to 1,
-blends in the mean reward of all providers, including absent ones. *Welfare* is the sum of all rewards without the latency term.
+The agent's info holds each part before weighting. The `reward` of the scenario, or the argument of that name, sets the weights.
+
+| part       | what it counts during the step                                         | weight        | default |
+|------------|------------------------------------------------------------------------|---------------|---------|
+| `attained` | local requests that met their SLO, wherever they ran                   | `slo_met`     | 1       |
+| `missed`   | local requests that missed their SLO, counted by their deadline        | -`slo_missed` | -1      |
+| `wealth`   | change in the provider's credits: sales minus purchases and penalties  | `credit`      | 1       |
+| `dollars`  | cost of the provider's GPU                                             | -`gpu_cost`   | -400    |
+| `latency`  | latency divided by SLO, summed over local requests; a miss counts as 1 | -`latency`    | -0.2    |
+| `energy`   | tokens that the provider's engine executed                             | -`token_cost` | 0       |
+
+In the second step of the example, three local requests of `provider_0` met their SLO, it made one sale, and its GPU cost $0.00378.
+Its reward is 3 - 0 + 0.070 - 400 x 0.00378 - 0.2 x 1.35 = 1.29.
+
+The weight `latency` defaults to the market's `latency_cost` * (`slo_met` + `slo_missed`). The setting `team_share` blends each
+reward with the mean of all agents, including those that take no part in the episode. At 0, the default, agents are selfish, and at
+1 they all get the same reward.
+
+Evaluations report *welfare*: the sum of all agents' rewards without the latency term.
+
+### Observations
+
+An observation is a vector of OBSERVATION_SIZE numbers, however many providers there are. A provider knows its own load, hardware,
+demand and credit exactly. It learns about its peers by *gossip*, a periodic exchange of status, and sees only aggregates of that.
+It never sees the true length of an answer in advance.
+
+`env.state()` concatenates the observations of all agents. `wwwserve.market.observation.AT` gives the index of each entry by its
+name, as in `observation[AT.markup]`; docs/environment.md lists them.
 
 ### Episodes and seeds
 
-Each episode samples the number of providers that take part, their hardware, regions and demand. The other providers stay offline.
-The episode is truncated for all agents at the scenario's horizon, and never terminates early.
+An episode of the default scenario lasts **120 steps of 20 s, or 40 simulated minutes** (the scenario's `horizon_s`). It is then
+truncated for all agents, and never terminates earlier. Each episode draws how many of the 12 providers take part, at least 4, and
+their hardware, regions and demand. The other providers stay offline.
 
 * `reset(seed=s)` starts the first episode of seed s, which is the same on every machine. Do not train on seeds from 1,000,000 up,
   because evaluations use them.
@@ -114,19 +186,21 @@ env = market_v4.parallel_env(
 
 After `import wwwserve`, `pettingzoo.make("parallel", "wwwserve/market-v4")` makes the same environment.
 
-`scenario`: a name in conf/env, the path of a YAML file, or a `Scenario`. The default, "wwwserve", selects `conf/env/waves.yaml`
+`scenario`: the providers and their demand, as a name in conf/env, the path of a YAML file, or a `Scenario`. In the open market, the
+default name "wwwserve" selects **`conf/env/waves.yaml`**. Editing `conf/env/wwwserve.yaml` changes only the markets whose engines
+always run, such as the dispatch game
 
-`market`: a name in conf/market, the path of a YAML file, or a `MarketConfig`
+`market`: the rules of trade, as a name in conf/market, the path of a YAML file, or a `MarketConfig`
 
 `decision_interval_s`: simulated seconds per step. None uses the scenario's value, which is 20 in the default scenario
 
-`actions`: "levels" or "flat"
+`actions`: "levels" for one number per head, or "flat" for a single number
 
 `mask`: "info" returns the mask in the infos. "observation" makes each observation a dict of `observation` and `action_mask`
 
 `invalid_action`: "noop" replaces a masked level, and "raise" raises ValueError
 
-`max_cycles`: maximum steps per episode
+`max_cycles`: truncates each episode after this many steps
 
 `render_mode`: None, "ansi" (a table as text), "human" (the same table, live in the terminal) or "rgb_array" (a 960 x 640 image)
 
@@ -138,22 +212,25 @@ further parts. `team_share` still applies
 
 `overrides`: any other settings, by their keys in `train.py`, such as `{"env.engine_jitter": 0, "market.duel_rate": 0.2}`
 
-`heads`: the heads that agents control, such as `["price"]`. Actions and masks have only these, and one head is a `Discrete` space
+`heads`: the heads that agents control, such as `["price"]`. Actions and masks then contain only these heads. With a single head,
+the action space is `Discrete`
 
-`fixed_levels`: the levels of the other heads, such as `{"forward": 0}`. The defaults are accept 4, forward 1, commit 4 and the
-middle price. A masked one becomes the lowest allowed level
+`fixed_levels`: the levels of the heads that agents do not control, such as `{"forward": 0}`. The defaults are accept 4, forward 1,
+commit 4 and the middle price. While a fixed level is masked, the lowest allowed level replaces it
 
-`entries`: the names of the observed entries, in any order, such as `["markup", "peers_markup"]`. `env.state()` keeps all
+`entries`: the names of the entries that agents observe, in any order, such as `["markup", "peers_markup"]`. `env.state()` still
+contains all entries
 
-`front_door`: True makes the providers the engines of one node, as in `fleet-v0`. The default scenario is then `fleets`
+`front_door`: True turns the providers into the engines of one owner's [fleet](#fleets). The default scenario is then `fleets`
 
-`fixed_tables`: True limits the simulator to the scenario's `request_slots` and `duel_slots`, as in v0. False sizes its tables by
-the demand
+`fixed_tables`: True limits the open requests and duels to the scenario's `request_slots` and `duel_slots`, as in v0. False lets
+the simulator size these tables by the demand
 
 ### Running a policy
 
-`wwwserve.play` yields the actions of any policy that `wwwserve evaluate` accepts, and applies the policy's way of routing
-requests. This loop repeats episode 3 of `wwwserve evaluate market=open policies=[hpa] first_seed=4000000`:
+`wwwserve.play` yields the actions of any policy that `wwwserve evaluate` accepts. If the policy has its own way of routing
+requests, as a load balancer does, `play` applies that too. This loop runs `hpa`, a baseline modelled on Kubernetes' autoscaler,
+and repeats episode 3 of `wwwserve evaluate market=open policies=[hpa] first_seed=4000000`:
 
 ``` python
 import wwwserve
@@ -166,16 +243,21 @@ for actions in episode:
 print(episode.metrics()["welfare"])
 ```
 
+### Fleets
+
+`wwwserve/fleet-v0` is a separate environment for a *fleet*: several engines that one owner runs behind one server. Each agent is
+an engine, and its action decides only whether that engine runs. docs/policies.md describes the policies for fleets.
+
 ### Version history
 
-An id never changes: the same seed and actions give the same rewards in every release.
+An environment id never changes: the same seed and actions give the same rewards in every release.
 
-* v4: the market that this page describes (`market="open"`)
-* v3: the earlier name of `wwwserve/fleet-v0`, one operator's fleet. The agents are the engines of one node, and an action decides
-  only whether an engine runs. See docs/policies.md
-* v2: a flat price (`market="elastic"`)
-* v1: engines are free and always run (`market="quotes"`). See docs/legacy.md for v2 to v0
-* v0: no quotes (`market="wwwserve"`). `wwwserve.parallel_env()` defaults to this version, with a warning
+* v4: the open market, which this page describes (`market="open"`)
+* v3: the earlier name of `wwwserve/fleet-v0`
+* v2: engines can be released, but the price is fixed (`market="elastic"`). See docs/legacy.md
+* v1: quotes route the requests, but engines are free and always run (`market="quotes"`). See docs/legacy.md
+* v0: the dispatch game, which has no quotes (`market="wwwserve"`). See docs/games.md. `wwwserve.parallel_env()` defaults to this
+  version, with a warning
 """
 
 import math
