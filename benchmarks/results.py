@@ -161,6 +161,7 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "dispatch_live": games.live_table,
     "heads": games.heads_tables,
     "served": served.default_table,
+    "served_summary": served.summary_table,
     "providers": served.providers_table,
     "finetune": served.finetune_table,
     "fallback_stress": served.stress_table,

@@ -1,5 +1,7 @@
 """Tables of the results of `python -m benchmarks.served`."""
 
+from collections.abc import Mapping, Sequence
+
 import numpy as np
 
 from benchmarks.published import TUNED, Found, kept
@@ -23,19 +25,34 @@ _HEADLINE = {
     "random": ("random actions", "none"),
     "local_only": ("no sharing", "none"),
 }
+_SUMMARY = {
+    "as trained": ("**PPO** (`make train`)",),
+    "tuned_autoscaler": ("best hand-written rule, which controls all providers",),
+    **{name: _HEADLINE[name][:1] for name in ("always_on", "hpa", TUNED, "paper")},
+}
 
 
 def default_table(results: Found) -> str:
+    header = ["default scenario", "reserve", "attainment", "GPU cost", "welfare", "over the constant"]
+    return markdown(header, _default_rows(results, _HEADLINE, CONTROL))
+
+
+def summary_table(results: Found) -> str:
+    header = ["policy", "attainment", "GPU cost", "welfare", "over the best rule"]
+    return markdown(header, _default_rows(results, _SUMMARY, "tuned_autoscaler"))
+
+
+def _default_rows(results: Found, labels: Mapping[str, Sequence[str]], reference: str) -> list[list[str]]:
     """Trained policies are averaged over their seeds in each episode. The paper's tuned rules come from `benchmarks.paper`."""
     others = kept("simulator/paper-tuned")["default"] | results["others"]
     rows = []
-    for name, labels in _HEADLINE.items():
+    for name, label in labels.items():
         runs = [one[name] for one in (others, *results["seeds"].values()) if name in one]
         attainment, cost, welfare = (np.mean([run[key] for run in runs], axis=0) for key in ("attainment", "gpu_cost", "welfare"))
-        lead = estimate(welfare - results["others"][CONTROL]["welfare"], mean)
+        lead = estimate(welfare - others[reference]["welfare"], mean)
         figures = f"{attainment.mean():.1%}", f"{cost.mean():.0%}", f"{welfare.mean():,.0f}"
-        rows.append([*labels, *figures, "" if name == CONTROL else cell(lead, "+,.0f")])
-    return markdown(["default scenario", "reserve", "attainment", "GPU cost", "welfare", "over the constant"], rows)
+        rows.append([*label, *figures, "" if name == reference else cell(lead, "+,.0f")])
+    return rows
 
 
 def providers_table(results: Found) -> str:
