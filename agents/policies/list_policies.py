@@ -29,13 +29,13 @@ PURPOSES = {
     "ppo_provider": "a market of providers that compete and set prices",
     "ppo_fleet_v2": "one operator's fleet, whose engines can be released",
     "ppo_general": "engines that always run",
+    "ppo_wwwserve": "the dispatch game, market=wwwserve",
 }
 """The shipped policies that are current."""
 LEGACY = (
     "ppo_selfish",
     "ppo_elastic",
     "ppo_fleet",
-    "ppo_wwwserve",
     "ppo_wwwserve-2",
     "best_response",
     "ppo_paper-2",

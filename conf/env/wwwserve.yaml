@@ -1,6 +1,6 @@
 # The default scenario, which is `waves` in the elastic market
-# Only the older markets play this file: 3 to 16 providers whose users ask in two service tiers. Each episode draws hardware, models,
-# regions, loads and the mix of tiers. To change the default scenario of the elastic market, edit waves.yaml
+# Markets with free GPUs, such as the dispatch game, play this file: 3 to 16 providers whose users ask in two service tiers.
+# Each episode draws hardware, models, regions, loads and the mix of tiers. For the open market, edit waves.yaml
 defaults: [_base, _world, _tiers]
 name: wwwserve
 superseded_by: waves                                # an elastic market warns if it plays this file, or one that extends it
