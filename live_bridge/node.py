@@ -435,6 +435,7 @@ class Node:
             LOG.warning("not reloaded", extra={"reason": str(error)} | self._deployment.log_fields())
             return
         settings = deployment.settings
+        await self.fleet.until_addable(settings)  # the old policy decides meanwhile
         logging.getLogger("live_bridge").setLevel(LEVELS[settings.log.level])
         self.delegation_client.buyer.limits = self.delegation_server.seller.limits = settings.trade
         self._rate.configure(settings)

@@ -1,5 +1,6 @@
 """The settings of a node's last run, for commands that read its data folder."""
 
+import os
 from pathlib import Path
 from typing import Any
 
@@ -31,6 +32,12 @@ def stored_overrides(data_dir: Path) -> dict[str, Any]:
     if (data_dir / NETWORK_FILE).exists():  # the terms are in the folder, which may have moved
         stored.pop("market", None)
     return stored | {"data_dir": str(data_dir)}
+
+
+def working_directory(data_dir: Path) -> str:
+    """Return the folder from which the last run found its policy, or else the current one. The description must be readable."""
+    stored: str = orjson.loads((data_dir / DESCRIPTION_FILE).read_bytes()).get("working_directory", ".")
+    return stored if os.access(stored, os.X_OK) else "."
 
 
 def joined_url(data_dir: Path) -> str | None:

@@ -4,7 +4,7 @@ import hashlib
 import io
 import zipfile
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -30,7 +30,7 @@ class ReserveModel:
 
     rule: np.ndarray
     layers: Sequence[np.ndarray] = ()
-    card: Mapping[str, Any] = field(default_factory=dict)  # of the folder that it was loaded from
+    card: Mapping[str, Any] | None = None  # of the folder that it was loaded from
 
     def __call__(self, inputs: np.ndarray) -> np.ndarray:
         """Map rows of INPUT_NAMES to rows of OUTPUT_NAMES."""

@@ -73,11 +73,19 @@ def _writable_root(wanted: str) -> Path:
         root.mkdir(parents=True, exist_ok=True)
         tempfile.TemporaryFile(dir=root).close()
     except OSError as error:
-        spare = Path(tempfile.gettempdir(), f"{FOLDER}_{os.getuid()}" if hasattr(os, "getuid") else FOLDER)
+        spare = _private_temporary_folder()
         advice = "set NUMBA_CACHE_DIR to a writable folder to keep them"
         _LOG.warning("%s cannot be written (%s), so compiled rules go to %s; %s", root, error.strerror, spare, advice)
         return spare
     return root
+
+
+def _private_temporary_folder() -> Path:
+    """Cached files are code, so another user must not have prepared the folder."""
+    user = os.getuid() if hasattr(os, "getuid") else 0
+    folder = Path(tempfile.gettempdir(), f"{FOLDER}_{user}")
+    folder.mkdir(0o700, exist_ok=True)
+    return folder if folder.lstat().st_uid == user else Path(tempfile.mkdtemp(prefix=FOLDER))
 
 
 def is_cached(rule: Rule) -> bool:

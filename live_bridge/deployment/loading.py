@@ -33,7 +33,7 @@ class Deployment:
         return "fleet" if self.settings.may_release else "router"
 
     def has_policy_of(self, other: "Deployment") -> bool:
-        return (str(self.policy_version), self.role) == (str(other.policy_version), other.role)
+        return (self.policy_version, self.role) == (other.policy_version, other.role)
 
     def report(self) -> dict[str, Any]:
         """Return its part of GET /status."""
@@ -50,7 +50,9 @@ class Deployment:
         for kind, version in (("policy", self.policy_version), ("reserve", self.reserve_version)):
             if version:
                 fields[kind] = version.name
-                fields |= {f"{kind}_{key}": getattr(version, key) for key in ("checksum", "run", "wandb")}
+                fields |= {
+                    f"{kind}_{key}": getattr(version, key) for key in ("checksum", "card_checksum", "code_checksum", "run", "wandb")
+                }
         return {key: value for key, value in fields.items() if value}
 
 

@@ -57,6 +57,7 @@ def policy_version(loaded: LoadedPolicy, setting: str) -> Version:
 
 
 def reserve_version(model: ReserveModel) -> Version:
+    assert model.card
     return Version(
         _text(model.card, "name") or "reserve",
         checksum=model.card["sha256"][:CHECKSUM_DIGITS],

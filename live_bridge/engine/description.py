@@ -25,6 +25,7 @@ class DescriptionFile:
 
     def __init__(self, data_dir: Path) -> None:
         self._path = data_dir / DESCRIPTION_FILE
+        self._working_directory = str(Path.cwd())
         self._settings: dict[str, Any] = {}
         self._engines: dict[EngineController, dict[str, Any]] = {}
         self._saved: dict[str, Any] = {}
@@ -39,7 +40,7 @@ class DescriptionFile:
             described | {"index": engine.monitor.index, "models": [*engine.monitor.models], "start_s": engine.start_s}
             for engine, described in self._engines.items()
         ]
-        description = {"settings": self._settings, "engines": engines}
+        description = {"settings": self._settings, "engines": engines, "working_directory": self._working_directory}
         if description != self._saved:
             self._saved = description  # a full disk is reported once
             write_private(self._path, orjson.dumps(description).decode())

@@ -241,8 +241,15 @@ class EngineManager:
         if errors := [error for error in EnginePool(monitors).resolve_aliases() if error not in self._alias_errors]:
             raise UserError("; ".join(errors))
 
+    async def until_addable(self, fresh: NodeSettings) -> None:
+        """Wait for the removal of any engine that these settings add again."""
+        identities = {settings.engine.identity for settings in self._match(fresh)[1]}
+        while any(engine.settings.identity in identities and engine not in self.engines for engine in self._exits):
+            await asyncio.sleep(_POLL_S)
+
     async def reload(self, fresh: NodeSettings, read_models: Callable[[], Awaitable[None]]) -> list[str]:
         """Apply new settings; return the changed ones that need a restart. A removed engine finishes its requests first."""
+        await self.until_addable(fresh)
         self._set_limits(fresh)  # first, since a dry run forbids restarts
         kept, new = self._match(fresh)
         leaving = [engine for engine in self.engines if engine not in kept]
@@ -251,9 +258,6 @@ class EngineManager:
             applied = replace(engine.settings, **{name: getattr(settings.engine, name) for name in RELOADED_OF_ENGINE})
             waiting += _differences(applied, settings.engine)
             engine.configure(applied)
-        identities = {settings.engine.identity for settings in new}
-        while any(engine.settings.identity in identities and engine not in self.engines for engine in self._exits):
-            await asyncio.sleep(_POLL_S)  # it is being removed
         added = [await self._add(settings) for settings in new]
         await asyncio.gather(*(engine.probe() for engine in added))
         for engine in added:

@@ -5,7 +5,7 @@ import asyncio
 import os
 import sys
 from collections.abc import Awaitable, Callable, Iterable
-from contextlib import suppress
+from contextlib import chdir, suppress
 from dataclasses import asdict
 from functools import cache, partial
 from itertools import product
@@ -35,7 +35,7 @@ from live_bridge.observability.status import credit_advice
 from live_bridge.peers.client import AddressError, AddressPolicy, clock_lead_s
 from live_bridge.peers.gossip import INFO, fetch_peer_info, load_known_peers
 from live_bridge.redaction import without_secrets
-from live_bridge.stored_settings import data_folder, stored_overrides
+from live_bridge.stored_settings import data_folder, stored_overrides, working_directory
 from live_bridge.tools import hardware
 from wwwserve.conf import ConfigError
 from wwwserve.market.action import TIER_NAMES
@@ -50,10 +50,14 @@ add_arguments = serve.add_arguments
 def run(args: argparse.Namespace) -> int:
     """Print a line for each check; return 1 if something is wrong. Given only a folder, it takes the settings of its last run."""
     given = serve.overrides(args)
-    names_only_folder = args.config is None and given.keys() <= {"data_dir"}
-    if names_only_folder and (stored := stored_overrides(data_folder(None, given.get("data_dir")))):
-        given = {key: defaults()[key] for key in ("policy", "decision_interval_s")} | stored  # so that neither is derived again
-    return asyncio.run(examine(node_settings(args.config, given)))
+    directory = "."
+    if args.config is None and given.keys() <= {"data_dir"}:
+        data_dir = data_folder(None, given.get("data_dir")).absolute()
+        if stored := stored_overrides(data_dir):
+            given = {key: defaults()[key] for key in ("policy", "decision_interval_s")} | stored  # so that neither is derived again
+            directory = working_directory(data_dir)
+    with chdir(directory):
+        return asyncio.run(examine(node_settings(args.config, given)))
 
 
 async def examine(settings: NodeSettings) -> int:

@@ -199,7 +199,7 @@ def _missing_build_tools(python: str, headers: Path) -> Iterator[str]:
     if not any(shutil.which(compiler, path=variables.get("PATH")) for compiler in compilers):
         yield f"Triton needs a C compiler, and finds no {' or '.join(compilers)}; run `apt-get install build-essential`, or set CC"
     further = (folder for name in ("CPATH", "C_INCLUDE_PATH") for folder in variables.get(name, "").split(os.pathsep) if folder)
-    if not any(Path(folder, "Python.h").exists() for folder in (headers, *further)):
+    if not any(Path(folder, "Python.h").exists() for folder in (str(headers), *further)):
         yield f"Triton needs {headers / 'Python.h'}, which does not exist; run `apt-get install {headers.name}-dev`"
 
 

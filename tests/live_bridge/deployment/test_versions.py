@@ -79,6 +79,7 @@ def test_a_reload_runs_the_edited_code_of_an_imported_module(imported_file):
     with user_code.fresh_imports():
         second = deployment(policy="policy_of_mine:Mine")
     assert second.policy.policy.act(None, None) == [[1, 2, 3]]
+    assert not second.has_policy_of(first)
     assert second.policy_version.checksum != first.policy_version.checksum
 
 
