@@ -3,6 +3,7 @@
 import json
 import sys
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -44,12 +45,14 @@ def main() -> None:
     parser = command_line("startup", __doc__, "one repeat of the short runs")
     parser.add_argument("--against", type=Path, metavar="CHECKOUT", help="also compare with the checkout of an earlier release")
     args = parser.parse_args()
-    with tempfile.TemporaryDirectory() as cache:
+    # both checkouts compile at the same time, so that noise affects them alike
+    with tempfile.TemporaryDirectory() as cache, ThreadPoolExecutor() as pool:
+        pending = args.against and pool.submit(play_cold, EPISODES, args.against.resolve())
         compiling = play(1, cache, RULES="compiled")
         pairs = [(play_cold(1), play(1, cache)) for _ in range(1 if args.quick else 3)]
     comparisons = {"first step, against a warm cache": ("first", pairs), "one episode, against a warm cache": ("last", pairs)}
-    if args.against:
-        former = play_cold(EPISODES, args.against.resolve())
+    if pending:
+        former = pending.result()
         comparisons["first step with RULES=compiled, against the checkout"] = "first", [(compiling, former)]
         comparisons[f"{EPISODES} episodes, against the checkout"] = "last", [(play_cold(EPISODES), former)]
     figures = {}

@@ -5,7 +5,9 @@ assembled once a layer. Here a callee is only translated to LLVM IR; the entry p
 assembled once. That takes a third of the time, and lets LLVM move a rule that has one caller into it.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, nullcontext
+from functools import cache
 from types import CodeType
 from typing import Any
 
@@ -16,6 +18,7 @@ from numba.core.compiler import CompilerBase, DefaultPassBuilder
 from numba.core.compiler_machinery import register_pass
 from numba.core.registry import cpu_target
 from numba.core.typed_passes import NativeLowering, NopythonRewrites
+from numba.core.types.functions import BaseFunction
 from numba.core.untyped_passes import InlineClosureLikes
 
 from wwwserve import former_names
@@ -96,10 +99,34 @@ class _Name:
         self.text = text
 
 
+@contextmanager
+def _memoized_typing() -> Iterator[None]:
+    """For each operator, numba searches all its templates again, and formats the records' types for errors that it discards.
+
+    The caller holds the compiler's lock, so no other compilation sees these replacements.
+    """
+    resolve, describe = BaseFunction.get_call_type, numba.types.Record.__repr__
+    resolve_once = cache(lambda function, context, args: resolve(function, context, args, {}))
+
+    def get_call_type(function: Any, context: Any, args: Any, kws: Any) -> Any:
+        return resolve(function, context, args, kws) if kws else resolve_once(function, context, tuple(args))
+
+    BaseFunction.get_call_type = get_call_type  # type: ignore[assignment]
+    numba.types.Record.__repr__ = cache(describe)  # type: ignore[method-assign]
+    try:
+        yield
+    finally:
+        BaseFunction.get_call_type, numba.types.Record.__repr__ = resolve, describe  # type: ignore[method-assign]
+
+
 def _pipeline(lowering: type[_Lowering]) -> type[CompilerBase]:
     managers: dict[bool, Any] = {}  # building one takes as long as some passes
 
     class Pipeline(CompilerBase):
+        def compile_extra(self, func: Any) -> Any:
+            with _memoized_typing() if lowering is _WholeLowering else nullcontext():
+                return super().compile_extra(func)
+
         def define_pipelines(self) -> list[Any]:
             has_closures = any(isinstance(constant, CodeType) for constant in self.state.func_id.code.co_consts)
             if has_closures not in managers:
