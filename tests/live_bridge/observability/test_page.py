@@ -318,7 +318,7 @@ def test_a_decision_is_reported_in_words_with_what_was_seen(browser):
         width = "document.querySelectorAll('.seen .bar i')[1].style.width"
         assert await page.evaluate(width) == "50%"
         await page.click(".link")
-        assert "requests waiting here, own queue and engine" in await page.locator(".seen dt").all_text_contents()
+        assert labels["entries"]["queue"]["meaning"] in await page.locator(".seen dt").all_text_contents()
         await page.click(".strip button")
         assert (await page.locator(".says .long").all_text_contents())[0] == "Accepts no work from peers."
         assert await page.text_content("#decided") == "9 s ago, by ppo_x"
