@@ -36,9 +36,10 @@ def windows_of(env: Scenario, span_s: float) -> Scenario:
 
 
 def for_fine_tuning(given: Simulation, settings: FineTuning) -> Simulation:
-    """Lift the owners' limits on capacity, but keep a node's admission control. Credit does not run out."""
+    """By default, lift the owners' limits on capacity, but keep a node's admission control. Credit does not run out."""
     env = windows_of(given.env, settings.episode_s)
-    env = replace(env, limits=replace(env.limits, target_attainment=TARGET_ATTAINMENT)).for_policy("local_only")
+    if not settings.keep_limits:
+        env = replace(env, limits=replace(env.limits, target_attainment=TARGET_ATTAINMENT)).for_policy("local_only")
     return Simulation(env=env, market=replace(given.market, initial_credit=_AMPLE_CREDIT))
 
 

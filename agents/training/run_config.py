@@ -218,11 +218,11 @@ class RunConfig(Simulation):
                 drawn = "env.providers", "env.workloads", "env.wave", "env.recorded", "env.horizon_s", "env.reward.gpu_cost*"
                 yield drawn, f"{only_scored}; raise drawn_markets.env_share"
         if self.finetune:
-            lifted = "target_attainment", "headroom", "min_*", "all_on_s", "max_starts_per_hour", "learn_profile", "reserve"
-            yield (
-                (*map("env.limits.{}".format, lifted), "market.initial_credit"),
-                "on the weights of a fine-tuning, only on its evaluation",
-            )
+            only_evaluated = "on the weights of a fine-tuning, only on its evaluation"
+            yield ("market.initial_credit",), only_evaluated
+            if not self.finetune.keep_limits:
+                lifted = "target_attainment", "headroom", "min_*", "all_on_s", "max_starts_per_hour", "learn_profile", "reserve"
+                yield tuple(map("env.limits.{}".format, lifted)), f"{only_evaluated}; set finetune.keep_limits=true"
 
     def _measures(self, metric: str) -> bool:
         if metric in {"gpu_cost", "engine_starts"}:

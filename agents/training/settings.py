@@ -264,6 +264,7 @@ class FineTuning:
     validation_s: Annotated[float, Range(60, 1e7, "s")]
     validation_episodes: Annotated[int, Range(2, 100_000, "episodes")]
     slowdown: Annotated[float, Range(1, 4, "ratio")]
+    keep_limits: bool = False
 
 
 @dataclass(frozen=True)

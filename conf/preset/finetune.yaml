@@ -6,7 +6,8 @@ defaults:
 name: finetuned_${env.name}
 curve_seeds: 0
 eval_seeds: ${recorded:4,32}
-finetune:                  # it trains without limits, since learners raise their prices under a target
+finetune:
+  keep_limits: false       # true: train under env.limits. That suits cooperative providers; selfish ones raise their prices under a target
   episode_s: 14400         # s, the longest training episode under recorded demand; it begins at any hour
   validation_s: 28800      # s, the same for validation, which uses the training days with other seeds
   validation_episodes: ${recorded:16,32}

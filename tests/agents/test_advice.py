@@ -45,6 +45,11 @@ def test_the_advice_needs_a_clear_gain_and_the_target_in_validation(
     assert (given["policy"], given["reserve"]) == advice
 
 
+def test_keep_limits_trains_under_the_limits_of_the_scenario():
+    run = fine_tuning("env=tiny", "env.limits.target_attainment=0.995", "env.limits.reserve=fallback", "finetune.keep_limits=true")
+    assert run.training_batch(0, 1).scenario.limits == run.env.limits
+
+
 def test_it_trains_without_limits_at_any_hour_of_training_days():
     run = fine_tuning("env=recorded", "env.limits.target_attainment=0.99", "agents.warm_start=ppo_provider_v2")
     env = run.training_batch(0, 1).scenario
