@@ -41,6 +41,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--policy", metavar="FOLDER", help=f"its card sets market and reward (default: {OPEN_POLICY})")
     add("--fine-tune", action="store_true", help="first train --policy, or a shipped one, for these engines; run a control too")
+    add("--training-seed", type=int, default=0, metavar="N", help="of --fine-tune; the episodes stay the same (default: 0)")
     add("--baseline", metavar="NAME", help="default: always_on, or paper in a market without GPU costs")
     source = parser.add_mutually_exclusive_group(required=True)
     source.add_argument("--model", metavar="NAME[,NAME]", help="launch vLLM on the visible GPUs, with these models in turn")
@@ -156,7 +157,7 @@ def _split_settings(args: argparse.Namespace) -> tuple[list[str], FineTuning]:
         settings.append(f"env.limits.reserve={FALLBACK}")
     if args.policy:
         training.insert(0, f"agents.warm_start={args.policy}")
-    return settings, FineTuning(training, uses_wandb=not (args.no_wandb or args.dry_run))
+    return settings, FineTuning(training, uses_wandb=not (args.no_wandb or args.dry_run), seed=args.training_seed)
 
 
 def _check_options(args: argparse.Namespace) -> None:
@@ -164,6 +165,10 @@ def _check_options(args: argparse.Namespace) -> None:
         value = getattr(args, key)
         if value is not None and not low <= value < math.inf:
             raise ConfigError(f"command line: --{key.replace('_', '-')} must be >= {low}, got {value:g}")
+    if not 0 <= args.training_seed <= fine_tuning.MAX_SEED:
+        raise ConfigError(f"command line: --training-seed must be between 0 and {fine_tuning.MAX_SEED}, got {args.training_seed}")
+    if args.training_seed and not args.fine_tune:
+        raise ConfigError("command line: --training-seed has no effect without --fine-tune; add that, or leave out the seed")
     if args.urls and (args.nodes or args.python or args.vllm_args):
         raise ConfigError("command line: --nodes, --python and --vllm-args are for --model; leave them out with --urls")
     if args.engine == "paced" and args.profiles is None:

@@ -12,8 +12,7 @@ from wwwserve.reserve_model import LEARNED
 OPEN_CANDIDATES = "constant:4-1-0-1", "constant:4-2-0", "constant:4-1-4", "random"
 """Two release whenever they may, at a low and at the middle price. The third never releases."""
 FIXED_PRICE_CANDIDATES = "constant:4-1-0", *OPEN_CANDIDATES[1:]
-CHOICE_SAMPLES, CHOICE_EPISODE = 16, sizing.SAMPLE_EPISODE - 1
-"""The control is chosen on episodes that neither size nor judge the check."""
+CHOICE_SAMPLES = 16
 _RESERVE_KEYS = "env.limits.reserve=", "node.capacity.reserve=", "env.limits.headroom=", "node.capacity.headroom="
 
 
@@ -27,7 +26,7 @@ async def simulate_control(
     """Choose the control, and play it on the episodes of `samples`."""
     names = _candidates(samples)
     trial = await sizing.simulate(
-        experiment, profiles, episode_s, folder, policies=names, count=CHOICE_SAMPLES, episode=CHOICE_EPISODE
+        experiment, profiles, episode_s, folder, policies=names, count=CHOICE_SAMPLES, episode=sizing.CHOICE_EPISODE
     )
     welfare = {name: fmean(played["welfare"]) for name, played in zip(names, trial["played"], strict=True)}
     best = max(names, key=welfare.__getitem__)

@@ -39,6 +39,7 @@ _TARGET_KEYS = "env.limits.target_attainment=", "node.capacity.target_attainment
 class FineTuning:
     settings: Sequence[str] = ()  # agents.KEY=VALUE, as for `wwwserve train`
     uses_wandb: bool = False
+    seed: int = 0
 
 
 @dataclass(frozen=True)
@@ -76,12 +77,13 @@ class Experiment:
         training = training_of(self.policies[0])
         return float(training.env["decision_interval_s"] if training else ELASTIC_INTERVAL_S)
 
-    def hours(self, episodes: int, episode_s: float, start_s: float) -> float:
+    def hours(self, episodes: int, episode_s: float, start_s: float, baseline_episodes: int | None = None) -> float:
         """Estimate the duration of the whole check, without downloads and retries."""
         calibration_s = 2 * start_s + USUAL_SWEEP_S + 4 / 3 * self.calibration_s
-        runs = 3 if self.fine_tuning else 2
-        round_s = runs * (episode_s + USUAL_OVERHEAD_S) + (runs - 1) * start_s  # the baseline leaves no engine to restart
-        return (calibration_s + self.training_s + episodes * round_s) / 3600
+        run_s = episode_s + USUAL_OVERHEAD_S
+        baseline_s = (baseline_episodes or episodes) * run_s  # it leaves no engine to restart
+        others_s = episodes * (2 if self.fine_tuning else 1) * (run_s + start_s)
+        return (calibration_s + self.training_s + baseline_s + others_s) / 3600
 
     def cluster(self, profiles: Sequence[str], episode: int, episode_s: float, folder: Path) -> ClusterConfig:
         """Write scenario and engines into a folder, and read them as `compare` does. Market and reward are those of the card."""

@@ -4,6 +4,7 @@ import asyncio
 import importlib.util
 import os
 import re
+import shutil
 import sys
 import time
 from collections.abc import Sequence
@@ -12,6 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import yaml
 
 from live_bridge.engine.log_files import last_lines
@@ -27,6 +29,10 @@ NAME = "finetuned"
 PACKAGES = "torch", "stable_baselines3", "sb3_contrib", "onnx", "onnxscript"
 MIN_STEPS, MAX_STEPS, MAX_REQUESTS = 150_000, 500_000, 30_000_000
 """Agent-steps of up to four providers. The simulator's time grows with the requests, so faster engines get fewer steps."""
+CANDIDATES, CHOICE_SAMPLES = 3, 128
+"""Policies that are trained side by side, and the simulated episodes on which one is chosen."""
+MAX_SEED = 1_000_000
+"""Keeps the candidates' seeds below those of all evaluations."""
 PROGRESS_EVERY_S = 30.0
 WITHOUT_GPUS = {"CUDA_VISIBLE_DEVICES": "", "HIP_VISIBLE_DEVICES": ""}
 """The trainer needs none, and must not open a context on a card that vLLM has filled."""
@@ -52,6 +58,7 @@ async def check_settings(experiment: Experiment, profiles: Sequence[str], folder
 
 async def _run_trainer(args: Sequence[str], log: Path, wandb_group: str | None = None) -> int:
     environment = os.environ | WITHOUT_GPUS | ({"WANDB_RUN_GROUP": wandb_group} if wandb_group else {})
+    environment.pop("WANDB_RUN_ID", None)  # the candidates cannot share one run
     with log.open("ab") as output:
         command = sys.executable, "-m", "wwwserve", "train", *args
         process = await asyncio.create_subprocess_exec(*command, stdout=output, stderr=output, env=environment)
@@ -60,7 +67,7 @@ async def _run_trainer(args: Sequence[str], log: Path, wandb_group: str | None =
             with suppress(TimeoutError):
                 return await asyncio.wait_for(process.wait(), PROGRESS_EVERY_S)
             if re.search(r"( left|\d%)$", line := last_lines(log, 1)):
-                print(f"  {line}", flush=True)
+                print(f"  {log.parent.name}: {line}", flush=True)
     finally:
         if process.returncode is None:
             process.terminate()
@@ -84,37 +91,74 @@ async def write_twin(experiment: Experiment, profiles: Sequence[str], folder: Pa
         "env": folder / "twin.yaml",
         "market": folder / "market.yaml",
         "name": NAME,
+        "finetune.keep_limits": "true",  # it learns under the limits that it will run under
     }
     settings |= {f"agents.{key}": value for key, value in LEARNER.items()}
     # A check measures the welfare of all providers, so they learn to cooperate. Many peers at full weight add too much noise.
     settings["agents.peer_weight"] = 1.0 if len(profiles) <= 4 else 0.7
-    settings |= {"agents.steps": steps, "agents.checkpoint_every": steps // 5}
+    settings["agents.steps"] = steps
     settings |= {"eval_seeds": 2, "finetune.validation_episodes": 2}  # the check evaluates it
     settings |= dict(setting.partition("=")[::2] for setting in experiment.fine_tuning.settings)
     return [f"{key}={value}" for key, value in settings.items()]
 
 
 async def train(experiment: Experiment, profiles: Sequence[str], folder: Path) -> dict[str, Any]:
-    """Train, or continue from the checkpoint in `folder`. Raises UserError."""
+    """Train the candidates, or continue from their checkpoints, and copy the best one into `folder`. Raises UserError."""
     assert experiment.fine_tuning
     begun_s = time.monotonic()
-    run, log = folder / "run", folder / "train.log"
     group = (os.environ.get("WANDB_RUN_GROUP") or f"check-{folder.name}") if experiment.fine_tuning.uses_wandb else None
-    args = [*await write_twin(experiment, profiles, folder), f"output={folder}", f"hydra.run.dir={run}"]
-    args.append("tracking=wandb" if group else "tracking=none")
-    if (run / "checkpoint.pt").exists():
-        args.append(f"resume={run}")
-    if await _run_trainer(args, log, group):
-        raise UserError(f"{log}: the fine-tuning has failed: {last_lines(log, 3)}")
+    args = [*await write_twin(experiment, profiles, folder), "tracking=wandb" if group else "tracking=none"]
+    candidates = [folder / f"candidate-{number + 1}" for number in range(CANDIDATES)]
+    try:
+        async with asyncio.TaskGroup() as tasks:
+            for seed, candidate in enumerate(candidates, CANDIDATES * experiment.fine_tuning.seed):
+                tasks.create_task(_train_candidate([*args, f"seed={seed}"], candidate, group))
+    except ExceptionGroup as several:
+        raise several.exceptions[0] from None
+    scores = await _scores(experiment, profiles, candidates, folder)
+    best = candidates[np.argmax(scores)]
+    shutil.copytree(best / NAME, folder / NAME, dirs_exist_ok=True)
     agents = _replace_advice(folder / NAME)["config"]["agents"]
-    wandb_ids = [file.stem.removeprefix("run-") for file in sorted(run.glob("wandb/*run-*/run-*.wandb"))]
+    wandb_ids = [file.stem.removeprefix("run-") for file in sorted(best.glob("wandb/*run-*/run-*.wandb"))]
     return {
         "start": agents["warm_start"],
         "steps": agents["steps"],
+        "scores": scores,
         "wall_s": time.monotonic() - begun_s,
         "wandb_group": group,
         "wandb_run": wandb_ids[-1] if wandb_ids else None,
     }
+
+
+async def _train_candidate(args: Sequence[str], folder: Path, wandb_group: str | None) -> None:
+    folder.mkdir(exist_ok=True)
+    log = folder / "train.log"
+    if await _run_trainer([*args, f"hydra.run.dir={folder}", "resume=auto"], log, wandb_group):
+        raise UserError(f"{log}: the fine-tuning has failed: {last_lines(log, 3)}")
+
+
+async def _scores(experiment: Experiment, profiles: Sequence[str], candidates: Sequence[Path], folder: Path) -> list[float]:
+    """Score each candidate as `choice_note` says. Rare bad episodes hardly lower a mean, but add hours to a check."""
+    assert experiment.workload_s
+    samples = await sizing.simulate(
+        after_training(experiment, candidates[0], 0.0),
+        profiles,
+        experiment.workload_s,
+        folder,
+        policies=["always_on", *(str(candidate / NAME) for candidate in candidates)],
+        count=CHOICE_SAMPLES,
+        episode=sizing.CHOICE_EPISODE,
+    )
+    always_on, *welfare = (played["welfare"] for played in samples["played"])
+    return [float(gains.mean() - gains.std()) for gains in np.subtract(welfare, always_on)]
+
+
+def choice_note(scores: Sequence[float]) -> str:
+    listed = ", ".join(f"{score:+z,.0f}" for score in scores)
+    return (
+        f"The policy is the best of {len(scores)} candidates, which scored {listed} on other simulated episodes. "
+        "A score is the mean gain over always on, minus its standard deviation."
+    )
 
 
 def _replace_advice(policy: Path) -> dict[str, Any]:

@@ -41,10 +41,13 @@ def verdicts(gains: Array, min_gain: float, level: float = LEVEL) -> NDArray[np.
     return np.where(is_decided, np.sign(means), 0).astype(np.int64)
 
 
-def power(gains: Array, episodes: int, min_gain: float, control_gains: Array | None = None) -> float:
+def power(
+    gains: Array, episodes: int, min_gain: float, control_gains: Array | None = None, baseline_episodes: int | None = None
+) -> float:
     """Return a lower 95 % bound on the chance that so many episodes end in "better", also against any control.
 
     Experiments are drawn from resamples of the simulated gains, which are skewed. A point estimate would favour lucky samples.
+    With `baseline_episodes`, the baseline runs only the first so many.
     """
     if gains.mean() <= 0.0:
         return 0.0
@@ -53,7 +56,7 @@ def power(gains: Array, episodes: int, min_gain: float, control_gains: Array | N
     shares = []
     for resample in random.choice(count, (_RESAMPLES, count)):
         experiments = random.choice(resample, (_EXPERIMENTS, episodes))
-        is_better = verdicts(gains[experiments], min_gain) > 0
+        is_better = verdicts(gains[experiments[:, :baseline_episodes]], min_gain) > 0
         if control_gains is not None:
             is_better &= verdicts(control_gains[experiments], min_gain, CONTROL_LEVEL) > 0
         shares.append(is_better.mean())

@@ -140,7 +140,7 @@ def _figure(summary: Summary) -> str:
             episodes = range(1, len(values) + 1)
             style, fill = ("o-", COLOURS[role]) if world == "real" else ("s:", "none")
             axes.plot(episodes, values, style, color=COLOURS[role], markerfacecolor=fill, label=f"{role}, {summary.label(world)}")
-        axes.set(title=heading, xlabel="episode", xticks=episodes)
+        axes.set(title=heading, xlabel="episode", xticks=sorted({run["episode"] for run in summary.runs}))
         axes.ticklabel_format(axis="y", useOffset=False)
         axes.spines[["top", "right"]].set_visible(False)
     figure.legend(*axes.get_legend_handles_labels(), loc="outside lower center", ncols=len(summary.roles), frameon=False)

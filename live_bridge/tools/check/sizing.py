@@ -28,6 +28,8 @@ SAMPLES = 64
 """Simulated episodes of each length."""
 SAMPLE_EPISODE = -1
 """Gives them a seed that no real run has."""
+CHOICE_EPISODE = -2
+"""The fine-tuned policy and the control are chosen on episodes that neither size nor judge the check."""
 Samples = dict[str, Any]
 """The output of wwwserve.agents.evaluation.sample_episodes."""
 
@@ -49,6 +51,7 @@ class Design:
     target: float | None = None  # attainment
     control_gain: float | None = None  # policy minus control, if that runs live; `power` is then that of both comparisons
     beats_only_baseline: bool = False  # at the largest size
+    baseline_episodes: int | None = None  # if the baseline runs only the first few
 
     @property
     def target_note(self) -> str:
@@ -68,8 +71,9 @@ class Design:
 
     def __str__(self) -> str:
         against = "" if self.control_gain is None else " against both baseline and control"
+        who = f"policy and control, and {self.baseline_episodes} for the baseline" if self.baseline_episodes else "each policy"
         return (
-            f"{self.episodes} episodes of {self.episode_s:g} s for each policy: about {self.hours:.1f} hours in all, "
+            f"{self.episodes} episodes of {self.episode_s:g} s for {who}: about {self.hours:.1f} hours in all, "
             f'${self.dollars:,.2f} of rent, {self.power:.0%} chance of the verdict "better"{against}'
         )
 
@@ -127,7 +131,7 @@ async def candidates(experiment: Experiment, start_s: float, sample: Callable[[f
 
 
 def _design(experiment: Experiment, start_s: float, episode_s: float, samples: Samples) -> Design:
-    """Take the fewest episodes that reach the target, or else the fewest of all."""
+    """Take the fewest episodes that reach the target, or else the fewest of all. Beside a control, the baseline may need fewer."""
     policy, baseline = samples["played"][0], samples["played"][-1]  # one entry if a policy is its own baseline
     gains = {metric: np.subtract(policy[metric], baseline[metric]) for metric in ("welfare", "slo_attainment", "dollars")}
     control_gains = control_gain = None
@@ -135,12 +139,13 @@ def _design(experiment: Experiment, start_s: float, episode_s: float, samples: S
         control_gains = np.subtract(policy["welfare"], samples["control"]["welfare"])
         control_gain = float(control_gains.mean())
 
-    def design(episodes: int) -> Design:
-        hours = experiment.hours(episodes, episode_s, start_s)
-        chance = power(gains["welfare"], episodes, samples["slo_met"], control_gains)
+    def design(episodes: int, baseline_episodes: int | None = None) -> Design:
+        hours = experiment.hours(episodes, episode_s, start_s, baseline_episodes)
+        chance = power(gains["welfare"], episodes, samples["slo_met"], control_gains, baseline_episodes)
         gain, attainment, dollars = (float(values.mean()) for values in gains.values())
         rent = hours * sum(experiment.costs_per_hour)
-        return Design(episodes, episode_s, hours, rent, chance, gain, attainment, dollars, samples.get("target"), control_gain)
+        sized = Design(episodes, episode_s, hours, rent, chance, gain, attainment, dollars, samples.get("target"), control_gain)
+        return replace(sized, baseline_episodes=baseline_episodes)
 
     counts = [experiment.episodes] if experiment.episodes else list(EPISODES)
     if experiment.episode_s:  # it will not be declined, so it has to fit
@@ -148,7 +153,11 @@ def _design(experiment: Experiment, start_s: float, episode_s: float, samples: S
     if not design(counts[-1]).is_decisive:
         beats_baseline = bool(experiment.fine_tuning) and power(gains["welfare"], counts[-1], samples["slo_met"]) >= TARGET_POWER
         return replace(design(counts[0]), beats_only_baseline=beats_baseline)
-    return next(one for one in map(design, counts) if one.is_decisive)
+    equal = next(one for one in map(design, counts) if one.is_decisive)
+    if experiment.episodes or not experiment.fine_tuning:
+        return equal
+    shorter = (design(equal.episodes, count) for count in range(EPISODES[0], equal.episodes))
+    return next((one for one in shorter if one.is_decisive), equal)
 
 
 def choose(experiment: Experiment, designs: Sequence[Design]) -> Design:

@@ -76,6 +76,8 @@ class Steps:
             turns.append(("control", plan.control["name"]))
         runs = []
         for episode in range(plan.design.episodes):
+            if episode == plan.design.baseline_episodes:
+                turns.remove(("baseline", experiment.policies[1]))
             for role, policy in turns:
                 play = partial(self._play, calibration, policy, episode, episode_s)
                 result = await self._undisturbed(f"episode-{episode + 1}-{role}", [inputs, episode_s, _policy_digest(policy)], play)
@@ -227,7 +229,7 @@ def _result_file(parent: Path, name: str, inputs: Any) -> Path:
 
 
 async def planning_step(inputs: Any, experiment: Experiment, name: str, work: planning.Work, *, resumes: bool = False) -> Result:
-    training = experiment.fine_tuning and [experiment.fine_tuning.settings, experiment.workload_s]
+    training = experiment.fine_tuning and [experiment.fine_tuning.settings, experiment.fine_tuning.seed, experiment.workload_s]
     policies = experiment.policies[:1] if resumes else experiment.policies  # a training does not depend on the baseline
     return await once(experiment.folder, name, [inputs, training, *map(_policy_digest, policies)], work, resumes=resumes)
 

@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 
 from live_bridge.scheduler.engines import FORMULA_RESERVE, LEARNED_RESERVE, POLICY
 from live_bridge.tools.behaviour import EntryDifference
-from live_bridge.tools.check.fine_tuning import NAME
+from live_bridge.tools.check.fine_tuning import NAME, choice_note
 from live_bridge.tools.check.planning import reserve_alone_note
 from live_bridge.tools.check.power import CONTROL_LEVEL, LEVEL, VERDICTS, interval_text, verdicts
 from live_bridge.tools.check.sizing import Design
@@ -72,7 +72,9 @@ class Summary:
         return np.array([factor * run[world][metric] for run in self.runs if run["role"] == role], np.float64)
 
     def gain(self, world: str, metric: str, over: str = "baseline") -> NDArray[np.float64]:
-        return self.values("policy", world, metric) - self.values(over, world, metric)
+        """Return the paired differences. The baseline may have run only the first episodes."""
+        other = self.values(over, world, metric)
+        return self.values("policy", world, metric)[: len(other)] - other
 
     def error(self, role: str, metric: str) -> NDArray[np.float64]:
         return self.values(role, "simulated", metric) - self.values(role, "real", metric)
@@ -143,9 +145,11 @@ class Summary:
             yield reserve_alone_note(self.reserve_alone, self.design, self.name("baseline"))
         if training := self.fine_tuning:
             yield (
-                f"The policy is {training['start']} after {training['steps']:,} agent-steps on other waves. In --out, "
-                f"{training['folder']} holds it as {NAME}, beside twin.yaml and market.yaml."
+                f"Training began with {training['start']}, and took {training['steps']:,} agent-steps on other waves. "
+                f"In --out, {training['folder']} holds the policy as {NAME}, beside twin.yaml and market.yaml."
             )
+            if "scores" in training:
+                yield choice_note(training["scores"])
 
     @property
     def mispredictions(self) -> list[str]:
@@ -201,6 +205,8 @@ class Summary:
         yield self._price()
         if self.design:
             yield self.design.target_note
+            if count := self.design.baseline_episodes:
+                yield f"As planned, {self.name('baseline')} ran only the first {count} episodes. Its comparison uses only those."
         for role in self.roles:
             requests = sum(run["requests"] for run in self.runs if run["role"] == role)
             failed, starts = (self.values(role, "real", metric).sum() for metric in ("failed", "starts"))

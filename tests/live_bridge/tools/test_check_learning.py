@@ -15,7 +15,7 @@ from benchmarks.live.report import check_tables
 from live_bridge import cli
 from live_bridge.tools import compare_simulator
 from live_bridge.tools.calibration import sweep
-from live_bridge.tools.check import fine_tuning, sizing
+from live_bridge.tools.check import fine_tuning, planning, report, sizing
 from live_bridge.tools.check.experiment import FineTuning
 from live_bridge.tools.check.power import CONTROL_LEVEL, verdicts
 from live_bridge.tools.check.steps import Steps
@@ -44,15 +44,55 @@ def test_a_policy_that_equals_the_control_beats_it_in_one_check_of_twenty():
     assert np.mean(verdicts(gains, 0.0, CONTROL_LEVEL) > 0) == pytest.approx(0.05, abs=0.005)
 
 
-async def design_for(folder, gain, control_gain):
+async def design_for(folder, gain, control_gain, episodes=None):
     sample = AsyncMock(return_value=samples(gain) | {"control": {"welfare": [gain - control_gain] * 64}})
-    plan = experiment(folder, episodes=None, episode_s=None, fine_tuning=FineTuning())
+    plan = experiment(folder, episodes=episodes, episode_s=None, fine_tuning=FineTuning())
     return sizing.choose(plan, await sizing.candidates(plan, 60.0, sample))
 
 
 async def test_the_harder_comparison_sets_the_size(tmp_path):
     easy, *hard = [await design_for(tmp_path, *gains) for gains in ((9, 9), (9, 2), (2, 9))]
     assert easy.episodes == 3 < min(design.episodes for design in hard)
+
+
+async def test_the_baseline_gets_only_the_episodes_that_it_needs(tmp_path):
+    design = await design_for(tmp_path, 9, 2)
+    fixed = await design_for(tmp_path, 9, 2, episodes=design.episodes)
+    assert design.baseline_episodes == 3 < design.episodes and design.is_decisive
+    assert fixed.baseline_episodes is None and fixed.hours > design.hours
+    close = await design_for(tmp_path, 2, 9)
+    assert (close.baseline_episodes or close.episodes) > 3
+
+
+async def test_policy_and_control_alternate_after_the_last_episode_of_the_baseline(tmp_path, monkeypatch):
+    design = replace(await design_for(tmp_path, 9, 9), episodes=4, baseline_episodes=2)
+    monkeypatch.setattr(fine_tuning, "train", AsyncMock(return_value={"start": "ppo_provider", "wall_s": 1.0, "scores": [1.0]}))
+    monkeypatch.setattr(planning, "make_plan", AsyncMock(return_value=planning.Plan(design, [], {"name": "random"}, None)))
+    _, results = await steps_taken(experiment(tmp_path, fine_tuning=FineTuning()))
+    assert [run["role"] for run in results["runs"] if run["episode"] > 2] == ["control", "policy", "policy", "control"]
+
+
+def test_the_verdict_uses_only_the_episodes_that_the_baseline_ran():
+    summary = summary_of([10, 11, -500])
+    summary.runs.pop()
+    assert summary.verdict == "better" and "over 2 episodes" in report.html(summary)
+
+
+async def test_the_steadiest_good_candidate_is_chosen_on_episodes_of_its_own(tmp_path, monkeypatch):
+    async def train(args, log, _group):
+        card = {"config": {"agents": {"warm_start": "ppo_provider", "steps": 1}}, "args": args}
+        (log.parent / "finetuned").mkdir()
+        (log.parent / "finetuned/card.yaml").write_text(yaml.safe_dump(card))
+
+    always_on, erratic, steady, poor = [0, 1000], [30, 1000], [12, 1011], [2, 1002]
+    simulate = AsyncMock(return_value={"played": [{"welfare": welfare} for welfare in (always_on, erratic, steady, poor)]})
+    monkeypatch.setattr(sizing, "simulate", simulate)
+    monkeypatch.setattr(fine_tuning, "write_twin", AsyncMock(return_value=[]))
+    monkeypatch.setattr(fine_tuning, "_run_trainer", train)
+    monkeypatch.setattr(fine_tuning, "read_card", lambda folder: yaml.safe_load((folder / "card.yaml").read_text()))
+    await fine_tuning.train(experiment(tmp_path, fine_tuning=FineTuning(seed=1), workload_s=600), [], tmp_path)
+    assert "seed=4" in fine_tuning.read_card(tmp_path / "finetuned")["args"]
+    assert simulate.call_args.kwargs["episode"] < sizing.SAMPLE_EPISODE < 0
 
 
 @pytest.mark.parametrize(("gain", "reason"), [(0, "Releasing them does not pay"), (9, "against the control")])
@@ -66,7 +106,7 @@ async def test_training_resumes_and_the_best_control_runs_in_rotation(tmp_path, 
         if not (folder / "checkpoint").exists():
             (folder / "checkpoint").touch()
             raise asyncio.CancelledError
-        return {"start": "ppo_provider", "wall_s": 1800.0}
+        return {"start": "ppo_provider", "wall_s": 1800.0, "scores": [1.0]}
 
     monkeypatch.setattr(fine_tuning, "train", train)
     plan = experiment(tmp_path, fine_tuning=FineTuning())
@@ -115,4 +155,5 @@ def test_the_whole_loop_runs_and_links_its_wandb_runs(tmp_path, monkeypatch):
     assert {yaml.safe_load(file.read_text())["capacity"]["reserve"] for file in out.glob("*/nodes/*/config.yaml")} == {"fallback"}
     assert "curves" not in yaml.safe_load((out / training["folder"] / "twin.yaml").read_text())["wave"]
     logs = [file.read_bytes() for file in out.glob("**/offline-run-*/*.wandb")]
-    assert len(logs) == 2 and all(training[key].encode() in log for log in logs for key in ("wandb_group", "wandb_run"))
+    assert len(logs) == fine_tuning.CANDIDATES + 1 and all(training["wandb_group"].encode() in log for log in logs)
+    assert sum(training["wandb_run"].encode() in log for log in logs) == 2
