@@ -67,7 +67,7 @@ from wwwserve.market.rng import derive_key
 if TYPE_CHECKING:
     from live_bridge.network.network import Network
 
-VERSION = "0.9.0"
+VERSION = "0.10.0"
 LOG = logging.getLogger(__name__)
 MOST_NAMES = 1000
 LOOK_UP_S = 2.0
