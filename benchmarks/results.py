@@ -170,6 +170,7 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "owners_among_strangers": owners.strangers_table,
     "check": live.check_tables,
     "sizing": live.sizing_table,
+    "plans": live.plans_table,
     "fleets": fleets.table,
     "each_fleet": fleets.fleet_table,
 }

@@ -1,4 +1,4 @@
-"""Tables of a stored `live_bridge check`, and of `python -m benchmarks.live.sizing`."""
+"""Tables of a stored `live_bridge check`, and of the benchmarks that size one."""
 
 import shlex
 from collections.abc import Mapping
@@ -58,3 +58,12 @@ def sizing_table(results: Mapping[str, Any]) -> str:
         for row in results["rows"]
     ]
     return markdown([f"`{results['profile']}` engines", "start (s)", "hours", "stated chance", '"better"', "false winners"], rows)
+
+
+def plans_table(results: Mapping[str, Any]) -> str:
+    rows = []
+    for host, runs in results["hosts"].items():
+        hours = ", ".join("declines" if run["hours"] is None else f"{run['hours']:.1f}" for run in runs)
+        profile, _, nodes = host.rpartition("=")
+        rows.append([f"{nodes} x `{profile}`", hours, f"{max(run['wall_s'] for run in runs) / 60:.1f}"])
+    return markdown(["engines", "planned hours, by seed", "longest dry run (min)"], rows)
