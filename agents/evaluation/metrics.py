@@ -73,13 +73,13 @@ METRICS: dict[str, Metric] = {
     "engine_starts": Metric("starts", "starts of engines after a release; elastic markets only", "lower"),
     "price": Metric("credits", "mean payment for a request that was sold and answered in time; open market only", "neither"),
     "worst_provider_reward": Metric("reward", "lowest reward of a provider that took part; open market only", "higher"),
-    "best_provider_reward": Metric("reward", "highest such reward", "higher"),
-    "profit": Metric(
-        "reward", "credits earned by all providers, less their costs; with paying users only, as are the next three", "higher"
-    ),
+    "best_provider_reward": Metric("reward", "highest reward of a provider; open market only", "higher"),
+    "profit": Metric("reward", "credits earned by all providers, less their costs; pricing game only", "higher"),
     "consumer_surplus": Metric("credits", "value of the answers to paying users, less payments and the cost of waiting", "higher"),
     "demand_served": Metric("share", "due requests of paying users that were bought and met their objectives", "higher"),
-    "total_surplus": Metric("reward", "`unshaped_welfare` plus consumer surplus at the weight of a credit", "higher"),
+    "total_surplus": Metric(
+        "reward", "`unshaped_welfare` plus consumer surplus at the weight of a credit; pricing game only", "higher"
+    ),
     "duels": Metric("duels", "duels that were settled with a winner", "neither"),
     "gini_wealth": Metric("0..1", "Gini coefficient of wealth (credit and stake) at the end; 0 = all equal", "neither"),
     "welfare": Metric("reward", "sum of all providers' rewards over the episode, without the latency term", "higher"),
@@ -89,7 +89,7 @@ METRICS: dict[str, Metric] = {
     ),
     "score": Metric(
         "ratio",
-        "welfare from `tuned_autoscaler` (0) to `hindsight` (1), or else from `specialist` to `omniscient`; likewise",
+        "welfare from `tuned_autoscaler` (0) to `hindsight` (1), or else from `specialist` to `omniscient`; none with paying users",
         "higher",
     ),
     "requests": Metric("requests", "requests due in the window: the denominator of the shares", "neither"),
@@ -110,9 +110,9 @@ TRAINING_METRICS: dict[str, Metric] = {
     "reward_latency": Metric("reward", "part of reward_mean for the latency of own requests (negative)", "higher"),
     "reward_gpu": Metric("reward", "part of reward_mean for the cost of the own engine (negative); elastic markets only", "higher"),
     "reward_shaping": Metric("reward", "what `env.reward.function` or `drawn_markets` adds to these parts, if set", "higher"),
-    "markup": Metric("ratio", "mean markup of the committed engines; open market only, as are the next two", "neither"),
-    "mean_price": Metric("credits", "mean payment for a request in the running episodes", "neither"),
-    "trade_share": Metric("share", "their answers that were sold, to a peer or a paying user", "neither"),
+    "markup": Metric("ratio", "mean markup of the committed engines; open market only", "neither"),
+    "mean_price": Metric("credits", "mean payment for a request in the running episodes; open market only", "neither"),
+    "trade_share": Metric("share", "answers that were sold, to a peer or a paying user; open market only", "neither"),
     "wall_s": Metric("s", "wall time since training began", "lower"),
 }
 """Metrics of a training run, beside those that the learner itself reports."""

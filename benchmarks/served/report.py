@@ -27,7 +27,7 @@ _HEADLINE = {
 }
 _SUMMARY = {
     "as trained": ("**PPO** (`make train`)",),
-    "tuned_autoscaler": ("best hand-written rule, which controls all providers",),
+    "tuned_autoscaler": ("best hand-written rule: a tuned central autoscaler",),
     **{name: _HEADLINE[name][:1] for name in ("always_on", "hpa", TUNED, "paper")},
 }
 

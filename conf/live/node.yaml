@@ -10,16 +10,16 @@ market: quotes                                # rules of the market: a name in c
 policy: ppo_general                           # name or folder of a policy, or module:quote; ppo_fleet_v2 if an engine can be released (ppo_fleet with capacity.miss_worth_s, ppo_selfish with capacity.miss_cost); ppo_provider_v4 in market=open (ppo_provider_v2 without a target); ppo_wwwserve in a market without quotes
 slo_s:                                        # latency targets by service tier
   priority: 35                                # s from arrival to the last token; null = this tier is not offered
-  default: null                               # s, likewise
-  flex: 300                                   # s, likewise; urgent tiers are served first
+  default: null                               # s from arrival to the last token; null = this tier is not offered
+  flex: 300                                   # s from arrival to the last token; urgent tiers are served first
 ttft_s:                                       # objectives for the time to the first token by service tier, or one number for all
   priority: null                              # s to a stream's first token, for admission, routing and metrics; null = no objective
-  default: null                               # s, likewise
-  flex: null                                  # s, likewise
+  default: null                               # s to a stream's first token; null = no objective
+  flex: null                                  # s to a stream's first token; null = no objective
 tpot_s:                                       # objectives for the time per output token by service tier, or one number for all
   priority: null                              # s per further token, on average; null = no objective
-  default: null                               # s, likewise
-  flex: null                                  # s, likewise
+  default: null                               # s per further token, on average; null = no objective
+  flex: null                                  # s per further token, on average; null = no objective
 service_tier: flex                            # priority | default | flex: tier of requests that name none
 decision_interval_s: 5                        # s between decisions of the policy; 20 if an engine can be released
 tick_s: 1                                     # s between updates of stake, waiting requests and averages
@@ -43,7 +43,7 @@ engine:
   idle_timeout_s: 120                         # s (wall clock) between two pieces of an answer
   priority_scheduling: false                  # vLLM runs with --scheduling-policy priority: tell it the service tier of each request
   max_num_seqs: null                          # requests that each engine runs at once; null = vLLM's default for the card in the profile's name, or as measured
-  max_num_batched_tokens: null                # tokens that a step of the engine may compute; null = likewise
+  max_num_batched_tokens: null                # tokens that a step of the engine may compute; null = vLLM's default for the card in the profile's name, or as measured
   launch_model: null                          # model for which the node starts vLLM itself
   launch_args: []                             # further arguments of vLLM, with launch_model or a paced engine
   python: python                              # Python interpreter that has vLLM, for launch_model or a paced engine
@@ -52,7 +52,7 @@ engine:
   stop_command: []                            # and of one that stops it
   release: null                               # stop | sleep (vLLM's sleep mode; a fake engine wakes in its profile's start_s) | never; null = stop with a stop_command, otherwise never
   start_timeout_s: 900                        # s (wall clock) from the beginning of a start until the engine must answer
-  stop_timeout_s: 120                         # s (wall clock), likewise for a stop
+  stop_timeout_s: 120                         # s (wall clock) that a stop may take
   silence_timeout_s: 60                       # s (wall clock) without an answer or a token after which the node restarts the engine
   release_after_idle_s: null                  # s without a request after which the engine is released; the next request starts it; null = the policy decides
   gpu: null                                   # any name; engines with the same one never run at once, and take turns as requests arrive
@@ -74,8 +74,8 @@ capacity:
   max_starts_per_hour: 6                      # of each engine; after that many it is not released again
 trade:
   price: []                                   # credits per million tokens that this node charges, such as [{model: NAME, prompt: 20, output: 80}]; an entry without model is for all others; empty = the policy sets them
-  min_price: []                               # the least that the policy may ask, likewise
-  max_price: []                               # the most that this node pays, likewise; empty = the market's miss_price per request, unless only peers serve it and it has no deadline
+  min_price: []                               # the least that the policy may ask, in the format of trade.price
+  max_price: []                               # the most that this node pays, in the format of trade.price; empty = the market's miss_price per request, unless only peers serve it and it has no deadline
   budget_per_day: null                        # credits that this node may spend per day (UTC, wall clock); null = no limit
   max_owed: null                              # credits owed to this node at which it stops selling until a settlement; null = no limit
 api:

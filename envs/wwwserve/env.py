@@ -18,7 +18,7 @@ falls for all providers together. Every 20 simulated seconds, each agent:
 
 The game has mixed motives: providers compete for sales, but all gain when idle GPUs take work from busy ones.
 This page describes the *open market*, `market-v4`. In the *dispatch game*, `market-v0`, engines always run, the price is fixed, and
-the agents' thresholds decide who serves a request. docs/games.md compares the two games.
+the agents' actions directly decide who serves a request. docs/games.md compares the two games.
 
 | Import             | `from wwwserve import market_v4`                 |
 |--------------------|--------------------------------------------------|
@@ -50,22 +50,28 @@ assert round(rewards["provider_0"], 2) == 1.29
 ```
 
 **At 1.72 s, a request arrives** at `provider_3`, with a prompt of 86 tokens and an SLO of 35 s. Its answer's length is unknown,
-so the provider forecasts 1,000 tokens. It asks its three peers for quotes; in a larger market, it would ask up to four.
+so the provider forecasts 1,000 tokens. It asks its three peers what serving it would cost. Among more peers, it would sample four.
 
-**At 1.87 s, it compares the quotes.** A *quote* is the expected cost of serving the request at one provider, counted in misses. It
-adds up the chance of a miss, 0.1 x latency / SLO, and the seller's price or *ask*, of which 2 credits count as one miss.
+**At 1.87 s, it compares their replies.** Each has a *quote*, which forecasts the chance of a miss and the latency, and an *ask*,
+which is the seller's price. A miss costs 2 of reward, since it turns +1 into -1, so the total cost, counted in misses, is:
+
+``` text
+total = chance of a miss + 0.1 * latency / SLO + ask / 2
+```
+
 For `provider_0`, that is 0.017 + 0.1 x 10.3 / 35 + 0.036 / 2 = 0.064. A busy engine also charges for slowing its other requests.
 
-| provider            | forecast latency | chance of a miss | ask, credits | quote     |
+| provider            | forecast latency | chance of a miss | ask, credits | total     |
 |---------------------|------------------|------------------|--------------|-----------|
 | `provider_0`        | 10.3 s           | 0.017            | 0.036        | **0.064** |
 | `provider_1`        | 11.6 s           | 0.022            | 0.048        | 0.079     |
 | `provider_2`        | 12.8 s           | 0.027            | 0.109        | 0.118     |
 | `provider_3` itself | 12.5 s           | 0.026            |              | 0.119     |
 
-The last row is the cost of keeping the request, in which `provider_3` values its engine's time at its own price.
+The last row is the cost of keeping the request. Nothing is paid for that, but the total includes what `provider_3` would ask for
+its engine's time. The provider's forward level also scales this row.
 
-**At 1.88 s, `provider_0` accepts the request**, which it was offered because its quote is the lowest. The buyer sets aside 0.072
+**At 1.88 s, `provider_0` accepts the request**, which it was offered because its total is the lowest. The buyer sets aside 0.072
 credits, enough for the longest answer allowed, of 2,048 tokens.
 
 **At 23.15 s, the answer is back.** It has 1,972 tokens and took 21.4 s, so it meets its SLO. The buyer pays 0.070 credits for the
@@ -80,7 +86,7 @@ The table uses three more terms:
 
 * A *tier* is a request's urgency: priority, default or flex. The default scenario has priority (SLO 35 s) and flex (300 s).
 * A *place* is the room for one typical request in an engine's batch. An engine that can run 50 at once has 50 places.
-* The *markup* is the factor by which a seller multiplies the cost of a request's GPU time in its ask.
+* The *markup* sets a seller's ask. It multiplies the request's GPU time, valued at the market's mean cost of a GPU.
 
 | head    | 0       | 1        | 2       | 3    | 4      | meaning                                                               |
 |---------|---------|----------|---------|------|--------|-----------------------------------------------------------------------|
@@ -92,13 +98,13 @@ The table uses three more terms:
 * **Accept** selects the work that the provider sells. If it accepts a single tier, it also offers its local requests of the other
   tiers to peers, unless forward is *never*. Choosing a tier for which there is no demand accepts all tiers.
 * **Forward** sets how much the provider buys. A higher level raises its cost of keeping a request, so peers' quotes win more often.
-  The values 1, 0.7 and 0.4 are shares of the time until the request's deadline. The provider skips asking for quotes only if its
-  own engine needs less than half of that share, and is almost as fast as when idle. While the engine is released, *never* acts as
-  level 1.
+  The provider keeps a request without asking its peers only if its engine is almost as fast as when idle, and can finish early.
+  Early means within 50%, 35% or 20% of the time left, at levels 1, 2 and 3: half of the values in the table. While the engine is
+  released, *never* acts as level 1.
 * **Commit** sets how much of the engine the provider offers. The lower the level, the faster its quotes rise with its load, and the
   shorter the queue at which it stops quoting. For the next turn of a conversation that it has cached, it allows a queue four times
   as long. Level 0 releases the engine: the provider offers its requests to peers, finishes its running work, and then stops paying
-  for the GPU. The engine starts again at level 4, or when no peer takes a local request.
+  for the GPU. The engine starts again at level 4, or when no peer takes a local request. Levels 1 to 3 leave it off.
 * **Price** sets the markup. The markup changes gradually: in 20 s, it moves a quarter of the way to the chosen value, on a
   logarithmic scale.
 
@@ -111,9 +117,9 @@ Some levels are not always allowed:
 
 * A provider cannot forward if it lacks the credit for a request.
 * It cannot choose commit level 0 if the scenario does not let it release its engine.
-* It cannot release its engine while its users need a model or tier that no peer offers, or that it cannot pay for.
+* It can release its engine only if peers offer every model and tier that its users need, and it can pay them.
 * It must start its engine for its users if it has no credit, or if no peer's engine runs.
-* A provider that is offline remains an agent, but its only allowed action is (0, 0, 0, 2).
+* A provider that has crashed, or takes no part in the episode, remains an agent. Its only allowed action is (0, 0, 0, 2).
 
 `infos[agent]["action_mask"]` holds 1 for each allowed level and 0 for the others. It has 20 entries in the order of the heads, or
 625 for flat actions. Pass it to `env.action_space(agent).sample(mask)`. `env.action_masks()` returns the masks of all agents.
@@ -134,8 +140,8 @@ The agent's info holds each part before weighting. The `reward` of the scenario,
 | part       | what it counts during the step                                         | weight        | default |
 |------------|------------------------------------------------------------------------|---------------|---------|
 | `attained` | local requests that met their SLO, wherever they ran                   | `slo_met`     | 1       |
-| `missed`   | local requests that missed their SLO, counted by their deadline        | -`slo_missed` | -1      |
-| `wealth`   | change in the provider's credits: sales minus purchases and penalties  | `credit`      | 1       |
+| `missed`   | local requests that missed their SLO, at the latest when it expired    | -`slo_missed` | -1      |
+| `wealth`   | change in the provider's credits: sales minus purchases and late fees  | `credit`      | 1       |
 | `dollars`  | cost of the provider's GPU                                             | -`gpu_cost`   | -400    |
 | `latency`  | latency divided by SLO, summed over local requests; a miss counts as 1 | -`latency`    | -0.2    |
 | `energy`   | tokens that the provider's engine executed                             | -`token_cost` | 0       |
@@ -143,9 +149,9 @@ The agent's info holds each part before weighting. The `reward` of the scenario,
 In the second step of the example, three local requests of `provider_0` met their SLO, it made one sale, and its GPU cost $0.00378.
 Its reward is 3 - 0 + 0.070 - 400 x 0.00378 - 0.2 x 1.35 = 1.29.
 
-The weight `latency` defaults to the market's `latency_cost` * (`slo_met` + `slo_missed`). The setting `team_share` blends each
-reward with the mean of all agents, including those that take no part in the episode. At 0, the default, agents are selfish, and at
-1 they all get the same reward.
+The weight `latency` defaults to (`slo_met` + `slo_missed`) times the market's `latency_cost`, which is the 0.1 in a quote.
+The setting `team_share` blends each reward with the mean of all agents, including those that take no part in the episode. At 0,
+the default, agents are selfish, and at 1 they all get the same reward.
 
 Evaluations report *welfare*: the sum of all agents' rewards without the latency term.
 

@@ -324,7 +324,7 @@ class Scenario:
     providers: list[Group]
     low_effort: LowEffort | None = None
     request_slots: _Slots | None = None  # least size of a table that is sized by the demand, unless max_requests differs
-    duel_slots: Count | None = None  # likewise, for max_duels
+    duel_slots: Count | None = None  # least size of the table of duels, unless max_duels differs
     pool_shares: dict[Literal[TIER_NAMES], Share] | None = None  # type: ignore[valid-type]  # engines by tier in `tier_pools`
     wave: Wave | None = None
     length_predictor: bool | None = None  # forecasts are true lengths with an error, which no node has; null = unless elastic

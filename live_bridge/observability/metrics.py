@@ -74,8 +74,8 @@ _OF_ENGINES = (
 )
 _OF_CAPACITY = {
     "demand": "Capacity that the current demand takes, in average engines of the market or the fleet.",
-    "required": "Capacity that the market's reserve or the fleet's floor requires, likewise.",
-    "running": "Capacity that serves or starts, likewise.",
+    "required": "Capacity that the market's reserve or the fleet's floor requires, in average engines.",
+    "running": "Capacity that serves or starts, in average engines.",
 }
 
 

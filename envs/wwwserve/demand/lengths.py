@@ -43,13 +43,13 @@ class StoredLog:
 class Lengths:
     """Your own lengths: four numbers, or a request log."""
 
-    prompt_median: Tokens | None = None  # of a lognormal distribution
-    prompt_p95: Tokens | None = None  # its 95th percentile
-    output_median: Tokens | None = None  # likewise for answers, before max_tokens cuts them
-    output_p95: Tokens | None = None  # may exceed max_tokens
+    prompt_median: Tokens | None = None  # median tokens of a prompt, in a lognormal distribution
+    prompt_p95: Tokens | None = None  # 95th percentile of a prompt's tokens
+    output_median: Tokens | None = None  # median tokens of an answer, before max_tokens cuts it
+    output_p95: Tokens | None = None  # 95th percentile of an answer's tokens; it may exceed max_tokens
     log: str | None = None  # a file in any format of traces; `lengths: FILE` is short for it
-    prompt_column: str | None = None  # of the log; null = by its usual names
-    output_column: str | None = None  # likewise
+    prompt_column: str | None = None  # the log's column of prompt tokens; null = found by its name
+    output_column: str | None = None  # the log's column of output tokens; null = found by its name
     stored: StoredLog | None = None
 
     def __post_init__(self) -> None:

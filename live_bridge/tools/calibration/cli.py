@@ -174,7 +174,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("url", help="of the engine")
     parser.add_argument("--engine", default="vllm", choices=ADAPTERS, help="its kind (default: %(default)s)")
     parser.add_argument("--max-num-seqs", type=int, help="as passed to the engine (default: measured)")
-    parser.add_argument("--max-num-batched-tokens", type=int, help="likewise (default: measured on vLLM, otherwise 2048)")
+    parser.add_argument(
+        "--max-num-batched-tokens", type=int, help="as passed to the engine (default: measured on vLLM, otherwise 2048)"
+    )
     parser.add_argument("--kv-blocks", type=int, help="16-token KV blocks, for an engine that does not report them")
     parser.add_argument("--context", type=int, help="tokens of prompt and answer, for an engine that does not report them")
     parser.add_argument("--model", help="model to request (default: the first that it serves)")
