@@ -134,8 +134,8 @@ def test_the_tutorials_scenario_takes_recorded_counts(tmp_path):
         if example.page == "docs/tutorials/train.md" and " > " in example.text:
             play(example, tmp_path).check_returncode()
     run = configure(RunConfig, ["preset=finetune", f"env={tmp_path / 'mine.yaml'}"])
-    assert (run.env.population, run.env.horizon_s, Path(run.env.recorded.source).name) == (4, 86_400, "counts.csv")
-    assert run.env.workloads["chat"].lengths.stored.requests == 4
+    assert (run.env.population, run.env.horizon_s, Path(run.env.recorded.source).name) == (8, 86_400, "counts.csv")
+    assert run.env.workloads["think"].lengths.stored.requests == 4
 
 
 @pytest.mark.slow
