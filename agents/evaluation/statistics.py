@@ -1,11 +1,15 @@
-"""Statistics over few seeds: interquartile mean, stratified bootstrap intervals, probability of improvement.
+"""Statistics over seeds, with 95% intervals: mean, interquartile mean, ratios, probability of improvement.
 
-Definitions are those of rliable (Agarwal et al. 2021, arXiv 2108.13264), in NumPy alone. A score matrix has shape (seeds, tasks);
-every statistic works on the last two axes, so that all bootstrap resamples are computed in one call.
+Point estimates are those of rliable (Agarwal et al. 2021, arXiv 2108.13264), and so are the intervals from MANY_SEEDS on:
+percentiles of a stratified bootstrap. With fewer seeds these are too narrow, so the intervals are Student's.
+`python -m benchmarks.false_winners` measures how often each interval errs.
+
+A score matrix has shape (seeds, tasks). Statistics work on the last two axes, so that one call computes all resamples.
 """
 
+import math
 from collections.abc import Callable, Sequence
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import NamedTuple
 
 import numpy as np
@@ -17,10 +21,12 @@ Array = NDArray[np.float64]
 Statistic = Callable[[Array], Array]
 BOUNDS = 50.0 * (1.0 - LEVEL), 50.0 * (1.0 + LEVEL)
 """Percentiles of the resamples at which an interval begins and ends."""
+MANY_SEEDS = 100
+"""From here on, bootstrap percentiles are less than 2% too narrow. Unlike Student's interval, they follow skewed scores."""
 
 
 class Estimate(NamedTuple):
-    """A point estimate and its bootstrap interval."""
+    """A point estimate and its interval."""
 
     point: float
     low: float
@@ -58,8 +64,27 @@ def improvement(x: Array, y: Array) -> Array:
     return np.asarray((0.5 + 0.5 * wins).mean(axis=-1))
 
 
+@cache
+def student_quantile(degrees: int, probability: float = (1.0 + LEVEL) / 2) -> float:
+    """Return a quantile above the median of Student's t distribution. SciPy is only an optional dependency."""
+    # With t = sqrt(degrees) * tan(angle), the angle has a density proportional to cos(angle) ** (degrees - 1).
+    angles = np.linspace(0.0, math.pi / 2, 20_001)
+    mass = np.cumsum(np.cos((angles[:-1] + angles[1:]) / 2) ** (degrees - 1))
+    return math.sqrt(degrees) * math.tan(np.interp(2 * probability - 1, mass / mass[-1], angles[1:]))
+
+
+def margin_of_error(values: Array, probability: float = (1.0 + LEVEL) / 2) -> float:
+    """Return half the width of Student's interval of the mean; infinite for a single value.
+
+    probability  that the true mean lies above the interval's lower end
+    """
+    if len(values) < 2:
+        return math.inf
+    return student_quantile(len(values) - 1, probability) * float(values.std(ddof=1)) / math.sqrt(len(values))
+
+
 def estimate(scores: ArrayLike, statistic: Statistic = iqm, *, resamples: int = RESAMPLES, seed: int = 0) -> Estimate:
-    """Estimate a statistic and its stratified bootstrap percentile interval.
+    """Estimate a statistic and its interval.
 
     scores     (seeds, tasks), or (seeds,) for one task; at least 2 seeds, all finite
     statistic  (..., seeds, tasks) -> (...)
@@ -67,8 +92,11 @@ def estimate(scores: ArrayLike, statistic: Statistic = iqm, *, resamples: int = 
     errors     ValueError for fewer than 2 seeds or scores that are not finite
     """
     matrix = _matrix(scores, "scores")
+    point = float(statistic(matrix))
+    if statistic is mean and len(matrix) < MANY_SEEDS:
+        return _around(point, margin_of_error(matrix.mean(axis=1)))
     draws = statistic(matrix.take(_stratified_indices(*matrix.shape, resamples, seed)))
-    return _percentiles(float(statistic(matrix)), draws)
+    return _interval(point, draws, len(matrix))
 
 
 @lru_cache(1)
@@ -92,13 +120,9 @@ def paired_difference(
 
 
 def crossed(scores: ArrayLike, statistic: Statistic = iqm, *, resamples: int = RESAMPLES, seed: int = 0) -> Estimate:
-    """Estimate the interquartile mean where trainings and episodes are both samples, and its percentile interval.
-
-    A resample draws as many trainings with replacement, and as many episodes, the same for all trainings; each draw of a
-    training takes all that it scored. The interval so includes the variance between trainings.
+    """Estimate a statistic where training runs and episodes are both samples. The interval includes the variance of both.
 
     scores  (trainings, episodes), at least 2 trainings, all finite
-    source  Owen 2007, The pigeonhole bootstrap (doi 10.1214/07-AOAS122); with few trainings it ends at the best and the worst
     errors  as in `estimate`
     """
     return _cross([_matrix(scores, "scores")], resamples, seed, statistic)
@@ -120,13 +144,16 @@ def _cross(matrices: list[Array], resamples: int, seed: int, statistic: Statisti
     """Estimate the statistic of one matrix, or that of the first less that of the second."""
     random = np.random.default_rng(seed)
     episodes = matrices[0].shape[1]
-    columns = random.integers(episodes, size=(resamples, 1, episodes))
-    point, draws = 0.0, np.zeros(resamples)
+    columns = random.integers(episodes, size=(resamples, episodes))
+    point = 0.0
+    by_episodes = np.zeros(resamples)
+    margins = []
     for sign, matrix in zip((1.0, -1.0), matrices, strict=False):
-        rows = random.integers(len(matrix), size=(resamples, len(matrix), 1))
+        rows = random.integers(len(matrix), size=(resamples, len(matrix)))
         point += sign * float(statistic(matrix))
-        draws += sign * statistic(matrix[rows, columns])
-    return _percentiles(point, draws)
+        by_episodes += sign * statistic(matrix[:, columns].swapaxes(0, 1))
+        margins.append(_bootstrap_margin(statistic(matrix[rows]), len(matrix)))
+    return _around(point, *margins, _bootstrap_margin(by_episodes, episodes))
 
 
 def probability_of_improvement(x: ArrayLike, y: ArrayLike, *, resamples: int = RESAMPLES, seed: int = 0) -> Estimate:
@@ -140,6 +167,8 @@ def probability_of_improvement(x: ArrayLike, y: ArrayLike, *, resamples: int = R
         raise ValueError(
             f"probability_of_improvement: x has {first.shape[1]} tasks and y {second.shape[1]}; give both the same tasks"
         )
+    if min(len(first), len(second)) < MANY_SEEDS:
+        return _improvement_of_few_seeds(first, second)
     draws = np.zeros(1 + resamples)
     counts = _counts_by_task(*first.shape, len(second), resamples, seed)
     for x_task, y_task, (mine, theirs) in zip(first.T, second.T, counts, strict=True):
@@ -149,6 +178,19 @@ def probability_of_improvement(x: ArrayLike, y: ArrayLike, *, resamples: int = R
         beaten = below[np.searchsorted(y_task[order], x_task)] + below[np.searchsorted(y_task[order], x_task, "right")]
         draws += (mine * beaten).sum(axis=0) / (2 * first.size * len(second))
     return _percentiles(float(draws[0]), draws[1:])
+
+
+def _improvement_of_few_seeds(x: Array, y: Array) -> Estimate:
+    """Return Wilson's interval, scaled to the variance of Mann-Whitney's U between equals.
+
+    A bootstrap would find no variance when every x beats every y, which few seeds often do by chance.
+    """
+    point = float(improvement(x, y))
+    seeds = len(x) + len(y)
+    weight = student_quantile(seeds - 2) ** 2 * (seeds + 1) / (3 * x.size * len(y))
+    centre = (point + weight / 2) / (1 + weight)
+    margin = math.sqrt(weight * point * (1 - point) + weight**2 / 4) / (1 + weight)
+    return Estimate(point, float(np.clip(centre - margin, 0.0, point)), float(np.clip(centre + margin, point, 1.0)))
 
 
 @lru_cache(1)  # a report compares hundreds of pairs of the same size
@@ -173,22 +215,25 @@ def ratio_of_means(x: ArrayLike, y: ArrayLike, *, resamples: int = RESAMPLES, se
     over, under = first[rows, 0].mean(axis=1), second[rows, 0].mean(axis=1)
     if min(over.min(), first.mean()) < 0 or min(under.min(), second.mean()) <= 0:
         return None
-    return _percentiles(float(first.mean() / second.mean()), over / under)
+    return _interval(float(first.mean() / second.mean()), over / under, len(first))
 
 
 def on_scale(x: ArrayLike, zero: ArrayLike, one: ArrayLike, *, resamples: int = RESAMPLES, seed: int = 0) -> Estimate | None:
     """Estimate mean(x - zero) / mean(one - zero) over seeds that all have played; None where `one` isn't above `zero`.
 
-    x          (seeds,), or (trainings, seeds): trainings are then resampled, too, as in `crossed`
+    x          (seeds,), or (trainings, seeds): the interval then includes the variance between trainings, as in `crossed`
     zero, one  (seeds,), the same seeds
     """
     gain, whole = np.atleast_2d(np.subtract(x, zero, dtype=float)), np.subtract(one, zero, dtype=float)
-    random = np.random.default_rng(seed)
-    seeds, trainings = _drawn(len(whole), resamples, random), _drawn(len(gain), resamples, random)
+    seeds = _drawn(len(whole), resamples, np.random.default_rng(seed))
     under = seeds @ whole
     if min(under.min(), whole.mean()) <= 0:
         return None
-    return _percentiles(float(gain.mean() / whole.mean()), (trainings @ gain * seeds).sum(axis=1) / len(gain) / under)
+    point = float(gain.mean() / whole.mean())
+    by_seeds = seeds @ gain.mean(axis=0) / under
+    if len(gain) == 1:
+        return _interval(point, by_seeds, len(whole))
+    return _around(point, margin_of_error(gain.mean(axis=1) / whole.mean()), _bootstrap_margin(by_seeds, len(whole)))
 
 
 def band(curves: ArrayLike, *, resamples: int = RESAMPLES, seed: int = 0) -> tuple[Array, Array, Array]:
@@ -198,13 +243,8 @@ def band(curves: ArrayLike, *, resamples: int = RESAMPLES, seed: int = 0) -> tup
     returns  point, low, high, each (points,)
     errors   as in `estimate`
     """
-    matrix = _matrix(curves, "curves")
-    rows = np.random.default_rng(seed).integers(len(matrix), size=(resamples, len(matrix)))
-    cut = int(TRIM * len(matrix))
-    kept = slice(cut, len(matrix) - cut)
-    columns = [np.percentile(np.sort(column[rows], axis=-1)[:, kept].mean(axis=-1), BOUNDS) for column in matrix.T]
-    low, high = np.array(columns).T
-    return np.sort(matrix, axis=0)[kept].mean(axis=0), low, high
+    point, low, high = np.array([estimate(column, resamples=resamples, seed=seed) for column in _matrix(curves, "curves").T]).T
+    return point, low, high
 
 
 def _matrix(scores: ArrayLike, name: str) -> Array:
@@ -225,6 +265,23 @@ def _drawn(seeds: int, resamples: int, random: np.random.Generator) -> Array:
     counts = np.zeros((resamples, seeds))
     np.add.at(counts, (np.arange(resamples)[:, None], rows), 1.0)
     return counts
+
+
+def _interval(point: float, draws: Array, seeds: int) -> Estimate:
+    return _percentiles(point, draws) if seeds >= MANY_SEEDS else _around(point, _bootstrap_margin(draws, seeds))
+
+
+def _bootstrap_margin(draws: Array, samples: int) -> float:
+    """Return Student's margin of error from the resamples of a statistic. An axis with a single sample counts as fixed."""
+    if samples == 1:
+        return 0.0
+    return student_quantile(samples - 1) * math.sqrt(samples / (samples - 1)) * float(np.std(draws - draws[0]))
+
+
+def _around(point: float, *margins: float) -> Estimate:
+    """Combine the margins of independent sources of error. Unlike Welch's interval, this holds for two training runs."""
+    margin = math.hypot(*margins)
+    return Estimate(point, point - margin, point + margin)
 
 
 def _percentiles(point: float, draws: Array) -> Estimate:

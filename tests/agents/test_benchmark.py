@@ -189,7 +189,7 @@ def test_a_policy_of_another_task_names_the_difference(capsys):
 
 def test_the_interval_of_a_score_holds_the_luck_of_trainings_and_not_that_of_episodes():
     zero = np.array([100.0, 5000.0, 900.0])
-    assert on_scale([zero + 2, zero + 6], zero, zero + 10) == pytest.approx((0.4, 0.2, 0.6))
+    assert on_scale([zero + 2, zero + 6], zero, zero + 10) == pytest.approx((0.4, -2.141, 2.941), abs=1e-3)
 
 
 def test_effort_welfare_and_cost_by_hand():

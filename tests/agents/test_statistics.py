@@ -5,6 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from hypothesis.extra.numpy import arrays
+from scipy.stats import t, ttest_rel
 
 from wwwserve.agents.evaluation import statistics as stats
 
@@ -50,12 +51,19 @@ RLIABLE_IMPROVEMENT_INTERVAL = (0.52604167, 0.828125)
 SCORES = {"x": X, "y": Y, "one": X[:7, :1]}
 
 
+@pytest.fixture
+def percentile_intervals(monkeypatch):
+    """Use the intervals of many seeds on these small matrices."""
+    monkeypatch.setattr(stats, "MANY_SEEDS", 2)
+
+
 @pytest.mark.parametrize("name", list(SCORES))
 def test_the_interquartile_mean_is_that_of_rliable(name: str) -> None:
     assert float(stats.iqm(SCORES[name])) == pytest.approx(RLIABLE_IQM[name], rel=1e-12)
 
 
 @pytest.mark.parametrize("name", list(SCORES))
+@pytest.mark.usefixtures("percentile_intervals")
 def test_the_stratified_interval_is_that_of_rliable_up_to_resampling_noise(name: str) -> None:
     found = stats.estimate(SCORES[name], resamples=20_000)
     assert (found.low, found.high) == pytest.approx(RLIABLE_INTERVAL[name], abs=0.0025)
@@ -65,6 +73,7 @@ def test_the_mean_is_that_of_rliable() -> None:
     assert float(stats.mean(X)) == pytest.approx(RLIABLE_MEAN_X, rel=1e-12)
 
 
+@pytest.mark.usefixtures("percentile_intervals")
 def test_the_probability_of_improvement_is_that_of_rliable() -> None:
     found = stats.probability_of_improvement(X, Y, resamples=10_000)
     assert found.point == pytest.approx(RLIABLE_IMPROVEMENT, rel=1e-12)
@@ -91,6 +100,7 @@ def bounds(draws: list[float]) -> tuple[float, float]:
     return float(low), float(high)
 
 
+@pytest.mark.usefixtures("percentile_intervals")
 def test_an_estimate_resamples_seeds_within_each_task() -> None:
     random = np.random.default_rng(5)
     rows = random.integers(8, size=(300, 8, 3))
@@ -100,6 +110,7 @@ def test_an_estimate_resamples_seeds_within_each_task() -> None:
     assert (found.low, found.high) == pytest.approx(bounds(draws))
 
 
+@pytest.mark.usefixtures("percentile_intervals")
 def test_a_paired_difference_resamples_seeds_in_pairs() -> None:
     rows = np.random.default_rng(0).integers(8, size=(300, 8, 1))
     draws = [middle_half([X[i, 0] - Y[i, 0] for i in rows[k, :, 0]]) for k in range(300)]
@@ -112,6 +123,7 @@ def wins(x: list[float], y: list[float]) -> float:
     return sum(1.0 if a > b else 0.5 if a == b else 0.0 for a in x for b in y) / (len(x) * len(y))
 
 
+@pytest.mark.usefixtures("percentile_intervals")
 def test_the_probability_of_improvement_resamples_both_sides_apart() -> None:
     ours, theirs = [0.8, 0.6, 0.6, 0.9, 0.1], [0.6, 0.7, 0.2]
     random = np.random.default_rng(2)
@@ -128,6 +140,7 @@ def test_the_probability_of_improvement_of_several_tasks_is_their_mean() -> None
     assert stats.probability_of_improvement(X, Y, resamples=50).point == pytest.approx(sum(each) / 3)
 
 
+@pytest.mark.usefixtures("percentile_intervals")
 def test_a_band_resamples_whole_curves() -> None:
     rows = np.random.default_rng(3).integers(8, size=(200, 8))
     _, low, high = stats.band(X, resamples=200, seed=3)
@@ -136,6 +149,7 @@ def test_a_band_resamples_whole_curves() -> None:
         assert (low[point], high[point]) == pytest.approx(bounds(draws))
 
 
+@pytest.mark.usefixtures("percentile_intervals")
 def test_a_ratio_of_means_resamples_seeds_in_pairs() -> None:
     rows = np.random.default_rng(1).integers(8, size=(200, 8))
     draws = [sum(X[i, 0] for i in rows[k]) / sum(Y[i, 0] for i in rows[k]) for k in range(200)]
@@ -144,10 +158,30 @@ def test_a_ratio_of_means_resamples_seeds_in_pairs() -> None:
     assert (found.low, found.high) == pytest.approx(bounds(draws))
 
 
-def test_an_interval_holds_the_truth_about_as_often_as_it_says() -> None:
-    random = np.random.default_rng(11)
-    held = [found.low <= 0.0 <= found.high for found in (stats.estimate(random.normal(size=40), resamples=200) for _ in range(200))]
-    assert 0.88 <= float(np.mean(held)) <= 0.99
+@pytest.mark.parametrize("degrees", [1, 2, 7, 63, 100_000])
+def test_student_quantiles_match_scipy(degrees):
+    for probability in (0.84, 0.975, 0.9875):
+        assert stats.student_quantile(degrees, probability) == pytest.approx(t.ppf(probability, degrees), rel=1e-4)
+
+
+def test_the_mean_of_few_seeds_has_students_interval():
+    expected = ttest_rel(X[:, 0], Y[:, 0]).confidence_interval()
+    assert stats.paired_difference(X[:, 0], Y[:, 0], stats.mean)[1:] == pytest.approx(tuple(expected))
+
+
+def test_a_single_value_has_an_infinite_margin_of_error():
+    assert stats.margin_of_error(np.array([5.0])) == np.inf
+
+
+def test_many_episodes_do_not_make_up_for_few_training_runs():
+    runs = np.repeat([[1.0], [2.0], [3.0]], 200, axis=1)
+    assert stats.crossed(runs, stats.mean) == pytest.approx((2.0, -0.484, 4.484), abs=0.1)
+    assert stats.crossed_difference(runs, 0 * runs).low < 0.0 < stats.crossed_difference(runs + 5, 0 * runs).low
+
+
+def test_winning_every_pair_is_an_improvement_only_with_enough_seeds():
+    assert stats.probability_of_improvement(X[:3, 0] + 1, Y[:3, 0]).low < 0.5
+    assert stats.probability_of_improvement(X[:, 0] + 1, Y[:, 0]).low > 0.5
 
 
 def test_the_same_seed_of_the_resampling_gives_the_same_interval() -> None:
@@ -208,8 +242,8 @@ def test_statistics_follow_a_shift_and_a_scale_of_all_scores(scores: np.ndarray,
 
 
 @given(MATRICES)
-def test_an_interval_stays_within_the_scores(scores: np.ndarray) -> None:
-    found = stats.estimate(scores, resamples=50)
+def test_an_interval_of_many_seeds_stays_within_the_scores(scores: np.ndarray) -> None:
+    found = stats.estimate(np.tile(scores, (stats.MANY_SEEDS, 1)), resamples=50)
     assert scores.min() - 1e-9 <= found.low <= found.high <= scores.max() + 1e-9
 
 
