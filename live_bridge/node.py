@@ -15,7 +15,7 @@ from ssl import SSLContext
 from typing import TYPE_CHECKING
 
 from live_bridge import control, factory, hang_up
-from live_bridge.api.auth import ApiKeysError
+from live_bridge.api.auth import ApiKeys, ApiKeysError
 from live_bridge.api.models import ModelCatalog
 from live_bridge.api.router import Router
 from live_bridge.clock import Clock
@@ -23,7 +23,7 @@ from live_bridge.config import NodeSettings, engine_profile, is_pool
 from live_bridge.context import NodeContext
 from live_bridge.deployment.loading import Deployment, load_deployment
 from live_bridge.deployment.reloading import reload_deployment
-from live_bridge.deployment.user_code import fresh_imports
+from live_bridge.deployment.user_code import are_unchanged, fresh_imports
 from live_bridge.duels.audits import ModelAudits
 from live_bridge.duels.coordinator import DuelCoordinator
 from live_bridge.duels.judge_server import JudgeServer
@@ -97,6 +97,7 @@ class Node:
         self._stop, self._hang_up = asyncio.Event(), asyncio.Event()
         self._tasks: set[asyncio.Future[object]] = set()
         self.ready = False
+        self.api_keys: ApiKeys | None = None
         self.ledger: factory.LedgerHandle | None = None  # until it answers
         self._network: Network | None = None  # if it is invite-only
         self._cleanup = AsyncExitStack()
@@ -115,7 +116,7 @@ class Node:
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._stop.set)
-        loop.add_signal_handler(signal.SIGHUP, self._hang_up.set)
+        loop.add_signal_handler(signal.SIGHUP, self._on_hang_up)
         if hang_up.received:
             self._hang_up.set()
         loop.set_exception_handler(lambda _, found: self._failed(found.get("exception") or RuntimeError(found["message"])))
@@ -413,6 +414,13 @@ class Node:
         phase_s = self.clock.phase_s(interval_s) if self.runner.terms.elastic else 0.0  # all decide together, as in training
         self._deciding = asyncio.create_task(every(self.runner, interval_s, self.periodic.decide, self._failed, phase_s))
 
+    def _on_hang_up(self) -> None:
+        """Read the API keys at once: the rest of a reload can be rejected, or wait for a start or for an earlier reload."""
+        self._hang_up.set()
+        if self.api_keys is not None:
+            with suppress(ApiKeysError):  # the reload reports it
+                self.api_keys.reload()
+
     async def _reload_on_signal(self) -> None:
         """Reload after each SIGHUP, until cancelled. Signals that arrive during a reload lead to one further reload."""
         while True:
@@ -421,15 +429,30 @@ class Node:
             if not self._stop.is_set():
                 await self._reload()
 
-    async def _reload(self) -> None:
-        """Reload policy, engines, settings and API keys. If any of them is invalid, all the old ones stay."""
+    async def _read_deployment(self) -> tuple[Deployment, list[str]]:
         read = partial(reload_deployment, self._initial, self._read_settings, self._seed)
+        deployment, waiting = await load_in_time("the settings and the policy", read)
+        self.fleet.check_aliases(deployment.settings)
+        return deployment, waiting
+
+    async def _import_deployment(self) -> tuple[Deployment, list[str]]:
+        """Import the operator's code again. Unchanged code that cannot be imported twice stays loaded."""
         try:
             with fresh_imports():
-                deployment, waiting = await load_in_time("the settings and the policy", read)
-                self.fleet.check_aliases(deployment.settings)
-                if self.api_keys is not None:
-                    self.api_keys.reload()
+                return await self._read_deployment()
+        except ConfigError as error:
+            if not (self._deployment.sources and are_unchanged(self._deployment.sources)):
+                raise
+            loaded = await self._read_deployment()
+            LOG.warning("your unchanged modules stay loaded, since importing them again failed", extra={"reason": str(error)})
+            return loaded
+
+    async def _reload(self) -> None:
+        """Reload policy, engines and settings. If any file is invalid, all the old ones stay."""
+        try:
+            if self.api_keys is not None:
+                self.api_keys.reload()
+            deployment, waiting = await self._import_deployment()
         except (ConfigError, ApiKeysError, UserError, OSError) as error:
             self._record_reload("rejected", f"not reloaded: {error}", [])
             LOG.warning("not reloaded", extra={"reason": str(error)} | self._deployment.log_fields())

@@ -135,14 +135,16 @@ class ApiKeys:
     def reload(self) -> bool:
         """Reload the file if it has changed; return whether it had. Requests counted so far still count.
 
-        errors   ApiKeysError; the former keys stay in force
+        errors   ApiKeysError; the former keys stay in force, except those that the file revokes
         """
         try:
             facts = self._path.stat()
             seen = (facts.st_mtime_ns, facts.st_size, facts.st_ino)
             if seen == self._seen:
                 return False
-            text = self._path.read_text(encoding="utf-8")
+            content = self._path.read_bytes()
+            self._apply_revocations(content.decode("utf-8-sig", errors="replace"))
+            text = content.decode("utf-8-sig")
         except (OSError, UnicodeDecodeError) as error:
             raise ApiKeysError(f"{self._path}: cannot be read: {error}") from None
         found = read(text, str(self._path), self._tiers)
@@ -151,6 +153,15 @@ class ApiKeys:
         self._rates = rates
         self._seen = seen
         return True
+
+    def _apply_revocations(self, text: str) -> None:
+        """Revoke keys before the file is validated, so that no mistake in it keeps them working."""
+        for line in text.lower().splitlines():
+            words = line.partition("#")[0].split()
+            if REVOKED in words[2:] and DIGEST.fullmatch(words[0]):
+                lookup_key = self._lookup_key(bytes.fromhex(words[0]))
+                if user := self._users.get(lookup_key):
+                    self._users[lookup_key] = user._replace(revoked=True)
 
     def authenticate(self, headers: Headers, now_s: float, unix_s: float) -> ApiKey | AuthFailure:
         """Authenticate a client and count the request, or return the error response.

@@ -6,6 +6,7 @@ from typing import Any
 
 from live_bridge.config import TERMS_FILE, NodeSettings, load_terms
 from live_bridge.deployment.policy_warnings import policy_warnings
+from live_bridge.deployment.user_code import read_sources
 from live_bridge.deployment.version import Version, policy_version, reserve_version
 from live_bridge.errors import UserError
 from live_bridge.scheduler.policy_runner import load_policy
@@ -24,6 +25,7 @@ class Deployment:
     policy_version: Version
     reserve_version: Version | None  # None = no trained reserve applies
     warnings: list[str]
+    sources: dict[Path, bytes]  # the operator's code, as it was loaded
 
     @property
     def role(self) -> str:
@@ -71,6 +73,7 @@ def load_deployment(settings: NodeSettings, seed: int) -> Deployment:
         reserve_version=reserve_version(reserve) if reserve else None,
         payment_rule=_payment_rule(settings, terms),
         warnings=[*policy_warnings(policy, settings, terms)],
+        sources=read_sources(),
     )
 
 

@@ -5,7 +5,7 @@ import importlib
 import site
 import sys
 import sysconfig
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from types import ModuleType
@@ -40,13 +40,22 @@ def as_config_error(key: str, name: str) -> Iterator[None]:
         raise ConfigError(f"{key}: {name} cannot be loaded: {type(error).__name__}: {error}; correct its code") from error
 
 
-def code_sha256() -> str:
-    """Return a checksum of the source files of the operator's imported modules."""
-    digest = hashlib.sha256()
+def read_sources() -> dict[Path, bytes]:
+    """Return the source files of the operator's imported modules."""
+    sources = {}
     for _, module in sorted(_user_modules().items()):
+        path = Path(_file_of(module))
         with suppress(OSError):  # it has no file of its own
-            digest.update(Path(_file_of(module)).read_bytes())
-    return digest.hexdigest()
+            sources[path] = path.read_bytes()
+    return sources
+
+
+def are_unchanged(sources: Mapping[Path, bytes]) -> bool:
+    return sources.items() <= read_sources().items()
+
+
+def code_sha256() -> str:
+    return hashlib.sha256(b"".join(read_sources().values())).hexdigest()
 
 
 @contextmanager

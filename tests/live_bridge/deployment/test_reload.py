@@ -4,6 +4,7 @@ import json
 import signal
 import sys
 from dataclasses import fields
+from hashlib import sha256
 
 import pytest
 import yaml
@@ -127,6 +128,31 @@ async def test_an_alias_that_a_start_would_refuse_is_rejected(tmp_path):
         engine = yaml.safe_load(config.read_text())["engine"] | {"aliases": ["b"]}
         await reloaded(nodes, "rejected", lambda: set_in(config, engine=engine))
         assert "remove the alias" in (await nodes.get("/status"))["last_reload"]["message"]
+
+
+async def test_a_rejected_reload_still_revokes_a_key(tmp_path):
+    keys = tmp_path / "users.keys"
+    line = f"{sha256(b'secret').hexdigest()} guest - "
+    keys.write_text(line + "-")
+    headers = [(b"authorization", b"Bearer secret")]
+    async with Engine() as engine, running_nodes(tmp_path, [engine], api={"keys_file": str(keys)}) as nodes:
+        assert (await nodes.ask(headers=headers))[0] == 200
+        keys.write_text(line + "revoked")
+        await reloaded(nodes, "rejected", lambda: set_in(tmp_path / "market.yaml", duel_rate=0.5))
+        assert (await nodes.ask(headers=headers))[0] == 403
+
+
+@pytest.mark.long
+async def test_a_module_that_cannot_be_imported_twice_reloads_until_it_is_edited(tmp_path):
+    module = tmp_path / "counted.py"
+    module.write_text(
+        "from prometheus_client import Counter\nfrom examples.own_policy import Backlog\nCounter('calls', 'of the policy')\n"
+    )
+    program = "env", f"PYTHONPATH={tmp_path}", sys.executable, "-m", "live_bridge"
+    settings = {"policy": "counted:Backlog", "program": program, "last": {"market": "open"}}
+    async with Engine() as engine, running_nodes(tmp_path, [engine], **settings) as nodes:
+        await reloaded(nodes, "success", lambda: None)
+        await reloaded(nodes, "rejected", lambda: module.write_text(module.read_text() + "EDITED = True"))
 
 
 def test_a_sighup_during_the_start_is_kept_for_the_node(monkeypatch):
