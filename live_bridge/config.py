@@ -249,6 +249,10 @@ class DerivedCapacity(CapacitySettings):
     """Its `miss_cost` comes from the policy, not from the owner."""
 
 
+class CapacityOfClass(DerivedCapacity):
+    """A policy class makes the node a provider, and the owner has not set `min_running`."""
+
+
 @dataclass(frozen=True)
 class TokenPrice:
     prompt: Annotated[float, Range(0.0, 1e9, "credits per million tokens")]
@@ -573,11 +577,8 @@ def defaults() -> dict[str, Any]:
     return read_yaml(FOLDER / "live" / "node.yaml")
 
 
-def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettings:
-    """Merge the defaults, `file` and `overrides` (full keys such as engine.url), and validate the result.
-
-    errors   ConfigError that names the source of the invalid value
-    """
+def merged_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettings:
+    """Merge and validate the settings, without opening the market, policy or reserve that they name."""
     layers = Layers(defaults(), DEFAULTS)
     if file is not None:
         layers.add_file(file)
@@ -593,7 +594,17 @@ def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettin
     if os.access(folder / NETWORK_FILE, os.F_OK):
         agreed = read_yaml(folder / NETWORK_FILE)
         if unset := {key: agreed.get(key) for key in ("network", "time_scale") if key not in chosen}:
-            return node_settings(file, {**unset, **overrides})
+            return merged_settings(file, {**unset, **overrides})
+    return settings
+
+
+def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettings:
+    """Merge the defaults, `file` and `overrides` (full keys such as engine.url), and validate the result.
+
+    errors   ConfigError that names the source of the invalid value
+    """
+    settings = merged_settings(file, overrides)
+    chosen = given_keys(file, overrides)
     settings = replace(settings, market=node_market(settings, chosen).name)
     terms = validate(MarketConfig, *load("market", settings.market))
     settings = replace(settings, capacity=_capacity_of(settings, terms, chosen))
@@ -681,6 +692,8 @@ def _capacity_of(settings: NodeSettings, terms: MarketConfig, chosen: Container[
         if training and training.is_elastic and training.is_selfish:
             capacity = replace(derived, miss_cost=training.weights.miss_cost, target_attainment=capacity.target)
         elif terms.payment and ("policy" not in chosen or _sets_prices(settings.policy)):
+            if CLASS.fullmatch(split_quote(settings.policy)[0]) and "capacity.min_running" not in chosen:
+                derived = CapacityOfClass(**asdict(capacity))
             capacity = replace(derived, miss_cost=default_miss_cost(terms), target_attainment=capacity.target)
     if not capacity.miss_cost or settings.capacity.target_attainment or len(settings.per_engine()) > 1:
         return capacity

@@ -116,18 +116,34 @@ def certificates(settings: NodeSettings) -> tuple[ssl.SSLContext | None, ssl.SSL
 
     errors   UserError for an unusable file
     """
+    return server_certificate(settings), _authorities(settings)
+
+
+def server_certificate(settings: NodeSettings) -> ssl.SSLContext | None:
     tls = settings.tls
+    if tls.cert_file is None:
+        return None
+    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     try:
-        server = None
-        if tls.cert_file is not None:
-            server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-            server.load_cert_chain(tls.cert_file, tls.key_file)
-        trust = ssl.create_default_context()
-        if tls.ca_file is not None:
-            trust.load_verify_locations(tls.ca_file)
-    except (OSError, ssl.SSLError) as error:
-        raise UserError(f"tls: {tls.cert_file or tls.ca_file}: cannot be used: {error}") from None
-    return server, trust
+        server.load_cert_chain(tls.cert_file, tls.key_file)
+    except OSError as error:
+        raise UserError(f"tls: {tls.cert_file}: cannot be used: {error}; correct tls.cert_file and tls.key_file") from None
+    return server
+
+
+def _authorities(settings: NodeSettings) -> ssl.SSLContext:
+    trust = ssl.create_default_context()
+    if settings.tls.ca_file is not None:
+        try:
+            trust.load_verify_locations(settings.tls.ca_file)
+        except OSError as error:
+            raise UserError(f"tls: {settings.tls.ca_file}: cannot be used: {error}; correct tls.ca_file in --config") from None
+    return trust
+
+
+def client_for(settings: NodeSettings, url: str) -> HttpClient:
+    """Return a command's client. It needs tls.ca_file only for HTTPS, and never the node's own certificate."""
+    return HttpClient(trust=_authorities(settings) if url.startswith("https:") else None)
 
 
 def api_keys(settings: NodeSettings) -> ApiKeys | None:

@@ -6,7 +6,7 @@ from typing import Any
 
 import orjson
 
-from live_bridge.config import NETWORK_FILE, NodeSettings, given_keys, node_settings
+from live_bridge.config import NETWORK_FILE, NodeSettings, given_keys, merged_settings, node_settings
 from live_bridge.errors import UserError
 from wwwserve.conf import flatten
 
@@ -49,7 +49,7 @@ def joined_url(data_dir: Path) -> str | None:
 
 def data_folder(config: Path | None, data_dir: str | Path | None) -> Path:
     """Return the folder that --config and --data-dir select."""
-    return Path(data_dir or node_settings(config, _REAL_TIME).data_dir)
+    return Path(data_dir or merged_settings(config, _REAL_TIME).data_dir)
 
 
 def command_settings(config: Path | None, data_dir: str | Path | None, extra_keys: tuple[str, ...] = ()) -> NodeSettings:
@@ -58,4 +58,5 @@ def command_settings(config: Path | None, data_dir: str | Path | None, extra_key
     given = given_keys(config, {})
     used = _OF_COMMANDS + extra_keys
     stored = {key: value for key, value in stored_overrides(folder).items() if key.startswith(used) and key not in given}
-    return node_settings(config, stored | _REAL_TIME | {"data_dir": str(folder)})
+    read = node_settings if "market" in extra_keys else merged_settings
+    return read(config, stored | _REAL_TIME | {"data_dir": str(folder)})

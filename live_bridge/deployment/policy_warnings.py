@@ -4,7 +4,7 @@ import math
 import shlex
 from collections.abc import Iterator
 
-from live_bridge.config import ELASTIC_POLICY, NodeSettings, advised_policy, default_miss_cost, is_pool, load_terms
+from live_bridge.config import ELASTIC_POLICY, CapacityOfClass, NodeSettings, advised_policy, default_miss_cost, is_pool, load_terms
 from live_bridge.ledger.chain import LEDGER_TERMS
 from live_bridge.training_terms import Training, advice_in, training_in, training_of
 from wwwserve.agents.policies.policy import LoadedPolicy
@@ -26,6 +26,11 @@ def policy_warnings(policy: LoadedPolicy, settings: NodeSettings, terms: MarketC
             f"{'remove capacity.miss_worth_s, and ' if capacity.miss_worth_s else ''}"
             f"set capacity.miss_cost={default_miss_cost(terms):g} "
             f"capacity.target_attainment={capacity.target or TARGET_ATTAINMENT:g} capacity.min_running=0"
+        )
+    if isinstance(capacity, CapacityOfClass) and capacity.min_running == 0 and settings.may_release:
+        yield (
+            f"{policy.name} runs as a provider, so it may release this node's only engine; "
+            "set capacity.min_running=1 to keep that running, or 0 to allow it"
         )
     if difference := difference_from_training(policy, settings):
         yield difference

@@ -12,7 +12,7 @@ from typing import Any
 from live_bridge import control
 from live_bridge.config import NETWORK_FILE, QUOTES_MARK, TERMS_FILE, NodeSettings, is_url, node_settings
 from live_bridge.errors import UserError
-from live_bridge.factory import certificates, limits_of
+from live_bridge.factory import client_for, limits_of, server_certificate
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
 from live_bridge.http.types import HttpError
@@ -103,7 +103,7 @@ def _settings(args: argparse.Namespace) -> NodeSettings:
 
 async def _serve(args: argparse.Namespace) -> int:
     settings = _settings(args)
-    tls, _ = certificates(settings)
+    tls = server_certificate(settings)
     ledger = await open_ledger(settings, time.time, _ignore)
     server = HttpServer(
         LedgerApi(ledger, _ignore).handle, limits_of(settings)._replace(max_body_bytes=min(settings.limits.max_body_mb, 8) << 20)
@@ -236,13 +236,15 @@ async def _pay(args: argparse.Namespace) -> int:
         raise UserError(f"command line: --url must be http://HOST[:PORT] or https://HOST[:PORT], got {args.url!r}")
     if not key.is_file():
         raise UserError(f"{key}: does not exist; name the paying node's folder by --data-dir, or its settings by --config")
-    async with HttpClient(trust=certificates(settings)[1]) as client:
-        url, network = settings.ledger.url, settings.network
-        if args.url or url is None:
-            info = await read_json(client, "GET", (args.url or await _address_of(key.parent, settings)).rstrip("/") + INFO, b"")
-            url, network = info["ledger"], info["network"]
-            if info.get("invite_only") and info["id"] != load(key).id:
-                raise UserError(f"{url}: is another member, and pays only from its own account; name the paying node by --url")
+    url, network = settings.ledger.url, settings.network
+    if args.url or url is None:
+        address = args.url or await _address_of(key.parent, settings)
+        async with client_for(settings, address) as client:
+            info = await read_json(client, "GET", address.rstrip("/") + INFO, b"")
+        url, network = info["ledger"], info["network"]
+        if info.get("invite_only") and info["id"] != load(key).id:
+            raise UserError(f"{url}: is another member, and pays only from its own account; name the paying node by --url")
+    async with client_for(settings, url) as client:
         ledger = await LedgerClient.connect(client, url, network=network, patience_s=DRAIN_S)
         try:
             payees = [name for name in await ledger.accounts() if name.startswith(args.payee)]

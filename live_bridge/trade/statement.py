@@ -18,8 +18,7 @@ import orjson
 from live_bridge import control
 from live_bridge.config import NETWORK_FILE, NodeSettings
 from live_bridge.errors import UserError
-from live_bridge.factory import certificates
-from live_bridge.http.client import HttpClient
+from live_bridge.factory import client_for
 from live_bridge.identity import load, node_id
 from live_bridge.ledger.audit import PAGE, Pages
 from live_bridge.ledger.chain import MICROSECONDS, ChainEntry, ChainError, Genesis, from_json, read_genesis
@@ -299,7 +298,7 @@ async def open_journal(settings: NodeSettings, data_dir: Path) -> AsyncIterator[
         finally:
             await store.close()
         return
-    async with HttpClient(trust=certificates(settings)[1]) as client:
+    async with client_for(settings, url) as client:
 
         async def pages(first: int, count: int) -> list[ChainEntry]:
             page = await read_json(client, "GET", f"{url}{PREFIX}entries?from={first}&limit={count}", b"")

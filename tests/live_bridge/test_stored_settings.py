@@ -1,5 +1,6 @@
 """Commands that read a node's folder use the settings of its last run."""
 
+import asyncio
 import json
 import tarfile
 from pathlib import Path
@@ -12,6 +13,7 @@ from live_bridge.engine.description import describe_engine, describe_settings
 from live_bridge.errors import UserError
 from live_bridge.ledger import rate
 from live_bridge.stored_settings import DESCRIPTION_FILE, command_settings, stored_overrides
+from tests.live_bridge.real_nodes import Engine, running_nodes
 
 
 @pytest.fixture(autouse=True)
@@ -86,3 +88,12 @@ def test_damaged_stored_settings_are_refused(tmp_path, text):
     (tmp_path / DESCRIPTION_FILE).write_text(text)
     with pytest.raises(UserError, match="is damaged"):
         command_settings(None, tmp_path)
+
+
+async def test_commands_do_not_need_files_that_only_the_node_uses(tmp_path):
+    Path("moved.yaml").write_text("{tls: {ca_file: gone.pem, cert_file: gone.pem}, market: gone.yaml, capacity: {reserve: gone}}")
+    async with Engine() as engine, running_nodes(tmp_path, [engine, engine]) as nodes:
+        [payee] = (await nodes.get("/status"))["alive"]
+        for command in "statement", "ledger settle", f"ledger pay {payee} 1":
+            args = [*command.split(), "--config=moved.yaml", f"--data-dir={nodes.data_dirs[0]}"]
+            assert await asyncio.to_thread(cli.main, args) == 0

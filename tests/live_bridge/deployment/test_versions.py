@@ -111,3 +111,11 @@ def test_following_a_warning_ends_all_warnings_without_leaving_the_market(market
         if advised := re.search(r"use (ppo\w+)", warning):
             change["policy"] = advised[1]
         assert deployment(**settings | change).warnings == []
+
+
+def test_a_class_that_may_release_the_only_engine_gets_a_warning_until_the_owner_decides():
+    settings = {"market": "open", "policy": "examples.own_policy:Backlog", "engine.release": "sleep"}
+    [warning] = deployment(**settings).warnings
+    assert "capacity.min_running=1" in warning
+    for decision in {"capacity.min_running": 0}, {"capacity.min_running": 1}, {"engine.release": "never"}:
+        assert deployment(**settings | decision).warnings == []
