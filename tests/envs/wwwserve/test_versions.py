@@ -228,6 +228,36 @@ def test_exported_counts_and_the_fallback_are_as_in_0_9_0(file, changes, seed, p
     assert digest_and_sums(Episode(arguments=arguments, seed=seed, policy=policy)) == (digest, pytest.approx(sums, abs=0.05))
 
 
+STATED_COUNTS = {
+    "source": "counts.csv",
+    "values": "counters",
+    "gaps": "previous",
+    "time_column": "elapsed_minutes",
+    "label_columns": ["desk"],
+}
+DIGESTS_OF_0_10_0 = [
+    ("paper/paper-1.yaml", {}, 0, None, "d8968eab7d048129", [118.0, 67.03, 9716.35]),
+    ("paper/paper-2.yaml", {}, 1, None, "e0c63b41d3d2d060", [117.0, 66.37, 10063.86]),
+    ("paper/paper-3.yaml", {}, 2, None, "de67be51d73a7b5f", [235.0, 127.1, 10168.68]),
+    ("paper/paper-4.yaml", {}, 3, None, "149d49d8b868b380", [497.0, 247.52, 21422.78]),
+    ("paper/join.yaml", {}, 4, None, "f008077a67135583", [0.0, -0.34, 9482.41]),
+    ("lengths_run/config.yaml", {}, 5, None, "95a235a3a99fa5ea", [1548.94, 756.04, 2091.64]),
+    ("lengths_run/kept/card.yaml", {}, 6, "lengths_run/kept", "570c3c779ffd7b77", [-2103.68, -1155.52, 2163.19]),
+    ("lengths_run/config.yaml", {"env.recorded": STATED_COUNTS}, 7, None, "b78a50f0f8187725", [1339.45, 653.53, 1823.08]),
+]
+
+
+@pytest.mark.parametrize(("file", "overrides", "seed", "policy", "digest", "sums"), DIGESTS_OF_0_10_0)
+@pytest.mark.long
+def test_stored_scenarios_and_stated_counts_are_as_in_0_10_0(file, overrides, seed, policy, digest, sums, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with tarfile.open(ROOT / "tests/released/d4c3fc5/data.tar.gz") as archive:
+        archive.extractall(filter="data")
+    market = "paper/terms.yaml" if file.startswith("paper/") else "terms.yaml"
+    arguments = {"scenario": file, "market": market, "overrides": overrides}
+    assert digest_and_sums(Episode(arguments=arguments, seed=seed, policy=policy)) == (digest, pytest.approx(sums, abs=0.05))
+
+
 def test_every_id_is_pinned() -> None:
     ids = {*gymnasium.registry, *pettingzoo.parallel_registry, *pettingzoo.aec_registry}
     assert {name for name in ids if name.startswith("wwwserve/")} == {name for name, *_ in PINNED} | {"wwwserve/fleet-v0"}
