@@ -9,6 +9,7 @@ from typing import Any
 
 import yaml
 
+from wwwserve.conf.moved_files import follow_move
 from wwwserve.conf.paths import resolve_paths
 from wwwserve.conf.roofline import advice_for_unknown, derive_profile, is_description
 from wwwserve.conf.validation import ConfigError, suggest
@@ -16,6 +17,8 @@ from wwwserve.conf.validation import ConfigError, suggest
 FOLDER = Path(__file__).parents[1] / "configs"
 """The shipped YAML files: conf/ of the repository."""
 YAML = (".yaml", ".yml")
+FORMER_OPTIONS = {"market/legacy/wwwserve": "wwwserve"}
+"""Options that have left a subfolder, with their present names."""
 
 
 def names(group: str) -> list[str]:
@@ -25,6 +28,7 @@ def names(group: str) -> list[str]:
 
 def find_file(group: str, name: str) -> Path:
     """Return NAME.yaml in conf/GROUP, or else in a subfolder. For an unknown name, the path does not exist."""
+    name = FORMER_OPTIONS.get(f"{group}/{name}", name)
     paths = (folder / f"{name}.yaml" for folder in _folders(group))
     files = (path for path in paths if path.stem == name and os.path.isfile(path))  # noqa: PTH113 - never raises
     return next(files, FOLDER / group / f"{name}.yaml")
@@ -40,13 +44,6 @@ def _folders(group: str) -> Iterator[Path]:
     yield from sorted((FOLDER / group).glob("[!.]*/"))
 
 
-def _follow_move(group: str, path: Path) -> Path:
-    """Accept the path that a file of a subfolder had up to release 0.5.0: conf/GROUP/NAME.yaml."""
-    if not path.exists() and path.parent.resolve() == (FOLDER / group).resolve():
-        return find_file(group, path.stem)
-    return path
-
-
 def scenario_for(name: str, is_elastic: bool) -> str:
     """Name the file of a scenario: in an elastic market, `wwwserve` is the one whose demand comes in waves."""
     return "waves" if name == "wwwserve" and is_elastic else name
@@ -58,7 +55,7 @@ def load(group: str, name: str) -> tuple[dict[str, Any], str]:
     errors   ConfigError
     """
     if name.lower().endswith(YAML):
-        return _with_parents(group, _follow_move(group, Path(name))), name
+        return _with_parents(group, follow_move(Path(name))), name
     if group == "serving" and is_description(name):
         return derive_profile(name), name
     file = find_file(group, name)
@@ -84,7 +81,7 @@ def _with_parents(group: str, path: Path) -> dict[str, Any]:
         if parent == "_self_":
             values = merge(values, resolve_paths(own, path))
             continue
-        file = _follow_move(group, path.parent / parent) if parent.lower().endswith(YAML) else find_file(group, parent)
+        file = follow_move(path.parent / parent) if parent.lower().endswith(YAML) else find_file(group, parent)
         if not file.is_file():
             raise ConfigError(f"{path}: defaults names {parent}, which does not exist; {suggest(parent, names(group))}")
         values = merge(values, _with_parents(group, file))
@@ -113,7 +110,7 @@ def read_yaml(path: Path) -> dict[str, Any]:
     errors   ConfigError
     """
     try:
-        content = path.read_bytes()
+        content = follow_move(path).read_bytes()
         values = deepcopy(_parse_once(content, str(path)))
     except OSError as error:
         raise ConfigError(f"{path}: cannot be read: {error}") from None
