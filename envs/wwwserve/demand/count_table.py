@@ -11,32 +11,20 @@ import numpy as np
 
 from wwwserve.conf import suggest
 from wwwserve.conf.count_format import CountFormat
-from wwwserve.envs.demand import traces
+from wwwserve.envs.demand import count_kinds, traces
 from wwwserve.envs.demand.count_bins import DAY_S as DAY_S  # noqa: PLC0414 - programs import it from here
 from wwwserve.envs.demand.count_bins import HOUR_S, assign_bins
+from wwwserve.envs.demand.count_kinds import SEVERALFOLD, UNITS_S
 from wwwserve.envs.demand.count_layout import MAX_CELLS, MISSING, SMALLER, TOTAL, Sheet, read_sheet
 
 KEY = "env.recorded"
 _FORMATTED = re.compile(r"(?P<number>.*?)\s*(?P<prefix>[kKM]|Mil)?\s*((req|ops|c)/(?P<per>s|m|min))?", re.DOTALL)
 """A value with one of Grafana's units, such as `1.2 K` or `35 req/s`."""
 _PREFIXES = {None: 1.0, "k": 1e3, "K": 1e3, "M": 1e6, "Mil": 1e6}
-_MEASURE = (
-    r"(tokens|bytes|latency|duration|ttft|tpot|p(50|75|90|95|99)|utilization|usd)\b.*|toks?|tpm|ms|seconds|response time|quantile"
-    r"|cost|spend|percent|pct|ratio|util|cpu|errors?|failed|failures|throttles|replicas|gpus"
-)
-_STATE = "running|waiting|active|unique|failed|error"
-_QUANTITY_WORD = re.compile(rf"\b({_MEASURE}|{_STATE}|token|bucket|price|memory|queue)\b")
-_SUFFIX = r" (total|count|sum|bucket|avg|mean|max|rate|depth|length|size|usage|used|users|cores|in|out|per \w+|s|[mg]b|\d\w*)"
-_QUANTITY = re.compile(rf"\b({_MEASURE}|({_STATE}) requests|requests ({_STATE})|{_QUANTITY_WORD.pattern}{_SUFFIX})({_SUFFIX})*$")
-"""A name says what it measures at its end: `latency_ms` and `queue_depth` are quantities, `ms_teams` is none."""
-_REQUESTS = re.compile(r"\b(requests?|invocations|hits|calls|[rq]ps)\b")
-_PER_S = re.compile(r"\b(i?rate|[rq]ps|(per|reqs?|requests) (s|sec|second))\b")
-_PER_MINUTE = re.compile(r"\b([rq]pm|(per|reqs?|requests) (m|min|minute))\b|\bi?rate\b.* 60$|^60 .*rate\b")
-_PER_BIN = re.compile(r"\b(increase|delta|per bin|as count)\b")
-_UNITS_S = {"s": 1, "m": 60, "min": 60, "h": HOUR_S, "d": DAY_S, "rates": 1, "rates_per_minute": 60}
-_MAX_RAMP_S = 3 * HOUR_S
 _SPARSE_SHARE = 0.2
 """A series that lacks this share of its bins is one that omits its zeros."""
+_BUSY_COUNT = 10
+"""With this many requests per bin, no bin is empty by chance."""
 
 
 class CountTable(NamedTuple):
@@ -45,6 +33,7 @@ class CountTable(NamedTuple):
     counts: np.ndarray  # (bins, columns), in order of time
     is_filled: np.ndarray  # (bins, columns); the file has no value there
     summary: str  # what was read, and the setting that changes each assumption
+    unit_error: str = ""  # set if only the shape of the demand is known, and not its size
 
 
 def read_counts(path: Path, stated: CountFormat | None = None, key: str = KEY) -> CountTable:
@@ -69,55 +58,55 @@ def _read(path: Path, stated: CountFormat, key: str) -> CountTable:
     bins, step_s = assign_bins(sheet, [np.array(rows) for rows in series.values()], stated.gaps, key, notes)
     names = [label if label and len(sheet.names) == 1 else f"{label} {name}".strip() for label in series for name in sheet.names]
     # beside a column that says what it holds, a label only names a client
-    described = {name for name in sheet.names if _QUANTITY_WORD.search(_words(name)) or _REQUESTS.search(_words(name))}
+    described = {name for name in sheet.names if count_kinds.mentions_quantity(name) or count_kinds.mentions_requests(name)}
     metrics = [name if name in described else f"{name} {label}".strip() for label in series for name in sheet.names]
     length = int(bins.max()) + 1
-    if length * len(names) > MAX_CELLS:
-        size = f"{length:,} bins of {len(names):,} series"
-        raise ValueError(f"must have at most {MAX_CELLS:,} cells, got {size}; check its first and last time, or {SMALLER}")
-    named = {column for column, metric in enumerate(metrics) if _REQUESTS.search(_words(metric))}
-    requests = [column for column, metric in enumerate(metrics) if _counts_requests(metric, bool(named))]
+    counts = _empty_table(length, len(names))
+    named = {column for column, metric in enumerate(metrics) if count_kinds.mentions_requests(metric)}
+    requests = [column for column, metric in enumerate(metrics) if count_kinds.counts_requests(metric, bool(named))]
     chosen = requests if stated.columns is None else _stated_columns(stated.columns, names, sheet.names * len(series))
     if not chosen:
         raise ValueError(
             f"needs a column that counts requests, got none among {_listed([sheet.time_name, *names])}; set {key}.columns=[NAME]"
         )
     values = _values(sheet, [column % len(sheet.names) for column in chosen], None if stated.values else step_s)
-    counts = np.full((length, len(names)), np.nan)
     for block, rows in zip(np.hsplit(counts, len(series)), series.values(), strict=True):
         block[bins[rows]] = values[rows]
     assumed = defaultdict(list)  # the series of each assumption and its setting
     if stated.columns is None:
-        chosen = _without_total(chosen, names, counts)
+        chosen = _without_total(_without_gauges(chosen, names, metrics, counts, key), names, counts)
         assumed["left out {} as totals or other quantities", "columns"] = np.delete(names, chosen).tolist()
         assumed["read {} as requests", "columns"] = [names[column] for column in chosen if column not in named]
 
     is_reported = ~np.isnan(counts[:, requests + chosen]).all(axis=1)
-    gap_hours = _gap_lengths(is_reported) * step_s / HOUR_S
-    gaps = stated.gaps or ("zero" if sheet.omits_zeros or (stated.zero_gaps and gap_hours.max() <= 1.0) else None)
-    if gap_hours.max() > 1.0 and not (gaps or stated.zero_gaps):
-        line, row = sheet.rows[int(np.argmax(bins == gap_hours.argmax() - 1))]
-        advice = f"set {key}.gaps=zero or previous, or {key}.zero_gaps=true if only the long gaps had no requests"
-        raise ValueError(f"line {line}: a gap may last 1 h, got {gap_hours.max():.4g} h after {row[0]!r}; {advice}")
+    gaps = stated.gaps or ("zero" if sheet.omits_zeros else None)
+    _check_gaps(sheet, bins, _gap_lengths(is_reported) * step_s / HOUR_S, stated, key)
 
     is_filled = np.isnan(counts)
     has_unit = [any("/" in row[at] and row[at][0].isdecimal() for _, row in sheet.rows) for at in range(1, len(sheet.names) + 1)]
-    has_counters = any(_is_counter(sheet, metrics[index], counts[:, index], step_s) for index in requests)
+    kinds = {index: count_kinds.kind_of(sheet, metrics[index], counts[:, index], step_s) for index in {*requests, *chosen}}
+    has_counters = any(kinds[index] == "counters" and not count_kinds.period_s(metrics[index], step_s) for index in requests)
+    unit_error = ""
     for index in dict.fromkeys(chosen):
         column = counts[:, index]
         if stated.values:
-            period_s: float | None = _UNITS_S.get(stated.values)
+            period_s: float | None = UNITS_S.get(stated.values)
             is_counter = stated.values == "counters"
         else:
-            period_s = step_s if has_unit[index % len(has_unit)] else _period_s(metrics[index], step_s)
+            period_s = step_s if has_unit[index % len(has_unit)] else count_kinds.period_s(metrics[index], step_s)
             is_idle_counter = has_counters and not (np.diff(column[~np.isnan(column)]) < 0.0).any()
-            is_counter = not period_s and (is_idle_counter or _is_counter(sheet, metrics[index], column, step_s))
+            is_counter = not period_s and (is_idle_counter or kinds[index] != "counts")
+            if is_counter and kinds[index] == "ambiguous" and not has_counters:
+                raise _ambiguous_counter(names[index], column, key)
+            if not (period_s or is_counter) and count_kinds.may_be_rate(metrics[index], column, step_s):
+                readings = f"requests per s or per bin of {step_s:g} s"
+                unit_error = f"{names[index]} has fractions and no unit, so it can be {readings}; set {key}.values=rates or counts"
             reading = "cumulative counters" if is_counter else f"counts per {period_s or step_s:g} s"
             assumed[f"read {{}} as {reading}", "values to counts, counters or rates"].append(names[index])
         column *= step_s / (period_s or step_s)
         if is_counter and not is_filled[:, index].all():
             _to_increases(column)
-        _fill_gaps(column, gaps, is_reported, step_s)
+        _fill_gaps(column, gaps, is_reported, step_s, stated.zero_gaps)
     if missing := is_filled[:, chosen].sum():
         zeros = np.isnan(counts[:, chosen]).sum()
         advice = "" if stated.gaps else f" (otherwise set {key}.gaps to zero or previous)"
@@ -128,24 +117,18 @@ def _read(path: Path, stated: CountFormat, key: str) -> CountTable:
     notes += [f"{text.format(_listed(some))} (otherwise set {key}.{setting})" for (text, setting), some in assumed.items() if some]
     played = [names[index] for index in chosen]
     read = f"read {length * step_s / HOUR_S:.4g} h in bins of {step_s:g} s, with the columns {_listed(played)}"
-    return CountTable(tuple(played), step_s, counts, is_filled[:, chosen], "; ".join([read, *notes]))
+    return CountTable(tuple(played), step_s, counts, is_filled[:, chosen], "; ".join([read, *notes]), unit_error)
+
+
+def _empty_table(bins: int, series: int) -> np.ndarray:
+    if bins * series > MAX_CELLS:
+        size = f"{bins:,} bins of {series:,} series"
+        raise ValueError(f"must have at most {MAX_CELLS:,} cells, got {size}; check its first and last time, or {SMALLER}")
+    return np.full((bins, series), np.nan)
 
 
 def _listed(names: list[str], limit: int = 8) -> str:
     return ", ".join(names[:limit]) + (f" and {len(names) - limit} more" if len(names) > limit else "")
-
-
-def _words(metric: str) -> str:
-    """Split a name or a query into lowercase words, without its label selectors."""
-    spaced = re.sub(r"\{[^{}]*\}|(?<=[a-z])(?=[A-Z])", " ", metric).replace("%", " percent ")
-    return traces.plain_name(spaced).replace("_", " ")
-
-
-def _counts_requests(metric: str, is_beside_requests: bool) -> bool:
-    """In a query, or beside a column of requests, any word of a name can identify another quantity."""
-    is_metric = re.search(r"\w[:(]\w", metric) or (is_beside_requests and "requests" not in _words(metric))
-    is_histogram_count = re.search(r"(seconds|request_\w+_tokens)_count\b", metric)
-    return bool(is_histogram_count) or not (_QUANTITY_WORD if is_metric else _QUANTITY).search(_words(metric))
 
 
 def _stated_columns(wanted: tuple[str, ...], names: list[str], headers: list[str]) -> list[int]:
@@ -160,31 +143,33 @@ def _stated_columns(wanted: tuple[str, ...], names: list[str], headers: list[str
 
 def _without_total(columns: list[int], names: list[str], counts: np.ndarray) -> list[int]:
     half = np.nansum(counts[:, columns], axis=1) / 2.0
-    totals = [column for column in columns if any(map(TOTAL.fullmatch, _words(names[column]).split()))]
+    totals = [column for column in columns if any(map(TOTAL.fullmatch, count_kinds.words(names[column]).split()))]
     for total in totals if len(totals) < len(columns) else ():
         if np.isclose(np.nan_to_num(counts[:, total]), half, rtol=0.01).mean() > 0.9:
             return [column for column in columns if column != total]
     return columns
 
 
-def _period_s(metric: str, step_s: float) -> float | None:
-    """Return the time over which a value counts requests, if its name says so."""
-    if window := re.search(r"increase\(.*\[(\d+)([smhd])\]", metric):
-        return int(window[1]) * _UNITS_S[window[2]]
-    words = _words(re.sub(r"\brate\((?!.*\[)", "", metric))  # without a range, it is no PromQL, and its unit is unknown
-    periods_s = {_PER_MINUTE: 60, _PER_S: 1, _PER_BIN: step_s}
-    return next((period_s for pattern, period_s in periods_s.items() if pattern.search(words)), None)
+def _without_gauges(columns: list[int], names: list[str], metrics: list[str], counts: np.ndarray, key: str) -> list[int]:
+    """Judge by their values the columns whose name fits both a gauge and a service."""
+    certain = [column for column in columns if not count_kinds.may_be_gauge(metrics[column])]
+    has_fractions = (counts % 1.0 > 0.0).any(axis=0)
+    if not certain:
+        return columns
+    if not has_fractions[certain].any():
+        columns = [column for column in columns if not has_fractions[column]]
+    if np.nansum(counts[:, columns]) > SEVERALFOLD * np.nansum(counts[:, certain]):
+        unclear = _listed([names[column] for column in columns if column not in certain])
+        advice = f"set {key}.columns=[NAME,...] to the series that count requests"
+        raise ValueError(f"{unclear} can be requests or another quantity, and would be most of the demand; {advice}")
+    return columns
 
 
-def _is_counter(sheet: Sheet, metric: str, column: np.ndarray, step_s: float) -> bool:
-    """A counter falls only at restarts. Unless its name or format tells, a rise that is brief or never slows is a ramp."""
-    changes = np.diff(column[~np.isnan(column)])
-    rises, falls = (changes > 0.0).sum(), (changes < 0.0).sum()
-    if re.search(r"\w total\b|(seconds|tokens) count\b|cumul|counter", _words(metric)):
-        return bool(rises >= 2 + 5 * falls)
-    is_brief = len(column) * step_s <= (DAY_S if _REQUESTS.search(_words(metric)) else _MAX_RAMP_S)
-    is_ramp = is_brief or (np.diff(changes[changes > 0.0]) >= -1.0).all()
-    return bool(rises >= 24 + 30 * falls and not sheet.omits_zeros and (sheet.is_json or not is_ramp))
+def _ambiguous_counter(name: str, column: np.ndarray, key: str) -> ValueError:
+    increases = column.copy()
+    _to_increases(increases)
+    readings = f"a cumulative counter of {np.nansum(increases):,.0f} requests, or counts per bin of {np.nansum(column):,.0f}"
+    return ValueError(f"{name} can be {readings}; set {key}.values=counters, counts or rates")
 
 
 def _gap_lengths(is_known: np.ndarray) -> np.ndarray:
@@ -193,17 +178,44 @@ def _gap_lengths(is_known: np.ndarray) -> np.ndarray:
     return np.where(is_known, 0, np.bincount(runs, ~is_known)[runs])
 
 
-def _fill_gaps(column: np.ndarray, gaps: str | None, is_reported: np.ndarray, step_s: float) -> None:
+def _check_gaps(sheet: Sheet, bins: np.ndarray, gap_hours: np.ndarray, stated: CountFormat, key: str) -> None:
+    if gap_hours.max() > 1.0 and not (stated.gaps or stated.zero_gaps or sheet.omits_zeros):
+        line, row = sheet.rows[int(np.argmax(bins == gap_hours.argmax() - 1))]
+        advice = f"set {key}.gaps=zero or previous, or {key}.zero_gaps=true if only the long gaps had no requests"
+        raise ValueError(f"line {line}: a gap may last 1 h, got {gap_hours.max():.4g} h after {row[0]!r}; {advice}")
+
+
+def _omits_zeros(column: np.ndarray, is_reported: np.ndarray, step_s: float, zero_gaps: bool) -> bool:
+    """Tell a series that has no value for an empty bin from one whose short gaps are missed samples."""
+    known = np.flatnonzero(~np.isnan(column))
+    spans = np.diff(known)
+    before_gaps = column[known[:-1][spans > 1]]
+    if not len(before_gaps):
+        return False
+    life = slice(known[0], known[-1] + 1)
+    is_expected = _gap_lengths(is_reported) * step_s <= HOUR_S
+    is_stated = zero_gaps and is_expected.all()  # without a long gap, the setting may mean the short ones
+    if len(known) < (1.0 - _SPARSE_SHARE) * is_reported[life].sum():
+        return True
+    if (column == 0.0).sum() > (1 if is_stated else 0):  # the export writes its zeros
+        return False
+    present = len(known) / is_expected[life].sum()
+    is_busy = np.median(before_gaps) >= _BUSY_COUNT
+    if present >= 1.0 - _SPARSE_SHARE:
+        return bool(is_stated and not is_busy and np.nanmin(column) == 1.0)
+    are_outages = len(before_gaps) <= 2 or np.median(spans[spans > 1]) <= 3
+    return not (is_busy and are_outages and present > 0.5)
+
+
+def _fill_gaps(column: np.ndarray, gaps: str | None, is_reported: np.ndarray, step_s: float, zero_gaps: bool) -> None:
     """Repeat the value before a gap, in place, since the one after it may belong to a test day. What stays NaN counts as 0."""
     is_known = ~np.isnan(column)
-    if gaps == "zero" or not is_known.any():
+    if gaps == "zero" or not is_known.any() or (not gaps and _omits_zeros(column, is_reported, step_s, zero_gaps)):
         return
     seen = is_known.cumsum()
     is_inner = is_known | ((seen > 0) & (seen < seen[-1]))
     lengths, shared_lengths = _gap_lengths(is_known), _gap_lengths(is_reported)
-    is_expected = is_inner & (is_reported if 0.0 in column else shared_lengths * step_s <= HOUR_S)
-    is_dense = seen[-1] >= (1.0 - _SPARSE_SHARE) * is_expected.sum()
-    is_missed_sample = is_dense & (lengths * step_s <= HOUR_S) & (is_inner | (lengths == shared_lengths))
+    is_missed_sample = (lengths * step_s <= HOUR_S) & (is_inner | (lengths == shared_lengths))
     np.copyto(column, column[is_known][np.maximum(seen - 1, 0)], where=gaps == "previous" or is_missed_sample)
 
 
@@ -247,5 +259,5 @@ def _count(cell: str, mark: str, step_s: float | None) -> float:
         return float(cell)
     parts = _FORMATTED.fullmatch(cell)
     assert parts, "the pattern matches any text"
-    periods = step_s / _UNITS_S[parts["per"]] if step_s and parts["per"] else 1.0
+    periods = step_s / UNITS_S[parts["per"]] if step_s and parts["per"] else 1.0
     return traces.parse_number(parts["number"], mark) * _PREFIXES[parts["prefix"]] * periods

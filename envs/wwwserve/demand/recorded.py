@@ -10,6 +10,7 @@ import numpy as np
 
 from wwwserve.conf import read_yaml, suggest
 from wwwserve.conf.count_format import CountFormat
+from wwwserve.conf.moved_files import follow_move
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.demand.count_bins import DAY_S, HOUR_S
 from wwwserve.envs.demand.count_table import KEY, CountTable, read_counts
@@ -38,7 +39,7 @@ class RecordedDemand:
     start_s: Annotated[float, Range(0.0, DAY_S - 1.0, "s")] = 0.0  # time into the day at which an episode begins
     normalize: bool = True  # the mean factor is 1 in the training days' busiest 10 minutes; false: it is the requests per s
     any_hour: bool = False  # episodes also begin any whole number of hours after start_s; the split's days form a cycle
-    zero_gaps: bool = False  # gaps of more than an hour had no requests, or all gaps if none is that long; `gaps` overrides it
+    zero_gaps: bool = False  # gaps of more than an hour had no requests (docs/scenarios.md); `gaps` overrides it
     values: Literal["counts", "counters", "rates", "rates_per_minute"] | None = None  # per bin, cumulative, per s or per minute
     gaps: Literal["zero", "previous"] | None = None  # a missing value means no requests, or repeats the one before it
     time_column: str | None = None  # null = found by its name or its dates
@@ -103,6 +104,8 @@ def factors(demand: RecordedDemand, providers: int, until_s: float) -> np.ndarra
     episodes = []
     for recording in _recordings(demand.source, split):
         table = _table(recording, demand.format)
+        if table.unit_error and not demand.normalize:
+            raise ValueError(f"{recording}: {table.unit_error}")
         available = _days_of(recording, table, split)
         indices = [table.columns.index(name) if demand.columns else index for index, name in enumerate(table.columns)]
         shares = _shares(len(table.columns), indices, providers)
@@ -209,7 +212,7 @@ def _describe_split(table: CountTable) -> str:
 
 
 def _table(recording: str, stated: CountFormat | None, key: str = KEY) -> CountTable:
-    path = _FOLDER / f"{recording}.csv" if recording in names() else Path(recording).expanduser()
+    path = _FOLDER / f"{recording}.csv" if recording in names() else follow_move(Path(recording).expanduser())
     if not path.is_file():
         raise ValueError(f"{recording}: is neither a file nor a bundled recording; {suggest(recording, [BUNDLED, *names()])}")
     status = path.stat()
