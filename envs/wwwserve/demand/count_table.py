@@ -153,11 +153,11 @@ def _without_total(columns: list[int], names: list[str], counts: np.ndarray) -> 
 def _without_gauges(columns: list[int], names: list[str], metrics: list[str], counts: np.ndarray, key: str) -> list[int]:
     """Judge by their values the columns whose name fits both a gauge and a service."""
     certain = [column for column in columns if not count_kinds.may_be_gauge(metrics[column])]
-    has_fractions = (counts % 1.0 > 0.0).any(axis=0)
+    has_fractions = counts % 1.0 > 0.0
     if not certain:
         return columns
-    if not has_fractions[certain].any():
-        columns = [column for column in columns if not has_fractions[column]]
+    if not has_fractions[:, certain].any():
+        columns = [column for column in columns if not has_fractions[:, column].any()]
     if np.nansum(counts[:, columns]) > SEVERALFOLD * np.nansum(counts[:, certain]):
         unclear = _listed([names[column] for column in columns if column not in certain])
         advice = f"set {key}.columns=[NAME,...] to the series that count requests"
