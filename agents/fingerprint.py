@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import asdict, is_dataclass
 from importlib.util import find_spec, resolve_name
 from pathlib import Path
+from typing import Any
 
 from wwwserve import reserve_model
 from wwwserve.agents.jobs import digest
@@ -32,11 +33,11 @@ def fingerprint(*inputs: object, sources: tuple[str, ...] = SOURCES) -> str:
 
     inputs   simulations, runs, other dataclasses and plain values; a string may name a policy, a file, or package.module:name
     """
-    settings = [_settings_of(one) for one in inputs]
+    settings = [settings_of(one) for one in inputs]
     return digest([without_unused(settings), list(named_contents(settings))], sources)
 
 
-def _settings_of(value: object) -> object:
+def settings_of(value: object) -> Any:
     if not is_dataclass(value) or isinstance(value, type):
         return value
     if isinstance(value, Simulation):  # a run's result does not depend on where it is written or tracked

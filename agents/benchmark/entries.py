@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import redirect_stderr
 from dataclasses import asdict, dataclass, replace
-from functools import cached_property
+from functools import cache, cached_property
 from itertools import cycle
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -20,7 +20,7 @@ from wwwserve.agents.evaluation.episodes import Settings, Simulation, make_batch
 from wwwserve.agents.evaluation.metrics import FIRST_SEED, PROTOCOL_VERSION
 from wwwserve.agents.evaluation.results import rounded
 from wwwserve.agents.evaluation.suite import Entrant, file_digests, input_digests, with_market
-from wwwserve.agents.fingerprint import SOURCES, TRAINING_SOURCES, fingerprint, named_contents
+from wwwserve.agents.fingerprint import SOURCES, TRAINING_SOURCES, fingerprint, named_contents, settings_of
 from wwwserve.agents.git_info import source
 from wwwserve.agents.jobs import digest
 from wwwserve.agents.training.run_config import RunConfig
@@ -42,6 +42,8 @@ PROVIDER_RULES = ("pricing_rule", "always_on", "undercutter", "cartel")
 CURVE_POINTS = 5
 CURVE_SHARE = 0.25
 """Of a task's episodes, the first so many are played for the points of a curve."""
+FORMER_LENGTHS = "env.workloads.reasoning.lengths=reasoning"
+"""Restores the answer lengths that the paper's scenarios had before 0.10.0."""
 
 
 @dataclass(frozen=True)
@@ -78,6 +80,37 @@ def settings_digest(simulation: Simulation, episodes: int, entrant: object) -> s
 def former_settings_digest(simulation: Simulation, episodes: int, entrant: object) -> str:
     """Name the same settings as release 0.8.0 did."""
     return digest(without_unused([PROTOCOL_VERSION, *simulation_inputs(simulation), episodes, entrant], UNUSED_IN_0_8), ())
+
+
+def has_paper_lengths(simulation: Simulation) -> bool:
+    workload = simulation.env.workloads.get("reasoning")
+    return workload is not None and workload.lengths == _paper_lengths()
+
+
+@cache
+def _paper_lengths() -> object:
+    return configure(Settings, with_market(["env=paper-1"]), "evaluate").env.workloads["reasoning"].lengths
+
+
+def with_stored_lengths(task: Task, folder: Path) -> Task:
+    """Return the task with FORMER_LENGTHS if the entries in `folder` were scored with them, so that new entries are comparable."""
+    entries = [read_entry(path) for path in folder.glob("*.json")]
+    if not entries or not has_paper_lengths(task.simulation):
+        return task
+    former = replace(task, set=[*task.set, FORMER_LENGTHS])
+    market = fingerprint(simulation_inputs(former.simulation), sources=())
+    rule_settings = former_settings_digest(former.simulation, task.episodes, [])  # early entries have no fingerprint
+    if not any(entry.get("market_fingerprint") == market or entry["settings"] == rule_settings for entry in entries):
+        return task
+    warn_of_former_lengths(folder)
+    return former
+
+
+def warn_of_former_lengths(folder: Path) -> None:
+    warn_once(
+        f"{folder}: its entries predate the corrected answer lengths of the paper's scenarios, so it continues with "
+        f"{FORMER_LENGTHS}; for the corrected lengths, set output=FOLDER"
+    )
 
 
 def simulation_inputs(simulation: Simulation) -> list[Any]:
@@ -146,7 +179,8 @@ def check_entry(path: Path, facts: Mapping[str, Any]) -> None:
     """Raise ConfigError if `path` holds an entry of other settings."""
     entry = read_entry(path) if path.exists() else {}
     if any(entry[key] != facts.get(key) for key in ("settings", "others", "fingerprint") if key in entry):
-        raise ConfigError(f"{path}: was made with other settings, weights or user files; delete it, or set output=FOLDER")
+        to_show = "; learners=[] shows the stored training runs as they are" if "seed" in entry else ""
+        raise ConfigError(f"{path}: was made with other settings, weights or user files; delete it, or set output=FOLDER{to_show}")
 
 
 def fingerprints(task: Task, entrant: object, *, is_trained: bool) -> dict[str, str]:
@@ -157,6 +191,14 @@ def fingerprints(task: Task, entrant: object, *, is_trained: bool) -> dict[str, 
         "market_fingerprint": market,
         "source_fingerprint": fingerprint(sources=TRAINING_SOURCES if is_trained else SOURCES),
     }
+
+
+def former_fingerprint(task: Task, run: RunConfig) -> str:
+    """Identify a training as release 0.9.0 did, which had no finetune.keep_limits."""
+    settings = settings_of(run)
+    if run.finetune and not run.finetune.keep_limits:
+        del settings["finetune"]["keep_limits"]
+    return fingerprints(task, settings, is_trained=True)["fingerprint"]
 
 
 def check_folder(folder: Path, task: Task) -> None:

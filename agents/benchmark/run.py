@@ -8,7 +8,7 @@ import os
 import re
 import sys
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from functools import partial
 from itertools import product
@@ -19,6 +19,7 @@ from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.benchmark import scores
 from wwwserve.agents.benchmark.entries import (
     ALONE,
+    FORMER_LENGTHS,
     PROVIDER_RULES,
     Task,
     check_entry,
@@ -26,11 +27,15 @@ from wwwserve.agents.benchmark.entries import (
     enter_policy,
     enter_training,
     fingerprints,
+    former_fingerprint,
     former_settings_digest,
+    has_paper_lengths,
     population_facts,
     read_entry,
     settings_digest,
     simulation_inputs,
+    warn_of_former_lengths,
+    with_stored_lengths,
 )
 from wwwserve.agents.evaluation.results import BEST_RULE, SCALE
 from wwwserve.agents.evaluation.suite import Entrant, file_digests, has_class, with_market
@@ -119,7 +124,9 @@ def main(arguments: Sequence[str]) -> int:
     line.add_argument("--quick", action="store_true", help=f"the same as {' '.join(QUICK)}")
     given = line.parse_intermixed_args(arguments)
     settings = configure(Settings, [*(QUICK if given.quick else ()), *given.overrides], "benchmark")
-    for name, task in settings.chosen_tasks.items():
+    tasks = {name: with_stored_lengths(task, settings.folder / name) for name, task in settings.chosen_tasks.items()}
+    settings = replace(settings, benchmark=replace(settings.benchmark, tasks=tasks))
+    for name, task in tasks.items():
         check_folder(settings.folder / name, task)
     cores = os.cpu_count() or 1
     workers = settings.workers or min(cores, 8)
@@ -169,7 +176,7 @@ def policy_jobs(settings: Settings) -> Iterator[Job]:
             facts |= fingerprints(task, list(named_contents(name)), is_trained=False)
             if any(has_class(Entrant(one)) for one in (name, *task.population)):
                 of_classes.append(path)
-            if path in of_classes or _is_missing(path, facts, former_settings_digest(simulation, task.episodes, depends)):
+            if path in of_classes or _is_missing(path, facts, settings=former_settings_digest(simulation, task.episodes, depends)):
                 yield Job(f"{task_name}: {name}", path, partial(enter_policy, name, task, facts))
     for path in of_classes:  # only now: a command that is refused deletes nothing
         path.unlink(missing_ok=True)
@@ -186,15 +193,22 @@ def training_jobs(settings: Settings, threads: int) -> Iterator[Job]:
         run = configure(RunConfig, overrides)
         if not isinstance(run.agents, Learner):
             raise ConfigError(f"benchmark.learners.{learner}: agents={run.agents.name} learns nothing; name it under policies")
-        search = [asdict(run.quote_search)] if run.quote_search and run.market.quote_peers else []
-        agents = asdict(run.agents) | ({} if run.market.quote_peers else {"imitation": None})
-        depends = [*simulation_inputs(run), agents, *search, *run.mixture]
+        stored = (settings.folder / task_name).glob(f"{_file_name(learner)}.seed_*.json")
+        if has_paper_lengths(run) and _was_trained_with([*overrides, FORMER_LENGTHS], task, stored):
+            warn_of_former_lengths(settings.folder / task_name)
+            overrides = (*overrides, FORMER_LENGTHS)
+            run = configure(RunConfig, overrides)
+        depends = _training_inputs(run)
         made_by = settings_digest(task.simulation, task.episodes, depends)
         inputs = fingerprints(task, run, is_trained=True)
+        former = {
+            "settings": former_settings_digest(task.simulation, task.episodes, depends),
+            "fingerprint": former_fingerprint(task, run),
+        }
         for seed in range(settings.seeds or benchmark.seeds):
             path = settings.folder / task_name / f"{_file_name(learner)}.seed_{seed}.json"
             facts = {"name": learner, "seed": seed, "settings": made_by, **population_facts(task), **inputs}
-            if _is_missing(path, facts, former_settings_digest(task.simulation, task.episodes, depends)):
+            if _is_missing(path, facts, **former):
                 missing[seed, overrides][path] = task, facts
     for (seed, overrides), entries in missing.items():
         path = next(iter(entries))
@@ -202,15 +216,29 @@ def training_jobs(settings: Settings, threads: int) -> Iterator[Job]:
         yield Job(f"{path.parent.name}: {path.stem}", path, work)
 
 
+def _training_inputs(run: RunConfig) -> list[Any]:
+    search = [asdict(run.quote_search)] if run.quote_search and run.market.quote_peers else []
+    agents = asdict(run.agents) | ({} if run.market.quote_peers else {"imitation": None})
+    return [*simulation_inputs(run), agents, *search, *run.mixture]
+
+
+def _was_trained_with(overrides: Sequence[str], task: Task, paths: Iterable[Path]) -> bool:
+    depends = _training_inputs(configure(RunConfig, overrides))
+    digests = {digest(task.simulation, task.episodes, depends) for digest in (settings_digest, former_settings_digest)}
+    return any(read_entry(path)["settings"] in digests for path in paths)
+
+
 def _file_name(name: str) -> str:
     return re.sub(r"[^\w-]", "_", name)
 
 
-def _is_missing(path: Path, facts: Mapping[str, Any], former_settings: str) -> bool:
-    """Whether an entry has yet to be made; ConfigError where one of other settings has its name."""
-    if path.exists() and read_entry(path)["settings"] == former_settings:
-        facts = {**facts, "settings": former_settings}
-    check_entry(path, facts)
+def _is_missing(path: Path, facts: Mapping[str, Any], **former: str) -> bool:
+    """Whether an entry has yet to be made; ConfigError where one of other settings has its name.
+
+    former  facts as earlier releases wrote them for the same settings
+    """
+    entry = read_entry(path) if path.exists() else {}
+    check_entry(path, {**facts, **{key: value for key, value in former.items() if entry.get(key) == value}})
     return not path.exists()
 
 

@@ -4,6 +4,7 @@ import errno
 import json
 import shlex
 from pathlib import Path
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -49,6 +50,43 @@ def done(tmp_path, monkeypatch):
 
 def benchmark(*words):
     return run.main(["benchmark=mine.yaml", "output=.", *words])
+
+
+@pytest.mark.parametrize("scored_in", ["paper-1", "tiny"])
+def test_entries_with_the_former_lengths_of_the_paper_are_continued(scored_in, done, tmp_path, monkeypatch):
+    def write_facts(_overrides, planned, *_):
+        for path, (_, facts) in planned.items():
+            path.write_text(json.dumps(entries.read_entry(path.with_name("specialist.json")) | facts))
+
+    def run_with(lengths, *args):
+        task = TINY | {"set": [f"env={scored_in}", *(lengths if scored_in != "tiny" else [])], "train": ["env=paper-2", *lengths]}
+        (tmp_path / "mine.yaml").write_text(yaml.safe_dump(MINE | {"tasks": {"own": task}}))
+        return benchmark(*args)
+
+    monkeypatch.setattr(run, "enter_training", write_facts)
+    monkeypatch.setitem(reports.REPORTS, "learners", Mock(size=(1, 1)))
+    assert run_with([entries.FORMER_LENGTHS], "seeds=1") == 0
+    done.clear()
+    assert run_with([], "policies=[local_only]") == 0
+    assert done == ["own: local_only", "own: ppo.seed_1"]
+    assert run_with([entries.FORMER_LENGTHS], "policies=[local_only]") == 0, "the new entries have the former lengths too"
+
+
+def test_a_fine_tuning_of_0_9_0_keeps_its_entry_unless_it_now_keeps_limits(done, tmp_path):
+    def planned(*overrides):
+        tasks = {"tiny": TINY | {"set": ["env=tiny", "market=open"]}}
+        learners = {"tuned": ["preset=finetune", *overrides]}
+        (tmp_path / "mine.yaml").write_text(yaml.safe_dump(MINE | {"tasks": tasks, "learners": learners}))
+        return [
+            job.label for job in run.training_jobs(configure(run.Settings, ["benchmark=mine.yaml", "output=."], "benchmark"), 1)
+        ]
+
+    entry = {"name": "tuned", "seed": 0, "welfare": [], "settings": "7646ac654f1bc71f07c0", "fingerprint": "9180fffefcc7e37a349f"}
+    (tmp_path / "mine/tiny").mkdir(parents=True)
+    (tmp_path / "mine/tiny/tuned.seed_0.json").write_text(json.dumps(entry))
+    assert planned() == ["tiny: tuned.seed_1"]
+    with pytest.raises(ConfigError, match="other settings"):
+        planned("finetune.keep_limits=true")
 
 
 def test_a_benchmark_goes_on_after_a_full_disk_and_its_entries_can_be_trained_again(done, tmp_path, monkeypatch, capsys):
