@@ -3,7 +3,6 @@
 from dataclasses import replace
 
 import numpy as np
-import pytest
 
 from tests.envs.small_market import PROFILES, market, who
 from tests.envs.wwwserve.play import make
@@ -38,8 +37,7 @@ def test_the_chance_to_be_in_time_falls_from_one_to_nothing() -> None:
     assert chances == sorted(chances, reverse=True) and chances[0] > 0.99 and chances[-1] < 1e-9
 
 
-@pytest.mark.parametrize("most", [0.0, 0.7])
-def test_with_a_limit_more_offers_are_declined(most: float) -> None:
+def declined_share(most: float) -> float:
     batch = make("wwwserve", networks=4, seed=3, autoreset=False)
     batch = BatchedMarket(
         batch.scenario, replace(batch.terms, most_losses=most), batch._made_of["profiles"], networks=4, seed=3, autoreset=False
@@ -47,9 +45,8 @@ def test_with_a_limit_more_offers_are_declined(most: float) -> None:
     for _ in range(batch.steps_per_episode):
         batch.step(np.where(batch.masks.reshape(4, -1, 3, 5)[..., 4], [4, 2, 4], 0))
     counts = batch.counters()
-    share = counts["offers_declined"].sum() / counts["offers_received"].sum()
-    DECLINED[most] = float(share)
-    assert len(DECLINED) < 2 or DECLINED[0.7] > DECLINED[0.0] + 0.05, DECLINED
+    return float(counts["offers_declined"].sum() / counts["offers_received"].sum())
 
 
-DECLINED: dict[float, float] = {}
+def test_with_a_limit_more_offers_are_declined() -> None:
+    assert declined_share(0.7) > declined_share(0.0) + 0.05
