@@ -16,6 +16,7 @@ from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.episodes import play_episodes
 from wwwserve.agents.evaluation.metrics import FIRST_SEED, RESAMPLES
+from wwwserve.agents.evaluation.statistics import from_resamples
 from wwwserve.agents.policies.policy import load
 from wwwserve.envs.config_files import Simulation, scenario, terms
 
@@ -52,7 +53,7 @@ def load_served(loads: list[float], curve: np.ndarray) -> float:
 
 
 def table(results: Mapping[str, Any]) -> str:
-    """Write the load served by each policy, with a bootstrap interval over episodes."""
+    """Write the load served by each policy, with a 95% interval over episodes."""
     panels = results["panels"]
     draws = np.random.default_rng(0).integers(EPISODES, size=(RESAMPLES, EPISODES))
 
@@ -61,7 +62,8 @@ def table(results: Mapping[str, Any]) -> str:
             return "-"
         loads, values = panel["loads"], np.array(panel["attainment"][policy])
         point = load_served(loads, values.mean(axis=1))
-        low, high = np.percentile([load_served(loads, curve) for curve in values[:, draws].mean(axis=2).T], (2.5, 97.5))
+        resampled = np.array([load_served(loads, curve) for curve in values[:, draws].mean(axis=2).T])
+        _, low, high = from_resamples(point, resampled, EPISODES)
         return f"{point:.2f} [{low:.2f}, {high:.2f}]" if point else f"below {loads[0]:g}"
 
     policies = dict.fromkeys(policy for panel in panels.values() for policy in panel["attainment"])

@@ -13,6 +13,7 @@ from matplotlib.figure import Figure
 from benchmarks.measure import command_line, report, show
 from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
 from wwwserve.agents.evaluation.plots import BLUE, INK, RED, draw_figure
+from wwwserve.agents.evaluation.statistics import margin_of_error
 from wwwserve.agents.policies.policy import load
 from wwwserve.envs.config_files import Simulation, scenario, terms, with_overrides
 from wwwserve.market.deadlines import meets_token_objectives
@@ -93,7 +94,7 @@ def play(traffic: Traffic, offered: float, policy: str, settings: dict[str, Any]
     return {
         "offered": float(during.sum() / (episodes * (end_s - begin_s))),
         "goodput": float(goodput.mean()),
-        "error": float(goodput.std(ddof=1) / np.sqrt(episodes)),
+        "error": margin_of_error(goodput),
         "afterwards": float(in_time[(since_s >= RECOVERY_S) & (since_s < 2 * RECOVERY_S)].mean()),
         "late_answered": len(waits_s) / max(int(is_late.sum()), 1),
         "late_wait_s": float(np.median(waits_s)) if len(waits_s) else 0.0,
@@ -117,7 +118,7 @@ def paint(results: dict[str, Any], figure: Figure) -> None:
     for axes, (title, result) in zip(figure.subplots(1, len(results)), results.items(), strict=True):
         for name, color in COLORS.items():
             offered, goodput, error = ([point[key] for point in result[name]] for key in ("offered", "goodput", "error"))
-            axes.errorbar(offered, goodput, 2 * np.array(error), color=color, marker="o", markersize=3, label=name)
+            axes.errorbar(offered, goodput, error, color=color, marker="o", markersize=3, label=name)
         axes.set(title=f"{title} (cap {result['cap']})", xlabel="offered requests per s", ylim=(0, None))
     figure.axes[0].set_ylabel("requests in time per s")
     figure.axes[0].legend(frameon=False, fontsize=8)
@@ -128,7 +129,7 @@ def table_row(title: str, result: dict[str, Any], offered: float) -> list[str]:
     node = points[-1]
     return [
         f"{title}, {offered:g}x",
-        *(f"{point['goodput']:.2f} ±{2 * point['error']:.2f}" for point in points),
+        *(f"{point['goodput']:.2f} ±{point['error']:.2f}" for point in points),
         f"{node['afterwards']:.1%} ({result['node'][0]['afterwards']:.1%})",
         f"{node['late_answered']:.0%} after {node['late_wait_s']:.0f} s",
     ]
@@ -141,7 +142,7 @@ def main() -> None:
     results = {title: measure(traffic, 2 if args.quick else 8) for title, traffic in TRAFFIC.items()}
     rows = [table_row(title, result, offered) for title, result in results.items() for offered in (1.0, 1.3, 2.0)]
     columns = "", *COLORS, "a minute later (normal)", "late ones served"
-    show("requests in time per s, with two standard errors", columns, rows)
+    show("requests in time per s, with 95% intervals", columns, rows)
     if args.plot:
         draw_figure(args.plot, partial(paint, results), (12.0, 3.2))
     report("overload", results, args.json)

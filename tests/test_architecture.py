@@ -60,6 +60,7 @@ SERVING = {
     "wwwserve.agents.policies.registry",
     "wwwserve.agents.policies.policy",
     "wwwserve.agents.evaluation.metrics",
+    "wwwserve.agents.evaluation.statistics",
 }
 """What a serving node may import of agents/."""
 COMPILING = {"wwwserve.market.numba_pipeline", "wwwserve.market.numba_types", "wwwserve.market.quote_function"}

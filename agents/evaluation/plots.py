@@ -121,7 +121,7 @@ def save(figure: Figure, path: Path) -> None:
 def _attainment(axes: Axes, evaluation: Evaluation) -> None:
     """The paper's figure: share of requests within the threshold, as the threshold is varied."""
     for name, played in evaluation.played.items():
-        point, low, high = band(played.curve)
+        point, low, high = np.clip(band(played.curve), 0.0, 1.0)
         style = _style(evaluation, name)
         axes.plot(evaluation.thresholds, point, label=name, **style)
         axes.fill_between(evaluation.thresholds, low, high, color=style["color"], alpha=0.12, linewidth=0)

@@ -140,7 +140,12 @@ class Evaluation:
         if metric == "price" and self.has_prices:  # of the episodes with trade
             prices = self.played[policy].metrics.get(metric, np.zeros(0))
             values = prices[np.isfinite(prices)] if np.isfinite(prices).sum() > 1 else None
-        return None if values is None else statistics.estimate(values)
+        if values is None:
+            return None
+        point, low, high = statistics.estimate(values)
+        if METRICS[metric].unit in {"share", "0..1"}:  # Student's interval knows no bounds
+            return Estimate(point, max(low, 0.0), min(high, float(values.max(initial=1.0))))
+        return Estimate(point, low, high)
 
     def difference(self, policy: str, reference: str, metric: str) -> Estimate | None:
         """Give the interquartile mean of policy - reference, seed by seed, and its 95 % interval."""
@@ -330,7 +335,7 @@ def to_json(evaluation: Evaluation, **more: Any) -> dict[str, Any]:
         "first_seed": evaluation.first_seed,
         "seeds": evaluation.seeds,
         "horizon_s": evaluation.horizon_s,
-        "statistic": "interquartile mean over seeds, [point, low, high] of the 95 % stratified bootstrap interval",
+        "statistic": "interquartile mean over seeds, [point, low, high] of the 95 % interval",
         "metrics": {name: metric._asdict() for name, metric in METRICS.items()},
         "thresholds": {"values": evaluation.thresholds.tolist(), "unit": "SLO" if evaluation.relative else "s"},
         "policies": {name: _policy_json(evaluation, played) for name, played in evaluation.played.items()},
@@ -364,7 +369,7 @@ def comparison(evaluation: Evaluation, played: PolicyResult) -> dict[str, Any]:
             other: {metric: rounded(evaluation.difference(played.name, other, metric)) for metric in played.metrics}
             for other in references
         },
-        "curve": [rounded(point) for point in zip(*statistics.band(played.curve), strict=True)],
+        "curve": [rounded(point) for point in np.clip(statistics.band(played.curve), 0.0, 1.0).T],
     }
 
 

@@ -10,6 +10,7 @@ from rich.table import Table
 from rich.text import Text
 
 from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, score_episodes, seed_chunks
+from wwwserve.agents.evaluation.statistics import margin_of_error
 from wwwserve.agents.policies.policy import load, mix_policies
 from wwwserve.agents.policies.registry import OPEN_POLICY, PROVIDER_POLICY
 from wwwserve.envs.config_files import Simulation
@@ -101,9 +102,10 @@ def served_rows(results: Sequence[ServedResult]) -> list[list[str | float]]:
 
 
 def served_table(results: Sequence[ServedResult], title: str) -> Table:
-    caption = "gain: welfare over the last row, as a share of the cost of all GPUs, ± its standard error"
+    caption = "gain: welfare over the last row, as a share of the cost of all GPUs, with its 95% interval"
     table = Table(*COLUMNS[:-1], title=f"{title}: means of {len(results[0].attainment)} episodes", caption=caption)
-    for label, reserve, attainment, cost, welfare, gain, error in served_rows(results):
-        figures = f"{attainment:.2%}", f"{cost:.2f}", f"{welfare:,.0f}", f"{gain:+.3f} ±{error:.3f}"
+    for result, (label, reserve, attainment, cost, welfare, gain, _) in zip(results, served_rows(results), strict=True):
+        margin = margin_of_error(result.gain_over(results[-1]))
+        figures = f"{attainment:.2%}", f"{cost:.2f}", f"{welfare:,.0f}", f"{gain:+.3f} ±{margin:.3f}"
         table.add_row(Text(str(label)), Text(str(reserve)), *figures)
     return table

@@ -96,7 +96,7 @@ def estimate(scores: ArrayLike, statistic: Statistic = iqm, *, resamples: int = 
     if statistic is mean and len(matrix) < MANY_SEEDS:
         return _around(point, margin_of_error(matrix.mean(axis=1)))
     draws = statistic(matrix.take(_stratified_indices(*matrix.shape, resamples, seed)))
-    return _interval(point, draws, len(matrix))
+    return from_resamples(point, draws, len(matrix))
 
 
 @lru_cache(1)
@@ -215,7 +215,7 @@ def ratio_of_means(x: ArrayLike, y: ArrayLike, *, resamples: int = RESAMPLES, se
     over, under = first[rows, 0].mean(axis=1), second[rows, 0].mean(axis=1)
     if min(over.min(), first.mean()) < 0 or min(under.min(), second.mean()) <= 0:
         return None
-    return _interval(float(first.mean() / second.mean()), over / under, len(first))
+    return from_resamples(float(first.mean() / second.mean()), over / under, len(first))
 
 
 def on_scale(x: ArrayLike, zero: ArrayLike, one: ArrayLike, *, resamples: int = RESAMPLES, seed: int = 0) -> Estimate | None:
@@ -232,7 +232,7 @@ def on_scale(x: ArrayLike, zero: ArrayLike, one: ArrayLike, *, resamples: int = 
     point = float(gain.mean() / whole.mean())
     by_seeds = seeds @ gain.mean(axis=0) / under
     if len(gain) == 1:
-        return _interval(point, by_seeds, len(whole))
+        return from_resamples(point, by_seeds, len(whole))
     return _around(point, margin_of_error(gain.mean(axis=1) / whole.mean()), _bootstrap_margin(by_seeds, len(whole)))
 
 
@@ -267,7 +267,8 @@ def _drawn(seeds: int, resamples: int, random: np.random.Generator) -> Array:
     return counts
 
 
-def _interval(point: float, draws: Array, seeds: int) -> Estimate:
+def from_resamples(point: float, draws: Array, seeds: int) -> Estimate:
+    """Return the interval of a statistic from its values on bootstrap resamples of so many seeds."""
     return _percentiles(point, draws) if seeds >= MANY_SEEDS else _around(point, _bootstrap_margin(draws, seeds))
 
 

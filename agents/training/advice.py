@@ -16,9 +16,9 @@ from wwwserve.agents.evaluation.served import (
     served_rows,
     served_table,
     shipped_provider,
-    standard_error,
     target_of,
 )
+from wwwserve.agents.evaluation.statistics import cell, estimate, margin_of_error, mean
 from wwwserve.agents.policies.registry import THIS_POLICY
 from wwwserve.agents.progress import progress_bar
 from wwwserve.agents.training.batches import windows_of
@@ -29,7 +29,8 @@ from wwwserve.envs.config_files import Simulation
 from wwwserve.reserve_model import FALLBACK, LEARNED
 
 VALIDATION_SEED = 3_500_000
-_MIN_STANDARD_ERRORS = 2.0
+_TARGET_CONFIDENCE = 0.84
+"""That a candidate meets the target. With many episodes, this is a margin of one standard error."""
 _SLOW_TOLERANCE = 0.01
 """Attainment that a candidate may lose to the shipped provider on slower engines, below the target."""
 
@@ -69,10 +70,10 @@ def _compare(simulation: Simulation, deployments: Sequence[Deployment], episodes
 def rejection_reason(candidate: ServedResult, shipped: ServedResult, target: float) -> str:
     """Say why validation does not favour a candidate; empty if it does."""
     gain = candidate.gain_over(shipped)
-    if gain.mean() <= _MIN_STANDARD_ERRORS * standard_error(gain):
+    if gain.mean() <= margin_of_error(gain):
         return "shows no clear gain"
     attainment = candidate.attainment.mean()
-    if attainment < shipped.attainment.mean() and attainment - standard_error(candidate.attainment) < target:
+    if attainment < shipped.attainment.mean() and attainment - margin_of_error(candidate.attainment, _TARGET_CONFIDENCE) < target:
         return "may miss the target"
     return ""
 
@@ -108,14 +109,12 @@ def _explain(run: RunConfig, advised: ServedResult, shipped: ServedResult, reaso
     if advised is shipped:
         print("It is the default, so a member who follows it alone changes nothing.")
         return advice | {"gain_alone": 0.0}
-    lead = advised.gain_over(shipped)
-    print(
-        f"In the evaluation above, which does not affect the advice, that gain is {lead.mean():+.3f} ±{standard_error(lead):.3f}."
-    )
+    lead = cell(estimate(advised.gain_over(shipped), mean), "+.3f")
+    print(f"In the evaluation above, which does not affect the advice, that gain is {lead} (95% interval).")
     alone = play_served(run, deployment, run.eval_seeds, run.eval_first_seed, among=shipped.deployment)
     gain = alone.gain_over(shipped, providers=1)
     print(
-        f"If only the first member follows it, it gains {gain.mean():+.3f} ±{standard_error(gain):.3f} "
+        f"If only the first member follows it, it gains {cell(estimate(gain, mean), '+.3f')} "
         f"of the cost of its GPU, and the market attains {alone.attainment.mean():.2%}."
     )
     return advice | {"gain_alone": float(gain.mean())}

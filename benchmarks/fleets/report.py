@@ -17,7 +17,7 @@ FRONTIER_SIZE, EPISODE_SIZE = (6.5, 4.4), (8.0, 5.5)
 
 
 def _mean(values: Any) -> list[float]:
-    """The mean over fleets, and its 95 % bootstrap interval."""
+    """The mean over fleets, and its 95 % interval."""
     return list(estimate(values, mean)) if len(values) > 1 else [float(values[0])] * 3
 
 

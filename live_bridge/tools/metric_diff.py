@@ -6,6 +6,7 @@ spread of these replays is the noise, which the report shows beside every differ
 
 import math
 from collections.abc import Callable, Sequence
+from statistics import NormalDist
 from typing import Any, Literal, NamedTuple
 
 import numpy as np
@@ -13,6 +14,7 @@ from numpy.typing import NDArray
 
 from live_bridge.tools.scenario import FAILED, FINISHED, Episode, FunctionReward, RunResult
 from wwwserve.agents.evaluation.metrics import due, measure, measure_engines, met_objectives
+from wwwserve.agents.evaluation.statistics import margin_of_error, student_quantile
 from wwwserve.conf import validate
 from wwwserve.market import profile as profiles
 from wwwserve.market import provider
@@ -26,8 +28,6 @@ NODE_S, FAKE_ENGINE_S = 0.01, 0.01
 """Overhead in wall-clock s that a node may add to the first token, including the fake engine's timers."""
 REAL_ENGINE_S = 0.04
 """Likewise for a real engine, whose API server and core share a host with other processes: about two steps."""
-SIGMAS = 2.0
-"""Standard deviations that contain about 95 % of samples."""
 WINDOW_SHARE = 0.25
 """Window for the average load, as a share of the arrival time: shorter than a phase of the scenarios, longer than an answer."""
 GRID = 401
@@ -237,7 +237,7 @@ def makespan_s(rows: np.ndarray, horizon_s: float) -> float:
 def _number_line(bound: Tolerance, simulated: Sequence[float], live: Sequence[float], floor_s: float, load: float) -> MetricDiff:
     middle, found = float(np.mean(simulated)), float(np.mean(live))
     scale = abs(middle) if bound.way == "relative" else 1.0
-    noise = SIGMAS * float(np.std(simulated, ddof=1)) * math.sqrt(1.0 / len(simulated) + 1.0 / len(live))
+    noise = margin_of_error(np.array(simulated)) * math.sqrt(1.0 + len(simulated) / len(live))
     limit = bound.at(load)
     if limit is not None and bound.way == "relative":
         limit = (limit * scale + floor_s) / scale if scale > 0.0 else math.inf
@@ -268,7 +268,9 @@ def _distance_line(
     simulated, live = worlds
     apart = [distance(simulated[i], np.delete(simulated, i, axis=0).mean(axis=0)) for i in range(len(simulated))]
     difference = distance(np.mean(live, axis=0), np.mean(simulated, axis=0))
-    return _line(bound, None, None, difference, float(np.percentile(apart, 95)) / math.sqrt(len(live)), bound.at(load))
+    widening = student_quantile(len(simulated) - 1) / NormalDist().inv_cdf(0.975)  # few replays understate the percentile
+    noise = widening * float(np.percentile(apart, 95)) * math.sqrt(1.0 / len(simulated) + 1.0 / len(live))
+    return _line(bound, None, None, difference, noise, bound.at(load))
 
 
 def _money_line(bound: Tolerance, live: Sequence[RunResult], minted: float, load: float) -> MetricDiff:

@@ -11,7 +11,7 @@ from live_bridge.config import node_settings
 from wwwserve import ConfigError, RunConfig, configure, train
 from wwwserve.agents.evaluation.served import Deployment, ServedResult, control, play_served
 from wwwserve.agents.policies.registry import OPEN_POLICY
-from wwwserve.agents.training.advice import THIS_POLICY, report_served
+from wwwserve.agents.training.advice import THIS_POLICY, rejection_reason, report_served
 from wwwserve.conf import parse_value, read_yaml
 
 
@@ -43,6 +43,14 @@ def test_the_advice_needs_a_clear_gain_and_the_target_in_validation(
     monkeypatch.setattr("wwwserve.agents.training.advice.play_served", play)
     given = report_served(fine_tuning("env=recorded"), tmp_path, Mock(), 0)[0]["advice"]
     assert (given["policy"], given["reserve"]) == advice
+
+
+@pytest.mark.parametrize("episodes", [1, 2, 4, 16])
+def test_an_equal_policy_is_rarely_advised(episodes):
+    ones = np.ones(episodes)
+    trials = np.random.default_rng(0).normal(size=(2000, 2, episodes, 1))
+    pairs = ([ServedResult(None, ones, ones, rewards, ones[:, None]) for rewards in trial] for trial in trials)
+    assert np.mean([not rejection_reason(*pair, 0.99) for pair in pairs]) <= 0.035  # a run tries two candidates
 
 
 def test_keep_limits_trains_under_the_limits_of_the_scenario():

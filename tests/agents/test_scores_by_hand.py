@@ -48,7 +48,7 @@ def evaluation(**more: Any) -> Evaluation:
 def test_an_estimate_is_the_mean_of_the_middle_half_of_the_seeds() -> None:
     found = evaluation().estimate("ours", "latency_s_mean")
     assert found is not None and found.point == pytest.approx((100.0 + 140.0) / 2)
-    assert 90.0 <= found.low <= found.point <= found.high <= 200.0
+    assert found.low < found.point < found.high
 
 
 def test_a_difference_is_taken_seed_by_seed() -> None:

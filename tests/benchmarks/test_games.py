@@ -53,7 +53,7 @@ def test_deviators_are_every_third_provider_that_is_present(monkeypatch):
 def test_table_of_heads_shows_paired_changes():
     held = {"none": [[10, 50], [20, 90]], "forward": {"level": 2, "scores": [[7, 47], [15, 85]]}}
     row = report.heads_tables({"heads": {"open": dict.fromkeys(heads.SCOPES, held)}}).splitlines()[3]
-    assert [cell.strip() for cell in row.split("|")[1:-1]] == ["forward", "2 (0.7)", "38", "-4 [-5, -3]", "-3 / -5"]
+    assert [cell.strip() for cell in row.split("|")[1:-1]] == ["forward", "2 (0.7)", "38", "-4 [-17, +9]", "-3 / -5"]
 
 
 @pytest.mark.parametrize(

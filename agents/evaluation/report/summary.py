@@ -72,7 +72,7 @@ def describe_result(comparison: Comparison) -> list[str]:
     subject, reference = comparison.subject, comparison.reference
     opening = f"{'As served on' if comparison.is_served else 'On'} {comparison.episodes} evaluation episodes, {subject}"
     welfare = comparison.mean(subject, "welfare")
-    if reference is None:
+    if reference is None or comparison.episodes < 2:
         return [f"{opening} has a welfare of {welfare:,.0f}.", f"It {_service(comparison, subject)}."]
     gain = comparison.gain(subject, reference)
     has_buyers = "demand_served" in comparison.trade_off  # welfare leaves out their surplus, so competition lowers it

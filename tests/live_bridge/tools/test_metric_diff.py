@@ -8,7 +8,18 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from live_bridge.tools.metric_diff import BOUNDS, Comparison, MetricDiff, busiest_load, capacities_tps, compare, floor_s, makespan_s
+from live_bridge.tools.metric_diff import (
+    BOUNDS,
+    Comparison,
+    MetricDiff,
+    _distance_line,
+    _number_line,
+    busiest_load,
+    capacities_tps,
+    compare,
+    floor_s,
+    makespan_s,
+)
 from live_bridge.tools.scenario import FAILED, UNFINISHED, RunResult, with_details
 from tests.live_bridge.episodes import HORIZON_S, asks, episode, result
 from wwwserve.agents.evaluation.metrics import METRICS, measure
@@ -58,6 +69,15 @@ def test_what_noise_explains_is_not_called_an_error_and_what_it_does_not_is() ->
     assert lucky.verdict == "noise" and 0.05 < lucky.noise < 0.12
     wrong = line(compared(result(DEMAND, factor=1.25), spread=0.04), "latency_s_mean")
     assert wrong.verdict == "missed"
+
+
+@pytest.mark.parametrize("replays", [2, 4, 20])
+def test_chance_rarely_exceeds_the_noise_of_few_replays(replays):
+    trials = np.random.default_rng(0).normal(10.0, 1.0, (500, 1 + replays, 4))
+    numbers = [_number_line(BOUNDS[0], runs[1:, 0], runs[:1, 0], 0.0, 0.5) for runs in trials]
+    distances = [_distance_line(BOUNDS[0], (runs[1:], runs[:1]), lambda a, b: np.abs(a - b).mean(), 0.5) for runs in trials]
+    for lines in (numbers, distances):
+        assert np.mean([abs(one.difference) > one.noise for one in lines]) <= 0.07
 
 
 def test_more_repetitions_leave_less_to_noise() -> None:
