@@ -1,0 +1,27 @@
+# Results of a release that have changed on purpose. Under each reason, shell patterns match whole lines of compare.py's output.
+0.10.0:
+  A counter plays its increases, as in 0.9.0:
+    - "counts: *counter over *: mean rate * -> 0.33??; digest *"
+    - "counts: counter over 4 days, CloudWatch: mean rate * -> 0.005635; digest *"
+    - "counts: ramp over 1 day, column total_requests: mean rate * -> 0.008333; digest *"
+    - "counts: ramp over 4 days, column total_requests: mean rate * -> 0.0001389; digest *"
+  Values that can be counts or a counter need recorded.values:
+    - "counts: restarting counter over 4 days, *: accepted -> refused (*recorded.values=*)"
+    - "counts: ramp over 1 day, *: accepted -> refused (*recorded.values=*)"
+    - "counts: ramp over 2 hours, column total_requests: accepted -> refused (*recorded.values=*)"
+  A missed sample repeats the one before it, as in 0.9.0:
+    - "counts: short gap, *, zero_gaps=True: mean rate * -> 0.3328; digest *"
+    - "counts: sparse, *: mean rate * -> 0.3327; digest *"
+  Gauges are not demand, as in 0.9.0:
+    - "counts: running beside chat: mean rate * -> 0.3296; digest *"
+    - "counts: waiting beside chat: mean rate * -> 0.3296; digest *"
+    - "counts: memory beside chat: mean rate * -> 0.3296; digest *"
+  The paths of 0.9.0 work again:
+    - "shipped: market*legacy/wwwserve*: refused -> accepted"
+    - "shipped: * envs/wwwserve/*.csv: refused -> accepted"
+  Benchmarks include the rules that were tuned in their own market:
+    - "shipped: benchmark *: policies * -> *pricing_autoscaler*"
+  SIGHUP applies API keys, whatever else is rejected:
+    - "reload: *: revoked key 200 -> 403; deleted key 200 -> 401; added key 401 -> 200"
+    - "reload: invalid line of keys: revoked key 200 -> 403"
+    - "reload: a class that imports only once: revoked key 200 -> 403; *; log not reloaded -> reloaded; *"

@@ -1,0 +1,115 @@
+"""Runs the cases of inputs.py in the revision that is the working directory: `python probe.py CASES.json RESULTS.json`.
+
+Modules are imported by their oldest names, and only when a case needs them, so that old revisions run this file too.
+"""
+
+import hashlib
+import json
+import sys
+from dataclasses import asdict, fields
+from importlib import import_module
+from pathlib import Path
+
+import numpy as np
+
+import wwwserve
+
+UNSUPPORTED = {"outcome": "unsupported"}
+
+
+def digest(values):
+    return hashlib.sha256(np.asarray(values, float).round(5).tobytes()).hexdigest()[:8]
+
+
+def leaves(values, prefix=""):
+    """Flatten settings, so that a new key changes none of the others."""
+    if isinstance(values, list | tuple) and any(isinstance(item, dict) for item in values):
+        values = dict(enumerate(values), length=len(values))
+    if not isinstance(values, dict):
+        return {prefix.removesuffix("."): str(values).replace(f"{Path.cwd()}/", "")}
+    return {name: leaf for key, value in values.items() for name, leaf in leaves(value, f"{prefix}{key}.").items()}
+
+
+def configure(*overrides):
+    return wwwserve.configure(wwwserve.RunConfig, overrides)
+
+
+def played_counts(demand):
+    rates = import_module("wwwserve.envs.recorded").factors(demand, 2, 86_400)
+    return {"mean rate": f"{rates.mean():.4g}", "digest": digest(rates)}
+
+
+def counts(file, settings):
+    kind = import_module("wwwserve.envs.recorded").RecordedDemand
+    if settings.keys() - {field.name for field in fields(kind)}:
+        return UNSUPPORTED
+    return played_counts(kind(file, **{"split": "all", "normalize": False} | settings))
+
+
+def requests(file, settings):
+    traces = import_module("wwwserve.envs.traces")
+    dealt = traces.played_rows(file, 2, 600, None, traces.TraceFormat(**settings))
+    return {"requests": [len(rows) for rows in dealt], "digest": digest(np.concatenate(dealt))}
+
+
+def logged_lengths(file):
+    module = import_module("wwwserve.envs.lengths")
+    return {"digest": digest(module.load(module.resolve(file)))} if hasattr(module, "resolve") else UNSUPPORTED
+
+
+def recording(name):
+    return played_counts(configure("env=recorded", "env.recorded.split=all", f"env.recorded.source={name}").env.recorded)
+
+
+def trace(name):
+    demand = configure("env=trace-azure", f"env.providers.0.demand.trace={name}").env.providers[0].demand
+    return {"digest": digest(import_module("wwwserve.envs.traces").load(demand.trace))}
+
+
+def lengths(name):
+    workload = configure("env=trace-azure", f"env.workloads.chat.lengths={name}").env.workloads["chat"]
+    return {"digest": digest(import_module("wwwserve.envs.lengths").load(workload.lengths))}
+
+
+def config_file(group, name):
+    read = {"env": wwwserve.scenario, "market": wwwserve.terms}.get(group)
+    if read and not Path(name).stem.startswith("_"):  # those are incomplete
+        return leaves(asdict(read(name)))
+    return leaves(import_module("wwwserve.conf").load(group, name)[0])
+
+
+def training_option(group, name):
+    settings = asdict(configure(f"{group}={name}"))
+    return leaves(settings if group == "preset" else settings[group])
+
+
+def policy(name):
+    loaded = wwwserve.load(name, seed=None)
+    result = {"controller": loaded.controller, "dispatch": loaded.dispatch, "quotes": digest(loaded.quote.weights)}
+    if hasattr(loaded.policy, "card"):
+        size = len(loaded.policy.card["observation"]["names"])
+        result["logits"] = digest(loaded.policy.logits(np.random.default_rng(0).random((4, size), np.float32)))
+    return result
+
+
+def reserve(name):
+    model = import_module("wwwserve.reserve_model").load_reserve("reserve", name)
+    return {"weights": [digest(layer) for layer in (model.rule, *model.layers)]}
+
+
+def exists(file):
+    return {"exists": Path(file).is_file()}
+
+
+def run(function, arguments):
+    try:
+        return {"outcome": "accepted"} | globals()[function](*arguments)
+    except Exception as error:  # noqa: BLE001 - a crash is a result too
+        is_refusal = isinstance(error, ValueError | wwwserve.ConfigError)
+        return {"outcome": "refused" if is_refusal else "crashed", "message": " ".join(str(error).split())}
+
+
+if __name__ == "__main__":
+    assert Path(wwwserve.__file__).parents[1].samefile("."), f"imported another revision: {wwwserve.__file__}"
+    cases = json.loads(Path(sys.argv[1]).read_text())
+    Path(sys.argv[2]).write_text(json.dumps({name: run(*call) for name, call in cases.items()}))

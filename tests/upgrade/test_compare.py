@@ -1,0 +1,62 @@
+"""The checkout gives the results of the last release, and the comparison finds known breaks."""
+
+import pytest
+
+from tests.upgrade.compare import corrections_since, differences, report, run_both
+from tests.upgrade.revisions import LAST_RELEASE, RELEASES, ROOT
+
+ACCEPTED = {"outcome": "accepted", "rate": 1}
+REFUSED = {"outcome": "refused", "message": "no header"}
+
+
+@pytest.mark.e2e
+def test_the_checkout_differs_from_the_last_release_only_by_corrected_results(tmp_path):
+    old, new = run_both(LAST_RELEASE, None, tmp_path)
+    assert not report(old, new, corrections_since(LAST_RELEASE))
+    assert not {name: result for name, result in new.items() if result["outcome"] in {"crashed", "unsupported"}}
+    assert not {name: result for name, result in new.items() if name.startswith("shipped") and result["outcome"] == "refused"}
+    accepted = {name.partition(":")[0] for name, result in new.items() if result["outcome"] == "accepted"}
+    assert accepted == {"counts", "requests", "lengths", "shipped", "reload"}
+
+
+@pytest.mark.slow
+def test_the_comparison_finds_what_0_10_0_broke(tmp_path):
+    lines = list(differences(*run_both("0.9.0", "0.10.0", tmp_path)))
+    for start in (
+        "counts: counter over 1 day, column total_requests: mean rate",
+        "counts: memory beside chat: mean rate",
+        "counts: short gap, column requests, zero_gaps=True: mean rate",
+        "shipped: market=legacy/wwwserve: accepted -> refused",
+        "shipped: recording envs/wwwserve/demand/azure2024_conv.csv: accepted -> refused",
+        "shipped: trace envs/wwwserve/traces/azure-conversation.csv: accepted -> refused",
+        "reload: other terms: revoked key 403 -> 200",
+        "reload: a class that imports only once: revoked key 403 -> 200",
+    ):
+        assert any(line.startswith(start) for line in lines), start
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "expected"),
+    [
+        (ACCEPTED, ACCEPTED | {"rate": 2}, ["case: rate 1 -> 2"]),
+        (ACCEPTED, {"outcome": "accepted"}, ["case: rate 1 -> None"]),
+        (ACCEPTED, REFUSED, ["case: accepted -> refused (no header)"]),
+        (REFUSED, ACCEPTED, ["case: refused -> accepted"]),
+        (ACCEPTED, ACCEPTED | {"new setting": 0}, []),
+        (REFUSED, REFUSED | {"message": "needs a header"}, []),
+        ({"outcome": "unsupported"}, ACCEPTED, []),
+    ],
+)
+def test_every_change_is_a_difference_except_new_settings_and_wording(before, after, expected):
+    assert list(differences({"case": before}, {"case": after})) == expected
+
+
+def test_a_correction_covers_only_what_it_names_and_must_occur():
+    old = dict.fromkeys("ab", ACCEPTED)
+    new = dict.fromkeys("ab", ACCEPTED | {"rate": 2})
+    failures = report(old, new, {"The rate was too low": ["a: * -> 2", "b: * -> 3"]})
+    assert failures == ["b: rate 1 -> 2", "corrected.yaml: no difference matches b: * -> 3"]
+
+
+def test_every_pinned_release_is_listed():
+    assert {file.parent.name for file in ROOT.glob("tests/released/*/api.json.xz")} == set(RELEASES.values())
