@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 from live_bridge.api.auth import ApiKeys
 from live_bridge.api.completions import CompletionsHandler
-from live_bridge.api.proxy import EngineClient
 from live_bridge.config import QUOTES_MARK, NodeSettings, is_pool, load_terms
+from live_bridge.engine.client import EngineClient
 from live_bridge.engine.fleet import start_fake_engine as start_fake_engine  # noqa: PLC0414 - programs import these from here
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.monitor import engine_key as engine_key  # noqa: PLC0414

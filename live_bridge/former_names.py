@@ -279,11 +279,13 @@ FORMER: dict[str, dict[str, Any]] = {
     },
     "live_bridge.factory": {"LAUNCH_S": 900.0, "launched": _launched},
     "live_bridge.api.completions": {"CompletionsHandler.__init__": _completions, "CompletionsHandler.draining": _DRAINING},
-    "live_bridge.api.models": {"ModelCatalog.__init__": _models, "ModelCatalog.send_list": property(lambda self: self.send)},
+    "live_bridge.peers.models": {"ModelCatalog.__init__": _models, "ModelCatalog.send_list": property(lambda self: self.send)},
     "live_bridge.api.request": {
         "TOKEN_MARKS": _TOKEN_MARKS,
         "RESPONSES_MARKS": _RESPONSES_MARKS,
         "LONGEST_MARK": _LONGEST_MARK,
+    },
+    "live_bridge.execution.job": {
         "InFlightRequest.starts_engine": property(_starts_engine),
         "InFlightRequest.count_tokens": _count_tokens,
         "InFlightRequest.restart_count": _restart_count,
@@ -313,7 +315,7 @@ FORMER: dict[str, dict[str, Any]] = {
         "DelegationServer.draining": _DRAINING,
     },
     "live_bridge.peers.gossip": {"Membership.__init__": _membership, "Membership.hear": _hear, "Membership.paid": _paid},
-    "live_bridge.scheduler.periodic": {"PeriodicTasks.__init__": _periodic},
+    "live_bridge.engine.periodic": {"PeriodicTasks.__init__": _periodic},
     "live_bridge.scheduler.runner": {"SchedulerRunner.__init__": _runner},
     "live_bridge.tools.local_cluster": {"free_ports": "live_bridge.tools.local_cluster:reserve_ports"},
     "live_bridge.tools.report": {"HOST": "api.wandb.ai", "has_key": "wwwserve.former_names:has_wandb_key"},

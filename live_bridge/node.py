@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING
 
 from live_bridge import control, factory, hang_up
 from live_bridge.api.auth import ApiKeys, ApiKeysError
-from live_bridge.api.models import ModelCatalog
 from live_bridge.api.router import Router
 from live_bridge.clock import Clock
 from live_bridge.config import NodeSettings, engine_profile, is_pool
@@ -28,6 +27,7 @@ from live_bridge.duels.audits import ModelAudits
 from live_bridge.duels.coordinator import DuelCoordinator
 from live_bridge.duels.judge_server import JudgeServer
 from live_bridge.engine.fleet import EngineManager
+from live_bridge.engine.periodic import PeriodicTasks, Round, every
 from live_bridge.errors import UserError
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import HttpClient
@@ -46,11 +46,11 @@ from live_bridge.peers.delegation_server import DelegationServer
 from live_bridge.peers.directory import Bounds, PeerDirectory
 from live_bridge.peers.gossip import Membership, fetch_all_peer_info, load_known_peers, record_receipt
 from live_bridge.peers.messenger import Messenger
+from live_bridge.peers.models import ModelCatalog
 from live_bridge.peers.quotes import QUOTE, QuoteExchange
 from live_bridge.peers.signing import MessageSigner, ReplayBounds, ReplayCache
 from live_bridge.scheduler.event_log import EventLog
 from live_bridge.scheduler.events import PaymentRuleLoaded, PolicyLoaded, QuoteFunctionLoaded
-from live_bridge.scheduler.periodic import PeriodicTasks, Round, every
 from live_bridge.scheduler.policy_runner import PolicyRunner, load_in_time
 from live_bridge.scheduler.replay import header
 from live_bridge.scheduler.runner import SchedulerRunner

@@ -1,6 +1,6 @@
 """API keys of clients. The node stores only the SHA-256 of a key, with its rate limit and expiry date.
 
-Keys are neither logged nor forwarded: `passed_in` (api/request.py) removes them, and all headers that identify the client.
+Keys are neither logged nor forwarded: `passed_in` (execution/request.py) removes them, and all headers that identify the client.
 """
 
 import argparse
@@ -22,9 +22,9 @@ import orjson
 from live_bridge.former_names import former_arguments
 from live_bridge.http.types import JSON, Headers
 from live_bridge.stored_settings import command_settings
+from live_bridge.token_bucket import WINDOW_S, TokenBucket
 from wwwserve.market.action import TIER_NAMES
 
-WINDOW_S = 60.0
 LONGEST_RETRY_S = 120
 """OpenAI's client gives up when it shall wait longer."""
 LONGEST_KEY = 512
@@ -37,33 +37,6 @@ NEVER = "-"
 
 class ApiKeysError(ValueError):
     """An unusable file of API keys; the text names file, line, rule and the way out, and never a key."""
-
-
-class TokenBucket:
-    """A limit of tokens per minute: the bucket holds those of a minute, and fills evenly."""
-
-    def __init__(self, per_minute: int) -> None:
-        self.per_minute = per_minute
-        self._left, self._filled_s = float(per_minute), 0.0
-
-    def take(self, tokens: int, now_s: float) -> float:
-        """Reserve the tokens that a request may use, or reject it. A request for more than the bucket holds needs a full one.
-
-        now_s     monotonic seconds
-        returns   0 when they are reserved, else the seconds until they can be
-        """
-        per_s = self.per_minute / WINDOW_S
-        self._left = min(self._left + (now_s - self._filled_s) * per_s, self.per_minute)
-        self._filled_s = now_s
-        missing = min(tokens, self.per_minute) - self._left
-        if missing > 0.0:
-            return missing / per_s
-        self._left -= tokens
-        return 0.0
-
-    def give_back(self, tokens: int) -> None:
-        """Return reserved tokens that were not used."""
-        self._left += tokens
 
 
 class ApiKey(NamedTuple):

@@ -9,56 +9,43 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from live_bridge.api.auth import ApiKey, TokenBucket, retry_after
-from live_bridge.api.failover import Failover, describe_faults
-from live_bridge.api.models import LISTED, ModelCatalog
-from live_bridge.api.proxy import (
-    BUSY,
-    FAILED_BEFORE_OUTPUT,
-    INTERRUPTED,
-    REJECTED,
-    REROUTED,
-    SUCCESS,
-    UNAVAILABLE,
-    ClientWriter,
-    EngineClient,
-    ResponseWriter,
-)
-from live_bridge.api.request import (
-    ALL_USAGE,
+from live_bridge.api.auth import ApiKey, retry_after
+from live_bridge.api.client_writer import ClientWriter
+from live_bridge.api.resume import ResumableWriter
+from live_bridge.context import NodeContext
+from live_bridge.engine.client import EngineClient
+from live_bridge.engine.failover import Failover, describe_faults
+from live_bridge.execution.attempt import BUSY, FAILED_BEFORE_OUTPUT, INTERRUPTED, REJECTED, REROUTED, SUCCESS, UNAVAILABLE
+from live_bridge.execution.conversations import Conversations
+from live_bridge.execution.fields import WEB_SEARCH
+from live_bridge.execution.job import (
     FAIL,
     LOCAL,
     NO_CREDIT,
     OTHER_TERMS,
     OVER_BUDGET,
     OWNERS_LIMITS,
-    PATHS,
     PEER,
     REJECT,
     RESTRICTED,
-    TOKENIZING,
     TOO_LARGE,
     TOO_SLOW,
-    BadRequestError,
     EngineError,
     InFlightRequest,
-    RequestInfo,
-    ask_usage,
-    parse_request,
 )
-from live_bridge.api.resume import ResumableWriter
-from live_bridge.context import NodeContext
-from live_bridge.engine.conversations import Conversations
+from live_bridge.execution.request import ALL_USAGE, PATHS, TOKENIZING, BadRequestError, RequestInfo, ask_usage, parse_request
+from live_bridge.execution.writers import ResponseWriter
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response, error_body, send_error
 from live_bridge.http.types import Headers, Request
 from live_bridge.observability.metrics import KEPT, Usage
 from live_bridge.observability.status import FAILURES
 from live_bridge.peers.delegation_client import SELLER_FAULTS, DelegationClient
-from live_bridge.peers.fields import WEB_SEARCH
+from live_bridge.peers.models import LISTED, ModelCatalog
 from live_bridge.peers.refusals import NO_ROUTE, Refusal, RefusalCatcher, Search, uses_optional_feature
 from live_bridge.scheduler.events import EngineBusy, ExecutorFailed, PurchaseBlocked, RequestArrived, RequestFinished
 from live_bridge.scheduler.state_machine import EXPECTED_LATE, QUEUE_FULL, TOO_LATE
+from live_bridge.token_bucket import TokenBucket
 from live_bridge.trade.asks import Ask
 from live_bridge.trade.sale import MAX_OWED
 from wwwserve.market import membership, payment, provider

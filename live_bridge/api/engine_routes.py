@@ -5,23 +5,24 @@ import sys
 
 from live_bridge.api.auth import ApiKey
 from live_bridge.api.completions import CompletionsHandler
-from live_bridge.api.failover import best_error
-from live_bridge.api.proxy import NO_RESPONSE, EngineClient, error_of, is_streamed, token_counts
-from live_bridge.api.request import (
+from live_bridge.engine.client import NO_RESPONSE, EngineClient, error_of
+from live_bridge.engine.failover import best_error
+from live_bridge.engine.monitor import EngineMonitor
+from live_bridge.engine.pool import EnginePool
+from live_bridge.execution.job import EngineError, InFlightRequest
+from live_bridge.execution.request import (
     GENERATING,
     READING,
     RESPONSES,
     ROUTES,
     TOKENIZING,
-    EngineError,
-    InFlightRequest,
     RequestInfo,
     engine_headers,
     parse_request,
     passed_out,
 )
-from live_bridge.engine.monitor import EngineMonitor
-from live_bridge.engine.pool import EnginePool
+from live_bridge.execution.usage import token_counts
+from live_bridge.execution.writers import is_streamed
 from live_bridge.http.server import Response, send_error
 from live_bridge.http.types import HttpError, Request
 from live_bridge.peers.refusals import MAX_REFUSALS

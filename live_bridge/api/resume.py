@@ -4,8 +4,10 @@ from io import StringIO
 
 import orjson
 
-from live_bridge.api.proxy import INTERRUPTED, REJECTED, ResponseWriter
-from live_bridge.api.request import PATHS, InFlightRequest, estimate_prompt, read_object, whole_number
+from live_bridge.execution.attempt import INTERRUPTED, REJECTED
+from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import PATHS, estimate_prompt, read_object, whole_number
+from live_bridge.execution.writers import ResponseWriter
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.types import Headers
 

@@ -10,12 +10,11 @@ import orjson
 from live_bridge.api.auth import ApiKey, ApiKeys, AuthFailure
 from live_bridge.api.completions import CompletionsHandler
 from live_bridge.api.engine_routes import CLOSED, PASSED, pass_on, route_of
-from live_bridge.api.models import ModelCatalog
-from live_bridge.api.request import MESSAGES, PATHS
 from live_bridge.context import NodeContext
 from live_bridge.duels.coordinator import DUEL_RESULT, JUDGE
 from live_bridge.duels.judge_server import JudgeServer
 from live_bridge.engine.pool import EnginePool
+from live_bridge.execution.request import MESSAGES, PATHS
 from live_bridge.factory import LedgerHandle
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response, send_error
@@ -27,6 +26,7 @@ from live_bridge.peers.delegation_client import CANCEL, EXECUTE, OFFER
 from live_bridge.peers.delegation_server import DelegationServer
 from live_bridge.peers.gossip import GOSSIP, INFO, Membership
 from live_bridge.peers.messenger import MESSAGE, Messenger
+from live_bridge.peers.models import ModelCatalog
 from live_bridge.peers.signing import Reply, SignedRequest
 
 FORMER_PREFIX = "/market/v1/"

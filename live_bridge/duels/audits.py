@@ -15,12 +15,13 @@ from typing import Any
 
 import orjson
 
-from live_bridge.api.models import ModelCatalog
-from live_bridge.api.proxy import EngineClient
-from live_bridge.api.request import InFlightRequest, read_object
 from live_bridge.context import NodeContext
 from live_bridge.duels.coordinator import answer_text
+from live_bridge.engine.client import EngineClient
+from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import read_object
 from live_bridge.http.types import HttpError
+from live_bridge.peers.models import ModelCatalog
 
 _LOG = logging.getLogger(__name__)
 MEAN_GAP, LEAST_GAP = 0.012, 0.5

@@ -4,16 +4,18 @@ import asyncio
 import logging
 from typing import Any, NamedTuple
 
-from live_bridge.api.proxy import SUCCESS, ResponseWriter
-from live_bridge.api.request import PEER, InFlightRequest, read_object
 from live_bridge.context import NodeContext
 from live_bridge.encoding import parse_json_or_none
+from live_bridge.execution.attempt import SUCCESS
+from live_bridge.execution.framing import Delivery
+from live_bridge.execution.job import PEER, InFlightRequest
+from live_bridge.execution.request import read_object
+from live_bridge.execution.writers import ResponseWriter
 from live_bridge.former_names import former_arguments, restore_former_names
 from live_bridge.ledger.transactions import VERDICTS, Side, Vote
 from live_bridge.ledger.wallet import Escrow, Wallet, escrow_proof
 from live_bridge.peers.client import PeerClient, PeerUnavailableError
 from live_bridge.peers.delegation_client import DelegationClient
-from live_bridge.peers.framing import Delivery
 from live_bridge.scheduler.events import CancelDuel, RequestFinished, RequestVote, SettleDuel, StartDuel, Verdict, VoteReceived
 from live_bridge.scheduler.state_machine import DUPLICATE_SUFFIX
 from live_bridge.trade.buyer import Buyer

@@ -10,18 +10,19 @@ from typing import NamedTuple
 
 import orjson
 
-from live_bridge.api.models import ModelCatalog
-from live_bridge.api.proxy import EngineClient
-from live_bridge.api.request import BYTES_PER_TOKEN, LOCAL, InFlightRequest, RequestInfo
 from live_bridge.config import DuelSettings
 from live_bridge.context import NodeContext
 from live_bridge.encoding import canonical_bytes, parse_json_or_none
+from live_bridge.engine.client import EngineClient
+from live_bridge.execution.framing import Delivery
+from live_bridge.execution.job import LOCAL, InFlightRequest
+from live_bridge.execution.request import BYTES_PER_TOKEN, RequestInfo
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response
 from live_bridge.http.types import HttpError
 from live_bridge.ledger.transactions import Vote
 from live_bridge.peers.delegation_server import DelegationServer, Offer
-from live_bridge.peers.framing import Delivery
+from live_bridge.peers.models import ModelCatalog
 from live_bridge.peers.signing import SignedRequest
 from live_bridge.scheduler.events import RequestFinished, WorkReceived
 

@@ -30,6 +30,7 @@ from live_bridge.engine.description import DescriptionFile
 from live_bridge.engine.driver import EngineDriver
 from live_bridge.engine.learner import ProfileLearner, learns
 from live_bridge.engine.monitor import EngineMonitor, Job, monitor_of
+from live_bridge.engine.periodic import every
 from live_bridge.engine.pool import EnginePool
 from live_bridge.engine.reserve import LearnedReserve
 from live_bridge.engine.state_file import StateFile
@@ -40,7 +41,6 @@ from live_bridge.http.server import HttpServer
 from live_bridge.observability.capacity import capacity_report
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.engines import OwnEngine
-from live_bridge.scheduler.periodic import every
 from live_bridge.training_terms import DEFAULT_RATE
 from wwwserve.conf import suggest
 from wwwserve.market.action import TIER_NAMES

@@ -17,7 +17,7 @@ from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
 from live_bridge.http.types import HttpError
 from live_bridge.identity import load
-from live_bridge.ledger import credit_cli, rate
+from live_bridge.ledger import rate
 from live_bridge.ledger.api import LedgerApi
 from live_bridge.ledger.audit import AuditFailure, AuditReport, Totals, audit_store, audit_url
 from live_bridge.ledger.chain import Balances, ChainError, read_genesis
@@ -31,7 +31,7 @@ from live_bridge.network import releases
 from live_bridge.peers.gossip import INFO
 from live_bridge.stored_settings import DESCRIPTION_FILE, command_settings, joined_url
 from live_bridge.tools.doctor import node_url
-from live_bridge.trade import books
+from live_bridge.trade import books, credit_cli
 from wwwserve.market.market_config import MICRO
 
 OPTIONS = {

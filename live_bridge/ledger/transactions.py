@@ -14,8 +14,8 @@ from typing import Any, NamedTuple, get_args
 import orjson
 
 from live_bridge.encoding import canonical_bytes, shrink_to_fit
+from live_bridge.execution.framing import Deadline, Delivery
 from live_bridge.identity import ID_BYTES, Identity, node_id, verify
-from live_bridge.peers.framing import Deadline, Delivery
 from wwwserve.market.duel import ABSTAIN, FOR_A, FOR_B
 
 TRANSACTION = "wwwserve/1/order"

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 import orjson
 
+from live_bridge.execution.framing import Deadline, Delivery
 from live_bridge.identity import Identity
 from live_bridge.ledger.chain import Genesis, TransactionReceipt, is_signed, refusal
 from live_bridge.ledger.local import Ledger
@@ -30,7 +31,6 @@ from live_bridge.ledger.transactions import (
     duel_name,
     encode,
 )
-from live_bridge.peers.framing import Deadline, Delivery
 
 MICRO_S = 1_000_000
 _RENEWED_TTL_US = 86_400 * MICRO_S

@@ -11,6 +11,7 @@ from live_bridge.api.auth import ApiKeys
 from live_bridge.api.router import Router
 from live_bridge.config import is_pool
 from live_bridge.context import NodeContext
+from live_bridge.engine.periodic import Round
 from live_bridge.errors import UserError
 from live_bridge.http.server import HttpServer
 from live_bridge.ledger.chain import ChainError
@@ -28,7 +29,6 @@ from live_bridge.network.roster import Roster
 from live_bridge.peers.client import PeerClient
 from live_bridge.peers.gossip import WARN_S, Membership
 from live_bridge.scheduler.events import PeerLeaving
-from live_bridge.scheduler.periodic import Round
 
 _LOG = logging.getLogger(__name__)
 _MAX_WARNINGS = 32

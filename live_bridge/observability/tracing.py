@@ -17,9 +17,12 @@ from opentelemetry.trace import Link, NonRecordingSpan, Span, SpanContext, SpanK
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from live_bridge.api.completions import CompletionsHandler
-from live_bridge.api.proxy import SUCCESS, EngineClient, Now, ResponseWriter
-from live_bridge.api.request import EMBEDDINGS, KEEP_BYTES, InFlightRequest
 from live_bridge.encoding import parse_json_or_none
+from live_bridge.engine.client import EngineClient
+from live_bridge.execution.attempt import SUCCESS
+from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import EMBEDDINGS, KEEP_BYTES
+from live_bridge.execution.writers import Now, ResponseWriter
 from live_bridge.http.server import Response
 from live_bridge.http.types import Headers
 from live_bridge.peers.delegation_client import DelegationClient

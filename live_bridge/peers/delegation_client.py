@@ -9,43 +9,28 @@ from typing import Protocol
 
 import orjson
 
-from live_bridge.api.answer_events import AnswerError, error_in
-from live_bridge.api.proxy import (
-    FAILED_BEFORE_OUTPUT,
-    INTERRUPTED,
-    MOST_BODY,
-    REJECTED,
-    SUCCESS,
-    EngineClient,
-    ResponseWriter,
-    StreamWriter,
-    answer_tokens,
-    as_sent,
-    cached_tokens,
-    is_streamed,
-    token_counts,
-)
-from live_bridge.api.request import (
+from live_bridge.context import NodeContext
+from live_bridge.engine.client import MOST_BODY, EngineClient
+from live_bridge.execution.answer_events import AnswerError, error_in
+from live_bridge.execution.attempt import FAILED_BEFORE_OUTPUT, INTERRUPTED, REJECTED, SUCCESS
+from live_bridge.execution.fields import MAX_NAMES, restricted_fields
+from live_bridge.execution.framing import DEADLINE, Deadline, Decoder, Delivery, ErrorFrame, FrameError, Head
+from live_bridge.execution.job import NO_ENGINE, OTHER_TERMS, OVER_BUDGET, RESTRICTED, TOO_LARGE, TOO_SLOW, InFlightRequest
+from live_bridge.execution.request import (
     ALL_USAGE,
     BYTES_PER_TOKEN,
     EMBEDDINGS,
     KEEP_BYTES,
-    NO_ENGINE,
-    OTHER_TERMS,
-    OVER_BUDGET,
     PATHS,
-    RESTRICTED,
     ROUTES,
-    TOO_LARGE,
-    TOO_SLOW,
-    InFlightRequest,
     ask_usage,
     from_peer,
     prompt_size,
     read_object,
     requested_usage,
 )
-from live_bridge.context import NodeContext
+from live_bridge.execution.usage import answer_tokens, cached_tokens, token_counts
+from live_bridge.execution.writers import ResponseWriter, StreamWriter, as_sent, is_streamed
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import ClientResponse
 from live_bridge.http.server import error_body
@@ -55,16 +40,6 @@ from live_bridge.ledger.wallet import Escrow, Wallet, escrow_proof
 from live_bridge.peers.client import ClockError, PeerClient, PeerUnavailableError
 from live_bridge.peers.delegation_server import RESERVATION_S, RESERVATION_WALL_S, UPLOAD_BYTES_S
 from live_bridge.peers.directory import LONGEST_MODEL
-from live_bridge.peers.fields import MAX_NAMES, restricted_fields
-from live_bridge.peers.framing import (
-    DEADLINE,
-    Deadline,
-    Decoder,
-    Delivery,
-    ErrorFrame,
-    FrameError,
-    Head,
-)
 from live_bridge.peers.refusals import RefusalCatcher, Refusals
 from live_bridge.scheduler.events import AbandonPeer, Answer, Details, OfferAnswered, PeerUnresponsive, SendOffer
 from live_bridge.scheduler.state_machine import DUPLICATE_SUFFIX

@@ -10,31 +10,33 @@ from typing import Any, NamedTuple, TypeGuard
 
 import orjson
 
-from live_bridge.api import request as reading
-from live_bridge.api.failover import Failover
-from live_bridge.api.models import ModelCatalog
-from live_bridge.api.proxy import (
-    ASK_USAGE,
-    BUSY,
-    EVENTS,
-    FAILED_BEFORE_OUTPUT,
-    KEEP_ALIVE,
-    REJECTED,
-    REROUTED,
-    SUCCESS,
-    EngineClient,
-    is_streamed,
-)
-from live_bridge.api.request import ALL_USAGE, LOCAL, BadRequestError, InFlightRequest, RequestInfo
 from live_bridge.config import is_pool
 from live_bridge.context import NodeContext
 from live_bridge.encoding import parse_json_or_none
+from live_bridge.engine.client import ASK_USAGE, EngineClient
+from live_bridge.engine.failover import Failover
+from live_bridge.execution.attempt import BUSY, FAILED_BEFORE_OUTPUT, REJECTED, REROUTED, SUCCESS
+from live_bridge.execution.fields import MAX_NAMES, NO_LIMIT, OTHER_ROUTE, UNPAID_TOKENS, WEB_SEARCH, restricted_fields
+from live_bridge.execution.framing import DEADLINE, Encoder, is_header
+from live_bridge.execution.job import LOCAL, NO_ENGINE, OTHER_TERMS, RESTRICTED, TOO_LARGE, TOO_SLOW, InFlightRequest
+from live_bridge.execution.request import (
+    ALL_USAGE,
+    NO_USAGE,
+    ROUTES,
+    BadRequestError,
+    RequestInfo,
+    ask_usage,
+    parse_request,
+    read_object,
+    whole_number,
+    with_fields,
+)
+from live_bridge.execution.writers import EVENTS, KEEP_ALIVE, is_streamed
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response
 from live_bridge.http.types import Headers, Request
 from live_bridge.ledger.wallet import Wallet, verify_duel_result
-from live_bridge.peers.fields import MAX_NAMES, NO_LIMIT, OTHER_ROUTE, UNPAID_TOKENS, WEB_SEARCH, restricted_fields
-from live_bridge.peers.framing import DEADLINE, Encoder, is_header
+from live_bridge.peers.models import ModelCatalog
 from live_bridge.peers.signing import SignedRequest
 from live_bridge.scheduler.events import (
     Accept,
@@ -167,7 +169,7 @@ class DelegationServer:
         if offer is None:
             return
         if refusal := other_terms(message, self._runner.terms) or self.refusal(message.sender, offer):
-            if refusal["refusal"] in (reading.RESTRICTED, reading.TOO_LARGE):
+            if refusal["refusal"] in (RESTRICTED, TOO_LARGE):
                 self._metrics.refused(str(refusal["refusal"]))
             self._status.offered(False)
             self.reply(message, response, 200, {"accept": False} | refusal)
@@ -207,26 +209,26 @@ class DelegationServer:
         scheduler, own, is_only_here = self._runner.scheduler, self._models.own, self.is_only_here(origin, offer)
         context = scheduler.world.net[0].max_prompt
         if self._status.draining or scheduler.is_down or (offer.model and own and offer.model not in own):
-            return {"refusal": reading.NO_ENGINE}
+            return {"refusal": NO_ENGINE}
         if self._is_cold(offer) and self._abandoned_starts() >= MAX_ABANDONED_STARTS:
-            return {"refusal": reading.NO_ENGINE}
+            return {"refusal": NO_ENGINE}
         if self._is_at_max_owed():
             return {"refusal": MAX_OWED}
         if fields := self._not_allowed(offer, offer.fields):
-            return {"refusal": reading.RESTRICTED, "fields": fields}
+            return {"refusal": RESTRICTED, "fields": fields}
         fits = (
             offer.prompt_tokens <= _OVERESTIMATE * context
             if is_only_here
             else offer.prompt_tokens + offer.forecast_tokens <= context
         )
         if not fits or offer.body_bytes + ENVELOPE_BYTES > self._body_bytes:
-            return {"refusal": reading.TOO_LARGE}
+            return {"refusal": TOO_LARGE}
         if (
             is_only_here
             and offer.has_deadline
             and scheduler.is_too_slow(offer.tier, *self.size_of(origin, offer), offer.remaining_s)
         ):
-            return {"refusal": reading.TOO_SLOW}
+            return {"refusal": TOO_SLOW}
         return {}
 
     def _is_at_max_owed(self) -> bool:
@@ -353,9 +355,9 @@ class DelegationServer:
         offered = facts._replace(prompt=offer.prompt_tokens, most=offer.max_tokens)  # as the buyer has them
         bounds = bounds_of(request.path, request.body, offered, fields, is_metered=charges_for_tokens(self._runner.terms))
         if refused := self._not_allowed(offer, fields | {UNPAID_TOKENS} if sale.would_be_underpaid(bounds) else fields):
-            raise BadRequestError(400, f"{', '.join(refused)}: not in peers.allowed_fields", reading.RESTRICTED)
+            raise BadRequestError(400, f"{', '.join(refused)}: not in peers.allowed_fields", RESTRICTED)
         if request.body.endswith(ASK_USAGE + b"}"):
-            request.body, _ = reading.ask_usage(request.body, reading.NO_USAGE, "final")
+            request.body, _ = ask_usage(request.body, NO_USAGE, "final")
         if sale.ask.max_output and NO_LIMIT in fields:
             request.body = _with_output_limit(request, sale.ask.max_output, self._engine_client.adapter.kind)
         sale.start(self._models_for(offer)[0], bounds, starts_engine=self._is_cold(offer))
@@ -557,7 +559,7 @@ def offer_of(message: SignedRequest) -> Offer | None:
 def other_terms(message: SignedRequest, terms: Any) -> dict[str, object]:
     """As DelegationServer.refusal, for a valid offer that expects fixed prices from a node of the open market."""
     is_other = terms.payment_rule and "pricing" not in orjson.loads(message.body)
-    return {"refusal": reading.OTHER_TERMS} if is_other else {}
+    return {"refusal": OTHER_TERMS} if is_other else {}
 
 
 def _are_names(fields: object) -> TypeGuard[list[str]]:
@@ -575,7 +577,7 @@ def _facts(request: Request, offer: Offer) -> RequestInfo | str:
     A body without a limit always matches: its answer may be as long as the engine allows.
     """
     try:
-        facts = reading.parse_request(request, 1, offer.tier)
+        facts = parse_request(request, 1, offer.tier)
     except BadRequestError as error:
         return str(error)
     if offer.model and facts.model != offer.model:
@@ -591,19 +593,19 @@ def _facts(request: Request, offer: Offer) -> RequestInfo | str:
 
 def _with_output_limit(request: Request, tokens: int, engine_kind: str) -> bytes:
     """Return the body of a request without a length limit, so that its answer ends after `tokens`."""
-    content, (name, *others) = reading.read_object(request.body), reading.ROUTES[request.path][1]
+    content, (name, *others) = read_object(request.body), ROUTES[request.path][1]
     if request.path == "/v1/completions" and name not in content and engine_kind in ("vllm", "sglang"):
         return request.body  # their default is 16 tokens
-    limits = {key: reading.whole_number(content.get(key)) or 0 for key in (name, *others) if key == name or key in content}
+    limits = {key: whole_number(content.get(key)) or 0 for key in (name, *others) if key == name or key in content}
     tokens = min([tokens, *(limit for limit in limits.values() if limit > 0)])
-    return reading.with_fields(request.body, *(b'"%b":%d' % (key.encode(), tokens) for key in limits))
+    return with_fields(request.body, *(b'"%b":%d' % (key.encode(), tokens) for key in limits))
 
 
 def work_of(body: bytes) -> tuple[str, Request, object] | None:
     """Split a work message into its id, the client's request and the proof of payment; None if it is malformed."""
     size = int.from_bytes(body[:4], "big")
     match parse_json_or_none(body[4 : 4 + size]):
-        case {"id": str(work_id), "path": str(path), "headers": list(pairs), "proof": dict(proof)} if path in reading.ROUTES:
+        case {"id": str(work_id), "path": str(path), "headers": list(pairs), "proof": dict(proof)} if path in ROUTES:
             if all(is_header(pair) for pair in pairs):
                 # engines take options from other headers, too
                 headers = [(b"content-type", value.encode("latin-1")) for name, value in pairs if name == "content-type"]

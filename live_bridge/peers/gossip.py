@@ -12,7 +12,6 @@ from typing import Any
 
 import orjson
 
-from live_bridge.api.models import ModelCatalog
 from live_bridge.config import is_pool
 from live_bridge.context import NodeContext
 from live_bridge.errors import UserError
@@ -37,6 +36,7 @@ from live_bridge.peers.directory import (
     pack,
     unpack,
 )
+from live_bridge.peers.models import ModelCatalog
 from live_bridge.peers.signing import SignedRequest
 from live_bridge.scheduler.events import (
     BalancesUpdated,

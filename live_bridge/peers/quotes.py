@@ -8,18 +8,18 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from http import HTTPStatus
 
-from live_bridge.api.auth import TokenBucket
-from live_bridge.api.request import InFlightRequest
 from live_bridge.config import defaults
 from live_bridge.context import NodeContext
 from live_bridge.engine.learner import learns
 from live_bridge.engine.monitor import EngineMonitor
+from live_bridge.execution.job import InFlightRequest
 from live_bridge.http.server import Response
 from live_bridge.peers.client import PeerClient, PeerUnavailableError
 from live_bridge.peers.delegation_client import DelegationClient
 from live_bridge.peers.delegation_server import DelegationServer, other_terms
 from live_bridge.peers.signing import SignedRequest
 from live_bridge.scheduler.events import AskQuotes, Price, Quote, QuoteRequested, QuotesReceived
+from live_bridge.token_bucket import TokenBucket
 from live_bridge.trade.asks import read_ask
 from wwwserve.market.quotes import CANNOT_QUOTE
 

@@ -12,9 +12,11 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
-from live_bridge.api.answer_events import ERROR_BYTES, error_in
-from live_bridge.api.proxy import UNAVAILABLE, ResponseWriter, is_streamed
-from live_bridge.api.request import InFlightRequest, files_in, read_object
+from live_bridge.execution.answer_events import ERROR_BYTES, error_in
+from live_bridge.execution.attempt import UNAVAILABLE
+from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import files_in, read_object
+from live_bridge.execution.writers import ResponseWriter, is_streamed
 from live_bridge.http.types import Headers
 
 MAX_REFUSALS = 4

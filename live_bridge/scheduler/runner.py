@@ -4,8 +4,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, TypeVar, get_args
 
-from live_bridge.api.request import FAIL, LOCAL, PEER, REJECT, InFlightRequest
 from live_bridge.clock import Clock
+from live_bridge.execution.job import FAIL, LOCAL, PEER, REJECT, InFlightRequest
 from live_bridge.former_names import restore_former_names
 from live_bridge.observability.metrics import NodeMetrics
 from live_bridge.scheduler import events as on

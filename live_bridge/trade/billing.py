@@ -3,7 +3,7 @@
 from enum import Enum, auto
 from typing import NamedTuple
 
-from live_bridge.api.proxy import FAILED_BEFORE_OUTPUT, REJECTED, SUCCESS
+from live_bridge.execution.attempt import FAILED_BEFORE_OUTPUT, REJECTED, SUCCESS
 from live_bridge.trade.asks import Ask, Usage
 from live_bridge.trade.bounds import Bounds, Count
 

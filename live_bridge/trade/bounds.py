@@ -8,12 +8,13 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from live_bridge.api.request import (
+from live_bridge.execution.fields import NO_LIMIT
+from live_bridge.execution.framing import MOST_TOKENS
+from live_bridge.execution.request import (
     BYTES_PER_TOKEN,
     MAY_HAVE_MEDIA,
     MEDIA,
     MEDIA_TOKENS,
-    MOST_TOKENS,
     RESPONSES,
     RequestInfo,
     files_in,
@@ -21,7 +22,6 @@ from live_bridge.api.request import (
     read_object,
     whole_number,
 )
-from live_bridge.peers.fields import NO_LIMIT
 
 COUNT_FACTOR = 2
 """Without a tokenizer, a count of prose may be this factor times its estimate."""

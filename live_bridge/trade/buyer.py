@@ -5,10 +5,11 @@ import logging
 from collections.abc import Callable
 from dataclasses import replace
 
-from live_bridge.api.request import ABOVE_MAX_PRICE, ABOVE_MISS_PRICE, NO_CREDIT, OVER_BUDGET, RequestInfo
 from live_bridge.config import TradeSettings, is_pool
+from live_bridge.execution.framing import Deadline, Delivery
+from live_bridge.execution.job import ABOVE_MAX_PRICE, ABOVE_MISS_PRICE, NO_CREDIT, OVER_BUDGET
+from live_bridge.execution.request import RequestInfo
 from live_bridge.ledger.wallet import Escrow, Wallet
-from live_bridge.peers.framing import Deadline, Delivery
 from live_bridge.trade.asks import MILLION, Ask, is_uncapped, owners_rates
 from live_bridge.trade.billing import misses_deadline
 from live_bridge.trade.books import Books, OpenEscrow

@@ -9,9 +9,9 @@ from typing import Any
 
 import orjson
 
-from live_bridge.api.proxy import EngineClient
-from live_bridge.api.request import BYTES_PER_TOKEN, PATHS, RESPONSES, RequestInfo, read_object
+from live_bridge.engine.client import EngineClient
 from live_bridge.engine.monitor import EngineMonitor
+from live_bridge.execution.request import BYTES_PER_TOKEN, PATHS, RESPONSES, RequestInfo, read_object
 from live_bridge.http.types import HttpError
 from live_bridge.trade.bounds import COUNT_FACTOR, TEMPLATE_TOKENS, Bounds, Count, count_call_arguments, count_dense_bytes, texts_in
 from live_bridge.trade.tokenizer import Tokenizer

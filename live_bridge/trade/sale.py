@@ -6,7 +6,7 @@ from collections.abc import Callable
 from enum import Enum, auto
 from weakref import WeakSet
 
-from live_bridge.api.proxy import FAILED_BEFORE_OUTPUT
+from live_bridge.execution.attempt import FAILED_BEFORE_OUTPUT
 from live_bridge.ledger.local import Ledger
 from live_bridge.ledger.wallet import verify_escrow
 from live_bridge.trade.asks import Ask, Offer

@@ -6,8 +6,8 @@ from typing import Any
 
 from live_bridge.config import TradeSettings
 from live_bridge.encoding import canonical_bytes
+from live_bridge.execution.fields import NO_LIMIT
 from live_bridge.identity import Identity, verify
-from live_bridge.peers.fields import NO_LIMIT
 from live_bridge.scheduler.events import Price
 from live_bridge.scheduler.runner import SchedulerRunner
 from live_bridge.trade.asks import (

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from live_bridge.clock import Clock
 from live_bridge.engine.adapters import EngineLoad
-from live_bridge.engine.conversations import Turn
+from live_bridge.execution.conversations import Turn
 from wwwserve.market import engine_model
 from wwwserve.market.decoding import abort
 from wwwserve.market.jit import record_class

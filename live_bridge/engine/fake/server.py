@@ -15,7 +15,6 @@ import numpy as np
 import orjson
 
 from live_bridge.clock import Clock
-from live_bridge.engine.conversations import Conversations
 from live_bridge.engine.fake.engine import FakeEngine, FakeSequence, Size, Submission
 from live_bridge.engine.fake.requests import BadRequest, CompletionRequest, parse_completion_request, parse_input, parse_messages
 from live_bridge.engine.fake.responses import (
@@ -30,6 +29,7 @@ from live_bridge.engine.fake.responses import (
     words,
 )
 from live_bridge.event_loop import run_loop
+from live_bridge.execution.conversations import Conversations
 from live_bridge.http.server import HttpServer, Response
 from live_bridge.http.types import JSON, Headers, Limits, Request
 from wwwserve.conf import load, validate

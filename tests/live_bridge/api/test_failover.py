@@ -7,8 +7,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from live_bridge.api.failover import Failover, describe_faults
 from live_bridge.api.proxy import error_of
+from live_bridge.engine.failover import Failover, describe_faults
 from live_bridge.engine.monitor import AVOID_S
 from tests.live_bridge.engine.test_pool import listing
 from tests.live_bridge.peers.test_refusals import TOOLS, error_event, job_with

@@ -148,6 +148,6 @@ async def test_an_engine_that_takes_any_name_does_not_answer_for_an_absent_peer_
     with pytest.raises(BadRequestError) as refusal:
         await catalog.providers(facts)
     assert refusal.value.status == 503 and await catalog.providers(facts._replace(model="alias")) == []
-    monkeypatch.setattr("live_bridge.api.models._REMEMBERED_H", -1)
+    monkeypatch.setattr("live_bridge.peers.models._REMEMBERED_H", -1)
     catalog.save(tmp_path)
     assert await catalog.providers(facts) == []

@@ -9,10 +9,11 @@ import time
 
 import orjson
 
-from live_bridge.api.request import LOCAL, PATHS, TOKENIZING, EngineError, InFlightRequest, read_object
 from live_bridge.context import NodeContext
 from live_bridge.engine.monitor import AVOID_S, EngineFault, EngineMonitor
 from live_bridge.engine.pool import EnginePool
+from live_bridge.execution.job import LOCAL, EngineError, InFlightRequest
+from live_bridge.execution.request import PATHS, TOKENIZING, read_object
 from live_bridge.observability.faults import RECENT_S
 from live_bridge.peers.refusals import MAX_FEATURES, MAX_REFUSALS, NO_ROUTE, features_of
 from live_bridge.scheduler.events import EngineAvoided, EngineRefused

@@ -1,0 +1,373 @@
+"""Reads a streamed answer event by event: counts its tokens, finds the engine's errors, removes usage that only the node asked for.
+
+Engines report a failure behind a status of 200 by an event with `error`, and vLLM puts several tokens into one event. So neither
+the status nor the number of events says what a client has received.
+"""
+
+import json
+import re
+import time
+from http import HTTPStatus
+from typing import Any
+
+import orjson
+
+from live_bridge.encoding import parse_json_or_none
+from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import (
+    ALL_USAGE,
+    BYTES_PER_TOKEN,
+    KEEP_BYTES,
+    LAST_USAGE,
+    MESSAGES,
+    NO_LAST_USAGE,
+    NO_USAGE,
+    RESPONSES,
+)
+
+USED_TOKENS = re.compile(rb'"(?:completion|output)_tokens"\s*:\s*([0-9]{1,9})\b')
+EVENT = re.compile(rb"(?:[^\n]+\n)*?\r?\n")
+"""Lines up to the first blank one."""
+DATA = re.compile(rb"^data:(?! ?\[DONE\])(.*)$", re.MULTILINE)
+"""The content of an event other than the last."""
+HAS_DATA = re.compile(rb"^data:(?! ?\[DONE\])", re.MULTILINE)
+DELTA = re.compile(rb"^event:[^\r\n]*\.delta\r?$", re.MULTILINE)
+"""The events of /v1/responses that hold new text."""
+NO_OUTPUT = frozenset({"response.created", "response.queued", "response.in_progress"})
+"""Events of /v1/responses that come before an engine has begun."""
+ERROR_BYTES = 65_536
+"""What is longer is no mere greeting before an answer."""
+MOST_EVENT = 16 << 20
+"""What is longer is passed on in pieces."""
+MOST_CHOICES = 1024
+"""Choices of an answer whose tokens are told apart: a peer can name any number."""
+_PARSED_BYTES = 1 << 20
+"""A longer event is passed on unread: a peer could send one that takes seconds to parse."""
+_LAST = re.compile(rb'^data: ?\[DONE\]|(?:^event: ?|"type": ?")(?:response\.(?:completed|incomplete)|message_stop)', re.MULTILINE)
+"""The event that ends a complete answer."""
+_GREETING_S = 0.5
+"""Wall-clock seconds in which a comment waits with the headers, so that an error soon after it still has its status."""
+_UNFINISHED = (b'"finish_reason":null', b'"finish_reason": null')
+_OF_THE_LAST = ("system_fingerprint", "timings")
+"""Fields that vLLM and llama.cpp put into the last event, which is the one with usage if that is asked for."""
+_QUOTED_STATUS = re.compile(r"\d+ validation errors? for ChatCompletionStreamResponse.*'code': ([45]\d\d)}}", re.DOTALL)
+"""In a stream of /v1/messages, vLLM fails to parse its own error, and sends an `internal_error` that quotes the end of it."""
+_STATUS_BY_TYPE = {
+    "invalid_request_error": 400,
+    "BadRequestError": 400,
+    "permission_error": 403,
+    "not_found_error": 404,
+    "request_too_large": 413,
+    "rate_limit_error": 429,
+}
+
+NO_ANSWER = b'{"error":{"message":"the stream ended without an answer","type":"server_error","param":null,"code":502}}'
+
+
+class AnswerError(Exception):
+    """An engine reports within its answer that it has failed, or that the request is wrong.
+
+    status   with which it would have answered, had it known in time
+    body     the error as JSON, as OpenAI's API has it
+    """
+
+    def __init__(self, status: int, body: bytes) -> None:
+        super().__init__(f"status {status}: {body[:200]!r}")
+        self.status, self.body = status, body
+        self.events = b""  # the events up to this error, as the engine has sent them, if it came before any output
+
+
+def error_in(text: bytes) -> AnswerError | None:
+    """Return the error that an answer or the content of an event reports, if it is one."""
+    found = parse_json_or_none(text) if len(text) <= _PARSED_BYTES and text.find(b'"error"') >= 0 else None
+    if not isinstance(found, dict):
+        return None
+    response = found.get("response")
+    error = found.get("error") or (response.get("error") if isinstance(response, dict) else None)
+    if not error and "error" in (found.get("type"), found.get("object")):
+        error = found
+    if not error:
+        return None
+    fields = error if isinstance(error, dict) else {}
+    if re.fullmatch("[45][0-9][0-9]", str(fields.get("code"))):
+        status = int(fields["code"])
+    elif quoted := _QUOTED_STATUS.match(str(fields.get("message"))):
+        status = int(quoted[1])
+    else:
+        status = _STATUS_BY_TYPE.get(str(fields.get("type")), HTTPStatus.INTERNAL_SERVER_ERROR)
+    return AnswerError(status, text if "error" in found else orjson.dumps({"error": error}))
+
+
+def has_output(event: bytes) -> bool:
+    """Return whether an event shows a client anything of the answer: comments and the role of a message do not."""
+    if len(event) > ERROR_BYTES:
+        return True
+    content = _content(event)
+    found = parse_json_or_none(content)
+    if not isinstance(found, dict):
+        return bool(content.strip())
+    choices = found.get("choices")
+    if not isinstance(choices, list):
+        return found.get("type") not in (*NO_OUTPUT, "message_start", "ping")
+    for choice in choices:
+        if not isinstance(choice, dict) or choice.get("finish_reason"):
+            return True
+        delta = choice.get("delta", choice)
+        if not isinstance(delta, dict) or any(value for name, value in delta.items() if name not in {"index", "role"}):
+            return True
+    return False
+
+
+class AnswerEvents:
+    """The events of one execution of a request; counts what they hold in `job.tokens`."""
+
+    def __init__(self, job: InFlightRequest, usage: int = ALL_USAGE) -> None:
+        """Start to count.
+
+        usage   which of the engine's token counts the client gets: NO_USAGE, LAST_USAGE or ALL_USAGE
+        """
+        self._job, self._usage = job, usage
+        self._rest = bytearray()  # an event that is incomplete
+        self._held = b""  # events before the first output
+        self._since_s = time.monotonic()
+        self._used: dict[int, int] = {}  # tokens of each choice by the engine's count
+        self._open: set[int] = set()  # choices that have begun, and have no finish reason yet
+        self._closing = b""  # an event with a finish reason, which waits for the fields _OF_THE_LAST
+        self.began = False
+        """Whether the client has got anything."""
+        self.error: AnswerError | None = None
+        """What the engine has reported instead of the rest."""
+        job.tokens, job.prompt_tokens, job.error_event = 0, 0, b""
+        job.is_complete = False
+        job.counted_after = None
+        job.ended_choices = 0
+
+    @property
+    def has_role(self) -> bool:
+        """Whether the role of a chat's message has come. /v1/responses sends its first events at once."""
+        return bool(self._open) and self._job.path != RESPONSES
+
+    def feed(self, chunk: bytes) -> bytes:
+        """Return what the client gets of the events that `chunk` completes; nothing until there is output."""
+        return self.count(chunk) if self.is_usual(chunk) else self._pass(self._complete(chunk))
+
+    def is_usual(self, chunk: bytes) -> bool:
+        """Return whether a chunk is one event amid a sound answer, so that `count` is all that it needs."""
+        is_one = not self._rest and chunk.find(b"\n\n") + 2 == len(chunk) > 1
+        return is_one and self.began and chunk.find(b"error") < 0 and self._job.keep is None
+
+    def finish(self) -> bytes:
+        """Return what the client gets at the end of the stream; without output or without an end, that is an error."""
+        rest = bytes(self._rest)
+        is_torn = self._open and not _LAST.search(rest) and parse_json_or_none(_content(rest[:_PARSED_BYTES])) is None
+        out = self._pass([] if is_torn else [rest]) + self.release()
+        if not self.began and self.error is None:
+            if b"[DONE]" not in self._held:
+                self.error = AnswerError(HTTPStatus.BAD_GATEWAY, NO_ANSWER)
+                return b""
+            out, self.began = self._held, True
+        if self._open and self.error is None:
+            self.error = AnswerError(HTTPStatus.BAD_GATEWAY, NO_ANSWER)
+        return out
+
+    def _complete(self, chunk: bytes) -> list[bytes]:
+        rest = self._rest
+        end = chunk.find(b"\n\n") + 2
+        if not rest and end == len(chunk) > 1:  # one event, as usual
+            return [chunk]
+        start = max(len(rest) - 3, 0)
+        rest += chunk
+        end = max(rest.rfind(b"\n\n", start) + 2, rest.rfind(b"\n\r\n", start) + 3)
+        if end <= 2:
+            if len(rest) < MOST_EVENT:
+                return []
+            piece = bytes(rest)
+            rest.clear()
+            return [piece]
+        events = bytes(rest[:end])
+        del rest[:end]
+        return EVENT.findall(events)
+
+    def _pass(self, events: list[bytes]) -> bytes:
+        out, has_begun = self._held, self.began
+        for event in events:
+            if not has_begun and self._keeps_alive(event):
+                continue
+            if b"error" in event:
+                self.error = error_in(_content(event))
+            if self.error is not None:
+                if not self.began:  # another engine may start anew
+                    self._job.tokens, self.error.events = 0, out + event
+                    return b""
+                self._job.error_event = event
+                break
+            out += self.count(event)
+            has_begun = has_begun or has_output(event) or len(out) > ERROR_BYTES
+            if not has_begun and not self._used:  # what shows nothing is no token, such as the role of a message
+                self._job.tokens = 0
+        if not has_begun:
+            self._held = out
+            return b""
+        self._held, self.began = b"", True
+        keep = self._job.keep
+        if keep is not None and len(keep) < KEEP_BYTES:
+            keep += out
+        return out
+
+    def _keeps_alive(self, event: bytes) -> bool:
+        """If an event is the comment of an engine that takes its time, send one to the receiver and return True."""
+        keep_alive, is_comment = self._job.keep_alive, event.startswith(b":") and event.count(b"\n") == 2
+        if keep_alive is None or not is_comment or time.monotonic() - self._since_s < _GREETING_S:
+            return False
+        keep_alive()
+        return True
+
+    def count(self, event: bytes) -> bytes:
+        """Count the tokens of an event; return it as the client gets it."""
+        # the role and the first token of each choice may have had events of their own
+        if self._job.tokens == 2 * self._job.facts.choices - 1 and len(event) <= ERROR_BYTES:
+            self._job.event_tokens = _text_bytes(parse_json_or_none(_content(event))) // BYTES_PER_TOKEN
+        is_amid = self._open and self._job.facts.choices == 1 and event.startswith(_UNFINISHED, event.rfind(b'"finish_reason"'))
+        if is_amid and not self._closing and event.find(b'"usage"') < 0:  # nothing to read or to change, as usual
+            self._job.tokens += not self._used
+            return event
+        content: Any = parse_json_or_none(_content(event)) if len(event) <= _PARSED_BYTES else _usage_alone(event)
+        choices = content.get("choices") if isinstance(content, dict) else None
+        if not isinstance(choices, list):
+            self._count_other(event, content if isinstance(content, dict) else {})
+            return self.release() + self._cost_comment(event) + event
+        index, is_closing = self._follow(choices)
+        if choices:
+            self._job.is_complete = is_closing and self._job.facts.choices == 1
+        usage = content.get("usage")
+        if not usage:
+            self._job.tokens += not self._used
+        elif choices:
+            self._take(usage, index)
+            if self._usage in (NO_USAGE, LAST_USAGE):
+                del content["usage"]
+                event = _with_content(event, content)
+        else:  # an engine that counts in each event unasked would have sent this one, too
+            is_unasked = self._usage == NO_USAGE or (self._usage == NO_LAST_USAGE and not self._used)
+            self._take(usage, None)
+            if is_unasked:
+                return self.release({name: content[name] for name in _OF_THE_LAST if content.get(name)})
+            if self._job.cost and isinstance(usage, dict):
+                event = _with_content(event, content | {"usage": usage | {"cost": self._job.cost()}})
+        if is_closing and self._usage in (NO_USAGE, NO_LAST_USAGE):
+            event, self._closing = self._closing, event
+            return event
+        return self.release() + event if self._closing else event
+
+    def _cost_comment(self, event: bytes) -> bytes:
+        """Return the comment that goes before the last event of a bought answer: clients stop reading at that event."""
+        cost = self._job.cost
+        return b": cost-credits %.6f\n\n" % cost() if cost and _LAST.search(event) else b""
+
+    def _follow(self, choices: list[Any]) -> tuple[int, bool]:
+        """Note which choices are unfinished; return the index of the last one in an event, and whether it ends there."""
+        index, is_closing = 0, False
+        for choice in choices:
+            if isinstance(choice, dict):
+                index = named if isinstance(named := choice.get("index"), int) else 0
+                is_closing = bool(choice.get("finish_reason"))
+                if is_closing:
+                    self._open.discard(index)
+                    self._job.ended_choices += 1
+                elif len(self._open) < MOST_CHOICES:
+                    self._open.add(index)
+        return index, is_closing
+
+    def _count_other(self, event: bytes, content: dict[str, Any]) -> None:
+        """Count an event without choices: of /v1/responses, of /v1/messages, [DONE], or one that is not understood."""
+        job, kind = self._job, content.get("type")
+        is_named = job.path in (RESPONSES, MESSAGES)
+        if kind == "content_block_delta" or (DELTA if is_named else HAS_DATA).search(event):
+            job.tokens += not self._used
+        elif _LAST.search(event):
+            self._open.clear()
+            job.is_complete = True
+        if kind in ("response.created", "message_start"):
+            self._open.add(0)
+            if isinstance(message := content.get("message"), dict):
+                job.prompt_tokens = _prompt_tokens(message.get("usage"))
+                job.reported_cached = _cached_tokens(message.get("usage"))
+        elif kind == "message-end" and isinstance(delta := content.get("delta"), dict):  # Cohere's chat
+            self._take(usage.get("billed_units") if isinstance(usage := delta.get("usage"), dict) else None, None)
+        elif "tokens_evaluated" in content:  # llama.cpp's own routes
+            self._take({"input_tokens": content["tokens_evaluated"], "output_tokens": content.get("tokens_predicted")}, None)
+        elif isinstance(holder := content.get("response", content), dict) and kind != "response.in_progress":
+            self._take(holder.get("usage"), None)
+
+    def _take(self, usage: Any, index: int | None) -> None:
+        """Replace the estimate by the engine's count of one choice, or of all."""
+        job, used = self._job, self._used
+        count = _tokens(usage, "completion_tokens", "output_tokens")
+        if count is None:
+            return
+        job.prompt_tokens = max(job.prompt_tokens, _prompt_tokens(usage))  # the last event of a message may repeat only a part
+        if (cached := _cached_tokens(usage)) is not None:
+            job.reported_cached = cached
+        if not used:
+            job.counted_after = job.tokens
+        if index is None or not used:
+            used.clear()
+            job.tokens = 0
+        key = -1 if index is None else index
+        if key in used or len(used) < MOST_CHOICES:
+            job.tokens += count - used.get(key, 0)
+            used[key] = count
+
+    def release(self, fields: dict[str, Any] | None = None) -> bytes:
+        """Return the event with a finish reason that has waited, if any, with further fields."""
+        event, self._closing = self._closing, b""
+        return _with_content(event, orjson.loads(_content(event)) | fields) if event and fields else event
+
+
+def _text_bytes(content: Any) -> int:
+    """Return the size of the new text in a parsed event of any API."""
+    match content:
+        case {"choices": [{"delta": delta} | {"text": delta}, *_]} | {"delta": delta}:
+            texts = [text for name, text in delta.items() if name not in {"type", "role"}] if isinstance(delta, dict) else [delta]
+            return max((len(text.encode(errors="replace")) for text in texts if isinstance(text, str)), default=0)
+    return 0
+
+
+def _usage_alone(event: bytes) -> dict[str, Any]:
+    """Read only the token counts of an event that is too long to parse, such as the last one of a long response."""
+    _, key, rest = event.rpartition(b'"usage":')
+    try:
+        return {"usage": json.JSONDecoder().raw_decode(rest[:ERROR_BYTES].decode(errors="replace").lstrip())[0]} if key else {}
+    except (ValueError, RecursionError):
+        return {}
+
+
+def _prompt_tokens(usage: Any) -> int:
+    """Return the tokens of the whole prompt: Anthropic's `input_tokens` leaves out those that a cache holds or stores."""
+    names = "input_tokens", "cache_creation_input_tokens", "cache_read_input_tokens"
+    return _tokens(usage, "prompt_tokens") or sum(_tokens(usage, name) or 0 for name in names)
+
+
+def _cached_tokens(usage: Any) -> int | None:
+    details = usage.get("prompt_tokens_details") or usage.get("input_tokens_details") if isinstance(usage, dict) else None
+    return _tokens(details or usage, "cached_tokens", "cache_read_input_tokens")
+
+
+def _tokens(usage: Any, name: str, other_name: str = "") -> int | None:
+    count: Any = usage.get(name, usage.get(other_name)) if isinstance(usage, dict) else None
+    is_number = isinstance(count, int | float) and not isinstance(count, bool)  # Cohere's are floats
+    return int(count) if is_number and 0 <= count < 10**9 and count == int(count) else None
+
+
+def _with_content(event: bytes, content: dict[str, Any]) -> bytes:
+    """Replace the data of an event; its other lines stay."""
+    others = [line for line in event.splitlines() if line and not line.startswith(b"data:")]
+    try:
+        return b"\n".join([*others, b"data: " + orjson.dumps(content), b"\n"])
+    except orjson.JSONEncodeError:  # nested too deeply
+        return event
+
+
+def _content(event: bytes) -> bytes:
+    """Return the JSON of an event; llama.cpp has written errors as a field of their own."""
+    return b'{"error":%b}' % event[6:] if event.startswith(b"error:") else b"".join(DATA.findall(event))

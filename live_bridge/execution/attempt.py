@@ -1,0 +1,16 @@
+"""One execution of a request, by one engine or peer."""
+
+SUCCESS = "success"
+"""The answer was delivered completely."""
+REJECTED = "rejected"
+"""The engine rejected the request (4xx). The client received its error, unless `job.failover` has withheld it."""
+FAILED_BEFORE_OUTPUT = "failed_before_output"
+"""The execution failed before any output: another provider may retry."""
+INTERRUPTED = "interrupted"
+"""The execution failed midway, and the client received an error."""
+BUSY = "busy"
+"""The engine has refused the request because its queue is full. Nothing was executed, and the request waits again."""
+REROUTED = "rerouted"
+"""The request has moved to another replica, and gets a new assignment."""
+UNAVAILABLE = frozenset({402, 403, 407, 408, 429})
+"""Statuses that describe an engine or its gateway, and not the request."""
