@@ -109,6 +109,17 @@ def test_dependencies_point_one_way(package: str) -> None:
                 )
 
 
+def test_a_package_of_the_node_imports_only_those_below_it() -> None:
+    order = ["api", "peers", "trade", "engine", "scheduler", "ledger", "execution"]
+    assert re.findall(r"(?m)^\| `(\w+)` \|", (ROOT / "docs" / "architecture.md").read_text("utf-8")) == order
+    for index, package in enumerate(order):
+        above = tuple(f"live_bridge.{name}." for name in order[:index])
+        for path in (ROOT / "live_bridge" / package).rglob("*.py"):
+            is_former_path = any(name.endswith("*") for name in imports(path))
+            if path.name != "cli.py" and not is_former_path:
+                assert [name for name in imports(path) if name.startswith(above)] == [], path
+
+
 def test_every_file_and_function_of_the_architecture_page_exists() -> None:
     assert NAMED
     assert [(file, name) for file, name in NAMED if name and f"def {name}(" not in (ROOT / file).read_text("utf-8")] == []

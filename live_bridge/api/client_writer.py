@@ -90,8 +90,8 @@ class ClientWriter(DirectWriter):
         """End a stream without [DONE]: with the engine's own error event, or else with one that says how many tokens came."""
         if self._user.answerer != self._job.id:
             return
-        if self._job.error_event:
-            self._end_with(self._job.error_event)
+        if self._job.attempt.error_event:
+            self._end_with(self._job.attempt.error_event)
             return
         content = error_body(self._job.path, 502, f"the answer was interrupted after {tokens} tokens", code)
         content["error"]["tokens_delivered"] = tokens

@@ -2,14 +2,15 @@
 
 import re
 import sys
+from functools import partial
 
 from live_bridge.api.auth import ApiKey
 from live_bridge.api.completions import CompletionsHandler
-from live_bridge.engine.client import NO_RESPONSE, EngineClient, error_of
-from live_bridge.engine.failover import best_error
-from live_bridge.engine.monitor import EngineMonitor
-from live_bridge.engine.pool import EnginePool
-from live_bridge.execution.job import EngineError, InFlightRequest
+from live_bridge.engine.answers import record_error
+from live_bridge.engine.attempt_loop import AttemptLoop
+from live_bridge.engine.client import EngineClient
+from live_bridge.execution.attempt import SUCCESS, Attempt, Failure
+from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import (
     GENERATING,
     READING,
@@ -21,11 +22,11 @@ from live_bridge.execution.request import (
     parse_request,
     passed_out,
 )
+from live_bridge.execution.retry import best_error, final_response
 from live_bridge.execution.usage import token_counts
 from live_bridge.execution.writers import is_streamed
-from live_bridge.http.server import Response, send_error
-from live_bridge.http.types import HttpError, Request
-from live_bridge.peers.refusals import MAX_REFUSALS
+from live_bridge.http.server import Response
+from live_bridge.http.types import ConnectFailed, HttpError, Request
 
 STORED = f"{RESPONSES}/{{response_id}}"
 STORED_ID = re.compile(rf"^{RESPONSES}/(?!render$|input_tokens$)[\w-]+(?=/|$)", re.ASCII)
@@ -47,6 +48,7 @@ CLOSED = frozenset(
     }
 )
 """They administer the engine, or show its configuration or other users' prompts."""
+_NO_MODEL = RequestInfo(0, 0, stream=False, model="", most=0, tier=0)
 
 
 def route_of(path: str) -> str:
@@ -70,64 +72,47 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
     client, stored = handler.engine_client, STORED_ID.match(request.path)
     holder = await client.holder(stored[0].rpartition("/")[2]) if stored else None
     engine = holder or client.engines.pick(model=facts.model if facts else "")
-    used, error = await _send(client, engine, sent, facts, response)
-    if facts and (error or engine.faults):
-        job = InFlightRequest.of("", sent, facts, 0.0)
-        while error and not response.started:
-            job.engine_errors[engine] = error
-            other = _next_replica(client.engines, job)
-            if other is None:
-                error = best_error(job)
-                break
-            engine = other
-            used, error = await _send(client, engine, sent, facts, response)
-        if error is None:
-            handler.failover.record_success(job, engine, client.engines)
+    job = InFlightRequest.of("", sent, facts or _NO_MODEL, 0.0)
+    job.engine = engine.index
+    job.engines = () if facts else (engine.index,)
+    await AttemptLoop(job, client.engines, handler.failover.budget, partial(_attempt, client, job, sent, response)).run()
+    error = best_error(job.attempts) if job.attempt.failure else None
     if bucket:
+        used = job.prompt_tokens + job.tokens
         bucket.give_back(reserved if error and not response.started else reserved - (used or reserved))
-    if error:
-        _send_engine_error(response, error)
+    if error and response.started:
+        response.abort()
+    elif error:
+        fault = "refuses the node's key; set engine.api_key_file" if error.status else "does not answer; GET /ready says why"
+        response.send(*final_response(error, job.attempts, job.path, f"the engine {fault}"))
+    elif facts:
+        handler.failover.record_success(job, client.engines)
     if facts and request.path not in TOKENIZING:
         handler.record_passed(facts, user, error)
 
 
-async def _send(
-    client: EngineClient, engine: EngineMonitor, request: Request, facts: RequestInfo | None, response: Response
-) -> tuple[int, EngineError | None]:
-    """Forward an engine's answer, but no error. Return the tokens that it reports, and the error."""
+async def _attempt(client: EngineClient, job: InFlightRequest, request: Request, response: Response) -> Attempt:
+    """As `EngineClient.attempt`, for a response that is forwarded unread."""
+    engine = client.engines.engine_of(job)
+    attempt = job.begin_attempt(engine.index)
     try:
         with engine.in_use(), await client.send(request, engine) as reply:
             status, headers = reply.status, passed_out(reply.headers)
-            if status < 400 and is_streamed(headers):
+            if status >= 400:
+                record_error(job, engine, status, (status, headers, await reply.body(sys.maxsize)))
+            elif is_streamed(headers):
+                attempt.is_answered = True
                 response.start(status, headers)
                 async for chunk in reply:
                     await response.write(chunk)
                 response.end()
-                return 0, None
-            body = await reply.body(sys.maxsize)
-    except HttpError:
-        return 0, NO_RESPONSE
-    answer = status, headers, body
-    if status >= 400:
-        return 0, error_of(engine, facts, status, answer) if facts else EngineError(status, answer)
-    response.send(*answer)
-    return sum(token_counts(body)), None
-
-
-def _next_replica(pool: EnginePool, job: InFlightRequest) -> EngineMonitor | None:
-    if len(job.engine_errors) >= MAX_REFUSALS:
-        return None
-    able = [pool.monitors[index] for index in pool.able(job.facts.model)] or pool.listed
-    untried = [engine for engine in able if engine.is_in_service and engine.alive and engine not in job.engine_errors]
-    return min(untried, key=lambda engine: engine.is_suspect, default=None)
-
-
-def _send_engine_error(response: Response, error: EngineError) -> None:
-    if response.started:
-        response.abort()
-    elif error is NO_RESPONSE:
-        send_error(response, 502, "the engine does not answer; GET /ready says why", "executor_failed")
-    elif error.status == 401:  # users would take their own key for wrong
-        send_error(response, 502, "the engine refuses the node's key; set engine.api_key_file", "executor_failed")
-    else:
-        response.send(*error.response)
+            else:
+                body = await reply.body(sys.maxsize)
+                attempt.prompt_tokens, attempt.tokens = token_counts(body)
+                response.send(status, headers, body)
+    except HttpError as error:
+        attempt.fail(Failure.UNREACHABLE if isinstance(error, ConnectFailed) else Failure.ERROR)
+    if attempt.failure is None:
+        attempt.outcome = SUCCESS
+    client.engines.record(attempt, engine)
+    return attempt

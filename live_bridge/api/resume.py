@@ -1,10 +1,11 @@
 """Finishes a streamed answer that has broken off: another provider goes on from the text that the client already has."""
 
+from dataclasses import replace
 from io import StringIO
 
 import orjson
 
-from live_bridge.execution.attempt import INTERRUPTED, REJECTED
+from live_bridge.execution.attempt import INTERRUPTED, REJECTED, Attempt
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import PATHS, estimate_prompt, read_object, whole_number
 from live_bridge.execution.writers import ResponseWriter
@@ -76,15 +77,18 @@ class ResumableWriter:
         await self._sink.cut(self._code, self._before + self._job.tokens)
         return INTERRUPTED
 
+    @property
+    def can_resume(self) -> bool:
+        has_rest = self._before + self._job.tokens < self._facts.most
+        return self._is_simple and self._text.tell() > 0 and has_rest and self._code != REJECTED
+
     def resume(self) -> bool:
         """Turn the request into one for the rest of the answer; return False if that is impossible."""
-        job = self._job
-        before = self._before + job.tokens
-        text = self._text.getvalue()
-        if not self._is_simple or not text or before >= self._facts.most or self._code == REJECTED:
+        if not self.can_resume:
             return False
-        self._before = before
-        job.tokens = 0
+        job, text = self._job, self._text.getvalue()
+        before = self._before = self._before + job.tokens
+        job.attempt = Attempt()  # until the next one begins
         request = dict(self._request)
         for name in PATHS[job.path][1]:
             limit = whole_number(request.get(name))
@@ -105,7 +109,10 @@ class ResumableWriter:
     def restore(self) -> None:
         """Give the request back its own content, and the tokens of all executions."""
         job = self._job
-        job.body, job.facts, job.tokens = self._body, self._facts, self._before + job.tokens
+        job.body = self._body
+        job.facts = self._facts
+        first = next((attempt for attempt in job.attempts if attempt.is_answered), job.attempt)
+        job.attempt = replace(job.attempt, tokens=self._before + job.tokens, first_s=first.first_s)
 
 
 restore_former_names(__name__)

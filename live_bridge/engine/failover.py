@@ -1,28 +1,24 @@
-"""Sends a request that one of the node's engines refuses to another replica, and steers similar requests away from that engine.
+"""Remembers which of the node's engines fail requests that others serve, so that similar requests avoid them.
 
 As for sellers (peers/refusals.py), an error counts against an engine only once the same request has been served.
 """
 
 import logging
-import re
 import time
-
-import orjson
 
 from live_bridge.context import NodeContext
 from live_bridge.engine.monitor import AVOID_S, EngineFault, EngineMonitor
 from live_bridge.engine.pool import EnginePool
-from live_bridge.execution.job import LOCAL, EngineError, InFlightRequest
-from live_bridge.execution.request import PATHS, TOKENIZING, read_object
+from live_bridge.execution.attempt import NO_ROUTE, Attempt, Failure
+from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import MAX_FEATURES, PATHS, TOKENIZING, features_of, has_remote_media
+from live_bridge.execution.retry import RetryBudget
 from live_bridge.observability.faults import RECENT_S
-from live_bridge.peers.refusals import MAX_FEATURES, MAX_REFUSALS, NO_ROUTE, features_of
-from live_bridge.scheduler.events import EngineAvoided, EngineRefused
-from wwwserve.market.autoscaler.placement import IS_DOWN, IS_STARTING
+from live_bridge.scheduler.events import EngineAvoided
 
 LOG = logging.getLogger(__name__)
 _MAX_FAULTS = 16
 """Faults that are remembered for each engine."""
-_REMOTE_MEDIA = re.compile(rb'(?:url|"image|"video|"audio)":"(?!data:)')
 
 
 def describe_faults(pool: EnginePool) -> str:
@@ -45,33 +41,22 @@ def _recent_faults(engine: EngineMonitor) -> list[EngineFault]:
 def _faults_for(job: InFlightRequest, engine: EngineMonitor) -> list[EngineFault]:
     """Return the faults that an engine has shown on requests like this one."""
     faults = [fault for fault in _recent_faults(engine) if fault.model in ("", engine.listed_name(job.facts.model))]
-    features = features_of(job) if any(fault.features for fault in faults) else frozenset()
+    features = features_of(job.path, job.body) if any(fault.features for fault in faults) else frozenset()
     return [fault for fault in faults if fault.features <= features and fault.tokens <= job.facts.context_tokens]
 
 
-def _is_avoided(job: InFlightRequest, engine: EngineMonitor) -> bool:
-    return any(fault.is_fresh for fault in _faults_for(job, engine))
+def is_avoided(job: InFlightRequest, engine: EngineMonitor) -> bool:
+    return bool(engine.faults) and any(fault.is_fresh for fault in _faults_for(job, engine))
 
 
-def best_error(job: InFlightRequest) -> EngineError:
-    """Return the error for the client of a request that no replica has served: if possible, one about the request itself."""
-    errors = reversed(job.engine_errors.values())
-    return max(errors, key=lambda error: (not error.is_outage, error.status not in NO_ROUTE, error.is_refusal))
-
-
-def _has_remote_media(job: InFlightRequest) -> bool:
-    try:
-        return bool(_REMOTE_MEDIA.search(orjson.dumps(read_object(job.body))))  # without the client's escapes and white space
-    except orjson.JSONEncodeError:
-        return True
-
-
-def _proves_fault(job: InFlightRequest, error: EngineError, engine: EngineMonitor, server: EngineMonitor | None) -> bool:
+def _proves_fault(job: InFlightRequest, error: Attempt, engine: EngineMonitor, server: EngineMonitor | None) -> bool:
     """Return whether an engine should have served what `server` has; None is a peer, which can pretend to serve anything."""
     model = job.facts.model
-    if error.status in (0, 400, 422, 500) and _has_remote_media(job):  # its client decides which download fails
+    if error.status in (0, 400, 422, 500) and has_remote_media(job.body):  # its client decides which download fails
         return False
-    if error.is_outage:
+    if error.is_request_fault or not error.was_received or error.failure is Failure.DROPPED:
+        return False
+    if not error.is_about_request:
         return True
     if server is None or job.facts.needs_store:
         return False
@@ -81,72 +66,41 @@ def _proves_fault(job: InFlightRequest, error: EngineError, engine: EngineMonito
 
 
 class Failover:
-    """Decides where a request goes after an engine's error, for local clients and for peers. The monitors hold the faults."""
+    """What the retries of many requests share. The monitors hold the faults."""
 
     def __init__(self, node: NodeContext) -> None:
-        self._runner = node.runner
-        self._metrics = node.metrics
+        self.runner = node.runner
+        self.metrics = node.metrics
+        self.budget = RetryBudget(1 + node.settings.peers.max_retries)
 
-    def steer_away(self, job: InFlightRequest, engine: EngineMonitor, pool: EnginePool) -> bool:
-        """Queue a request at another replica if this one has just refused a similar one; return whether it has moved."""
-        if not _is_avoided(job, engine):
-            return False
-        others = [one for one in self._untried(job, pool, IS_STARTING) if not _is_avoided(job, one)]
-        if others:
-            self._move(job, pool, others, skips_queue=False)
-        return bool(others)
-
-    def retry(self, job: InFlightRequest, engine: EngineMonitor, pool: EnginePool) -> bool:
-        """Give a request that an engine has answered with an error to another replica; if none is left, set `job.engine_error`."""
-        error = job.engine_errors[engine]
+    def record_failure(self, job: InFlightRequest, engine: EngineMonitor) -> None:
+        """Go on avoiding an engine that has not recovered."""
         for fault in _faults_for(job, engine):
-            if fault.status == error.status and error.is_outage:  # it has not recovered
+            if fault.status == job.attempt.status and _proves_fault(job, job.attempt, engine, None):
                 self._avoid(engine, fault)
-        job.engine_error = best_error(job)
-        if len(job.engine_errors) >= MAX_REFUSALS:
-            return False
-        serving = self._untried(job, pool, IS_STARTING)
-        others = [one for one in serving if not _is_avoided(job, one)] or serving
-        may_start = job.sink is not None or error.status != 500  # a peer can provoke that, and would not pay for the start
-        if not others and job.engine_error.is_outage and may_start:
-            others = self._untried(job, pool, IS_DOWN)
-        if others:
-            self._metrics.retry(LOCAL)
-            self._move(job, pool, others, skips_queue=bool(serving))
-        return bool(others)
 
-    def _move(self, job: InFlightRequest, pool: EnginePool, targets: list[EngineMonitor], *, skips_queue: bool) -> None:
-        """Released replicas remain an option, in case the targets are overloaded or go down."""
-        serving = self._untried(job, pool, IS_STARTING)
-        engines = [one.index for one in self._untried(job, pool, IS_DOWN) if one in targets or one not in serving]
-        self._runner.dispatch(EngineRefused(job.id, engines, skips_queue))
-
-    def _untried(self, job: InFlightRequest, pool: EnginePool, readier_than: int) -> list[EngineMonitor]:
-        able = self._runner.scheduler.providers.able(job.engines)
-        ready = {engine.index for engine in able if engine.readiness(self._runner.clock.now()) < readier_than}
-        return [engine for engine in pool.listed if engine.index in ready and engine not in job.engine_errors]
-
-    def record_success(self, job: InFlightRequest, server: EngineMonitor | None, pool: EnginePool) -> None:
-        """End the faults that an engine (None: a peer) has disproved by serving a request, and blame those that have failed it."""
-        if server and not _is_avoided(job, server):  # otherwise the request may be older than the fault
+    def record_success(self, job: InFlightRequest, pool: EnginePool) -> None:
+        """End the faults that an engine has disproved by serving a request, and blame those that have failed it."""
+        server = None if job.attempt.peer else pool.engine_of(job)
+        if server and server.faults and not is_avoided(job, server):  # otherwise the request may be older than the fault
             for fault in _faults_for(job, server):
                 if job.path == fault.path or job.path not in TOKENIZING:
                     server.faults.remove(fault)
                     LOG.info("the engine serves again", extra={"engine": server.label, "path": fault.path})
-        for engine, error in job.engine_errors.items():
-            if engine in pool.listed and _proves_fault(job, error, engine, server):
+        errors = {attempt.executor: attempt for attempt in job.attempts if attempt.failure}
+        for engine in pool.listed if errors else ():
+            if (error := errors.get(engine.index)) and _proves_fault(job, error, engine, server):
                 self._blame(job, engine, error)
-        job.engine_errors.clear()
 
-    def _blame(self, job: InFlightRequest, engine: EngineMonitor, error: EngineError) -> None:
-        self._metrics.engine_fault(engine.label, error.status)
+    def _blame(self, job: InFlightRequest, engine: EngineMonitor, error: Attempt) -> None:
+        self.metrics.engine_fault(engine.label, error.status)
         fault = next((one for one in _faults_for(job, engine) if one.status == error.status), None)
         if fault is None:
             fault = EngineFault(error.status, job.path, engine.listed_name(job.facts.model))
-            if not error.is_outage and error.status not in NO_ROUTE:
-                fault.features = features_of(job)
+            if error.is_about_request and error.status not in NO_ROUTE:
+                fault.features = features_of(job.path, job.body)
                 fault.tokens = job.facts.context_tokens * 3 // 4
-            elif not error.is_outage or job.path not in PATHS:
+            elif error.is_about_request or job.path not in PATHS:
                 fault.features = frozenset({job.path})
             if len(fault.features) > MAX_FEATURES:
                 return
@@ -158,4 +112,4 @@ class Failover:
     def _avoid(self, engine: EngineMonitor, fault: EngineFault) -> None:
         fault.seen_s = time.monotonic()
         if not fault.features:
-            self._runner.dispatch(EngineAvoided(engine.index, AVOID_S * self._runner.clock.time_scale))
+            self.runner.dispatch(EngineAvoided(engine.index, AVOID_S * self.runner.clock.time_scale))

@@ -29,7 +29,7 @@ from live_bridge.engine.controller import EngineController
 from live_bridge.engine.description import DescriptionFile
 from live_bridge.engine.driver import EngineDriver
 from live_bridge.engine.learner import ProfileLearner, learns
-from live_bridge.engine.monitor import EngineMonitor, Job, monitor_of
+from live_bridge.engine.monitor import monitor_of
 from live_bridge.engine.periodic import every
 from live_bridge.engine.pool import EnginePool
 from live_bridge.engine.reserve import LearnedReserve
@@ -67,7 +67,7 @@ class EngineManager:
         """`failed` gets the errors of background tasks."""
         self._node, self._runner, self._client, self._failed = node, node.runner, client, failed
         self.pool = EnginePool([])
-        self.pool.reassign, self.pool.discover = self._reassign, self._discover
+        self.pool.discover = self._discover
         self.on_change: Callable[[], None] = lambda: None
         """Called when an engine has started, or is removed."""
         self.engines: list[EngineController] = []
@@ -386,11 +386,6 @@ class EngineManager:
                 return [engine.settings.label for engine in unknown]
             await asyncio.sleep(_POLL_S)
         return []
-
-    def _reassign(self, job: Job, failed: EngineMonitor) -> bool:
-        if len(self.pool.monitors) > 1:
-            self._runner.dispatch(on.EngineFailed(job.id, failed.stale_s))
-        return job.take_assignment()
 
     # -- for the operator
 

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 from live_bridge.clock import Clock
 from live_bridge.config import NodeSettings
@@ -19,6 +19,7 @@ from live_bridge.engine.progress import StreamProgress
 from live_bridge.engine.prometheus import BadMetricError, MissingMetricError
 from live_bridge.engine.speed import Served
 from live_bridge.errors import UserError
+from live_bridge.execution.job import InFlightRequest
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import ConnectFailed, EventCounter, Headers
 from wwwserve.market.engine_model import BLOCK_TOKENS
@@ -36,29 +37,6 @@ AVOID_S = 10.0
 """Wall-clock seconds until a faulty engine is tried again."""
 MODELS_S = 3.0
 """Time limit (wall clock) for the list of models: users wait for it."""
-
-
-class Job(Protocol):
-    """What this package needs to know of a request in flight (api/request.py)."""
-
-    id: str
-    facts: Any
-    sink: Any
-    tokens: int
-    counted_after: int | None
-    event_tokens: int
-    first_s: float
-    role_s: float
-    ended_choices: int
-    samples: int
-    may_hide_tokens: bool
-    cached_tokens: int
-    engine: int
-    is_answered: bool
-    is_complete: bool
-    is_pinned: bool
-
-    def take_assignment(self) -> bool: ...
 
 
 class Execution:
@@ -144,7 +122,7 @@ class EngineMonitor:
         """Requests of this node that the engine is executing."""
         self.requests = 0
         """Requests of this node that were sent to it."""
-        self.executions: dict[Job, Execution] = {}
+        self.executions: dict[InFlightRequest, Execution] = {}
         """Requests that it is executing, and their tasks."""
         self.served: deque[Served] = deque(maxlen=_REMEMBERED)
         self.faults: list[EngineFault] = []
@@ -273,10 +251,10 @@ class EngineMonitor:
         before, self._streamed = self._streamed, sum(job.tokens for job in self.executions)
         return before != self._streamed
 
-    def first_token_s(self, job: Job) -> float:
+    def first_token_s(self, job: InFlightRequest) -> float:
         """Return when the engine generated the first token of a stream, which may be long before its first output; 0 = unknown."""
-        if job.role_s and self.adapter.role_follows_prefill:
-            return job.role_s
+        if job.attempt.role_s and self.adapter.role_follows_prefill:
+            return job.attempt.role_s
         return job.first_s if job.is_answered and not job.may_hide_tokens else 0.0
 
     def is_at_work(self) -> bool:

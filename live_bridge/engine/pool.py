@@ -2,11 +2,15 @@
 
 import asyncio
 import re
+import time
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
 
 from live_bridge.engine.adapters import Adapter
-from live_bridge.engine.monitor import EngineMonitor, Job
+from live_bridge.engine.monitor import EngineMonitor
+from live_bridge.execution.attempt import Attempt, Failure
+from live_bridge.execution.health import Health
+from live_bridge.execution.job import InFlightRequest
 from live_bridge.former_names import restore_former_names
 
 MAX_RESPONSES = 100_000
@@ -22,8 +26,7 @@ class EnginePool:
         self._max_num_seqs = max_num_seqs
         self._holders: OrderedDict[str, EngineMonitor] = OrderedDict()
         self._turned: Callable[[], None] = lambda: None
-        self.reassign: Callable[[Job, EngineMonitor], bool] | None = None
-        """Lets the scheduler choose another engine, in `job.engine`. Without it, each request goes to the idlest one."""
+        self.health = Health()
         self.discover: Callable[[str], Awaitable[list[str]]] | None = None
         """Waits until an engine lists a model, or none that starts can; returns the engines that are down and might have it."""
         for index, engine in enumerate(engines):
@@ -88,14 +91,17 @@ class EnginePool:
         able = [self.monitors[index] for index in self.able(model)] or self.monitors
         return min(able, key=lambda engine: (not (engine.is_in_service and engine.alive), engine.is_suspect, engine.in_flight))
 
-    def engine_of(self, job: Job) -> EngineMonitor:
-        if self.reassign:
-            return self.monitors[job.engine]
-        return self.first if job.is_pinned else self.pick(model=job.facts.model)
+    def engine_of(self, job: InFlightRequest) -> EngineMonitor:
+        return self.monitors[job.engine]
 
-    def take_over(self, job: Job, failed: EngineMonitor) -> bool:
-        """Return whether another engine takes a request that one has failed."""
-        return self.reassign(job, failed) if self.reassign else self.engine_of(job) is not failed and self.healthy
+    def record(self, attempt: Attempt, engine: EngineMonitor) -> None:
+        """Note what an attempt that has ended shows about its engine."""
+        self.health.record(attempt, time.monotonic())
+        if attempt.failure is Failure.UNREACHABLE:
+            attempt.is_alive = False
+            self.drop(engine)
+        if attempt.failure in (Failure.ERROR, Failure.UNREACHABLE):
+            engine.wake()
 
     def note_response(self, engine: EngineMonitor, beginning: bytes) -> None:
         """Remember which engine stores the response that begins so."""

@@ -5,21 +5,12 @@ Engines count tokens only at the end, and an event holds several of them with --
 
 from collections import deque
 from statistics import median_low
-from typing import Any, Protocol
+
+from live_bridge.execution.job import InFlightRequest
 
 _STREAMS = 9
 _LEAST_EVENTS = 8
 """Shorter streams teach nothing, since their first and last events are not full."""
-
-
-class Stream(Protocol):
-    """The part of a request in flight (api/request.py) that counts its answer."""
-
-    facts: Any
-    tokens: int
-    counted_after: int | None
-    event_tokens: int
-    may_hide_tokens: bool
 
 
 class StreamProgress:
@@ -29,24 +20,24 @@ class StreamProgress:
         self._ratios: deque[float] = deque(maxlen=_STREAMS)
         self._tokens_per_event = 1.0
 
-    def learn(self, stream: Stream) -> None:
+    def learn(self, stream: InFlightRequest) -> None:
         """Take a complete answer into account."""
-        events = stream.counted_after or 0
+        events = stream.attempt.counted_after or 0
         if events >= _LEAST_EVENTS and not stream.may_hide_tokens:
             self._ratios.append(stream.tokens / events)
             self._tokens_per_event = max(median_low(self._ratios), 1.0)
 
-    def tokens_per_count(self, stream: Stream) -> float:
+    def tokens_per_count(self, stream: InFlightRequest) -> float:
         """Return the tokens that each of `stream.tokens` stands for."""
-        return self.tokens_per_event(stream) if stream.counted_after is None else 1.0
+        return self.tokens_per_event(stream) if stream.attempt.counted_after is None else 1.0
 
-    def tokens_per_event(self, stream: Stream) -> float:
+    def tokens_per_event(self, stream: InFlightRequest) -> float:
         """Until an answer has ended, a stream's own text has to show that."""
-        return self._tokens_per_event if self._ratios else max(stream.event_tokens, 1)
+        return self._tokens_per_event if self._ratios else max(stream.attempt.event_tokens, 1)
 
-    def tokens(self, stream: Stream) -> int:
+    def tokens(self, stream: InFlightRequest) -> int:
         """Return the engine's count if it has sent one, or else an estimate up to the answer's limit."""
-        if stream.counted_after is not None:
+        if stream.attempt.counted_after is not None:
             return stream.tokens
         limit: int = stream.facts.most
         return max(min(round(self.tokens_per_count(stream) * stream.tokens), limit), stream.tokens)

@@ -5,7 +5,8 @@ from statistics import fmean
 from typing import NamedTuple
 
 from live_bridge.engine.adapters import EngineLoad, LoadWithPrompts
-from live_bridge.engine.monitor import EngineMonitor, Job
+from live_bridge.engine.monitor import EngineMonitor
+from live_bridge.execution.job import InFlightRequest
 from live_bridge.scheduler.events import EngineProgress
 
 _SCRAPE_S = 0.2
@@ -68,11 +69,11 @@ class ProgressSampler:
         if self.monitor.load() and self.monitor.age_s > _SCRAPE_S:
             self.monitor.interrupt()
 
-    def _gains(self, streams: list[Job], now: float) -> dict[Job, float]:
+    def _gains(self, streams: list[InFlightRequest], now: float) -> dict[InFlightRequest, float]:
         """Return the tokens per sequence since the last sample, for the streams that have not paused."""
         seen, gains = {}, {}
         for job in streams:
-            if not job.is_answered or job.is_complete:
+            if not job.is_answered or job.attempt.is_complete:
                 continue
             before = self._seen.get(job.id) or _Seen(job.tokens, now, is_flowing=False)
             scale = self.monitor.progress.tokens_per_count(job)
@@ -96,10 +97,10 @@ class ProgressSampler:
                 generated -= load.prompt_tokens - before.prompt_tokens
             self._tokens_per_s = max(generated, 0.0) / request_s or None  # some count only finished answers
 
-    def _read_prompts(self, jobs: list[Job], now: float) -> set[Job]:
+    def _read_prompts(self, jobs: list[InFlightRequest], now: float) -> set[InFlightRequest]:
         """Return the requests that have a token, those that were ahead of them, and those that are not known to wait."""
         executions, load = self.monitor.executions, self.monitor.load()
-        read: set[Job] = set()
+        read: set[InFlightRequest] = set()
         least_urgent = -1  # among the later requests that have been read
         for job in reversed(jobs):
             is_assumed = load is None and (not job.facts.stream or executions[job].start_s < now - _SILENT_S)
@@ -114,11 +115,11 @@ class ProgressSampler:
             read.update(job for job, count in zip(sent, ahead, strict=False) if count < started)
         return read
 
-    def _priority(self, job: Job) -> int:
+    def _priority(self, job: InFlightRequest) -> int:
         """Engines read prompts by this number, and then in order of arrival."""
         settings = self.monitor.settings
         return job.facts.tier if settings and settings.engine.priority_scheduling else 0
 
 
-def _open_sequences(job: Job) -> int:
-    return int(max(job.facts.choices - job.ended_choices, 1))
+def _open_sequences(job: InFlightRequest) -> int:
+    return int(max(job.facts.choices - job.attempt.ended_choices, 1))

@@ -119,7 +119,7 @@ def has_output(event: bytes) -> bool:
 
 
 class AnswerEvents:
-    """The events of one execution of a request; counts what they hold in `job.tokens`."""
+    """The events of one execution of a request; counts what they hold in `attempt.tokens`."""
 
     def __init__(self, job: InFlightRequest, usage: int = ALL_USAGE) -> None:
         """Start to count.
@@ -127,6 +127,7 @@ class AnswerEvents:
         usage   which of the engine's token counts the client gets: NO_USAGE, LAST_USAGE or ALL_USAGE
         """
         self._job, self._usage = job, usage
+        self._attempt = job.attempt
         self._rest = bytearray()  # an event that is incomplete
         self._held = b""  # events before the first output
         self._since_s = time.monotonic()
@@ -137,10 +138,6 @@ class AnswerEvents:
         """Whether the client has got anything."""
         self.error: AnswerError | None = None
         """What the engine has reported instead of the rest."""
-        job.tokens, job.prompt_tokens, job.error_event = 0, 0, b""
-        job.is_complete = False
-        job.counted_after = None
-        job.ended_choices = 0
 
     @property
     def has_role(self) -> bool:
@@ -197,14 +194,14 @@ class AnswerEvents:
                 self.error = error_in(_content(event))
             if self.error is not None:
                 if not self.began:  # another engine may start anew
-                    self._job.tokens, self.error.events = 0, out + event
+                    self._attempt.tokens, self.error.events = 0, out + event
                     return b""
-                self._job.error_event = event
+                self._attempt.error_event = event
                 break
             out += self.count(event)
             has_begun = has_begun or has_output(event) or len(out) > ERROR_BYTES
             if not has_begun and not self._used:  # what shows nothing is no token, such as the role of a message
-                self._job.tokens = 0
+                self._attempt.tokens = 0
         if not has_begun:
             self._held = out
             return b""
@@ -225,11 +222,11 @@ class AnswerEvents:
     def count(self, event: bytes) -> bytes:
         """Count the tokens of an event; return it as the client gets it."""
         # the role and the first token of each choice may have had events of their own
-        if self._job.tokens == 2 * self._job.facts.choices - 1 and len(event) <= ERROR_BYTES:
-            self._job.event_tokens = _text_bytes(parse_json_or_none(_content(event))) // BYTES_PER_TOKEN
+        if self._attempt.tokens == 2 * self._job.facts.choices - 1 and len(event) <= ERROR_BYTES:
+            self._attempt.event_tokens = _text_bytes(parse_json_or_none(_content(event))) // BYTES_PER_TOKEN
         is_amid = self._open and self._job.facts.choices == 1 and event.startswith(_UNFINISHED, event.rfind(b'"finish_reason"'))
         if is_amid and not self._closing and event.find(b'"usage"') < 0:  # nothing to read or to change, as usual
-            self._job.tokens += not self._used
+            self._attempt.tokens += not self._used
             return event
         content: Any = parse_json_or_none(_content(event)) if len(event) <= _PARSED_BYTES else _usage_alone(event)
         choices = content.get("choices") if isinstance(content, dict) else None
@@ -238,10 +235,10 @@ class AnswerEvents:
             return self.release() + self._cost_comment(event) + event
         index, is_closing = self._follow(choices)
         if choices:
-            self._job.is_complete = is_closing and self._job.facts.choices == 1
+            self._attempt.is_complete = is_closing and self._job.facts.choices == 1
         usage = content.get("usage")
         if not usage:
-            self._job.tokens += not self._used
+            self._attempt.tokens += not self._used
         elif choices:
             self._take(usage, index)
             if self._usage in (NO_USAGE, LAST_USAGE):
@@ -273,25 +270,25 @@ class AnswerEvents:
                 is_closing = bool(choice.get("finish_reason"))
                 if is_closing:
                     self._open.discard(index)
-                    self._job.ended_choices += 1
+                    self._attempt.ended_choices += 1
                 elif len(self._open) < MOST_CHOICES:
                     self._open.add(index)
         return index, is_closing
 
     def _count_other(self, event: bytes, content: dict[str, Any]) -> None:
         """Count an event without choices: of /v1/responses, of /v1/messages, [DONE], or one that is not understood."""
-        job, kind = self._job, content.get("type")
-        is_named = job.path in (RESPONSES, MESSAGES)
+        attempt, kind = self._attempt, content.get("type")
+        is_named = self._job.path in (RESPONSES, MESSAGES)
         if kind == "content_block_delta" or (DELTA if is_named else HAS_DATA).search(event):
-            job.tokens += not self._used
+            attempt.tokens += not self._used
         elif _LAST.search(event):
             self._open.clear()
-            job.is_complete = True
+            attempt.is_complete = True
         if kind in ("response.created", "message_start"):
             self._open.add(0)
             if isinstance(message := content.get("message"), dict):
-                job.prompt_tokens = _prompt_tokens(message.get("usage"))
-                job.reported_cached = _cached_tokens(message.get("usage"))
+                attempt.prompt_tokens = _prompt_tokens(message.get("usage"))
+                attempt.reported_cached = _cached_tokens(message.get("usage"))
         elif kind == "message-end" and isinstance(delta := content.get("delta"), dict):  # Cohere's chat
             self._take(usage.get("billed_units") if isinstance(usage := delta.get("usage"), dict) else None, None)
         elif "tokens_evaluated" in content:  # llama.cpp's own routes
@@ -301,21 +298,23 @@ class AnswerEvents:
 
     def _take(self, usage: Any, index: int | None) -> None:
         """Replace the estimate by the engine's count of one choice, or of all."""
-        job, used = self._job, self._used
+        attempt, used = self._attempt, self._used
         count = _tokens(usage, "completion_tokens", "output_tokens")
         if count is None:
             return
-        job.prompt_tokens = max(job.prompt_tokens, _prompt_tokens(usage))  # the last event of a message may repeat only a part
+        attempt.prompt_tokens = max(
+            attempt.prompt_tokens, _prompt_tokens(usage)
+        )  # the last event of a message may repeat only a part
         if (cached := _cached_tokens(usage)) is not None:
-            job.reported_cached = cached
+            attempt.reported_cached = cached
         if not used:
-            job.counted_after = job.tokens
+            attempt.counted_after = attempt.tokens
         if index is None or not used:
             used.clear()
-            job.tokens = 0
+            attempt.tokens = 0
         key = -1 if index is None else index
         if key in used or len(used) < MOST_CHOICES:
-            job.tokens += count - used.get(key, 0)
+            attempt.tokens += count - used.get(key, 0)
             used[key] = count
 
     def release(self, fields: dict[str, Any] | None = None) -> bytes:

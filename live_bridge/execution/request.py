@@ -42,6 +42,9 @@ ROUTES = {
     **dict.fromkeys((*READING, *TOKENIZING), ("messages", ())),
 }
 """As PATHS, all endpoints whose requests name a model, so that a peer can execute them."""
+_REMOTE_MEDIA = re.compile(rb'(?:url|"image|"video|"audio)":"(?!data:)')
+_OPTIONAL = b'"tools"', b'"response_format"', b'logprobs"', b'"image', b'"video', b'audio"', b'"audio'
+MAX_FEATURES = 64
 _FORM_MODEL = re.compile(rb'; name="model"\r\n(?:[^\r\n]{1,200}\r\n){0,4}\r\n([^\r\n]{1,200})\r\n')
 FORECAST_HEADER = b"x-expected-output-tokens"
 """Header with the client's own estimate of the answer's length; it is not forwarded to the engine."""
@@ -278,6 +281,26 @@ def files_in(messages: list[Any]) -> Iterator[tuple[str, list[str]]]:
                 yield from ((name, _texts(file)) for file in files)
             elif isinstance(part, (dict, list)):
                 below.append(part)
+
+
+def has_remote_media(body: bytes) -> bool:
+    try:
+        return bool(_REMOTE_MEDIA.search(orjson.dumps(read_object(body))))  # without the client's escapes and white space
+    except orjson.JSONEncodeError:
+        return True
+
+
+def uses_optional_feature(body: bytes) -> bool:
+    """Guess, without parsing, whether a request depends on how its engine was started."""
+    return any(marker in body for marker in _OPTIONAL)
+
+
+def features_of(path: str, body: bytes) -> frozenset[str]:
+    """Return the route, fields and kinds of media of a request."""
+    request = read_object(body)
+    names = {name[:64] for name, value in request.items() if value}
+    names.update(name for name, _ in files_in([request.get("messages"), request.get("input")]))
+    return frozenset({path, *names})
 
 
 def _texts(file: Any) -> list[str]:

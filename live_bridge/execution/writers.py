@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable
 from typing import Protocol
 
 from live_bridge.execution.answer_events import AnswerError, AnswerEvents
-from live_bridge.execution.attempt import INTERRUPTED, REJECTED
+from live_bridge.execution.attempt import INTERRUPTED, REJECTED, Attempt
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.http.server import Response
 from live_bridge.http.types import JSON, Headers, header_of
@@ -46,7 +46,7 @@ class StreamWriter:
 
     def __init__(self, sink: ResponseWriter, job: InFlightRequest, now: Now, status: int, headers: Headers, usage: int) -> None:
         """Take the receiver, status and headers of the answer, and which token counts it gets; see AnswerEvents."""
-        self._sink, self._job, self._now, self._head = sink, job, now, (status, headers)
+        self._sink, self._attempt, self._now, self._head = sink, job.attempt, now, (status, headers)
         self._events = AnswerEvents(job, usage)
         self._direct_response: Callable[[], Response | None] = (
             sink.direct_response if isinstance(sink, DirectWriter) else lambda: None
@@ -78,11 +78,11 @@ class StreamWriter:
         await self._sink.end()
 
     async def _write(self, events: bytes, *, is_due: bool = False) -> None:
-        if self._events.has_role and not self._job.role_s:
-            self._job.role_s = self._now()
+        if self._events.has_role and not self._attempt.role_s:
+            self._attempt.role_s = self._now()
         if self._events.began and not self.began:
-            self.began = self._job.is_answered = True
-            self._job.first_s = self._job.first_s or self._now()
+            self.began = self._attempt.is_answered = True
+            self._attempt.first_s = self._now()
             await self._sink.head(*self._head)
         if events or (is_due and self.began):
             await self._sink.write(events)
@@ -94,8 +94,15 @@ class StreamWriter:
         is_rejected = isinstance(error, AnswerError) and error.status < 500
         if last := self._events.release():
             await self._sink.write(last)
-        await self._sink.cut(REJECTED if is_rejected else "executor_failed", self._job.tokens)
+        await self._sink.cut(REJECTED if is_rejected else "executor_failed", self._attempt.tokens)
         return INTERRUPTED
+
+
+async def deliver_refusal(attempt: Attempt, sink: ResponseWriter) -> str:
+    """For callers that do not retry: pass on a 4xx, which an attempt withholds; return the outcome."""
+    if attempt.outcome == REJECTED and attempt.response:
+        await sink.whole(*attempt.response)
+    return attempt.outcome
 
 
 def as_sent(error: AnswerError, status: int, headers: Headers) -> tuple[int, Headers, bytes]:

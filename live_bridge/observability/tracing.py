@@ -19,7 +19,7 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 from live_bridge.api.completions import CompletionsHandler
 from live_bridge.encoding import parse_json_or_none
 from live_bridge.engine.client import EngineClient
-from live_bridge.execution.attempt import SUCCESS
+from live_bridge.execution.attempt import SUCCESS, Attempt
 from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import EMBEDDINGS, KEEP_BYTES
 from live_bridge.execution.writers import Now, ResponseWriter
@@ -118,22 +118,30 @@ async def traced(
 class TracedCompletionsHandler(CompletionsHandler):
     """Adds a span for each request of a client."""
 
-    async def _serve(self, job: InFlightRequest, sink: ResponseWriter, response: Response) -> str:
+    async def _serve(self, job: InFlightRequest, sink: ResponseWriter, response: Response, client: str) -> str:
         run = super()._serve
-        return await traced(job, sink, SpanKind.SERVER, lambda writer: run(job, writer, response))
+        return await traced(job, sink, SpanKind.SERVER, lambda writer: run(job, writer, response, client))
 
 
 class TracedEngineClient(EngineClient):
     """Adds a span for each execution by the own engine. An engine that exports traces, too, continues it."""
 
-    async def run(self, job: InFlightRequest, sink: ResponseWriter, now: Now) -> str:
-        run = super().run
-        return await traced(job, sink, SpanKind.CLIENT, lambda writer: run(job, writer, now))
+    async def attempt(self, job: InFlightRequest, sink: ResponseWriter, now: Now) -> Attempt:
+        attempt = super().attempt
+        await traced(job, sink, SpanKind.CLIENT, lambda writer: _outcome(attempt(job, writer, now)))
+        return job.attempt
 
 
 class TracedDelegationClient(DelegationClient):
     """Adds a span for each execution by a peer, with a link to the trace in which the peer records it."""
 
-    async def execute(self, job: InFlightRequest, sink: ResponseWriter, rest: tuple[object, ...]) -> str:
-        run = super().execute
-        return await traced(job, sink, SpanKind.CLIENT, lambda writer: run(job, writer, rest), [Link(shared_context(job.id))])
+    async def attempt(self, job: InFlightRequest, sink: ResponseWriter, peer: str) -> Attempt:
+        attempt = super().attempt
+        await traced(
+            job, sink, SpanKind.CLIENT, lambda writer: _outcome(attempt(job, writer, peer)), [Link(shared_context(job.id))]
+        )
+        return job.attempt
+
+
+async def _outcome(attempt: Awaitable[Attempt]) -> str:
+    return (await attempt).outcome

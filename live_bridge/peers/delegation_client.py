@@ -1,6 +1,7 @@
 """Delegates requests to peers: sends offers and work, and forwards the answer. trade/purchase.py has the money."""
 
 import asyncio
+import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from http import HTTPStatus
@@ -12,7 +13,7 @@ import orjson
 from live_bridge.context import NodeContext
 from live_bridge.engine.client import MOST_BODY, EngineClient
 from live_bridge.execution.answer_events import AnswerError, error_in
-from live_bridge.execution.attempt import FAILED_BEFORE_OUTPUT, INTERRUPTED, REJECTED, SUCCESS
+from live_bridge.execution.attempt import NO_RETRY, SUCCESS, Attempt, Failure, WholeResponse, failure_of
 from live_bridge.execution.fields import MAX_NAMES, restricted_fields
 from live_bridge.execution.framing import DEADLINE, Deadline, Decoder, Delivery, ErrorFrame, FrameError, Head
 from live_bridge.execution.job import NO_ENGINE, OTHER_TERMS, OVER_BUDGET, RESTRICTED, TOO_LARGE, TOO_SLOW, InFlightRequest
@@ -25,26 +26,27 @@ from live_bridge.execution.request import (
     ROUTES,
     ask_usage,
     from_peer,
+    has_remote_media,
     prompt_size,
     read_object,
     requested_usage,
 )
 from live_bridge.execution.usage import answer_tokens, cached_tokens, token_counts
-from live_bridge.execution.writers import ResponseWriter, StreamWriter, as_sent, is_streamed
+from live_bridge.execution.writers import ResponseWriter, StreamWriter, as_sent, deliver_refusal, is_streamed
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import ClientResponse
 from live_bridge.http.server import error_body
-from live_bridge.http.types import JSON, HttpError
+from live_bridge.http.types import JSON, HttpError, TimedOut
 from live_bridge.ledger.transactions import LARGEST, Side
 from live_bridge.ledger.wallet import Escrow, Wallet, escrow_proof
 from live_bridge.peers.client import ClockError, PeerClient, PeerUnavailableError
 from live_bridge.peers.delegation_server import RESERVATION_S, RESERVATION_WALL_S, UPLOAD_BYTES_S
 from live_bridge.peers.directory import LONGEST_MODEL
-from live_bridge.peers.refusals import RefusalCatcher, Refusals
+from live_bridge.peers.refusals import Refusals
 from live_bridge.scheduler.events import AbandonPeer, Answer, Details, OfferAnswered, PeerUnresponsive, SendOffer
 from live_bridge.scheduler.state_machine import DUPLICATE_SUFFIX
 from live_bridge.trade.asks import Ask, charges_for_tokens, fixed_ask, read_ask
-from live_bridge.trade.billing import CANCELLED, Progress
+from live_bridge.trade.billing import Progress
 from live_bridge.trade.books import Books
 from live_bridge.trade.bounds import bounds_of
 from live_bridge.trade.buyer import Buyer
@@ -109,7 +111,7 @@ class DelegationClient:
         self._engine_client = engine_client
         self.buyer = Buyer(node.settings.trade, node.runner.scheduler.config.terms, books or Books(), wallet.result)
         self.tokenizers = Tokenizers(Path(node.settings.data_dir) / "tokenizers")
-        self.refusals = Refusals()
+        self.refusals = Refusals(has_quotes=node.runner.terms.quote_peers > 0)
         self._orders: dict[str, Order] = {}  # by request
         self._away: dict[str, asyncio.Timeout] = {}
         self.delivered: dict[str, Side] = {}
@@ -238,6 +240,13 @@ class DelegationClient:
         order = self._orders.get(job.id)
         return order.best_rejected(job.replies) if order and job.only_at else None
 
+    def blocked_by_escrows(self, job: InFlightRequest) -> Ask | None:
+        """Return an ask that the budget allows once running purchases have settled."""
+        best = self.best_rejected(job)
+        if best and best.rejection == OVER_BUDGET and self.buyer.fits_budget_later(best.ask):
+            return best.ask
+        return None
+
     def note_reply(self, job: InFlightRequest, peer: str, reply: object, otherwise: str) -> bool:
         """Record a peer's reply to an offer or a question for a quote; return whether it refuses, so that no other is to follow."""
         reply = reply if isinstance(reply, dict) else {}
@@ -313,27 +322,28 @@ class DelegationClient:
         return not model or not models or model in models
 
     async def execute(self, job: InFlightRequest, sink: ResponseWriter, rest: tuple[object, ...]) -> str:
-        """Let the peer that has accepted `job` execute it into `sink`; see EngineClient.run."""
-        peer = str(rest[0])
+        """As `attempt`, for callers that do not retry. A duplicate's refusal must not overtake the first executor's answer."""
+        attempt = await self.attempt(job, sink, str(rest[0]))
+        return attempt.outcome if job.id.endswith(DUPLICATE_SUFFIX) else await deliver_refusal(attempt, sink)
+
+    async def attempt(self, job: InFlightRequest, sink: ResponseWriter, peer: str) -> Attempt:
+        """Let the peer that has accepted `job` execute it into `sink`; see EngineClient.attempt."""
         purchase = self._orders[job.id].purchases[peer]
         held = purchase.escrow
         record = self._directory.get(peer)
-        job.executions += 1
-        job.executor = peer
+        attempt = job.begin_attempt(peer)
         if record is None:
             purchase.settle()
-            return FAILED_BEFORE_OUTPUT
+            attempt.fail(Failure.UNREACHABLE, "peer: has left")
+            return attempt
         decoder = Decoder(self._wallet.result().domain.ledger, held.hold_id if held else job.id, record.public, MOST_ANSWER)
         latest_us = self._latest_us(job, held) if held and job.has_deadline else LARGEST
-        if job.id.endswith(DUPLICATE_SUFFIX):  # its refusal must not overtake the answer of the first executor
-            sink = RefusalCatcher(sink, job)
         response = PeerResponse(job, sink, self._runner.clock.now, decoder, latest_us)
         body, response.usage = _body_for_peer(job, self._stream_usage, is_metered=purchase.ask.is_metered)
         if purchase.ask.is_metered:
             engine_client = self._engine_client if purchase.ask.signature else None
             response.meter = TokenMeter(job.path, job.facts, purchase.bounds, engine_client, self.tokenizers.of(purchase.model))
         purchase.start(response)
-        outcome = CANCELLED
         audits = self._audits if self._audits and job.keep is None and self._audits.selects(job) else None
         kept = bytearray()
         if audits:
@@ -345,26 +355,29 @@ class DelegationClient:
                 with reply:
                     if response.meter and reply.status == 200:
                         await response.meter.count_prompt(job.body)
-                    outcome = await response.run(reply)
+                    await response.read(reply)
         except TimeoutError:
-            outcome = await response.cut("executor_gone", "was abandoned")
+            attempt.is_alive = False
+            await response.cut("executor_gone", "was abandoned")
         except (PeerUnavailableError, HttpError) as error:  # only silence counts against a peer
             self._runner.dispatch(PeerUnresponsive(peer))
-            outcome = await response.cut("executor_failed", str(error))
+            attempt.is_alive = None if isinstance(error, TimedOut) else False
+            await response.cut("executor_failed", str(error))
         finally:
             del self._away[job.id]
             if job.keep is kept:  # otherwise a duel keeps the answer
                 job.keep = None
-            is_in_duel = outcome == SUCCESS and job.keep is not None and self._remaining_s(job) >= 0.0
+            self.refusals.health.record(attempt, time.monotonic())
+            is_in_duel = attempt.outcome == SUCCESS and job.keep is not None and self._remaining_s(job) >= 0.0
             if is_in_duel and held and response.delivery:
                 self.delivered[job.id] = Side(peer, held.hold_id, response.delivery.digest)
-            purchase.settle(outcome, is_in_duel=is_in_duel)
+            purchase.settle(attempt.outcome, is_in_duel=is_in_duel)
             if purchase.is_disputed and held:
                 self._metrics.refused("token_dispute")
             self._status.sent(peer, job.id)
-        if audits and outcome == SUCCESS:
+        if audits and attempt.outcome == SUCCESS:
             self._spawn(audits.check(peer, job.path, job.body, bytes(kept)))
-        return outcome
+        return attempt
 
     def forget(self, job_id: str) -> None:
         """Release the escrow of a request whose work was not sent."""
@@ -393,50 +406,50 @@ class PeerResponse:
         self.claimed: int | None = None  # tokens by the executor's signed receipt or error; None until it arrives
         self.meter: TokenMeter | None = None
         self._event = bytearray()  # that is incomplete
-        job.reported_cached = None
-        job.is_complete = False
-        job.prompt_tokens = 0
+        self._attempt = job.attempt
 
     def progress(self) -> Progress:
-        return Progress(self._job.prompt_tokens, self._job.reported_cached, self.counted(), self._job.is_complete)
+        return Progress(self._attempt.prompt_tokens, self._attempt.reported_cached, self.counted(), self._attempt.is_complete)
 
     def counted(self) -> int:
         """Return the tokens that the answer reports, limited by its size."""
         limit = self._bytes + (self.meter.bounds.textless_tokens if self.meter else 0)
-        return min(answer_tokens(self._whole) if self._stream is None else self._job.tokens, limit)
+        return min(answer_tokens(self._whole) if self._stream is None else self._attempt.tokens, limit)
 
     async def run(self, reply: ClientResponse) -> str:
-        """Forward the answer; return SUCCESS, REJECTED, FAILED_BEFORE_OUTPUT or INTERRUPTED.
+        """As `read`, for callers that do not retry; return the outcome."""
+        await self.read(reply)
+        return await deliver_refusal(self._attempt, self._sink)
+
+    async def read(self, reply: ClientResponse) -> None:
+        """Forward the answer, and record how the attempt ends.
 
         errors   HttpError when the peer stops sending
         """
         if reply.status != 200:
             answer = await anext(reply, b"")
-            self._job.executions -= 1  # nothing was executed
             if b"peers.allowed_fields" in answer:  # its release restricts more fields than the offer has named
-                self._job.replies[self._job.executor] = RESTRICTED
-            return await self.cut("executor_failed", f"status {reply.status}: {answer[:200]!r}")
+                self._job.replies[self._attempt.peer] = RESTRICTED
+            self._attempt.fail(Failure.UNREACHABLE, f"peer: status {reply.status}: {answer[:200]!r}")
+            return
         try:
             self.deadline = self._decoder.deadline(reply.header(DEADLINE), self._latest_us, self._job.facts.forecast)
             async for chunk in reply:
                 for frame in self._decoder.feed(chunk):
                     if isinstance(frame, ErrorFrame):
                         self.claimed = frame.tokens
-                        return await self.cut(frame.code, frame.code)
+                        await self.cut(frame.code, frame.code)
+                        return
                     await self._take(frame)
             self._decoder.finish()
-            if self._stream is not None:
-                await self._stream.end()
-                return SUCCESS
+            await self._end()
         except FrameError as error:
-            return await self.cut("executor_failed", str(error))
+            await self.cut("executor_failed", str(error))
         except AnswerError as error:
+            assert self._head
+            self._record_error(error.status, as_sent(error, self._head.status, self._head.headers))
             if self._stream is not None and self._stream.began:
-                self._job.failure = f"peer: its engine: {error}"
-                return await self._stream.cut(error)
-            self._stream = None
-            return await self._done(error)
-        return await self._done()
+                await self._stream.cut(error)
 
     async def _take(self, frame: Head | bytes | Delivery) -> None:
         if isinstance(frame, Head):
@@ -454,7 +467,7 @@ class PeerResponse:
                     await self.meter.count_answer(events, is_streamed=True)
                 await self._stream.write(frame)
                 return
-            self._job.first_s = self._job.first_s or self._now()
+            self._attempt.first_s = self._attempt.first_s or self._now()
             self._whole += frame
             if len(self._whole) > (MOST_BODY if ROUTES[self._job.path][1] else MOST_EMBEDDINGS):
                 raise FrameError("oversize", "is longer than this node accepts unless it is streamed")
@@ -471,7 +484,7 @@ class PeerResponse:
         pending += chunk
         if len(pending) > MAX_EVENT_BYTES and max(pending.find(end, 0, MAX_EVENT_BYTES) for end in _EVENT_ENDS) < 0:
             error = FrameError("oversize", f"has an event of more than {MAX_EVENT_BYTES >> 20} MB; ask for it without `stream`")
-            self._job.error = 502, JSON, orjson.dumps(error_body(self._job.path, 502, str(error), "executor_failed"))
+            self._attempt.response = 502, JSON, orjson.dumps(error_body(self._job.path, 502, str(error), "executor_failed"))
             raise error
         size = max((at + len(end) for end in _EVENT_ENDS if (at := pending.rfind(end, start)) >= 0), default=0)
         events = bytes(pending[:size])
@@ -480,37 +493,44 @@ class PeerResponse:
 
     async def cut(self, code: str, reason: str) -> str:
         """Handle a failed execution; another provider may retry if no output was forwarded."""
-        self._job.failure = f"peer: {reason}"
-        if self._stream is None or not self._stream.began:
-            return FAILED_BEFORE_OUTPUT
-        await self._sink.cut(code, self._job.tokens)
-        return INTERRUPTED
+        self._attempt.fail(Failure.ERROR, f"peer: {reason}", response=self._attempt.response)
+        if self._attempt.is_answered:
+            await self._sink.cut(code, self._attempt.tokens)
+        return self._attempt.outcome
 
-    async def _done(self, error: AnswerError | None = None) -> str:
-        head = self._head
+    def _record_error(self, status: int, response: WholeResponse) -> None:
+        attempt, failure = self._attempt, failure_of(status)
+        sent_status, headers, body = response
+        reason = f"peer: its engine: status {status}: {body[:200]!r}" if failure is Failure.ERROR else ""
+        attempt.fail(failure, reason, status, (sent_status, from_peer(headers), body))
+        attempt.forbids_retry = NO_RETRY in headers
+        attempt.is_request_fault = status in (422, 500) and has_remote_media(self._job.body)
+
+    async def _end(self) -> None:
+        job, attempt, head = self._job, self._attempt, self._head
+        body = bytes(self._whole)
         if head is None:
-            return FAILED_BEFORE_OUTPUT
-        job, body = self._job, bytes(self._whole)
-        error = error or (error_in(body) if head.status < 400 else None)
-        headers = from_peer(head.headers)
-        answer = as_sent(error, head.status, headers) if error else (head.status, headers, body)
-        if error is not None:
-            head, body = Head(error.status, JSON), error.body
-        # 404: it lacks the model or the endpoint, whatever it announced; 401: its engine refuses its key
-        if head.status >= 500 or head.status in {HTTPStatus.NOT_FOUND, HTTPStatus.UNAUTHORIZED}:
-            if head.status != HTTPStatus.UNAUTHORIZED:  # else users would take their own key for wrong
-                job.error = answer
-            return await self.cut("executor_failed", f"its engine: status {head.status}: {body[:200]!r}")
-        job.prompt_tokens, job.tokens = token_counts(body)[0], self.counted()
-        job.reported_cached = cached_tokens(body)
-        if self.meter:
-            await self.meter.count_answer(body, is_streamed=False)
-        if job.cost and head.status < 400:
-            headers.append((b"x-cost-credits", b"%.6f" % job.cost()))
-        if job.keep is not None:
-            job.keep += body[:KEEP_BYTES]
-        await self._sink.whole(*answer)
-        return SUCCESS if head.status < 400 else REJECTED
+            attempt.fail(Failure.ERROR, "peer: has sent no answer")
+        elif self._stream is not None:
+            await self._stream.end()
+            attempt.outcome = SUCCESS
+        elif head.status >= 400:
+            self._record_error(head.status, (head.status, head.headers, body))
+        elif error := error_in(body):
+            raise error
+        else:
+            attempt.prompt_tokens = token_counts(body)[0]
+            attempt.tokens = self.counted()
+            attempt.reported_cached = cached_tokens(body)
+            headers = from_peer(head.headers)
+            if self.meter:
+                await self.meter.count_answer(body, is_streamed=False)
+            if job.cost:
+                headers.append((b"x-cost-credits", b"%.6f" % job.cost()))
+            if job.keep is not None:
+                job.keep += body[:KEEP_BYTES]
+            await self._sink.whole(head.status, headers, body)
+            attempt.outcome = SUCCESS
 
 
 def _body_for_peer(job: InFlightRequest, mode: str, *, is_metered: bool = False) -> tuple[bytes, int]:

@@ -15,10 +15,11 @@ from live_bridge.context import NodeContext
 from live_bridge.encoding import parse_json_or_none
 from live_bridge.engine.client import ASK_USAGE, EngineClient
 from live_bridge.engine.failover import Failover
-from live_bridge.execution.attempt import BUSY, FAILED_BEFORE_OUTPUT, REJECTED, REROUTED, SUCCESS
+from live_bridge.engine.scheduled_loop import ScheduledLoop
+from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, INTERRUPTED, NO_RETRY, SUCCESS
 from live_bridge.execution.fields import MAX_NAMES, NO_LIMIT, OTHER_ROUTE, UNPAID_TOKENS, WEB_SEARCH, restricted_fields
 from live_bridge.execution.framing import DEADLINE, Encoder, is_header
-from live_bridge.execution.job import LOCAL, NO_ENGINE, OTHER_TERMS, RESTRICTED, TOO_LARGE, TOO_SLOW, InFlightRequest
+from live_bridge.execution.job import NO_ENGINE, OTHER_TERMS, RESTRICTED, TOO_LARGE, TOO_SLOW, InFlightRequest
 from live_bridge.execution.request import (
     ALL_USAGE,
     NO_USAGE,
@@ -31,6 +32,7 @@ from live_bridge.execution.request import (
     whole_number,
     with_fields,
 )
+from live_bridge.execution.retry import best_error, final_response
 from live_bridge.execution.writers import EVENTS, KEEP_ALIVE, is_streamed
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response
@@ -38,18 +40,9 @@ from live_bridge.http.types import Headers, Request
 from live_bridge.ledger.wallet import Wallet, verify_duel_result
 from live_bridge.peers.models import ModelCatalog
 from live_bridge.peers.signing import SignedRequest
-from live_bridge.scheduler.events import (
-    Accept,
-    Details,
-    DuelFinished,
-    EngineBusy,
-    OfferReceived,
-    Price,
-    RequestFinished,
-    WorkReceived,
-)
+from live_bridge.scheduler.events import Accept, Details, DuelFinished, OfferReceived, Price, RequestFinished, WorkReceived
 from live_bridge.trade.asks import Ask, Coverage, Offer, charges_for_tokens, fixed_ask, read_coverage
-from live_bridge.trade.billing import CANCELLED, Progress
+from live_bridge.trade.billing import Progress
 from live_bridge.trade.books import Books
 from live_bridge.trade.bounds import bounds_of
 from live_bridge.trade.sale import MAX_OWED, Sale, Sales
@@ -395,7 +388,7 @@ class DelegationServer:
         try:
             await self.run(job, sink, message.sender, sale)
         except asyncio.CancelledError:
-            if sale.starts_engine and not job.is_complete:
+            if sale.starts_engine and not job.attempt.is_complete:
                 self._abandoned_s.append(self._runner.clock.now())
             raise
         finally:
@@ -405,38 +398,22 @@ class DelegationServer:
                 lengths.forecast += provider.EMA_WEIGHT * (offer.forecast_tokens - lengths.forecast)
                 lengths.answer += provider.EMA_WEIGHT * (job.tokens - lengths.answer)
 
-    async def _execute(self, job: InFlightRequest, sink: "FrameWriter") -> str:
-        while True:
-            kind, *rest = await job.wait_for_assignment()
-            if kind != LOCAL:
-                job.failure = str(rest[0])
-                return FAILED_BEFORE_OUTPUT
-            outcome = await self._engine_client.run(job, sink, self._runner.clock.now)
-            if outcome == BUSY:
-                self._runner.dispatch(EngineBusy(job.id))
-            elif outcome != REROUTED:
-                return outcome
-
     async def run(self, job: InFlightRequest, sink: "FrameWriter", origin: str, sale: Sale | None = None) -> None:
         """Run a peer's request from the arrival of its content to its end."""
         runner = self._runner
         runner.jobs[job.id] = job
-        job.failover = self._failover
         is_only_here = sale is not None and self.is_only_here(origin, sale.offer)
         runner.dispatch(WorkReceived(job.id, bool(job.facts.model), is_only_here))
         outcome = CANCELLED
         try:
-            outcome = await self._execute(job, sink)
-            if outcome == REJECTED and job.engine_error:
-                await sink.whole(*job.engine_error.response)
-            elif outcome == FAILED_BEFORE_OUTPUT and job.error is not None:
-                await sink.whole(*job.error)
-            elif outcome == FAILED_BEFORE_OUTPUT:
-                await sink.cut("executor_failed", 0)
+            await ScheduledLoop(job, sink, self._engine_client, self._failover).run()
+            outcome = job.attempt.outcome if job.attempts else FAILED_BEFORE_OUTPUT
+            if outcome not in (SUCCESS, INTERRUPTED):
+                await _send_error(job, sink)
         finally:
             del runner.jobs[job.id]
-            is_answered = outcome == SUCCESS or (outcome == CANCELLED and job.is_complete)
-            progress = Progress(job.prompt_tokens, job.reported_cached, job.tokens, job.is_complete)
+            is_answered = job.attempt.is_served
+            progress = Progress(job.prompt_tokens, job.attempt.reported_cached, job.tokens, job.attempt.is_complete)
             billed_micro = sale.settle(outcome, progress) if sale else None
             latency_s = runner.clock.now() - job.arrived_s
             runner.dispatch(RequestFinished(job.id, is_answered, latency_s, job.tokens, billed_micro=billed_micro))
@@ -525,10 +502,19 @@ class FrameWriter:
         self._response.end()
 
     async def cut(self, code: str, tokens: int) -> None:
-        if self._job.error_event:
-            await self._response.write(self._encoder.data(self._job.error_event))
+        if self._job.attempt.error_event:
+            await self._response.write(self._encoder.data(self._job.attempt.error_event))
         await self._response.write(self._encoder.error(code, tokens))
         self._response.end()
+
+
+async def _send_error(job: InFlightRequest, sink: FrameWriter) -> None:
+    error = best_error(job.attempts or [job.attempt])
+    status, headers, body = final_response(error, job.attempts, job.path, "no provider could answer")
+    if error.response or NO_RETRY in headers:
+        await sink.whole(status, headers, body)
+    else:
+        await sink.cut("executor_failed", 0)
 
 
 def offer_of(message: SignedRequest) -> Offer | None:

@@ -162,11 +162,12 @@ class ExecutorFailed:
 
     request: str
     refused: bool = False  # by a peer that had accepted it: nothing was executed
+    is_outage: bool = False  # execution/health.py counts it, so it is no broken quote
 
 
 @dataclass(slots=True)
 class EngineFailed:
-    """An engine has failed a request before any output. Another one that serves takes over at once, if there is one."""
+    """An engine has failed a request before any output. Another one that serves takes over. Only in logs up to 0.10.0."""
 
     request: str
     avoid_s: float  # for which the engine gets no request that another can execute
@@ -213,6 +214,7 @@ class RequestFinished:
     billed_micro: int | None = None  # for delegated work; None = the market's fixed price
     prompt_tokens: int = 0  # as the engine has counted them; 0 = unknown
     arrives_again: bool = False  # so this is not its outcome
+    is_outage: bool = False  # as in ExecutorFailed
 
 
 @dataclass(slots=True)

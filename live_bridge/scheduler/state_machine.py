@@ -203,7 +203,7 @@ class Scheduler:
             case on.OfferAnswered(request, peer, answer):
                 out += self._offer_answered(request, peer, answer, now)
             case on.ExecutorFailed(request, refused):
-                out += self._reroute(request, now, refused=refused)
+                out += self._reroute(request, now, refused=refused, is_outage=event.is_outage)
             case on.EngineFailed(request, avoid_s):
                 self._take_over(self.slots[request], avoid_s, now)
             case on.EngineRefused(request):
@@ -592,17 +592,17 @@ class Scheduler:
         del self.slots[duplicate]
         return [on.CancelDuplicate(duplicate), *self._cancel_duel(r)]
 
-    def _reroute(self, request: str, now: float, *, refused: bool) -> list[on.Command]:
+    def _reroute(self, request: str, now: float, *, refused: bool, is_outage: bool) -> list[on.Command]:
         """Route a request again after its executor has failed, but not to the same peer."""
         r = self.slots.get(request)
         if r is None or self.world.request[r].state not in {REMOTE, RUNNING} or self.world.request[r].origin != SELF:
             return [on.Ignored("failure_without_work")]
         out = self._cancel_duel(r)
-        if self.world.request[r].state == REMOTE:
-            protocol.judge_quote(self.world, SELF, self.world.request[r], True, now)
-        else:
+        if self.world.request[r].state == RUNNING:
             engine = self.placement.engine_of(r)
             engine.node.avoid_until_s = max(engine.node.avoid_until_s, now + _AVOID_S)
+        elif not is_outage:
+            protocol.judge_quote(self.world, SELF, self.world.request[r], True, now)
         self._remove(r)
         if r in self._only_at:
             if refused:
@@ -662,7 +662,7 @@ class Scheduler:
                 out.append(on.CancelDuel(self._duels.pop(record.duel)))
         elif record.duel != NONE:
             out = self._cancel_duel(r)
-        if was_remote and not answered and latency_s > self.config.slo_s[record.tier]:
+        if was_remote and not (answered or event.is_outage) and latency_s > self.config.slo_s[record.tier]:
             protocol.judge_quote(self.world, SELF, record, True, now)
         if was_running and not self.providers.is_plain:
             self.placement.end(r, now)

@@ -3,12 +3,9 @@
 from enum import Enum, auto
 from typing import NamedTuple
 
-from live_bridge.execution.attempt import FAILED_BEFORE_OUTPUT, REJECTED, SUCCESS
+from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, REJECTED, SUCCESS
 from live_bridge.trade.asks import Ask, Usage
 from live_bridge.trade.bounds import Bounds, Count
-
-CANCELLED = "cancelled"
-"""The result of an execution whose client has hung up; api/proxy.py has the others."""
 
 
 class Outcome(Enum):

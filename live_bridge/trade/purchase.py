@@ -4,13 +4,13 @@ from collections.abc import Awaitable, Callable, Mapping
 from enum import Enum, auto
 from typing import Protocol
 
-from live_bridge.execution.attempt import FAILED_BEFORE_OUTPUT, SUCCESS
+from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, SUCCESS
 from live_bridge.execution.framing import MOST_TOKENS, TOLERANCE, Deadline, Delivery, billable_tokens
 from live_bridge.execution.job import NO_CREDIT, OVER_BUDGET
 from live_bridge.execution.request import BYTES_PER_TOKEN, RequestInfo
 from live_bridge.ledger.wallet import Escrow
 from live_bridge.trade.asks import Ask, Coverage, Usage, token_price
-from live_bridge.trade.billing import CANCELLED, Bill, Outcome, Progress, bill
+from live_bridge.trade.billing import Bill, Outcome, Progress, bill
 from live_bridge.trade.bounds import Bounds
 from live_bridge.trade.buyer import Buyer
 from live_bridge.trade.counts import TokenMeter

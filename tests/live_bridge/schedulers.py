@@ -9,6 +9,8 @@ from unittest.mock import Mock
 from live_bridge.clock import Clock
 from live_bridge.config import load_profile, load_terms, node_settings
 from live_bridge.context import NodeContext
+from live_bridge.engine.monitor import EngineMonitor
+from live_bridge.engine.pool import EnginePool
 from live_bridge.observability.metrics import NodeMetrics
 from live_bridge.scheduler.events import BalancesUpdated, Command, Event, PeersUpdated, PolicyDecided
 from live_bridge.scheduler.runner import SchedulerRunner
@@ -75,3 +77,15 @@ def context(overrides: dict[str, Any] | None = None, **parts: Any) -> NodeContex
     """The default settings with `overrides`, the given parts, and mocks for the others."""
     mocks = {field.name: Mock(draining=False) for field in fields(NodeContext)}
     return NodeContext(**mocks | {"settings": node_settings(None, overrides or {})} | parts)
+
+
+def engine_client_with(answer):
+    """A client of one engine, whose attempts await `answer(job, sink, now)`."""
+
+    async def attempt(job, sink, now):
+        job.begin_attempt(0)
+        await answer(job, sink, now)
+        return job.attempt
+
+    monitor = EngineMonitor(Mock(), "http://engine", "vllm", Clock(), 1.0, 5.0, [], Mock())
+    return Mock(attempt=attempt, engines=EnginePool([monitor]), adapter=monitor.adapter)

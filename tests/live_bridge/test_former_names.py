@@ -98,7 +98,7 @@ async def test_a_node_shows_its_parts_and_they_take_their_former_arguments(tmp_p
 
     assert vars(built("api.models:ModelCatalog", relay, node.directory, "me", {})).keys() == vars(node.models).keys()
     handler = built("api.completions:CompletionsHandler", core, relay, trade, metrics, status, 7, 2, 3, node.models)
-    assert (handler.default_max_tokens, handler._default_tier, handler._max_executions) == (7, 2, 4)
+    assert (handler.default_max_tokens, handler._default_tier, handler.failover.budget.max_runs) == (7, 2, 4)
     client = built(
         "peers.delegation_client:DelegationClient", core, peers, wallet, {"a": b"k"}.get, list, metrics, status, id, 1, 1
     )

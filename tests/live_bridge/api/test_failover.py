@@ -1,18 +1,21 @@
 """A request that some replica can serve is served, and only a faulty replica is blamed."""
 
+import asyncio
 import json
 import re
 from contextlib import asynccontextmanager
-from unittest.mock import Mock
+from functools import partial
 
 import pytest
 
-from live_bridge.api.proxy import error_of
-from live_bridge.engine.failover import Failover, describe_faults
+from live_bridge.engine.failover import Failover, describe_faults, is_avoided
 from live_bridge.engine.monitor import AVOID_S
+from live_bridge.execution.attempt import NO_RETRY
 from tests.live_bridge.engine.test_pool import listing
+from tests.live_bridge.execution.test_retry import failed
 from tests.live_bridge.peers.test_refusals import TOOLS, error_event, job_with
 from tests.live_bridge.real_nodes import EVENTS, NEVER, Engine, broken_off, running_nodes, status, steady, stream, whole
+from tests.live_bridge.schedulers import context as node_context
 
 LOST = b'{"error":{"message":"The model `m` does not exist."}}'
 MISSED = re.compile(r'wwwserve_slo_requests_total\{.*"missed".*\} (\S+)')
@@ -117,15 +120,47 @@ async def test_a_peer_stands_in_during_an_outage_of_the_only_engine(tmp_path):
             assert f"status {code}" in (await nodes.get("/status"))["faults"]["engine"]
 
 
+@pytest.mark.e2e
+@pytest.mark.promise("R5")
+@pytest.mark.parametrize("is_bought", [False, True])
+async def test_a_request_that_crashes_engines_spares_the_third_replica(tmp_path, is_bought):
+    async def crash(engine, request, response):
+        await status(500)(request, response)
+        asyncio.get_running_loop().call_soon(engine.end)
+
+    async with Engine() as buyer, replicas(tmp_path, *([buyer] if is_bought else [])) as (nodes, engines):
+        for engine in engines:
+            engine.script = partial(crash, engine)
+        code, _, headers = await nodes.ask(path="/v1/messages", model="m")
+        assert code == 500 and NO_RETRY in headers
+        assert sorted(len(engine.asked) for engine in engines) == [0, 1, 1]
+
+
+async def test_a_dead_link_is_no_miss_unless_the_engine_fails_other_requests_too(tmp_path):
+    async def download(request, response):
+        await (status(500) if b"image_url" in request.body else whole())(request, response)
+
+    async with Engine() as engine, running_nodes(tmp_path, [engine], **steady()) as nodes:
+        for script, missed in (download, 0), (status(500), 1):
+            engine.script = script
+            assert (await nodes.ask(path="/v1/chat/completions", **REMOTE_IMAGE))[0] == 500
+            assert await misses(nodes) == missed
+
+
+def serve(pool, fields, executor, *earlier):
+    job = job_with(fields)
+    job.attempts += earlier
+    job.engine = job.begin_attempt(executor).executor
+    Failover(node_context({})).record_success(job, pool)
+
+
 def served_after_400(fields, *, context=4096, by_peer=False):
     """Return the pool in which the first engine has refused a request that was then served."""
     pool = listing({"models": ["m"]}, {"models": ["m"]})
     first, second = pool.monitors
     first.models["m"]["max_model_len"] = context
     second.models["m"]["max_model_len"] = 4096
-    job = job_with(fields)
-    job.engine_errors[first] = error_of(first, job.facts, 400, (400, [], b""))
-    Failover(Mock()).record_success(job, None if by_peer else second, pool)
+    serve(pool, fields, "ann" if by_peer else 1, failed(0, 400))
     return pool
 
 
@@ -135,11 +170,11 @@ def test_clients_and_peers_cannot_get_a_healthy_engine_blamed(fields, how):
 
 
 def test_an_engine_is_tried_again_and_its_fault_ends_when_it_serves_such_a_request():
-    pool, failover = served_after_400(TOOLS), Failover(Mock())
-    assert not failover.steer_away(job_with({}), pool.first, pool)
+    pool = served_after_400(TOOLS)
+    assert is_avoided(job_with(TOOLS), pool.first) and not is_avoided(job_with({}), pool.first)
     pool.first.faults[0].seen_s -= AVOID_S
-    assert not failover.steer_away(job_with(TOOLS), pool.first, pool)
-    failover.record_success(job_with({}), pool.first, pool)
+    assert not is_avoided(job_with(TOOLS), pool.first)
+    serve(pool, {}, 0)
     assert "engine e0" in describe_faults(pool)
-    failover.record_success(job_with(TOOLS), pool.first, pool)
+    serve(pool, TOOLS, 0)
     assert describe_faults(pool) == ""

@@ -35,7 +35,7 @@ from live_bridge.http.types import Headers, Request
 from live_bridge.peers.delegation_server import Offer, _facts
 from live_bridge.scheduler.events import RequestArrived
 from live_bridge.scheduler.state_machine import Scheduler
-from tests.live_bridge.schedulers import NEVER, PATIENT, SLOW, URGENT, context, runner_of, scheduler
+from tests.live_bridge.schedulers import NEVER, PATIENT, SLOW, URGENT, context, engine_client_with, runner_of, scheduler
 
 DEFAULT = 1024
 CHAT = "/v1/chat/completions"
@@ -80,13 +80,13 @@ def test_a_request_is_of_the_service_tier_that_it_names_or_of_the_nodes(named: A
 @pytest.mark.parametrize(("named", "tier"), [("default", PATIENT), ("priority", URGENT)])
 def test_a_service_tier_that_is_not_offered_is_served_as_the_nodes(named: str, tier: int) -> None:
     """By a node whose users have no objective for `default`."""
-    runner, engine, tiers = runner_of(scheduler(peers=())), Mock(), []
+    runner, tiers = runner_of(scheduler(peers=())), []
 
-    async def run(job: InFlightRequest, *_: object) -> str:
+    async def run(job: InFlightRequest, *_: object) -> None:
         tiers.append(job.facts.tier)
-        return "success"
+        job.attempt.outcome = "success"
 
-    engine.run = run
+    engine = engine_client_with(run)
     nobody = Mock()
     gateway = CompletionsHandler(context(SETTINGS, runner=runner), engine, nobody, Mock(own={}))
     asyncio.run(gateway.answer(request({"prompt": "hi", "service_tier": named}), Mock()))
@@ -116,16 +116,16 @@ def test_a_request_that_is_rejected_says_when_to_send_it_again_and_costs_no_toke
 
 @pytest.mark.parametrize(("stream", "left"), [(True, 970.0), (False, -1010.0)])
 def test_a_request_that_is_cancelled_costs_what_was_streamed_or_all_that_it_reserved(stream: bool, left: float) -> None:
-    user, nobody, engine = ApiKey(b"digest", "alice", 0, None, revoked=False, tokens=TokenBucket(1000)), Mock(), Mock()
+    user, nobody = ApiKey(b"digest", "alice", 0, None, revoked=False, tokens=TokenBucket(1000)), Mock()
     began = asyncio.Event()
 
     async def run(job: InFlightRequest, *_: object) -> None:
-        job.executions, job.tokens = 1, 20 * stream
+        job.tokens = 20 * stream
         began.set()
         await asyncio.Event().wait()
 
     async def scene() -> None:
-        engine.run = run
+        engine = engine_client_with(run)
         gateway = CompletionsHandler(context(SETTINGS, runner=runner_of(scheduler())), engine, nobody, Mock(own={}))
         asked = request({"prompt": "hi", "stream": stream, "max_tokens": 2000})
         task = asyncio.create_task(gateway.answer(asked, Mock(), user))
@@ -244,7 +244,8 @@ def test_an_image_in_a_message_counts_as_one_file() -> None:
 async def test_a_request_has_a_deadline_only_if_somebody_asked_for_one(settings: Any, tier: str | None, is_patient: bool) -> None:
     lines: list[Any] = []
     node = context(settings, runner=runner_of(scheduler(peers=()), write=lines.append))
-    await CompletionsHandler(node, AsyncMock(), Mock(), Mock(own={})).answer(request({"service_tier": tier}), Mock())
+    engine = engine_client_with(AsyncMock(side_effect=lambda job, *_: setattr(job.attempt, "outcome", "success")))
+    await CompletionsHandler(node, engine, Mock(), Mock(own={})).answer(request({"service_tier": tier}), Mock())
     assert RequestArrived(*lines[0][1][1:]).is_patient == is_patient
 
 

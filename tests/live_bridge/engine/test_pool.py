@@ -79,11 +79,20 @@ async def test_engines_that_refuse_requests_but_answer_their_monitors_keep_no_cl
         raise ConnectFailed("no place")
 
     some = [
-        Mock(in_flight=0, requests=0, shared_cache_tokens=0, root="", executions={}, headers=[], aliases={}, models={})
+        Mock(
+            is_suspect=False,
+            in_flight=0,
+            requests=0,
+            shared_cache_tokens=0,
+            root="",
+            executions={},
+            headers=[],
+            aliases={},
+            models={},
+        )
         for _ in "ab"
     ]
     made = EnginePool(some)
-    made.reassign = lambda *_: True
     job = InFlightRequest("1", "", [], b"{}", RequestInfo(1, 1, stream=False, model="", most=1, tier=0), 0.0)
     async with asyncio.timeout(60):
         client = EngineClient(cast(Any, SimpleNamespace(request=refuse)), made, [], 1.0, 1.0, 1.0)

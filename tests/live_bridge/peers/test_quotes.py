@@ -10,7 +10,7 @@ import pytest
 
 from live_bridge import factory
 from live_bridge.config import load_terms, node_settings
-from live_bridge.engine import conversations
+from live_bridge.execution import conversations
 from live_bridge.peers import quotes
 from live_bridge.peers.client import _UnsignedError
 from live_bridge.peers.delegation_client import DelegationClient
@@ -22,7 +22,7 @@ from live_bridge.scheduler.user_quote import register
 from tests.live_bridge.fake_peers import BODY
 from tests.live_bridge.peers.test_delegation_client import PEER
 from tests.live_bridge.real_nodes import Engine, market_file, running_nodes, steady
-from tests.live_bridge.schedulers import ALWAYS, PATIENT, context, runner_of, scheduler
+from tests.live_bridge.schedulers import ALWAYS, PATIENT, context, engine_client_with, runner_of, scheduler
 from wwwserve.market.forecast import forecast_output
 from wwwserve.market.quote_function import QuoteFunction
 from wwwserve.market.quotes import CANNOT_QUOTE
@@ -119,10 +119,11 @@ def test_the_forecast_follows_own_answers_and_the_price_follows_the_limit():
 async def test_an_origin_that_understates_beyond_noise_is_planned_with_its_real_lengths(tokens, planned):
     async def answer(job, *_):
         job.tokens = tokens
+        job.attempt.outcome = "success"
 
     node = context({"market": "pool"}, runner=runner_of(scheduler(terms=load_terms("pool"))), identity=PEER)
     ledger = Mock(now_us=lambda: 0, genesis=Mock(domain=Mock(ledger="test")))
-    server = DelegationServer(node, Mock(run=answer), Mock(ledger=ledger), Mock(own={}))
+    server = DelegationServer(node, engine_client_with(answer), Mock(ledger=ledger), Mock(own={}))
     offer = Offer("ann.1", PATIENT, 8, 10, 200.0, 1000, 0)
     assert server.reserve("ann", offer, "work")
     head = orjson.dumps({"id": offer.id, "path": "/v1/completions", "headers": [], "proof": {}})

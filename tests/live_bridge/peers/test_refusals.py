@@ -6,8 +6,10 @@ import time
 import pytest
 
 from live_bridge.api.request import InFlightRequest, parse_request
+from live_bridge.execution.retry import MAX_REFUSALS
 from live_bridge.http.types import Request
-from live_bridge.peers.refusals import MAX_REFUSALS, UNABLE_S, UNAVAILABLE_S, Refusal, Refusals, Search
+from live_bridge.peers.refusals import UNABLE_S, UNAVAILABLE_S, Refusals, Search
+from tests.live_bridge.execution.test_retry import failed
 from tests.live_bridge.real_nodes import ALWAYS, EVENTS, NEVER, Engine, running_nodes, status, steady, stream, whole
 
 TOOLS = {"tools": [{"type": "function", "function": {"name": "look_up"}}]}
@@ -21,15 +23,11 @@ def job_with(fields):
     return InFlightRequest.of("r", request, parse_request(request, 100, 0), 0.0)
 
 
-def refusal(seller, code):
-    return Refusal(seller, code, (code, [], b"{}"))
-
-
 @pytest.mark.parametrize(("code", "span_s"), [(400, UNABLE_S), (429, UNAVAILABLE_S)])
 @pytest.mark.parametrize("fields", [TOOLS, IMAGE, {"max_tokens": 9000}])
 def test_a_seller_is_avoided_only_for_what_another_has_served_and_only_for_a_while(fields, code, span_s, monkeypatch):
     refusals, job = Refusals(), job_with(fields)
-    refusals.search(job).add(refusal("ann", code))
+    job.attempts.append(failed("ann", code))
     assert not refusals.search(job_with(fields)).avoided
     refusals.learn(job)
     assert refusals.search(job_with(fields | {"seed": 1})).avoided == {"ann"}
@@ -39,11 +37,11 @@ def test_a_seller_is_avoided_only_for_what_another_has_served_and_only_for_a_whi
     assert not refusals.search(job_with(fields)).avoided
 
 
-def test_a_search_is_bounded_and_keeps_the_error_about_the_request():
-    search = Search(avoided=frozenset("a"))
+def test_a_search_is_bounded_and_asks_avoided_sellers_last():
+    search = Search([], avoided=frozenset("a"))
     while candidates := search.candidates("abcdefgh"):
-        search.add(refusal(candidates[0], 403 if search.refused else 400))
-    assert len(search.refused) == MAX_REFUSALS and "a" not in search.refused and search.best == refusal("b", 400)
+        search.attempts.append(failed(candidates[0], 400))
+    assert len(search.refused) == MAX_REFUSALS and "a" not in search.refused
 
 
 async def error_event(request, response):

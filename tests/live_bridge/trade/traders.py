@@ -7,9 +7,11 @@ from contextlib import asynccontextmanager
 from types import SimpleNamespace
 from unittest.mock import Mock
 
-from live_bridge.api.proxy import EVENTS, forward
+from live_bridge.api.proxy import EVENTS
 from live_bridge.api.request import InFlightRequest, parse_request
 from live_bridge.config import load_terms
+from live_bridge.engine.answers import read_answer
+from live_bridge.execution.request import ALL_USAGE
 from live_bridge.http.types import JSON, HttpError, Request, header_of
 from live_bridge.ledger.store import MemoryStore
 from live_bridge.ledger.wallet import Wallet
@@ -18,7 +20,7 @@ from live_bridge.peers.delegation_server import DelegationServer
 from live_bridge.trade.books import Books
 from tests.live_bridge.ledger.helpers import FakeWallClock, ledger_on, person
 from tests.live_bridge.peers.test_delegation_client import RecordingWriter
-from tests.live_bridge.schedulers import ALWAYS, PATIENT, context, runner_of, scheduler
+from tests.live_bridge.schedulers import ALWAYS, PATIENT, context, engine_client_with, runner_of, scheduler
 
 OPEN = load_terms("open")
 BUYER, SELLER = person(0), person(1)
@@ -96,7 +98,7 @@ class Traders:
         settings = {"trade.price": [{"prompt": PROMPT_MICRO, "output": OUTPUT_MICRO}]} | seller_settings
         node = self._node(SELLER, settings, directory=Mock(get=lambda _: None), spawn=self.spawn)
         models = Mock(own={"m": {}}, context=lambda _: CONTEXT)
-        engine_client = Mock(run=self._run_engine, adapter=Mock(kind="vllm"))
+        engine_client = engine_client_with(self._run_engine)
         self.receivable = 0.0
         self.server = DelegationServer(node, engine_client, self.wallets[1], models, self.sellers_books, lambda: self.receivable)
         self.start_buyer()
@@ -124,7 +126,7 @@ class Traders:
         self.engine_request = json.loads(job.body)
         reply = self.engine = Pipe()
         await reply.started.wait()
-        return await forward(reply, job, sink, now)
+        await read_answer(reply, job, sink, now, ALL_USAGE, None)
 
     async def deliver(self, handler, body):
         response = Pipe()

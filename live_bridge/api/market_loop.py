@@ -1,0 +1,186 @@
+"""Attempts at a local user's request, on the node's own engines and at its peers."""
+
+import asyncio
+import time
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from live_bridge.api.resume import ResumableWriter
+from live_bridge.context import NodeContext
+from live_bridge.engine.client import EngineClient
+from live_bridge.engine.failover import Failover
+from live_bridge.engine.scheduled_loop import ScheduledLoop
+from live_bridge.execution.attempt import Attempt
+from live_bridge.execution.conversations import Conversations
+from live_bridge.execution.job import FAIL, LOCAL, OWNERS_LIMITS, PEER, REJECT, InFlightRequest
+from live_bridge.execution.request import PATHS
+from live_bridge.execution.retry import Action, Candidates, Step
+from live_bridge.execution.writers import ResponseWriter
+from live_bridge.peers.delegation_client import DelegationClient
+from live_bridge.peers.models import ModelCatalog
+from live_bridge.peers.refusals import Search
+from live_bridge.scheduler.events import ExecutorFailed, PurchaseBlocked, RequestArrived, RequestFinished
+from live_bridge.scheduler.state_machine import TOO_LATE
+from wwwserve.market import membership
+
+BUDGET_WAIT_S = 30.0
+"""Wall-clock seconds that a request without a deadline waits for open escrows to free the owner's budget."""
+
+
+@dataclass
+class Market:
+    """What the loops of all users share."""
+
+    node: NodeContext
+    engine_client: EngineClient
+    delegation_client: DelegationClient
+    models: ModelCatalog
+    failover: Failover
+    conversations: Conversations = field(default_factory=Conversations)
+    budget_queue: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+
+class MarketLoop(ScheduledLoop):
+    def __init__(self, job: InFlightRequest, sink: ResponseWriter, market: Market, pseudonym: str) -> None:
+        """Announce the request to the scheduler. The pseudonym of its API key gives it a fair share."""
+        super().__init__(job, sink, market.engine_client, market.failover)
+        self.was_refused = False
+        """Whether an engine's error says more than that no further executor takes the request."""
+        self._market = market
+        self._delegation_client = market.delegation_client
+        self._pseudonym = pseudonym
+        self._is_counted = False  # as demand for the own engines
+        self.runner.dispatch(self._arrival(job))
+
+    async def execute(self) -> Attempt | None:
+        if self.assignment[0] == PEER:
+            return await self._delegation_client.attempt(self.job, self.sink, self.assignment[1])
+        return await super().execute()
+
+    def can_continue(self) -> bool:
+        if isinstance(self.sink, ResumableWriter) and self.sink.began:
+            return self.job.duplicate is None and self.sink.can_resume
+        return not self.job.answerer
+
+    def candidates(self) -> Candidates:
+        job = self.job
+        own = Candidates() if job.only_at else super().candidates()
+        may_buy = job.only_at or not (job.is_pinned or self._market.node.policy_runner.name == "local_only")
+        failed = {attempt.peer for attempt in job.attempts}
+        untried = [peer for peer in self._alive() if may_buy and peer not in failed and self._search.allows(peer)]
+        contexts = self._market.models.sellers(job.facts.model)
+        peers = [peer for peer in untried if peer in (job.only_at or contexts)]
+        max_tokens = len(job.body) + job.facts.most  # the size of its prompt is only an estimate
+        health = self._delegation_client.refusals.health
+        healthy = [peer for peer in (peers if job.facts.model else untried) if health.is_healthy(peer, time.monotonic())]
+        return replace(
+            own,
+            peers=peers,
+            longer_context=[peer for peer in peers if 0 < job.own_context < min(contexts.get(peer, 0), max_tokens)],
+            healthy=[*own.healthy, *healthy],
+            can_reroute=True,
+            needs_peer=bool(job.only_at),
+        )
+
+    def apply(self, step: Step, candidates: Candidates) -> bool:
+        job, last = self.job, self.job.attempt
+        super().apply(step, candidates)
+        if isinstance(self.sink, ResumableWriter):
+            self.sink.resume()
+        if step.action is Action.REROUTE:
+            self.runner.dispatch(ExecutorFailed(job.id, refused=bool(last.peer) and not last.was_received, is_outage=True))
+        elif step.action in (Action.TRY_PEERS, Action.TRY_ANY):
+            self.was_refused = True
+            job.only_at = step.peers
+            self._resubmit(job)
+        return True
+
+    # -- finding an executor
+
+    @property
+    def _search(self) -> Search:
+        return self._delegation_client.refusals.search(self.job)
+
+    def _alive(self) -> list[str]:
+        return self.runner.scheduler.peers.with_status(membership.ALIVE)
+
+    def _peers_to_ask(self) -> list[str]:
+        search, peers = self._search, [*self.job.only_at]
+        if not (search.avoided or search.refused):
+            return peers
+        return search.candidates([peer for peer in self._alive() if peer in peers]) or peers
+
+    def _arrival(self, job: InFlightRequest) -> RequestArrived:
+        facts, runner = job.facts, self.runner
+        peers = self._peers_to_ask() if job.only_at else []
+        event = RequestArrived(job.id, facts.tier, facts.prompt, facts.forecast, peers, self._pseudonym, job.is_patient)
+        event.max_tokens, event.asks_quotes = facts.most, bool(runner.terms.quote_peers)
+        event.engines, event.is_stored = job.engines, job.is_pinned and job.path in PATHS
+        event.names_model = bool(facts.model)
+        event.is_counted = self._is_counted
+        self._is_counted = self._is_counted or not peers
+        has_peers = runner.scheduler.peers_alive or job.only_at
+        has_choice = len(runner.scheduler.engines) > 1 or (event.asks_quotes and has_peers)
+        if (has_choice or runner.scheduler.node.admission) and job.path in PATHS:
+            job.turn = job.turn or self._market.conversations.turn_of(job.body, facts.prompt)
+        if job.turn:
+            event.session, event.shared_tokens, event.warm_host = job.turn.session, job.turn.shared_tokens, job.turn.host
+        return event
+
+    async def _peer_assignment(self, job: InFlightRequest) -> tuple[Any, ...]:
+        """Wait for one of the peers that must serve a request. Those that have refused similar ones are the last resort."""
+        search = self._search
+        since_s = time.monotonic()
+        try:
+            async with asyncio.timeout(search.patience_s if search.seems_invalid else None):
+                assignment = await job.wait_for_assignment()
+        except TimeoutError:
+            return REJECT, "no other peer has accepted it", 0.0
+        if search.seems_invalid:
+            search.patience_s -= time.monotonic() - since_s
+        has_unasked = any(peer in job.only_at and peer not in job.replies for peer in search.avoided)
+        if assignment[0] == FAIL and assignment[1] != TOO_LATE and has_unasked and not search.is_last_resort:
+            search.is_last_resort = True
+            self._resubmit(job)
+            return await self._peer_assignment(job)
+        return assignment
+
+    async def next_assignment(self) -> tuple[Any, ...]:
+        """Wait for an executor. If no peer takes what seems too long for the own engine, that engine judges it."""
+        job = self.job
+        assignment = await (self._peer_assignment(job) if job.only_at else job.wait_for_assignment())
+        if assignment[0] == FAIL and not job.has_deadline and self._delegation_client.blocked_by_escrows(job):
+            assignment = await self._wait_for_budget(job, assignment)
+        if assignment[0] == FAIL and job.only_at and job.own_context and not self.was_refused:
+            job.only_at = ()
+            assignment = await self._arrive_again(job)
+        is_blocked = assignment[0] != PEER and job.replies and not set(OWNERS_LIMITS).isdisjoint(job.replies.values())
+        if is_blocked and not job.only_at and self.runner.scheduler.providers.is_provider:
+            self.runner.dispatch(PurchaseBlocked())
+        if job.turn and assignment[0] in (LOCAL, PEER):
+            job.cached_tokens = 0 if job.turn.host else job.turn.shared_tokens
+            job.turn.host = assignment[1] if assignment[0] == PEER else ""
+        return assignment
+
+    def _resubmit(self, job: InFlightRequest) -> None:
+        self.runner.dispatch(RequestFinished(job.id, answered=False, latency_s=0.0, arrives_again=True))
+        self.runner.dispatch(self._arrival(job))
+
+    async def _arrive_again(self, job: InFlightRequest) -> tuple[Any, ...]:
+        self._resubmit(job)
+        return await job.wait_for_assignment()
+
+    async def _wait_for_budget(self, job: InFlightRequest, assignment: tuple[Any, ...]) -> tuple[Any, ...]:
+        """Ask the peers again when the budget has room. Waiting requests take turns, so that they do not all ask at once."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(BUDGET_WAIT_S) as limit, self._market.budget_queue:
+                until_s = limit.when()
+                while assignment[0] == FAIL and (ask := self._delegation_client.blocked_by_escrows(job)):
+                    limit.reschedule(until_s)
+                    await asyncio.sleep(0)  # lets the time limit strike
+                    await self._delegation_client.buyer.wait_for_budget(ask)
+                    limit.reschedule(None)  # an assignment must not get lost
+                    job.replies.clear()
+                    assignment = await self._arrive_again(job)
+        return assignment

@@ -1,0 +1,89 @@
+"""The loop that makes attempts at a request, and does what execution/retry.py decides after each failure."""
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Iterable
+
+from live_bridge.engine.monitor import EngineMonitor
+from live_bridge.engine.pool import EnginePool
+from live_bridge.execution.attempt import Attempt, Executor, Failure
+from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import has_remote_media, uses_optional_feature
+from live_bridge.execution.retry import Action, Candidates, RequestTraits, RetryBudget, Step, next_step
+
+_CRASH_S = 0.5
+"""Wall-clock seconds that an engine may take to die after it has reported an error."""
+
+
+class AttemptLoop:
+    """Tries running replicas without the scheduler. Subclasses add the scheduler's queues, released engines and peers."""
+
+    def __init__(self, job: InFlightRequest, pool: EnginePool, budget: RetryBudget, send: Callable[[], Awaitable[Attempt]]) -> None:
+        """`send` makes one attempt on the engine `job.engine`."""
+        self.job = job
+        self.pool = pool
+        self.budget = budget
+        self._send = send
+
+    async def run(self) -> None:
+        """Continue until the last of `job.attempts` is final, or no executor takes the request."""
+        self.budget.earn()
+        while (attempt := await self.attempt()) and attempt.failure and self.can_continue():
+            step, candidates = await self._decide()
+            if step.uses_budget:
+                self.budget.spend()
+            if step.action is Action.FINISH or not self.apply(step, candidates):
+                return
+
+    async def _decide(self) -> tuple[Step, Candidates]:
+        job = self.job
+        traits = RequestTraits(job.facts.choices > 1, has_remote_media(job.body), uses_optional_feature(job.body))
+        while True:
+            candidates = self.candidates()
+            step = next_step(job.attempts, traits, candidates, self.budget)
+            if step.action is Action.CHECK_HEALTH:
+                await self._check_health()
+            elif step.action is Action.SEND_CANARY:
+                job.attempt.is_request_fault = await self.serves_canary()
+            else:
+                return step, candidates
+
+    async def _check_health(self) -> None:
+        await asyncio.sleep(_CRASH_S)
+        for attempt in self.job.attempts:
+            if isinstance(attempt.executor, int) and attempt.is_alive is None:
+                engine = self.pool.monitors[attempt.executor]
+                await engine.poll()
+                attempt.is_alive = engine.serves
+
+    def untried(self) -> list[EngineMonitor]:
+        """Return the engines that have not failed the request. One that was only busy can take over from one that fails."""
+        attempts = self.job.attempts
+        failed = {one.executor for one in attempts if one.failure is not Failure.BUSY or attempts[-1].failure is Failure.BUSY}
+        return [engine for engine in self.pool.listed if engine.index not in failed]
+
+    def healthy(self, engines: Iterable[int]) -> list[Executor]:
+        return [index for index in engines if self.pool.health.is_healthy(index, time.monotonic())]
+
+    async def attempt(self) -> Attempt | None:
+        """Return None if no executor takes the request."""
+        return await self._send()
+
+    def can_continue(self) -> bool:
+        return not self.job.attempt.is_answered
+
+    def candidates(self) -> Candidates:
+        able = self.job.engines or self.pool.able(self.job.facts.model)
+        engines = [one for one in self.untried() if one.is_in_service and one.alive and (not able or one.index in able)]
+        running = [one.index for one in sorted(engines, key=lambda one: bool(one.is_suspect))]
+        return Candidates(running, healthy=self.healthy(running))
+
+    async def serves_canary(self) -> bool:
+        """Return whether the engine that has just failed is known to serve a trivial request."""
+        return False
+
+    def apply(self, step: Step, candidates: Candidates) -> bool:
+        """Prepare the next attempt; return whether there is one."""
+        if step.action is not Action.REPEAT and candidates.running:
+            self.job.engine = candidates.running[0]
+        return step.action is Action.REPEAT or bool(candidates.running)

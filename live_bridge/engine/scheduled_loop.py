@@ -1,0 +1,88 @@
+"""Attempts on the node's own engines, in the order of the scheduler's queues."""
+
+from collections.abc import Awaitable
+from functools import partial
+from typing import Any
+
+from live_bridge.engine.attempt_loop import AttemptLoop
+from live_bridge.engine.client import EngineClient
+from live_bridge.engine.failover import Failover, is_avoided
+from live_bridge.execution.attempt import Attempt, Failure
+from live_bridge.execution.job import LOCAL, PEER, InFlightRequest
+from live_bridge.execution.retry import Action, Candidates, Step
+from live_bridge.execution.writers import ResponseWriter
+from live_bridge.scheduler.events import EngineAvoided, EngineBusy, EngineRefused
+from wwwserve.market.autoscaler.placement import IS_DOWN, IS_STARTING
+
+
+class ScheduledLoop(AttemptLoop):
+    def __init__(self, job: InFlightRequest, sink: ResponseWriter, client: EngineClient, failover: Failover) -> None:
+        self.runner = failover.runner
+        super().__init__(job, client.engines, failover.budget, partial(client.attempt, job, sink, self.runner.clock.now))
+        self.sink = sink
+        self.assignment: tuple[Any, ...] = ()
+        """The latest one; see `InFlightRequest.assign`."""
+        self._client = client
+        self._failover = failover
+
+    async def attempt(self) -> Attempt | None:
+        self.assignment = await self.next_assignment()
+        while self.assignment[0] == LOCAL and self._steer_away():
+            self.assignment = await self.next_assignment()
+        try:
+            return await self.execute()
+        finally:
+            if self.job.attempt.is_served:
+                self._failover.record_success(self.job, self.pool)
+
+    def next_assignment(self) -> Awaitable[tuple[Any, ...]]:
+        return self.job.wait_for_assignment()
+
+    async def execute(self) -> Attempt | None:
+        if self.assignment[0] != LOCAL:
+            return None
+        attempt = await super().attempt()
+        if attempt and attempt.failure:
+            self._failover.record_failure(self.job, self.pool.engine_of(self.job))
+        return attempt
+
+    def _steer_away(self) -> bool:
+        """Queue the request at another replica if its engine has just refused a similar one; return whether it has moved."""
+        if not is_avoided(self.job, self.pool.engine_of(self.job)):
+            return False
+        candidates = self.candidates()
+        if preferred := self._preferred(candidates):
+            self.runner.dispatch(EngineRefused(self.job.id, [*preferred, *candidates.released], skips_queue=False))
+        return bool(preferred)
+
+    def _preferred(self, candidates: Candidates) -> list[int]:
+        return [index for index in candidates.running if not is_avoided(self.job, self.pool.monitors[index])]
+
+    def candidates(self) -> Candidates:
+        able = self.runner.scheduler.providers.able(self.job.engines)
+        readiness = {engine.index: engine.readiness(self.runner.clock.now()) for engine in able}
+        usable = [one.index for one in self.untried() if readiness.get(one.index, IS_DOWN) < IS_DOWN]
+        running = [index for index in usable if readiness[index] < IS_STARTING]
+        return Candidates(running, [index for index in usable if index not in running], healthy=self.healthy(usable))
+
+    async def serves_canary(self) -> bool:
+        return await self._client.serves_canary(self.job)
+
+    def apply(self, step: Step, candidates: Candidates) -> bool:
+        job, last = self.job, self.job.attempt
+        if last.was_received and last.failure is not Failure.DROPPED:
+            self._failover.metrics.retry(PEER if last.peer else LOCAL)
+        match step.action:
+            case Action.WAIT:
+                self.runner.dispatch(EngineBusy(job.id))
+            case Action.REPEAT:
+                job.assign(LOCAL)
+            case Action.TRY_REPLICA:  # released ones remain an option, in case these are overloaded or go down
+                if not last.status:
+                    self.runner.dispatch(EngineAvoided(job.engine, self.pool.engine_of(job).stale_s))
+                preferred = self._preferred(candidates) or candidates.running
+                healthy = [index for index in preferred if index in candidates.healthy]
+                self.runner.dispatch(EngineRefused(job.id, [*(healthy or preferred), *candidates.released], skips_queue=True))
+            case Action.START_REPLICA:
+                self.runner.dispatch(EngineRefused(job.id, candidates.released, skips_queue=False))
+        return True
