@@ -9,6 +9,7 @@ from live_bridge.http.types import ConnectFailed, ParsedUrl, parse_url
 from live_bridge.network.link import HTTP, Stream
 from live_bridge.network.mesh import Mesh
 from live_bridge.peers.client import AddressPolicy, ResolvedAddress
+from live_bridge.peers.delegation_client import EXECUTE, OFFER
 
 KEEPER = "https://keeper"
 """Whoever keeps the network at the time of a request."""
@@ -49,8 +50,9 @@ class MemberClient(HttpClient):
                 await connection.loop.create_connection(lambda: mesh.serve_http(member), sock=theirs)
                 await connection.loop.create_connection(lambda: connection, sock=ours)
             else:
+                reach = mesh.reach_for_work if url.endswith((OFFER, EXECUTE)) else mesh.reach  # running answers need gossip
                 async with asyncio.timeout(connect_timeout_s):
-                    (await mesh.reach(member)).open(HTTP, connection)
+                    (await reach(member)).open(HTTP, connection)
         except OSError as error:
             raise ConnectFailed(f"{mesh.roster.label(member)}: no link: {str(error) or 'no answer in time'}") from None
         return connection

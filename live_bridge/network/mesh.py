@@ -252,6 +252,16 @@ class Mesh:
         kind = RefusedError if isinstance(result, RefusedError) else ConnectionError
         raise kind(str(result) or "no answer in time")
 
+    async def reach_for_work(self, peer: str) -> Link:
+        """As `reach`, but not through a relay that is stopping, which would cut a long answer."""
+        link = await self.reach(peer)
+        if link.is_direct or not link.retired.is_set():
+            return link
+        other = await asyncio.shield(self._dial(peer, is_direct=False))
+        if not isinstance(other, Link) or other.retired.is_set():
+            raise ConnectionError("its relay is stopping")
+        return other
+
     def _dial(self, peer: str, *, is_direct: bool) -> asyncio.Task[Link | Exception]:
         """Start an attempt, unless one is under way or has just ended."""
 

@@ -16,7 +16,7 @@ from live_bridge import cli
 from live_bridge.config import PROVIDER_POLICY, TERMS_FILE, load_terms, node_settings
 from live_bridge.errors import UserError
 from live_bridge.http.server import HttpServer
-from live_bridge.http.types import Request
+from live_bridge.http.types import ConnectFailed, Request
 from live_bridge.identity import Identity, IdentityError, load
 from live_bridge.ledger.chain import LEDGER_TERMS
 from live_bridge.network import handshake, link, relay, strangers
@@ -29,6 +29,7 @@ from live_bridge.network.mesh import Mesh, locate
 from live_bridge.network.releases import MemberReleases
 from live_bridge.network.roster import Member
 from live_bridge.observability.json_logs import redact
+from live_bridge.peers.delegation_client import EXECUTE
 from live_bridge.tools.local_cluster import reserve_ports
 from tests.live_bridge.http.raw_sockets import until
 from wwwserve.conf import ConfigError, names
@@ -260,6 +261,9 @@ async def test_a_stopping_relay_waits_for_requests_under_way_but_not_for_idle_co
         keeper.stop_relaying()
         await until(lambda: ann.link_to(bob.me).retired.is_set() != has_spare and (not has_spare or spare.is_relaying))
         assert await (await ask(1, "/")).body(9) == b"whole" and keeper.is_relaying
+        for caller in (0, 1):
+            with nullcontext() if has_spare else pytest.raises(ConnectFailed, match="relay is stopping"):
+                assert await (await ask(caller, EXECUTE)).body(9) == b"whole"
         release.set()
         assert await slow.body(9) == b"whole"
         await until(lambda: not keeper.is_relaying)
