@@ -29,6 +29,7 @@ from live_bridge.engine.controller import EngineController
 from live_bridge.engine.description import DescriptionFile
 from live_bridge.engine.driver import EngineDriver
 from live_bridge.engine.learner import ProfileLearner, learns
+from live_bridge.engine.limits import limits_for
 from live_bridge.engine.monitor import monitor_of
 from live_bridge.engine.periodic import every
 from live_bridge.engine.pool import EnginePool
@@ -43,13 +44,10 @@ from live_bridge.scheduler import events as on
 from live_bridge.scheduler.engines import OwnEngine
 from live_bridge.training_terms import DEFAULT_RATE
 from wwwserve.conf import suggest
-from wwwserve.market.action import TIER_NAMES
-from wwwserve.market.autoscaler.demand import FLOOR_HEADROOM
-from wwwserve.market.autoscaler.reserve import HEADROOM
 from wwwserve.market.autoscaler.state import HOUR_S
 from wwwserve.market.capacity import LOT_SPREAD
 from wwwserve.market.queues import NONE
-from wwwserve.reserve_model import FALLBACK, FALLBACK_HEADROOM, FORMULA
+from wwwserve.reserve_model import FALLBACK, FORMULA
 
 LOG = logging.getLogger(__name__)
 _POLL_S = 0.05
@@ -160,27 +158,7 @@ class EngineManager:
 
     def _set_limits(self, settings: NodeSettings) -> None:
         capacity = self._capacity = settings.capacity
-        target = capacity.target if settings.may_release else 0.0
-        limits = on.LimitsConfigured(
-            min_running=1 if capacity.min_running is None else capacity.min_running,
-            min_attainment=capacity.min_attainment,
-            all_on_s=capacity.all_on_s,
-            max_starts_per_hour=capacity.max_starts_per_hour,
-            is_dry_run=capacity.dry_run,
-            target_attainment=target,
-            floor_headroom=capacity.headroom or FLOOR_HEADROOM,
-            is_provider=bool(capacity.miss_cost),
-            protects_users=bool(target or capacity.target_attainment),
-            admission=self._node.settings.admission,
-            reserve_target=settings.reserve_target,
-            reserve_headroom=capacity.headroom or (FALLBACK_HEADROOM if capacity.reserve == FALLBACK else HEADROOM),
-            own_tiers=[TIER_NAMES.index(settings.service_tier)] if settings.limits.reject_late else [],
-            wakes_for_peers=True,
-            keeps_headroom=capacity.headroom is not None,
-            needs_evidence=bool(self._node.settings.admission),
-            ignores_outliers=True,
-            aligns_turns=True,
-        )
+        limits = limits_for(settings, at_start=self._node.settings)
         self._reserve.model = capacity.reserve_model if limits.reserve_target else None
         if capacity.reserve not in {None, FORMULA} and not limits.reserve_target:
             terms = self._runner.scheduler.config.terms

@@ -1,0 +1,35 @@
+"""Derives the scheduler's limits from a node's settings."""
+
+from live_bridge.config import NodeSettings
+from live_bridge.scheduler.events import LimitsConfigured
+from wwwserve.market.action import TIER_NAMES
+from wwwserve.market.autoscaler.demand import FLOOR_HEADROOM
+from wwwserve.market.autoscaler.reserve import HEADROOM
+from wwwserve.reserve_model import FALLBACK, FALLBACK_HEADROOM
+
+
+def limits_for(settings: NodeSettings, at_start: NodeSettings | None = None) -> LimitsConfigured:
+    """On a reload, admission control stays as in the settings `at_start`."""
+    capacity = settings.capacity
+    admission = (at_start or settings).admission
+    target = capacity.target if settings.may_release else 0.0
+    return LimitsConfigured(
+        min_running=1 if capacity.min_running is None else capacity.min_running,
+        min_attainment=capacity.min_attainment,
+        all_on_s=capacity.all_on_s,
+        max_starts_per_hour=capacity.max_starts_per_hour,
+        is_dry_run=capacity.dry_run,
+        target_attainment=target,
+        floor_headroom=capacity.headroom or FLOOR_HEADROOM,
+        is_provider=bool(capacity.miss_cost),
+        protects_users=bool(target or capacity.target_attainment),
+        admission=admission,
+        reserve_target=settings.reserve_target,
+        reserve_headroom=capacity.headroom or (FALLBACK_HEADROOM if capacity.reserve == FALLBACK else HEADROOM),
+        own_tiers=[TIER_NAMES.index(settings.service_tier)] if settings.limits.reject_late else [],
+        wakes_for_peers=True,
+        keeps_headroom=capacity.headroom is not None,
+        needs_evidence=bool(admission),
+        ignores_outliers=True,
+        aligns_turns=True,
+    )
