@@ -11,7 +11,7 @@ from copy import copy
 from typing import Any
 
 from live_bridge.scheduler.events import EngineProgress
-from live_bridge.scheduler.tables import SELF, EngineLoadEstimate
+from live_bridge.scheduler.tables import OWN_MODEL, SELF, EngineLoadEstimate
 from wwwserve.market import admission, capacity, membership, pacing, payment, pricing, protocol, provider, quotes, saturation
 from wwwserve.market.action import TIER_NAMES, TIERS
 from wwwserve.market.autoscaler import placement, reasons, reserve
@@ -245,6 +245,12 @@ class OwnEngines:
         self.is_plain = False
         for other in self.all:
             other.turn = 0.0
+
+    def note_model(self, *, is_named: bool) -> None:
+        """Once requests name a provider's model, only the peers that serve it count as its market."""
+        if is_named and self.is_provider:
+            for engine in self.all:
+                engine.node.model = engine.node.named_model = OWN_MODEL
 
     def able(self, indices: Sequence[int]) -> Sequence[OwnEngine]:
         """Return the engines that an event names; none means all."""

@@ -15,12 +15,16 @@ from live_bridge.deployment.version import Version
 from live_bridge.errors import UserError
 from live_bridge.former_names import former_arguments, upgrade_scheduler
 from live_bridge.scheduler.autoscaler import Autoscaler
+from live_bridge.scheduler.duels import Duels
 from live_bridge.scheduler.engines import OwnEngine, OwnEngines
 from live_bridge.scheduler.event_log import read
 from live_bridge.scheduler.events import EVENTS, MESSAGES, LimitsConfigured, PolicyDecided, PolicyLoaded, PolicyQueried, to_json
+from live_bridge.scheduler.hosting import Hosting
 from live_bridge.scheduler.placement import Placement
 from live_bridge.scheduler.policy_runner import ask, load_policy, player_of
-from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
+from live_bridge.scheduler.requests import RequestTable, SchedulerConfig
+from live_bridge.scheduler.routing import MarketRouter, PeerOnlyRouter
+from live_bridge.scheduler.state_machine import Scheduler
 from live_bridge.scheduler.tables import EngineLoadEstimate, FairQueue, PeerTable
 from live_bridge.scheduler.user_quote import NamedQuote, load_payment_rule, register
 from wwwserve.agents.policies.policy import LoadedPolicy
@@ -33,8 +37,34 @@ FORMAT = 9
 STATE = (
     *(Scheduler, FairQueue, SchedulerConfig, MarketConfig, EngineProfile, World, PeerTable, EngineLoadEstimate, NamedQuote),
     *(OwnEngine, OwnEngines, Placement, Autoscaler, LimitsConfigured, FleetState),
+    *(RequestTable, MarketRouter, PeerOnlyRouter, Hosting, Duels),
 )
 """Classes in the state of a scheduler, besides records."""
+
+
+def _move_into_parts(scheduler: Scheduler) -> None:
+    """Up to 0.10.0, the scheduler held the state of all its parts. Earlier releases lack some of the attributes."""
+    scheduler.autoscaler = scheduler.guard
+    scheduler.own_engines = scheduler.providers
+    slots = scheduler.slots
+    scheduler.create_parts()
+    scheduler.slots.update(slots)
+    moves = {
+        scheduler.requests: {"_ids": "ids", "_limits": "max_tokens", "_patient": "patient", "_renew_s": "renew_s"},
+        scheduler.market_router: {"_shares": "shares", "_deferred_shares": "deferred_shares", "_answer_tokens": "answer_tokens"},
+        scheduler.peer_router: {"_only_at": "candidates", "_quoted": "quoted", "_accepted_s": "accepted_s"},
+        scheduler.hosting: {"_income": "income"},
+        scheduler.duels: {"_duels": "ids"},
+    }
+    for part, names in moves.items():
+        for old, new in names.items():
+            if old in vars(scheduler):
+                setattr(part, new, vars(scheduler).pop(old))
+
+
+MIGRATIONS = {1: upgrade_scheduler, 2: _move_into_parts}
+"""The step that leads to each state revision; a header without one has revision 0. Add a step when an attribute changes."""
+STATE_REVISION = max(MIGRATIONS)
 
 
 class ReplayResult(NamedTuple):
@@ -48,6 +78,7 @@ def header(scheduler: Scheduler, policy: str, decision_interval_s: float, seed: 
     """Return the header of an event log: the state of the scheduler, and that of its policy before the latest query."""
     return {
         "format": FORMAT,
+        "state_revision": STATE_REVISION,
         "policy": policy,
         "decision_interval_s": decision_interval_s,
         "seed": seed,
@@ -159,7 +190,7 @@ class PolicyReplayer:
         """Query the policy; where the node had reloaded it, restart its random numbers."""
         if loads != self._loads:
             self._loads, self._policy = loads, self._load(scheduler)
-        if scheduler.guard.awaits_demand:
+        if scheduler.autoscaler.awaits_demand:
             self._policy.policy.reset(self._as_then[1])
         action, _, others = ask(player_of(self._policy, scheduler.seen), *scheduler.seen)
         self._chosen = None if action is None else [*action, *others]
@@ -184,8 +215,13 @@ def replay(lines: Iterator[Any], source: str, policy: str | None = None) -> Repl
     if not isinstance(head, dict) or head.get("format") != FORMAT:
         found = head.get("format") if isinstance(head, dict) else None
         raise UserError(f"{source}: must be an event log of format {FORMAT}, got {found}; replay it with the version that wrote it")
+    revision = head.get("state_revision", 0)
+    if not isinstance(revision, int) or not 0 <= revision <= STATE_REVISION:
+        rule = f"state_revision must be between 0 and {STATE_REVISION}, got {revision!r}"
+        raise UserError(f"{source}: {rule}; replay it with the version that wrote it")
     scheduler, asked = load(head["state"], STATE)
-    upgrade_scheduler(scheduler)
+    for step in range(revision + 1, STATE_REVISION + 1):
+        MIGRATIONS[step](scheduler)
     witness = PolicyReplayer(policy, head, scheduler, asked) if policy else None
     events = decisions = 0
     for number, line in enumerate(lines, 2):

@@ -12,6 +12,7 @@ from live_bridge.scheduler import events as on
 from live_bridge.scheduler.event_log import EventLog
 from live_bridge.scheduler.events import to_json
 from live_bridge.scheduler.state_machine import Scheduler
+from live_bridge.scheduler.view import SchedulerView
 from wwwserve.market.profile import MAX_BATCH
 
 C = TypeVar("C", bound=on.Command)
@@ -28,6 +29,7 @@ class SchedulerRunner:
     ) -> None:
         """`failed` gets the error of a command; the commands after it still run, since other requests wait for them."""
         self.scheduler = scheduler
+        self.view = SchedulerView(scheduler)
         self.me = scheduler.config.me
         self.clock = clock
         self.jobs: dict[str, InFlightRequest] = {}

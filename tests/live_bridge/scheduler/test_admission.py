@@ -23,9 +23,13 @@ PRIORITY, FLEX = 0, 2
 
 
 class Node:
-    def __init__(self, mode=WAIT, *, slo_s=300.0, ttft_s=4.0, tpot_s=0.1, believed=1.0, estimate=1.0, cap=10_000):
+    def __init__(
+        self, mode=WAIT, *, slo_s=300.0, ttft_s=4.0, tpot_s=0.1, believed=1.0, estimate=1.0, cap=10_000, max_waiting=30_000
+    ):
         objectives = (ttft_s,) * 3, (tpot_s,) * 3
-        config = SchedulerConfig("me", load_terms("quotes"), slowed(PROFILE, believed), (slo_s,) * 3, 1, 1, 30_000, *objectives)
+        config = SchedulerConfig(
+            "me", load_terms("quotes"), slowed(PROFILE, believed), (slo_s,) * 3, 1, 1, max_waiting, *objectives
+        )
         self.scheduler = Scheduler(config)
         self.estimate, self.cap = estimate, cap
         self.engine = allocate_records(engine_model.ENGINE, 1)[0]
@@ -281,8 +285,7 @@ def test_api_keys_take_turns_among_deferred_requests():
 
 
 def test_a_full_queue_rejects_a_deferred_request_of_the_api_key_that_fills_it():
-    node = Node(cap=1)
-    node.scheduler.config = node.scheduler.config._replace(max_waiting=9)
+    node = Node(cap=1, max_waiting=9)
     large = node.send(10, 1, client="large", output=4000)
     node.play(8.5).send(100, 0.03, client="small")
     assert [int(one.request) in large for one in node.play(9.0).refused] == [True] * 3

@@ -26,7 +26,7 @@ from live_bridge.scheduler import events as on
 from live_bridge.scheduler.event_log import read
 from live_bridge.scheduler.events import to_json
 from live_bridge.scheduler.policy_runner import PolicyRunner, ask, load_policy
-from live_bridge.scheduler.replay import FORMAT, STATE, dump, header, load, replay
+from live_bridge.scheduler.replay import FORMAT, STATE, STATE_REVISION, dump, header, load, replay
 from live_bridge.scheduler.state_machine import Scheduler
 from tests.live_bridge import policies
 from tests.live_bridge.real_nodes import Engine, RunningNodes, running_nodes, whole
@@ -245,6 +245,25 @@ def test_a_command_that_fails_keeps_no_other_from_being_carried_out() -> None:
     runner.dispatch(on.Tick(1.0, {}))
     assert [type(error) for error in errors] == [ZeroDivisionError]
     assert lost == [on.PeerLost("ann")]
+
+
+@pytest.mark.parametrize("revision", [STATE_REVISION + 1, -1, "1"])
+def test_an_unknown_state_revision_is_refused(revision) -> None:
+    log = Log(EVENTS)
+    log.heads[0]["state_revision"] = revision
+    with pytest.raises(UserError, match=f"here: state_revision must be between 0 and {STATE_REVISION}, got {revision!r}"):
+        replay(log.read(), "here")
+
+
+def test_the_view_returns_copies_and_leaves_the_state_unchanged() -> None:
+    runner = runner_of(Log(EVENTS).scheduler)
+    runner.dispatch(on.BalancesUpdated([[runner.me, 1, 20, 300, 4000]]))
+    before = dump(runner.scheduler)
+    balance = runner.view.balance()
+    assert (balance.free_micro, balance.stake_micro, balance.total_micro) == (1, 20, 4321)
+    runner.view.gossip_row().hosts[0] += 1
+    runner.view.observation(5.0)
+    assert dump(runner.scheduler) == before
 
 
 def test_a_command_that_does_not_follow_is_named_by_its_line() -> None:
