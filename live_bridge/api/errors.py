@@ -15,7 +15,7 @@ from live_bridge.http.server import Response, error_body, send_error
 from live_bridge.http.types import Headers
 from live_bridge.peers.delegation_client import SELLER_FAULTS, DelegationClient
 from live_bridge.peers.models import LISTED, ModelCatalog
-from live_bridge.scheduler.state_machine import EXPECTED_LATE, QUEUE_FULL, TOO_LATE
+from live_bridge.scheduler.routing import EXPECTED_LATE, QUEUE_FULL, TOO_LATE
 from live_bridge.trade.sale import MAX_OWED
 from wwwserve.market import membership, payment
 from wwwserve.market.action import TIER_NAMES
@@ -73,10 +73,8 @@ class ErrorResponses:
 
     def _credit_soon_micro(self) -> int:
         """Return the credit that is free, or about to be: in the open market, most of an escrow comes back."""
-        account = self._runner.scheduler.world.account[0]
-        return int(
-            account.credit_micro + account.unbonding_micro + (account.escrow_micro if self._runner.terms.payment_rule else 0)
-        )
+        balance = self._runner.view.balance()
+        return balance.free_micro + balance.unbonding_micro + (balance.escrow_micro if self._runner.terms.payment_rule else 0)
 
     def _price(self, facts: RequestInfo) -> int:
         return payment.reserve_micro(self._runner.terms, facts.prompt, facts.most, facts.tier)
@@ -176,4 +174,4 @@ class ErrorResponses:
 
     def lacks_credit(self, job: InFlightRequest) -> bool:
         scheduler = self._runner.scheduler
-        return bool((scheduler.peers_alive or job.only_at) and scheduler.world.account[0].credit_micro < self._price(job.facts))
+        return bool((scheduler.peers_alive or job.only_at) and self._runner.view.balance().free_micro < self._price(job.facts))

@@ -156,7 +156,7 @@ class MarketLoop(ScheduledLoop):
             job.only_at = ()
             assignment = await self._arrive_again(job)
         is_blocked = assignment[0] != PEER and job.replies and not set(OWNERS_LIMITS).isdisjoint(job.replies.values())
-        if is_blocked and not job.only_at and self.runner.scheduler.providers.is_provider:
+        if is_blocked and not job.only_at and self.runner.scheduler.own_engines.is_provider:
             self.runner.dispatch(PurchaseBlocked())
         if job.turn and assignment[0] in (LOCAL, PEER):
             job.cached_tokens = 0 if job.turn.host else job.turn.shared_tokens

@@ -84,7 +84,7 @@ class EngineController:
 
     @property
     def _is_dry_run(self) -> bool:
-        return self._runner.scheduler.guard.limits.is_dry_run
+        return self._runner.view.is_dry_run()
 
     @property
     def _run_by(self) -> EngineSettings:

@@ -39,7 +39,6 @@ from live_bridge.engine.states import SERVING, Wanted
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
-from live_bridge.observability.capacity import capacity_report
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.engines import OwnEngine
 from live_bridge.training_terms import DEFAULT_RATE
@@ -329,12 +328,11 @@ class EngineManager:
 
     def _check_target(self) -> None:
         """Say when the target gets out of reach, and when it no longer is."""
-        guard, note = self._runner.scheduler.guard, None
-        enforced = [fleet for fleet in guard.fleets if fleet.limits.target_attainment]
-        failing = [index for fleet in enforced if fleet.demand.is_unreachable for index in fleet.members]
-        if models := dict.fromkeys(model for index in failing for model in self._runner.scheduler.engines[index].models):
+        view = self._runner.view
+        note = None
+        if models := view.models_below_target():
             note = (
-                f"{', '.join(models)}: attainment is below capacity.target_attainment = {guard.limits.target_attainment:g} "
+                f"{', '.join(models)}: attainment is below capacity.target_attainment = {view.target_attainment():g} "
                 "although all engines serve, so all stay on; add engines, relax the objectives, or lower the target"
             )
         if note != self._target_note:
@@ -389,15 +387,15 @@ class EngineManager:
 
     def report(self) -> dict[str, Any]:
         """Return the engines' part of GET /status; costs are in the currency of `cost_per_hour`."""
-        guard, now = self._runner.scheduler.guard, self._runner.clock.now()
-        target = guard.limits.target_attainment
+        view, now = self._runner.view, self._runner.clock.now()
+        target = view.target_attainment()
         for engine in self.engines:
             engine.count()
         return {
-            "engines": [_report(engine) | {"why_running": guard.why_running(engine.provider, now)} for engine in self.engines],
+            "engines": [_report(engine) | {"why_running": view.why_running(engine.provider, now)} for engine in self.engines],
             "cost": asdict(self._bill) | {"dry_run": self._capacity.dry_run},
             "target": {"attainment": target, "note": self._target_note} if target else None,
-            "capacity": capacity_report([*self._providers().values()], guard.fleets, self._reserve.fallback),
+            "capacity": view.capacity([*self._providers().values()], self._reserve.fallback),
             "learned_reserve_s": self._reserve.applied_s,
             "miss_cost": self._own_miss_cost,
         }

@@ -32,4 +32,6 @@ def limits_for(settings: NodeSettings, at_start: NodeSettings | None = None) -> 
         needs_evidence=bool(admission),
         ignores_outliers=True,
         aligns_turns=True,
+        counts_request_age=True,
+        always_keeps_reserve=bool(settings.reserve_target),
     )

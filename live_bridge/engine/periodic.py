@@ -144,13 +144,13 @@ class PeriodicTasks:
         """
         scheduler, now = self._runner.scheduler, self._runner.clock.now()
         node, situation = scheduler.node, (self._policy_runner.loads, scheduler.node.peers_alive, scheduler.is_down)
-        may_release = any(not one.node.withdrawn and scheduler.guard.may_release(one, now) for one in scheduler.engines)
-        has_work = scheduler.slots or scheduler.engine.record.running or sum(node.market_demand) > NO_DEMAND_TPS or may_release
-        if has_work or node.paper_rules or situation != self._situation:
+        view = self._runner.view
+        has_work = view.open_requests() or scheduler.engine.record.running or sum(node.market_demand) > NO_DEMAND_TPS
+        if has_work or view.may_release_an_engine(now) or node.paper_rules or situation != self._situation:
             self._situation, self._stirred_s = situation, now
         if now - self._stirred_s < CALM_S or now - self._decided_s >= IDLE_DECISION_S:
             self._decided_s = now
-            if scheduler.guard.awaits_demand:
+            if view.awaits_demand():
                 self._policy_runner.baseline.policy.reset(self._policy_runner.decision_interval_s)
             self._follow(await self._policy_runner.decide(self._observe))
 

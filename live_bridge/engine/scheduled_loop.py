@@ -59,7 +59,7 @@ class ScheduledLoop(AttemptLoop):
         return [index for index in candidates.running if not is_avoided(self.job, self.pool.monitors[index])]
 
     def candidates(self) -> Candidates:
-        able = self.runner.scheduler.providers.able(self.job.engines)
+        able = self.runner.scheduler.own_engines.able(self.job.engines)
         readiness = {engine.index: engine.readiness(self.runner.clock.now()) for engine in able}
         usable = [one.index for one in self.untried() if readiness.get(one.index, IS_DOWN) < IS_DOWN]
         running = [index for index in usable if readiness[index] < IS_STARTING]

@@ -11,6 +11,7 @@ import numpy as np
 from live_bridge.observability.metrics import CHOICE_RESULTS, CHOICES, NodeMetrics
 from live_bridge.scheduler.policy_runner import PolicyDecision
 from live_bridge.scheduler.state_machine import Scheduler
+from live_bridge.scheduler.view import SchedulerView
 from wwwserve.agents.policies.input_drift import InputDrift, drift_warning
 from wwwserve.agents.policies.policy import ConstantPolicy, LoadedPolicy, OnnxPolicy, RulePolicy
 from wwwserve.market.action import COMMIT, mask_index
@@ -53,7 +54,7 @@ class PolicyWatch:
                 self._drift = InputDrift(card, *observations.shape)
             self._drift.record(observations, now - self._decided_s)
             self._announce(policy.name, self._drift.outliers(self._drift.is_outside))
-            if not scheduler.guard.awaits_demand:
+            if not SchedulerView(scheduler).awaits_demand():
                 self._count_choices(policy, [decision.action, *decision.others], scheduler)
         self._left_on = {engine.index: not engine.node.withdrawn for engine in scheduler.engines}
         self._decided_s = now

@@ -18,16 +18,14 @@ from live_bridge.observability.labels import explain_observation
 from live_bridge.observability.metrics import KEPT, GaugeValues, NodeMetrics
 from live_bridge.observability.policy_watch import PolicyWatch
 from live_bridge.peers.directory import PeerDirectory
+from live_bridge.scheduler.duels import DUPLICATE_SUFFIX
 from live_bridge.scheduler.events import Verdict
 from live_bridge.scheduler.policy_runner import PolicyDecision, PolicyRunner
 from live_bridge.scheduler.runner import SchedulerRunner
-from live_bridge.scheduler.state_machine import DUPLICATE_SUFFIX
 from live_bridge.training_terms import RewardWeights, training_in
-from wwwserve.market import membership, payment, protocol
-from wwwserve.market.action import ACTION_NAMES, MASK_SIZE, OPEN_ACTION_NAMES, TIER_NAMES
-from wwwserve.market.ledger import total_balance
+from wwwserve.market import membership, payment
+from wwwserve.market.action import ACTION_NAMES, OPEN_ACTION_NAMES, TIER_NAMES
 from wwwserve.market.market_config import MICRO
-from wwwserve.market.observation import OBSERVATION_SIZE
 
 STATUS = {membership.ALIVE: "alive", membership.SUSPECT: "suspect", membership.DEAD: "gone"}
 FAILURES = frozenset({"overloaded", "failed", "interrupted"})
@@ -263,7 +261,7 @@ class NodeStatus:
     def _credit(self) -> str:
         """Return ok, low, or exhausted: the node cannot pay for a usual request. A node without peers needs no credit."""
         scheduler, terms = self._runner.scheduler, self._runner.terms
-        node, credit = scheduler.node, scheduler.world.account[0].credit_micro
+        node, credit = scheduler.node, self._runner.view.balance().free_micro
         price = max(payment.reserve_micro(terms, int(node.mean_prompt), int(node.mean_forecast), k) for k in range(len(TIER_NAMES)))
         if not price or not scheduler.peers.with_status(membership.ALIVE) or self.is_ledger_away:
             return "ok"
@@ -325,18 +323,15 @@ class NodeStatus:
 
     def decided(self, verdict: PolicyDecision) -> None:
         self.actions["paper" if verdict.action is None else "-".join(map(str, verdict.action))] += 1
-        seen = [0.0] * OBSERVATION_SIZE  # Scheduler.observe would change its state, which only events may do
-        protocol.observe(self._runner.scheduler.world, 0, self._runner.clock.now(), seen, [0] * MASK_SIZE)
+        seen = self._runner.view.observation(self._runner.clock.now())
         self._history.decision(verdict.action, verdict.failure, explain_observation(seen))
 
     def levels(self) -> GaugeValues:
         """Return the values that metrics read at each scrape."""
         scheduler = self._runner.scheduler
         peers = {name: len(scheduler.peers.with_status(status)) for status, name in STATUS.items()}
-        mine = scheduler.world.account[0]
-        return GaugeValues(
-            scheduler.own_requests(), scheduler.waiting(), mine.credit_micro, mine.stake_micro, peers, self._engines()
-        )
+        mine = self._runner.view.balance()
+        return GaugeValues(scheduler.own_requests(), scheduler.waiting(), mine.free_micro, mine.stake_micro, peers, self._engines())
 
     @property
     def _controller(self) -> str:
@@ -372,10 +367,8 @@ class NodeStatus:
             if slo_s > 0.0
         }
 
-    def state(self) -> dict[str, Any]:
-        """Return the state for reports: GET /status."""
-        scheduler = self._runner.scheduler
-        names = ("offers_made", "offers_accepted", "offers_received", "offers_declined", "duels_won", "duels_lost")
+    def _summary(self) -> dict[str, Any]:
+        """Return what both /status and the dashboard show."""
         return {
             "id": self._runner.me,
             "name": self._name,
@@ -383,26 +376,34 @@ class NodeStatus:
             **self.deployment,
             "last_reload": self.last_reload,
             "controller": self._controller,
+            **self.policy_watch.report(),
+            "tiers": self.tiers(),
+            "credit_status": self._credit(),
+            "reward": self._reward(),
+            **self._engines(),
+        }
+
+    def state(self) -> dict[str, Any]:
+        """Return the state for reports: GET /status."""
+        scheduler = self._runner.scheduler
+        names = ("offers_made", "offers_accepted", "offers_received", "offers_declined", "duels_won", "duels_lost")
+        return {
+            **self._summary(),
             "now_s": self._runner.clock.now(),
             "totals": self.totals(),
-            "tiers": self.tiers(),
             "counters": {name: sum(getattr(engine.node, name) for engine in scheduler.engines) for name in names},
             "actions": dict(self.actions),
             "observation": scheduler.seen[0].tolist(),
-            **self.policy_watch.report(),
             "balances": self._balances(0),
-            "credit_status": self._credit(),
             "faults": self.present_faults(),
             "alive": scheduler.peers.with_status(membership.ALIVE),
-            "works": len(scheduler.slots),
+            "works": self._runner.view.open_requests(),
             "duels": scheduler.duels_open(),
             "stakes": {owner: self._balances(index)["stake"] for owner, index in scheduler.peers.index.items()},
             "funded": [owner for owner in scheduler.peers.index if scheduler.peers.is_member(owner)],
             "audits": self._audits(),
             "kept": dict(self._kept),
             "trade": self._trade(),
-            "reward": self._reward(),
-            **self._engines(),
         }
 
     def _reward(self) -> float | None:
@@ -417,9 +418,9 @@ class NodeStatus:
         return float(weights.reward(attained=totals["attained"], missed=missed, earned=earned, dollars=report["cost"]["spent"]))
 
     def _balances(self, index: int) -> dict[str, float]:
-        account = self._runner.scheduler.world.account[index]
+        account = self._runner.view.balance(index)
         return {
-            "credit": account.credit_micro / MICRO,
+            "credit": account.free_micro / MICRO,
             "stake": account.stake_micro / MICRO,
             "unbonding": account.unbonding_micro / MICRO,
             "escrow": account.escrow_micro / MICRO,
@@ -428,7 +429,7 @@ class NodeStatus:
     async def sample(self) -> None:
         """Add a point to the dashboard's curves, and warn when credit runs out."""
         scheduler, totals = self._runner.scheduler, self.totals()
-        row, wealth = scheduler.world.row[0], total_balance(scheduler.world.account[0]) / MICRO
+        row, wealth = self._runner.view.gossip_row(), self._runner.view.balance().total_micro / MICRO
         self._history.sample(row.wait_s, row.usage, wealth, _attainment(totals))
         credit, now = self._credit(), self._runner.clock.now()
         trade = self._trade() if scheduler.config.terms.payment else {}
@@ -445,26 +446,16 @@ class NodeStatus:
         now = self._runner.clock.now()
         trade = self._trade()
         me = {
-            "id": self._runner.me,
-            "name": self._name,
-            "policy": self._policy_runner.name,
-            **self.deployment,
-            "last_reload": self.last_reload,
-            "controller": self._controller,
-            **self.policy_watch.report(),
+            **self._summary(),
             "time_scale": self._runner.clock.time_scale,
             "draining": self.draining,
-            "credit_status": self._credit(),
             "credit": {key: trade.get(key) for key in ("line", "owed", "max_owed", "days_left", "warn_days")},
             "uptime_s": now,
             "kept": [[KEPT[reason], count] for reason, count in self._kept.most_common()],
-            "tiers": self.tiers(),
             "day": self._day.series(),
             "trade": trade if scheduler.config.terms.payment else None,
             "market_setting": self._market_setting,
             "has_duels": scheduler.config.terms.duel_rate > 0.0,
-            "reward": self._reward(),
-            **self._engines(),
         }
         audits = {peer: {"audits": results} for peer, results in self._audits().items()}
         nodes = [
@@ -475,7 +466,7 @@ class NodeStatus:
     def _node(self, index: int, now: float) -> dict[str, Any]:
         """Return what this node knows of one node of the market."""
         scheduler = self._runner.scheduler
-        peer, row = scheduler.peers.ids[index], scheduler.world.row[index]
+        peer, row = scheduler.peers.ids[index], self._runner.view.gossip_row(index)
         peer_record = self._directory.get(peer)
         mine = index == 0
         balances = self._balances(index)

@@ -289,10 +289,10 @@ class DelegationClient:
             message["has_deadline"] = False
         order = self._order(job)
         if self._runner.terms.payment_rule:
-            account = self._runner.scheduler.world.account[0]
+            balance = self._runner.view.balance()
             may_shorten = bool(job.only_at) and job.path in PATHS  # otherwise the own engine gives the whole answer
             coverage = order.coverage(
-                account.credit_micro + account.escrow_micro, may_shorten=may_shorten, has_deadline=job.has_deadline
+                balance.free_micro + balance.escrow_micro, may_shorten=may_shorten, has_deadline=job.has_deadline
             )
             message |= coverage.to_json()
         if job.restricted:

@@ -151,7 +151,7 @@ class DelegationServer:
             self.refuse(
                 message, response, 400, "malformed", "an offer has id, service_tier, prompt_tokens, forecast_tokens and remaining_s"
             )
-        elif offer.id in self._runner.scheduler.slots:
+        elif self._runner.view.is_open(offer.id):
             self.refuse(message, response, 400, "known_id", "an offer has a new id")
         else:
             return offer
@@ -200,7 +200,7 @@ class DelegationServer:
     def refusal(self, origin: str, offer: Offer) -> dict[str, object]:
         """Say why this node would not take the work even with a free place, as part of a reply; empty if it would."""
         scheduler, own, is_only_here = self._runner.scheduler, self._models.own, self.is_only_here(origin, offer)
-        context = scheduler.world.net[0].max_prompt
+        context = self._runner.view.max_context_tokens()
         if self._status.draining or scheduler.is_down or (offer.model and own and offer.model not in own):
             return {"refusal": NO_ENGINE}
         if self._is_cold(offer) and self._abandoned_starts() >= MAX_ABANDONED_STARTS:
@@ -267,7 +267,7 @@ class DelegationServer:
 
     def size_of(self, origin: str, offer: Offer) -> tuple[int, int]:
         """Return the tokens of prompt and answer to plan with: the forecast grows by what its origin has understated."""
-        lengths, context = self._lengths(origin), self._runner.scheduler.world.net[0].max_prompt
+        lengths, context = self._lengths(origin), self._runner.view.max_context_tokens()
         factor = lengths.answer / lengths.forecast if lengths.answer > _FORECAST_NOISE * lengths.forecast > 0.0 else 1.0
         forecast = max(min(round(factor * offer.forecast_tokens), offer.max_tokens), offer.forecast_tokens)
         prompt = min(offer.prompt_tokens, context - 1)
@@ -374,10 +374,8 @@ class DelegationServer:
             self.refuse(message, response, error.status, error.code, str(error))
             return
         offer, hold_id = sale.offer, sale.hold_id
-        scheduler = self._runner.scheduler
-        engine = scheduler.placement.engine_of(scheduler.slots[offer.id])
         job.engines = self.engines_for(offer)
-        job.cached_tokens = engine.load.cached_tokens(offer.details.session, offer.details.shared_tokens)
+        job.cached_tokens = self._runner.view.cached_tokens(offer.id, offer.details.session, offer.details.shared_tokens)
         encoder = Encoder(self._identity, self.ledger, hold_id)
         response.start(200, [*FRAMES, (DEADLINE, encoder.deadline(sale.until_us, offer.forecast_tokens))])
         deliver = partial(self._deliver, hold_id) if proof else lambda _: None  # free work is not in the ledger

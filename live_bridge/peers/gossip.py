@@ -139,7 +139,7 @@ class Membership:
         self._left &= runner.scheduler.peers.index.keys()
         self._plain &= runner.scheduler.peers.index.keys()
         self._call_lost_peer()
-        if self._directory.outranked > runner.scheduler.world.row[0].version:
+        if self._directory.outranked > runner.view.gossip_row().version:
             self._warn(
                 "outranked",
                 "peers ignore this node, since they know a later start with its key; stop any other node with this node.key, "
@@ -178,7 +178,7 @@ class Membership:
 
     def _post(self) -> None:
         """Sign the record that the scheduler publishes."""
-        row = self._runner.scheduler.world.row[0]
+        row = self._runner.view.gossip_row()
         mine = PeerRecord(
             self._identity.public,
             self._address,
@@ -198,7 +198,7 @@ class Membership:
         )
         if self._runner.scheduler.providers.is_provider:
             goodput_tps = tuple(_within(goodput, MOST) for goodput in row.goodput_tps)
-            is_released = row.withdrawn and not self._runner.scheduler.guard.limits.is_dry_run
+            is_released = row.withdrawn and not self._runner.view.is_dry_run()
             mine = mine._replace(capacity=Capacity(int(is_released), _within(row.token_cost, MOST), goodput_tps))
         prices = self._seller.posted_prices(mine.models, self._models.own) if self._seller else None
         self._directory.post(self._identity, mine, self._runner.clock.now(), prices)

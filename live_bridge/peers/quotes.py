@@ -128,7 +128,7 @@ class QuoteExchange:
             server.reply(message, response, 200, {"cost": cost and cost * (1.0 - self._discount())} | reply)
 
     def _discount(self) -> float:
-        if not self._guesses or self._node.runner.scheduler.slots:
+        if not self._guesses or self._node.runner.view.open_requests():
             return 0.0
         return _OPTIMISM / math.sqrt(1 + sum(len(engine.served) for engine in self._engines))
 

@@ -60,7 +60,7 @@ class Accountant:
 
     async def count(self) -> None:
         """Add the engines' time since the last call. A dry run releases nothing, so all of it counts."""
-        is_dry_run = self._node.runner.scheduler.guard.limits.is_dry_run
+        is_dry_run = self._node.runner.view.is_dry_run()
         for engine in self._fleet.engines:
             total_s = engine.meter.listed_s if is_dry_run else engine.meter.running_s
             hours = max(total_s - self._counted_s.get(engine, 0.0), 0.0) / HOUR_S

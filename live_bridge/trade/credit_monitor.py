@@ -8,7 +8,6 @@ from live_bridge.context import NodeContext
 from live_bridge.ledger.credit import CreditLines
 from live_bridge.trade.books import Books
 from wwwserve.market.autoscaler.state import HOUR_S
-from wwwserve.market.ledger import total_balance
 from wwwserve.market.market_config import MICRO
 
 _LOG = logging.getLogger(__name__)
@@ -53,18 +52,18 @@ class CreditMonitor:
     def update(self, lines: CreditLines, now_s: float, max_owed: float | None) -> None:
         """`now_s` is on the ledger's clock, which continues across restarts."""
         me, turnover, now_h = self._node.identity.id, self._books.turnover, now_s / HOUR_S
-        account = self._node.runner.scheduler.world.account[0]
+        account = self._node.runner.view.balance()
         former_line = self._line
         self._line = lines.line_micro(me) / MICRO
         if self._line != former_line and self._owed is not None:  # the balance may not have followed yet
             return
-        self._owed = owed = (total_balance(account) - lines.minted_micro(me)) / MICRO
+        self._owed = owed = (account.total_micro - lines.minted_micro(me)) / MICRO
         self._earned.append(turnover.earned)
         spending = turnover.spent - turnover.earned - turnover.late_fees
         if self._books.add_net_spending(int(now_h), spending - self._saved_spending, keep_hours=_WEEK_H):
             self._saved_spending = spending
         rate = daily_spending(self._books.net_spending(), now_h)
-        left = (account.credit_micro + account.escrow_micro) / MICRO  # most of an escrow comes back
+        left = (account.free_micro + account.escrow_micro) / MICRO  # most of an escrow comes back
         self._days_left = left / rate if rate else math.inf
         self._node.metrics.credit_line(self._line, owed, self._days_left)
         self._warnings = []

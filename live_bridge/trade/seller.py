@@ -77,7 +77,7 @@ class Seller:
         prompt_price = uncapped.fixed + uncapped.uncached * prompt
         longest, max_output = offer.max_tokens, 0
         if NO_LIMIT in offer.fields:
-            context = max(tokens or runner.scheduler.world.net[0].max_prompt for tokens in contexts.values())
+            context = max(tokens or runner.view.max_context_tokens() for tokens in contexts.values())
             if coverage.max_micro and uncapped.output:
                 affordable = (coverage.max_micro / MICRO - prompt_price) / uncapped.output
                 each = max(affordable, offer.max_tokens) / coverage.choices

@@ -10,6 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from live_bridge.observability.metrics import GaugeValues, NodeMetrics
+from live_bridge.scheduler.view import Balance
 from live_bridge.trade.books import Books
 from live_bridge.trade.credit_monitor import CreditMonitor, daily_spending
 from tests.live_bridge.trade.test_routes import CHAT, question
@@ -32,7 +33,7 @@ def test_daily_spending(by_hour, now_h, rate):
 
 def node_with(credit):
     node = Mock()
-    node.runner.scheduler.world.account = [Mock(credit_micro=credit * MICRO, stake_micro=0, unbonding_micro=0, escrow_micro=0)]
+    node.runner.view.balance.return_value = Balance(credit * MICRO, 0, 0, 0)
     return node
 
 
