@@ -9,6 +9,7 @@ import lzma
 import re
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import griffe
@@ -24,12 +25,13 @@ RELEASED = ROOT / "tests" / "released"
 COMMITS = ("2a9b608", "48e6f95", "6e62315", "067561d", "8ddb45e")
 PACKAGES = ("wwwserve", "live_bridge")
 VALUES = {griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE, griffe.BreakageKind.PARAMETER_CHANGED_DEFAULT}
+MOVED_IN_NODES = {"live_bridge.api.models": "live_bridge.peers.models", "live_bridge.api.request": "live_bridge.execution.job"}
 KNOWN_OF_0_1_0 = {
     # griffe cannot see that these work: they are callable as before, or the former constructor's owner assigns them
     "live_bridge.config.Objectives",
     *(f"live_bridge.peers.gossip.Membership.{name}" for name in ("met", "wallet", "address", "name", "models")),
     *(f"live_bridge.scheduler.runner.SchedulerRunner.{name}" for name in ("trade", "duel_coordinator", "membership")),
-    "live_bridge.api.request.InFlightRequest.__init__",  # 0.1.0 and 0.2.0 differ from the 13th positional argument on
+    "live_bridge.execution.job.InFlightRequest.__init__",  # 0.1.0 and 0.2.0 differ from the 13th positional argument on
     "live_bridge.cli.Command",  # has a fourth field since 0.2.0; grown_from would make `live_bridge --help` import numpy
 }
 INTERNAL_OF_0_4_0 = {
@@ -47,7 +49,15 @@ INTERNAL_SINCE_0_5_0 = (
     *(f"live_bridge.scheduler.engines.OwnEngine.{name}:" for name in ("avoid_until_s", "is_on_demand")),
     *(f"live_bridge.engine.controller.EngineController.{name}:" for name in ("last_start", "last_stop", "listed_s", "running_s")),
     *("live_bridge.engine.fleet.Fleet:", "live_bridge.config.PROVIDER_LIMITS:"),
-    "live_bridge.api.request.InFlightRequest.__init__: Parameter was removed: [positional or keyword] starts_engine:",
+    *(f"live_bridge.engine.{name}:" for name in ("pool.EnginePool.reassign", "pool.EnginePool.take_over", "monitor.Job")),
+    *(f"live_bridge.api.request.InFlightRequest.{name}:" for name in ("error_event", "refusals", "take_assignment")),
+    *(
+        f"live_bridge.execution.job.InFlightRequest.__init__: Parameter was removed: [positional or keyword] {name}:"
+        for name in (
+            *("error_event", "prompt_tokens", "cached_tokens", "refusals", "is_patient", "turn", "is_pinned", "restricted"),
+            *("own_context", "only_at", "replies", "refused_fields", "keep_alive", "engines", "engine", "starts_engine"),
+        )
+    ),
 )
 """Prefixes of changed names that were new in 0.4.0 or 0.5.0, and not in their docs/api.md."""
 Sources = dict[str, str]
@@ -100,13 +110,27 @@ def breaks(old: Sources, new: Sources, folder: Path) -> list[str]:
             (folder / side / name).write_text(text, "utf-8")
         loader = griffe.GriffeLoader(search_paths=[folder / side], allow_inspection=False)
         versions.append([loader.load(package, try_relative_path=False) for package in PACKAGES])
+    follow_moves(versions[0][1], versions[1][1])
     changes = [change for pair in zip(*versions, strict=True) for change in griffe.find_breaking_changes(*pair)]
     changes = [change for change in changes if change.kind not in VALUES and not is_still_assigned(change.obj, new, folder)]
     restored = {f"{module}.{name}" for module, names in (FORMER | FORMER_OF_NODES).items() for name in names}
+    restored |= {name.replace(today, former) for name in restored for former, today in MOVED_IN_NODES.items()}
     restored |= {change.obj.path for change in changes if change.obj.inherited and change.obj.target_path in restored}
     changes = [change for change in changes if change.obj.path not in restored and not is_renamed_or_private(change)]
     tuples = [change for pair in zip(*versions, strict=True) for change in changed_tuples(*pair)]
     return [f"{change.obj.path}: {change.kind.value}: {change.old_value}" for change in changes] + tuples
+
+
+def follow_moves(old: griffe.Module, new: griffe.Module) -> None:
+    """Replace re-exports by their definitions: griffe only checks that a re-exported name exists."""
+    for name, member in old.members.items():
+        if member.is_alias or name not in new.members:
+            continue
+        if new.members[name].is_alias:
+            with suppress(griffe.AliasResolutionError):  # griffe does not see constants that are assigned as a tuple
+                new.members[name] = new.members[name].final_target
+        elif member.is_module:
+            follow_moves(member, new.members[name])
 
 
 def changed_tuples(old: griffe.Object, new: griffe.Object) -> Iterator[str]:
