@@ -213,11 +213,11 @@ class CompletionsHandler:
         finally:
             if stream:
                 stream.restore()
+        if job.attempt.outcome in (SUCCESS, INTERRUPTED):
+            return job.attempt.outcome
         kind, *rest = loop.assignment
         if kind in (FAIL, REJECT) and not loop.was_refused:
             return self._errors.send_no_executor(job, response, kind, rest)
-        if job.attempt.outcome in (SUCCESS, INTERRUPTED):
-            return job.attempt.outcome
         if job.duplicate is not None and not job.attempt.is_refusal:  # it may still answer the client
             await asyncio.wait((job.duplicate,))
         return job.attempt.outcome if job.answerer else await self._errors.send_best_error(job, sink)
@@ -289,7 +289,7 @@ class CompletionsHandler:
             bucket.give_back(_unused(job, outcome))
         if job.refused_fields:
             self._status.fields_refused(job.refused_fields)
-        was_executed = job.executions > 0
+        was_executed = outcome == SUCCESS or job.executions > 0
         if was_executed and not job.executor:
             self._status.kept(self._why_kept(job))
         name = facts.model if job.only_at else self._errors.model_name(facts)

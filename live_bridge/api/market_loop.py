@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+from collections.abc import Awaitable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -53,10 +54,10 @@ class MarketLoop(ScheduledLoop):
         self._is_counted = False  # as demand for the own engines
         self.runner.dispatch(self._arrival(job))
 
-    async def execute(self) -> Attempt | None:
+    def execute(self) -> Awaitable[Attempt]:
         if self.assignment[0] == PEER:
-            return await self._delegation_client.attempt(self.job, self.sink, self.assignment[1])
-        return await super().execute()
+            return self._delegation_client.attempt(self.job, self.sink, self.assignment[1])
+        return self._send()
 
     def can_continue(self) -> bool:
         if isinstance(self.sink, ResumableWriter) and self.sink.began:

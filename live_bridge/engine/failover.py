@@ -46,7 +46,7 @@ def _faults_for(job: InFlightRequest, engine: EngineMonitor) -> list[EngineFault
 
 
 def is_avoided(job: InFlightRequest, engine: EngineMonitor) -> bool:
-    return bool(engine.faults) and any(fault.is_fresh for fault in _faults_for(job, engine))
+    return any(fault.is_fresh for fault in _faults_for(job, engine))
 
 
 def _proves_fault(job: InFlightRequest, error: Attempt, engine: EngineMonitor, server: EngineMonitor | None) -> bool:
@@ -73,22 +73,26 @@ class Failover:
         self.metrics = node.metrics
         self.budget = RetryBudget(1 + node.settings.peers.max_retries)
 
-    def record_failure(self, job: InFlightRequest, engine: EngineMonitor) -> None:
-        """Go on avoiding an engine that has not recovered."""
-        for fault in _faults_for(job, engine):
-            if fault.status == job.attempt.status and _proves_fault(job, job.attempt, engine, None):
-                self._avoid(engine, fault)
+    def record(self, job: InFlightRequest, pool: EnginePool) -> None:
+        """Learn from a request's latest attempt."""
+        attempt, engine = job.attempt, pool.engine_of(job)
+        if attempt.is_served:
+            self.record_success(job, pool)
+        elif attempt.failure and not attempt.peer:
+            for fault in _faults_for(job, engine):
+                if fault.status == attempt.status and _proves_fault(job, attempt, engine, None):  # it has not recovered
+                    self._avoid(engine, fault)
 
     def record_success(self, job: InFlightRequest, pool: EnginePool) -> None:
         """End the faults that an engine has disproved by serving a request, and blame those that have failed it."""
         server = None if job.attempt.peer else pool.engine_of(job)
-        if server and server.faults and not is_avoided(job, server):  # otherwise the request may be older than the fault
+        if server and not is_avoided(job, server):  # otherwise the request may be older than the fault
             for fault in _faults_for(job, server):
                 if job.path == fault.path or job.path not in TOKENIZING:
                     server.faults.remove(fault)
                     LOG.info("the engine serves again", extra={"engine": server.label, "path": fault.path})
         errors = {attempt.executor: attempt for attempt in job.attempts if attempt.failure}
-        for engine in pool.listed if errors else ():
+        for engine in pool.listed:
             if (error := errors.get(engine.index)) and _proves_fault(job, error, engine, server):
                 self._blame(job, engine, error)
 

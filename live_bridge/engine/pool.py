@@ -97,6 +97,8 @@ class EnginePool:
     def record(self, attempt: Attempt, engine: EngineMonitor) -> None:
         """Note what an attempt that has ended shows about its engine."""
         self.health.record(attempt, time.monotonic())
+        if attempt.failure is None:
+            return
         if attempt.failure is Failure.UNREACHABLE:
             attempt.is_alive = False
             self.drop(engine)

@@ -8,7 +8,7 @@ from live_bridge.engine.attempt_loop import AttemptLoop
 from live_bridge.engine.client import EngineClient
 from live_bridge.engine.failover import Failover, is_avoided
 from live_bridge.execution.attempt import Attempt, Failure
-from live_bridge.execution.job import LOCAL, PEER, InFlightRequest
+from live_bridge.execution.job import FAIL, LOCAL, PEER, REJECT, InFlightRequest
 from live_bridge.execution.retry import Action, Candidates, Step
 from live_bridge.execution.writers import ResponseWriter
 from live_bridge.scheduler.events import EngineAvoided, EngineBusy, EngineRefused
@@ -26,25 +26,23 @@ class ScheduledLoop(AttemptLoop):
         self._failover = failover
 
     async def attempt(self) -> Attempt | None:
+        job = self.job
         self.assignment = await self.next_assignment()
-        while self.assignment[0] == LOCAL and self._steer_away():
+        while self.assignment[0] == LOCAL and self.pool.monitors[job.engine].faults and self._steer_away():
             self.assignment = await self.next_assignment()
+        if self.assignment[0] in (FAIL, REJECT):
+            return None
         try:
             return await self.execute()
         finally:
-            if self.job.attempt.is_served:
-                self._failover.record_success(self.job, self.pool)
+            if len(job.attempts) > 1 or self.pool.monitors[job.engine].faults:
+                self._failover.record(job, self.pool)
 
     def next_assignment(self) -> Awaitable[tuple[Any, ...]]:
         return self.job.wait_for_assignment()
 
-    async def execute(self) -> Attempt | None:
-        if self.assignment[0] != LOCAL:
-            return None
-        attempt = await super().attempt()
-        if attempt and attempt.failure:
-            self._failover.record_failure(self.job, self.pool.engine_of(self.job))
-        return attempt
+    def execute(self) -> Awaitable[Attempt]:
+        return self._send()
 
     def _steer_away(self) -> bool:
         """Queue the request at another replica if its engine has just refused a similar one; return whether it has moved."""

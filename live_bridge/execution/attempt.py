@@ -1,7 +1,6 @@
 """One execution of a request, by one engine or peer."""
 
-import time
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from enum import Enum, auto
 
 from live_bridge.http.types import Headers
@@ -38,7 +37,7 @@ class Failure(Enum):
 @dataclass(slots=True, eq=False, repr=False)  # an error may quote a prompt
 class Attempt:
     executor: Executor = 0
-    started_s: float = field(default_factory=time.monotonic)
+    started_s: float = 0.0  # on the monotonic clock
     outcome: str = CANCELLED  # until it has another
 
     # the answer so far

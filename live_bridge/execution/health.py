@@ -28,14 +28,14 @@ class Health:
         self._records: dict[Executor, _Record] = {}
 
     def record(self, attempt: Attempt, now_s: float) -> None:
-        if attempt.failure in (Failure.ERROR, Failure.UNREACHABLE):
+        if attempt.failure and attempt.failure in (Failure.ERROR, Failure.UNREACHABLE):
             self._records = {key: one for key, one in self._records.items() if now_s - one.failed_s < _FORGOTTEN_S}
             failing = self._records.setdefault(attempt.executor, _Record())
             failing.failed_s = now_s
             failing.is_failing = True
             if not attempt.status:  # an error with a status may be the request's
                 self.count_outage(attempt, now_s)
-        elif (attempt.is_served or attempt.is_refusal) and (record := self._records.get(attempt.executor)):
+        elif (record := self._records.get(attempt.executor)) and (attempt.is_served or attempt.is_refusal):
             record.is_failing = False
             if attempt.is_served:
                 record.outages = max(record.outages - _FORGIVEN_PER_ANSWER, 0.0)

@@ -2,8 +2,10 @@
 
 import asyncio
 import re
+import time
 from collections.abc import Callable, Sequence
-from typing import Any, Generic, Protocol, TypeVar
+from operator import attrgetter
+from typing import Any, Protocol
 
 from live_bridge.execution.attempt import Attempt, Executor, WholeResponse
 from live_bridge.execution.conversations import Turn
@@ -11,7 +13,6 @@ from live_bridge.execution.request import RequestInfo, engine_headers, samples_p
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.types import Headers, Request
 
-T = TypeVar("T")
 LOCAL, PEER, FAIL, REJECT = "local", "peer", "fail", "reject"
 """What the scheduler can assign a request to."""
 RESTRICTED, TOO_LARGE, TOO_SLOW = "restricted_field", "too_large", "too_slow"
@@ -35,27 +36,23 @@ class Costs(Protocol):
     def cost(self) -> Callable[[], float] | None: ...
 
 
-class _OfLatestAttempt(Generic[T]):
-    """An attribute of a request that is stored in its latest attempt."""
-
-    def __init__(self, name: str) -> None:
-        self._name = name
-
-    def __get__(self, job: "InFlightRequest", owner: type) -> T:
-        value: T = getattr(job.attempt, self._name)
-        return value
-
-    def __set__(self, job: "InFlightRequest", value: T) -> None:
-        setattr(job.attempt, self._name, value)
+def _of_latest_attempt(name: str) -> Any:
+    return property(attrgetter(f"attempt.{name}"), lambda job, value: setattr(job.attempt, name, value))
 
 
 class InFlightRequest:
-    first_s = _OfLatestAttempt[float]("first_s")
-    tokens = _OfLatestAttempt[int]("tokens")
-    prompt_tokens = _OfLatestAttempt[int]("prompt_tokens")
-    is_answered = _OfLatestAttempt[bool]("is_answered")
-    failure = _OfLatestAttempt[str]("reason")
-    error = _OfLatestAttempt[WholeResponse | None]("response")
+    __slots__ = (
+        "__weakref__", "_pending", "_waiter", "answered_s", "answerer", "arrived_s", "attempt", "attempts", "body", "cached_tokens",
+        "duplicate", "engine", "engines", "executor", "facts", "headers", "id", "is_patient", "is_pinned", "keep", "keep_alive",
+        "may_hide_tokens", "only_at", "order", "own_context", "path", "refused_fields", "replies", "restricted", "samples", "sink",
+        "turn",
+    )  # fmt: skip
+    first_s: float = _of_latest_attempt("first_s")
+    tokens: int = _of_latest_attempt("tokens")
+    prompt_tokens: int = _of_latest_attempt("prompt_tokens")
+    is_answered: bool = _of_latest_attempt("is_answered")
+    failure: str = _of_latest_attempt("reason")
+    error: WholeResponse | None = _of_latest_attempt("response")
 
     def __init__(
         self,
@@ -121,7 +118,7 @@ class InFlightRequest:
         return cls(job_id, request.path, engine_headers(request), request.body, facts, arrived_s)
 
     def begin_attempt(self, executor: Executor) -> Attempt:
-        self.attempt = Attempt(executor)
+        self.attempt = Attempt(executor, time.monotonic())
         self.attempts.append(self.attempt)
         self.executor = self.attempt.peer
         return self.attempt

@@ -33,7 +33,8 @@ class RetryBudget:
 
     def earn(self) -> None:
         """Count a request."""
-        self._saved = min(self._saved + RETRY_SHARE, RETRY_SAVED)
+        if self._saved < RETRY_SAVED:
+            self._saved = min(self._saved + RETRY_SHARE, RETRY_SAVED)
 
     @property
     def is_spent(self) -> bool:
