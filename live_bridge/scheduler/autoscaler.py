@@ -165,7 +165,7 @@ class Autoscaler:
         for engine in self._engines:
             if engine.idle_s and engine.node.power != RELEASED:
                 self._release_if_idle(engine, now)
-            self._keep_reserve(engine, now)
+            self.keep_reserve(engine, now)
         if self.limits.is_provider:
             self._begin_episode(span_s, now)
         if self.limits.is_provider and not self.limits.reserve_target:
@@ -176,7 +176,7 @@ class Autoscaler:
             fleet.demand.peers_share = demand.peers_share(fleet, self.sellers(now))
             decide.keep_target(fleet, span_s, now)
 
-    def _keep_reserve(self, engine: OwnEngine, now: float) -> None:
+    def keep_reserve(self, engine: OwnEngine, now: float) -> None:
         if engine.node.target and engine.node.online and not engine.is_paused:
             decide.keep_reserve(self.fleet_of([engine]) or self.all, engine.index, now)
 
@@ -238,7 +238,7 @@ class Autoscaler:
         elif before == RELEASED:
             if not self._is_left_to_policy:
                 decide.start_for_queue(self.fleet_of([engine]) or self.all, engine.index, may_buy=False, now=now)
-            self._keep_reserve(engine, now)
+            self.keep_reserve(engine, now)
             if not node.withdrawn or (is_needed and not node.target) or self.limits.is_dry_run:
                 power.begin_start(node, ready_s=math.inf, now=now)
         elif self.limits.is_dry_run:

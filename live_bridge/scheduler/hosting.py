@@ -24,6 +24,8 @@ class Hosting:
         record = self.world.request[r]
         record.ttft_slo_s, record.tpot_slo_s = details.ttft_slo_s, details.tpot_slo_s
         record.session, record.shared_tokens, record.warm_host = details.session, details.shared_tokens, SELF
+        if self.autoscaler.limits.counts_request_age:
+            record.offered_s = record.arrival_s  # that is now; quotes forecast the prefill backlog for this time
 
     def quote(self, asked: on.QuoteRequested, now: float) -> list[on.Command]:
         details = on.Details(*asked.details)
@@ -53,7 +55,10 @@ class Hosting:
         remaining_s = offer.remaining_s if offer.is_vote else min(offer.remaining_s, slo_s)
         r = self.requests.open(offer.request, origin, offer.tier, (offer.prompt_tokens, offer.forecast_tokens), now, remaining_s)
         self.requests.max_tokens[r] = offer.max_tokens
-        self._add_details(r, on.Details(*offer.details))
+        details = on.Details(*offer.details)
+        self._add_details(r, details)
+        if self.autoscaler.limits.counts_request_age and not offer.is_vote:
+            self.world.request[r].arrival_s -= min(details.age_s, slo_s - max(remaining_s, 0.0))  # a peer can claim any age
         engine = self.placement.choose_among(r, offer.engines, now)
         w, node = engine.world, engine.node
         if w.terms[0].most_losses > 0.0 or w.terms[0].quote_peers > 0:

@@ -343,7 +343,8 @@ class Scheduler:
             self.placement.end(r, now)
         elif not was_remote and node.queue_head != NONE:
             protocol.admit_to_engine(engine.world, SELF, now)
-        if is_own and not self.own_engines.is_plain and not event.arrives_again:
+        counts_outcomes = self.autoscaler.limits.always_keeps_reserve or not self.own_engines.is_plain
+        if is_own and counts_outcomes and not event.arrives_again:
             able = self.placement.counted_at.get(r) or self._router(r).able_engines(r)
             missed = event.is_missed or latency_s > self.config.slo_s[record.tier]
             out += self.autoscaler.record_end(able, now - latency_s, now, missed=missed)
@@ -371,6 +372,8 @@ class Scheduler:
             self.own_engines.age(span_s)
             self.autoscaler.tick(span_s, now)
             out += self.placement.settle(now)
+        elif self.autoscaler.limits.always_keeps_reserve:
+            self.autoscaler.keep_reserve(self.engines[0], now)
         for engine in self.engines:
             out += self.market_router.reject_late(engine, now)
         out += self.peer_router.tick(now)
