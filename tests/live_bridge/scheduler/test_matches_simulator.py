@@ -2,7 +2,7 @@
 
 Each simulated provider has a live counterpart: the state machine of a node over a transport in memory, with the simulated
 delays. Its engine and the ledger follow the rules of the simulator, so that both worlds know the same; how a node estimates a
-real engine has tests of its own.
+real engine has tests of its own. This file covers fixed prices and fleets, and open_market/ the default game.
 """
 
 import copy
@@ -17,6 +17,8 @@ import numpy as np
 import pytest
 
 import wwwserve
+from live_bridge.config import node_settings
+from live_bridge.engine.limits import limits_for
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.state_machine import VERDICTS, Scheduler, SchedulerConfig
 from live_bridge.scheduler.tables import EngineLoadEstimate
@@ -29,7 +31,7 @@ from wwwserve.market import duel as duels
 from wwwserve.market.action import LEVELS
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.observation import AT
-from wwwserve.market.provider import RELEASED, STARTING
+from wwwserve.market.provider import PROVIDER, RELEASED, STARTING
 
 ACTIONS = ((4, 3, 3), (1, 3, 3), (3, 2, 3), (4, 3, 4), (4, 0, 2), (3, 0, 4))
 """What each provider has posted: some host a single tier and forward the other, some host all."""
@@ -135,11 +137,12 @@ class LiveMarket:
         mine.terms[:] = w.terms
         mine.net[0].max_prompt = w.net[0].max_prompt
         mine.profile[0] = copy.copy(w.profile[p])
-        mine.node[0] = counterpart.node = copy.deepcopy(w.node[p])
+        for name in PROVIDER.names:  # in place, since the parts of a scheduler share this record
+            setattr(counterpart.node, name, copy.copy(getattr(w.node[p], name)))
         mine.node[0].network = mine.node[0].first = 0
         mine.engine[0] = copy.deepcopy(w.engine[p])
         counterpart.engine = SimulatedEngine(mine.engine[0], mine.profile[0])
-        counterpart.engines[0].node, counterpart.engines[0].load = counterpart.node, counterpart.engine
+        counterpart.engines[0].load = counterpart.engine
         decisions.watch("live", mine, others)
         return counterpart
 
@@ -392,8 +395,8 @@ class LiveNode:
         self.engines, self.now, self.ready_s = self.scheduler.engines, 0.0, {}
         self.given_up = []  # requests whose clients hear of it once time passes
         self.answers = {}  # engine and latency by the time of arrival
-        limits = door.min_running, door.min_attainment, door.all_on_s, door.max_starts_per_hour
-        self.tell(on.LimitsConfigured(*limits, False, door.target, door.floor_headroom))
+        settings = node_settings(None, {"market": "quotes", "engine.release": "sleep", "capacity.all_on_s": door.all_on_s})
+        self.tell(limits_for(settings))
         for index in range(1, batch.providers):
             self.tell(on.EngineAdded(index, asdict(profile)))
         for engine, node in zip(self.engines, w.node, strict=True):

@@ -1,0 +1,129 @@
+"""Plays one episode in the simulator and on nodes, and compares them after every step."""
+
+from collections import Counter, defaultdict
+from dataclasses import replace
+
+import pytest
+
+import wwwserve
+from live_bridge.config import node_settings
+from tests.live_bridge.scheduler.open_market.differences import DIFFERENCES, wrap
+from tests.live_bridge.scheduler.open_market.nodes import Network
+from wwwserve.envs import config_files
+from wwwserve.envs.batch import BatchedMarket
+from wwwserve.envs.sim import transport
+from wwwserve.market import engine_model, power, quotes
+from wwwserve.market.market_config import MICRO
+from wwwserve.market.provider import RELEASED
+
+COMPARED = ("asks", "bills", "starts", "releases", "observations", "masks")
+TOLERANCE = 2e-6
+"""A node rounds asks to micro-credits, and sums over its peers in another order."""
+_RESERVE = {"env.limits.target_attainment": 0.99, "env.limits.reserve": "learned"}
+GAMES = {
+    "reserve": (_RESERVE, {}),
+    "admission": (
+        _RESERVE | {"env.workloads.interactive.ttft_s": 2.0, "env.workloads.interactive.tpot_s": 0.03},
+        {"ttft_s.priority": 2.0, "tpot_s.priority": 0.03},
+    ),
+    "unreleasable": (_RESERVE | {"env.providers.0.releasable": 0.5}, {}),
+    "no target": ({}, {"capacity.miss_cost": 0.005}),
+    "long answers": (
+        _RESERVE | {"env.limits.admission": True, "env.workloads.interactive.max_tokens": 8192},
+        {"limits.admission": True},
+    ),
+}
+"""Overrides of `market-v4`, and the settings that mean the same on a node."""
+
+
+class MismatchError(AssertionError):
+    pass
+
+
+def compare(game, seed, steps, differences=DIFFERENCES):
+    """Return how much has happened, or raise MismatchError."""
+    env_overrides, node_overrides = GAMES[game]
+    batch = _market(env_overrides, seed)
+    settings = [_settings(node_overrides, is_releasable=node.releasable) for node in batch.world.node]
+    shipped = wwwserve.load(settings[0].policy)
+    batch.set_quote(shipped.quote)
+    counts = Counter()
+    with pytest.MonkeyPatch.context() as patch:
+        for difference in differences:
+            if difference.remove:
+                difference.remove(patch)
+        network = Network(batch, settings, shipped.quote)
+        _give_engines_true_lengths(patch, network)
+        expected = _record_simulator(patch, batch.world)
+        for _ in range(steps):
+            actions = shipped.policy.act(batch.observations[0], batch.masks[0])
+            batch.step(actions[None])
+            expected.update(observations=batch.observations[0], masks=batch.masks[0])
+            network.step(actions, batch.world.log[len(network.requests) : batch.world.net[0].logged])
+            for kind in COMPARED:
+                counts[kind] += len(expected[kind])
+                _check(f"{kind} differ by {network.now:g} s", network.history.pop(kind, []), expected.pop(kind))
+    counts["deferred"] = sum(node.state.set_backs for node in network.nodes)
+    counts["learned reserves"] = sum(node.state.is_learned for node in network.nodes)
+    return counts
+
+
+def _check(what, actual, expected):
+    for row, (ours, theirs) in enumerate(zip(actual, expected, strict=False)):
+        for column, (value, simulated) in enumerate(zip(ours, theirs, strict=True)):
+            if not abs(value - simulated) <= TOLERANCE:
+                raise MismatchError(f"{what}: row {row}, column {column} is {value} on nodes, and {simulated} in the simulator")
+    if len(actual) != len(expected):
+        raise MismatchError(f"{what}: nodes have {len(actual)}, and the simulator has {len(expected)}")
+
+
+def _market(overrides, seed):
+    """Four providers that never crash. Answers take no time from an engine to its node."""
+    overrides = overrides | {"env.providers.0.count": 4, "env.providers.0.availability.mtbf_s": None}
+    scenario, terms = config_files.with_overrides(config_files.scenario("waves"), config_files.terms("open"), overrides)
+    profiles = config_files.profiles(set(scenario.providers[0].profiles))
+    profiles = {name: replace(profile, http_overhead_s=0.0) for name, profile in profiles.items()}
+    return BatchedMarket(scenario, terms, profiles, seed=seed, record=True, autoreset=False, compiled=False)
+
+
+def _settings(overrides, *, is_releasable):
+    return node_settings(None, {"market": "open", "engine.release": "sleep" if is_releasable else None} | overrides)
+
+
+def _give_engines_true_lengths(patch, network):
+    """A scheduler knows only the forecast."""
+    owners = {id(node.world.engine[0]): node for node in network.nodes}
+
+    @wrap(patch, engine_model, "enqueue")
+    def enqueue(original, engine, requests, slot, now):
+        if node := owners.get(id(engine)):
+            requests[slot].output_tokens = network.requests[node.request_in(slot)].output_tokens
+        original(engine, requests, slot, now)
+
+
+def _record_simulator(patch, simulated):
+    """Return the counterpart of `Network.history`."""
+    history = defaultdict(list)
+    indices = {id(node): index for index, node in enumerate(simulated.node)}
+
+    @wrap(patch, quotes, "bid")
+    def bid(original, world, seller, request, now):
+        cost, ask = original(world, seller, request, now)
+        if cost < quotes.NO_QUOTE:
+            history["asks"].append((now, request.origin, seller, ask))
+        return cost, ask
+
+    @wrap(patch, transport, "record_sale")
+    def record_sale(original, world, request, seller, paid_micro):
+        original(world, request, seller, paid_micro)
+        paid_s = request.finish_s + transport.delay_s(world, seller, request.origin)
+        history["bills"].append((paid_s, request.origin, seller, paid_micro / MICRO))
+
+    @wrap(patch, power, "update")
+    def update(original, node, engine, now):
+        was_released = node.power == RELEASED
+        original(node, engine, now)
+        if id(node) in indices and was_released != (node.power == RELEASED):
+            history["starts" if was_released else "releases"].append((now, indices[id(node)]))
+
+    return history
