@@ -269,6 +269,7 @@ class TradeSettings:
     max_price: list[TokenPrice] = field(default_factory=list)
     budget_per_day: Annotated[float, Range(0.0, 1e12, "credits")] | None = None
     max_owed: Annotated[float, Range(0.0, 1e12, "credits")] | None = None
+    max_uncleared: Annotated[float, Range(0.0, 1e12, "credits")] | None = None
 
     def __post_init__(self) -> None:
         for key, prices in (("price and min_price", self.price + self.min_price), ("max_price", self.max_price)):

@@ -34,6 +34,7 @@ from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
 from live_bridge.identity import load
 from live_bridge.ledger.chain import MICROSECONDS, ChainError, Genesis
+from live_bridge.ledger.client import LedgerClient
 from live_bridge.ledger.credit import CreditLines
 from live_bridge.ledger.store import StoreError
 from live_bridge.ledger.wallet import Wallet
@@ -49,6 +50,7 @@ from live_bridge.peers.messenger import Messenger
 from live_bridge.peers.models import ModelCatalog
 from live_bridge.peers.quotes import QUOTE, QuoteExchange
 from live_bridge.peers.signing import MessageSigner, ReplayBounds, ReplayCache
+from live_bridge.peers.vouchers import CLEAR, VOUCHERS, VoucherExchange
 from live_bridge.scheduler.event_log import EventLog
 from live_bridge.scheduler.events import PaymentRuleLoaded, PolicyLoaded, QuoteFunctionLoaded
 from live_bridge.scheduler.policy_runner import PolicyRunner, load_in_time
@@ -58,6 +60,8 @@ from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
 from live_bridge.scheduler.user_quote import register
 from live_bridge.trade.accountant import SAVE_S, Accountant
 from live_bridge.trade.books import Books
+from live_bridge.trade.cashier import Cashier
+from live_bridge.trade.clearing import Clearing
 from live_bridge.trade.credit_monitor import UPDATE_S
 from live_bridge.trade.rate_follower import REFRESH_S, RateFollower
 from wwwserve.conf import ConfigError
@@ -100,6 +104,8 @@ class Node:
         self.api_keys: ApiKeys | None = None
         self.ledger: factory.LedgerHandle | None = None  # until it answers
         self._network: Network | None = None  # if it is invite-only
+        self.cashier: Cashier | None = None  # if that has a ledger
+        self._clearing: Clearing | None = None
         self._cleanup = AsyncExitStack()
         self.metrics = NodeMetrics()
         self.clock = Clock(settings.time_scale)
@@ -333,7 +339,12 @@ class Node:
         )
         self._cleanup.push_async_callback(self.ledger.ledger.close)
         ttl_s = self.settings.ledger.escrow_ttl_s
-        self.wallet = Wallet(self.ledger.ledger, self.identity, ttl_s, partial(record_receipt, node), self.spawn)
+        ledger = self.ledger.ledger
+        if self._network and shared:
+            self.cashier = self.delegation_client.buyer.cashier = Cashier(node, self._books, ledger, self._network.uses_vouchers)
+        self.wallet = Wallet(ledger, self.identity, ttl_s, partial(record_receipt, node, cashier=self.cashier), self.spawn)
+        if self.cashier and isinstance(ledger, LedgerClient):
+            self._clearing = Clearing(self.identity.id, self.cashier, self.wallet, ledger)
         return self.ledger
 
     def _build_peer_api(self, node: NodeContext, ledger: factory.LedgerHandle) -> None:
@@ -341,14 +352,18 @@ class Node:
         engine_client, models, wallet, peer_client = self.engine_client, self.models, self.wallet, self._peer_client
         self.messenger = Messenger(node, peer_client)
         self.delegation_server = DelegationServer(
-            node, engine_client, wallet, models, self._books, self._accountant.credit.receivable
+            node, engine_client, wallet, models, self._books, self._accountant.credit.receivable, self.cashier
         )
         seller = self.delegation_server.seller
-        self.membership = Membership(node, peer_client, wallet, models, (self._network or self).address, seller)
+        self.membership = Membership(node, peer_client, wallet, models, (self._network or self).address, seller, self._clearing)
         self.judge_server = JudgeServer(node, self.delegation_server, engine_client, models)
         self.duel_coordinator = DuelCoordinator(node, self.delegation_client, peer_client, wallet, self.delegation_client.buyer)
         exchange = QuoteExchange(node, peer_client, self.delegation_client, self.delegation_server, self.engines.monitors)
         self.router.add_peer_route(QUOTE, exchange.answer)
+        if self._network and self._clearing:
+            vouchers = self._network.admin.exchange = VoucherExchange(node, peer_client, self.delegation_server, self._clearing)
+            self.router.add_peer_route(VOUCHERS, vouchers.receive)
+            self.router.add_peer_route(CLEAR, vouchers.clear)
         self.runner.check_handlers()
         self.router.add_peer_routes(self.delegation_server, self.judge_server, self.membership, self.messenger)
         self.router.add_ledger_routes(ledger, self.address)
@@ -356,7 +371,7 @@ class Node:
     async def _join(self, peers: list[dict[str, str]]) -> None:
         """Open the account, and exchange gossip with the nodes to join."""
         if self._network:
-            await self._network.join(self.wallet, self.membership)
+            await self._network.join(self.wallet, self.membership, self._clearing)
             return
         try:
             await self.wallet.open()
@@ -391,6 +406,8 @@ class Node:
         ]
         if self._network:
             rounds += [(self.clock.time_scale, work) for work in self._network.rounds()]
+        if self._clearing:
+            rounds.append((self.clock.time_scale, self._clearing.clear_due))
         if silence_s := self.settings.api.max_silence_s:
             rounds.append((silence_s / 2.0 * self.clock.time_scale, self.completions.keep_alive))
         parts = [asyncio.create_task(every(self.runner, span_s, work, self._failed)) for span_s, work in rounds]
@@ -461,6 +478,8 @@ class Node:
         await self.fleet.until_addable(settings)  # the old policy decides meanwhile
         logging.getLogger("live_bridge").setLevel(LEVELS[settings.log.level])
         self.delegation_client.buyer.limits = self.delegation_server.seller.limits = settings.trade
+        if self.cashier:
+            self.cashier.limits = settings.trade
         self._rate.configure(settings)
         self.judge_server.configure(settings.duels)
         self._deciding.cancel()  # neither policy may decide under the limits of the other
@@ -493,6 +512,8 @@ class Node:
         credit = self._network.credit if self._network else None
         with suppress(OSError, ChainError):  # `read_ledger` reports an outage
             lines = await credit.lines() if credit else CreditLines(self.genesis)
+            if self.cashier:
+                self.cashier.lines = lines
             max_owed = self.delegation_server.seller.limits.max_owed
             self._accountant.credit.update(lines, self.wallet.ledger.now_us() / MICROSECONDS, max_owed)
 
@@ -505,6 +526,8 @@ class Node:
                 if is_pool(self.runner.scheduler.config.terms):
                     raise UserError("market: work in a pool is free, so it has no statement; `live_bridge usage` shows its tokens")
                 await self._accountant.save()
+                if self._clearing:
+                    await self._clearing.clear_all()
                 return "" if self.ledger.routes and self.settings.is_closed_to_peers else self.ledger.url or self.address
             case ["credits_per_unit"]:
                 await self._refresh_rate()
@@ -533,6 +556,8 @@ class Node:
         self.completions.refuse_unanswered()
         self.dashboard.close()
         await server.drain(max(until - time.monotonic(), 0.1))
+        if self._clearing:
+            self.spawn(self._clearing.clear_all())
         if self._tasks:
             await asyncio.wait(self._tasks, timeout=SETTLING_S)
 

@@ -78,6 +78,7 @@ trade:
   max_price: []                               # the most that this node pays, in the format of trade.price; empty = the market's miss_price per request, unless only peers serve it and it has no deadline
   budget_per_day: null                        # credits that this node may spend per day (UTC, wall clock); null = no limit
   max_owed: null                              # credits owed to this node at which it stops selling until a settlement; null = no limit
+  max_uncleared: null                         # credits that one buyer may owe this node by voucher, beyond which it needs an escrow; 0 = escrows only; null = a fifth of that buyer's line
 api:
   keys_file: null                             # file of API keys, made by `live_bridge keys add`; null = no key needed
   default_max_tokens: 1024                    # limit that forecasts, prices and API keys assume for a request that states none

@@ -13,6 +13,7 @@ from live_bridge.execution.retry import best_error, final_response
 from live_bridge.execution.writers import ResponseWriter
 from live_bridge.http.server import Response, error_body, send_error
 from live_bridge.http.types import Headers
+from live_bridge.ledger.wallet import LEDGER_AWAY
 from live_bridge.peers.delegation_client import SELLER_FAULTS, DelegationClient
 from live_bridge.peers.models import LISTED, ModelCatalog
 from live_bridge.scheduler.routing import EXPECTED_LATE, QUEUE_FULL, TOO_LATE
@@ -24,6 +25,11 @@ OVERLOADED = "overloaded"
 """The node rejected the request, which would have waited too long."""
 AGAIN = "send the request again after the seconds in retry-after"
 _NO_LEDGER = "peers cannot be paid while the ledger does not answer"
+_ADVICE = {
+    MAX_OWED: "a peer has reached its trade.max_owed, and sells again once it is paid: see `live_bridge ledger settle`",
+    OTHER_TERMS: "a peer has another `market` than this node, or one of them has not restarted since an amendment",
+    LEDGER_AWAY: "a peer takes no further voucher (see its trade.max_uncleared), and the ledger confirms no escrow",
+}
 
 
 def refuse(job: InFlightRequest, response: Response, status: int, text: str, code: str, more: Headers | None = None) -> None:
@@ -69,7 +75,9 @@ class ErrorResponses:
         return None
 
     def _lacks_ledger(self) -> bool:
-        return self._status.is_ledger_away or self._status.faults.is_ledger_stalled
+        is_away = self._status.is_ledger_away or self._status.faults.is_ledger_stalled
+        cashier = self._delegation_client.buyer.cashier
+        return is_away and not (cashier and cashier.is_enabled() and cashier.balances)
 
     def _credit_soon_micro(self) -> int:
         """Return the credit that is free, or about to be: in the open market, most of an escrow comes back."""
@@ -132,10 +140,7 @@ class ErrorResponses:
             return REJECTED
         if kind == FAIL and (outcome := self._refuse_for_price(job, response)):
             return outcome
-        if MAX_OWED in refusals:
-            text += "; a peer has reached its trade.max_owed, and sells again once it is paid: see `live_bridge ledger settle`"
-        if OTHER_TERMS in refusals:
-            text += "; a peer has another `market` than this node, or one of them has not restarted since an amendment"
+        text += "".join(f"; {advice}" for refusal, advice in _ADVICE.items() if refusal in refusals)
         if refusals and refusals <= {RESTRICTED, TOO_LARGE, TOO_SLOW}:
             text, reason = "the peers that serve this model would answer after the deadline even when idle", TOO_LATE
         if reason == QUEUE_FULL:

@@ -23,7 +23,8 @@ from live_bridge.ledger.changes import AccountChanges
 from live_bridge.ledger.client import PREFIX
 from live_bridge.ledger.local import LocalLedger
 from live_bridge.ledger.store import StoreError
-from live_bridge.ledger.transactions import LARGEST, Transaction, TransactionError, decode
+from live_bridge.ledger.transactions import LARGEST, Clear, Transaction, TransactionError, check, decode
+from live_bridge.ledger.vouchers import Voucher
 
 MAX_TRANSACTIONS = 1000
 MOST_ENTRIES = 1000
@@ -38,8 +39,18 @@ class ApiError(ValueError):
 class LedgerApi:
     """Serves one ledger of this process."""
 
-    def __init__(self, ledger: LocalLedger, count: Callable[[str], None]) -> None:
-        """Take the ledger; `count` is called with the reason of each malformed transaction."""
+    def __init__(
+        self,
+        ledger: LocalLedger,
+        count: Callable[[str], None],
+        refuse_voucher: Callable[[str, Voucher], str] = lambda *_: "no_vouchers",
+    ) -> None:
+        """Take the ledger.
+
+        count            called with the reason of each malformed transaction
+        refuse_voucher   returns why an account may not submit a voucher; empty if it may
+        """
+        self._refuse_voucher = refuse_voucher
         self._ledger = ledger
         self._identity: Identity = ledger.identity
         self._count = count
@@ -50,6 +61,7 @@ class LedgerApi:
             ("GET", "head"): self._head,
             ("GET", "rate"): self._rate,
             ("GET", "entries"): self._journal,
+            ("GET", "vouchers"): self._vouchers,
         }
 
     async def handle(self, request: Request, response: Response) -> None:
@@ -82,10 +94,19 @@ class LedgerApi:
 
     def _read(self, value: Any) -> Transaction | TransactionReceipt:
         try:
-            return decode(value)
+            transaction = decode(value)
+            if isinstance(transaction.terms, Clear):
+                checked = check(transaction, self._ledger.domain)
+                if reason := self._refuse_voucher(checked.account, transaction.terms.voucher):
+                    return refusal(checked.transaction_id.hex(), checked.account, reason)
         except TransactionError as error:
             self._count(error.code)
-            return refusal("", "", f"{error.code}: {error}")
+            return refusal(error.transaction_id, "", f"{error.code}: {error}")
+        return transaction
+
+    async def _vouchers(self, request: Request) -> dict[str, Any]:
+        asked = parse_qs(request.query)
+        return {"vouchers": await self._ledger.store.vouchers(asked.get("account", [""])[-1], asked.get("since", [""])[-1])}
 
     async def _accounts(self, request: Request) -> dict[str, Any]:
         since = parse_qs(request.query).get("since", [""])[-1]

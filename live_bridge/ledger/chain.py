@@ -1,6 +1,7 @@
 """The journal: every transaction with its result, as a hash chain."""
 
 import hashlib
+import time
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
@@ -152,6 +153,10 @@ class Genesis(NamedTuple):
     def endowment_micro(self) -> int:
         """Return the credits minted for each new account. Only a change of its line adds or removes any."""
         return self.initial_credit_micro + self.initial_stake_micro
+
+    def day(self, at_us: int) -> str:
+        """Return the date in UTC of a time on the ledger's clock."""
+        return time.strftime("%Y-%m-%d", time.gmtime(self.founded_us / MICROSECONDS + at_us / self.speed_micro))
 
     def at_us(self, unix_s: float) -> int:
         """Return the market microseconds since the genesis, never below 0."""

@@ -29,7 +29,8 @@ from live_bridge.ledger.chain import (
 from live_bridge.ledger.local import View
 from live_bridge.ledger.rate import SignedRate
 from live_bridge.ledger.store import StoreError
-from live_bridge.ledger.transactions import Transaction, TransactionError, encode, transaction_id, validate
+from live_bridge.ledger.transactions import Transaction, TransactionError, decode_voucher, encode, transaction_id, validate
+from live_bridge.ledger.vouchers import PresentedVoucher
 
 PREFIX = "/ledger/v1/"
 MOST_BYTES = 64 * 2**20
@@ -119,6 +120,9 @@ class LedgerClient:
             await self._read_changes()
         self._receipts = {name: receipt for name, receipt in self._receipts.items() if receipt.place > self._height}
         return self._accounts | {name: receipt.balances for name, receipt in self._receipts.items()}
+
+    async def vouchers(self, account: str, since: str) -> list[PresentedVoucher]:
+        return await read_vouchers(self._client, self._url, account, since)
 
     async def start_over(self) -> None:
         """Accept a shorter journal: a successor has taken over with its copy."""
@@ -239,6 +243,18 @@ async def read_signed_by(client: HttpClient, url: str, signer: str, sequence: in
     """See Store.signed_by. A ledger up to release 0.7.0 ignores `signer`, so `from` makes it return nothing."""
     query = f"signer={signer}&sequence={sequence}&limit={limit}&from={2**62}"
     return [from_json(entry) for entry in (await read_json(client, "GET", f"{url}{PREFIX}entries?{query}", b""))["entries"]]
+
+
+async def read_vouchers(client: HttpClient, url: str, account: str, since: str) -> list[PresentedVoucher]:
+    """See Store.vouchers.
+
+    errors   StoreError
+    """
+    try:
+        page = await read_json(client, "GET", f"{url}{PREFIX}vouchers?account={account}&since={since}", b"")
+        return [PresentedVoucher(decode_voucher(one["voucher"]), int(one["paid_micro"])) for one in page["vouchers"]]
+    except (HttpError, ValueError, KeyError, TypeError) as error:
+        raise StoreError(f"{url}: {error}") from error
 
 
 def read_view(value: Any, genesis: Genesis, since: str = "") -> View:

@@ -16,6 +16,7 @@ from live_bridge.ledger.sqlite import (
     JOURNAL_COLUMNS,
     LAST,
     TABLES,
+    VOUCHERS,
     entry_from,
     entry_row,
     last_entry,
@@ -33,8 +34,10 @@ from live_bridge.ledger.store import (
     accounts_of,
     holds_of,
     record_of,
+    voucher_in,
 )
 from live_bridge.ledger.transactions import VerifiedTransaction
+from live_bridge.ledger.vouchers import PresentedVoucher
 
 CONNECTIONS = 4
 COMMAND_S = 60.0
@@ -184,6 +187,12 @@ class PostgresStore:
         query = "SELECT * FROM journal WHERE account = $1 AND sequence >= $2 ORDER BY sequence LIMIT $3"
         async with self._transaction(readonly=True) as db:
             return [entry_from(row) for row in await db.fetch(query, signer, sequence, limit)]
+
+    async def vouchers(self, account: str, since: str) -> list[PresentedVoucher]:
+        async with self._transaction(readonly=True) as db:
+            return [
+                voucher_in(HoldRow(*row)) for row in await db.fetch(VOUCHERS.format("$1", "$2", "$3"), since, account, not account)
+            ]
 
     async def state(self) -> State:
         async with self._transaction(isolation="repeatable_read", readonly=True) as db:

@@ -1,7 +1,7 @@
 """Applies verified transactions to a batch by the rules of market/ledger.py and market/duel.py. Uses no clock, file or key.
 
 This module checks permissions; the rules move the money. A rejected transaction moves nothing and stays rejected,
-except for CREDIT_KINDS: a settlement that fails must not use up its reference.
+except for vouchers and CREDIT_KINDS: a settlement that fails must not use up its reference.
 """
 
 from collections.abc import Callable, Sequence
@@ -14,6 +14,7 @@ from live_bridge.identity import node_id
 from live_bridge.ledger.chain import (
     MICROSECONDS,
     NOTHING,
+    Balances,
     ChainEntry,
     Genesis,
     TransactionReceipt,
@@ -21,10 +22,11 @@ from live_bridge.ledger.chain import (
     receipt_of,
     refusal,
 )
-from live_bridge.ledger.store import EXPIRED, OPEN, SETTLED, Account, Batch, HoldRow, balances, record_of, row_of
+from live_bridge.ledger.store import EXPIRED, OPEN, SETTLED, Account, Batch, HoldRow, balances, record_of, row_of, row_of_voucher
 from live_bridge.ledger.transactions import (
     CREDIT_KINDS,
     VERDICTS,
+    Clear,
     Confirm,
     Deliver,
     Duel,
@@ -41,6 +43,7 @@ from live_bridge.ledger.transactions import (
     Vote,
     duel_name,
 )
+from live_bridge.ledger.vouchers import CLEARED, FEE, NOTHING_TO_CLEAR, ClearingResult, Voucher
 from wwwserve.market import duel as duels
 from wwwserve.market import ledger as rules
 from wwwserve.market.jit import record_class
@@ -72,6 +75,13 @@ REASONS = {
     "duel_name": "duel_id does not name these executors, holds and answers",
     "duel_late": "the deadline for settling the duel has passed",
     "duel_judges": "judges must be distinct, neither origin nor executor, with accounts, and no more than the terms say",
+    "voucher_signature": "the voucher is not signed by its payer, for this network and ledger",
+    "not_a_party": "only a voucher's payer or payee submits it",
+    "voucher_day": "the voucher's day must lie between the founding of the ledger and today",
+    "no_vouchers": "this network does not use vouchers",
+    "payer_removed": "the voucher's payer was removed; the keeper approves it with `live_bridge members remove ID`",
+    NOTHING_TO_CLEAR: "the ledger has seen this total, and has paid it as far as the payer can",
+    CLEARED: "(accepted) the numbers are the micro-credits that were paid now, and on the whole series of vouchers",
     "disputed": "(accepted) the payee claims more tokens than were counted and paid",
     "late": "(accepted) delivered after the payee's signed deadline: the credit was refunded, with a fee from the payee's stake",
     "won_by_a": "(accepted) stakes moved to executor A and the majority",
@@ -81,7 +91,7 @@ REASONS = {
 """Meaning of the reasons in receipts."""
 _Contest = record_class(duels.DUEL)
 _RESULTS = {duels.FOR_A: "won_by_a", duels.FOR_B: "won_by_b", duels.NONE: "tie"}
-_ACCEPTED = frozenset({"", "disputed", "late", *_RESULTS.values()})
+_ACCEPTED = frozenset({"", "disputed", "late", CLEARED, *_RESULTS.values()})
 
 
 class LedgerRules:
@@ -90,7 +100,7 @@ class LedgerRules:
         self._apply: dict[type, Callable[[Batch, str, Any], str]] = {
             Open: self._open, Pay: self._pay, Hold: self._hold, Settle: self._settle,
             Deliver: self._deliver, Stake: self._stake, Unstake: self._unstake, Duel: self._duel,
-            Line: self._line, Confirm: self._confirm, Payout: self._payout,
+            Line: self._line, Confirm: self._confirm, Payout: self._payout, Clear: self._clear,
         }  # fmt: skip
 
     def apply(self, batch: Batch, transactions: Sequence[VerifiedTransaction]) -> list[TransactionReceipt]:
@@ -122,6 +132,8 @@ class LedgerRules:
             return refusal(checked.transaction_id.hex(), account, "no_account")
         if transaction.kind in CREDIT_KINDS and (reason := self._credit_refusal(batch, account, transaction.terms)):
             return refusal(checked.transaction_id.hex(), account, reason)
+        if isinstance(transaction.terms, Clear) and (reason := self._clear_refusal(batch, account, transaction.terms.voucher)):
+            return refusal(checked.transaction_id.hex(), account, reason)
         if account in batch.money:  # also for rejected transactions: balances must follow from the journal alone
             _mature(batch, account)
         reason = self._apply[type(transaction.terms)](batch, account, transaction.terms)
@@ -130,7 +142,7 @@ class LedgerRules:
             batch.touched_accounts.add(account)
             after = balances(batch.money[account])
         head = batch.place + 1, batch.at_us, account, transaction.sequence, checked.transaction_id, checked.body
-        entry = ChainEntry(*head, reason in _ACCEPTED, reason, after, b"")
+        entry = ChainEntry(*head, reason.partition(":")[0] in _ACCEPTED, reason, after, b"")
         return receipt_of(self._append(batch, entry))
 
     def _append(self, batch: Batch, unsealed: ChainEntry) -> ChainEntry:
@@ -168,9 +180,37 @@ class LedgerRules:
                 return "to_itself"
         if member not in batch.money or debited not in batch.money:
             return "unknown_member"
-        copy = record_of(row_of(debited, batch.money[debited]))
-        rules.release_unbonded(copy, batch.at_us / MICROSECONDS)
-        return "insufficient_credit" if copy.credit_micro < amount_micro else ""
+        return "insufficient_credit" if _matured(batch, debited).credit_micro < amount_micro else ""
+
+    def _clear_refusal(self, batch: Batch, account: str, voucher: Voucher) -> str:
+        """Likewise for a voucher, so that repeating one adds nothing to the journal."""
+        series = voucher.series
+        if account not in (series.payer, series.payee):
+            return "not_a_party"
+        if series.payer not in batch.money:
+            return "unknown_member"
+        if reason := _payee(batch, series.payer, series.payee):
+            return reason
+        if not self.genesis.day(0) <= voucher.day <= self.genesis.day(batch.at_us):
+            return "voucher_day"
+        row = batch.holds.get(series.row_id)
+        if row and voucher.total_micro <= row.held_micro and not _payable_micro(batch, row):
+            return ClearingResult(0, row.paid_micro).reason(NOTHING_TO_CLEAR)
+        return ""
+
+    def _clear(self, batch: Batch, account: str, terms: Clear) -> str:
+        row = batch.holds.get(terms.voucher.series.row_id)
+        if row is None or terms.voucher.total_micro > row.held_micro:
+            row = row_of_voucher(terms.voucher, row.paid_micro if row else 0, batch.at_us)
+        _mature(batch, row.origin)
+        moved_micro = _payable_micro(batch, row)
+        if row.purpose == FEE:
+            batch.money[row.payee].credit_micro += rules.take_stake(batch.money[row.origin], moved_micro)
+        elif moved_micro:
+            rules.pay(batch.money, row.origin, row.payee, moved_micro)
+        _end(batch, row._replace(paid_micro=row.paid_micro + moved_micro))
+        batch.touched_accounts |= {row.origin, row.payee}
+        return ClearingResult(moved_micro, row.paid_micro + moved_micro).reason(CLEARED)
 
     def _line(self, batch: Batch, account: str, terms: Line) -> str:
         _mature(batch, terms.member)
@@ -284,6 +324,19 @@ class LedgerRules:
 
 def _mature(batch: Batch, account: str) -> None:
     rules.release_unbonded(batch.money[account], batch.at_us / MICROSECONDS)
+
+
+def _matured(batch: Batch, account: str) -> Balances:
+    """Return the balances after `_mature`, without changing the batch."""
+    copy = record_of(row_of(account, batch.money[account]))
+    rules.release_unbonded(copy, batch.at_us / MICROSECONDS)
+    return balances(copy)
+
+
+def _payable_micro(batch: Batch, vouchers: HoldRow) -> int:
+    payer = _matured(batch, vouchers.origin)
+    funds_micro = payer.stake_micro + payer.unbonding_micro if vouchers.purpose == FEE else payer.credit_micro
+    return min(vouchers.held_micro - vouchers.paid_micro, funds_micro)
 
 
 def _payee(batch: Batch, account: str, payee: str) -> str:

@@ -34,8 +34,10 @@ from live_bridge.ledger.store import (
     accounts_of,
     holds_of,
     record_of,
+    voucher_in,
 )
 from live_bridge.ledger.transactions import CREDIT_KINDS, VerifiedTransaction
+from live_bridge.ledger.vouchers import PresentedVoucher
 
 BUSY_S = 30.0
 """Timeout for the file's lock; a batch takes milliseconds."""
@@ -71,6 +73,7 @@ TABLES = (
         CHECK (origin <> payee)
     ) STRICT""",
     "CREATE INDEX IF NOT EXISTS holds_due ON holds (expires_us) WHERE state = 0",
+    "CREATE INDEX IF NOT EXISTS vouchers_by_day ON holds (request) WHERE expires_us = 0",
     """CREATE TABLE IF NOT EXISTS journal (
         place INTEGER PRIMARY KEY,
         at_us INTEGER NOT NULL,
@@ -94,6 +97,7 @@ KEYS = {"accounts": "account", "holds": "hold_id"}
 JOURNAL_COLUMNS = 13
 ACCOUNTS = f"SELECT {', '.join(AccountRow._fields)} FROM accounts"  # noqa: S608 - the names are constants
 HOLDS = f"SELECT {', '.join(HoldRow._fields)} FROM holds"  # noqa: S608
+VOUCHERS = HOLDS + " WHERE expires_us = 0 AND request >= {} AND ({} IN (origin, payee) OR ({} AND paid_micro < held_micro))"
 LAST = "SELECT * FROM journal ORDER BY place DESC LIMIT 1"
 
 
@@ -306,6 +310,10 @@ class SqliteStore:
     async def signed_by(self, signer: str, sequence: int, limit: int) -> list[ChainEntry]:
         query = "SELECT * FROM journal WHERE account = ? AND sequence >= ? ORDER BY sequence LIMIT ?"
         return [entry_from(row) for row in await self._run(self._reader, self._fetch, query, signer, sequence, limit)]
+
+    async def vouchers(self, account: str, since: str) -> list[PresentedVoucher]:
+        rows = await self._run(self._reader, self._fetch, VOUCHERS.format("?", "?", "?"), since, account, not account)
+        return [voucher_in(HoldRow(*row)) for row in rows]
 
     async def state(self) -> State:
         return await self._run(self._reader, self._state)

@@ -11,7 +11,8 @@ from typing import Any, NamedTuple, Protocol
 import orjson
 
 from live_bridge.ledger.chain import Balances, ChainEntry, TransactionReceipt
-from live_bridge.ledger.transactions import Confirm, Deliver, Duel, Hold, Line, Pay, Payout, Settle, VerifiedTransaction
+from live_bridge.ledger.transactions import Clear, Confirm, Deliver, Duel, Hold, Line, Pay, Payout, Settle, VerifiedTransaction
+from live_bridge.ledger.vouchers import PresentedVoucher, Voucher
 from wwwserve.market.jit import record_class
 from wwwserve.market.ledger import ACCOUNT
 
@@ -21,6 +22,8 @@ OPEN, SETTLED, EXPIRED = 0, 1, 2
 
 
 class HoldRow(NamedTuple):
+    """An escrow, or a series of vouchers; see `row_of_voucher`."""
+
     origin: str
     hold_id: str
     payee: str
@@ -35,6 +38,20 @@ class HoldRow(NamedTuple):
     delivered_us: int  # when the payee submitted the digest itself; 0 = never
     ended_us: int
     duelled: int  # 1 after a duel about it was settled
+
+
+def row_of_voucher(voucher: Voucher, paid_micro: int, at_us: int) -> HoldRow:
+    """Store a series of vouchers like a settled escrow of its highest total. Only such rows expire at 0."""
+    series = voucher.series
+    head = series.payer, series.row_id, series.payee, voucher.total_micro, 0, series.purpose, series.day
+    return HoldRow(*head, SETTLED, paid_micro, voucher.requests, f"{voucher.public}:{voucher.signature}", 0, at_us, 0)
+
+
+def voucher_in(row: HoldRow) -> PresentedVoucher:
+    public, _, signature = row.digest.partition(":")
+    return PresentedVoucher(
+        Voucher(public, row.payee, row.request, row.purpose, row.held_micro, row.tokens, signature), row.paid_micro
+    )
 
 
 class AccountRow(NamedTuple):
@@ -105,6 +122,8 @@ def holds_of(transactions: Iterable[VerifiedTransaction]) -> set[str]:
             keys.add(terms.hold_id)
         elif isinstance(terms, Duel):
             keys |= {terms.hold_a, terms.hold_b}
+        elif isinstance(terms, Clear):
+            keys.add(terms.voucher.series.row_id)
     return keys
 
 
@@ -118,6 +137,8 @@ def accounts_of(transactions: Iterable[VerifiedTransaction], holds: Mapping[str,
         terms = transaction.signed.terms
         if isinstance(terms, (Pay, Hold)):
             names.add(terms.payee)
+        elif isinstance(terms, Clear):
+            names.update(terms.voucher.series[:2])
         elif isinstance(terms, Line):
             names.add(terms.member)
         elif isinstance(terms, Confirm):
@@ -187,6 +208,9 @@ class Store(Protocol):
 
         Archived entries lack their transactions, except for CREDIT_KINDS.
         """
+
+    async def vouchers(self, account: str, since: str) -> list[PresentedVoucher]:
+        """Read the vouchers from or to an account from the day `since` on; without an account, all that are not paid in full."""
 
     async def state(self) -> State:
         """Read everything."""
@@ -278,6 +302,14 @@ class MemoryStore:
     async def signed_by(self, signer: str, sequence: int, limit: int) -> list[ChainEntry]:
         keys = sorted(key for key in self._used if key[0] == signer and key[1] >= sequence)
         return [self._used[key] for key in keys[:limit]]
+
+    async def vouchers(self, account: str, since: str) -> list[PresentedVoucher]:
+        rows = (row for row in self._holds.values() if row.expires_us == 0 and row.request >= since)
+        return [
+            voucher_in(row)
+            for row in rows
+            if account in (row.origin, row.payee) or (not account and row.paid_micro < row.held_micro)
+        ]
 
     def since(self, place: int) -> list[ChainEntry]:
         """Read the entries from `place` on, synchronously."""

@@ -9,6 +9,7 @@ import re
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, fields
+from datetime import date
 from typing import Any, NamedTuple, get_args
 
 import orjson
@@ -16,6 +17,7 @@ import orjson
 from live_bridge.encoding import canonical_bytes, shrink_to_fit
 from live_bridge.execution.framing import Deadline, Delivery
 from live_bridge.identity import ID_BYTES, Identity, node_id, verify
+from live_bridge.ledger.vouchers import FEE, WORK, Voucher
 from wwwserve.market.duel import ABSTAIN, FOR_A, FOR_B
 
 TRANSACTION = "wwwserve/1/order"
@@ -172,14 +174,21 @@ class Payout:
     reference: str
 
 
-Terms = Open | Pay | Hold | Settle | Deliver | Stake | Unstake | Duel | Line | Confirm | Payout
+@dataclass(frozen=True, slots=True)
+class Clear:
+    """Pay what is unpaid of a voucher, as far as its payer can. Its payer or its payee submits this."""
+
+    voucher: Voucher
+
+
+Terms = Open | Pay | Hold | Settle | Deliver | Stake | Unstake | Duel | Line | Confirm | Payout | Clear
 CREDIT_KINDS = "line", "confirm", "payout"
 """Releases up to 0.7.0 cannot read these, and 0.8.0 no payout. They enter the journal only if they are accepted."""
 KINDS: dict[str, type[Terms]] = {kind.__name__.lower(): kind for kind in get_args(Terms)}
-_SIGNED: dict[str, type[Delivery | Deadline]] = {"delivery": Delivery, "deadline": Deadline}
-"""The payee's signature and what it covers."""
+_SIGNED: dict[str, type[Delivery | Deadline | Voucher]] = {"delivery": Delivery, "deadline": Deadline, "voucher": Voucher}
+"""Parts with a signature of their own."""
 NAMES = {kind: name for name, kind in KINDS.items()}
-_PARTS = {kind: tuple(field.name for field in fields(kind)) for kind in (*KINDS.values(), Delivery, Deadline, Vote)}
+_PARTS = {kind: tuple(field.name for field in fields(kind)) for kind in (*KINDS.values(), *_SIGNED.values(), Vote)}
 
 
 @dataclass(frozen=True, slots=True)
@@ -266,7 +275,7 @@ class TransactionSigner:
 def check(transaction: Transaction, domain: LedgerDomain) -> VerifiedTransaction:
     """Verify form and signatures of a transaction; LedgerRules checks balances.
 
-    errors   TransactionError malformed, signature, delivery_signature, deadline_signature, vote_signature
+    errors   TransactionError malformed, signature, delivery_signature, deadline_signature, vote_signature, voucher_signature
     """
     validate(transaction)
     signed_bytes = payload(transaction, domain)
@@ -281,7 +290,25 @@ def check(transaction: Transaction, domain: LedgerDomain) -> VerifiedTransaction
         _check_settle(transaction.terms, domain, name.hex())
     if isinstance(transaction.terms, Duel):
         _check_votes(transaction.terms, domain, name.hex())
+    if isinstance(transaction.terms, Clear):
+        check_voucher(transaction.terms.voucher, domain, name.hex())
     return VerifiedTransaction(transaction, account, name, encode(transaction))
+
+
+def check_voucher(voucher: Voucher, domain: LedgerDomain, name: str = "") -> None:
+    if not voucher.is_signed(domain):
+        raise TransactionError("voucher_signature", "voucher: is not signed by its payer for this network and ledger", name)
+
+
+def decode_voucher(value: Any) -> Voucher:
+    """Decode parsed JSON and validate its form, but not its signature.
+
+    errors   TransactionError malformed
+    """
+    _keys(value, _PARTS[Voucher], "voucher")
+    voucher = Voucher(**value)
+    _prove(voucher, _CHECKS[Voucher])
+    return voucher
 
 
 def _check_settle(settle: Settle, domain: LedgerDomain, name: str) -> None:
@@ -367,6 +394,13 @@ def _whole(low: int, high: int = LARGEST) -> tuple[Callable[[Any], bool], str]:
     return lambda value: type(value) is int and low <= value <= high, f"a whole number in [{low}, {high}]"
 
 
+def _is_day(value: Any) -> bool:
+    try:
+        return bool(date.fromisoformat(value).isoformat() == value)
+    except (TypeError, ValueError):
+        return False
+
+
 _ID = _text("[0-9a-f]{40}", "40 hexadecimal characters")
 _TAG = _text("[A-Za-z0-9._:-]{1,64}", "1 to 64 of A-Z a-z 0-9 . _ : -")
 _KEY = _text("[0-9a-f]{64}", "64 hexadecimal characters")
@@ -378,11 +412,15 @@ _SHAPES: dict[str, tuple[Callable[[Any], bool], str]] = {
     "executor_a": _ID, "executor_b": _ID, "hold_a": _TAG, "hold_b": _TAG, "judge": _ID, "until_us": _NUMBER,
     "member": _ID, "change_micro": _whole(-MAX_LINE_MICRO, MAX_LINE_MICRO), "payer": _ID,
     "reference": _text(rf"[^\x00-\x1f\x7f-\x9f\ud800-\udfff]{{1,{MAX_REFERENCE}}}", f"1 to {MAX_REFERENCE} printable characters"),
+    "day": (_is_day, "a day as YYYY-MM-DD"), "total_micro": _whole(1, MAX_LINE_MICRO), "requests": _whole(1, MAX_LINE_MICRO),
     "verdict": _text("|".join(VERDICTS), f"one of {', '.join(VERDICTS)}"),
 }  # fmt: skip
-_OR_NOTHING: dict[tuple[type, str], tuple[Callable[[Any], bool], str]] = {(Settle, "amount_micro"): _NUMBER}
+_SHAPES_BY_KIND: dict[tuple[type, str], tuple[Callable[[Any], bool], str]] = {
+    (Settle, "amount_micro"): _NUMBER,
+    (Voucher, "purpose"): _text(f"{WORK}|{FEE}", f"{WORK} or {FEE}"),
+}
 _CHECKS = {
-    kind: tuple((name, *_OR_NOTHING.get((kind, name), _SHAPES[name])) for name in names if name not in (*_SIGNED, "judges"))
+    kind: tuple((name, *_SHAPES_BY_KIND.get((kind, name), _SHAPES[name])) for name in names if name not in (*_SIGNED, "judges"))
     for kind, names in _PARTS.items()
 }
 _HEAD = tuple((name, *_SHAPES[name]) for name in ("public", "sequence", "signature"))
@@ -404,6 +442,8 @@ def validate(transaction: Transaction) -> None:
     if isinstance(transaction.terms, Confirm) and transaction.sequence != transaction.terms.sequence:
         rule = f"must be {transaction.terms.sequence} for this payer and reference"
         raise TransactionError("malformed", f"sequence: {rule}, got {transaction.sequence}")
+    if isinstance(transaction.terms, Clear) and type(transaction.terms.voucher) is not Voucher:
+        raise TransactionError("malformed", "voucher: must be an object, got null")
     for name, form in _SIGNED.items():
         if (proof := getattr(transaction.terms, name, None)) is not None:
             _prove(proof, _CHECKS[form])

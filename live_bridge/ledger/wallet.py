@@ -13,6 +13,7 @@ from live_bridge.ledger.chain import Genesis, TransactionReceipt, is_signed, ref
 from live_bridge.ledger.local import Ledger
 from live_bridge.ledger.store import StoreError
 from live_bridge.ledger.transactions import (
+    Clear,
     Deliver,
     Duel,
     Hold,
@@ -31,6 +32,7 @@ from live_bridge.ledger.transactions import (
     duel_name,
     encode,
 )
+from live_bridge.ledger.vouchers import Voucher
 
 MICRO_S = 1_000_000
 _RENEWED_TTL_US = 86_400 * MICRO_S
@@ -152,6 +154,9 @@ class Wallet:
     async def deliver(self, hold_id: str, digest: str) -> TransactionReceipt:
         """Report that the answer for an escrow is complete; retried until the ledger answers."""
         return await self._submit_until_answered(self._signer.write(Deliver(hold_id, digest)))
+
+    async def clear(self, voucher: Voucher) -> TransactionReceipt:
+        return await self._submit(self._signer.write(Clear(voucher)))
 
     async def stake(self, amount_micro: int) -> TransactionReceipt:
         return await self._submit(self._signer.write(Stake(amount_micro)))

@@ -13,8 +13,9 @@ from live_bridge.ledger.chain import LEDGER_TERMS
 from live_bridge.ledger.credit import format_credits
 from live_bridge.network.client import KEEPER, MemberClient, url_of
 from live_bridge.network.custody import Custody
-from live_bridge.network.joining import roster_terms
+from live_bridge.network.joining import allows_vouchers, roster_terms
 from live_bridge.network.mesh import Mesh
+from live_bridge.peers.vouchers import VoucherExchange
 from wwwserve.conf import validate
 from wwwserve.market.market_config import MarketConfig
 
@@ -34,6 +35,7 @@ class Admin:
         self._mesh, self._client, self._custody = mesh, client, custody
         self.key_fetched = asyncio.Event()
         self.refusal = ""  # why the keeper does not let this node in: a removed member gets no new roster
+        self.exchange: VoucherExchange | None = None  # a pool has none
 
     async def execute(self, command: object) -> str:
         match command:
@@ -42,8 +44,10 @@ class Admin:
             case ["invite", float(valid_s)]:
                 self._require_keeper()
                 return self._mesh.invites.issue(self._mesh.roster, time.time(), valid_s).encode()
-            case ["remove", str(name)]:
-                return await self._remove(self._other_member(name))
+            case ["remove", str(name), *forced]:
+                return await self._review_removed(name, is_forced=any(forced)) or await self._remove(self._other_member(name))
+            case ["collect"]:
+                return await self._collect()
             case ["successor", str(name)]:
                 return await self._name_successor(self._other_member(name))
             case ["amend", dict(terms), bool(is_forced)]:
@@ -86,7 +90,32 @@ class Admin:
             raise UserError(f"MEMBER must not be the keeper itself, got {name!r}; to leave, let a successor take over")
         return matches[0]
 
+    async def _collect(self, *, without: str = "") -> str:
+        """Have all members clear their vouchers; name those that cannot."""
+        roster = self._mesh.roster
+        if not (roster.vouchers and self.exchange):
+            return ""
+        return ", ".join(map(roster.label, await self.exchange.collect([one for one in roster.members if one != without])))
+
+    async def _review_removed(self, name: str, *, is_forced: bool) -> str:
+        """List or approve the vouchers of a member that is removed already; empty if `name` is no such member."""
+        roster, custody = self._mesh.roster, self._custody
+        if not (roster.vouchers and custody and custody.ledger):
+            return ""
+        matches = roster.find(name, (await custody.ledger.accounts()).keys() - roster.members.keys())
+        if len(matches) != 1:
+            return ""
+        approved = custody.approvals.approve(matches[0]) if is_forced else 0
+        await self._collect()
+        lines = [
+            f"{series.day}: a total of {format_credits(total_micro)} credits to {roster.label(series.payee)}"
+            for series, total_micro in custody.approvals.show(matches[0]).items()
+        ]
+        head = f"{name} was removed; vouchers approved: {approved}, waiting: {len(lines)}"
+        return "\n".join([head, *lines, "repeat this command with --force to approve them"]) if lines else head
+
     async def _remove(self, member: str) -> str:
+        await self._collect(without=member)  # its partners hold the same vouchers, and it gets no warning
         roster = self._mesh.roster
         others = {key: entry for key, entry in roster.members.items() if key != member}
         self._mesh.amend(members=others, successor="" if member == roster.successor else None)
@@ -105,6 +134,8 @@ class Admin:
         label = self._mesh.roster.label(member)
         if not self._mesh.roster.members[member].address:
             raise UserError(f"a successor needs an address, and {label} has none; restart that node with --public HOST:PORT")
+        if self._mesh.roster.vouchers and not self._mesh.releases.knows_vouchers(member):
+            raise UserError(f"a successor must read vouchers, and {label} runs release 0.10.0 or older; upgrade and start it")
         self.key_fetched.clear()
         self._mesh.amend(successor=member)
         if self._custody is None:
@@ -124,14 +155,26 @@ class Admin:
         terms = roster_terms(replace(wanted, **kept))
         notes = [f"the ledger keeps {', '.join(f'{key} {value:g}' for key, value in kept.items())}"] if kept else []
         if terms == roster.terms:
-            return "\n".join(["nothing has changed", *notes])
+            notes = self._permit_vouchers(wanted) + notes
+            return "\n".join(["nothing has changed", *notes] if self._mesh.roster is roster else notes)
         others = sorted(roster.members.keys() - {self._mesh.me})
         obstacles = [*filter(None, await asyncio.gather(*(self._obstacle(member, terms) for member in others)))]
         if obstacles and not is_forced:
             raise UserError(f"nothing has changed: {'; '.join(obstacles)}. With --force, they cannot trade until then")
         self._mesh.amend(terms=terms)
+        notes += self._permit_vouchers(wanted)
         advice = "restart each member, this one too, without a `market` setting; until then it keeps the old terms"
         return "\n".join([f"amended: {changes(roster.terms, terms)}", *notes, *obstacles, advice])
+
+    def _permit_vouchers(self, terms: MarketConfig) -> list[str]:
+        """Let a network of an earlier release use vouchers, once all its members can; return a line for the keeper."""
+        mesh = self._mesh
+        if mesh.roster.vouchers or not allows_vouchers(terms):
+            return []
+        if old := ", ".join(mesh.roster.label(one) for one in mesh.roster.members if not mesh.releases.knows_vouchers(one)):
+            return [f"vouchers need a release after 0.10.0 on {old}; upgrade and start or remove each, and repeat this command"]
+        mesh.permit_vouchers()
+        return ["amended: members now pay by voucher, also without the keeper; a seller limits its risk with trade.max_uncleared"]
 
     async def _obstacle(self, member: str, terms: dict[str, Any]) -> str:
         """Say why a member may be unable to follow an amendment; empty if it can."""

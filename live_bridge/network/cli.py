@@ -17,7 +17,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "member", nargs="?", metavar="MEMBER|MARKET", help="a name, at least 8 characters of an id, or the YAML file of a market"
     )
     parser.add_argument("--rate", type=float, metavar="CREDITS", help="with amend: the network's credits per unit of currency")
-    forced = "take over although the keeper still answers, or amend although a member cannot follow or debts are open"
+    forced = (
+        "take over although the keeper still answers, amend although a member cannot follow or debts are open, "
+        "or approve the listed vouchers of a removed member"
+    )
     parser.add_argument("--force", action="store_true", help=forced)
     add_node_arguments(parser)
 
@@ -36,4 +39,6 @@ def run(args: argparse.Namespace) -> int:
     needs_member = args.action in {"remove", "successor"}
     if needs_member != (args.member is not None):
         raise UserError(f"command line: {args.action} takes {'a' if needs_member else 'no'} MEMBER; see --help")
+    if args.action == "remove" and args.force:
+        return print_answer(args, "remove", args.member, args.force)
     return print_answer(args, args.action, *{"list": [], "takeover": [args.force]}.get(args.action, [args.member]))

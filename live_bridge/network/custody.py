@@ -20,6 +20,7 @@ from live_bridge.ledger.rate import SignedRate
 from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.ledger.store import StoreError
 from live_bridge.network import replica
+from live_bridge.network.approvals import VoucherApprovals
 from live_bridge.network.client import KEEPER, MemberClient
 from live_bridge.network.mesh import Mesh
 from live_bridge.private_files import write_private
@@ -36,6 +37,7 @@ class Custody:
         self._follower: asyncio.Task[None] | None = None
         self.ledger: LocalLedger | None = None
         self.api: LedgerApi | None = None
+        self.approvals = VoucherApprovals(mesh)
 
     @property
     def genesis(self) -> Genesis:
@@ -90,7 +92,7 @@ class Custody:
             self.ledger = await open_ledger(settings, time.time, self._node.metrics.refused)
         except (StoreError, ChainError) as error:
             raise UserError(f"ledger: {error}") from None
-        self.api = LedgerApi(self.ledger, self._node.metrics.refused)
+        self.api = LedgerApi(self.ledger, self._node.metrics.refused, self.approvals.refusal)
         if not roster.genesis:
             self._mesh.amend(genesis=genesis_entry(self.ledger.genesis).body.decode())
         return self.ledger

@@ -51,6 +51,11 @@ def _has_settlement(request: Request) -> bool:
     return request.method == "POST" and any(one.get("kind") == "confirm" for one in orjson.loads(request.body)["transactions"])
 
 
+def _reads_journal(request: Request) -> bool:
+    """Lines and settlements are read by their signer, and stay open to all releases."""
+    return request.path == f"{PREFIX}entries" and "signer=" not in request.query
+
+
 class Gate:
     def __init__(
         self, mesh: Mesh, client: MemberClient, custody: Custody | None, admin: Admin, router: Router, api_keys: ApiKeys | None
@@ -103,6 +108,9 @@ class Gate:
             self._admin.key_fetched.set()
         elif request.method == "POST" and not _are_transactions_of(member, request.body):
             send_error(response, 403, "a member submits only the transactions of its own account", "not_a_member")
+        elif _reads_journal(request) and self._mesh.roster.vouchers and not self._mesh.releases.knows_vouchers(member):
+            text = "upgrade this node: the journal holds vouchers, which release 0.10.0 and older cannot read"
+            send_error(response, 409, text, "member_too_old")
         elif _has_settlement(request) and (obstacle := self._mesh.releases.obstacle(self._mesh.roster)):
             send_error(response, 409, obstacle, "member_too_old")
         else:

@@ -67,6 +67,7 @@ class Hello(BaseModel):
     knows_prices: bool = False  # releases up to 0.5.0 cannot read the terms of the open market
     knows_settlements: bool = False  # those up to 0.7.0 cannot read lines of credit, settlements, or a list among the terms
     knows_payouts: bool = False  # those up to 0.8.0 know neither payouts nor the network's rate
+    knows_vouchers: bool = False  # those up to 0.10.0 cannot read a journal that holds any
     version: str = ""  # of the software; those up to 0.9.0 state none
 
 
@@ -75,6 +76,7 @@ class Welcome(BaseModel):
     refusal: str = ""
     knows_settlements: bool = False
     knows_payouts: bool = False
+    knows_vouchers: bool = False
     version: str = ""
 
 
@@ -133,7 +135,7 @@ async def call(
         async with asyncio.timeout(TIMEOUT_S):
             signature = identity.sign(_HELLO, canonical_bytes(peer, await socket.recv())).hex()
             own = {"public": identity.public.hex(), "signature": signature, "version": VERSION}
-            features = {"knows_prices": True, "knows_settlements": True, "knows_payouts": True}
+            features = {"knows_prices": True, "knows_settlements": True, "knows_payouts": True, "knows_vouchers": True}
             await socket.send(hello.model_copy(update=own | features).model_dump_json())
             return socket, _roster_in(await socket.recv(), on_welcome)
     except BaseException:

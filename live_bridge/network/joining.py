@@ -8,7 +8,7 @@ from typing import Any
 
 import yaml
 
-from live_bridge.config import NETWORK_FILE, TERMS_FILE, NodeSettings, load_terms
+from live_bridge.config import NETWORK_FILE, TERMS_FILE, NodeSettings, is_pool, load_terms
 from live_bridge.errors import UserError
 from live_bridge.factory import prepare_data_dir
 from live_bridge.former_names import NEWER_TERMS
@@ -98,14 +98,21 @@ def roster_terms(terms: MarketConfig) -> dict[str, Any]:
     return {key: value for key, value in asdict(terms).items() if (key, value) not in NEWER_TERMS.items()}
 
 
+def allows_vouchers(terms: MarketConfig) -> bool:
+    """A duel is settled on the escrows of its two answers."""
+    return not (terms.duel_rate or is_pool(terms))
+
+
 def _found(identity: Identity, settings: NodeSettings) -> Roster:
-    return Roster(
+    terms = load_terms(settings.market)
+    roster = Roster(
         network=settings.network,
-        terms=roster_terms(load_terms(settings.market)),
+        terms=roster_terms(terms),
         time_scale=settings.time_scale,
         members={identity.id: entry_of(settings)},
         grants=[Grant.sign(identity, "")],
-    ).amended(identity)
+    )
+    return roster.amended(identity, vouchers=roster.permit_vouchers(identity) if allows_vouchers(terms) else "")
 
 
 async def _redeem(token: Token, identity: Identity, settings: NodeSettings) -> Roster:

@@ -127,6 +127,9 @@ class Mesh:
         """Change the roster as its keeper; see Roster.amended."""
         self._adopt(self.roster.amended(self._identity, **changes))
 
+    def permit_vouchers(self) -> None:
+        self.amend(vouchers=self.roster.permit_vouchers(self._identity))
+
     def _adopt(self, roster: Roster) -> None:
         former = self.roster
         try:
@@ -135,6 +138,8 @@ class Mesh:
         except ForkError as error:
             self._warn(str(error))
             raise
+        if former.vouchers:
+            roster = roster.model_copy(update={"vouchers": former.vouchers})
         try:
             roster.save(self._data_dir)
         except WriteError as error:
@@ -159,7 +164,7 @@ class Mesh:
         return self._versions[member] if self.link_to(member) else ""
 
     def _record_release(self, peer: str, greeting: Hello | Welcome) -> None:
-        self.releases.record(peer, greeting.knows_settlements, greeting.knows_payouts)
+        self.releases.record(peer, greeting.knows_settlements, greeting.knows_payouts, greeting.knows_vouchers)
         self._versions[peer] = handshake.version_of(greeting)
 
     # -- incoming
@@ -170,7 +175,9 @@ class Mesh:
             try:
                 self._admit(peer, hello)
                 self._record_release(peer, hello)
-                welcome = Welcome(roster=self.roster, knows_settlements=True, knows_payouts=True, version=handshake.VERSION)
+                welcome = Welcome(
+                    roster=self.roster, knows_settlements=True, knows_payouts=True, knows_vouchers=True, version=handshake.VERSION
+                )
             except WriteError as error:
                 self._warn(f"node {peer[:8]} cannot join: {error}")
                 welcome = Welcome(refusal="the keeper cannot write to its data_dir; use the same token again once it has room")

@@ -23,12 +23,13 @@ from live_bridge.network.credit_commands import CreditCommands
 from live_bridge.network.custody import Custody
 from live_bridge.network.gate import ENTRY, Gate, MemberConnection
 from live_bridge.network.handshake import RefusedError
-from live_bridge.network.joining import entry_of
+from live_bridge.network.joining import allows_vouchers, entry_of
 from live_bridge.network.mesh import Mesh
 from live_bridge.network.roster import Roster
 from live_bridge.peers.client import PeerClient
 from live_bridge.peers.gossip import WARN_S, Membership
 from live_bridge.scheduler.events import PeerLeaving
+from live_bridge.trade.clearing import Clearing
 
 _LOG = logging.getLogger(__name__)
 _MAX_WARNINGS = 32
@@ -40,6 +41,7 @@ class Network:
     def __init__(self, node: NodeContext) -> None:
         settings, terms = node.settings, node.runner.scheduler.config.terms
         self._node = node
+        self._allows_vouchers = allows_vouchers(terms)
         self._forget_models: Callable[[str], None] = lambda _peer: None  # none are known before the node gossips
         self._warned_s: dict[str, float] = {}
         self._mesh = mesh = Mesh(settings, node.identity, self._serve_http, self._changed, self._warn)
@@ -63,6 +65,9 @@ class Network:
         node.directory.admit_only(lambda peer: peer in mesh.roster.members)
         node.status.show_members(self._describe)
 
+    def uses_vouchers(self) -> bool:
+        return bool(self._mesh.roster.vouchers) and self._allows_vouchers
+
     def guard(self, router: Router, api_keys: ApiKeys | None) -> None:
         self._gate = Gate(self._mesh, self._client, self._custody, self.admin, router, api_keys)
         router.add_gate(self._gate.intercept)
@@ -82,7 +87,8 @@ class Network:
             handle = factory.LedgerHandle(ledger, "", None)
         return handle
 
-    async def join(self, wallet: Wallet, membership: Membership) -> None:
+    async def join(self, wallet: Wallet, membership: Membership, clearing: Clearing | None = None) -> None:
+        self._clearing = clearing
         self._wallet, self._membership, mesh = wallet, membership, self._mesh
         self._forget_models = membership.forget_models
         if self._custody is None or mesh.roster.keeper == mesh.me or mesh.link_to(mesh.roster.keeper):
@@ -144,6 +150,8 @@ class Network:
             if self._account_at != roster.keeper:
                 if isinstance(ledger, LedgerClient):
                     await ledger.start_over()
+                if self._clearing:
+                    self._clearing.start_over()
                 await self._wallet.open()
                 await self._membership.read_ledger()
                 self._account_at = roster.keeper

@@ -7,19 +7,19 @@ from live_bridge.network.roster import Roster
 from live_bridge.private_files import WriteError, write_private
 
 FILE = "member-releases"
-_PAYOUTS = "+payouts"
+_PAYOUTS, _VOUCHERS = "+payouts", "+vouchers"
 """After a member's id, in a further line of the file."""
 
 
 class MemberReleases:
     def __init__(self, data_dir: Path, me: str) -> None:
         self._path = data_dir / FILE
-        self._current = {me, me + _PAYOUTS}
+        self._current = {me, me + _PAYOUTS, me + _VOUCHERS}
         with suppress(OSError, ValueError):  # each handshake restores its part
             self._current.update(self._path.read_text(encoding="ascii").split())
 
-    def record(self, member: str, knows_settlements: bool, knows_payouts: bool = False) -> None:
-        lines = {member: knows_settlements, member + _PAYOUTS: knows_payouts}
+    def record(self, member: str, knows_settlements: bool, knows_payouts: bool = False, knows_vouchers: bool = False) -> None:
+        lines = {member: knows_settlements, member + _PAYOUTS: knows_payouts, member + _VOUCHERS: knows_vouchers}
         if changed := {line for line, holds in lines.items() if holds != (line in self._current)}:
             self._current ^= changed
             with suppress(WriteError):
@@ -27,6 +27,9 @@ class MemberReleases:
 
     def is_current(self, member: str) -> bool:
         return member in self._current
+
+    def knows_vouchers(self, member: str) -> bool:
+        return member + _VOUCHERS in self._current
 
     def obstacle(self, roster: Roster) -> str:
         """Name the members whose copy of the ledger, audit and statement such an entry would break; empty if there are none."""

@@ -15,6 +15,7 @@ FILE = "members"
 MAX_MEMBERS = 256
 """Each pair of members keeps a link open."""
 _ROSTER, _GRANT = "wwwserve/1/roster", "wwwserve/1/grant"
+_VOUCHERS = "wwwserve/1/vouchers-allowed"
 NodeId = Annotated[str, Field(pattern="^[0-9a-f]{40}$")]
 
 
@@ -59,6 +60,8 @@ class Roster(BaseModel, frozen=True):
     genesis: str = ""  # entry 0 of the ledger; a pool has none
     version: int = 0
     signature: str = ""
+    vouchers: str = ""
+    """A keeper's signature, once the network uses vouchers. `signature` omits it, since earlier releases do not pass it on."""
 
     @property
     def founder(self) -> str:
@@ -99,6 +102,9 @@ class Roster(BaseModel, frozen=True):
         roster = self.model_copy(update=changes | {"version": self.version + 1})
         return roster.model_copy(update={"signature": keeper.sign(_ROSTER, roster.signed_bytes()).hex()})
 
+    def permit_vouchers(self, keeper: Identity) -> str:
+        return keeper.sign(_VOUCHERS, canonical_bytes(self.grants[0].signature)).hex()
+
     def signed_bytes(self) -> bytes:
         terms = [part for key, value in self.terms.items() for part in (key, _signed_term(value))]
         members = [part for key, member in self.members.items() for part in (key, member.name, member.address)]
@@ -115,6 +121,9 @@ class Roster(BaseModel, frozen=True):
             entitled, previous = {grant.keeper, grant.successor}, grant.signature
         if not verify(bytes.fromhex(self.grants[-1].public), _ROSTER, self.signed_bytes(), bytes.fromhex(self.signature)):
             raise ValueError("the list of members is not signed by its keeper")
+        permit = _VOUCHERS, canonical_bytes(self.grants[0].signature), bytes.fromhex(self.vouchers)
+        if self.vouchers and not any(verify(bytes.fromhex(grant.public), *permit) for grant in self.grants):
+            raise ValueError("no keeper has permitted vouchers")
         return self
 
     def supersedes(self, known: "Roster") -> bool:
@@ -128,7 +137,7 @@ class Roster(BaseModel, frozen=True):
                 f"both {known.label(known.keeper)} and {known.label(self.keeper)} claim to keep the network; "
                 "those who follow the wrong one must join again with an invite from the other"
             )
-        return (len(self.grants), self.version) > (len(known.grants), known.version)
+        return (len(self.grants), self.version, bool(self.vouchers)) > (len(known.grants), known.version, bool(known.vouchers))
 
     def save(self, data_dir: Path) -> None:
         write_private(data_dir / FILE, self.model_dump_json())

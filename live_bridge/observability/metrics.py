@@ -242,7 +242,7 @@ class NodeMetrics:
             "wwwserve_ledger_transactions",
             "Transactions sent to the ledger by kind and result.",
             {
-                "kind": ("open", "pay", "hold", "settle", "deliver", "stake", "unstake", "duel"),
+                "kind": ("open", "pay", "hold", "settle", "deliver", "stake", "unstake", "duel", "clear"),
                 "result": ("accepted", "rejected", "unanswered"),
             },
         )

@@ -38,7 +38,7 @@ from live_bridge.http.client import ClientResponse
 from live_bridge.http.server import error_body
 from live_bridge.http.types import JSON, HttpError, TimedOut
 from live_bridge.ledger.transactions import LARGEST, Side
-from live_bridge.ledger.wallet import Escrow, Wallet, escrow_proof
+from live_bridge.ledger.wallet import LEDGER_AWAY, Escrow, Wallet, escrow_proof
 from live_bridge.peers.client import ClockError, PeerClient, PeerUnavailableError
 from live_bridge.peers.delegation_server import RESERVATION_S, RESERVATION_WALL_S, UPLOAD_BYTES_S
 from live_bridge.peers.directory import LONGEST_MODEL
@@ -126,10 +126,11 @@ class DelegationClient:
             limit.reschedule(asyncio.get_running_loop().time())
 
     async def offer(self, job_id: str, peer: str, price_micro: int) -> None:
-        """Offer a request to a peer; if it accepts, hold the price in escrow before sending the work."""
+        """Offer a request to a peer; if it accepts, set the price aside before sending the work."""
         job = self._runner.jobs.get(job_id)
         if job is None:
             return
+        was_away = self._status.is_ledger_away or self._status.faults.is_ledger_stalled  # otherwise a new offer may get a tab
         with ExitStack() as in_vain:  # after an internal error, other peers are tried: a client waits for this request
             in_vain.callback(self._runner.dispatch, OfferAnswered(job_id, peer, "declined"))
             answer = await self._answer(job, peer, price_micro)
@@ -143,7 +144,9 @@ class DelegationClient:
                 purchase.settle()  # an ask binds only once
             if answer == "accepted":
                 job.replies[peer] = purchase.rejection if purchase and purchase.rejection else "declined"
-                is_final = job.replies[peer] == OVER_BUDGET or (job.only_at and self._status.faults.is_ledger_stalled)
+                if purchase and purchase.lacks_ledger:
+                    job.replies[peer] = LEDGER_AWAY
+                is_final = job.replies[peer] == OVER_BUDGET or (job.only_at and job.replies[peer] == LEDGER_AWAY and was_away)
                 answer = "refused" if is_final else "declined"
                 self._spawn(self._withdraw(job_id, peer))
         if is_wanted:
@@ -185,7 +188,7 @@ class DelegationClient:
             return "busy" if answer.get("busy") is True else "declined"
         # a seller cannot change the ask of its quote
         if purchase := self._quoted(job, peer) if ask else self.note_ask(job, peer, read_ask(answer.get("ask"))):
-            purchase.starts_engine = answer.get("starts") is True
+            purchase.accepted(message, answer)
             return "accepted"
         self._spawn(self._withdraw(job.id, peer))
         return "refused"
@@ -284,6 +287,7 @@ class DelegationClient:
             "body_bytes": len(job.body),
             "remaining_s": self._remaining_s(job),
             "model": job.facts.model,
+            **self.buyer.ways_to_pay(),
         }
         if not job.has_deadline:
             message["has_deadline"] = False
@@ -350,7 +354,7 @@ class DelegationClient:
             job.keep = kept
         try:
             async with asyncio.timeout(None) as self._away[job.id]:
-                reply = await self._peer_client.stream(peer, EXECUTE, encode_work(job, held, body), *self._limits)
+                reply = await self._peer_client.stream(peer, EXECUTE, encode_work(job, purchase, body), *self._limits)
                 del body  # a copy, which limits.max_queue_mb does not count
                 with reply:
                     if response.meter and reply.status == 200:
@@ -546,17 +550,20 @@ def _body_for_peer(job: InFlightRequest, mode: str, *, is_metered: bool = False)
     return (body, usage) if prompt - job.facts.prompt <= BLOCK_TOKENS else (job.body, ALL_USAGE)
 
 
-def encode_work(job: InFlightRequest, held: Escrow | None, body: bytes | None = None) -> bytes:
+def encode_work(job: InFlightRequest, held: Purchase | Escrow | None, body: bytes | None = None) -> bytes:
     """Encode work for an executor: 4 bytes of length, the header as JSON, and the client's body, which asks to count tokens.
 
     A peer receives no header of the client but the content type: others, such as traceparent, show which requests belong together.
     """
+    proof: dict[str, object] = {}
+    if held:
+        proof = held.proof() if isinstance(held, Purchase) else escrow_proof(held)
     head = orjson.dumps(
         {
             "id": job.id,
             "path": job.path,
             "headers": [["content-type", value.decode("latin-1")] for name, value in job.headers if name == b"content-type"],
-            "proof": escrow_proof(held) if held else {},
+            "proof": proof,
         }
     )
     return len(head).to_bytes(4, "big") + head + (body or _body_for_peer(job, "final")[0])

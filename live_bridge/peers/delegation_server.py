@@ -45,6 +45,7 @@ from live_bridge.trade.asks import Ask, Coverage, Offer, charges_for_tokens, fix
 from live_bridge.trade.billing import Progress
 from live_bridge.trade.books import Books
 from live_bridge.trade.bounds import bounds_of
+from live_bridge.trade.cashier import Cashier
 from live_bridge.trade.sale import MAX_OWED, Sale, Sales
 from live_bridge.trade.seller import Seller
 from wwwserve.market import provider
@@ -100,6 +101,7 @@ class DelegationServer:
         models: ModelCatalog,
         books: Books | None = None,
         receivable: Callable[[], float] = float,
+        cashier: Cashier | None = None,
     ) -> None:
         """`receivable` returns the credits that this node is owed."""
         self._receivable = receivable
@@ -125,7 +127,7 @@ class DelegationServer:
         if node.settings.engine.priority_scheduling:  # the node overwrites this field
             self._allowed.add("priority")
         self._books = None if is_pool(node.runner.scheduler.config.terms) else self.seller.books
-        self._sales = Sales(node.identity.id, wallet.ledger, self._free_place)
+        self._sales = Sales(node.identity.id, wallet.ledger, self._free_place, cashier)
         self._duels: dict[str, None] = {}
         self._abandoned_s: deque[float] = deque(maxlen=MAX_ABANDONED_STARTS)
 
@@ -174,8 +176,10 @@ class DelegationServer:
         is_busy = not accepted and self.is_only_here(message.sender, offer)
         flags = {"busy": is_busy, "starts": accepted and self._is_cold(offer)}
         reply: dict[str, Any] = {"accept": accepted} | {name: True for name, is_set in flags.items() if is_set}
-        if self._runner.terms.payment_rule and (sale := self._sales.reserved(message.sender, offer.id)):
-            reply["ask"] = sale.ask.to_json()
+        if sale := self._sales.reserved(message.sender, offer.id):
+            reply |= self._sales.payment_terms(sale, orjson.loads(message.body).get("pays_by"))
+            if self._runner.terms.payment_rule:
+                reply["ask"] = sale.ask.to_json()
         self.reply(message, response, 200, reply)
 
     def _reserve_priced(self, message: SignedRequest, offer: Offer) -> bool:
@@ -191,7 +195,9 @@ class DelegationServer:
     def ask_for(self, message: SignedRequest, offer: Offer, price: Price) -> Ask:
         models = self._models
         contexts = {self.seller.priced_name(model, models.own): models.context(model) for model in self._models_for(offer)}
-        return self.seller.ask(message.sender, offer, read_coverage(orjson.loads(message.body)) or Coverage(), contexts, price)
+        content = orjson.loads(message.body)
+        coverage = self._sales.fit_coverage(message.sender, read_coverage(content) or Coverage(), content.get("pays_by"))
+        return self.seller.ask(message.sender, offer, coverage, contexts, price)
 
     def _models_for(self, offer: Offer) -> list[str]:
         """Return the models that may answer."""
@@ -378,7 +384,7 @@ class DelegationServer:
         job.cached_tokens = self._runner.view.cached_tokens(offer.id, offer.details.session, offer.details.shared_tokens)
         encoder = Encoder(self._identity, self.ledger, hold_id)
         response.start(200, [*FRAMES, (DEADLINE, encoder.deadline(sale.until_us, offer.forecast_tokens))])
-        deliver = partial(self._deliver, hold_id) if proof else lambda _: None  # free work is not in the ledger
+        deliver = partial(self._deliver, hold_id) if sale.needs_delivery_record else lambda _: None
         sink = FrameWriter(
             response, encoder, job, self._runner.clock.now, offer.remaining_s if offer.has_deadline else math.inf, deliver
         )

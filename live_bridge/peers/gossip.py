@@ -51,6 +51,8 @@ from live_bridge.scheduler.events import (
     SendGossip,
 )
 from live_bridge.scheduler.tables import NO_CAPACITY, OTHER_MODEL, OWN_MODEL
+from live_bridge.trade.cashier import Cashier, publish_balances
+from live_bridge.trade.clearing import Clearing
 from live_bridge.trade.seller import Seller
 from wwwserve.market import membership
 
@@ -92,7 +94,9 @@ class Membership:
         models: ModelCatalog,
         address: str,
         seller: Seller | None = None,
+        clearing: Clearing | None = None,
     ) -> None:
+        self._clearing = clearing
         self._seller = seller
         self._runner = node.runner
         self._identity = node.identity
@@ -367,7 +371,7 @@ class Membership:
         errors   StoreError, once per outage of the ledger and kind of cause: one that returns rolled back needs the operator
         """
         try:
-            accounts = await self._wallet.ledger.accounts()
+            await (self._clearing.read_accounts() if self._clearing else self._read_accounts())
         except StoreError as error:
             if type(error.__cause__) not in self._ledger_faults:
                 self.cut_off = self._status.is_ledger_away = True
@@ -379,16 +383,18 @@ class Membership:
             self._ledger_faults.clear()
             self.cut_off = False
             self._history.event("the ledger answers again")
+
+    async def _read_accounts(self) -> None:
+        accounts = await self._wallet.ledger.accounts()
         if self.is_pool:  # all have what this node has
             accounts = accounts | {row.id: accounts[self._runner.me] for row in self._directory.records()}
-        known = self._runner.scheduler.peers.balances
-        changed: list[list[str | int]] = [[owner, *held] for owner, held in accounts.items() if held != known(owner)]
-        if changed:
-            self._runner.dispatch(BalancesUpdated(changed))
+        publish_balances(self._runner, accounts)
 
     def move_stake(self, amount_micro: int) -> None:
         """Stake credit (> 0) or release stake (< 0), one transaction at a time: the next tick sees the result."""
-        if not self._moving:
+        if self._clearing and not self._moving:
+            amount_micro = self._clearing.cashier.allowed_stake_change(amount_micro)
+        if amount_micro and not self._moving:
             self._moving = True
             transaction = self._wallet.stake(amount_micro) if amount_micro > 0 else self._wallet.unstake(-amount_micro)
             self._spawn(self._moved(transaction))
@@ -400,11 +406,15 @@ class Membership:
             self._moving = False
 
 
-def record_receipt(node: NodeContext, kind: str, receipt: TransactionReceipt | None) -> None:
+def record_receipt(node: NodeContext, kind: str, receipt: TransactionReceipt | None, cashier: Cashier | None = None) -> None:
     """Count an own transaction, and tell the scheduler the new balances; None = the ledger has not answered."""
     node.metrics.transaction(kind, "unanswered" if receipt is None else "accepted" if receipt.accepted else "rejected")
     node.status.faults.record_transaction(is_answered=receipt is not None)
-    if receipt is not None and receipt.accepted:
+    if receipt is None or not receipt.accepted:
+        return
+    if cashier:
+        cashier.update_balances({receipt.account: receipt.balances})
+    else:
         node.runner.dispatch(BalancesUpdated([[receipt.account, *receipt.balances]]))
 
 

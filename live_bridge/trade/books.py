@@ -9,8 +9,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import orjson
+
 from live_bridge.errors import UserError
+from live_bridge.ledger.vouchers import Series, Voucher
 from live_bridge.trade.asks import Usage
+from live_bridge.trade.tabs import Tab
 from wwwserve.market.market_config import MICRO
 
 FILE = "books.sqlite"
@@ -33,6 +37,14 @@ CREATE TABLE IF NOT EXISTS spending (day TEXT PRIMARY KEY, micro INTEGER) WITHOU
 CREATE TABLE IF NOT EXISTS gpu_costs (day TEXT, model TEXT, credits REAL, PRIMARY KEY (day, model)) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS net_spending (hour INTEGER PRIMARY KEY, credits REAL);
 CREATE TABLE IF NOT EXISTS names (peer TEXT PRIMARY KEY, name TEXT) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS tabs (
+    ledger TEXT, payer TEXT, payee TEXT, day TEXT, purpose TEXT, voucher BLOB, billed INTEGER, presented INTEGER, paid INTEGER,
+    uncleared INTEGER, PRIMARY KEY (ledger, day, payer, payee, purpose)
+) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS tab_trades (
+    ledger TEXT, payer TEXT, payee TEXT, day TEXT, model TEXT, requests INTEGER, micro INTEGER, unverified INTEGER,
+    prompt INTEGER, cached INTEGER, output INTEGER, PRIMARY KEY (ledger, day, payer, payee, model)
+) WITHOUT ROWID;
 """
 _ADD_SPENDING = "INSERT INTO spending VALUES (?, ?) ON CONFLICT (day) DO UPDATE SET micro = micro + excluded.micro"
 _ADD_GPU_COST = "INSERT INTO gpu_costs VALUES (?, ?, ?) ON CONFLICT (day, model) DO UPDATE SET credits = credits + excluded.credits"
@@ -42,6 +54,12 @@ _ADD_FREE_TRADE = """
 INSERT INTO free_trades VALUES (?, ?, ?, ?, 1, ?, ?, ?) ON CONFLICT (day, model, peer, is_sale) DO UPDATE SET
 requests = requests + 1, prompt = prompt + excluded.prompt, cached = cached + excluded.cached, output = output + excluded.output
 """
+_ADD_TAB_TRADE = """
+INSERT INTO tab_trades VALUES (?, ?, ?, ?, ?, 1, ?, ?, ?, ?, ?) ON CONFLICT (ledger, day, payer, payee, model) DO UPDATE SET
+requests = requests + 1, micro = micro + excluded.micro, unverified = unverified + excluded.unverified,
+prompt = prompt + excluded.prompt, cached = cached + excluded.cached, output = output + excluded.output
+"""
+_Statement = tuple[str, tuple[object, ...]]
 
 
 def day_of(unix_s: float) -> str:
@@ -75,6 +93,15 @@ class OpenEscrow(NamedTuple):
     owed_micro: int = 0
 
 
+class Trade(NamedTuple):
+    """One answer and its price."""
+
+    model: str
+    usage: Usage
+    amount_micro: int
+    is_verified: bool = True  # the buyer could count its tokens
+
+
 @dataclass
 class Turnover:
     """Paid requests and credits since the start of the node."""
@@ -96,6 +123,8 @@ class Books:
         self._unix_s = unix_s
         self._is_failing = False
         self.turnover = Turnover()
+        self.reserved_micro = 0
+        """For running purchases by voucher. They end with the process, so this is not stored."""
         try:
             if data_dir and not Path(self._path).exists():
                 Path(self._path).touch(0o600)
@@ -122,7 +151,7 @@ class Books:
     def close(self) -> None:
         self._db.close()
 
-    def _write(self, *statements: tuple[str, tuple[object, ...]]) -> bool:
+    def _write(self, *statements: _Statement) -> bool:
         """Execute statements in one transaction; return whether they are stored."""
         try:
             with self._db:
@@ -141,12 +170,14 @@ class Books:
         return day_of(self._unix_s())
 
     def spent_today_micro(self) -> int:
-        """Return today's payments, plus the escrows that are still open."""
-        return sum(micro for (micro,) in self._read("SELECT micro FROM spending WHERE day = ?", (self.today,)))
+        """Return today's payments, plus what running purchases hold."""
+        return self.reserved_micro + sum(
+            int(row[0]) for row in self._read("SELECT micro FROM spending WHERE day = ?", (self.today,))
+        )
 
     def held_today_micro(self) -> int:
-        """Return the part of that which is in open escrows."""
-        return int(self._read("SELECT total(held_micro) FROM unsettled WHERE day = ?", (self.today,))[0][0])
+        """Return the part of that which running purchases hold."""
+        return self.reserved_micro + int(self._read("SELECT total(held_micro) FROM unsettled WHERE day = ?", (self.today,))[0][0])
 
     def open_purchase(self, escrow: OpenEscrow) -> bool:
         """Count a whole escrow as spent until it is settled; return whether that is stored."""
@@ -177,6 +208,48 @@ class Books:
         if billed_micro:
             self.turnover.sales += 1
             self.turnover.earned += billed_micro / MICRO
+
+    def save_tab(self, ledger: str, tab: Tab, *more: _Statement, spent_micro: int = 0) -> bool:
+        """Store a tab, and count spending against the budget of its day; return whether that has worked."""
+        row = (
+            ledger,
+            *tab.series,
+            orjson.dumps(tab.voucher),
+            tab.billed_micro,
+            tab.presented_micro,
+            tab.paid_micro,
+            tab.uncleared_micro,
+        )
+        spending = [(_ADD_SPENDING, (tab.series.day, spent_micro))] if spent_micro else []
+        return self._write(("REPLACE INTO tabs VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)", row), *spending, *more)
+
+    def record_trade(self, ledger: str, tab: Tab, trade: Trade, *, is_sale: bool) -> None:
+        """Store a trade by voucher, together with its tab. The seller names the tab's day, so the budget uses this node's own."""
+        amounts = trade.amount_micro, 0 if trade.is_verified else trade.amount_micro
+        add_trade = _ADD_TAB_TRADE, (ledger, *tab.series[:3], trade.model, *amounts, *trade.usage)
+        if is_sale:
+            self.save_tab(ledger, tab, add_trade)
+            self.turnover.sales += 1
+            self.turnover.earned += trade.amount_micro / MICRO
+        else:
+            self.save_tab(ledger, tab, add_trade, (_ADD_SPENDING, (self.today, trade.amount_micro)))
+            self.turnover.purchases += 1
+            self.turnover.spent += trade.amount_micro / MICRO
+
+    def tabs(self, ledger: str, since: str = "") -> list[Tab]:
+        """Return the tabs from the day `since` on, and all earlier ones that are uncleared."""
+        tabs = []
+        for _, *series, text, billed, presented, paid, _ in self._read(
+            "SELECT * FROM tabs WHERE ledger = ? AND (day >= ? OR uncleared > 0)", (ledger, since)
+        ):
+            voucher = orjson.loads(text)
+            tabs.append(Tab(Series(*series), voucher and Voucher(**voucher), billed, presented, paid))
+        return tabs
+
+    def tab_trades(self, ledger: str, series: Series) -> list[tuple[str, int, int, int, int, int, int]]:
+        """Return model, requests, micro-credits, the unverified part of them, and the Usage."""
+        query = "SELECT * FROM tab_trades WHERE ledger = ? AND payer = ? AND payee = ? AND day = ?"
+        return [row[4:] for row in self._read(query, (ledger, *series[:3]))]
 
     def record_free_trade(self, model: str, peer: str, usage: Usage, *, is_sale: bool) -> None:
         """Count a request at price 0, of which the ledger has no payment."""

@@ -13,6 +13,7 @@ from live_bridge.ledger.wallet import Escrow, Wallet
 from live_bridge.trade.asks import MILLION, Ask, is_uncapped, owners_rates
 from live_bridge.trade.billing import misses_deadline
 from live_bridge.trade.books import Books, OpenEscrow
+from live_bridge.trade.cashier import Cashier
 from live_bridge.trade.counts import Overcounts
 from wwwserve.market.market_config import MICRO, MarketConfig
 from wwwserve.market.payment import Rates
@@ -31,9 +32,20 @@ class Buyer:
         self.has_statement = not is_pool(terms)
         self._terms = terms
         self._warnings: set[str] = set()
-        self._escrow_closed = asyncio.Event()
+        self.budget_freed = asyncio.Event()
         self._wallet = wallet
         self._left_over = books.unsettled()  # by an earlier run
+        self.cashier: Cashier | None = None  # in an invite-only network
+
+    @property
+    def has_vouchers(self) -> bool:
+        return self.cashier is not None and self.cashier.is_enabled()
+
+    def ways_to_pay(self) -> dict[str, object]:
+        """Return the part of an offer that says how this node can pay; by default, only by escrow."""
+        if self.cashier is None or not self.has_vouchers:
+            return {}
+        return {"pays_by": ["voucher"] if self.cashier.is_ledger_away else ["voucher", "escrow"]}
 
     def max_rates(self, model: str) -> Rates | None:
         """Any model may answer a request that names none, so the lowest limits apply to it."""
@@ -60,9 +72,9 @@ class Buyer:
         is_capped = self._terms.payment and not limit and not is_uncapped(rates, self._terms.miss_price, has_deadline=has_deadline)
         if is_capped and ask.max_micro > round(self._terms.miss_price * MICRO):
             return ABOVE_MISS_PRICE
-        return "" if self._can_afford(ask.max_micro) else OVER_BUDGET
+        return "" if self.can_afford(ask.max_micro) else OVER_BUDGET
 
-    def _can_afford(self, amount_micro: int) -> bool:
+    def can_afford(self, amount_micro: int) -> bool:
         budget = self.limits.budget_per_day
         return budget is None or not amount_micro or self.books.spent_today_micro() + amount_micro <= round(budget * MICRO)
 
@@ -78,9 +90,9 @@ class Buyer:
 
     async def wait_for_budget(self, ask: Ask) -> None:
         """Wait while open escrows keep an ask from fitting."""
-        while self.fits_budget_later(ask) and not self._can_afford(ask.max_micro):
-            self._escrow_closed.clear()
-            await self._escrow_closed.wait()
+        while self.fits_budget_later(ask) and not self.can_afford(ask.max_micro):
+            self.budget_freed.clear()
+            await self.budget_freed.wait()
 
     def escrow_limit_micro(self, model: str, credit_micro: int, *, has_deadline: bool) -> int:
         """Return the most to hold for a request without `max_tokens`."""
@@ -117,7 +129,7 @@ class Buyer:
         """Hold credit in escrow, or return why not. It counts first, so concurrent requests cannot exceed the budget."""
         wallet = self._wallet()
         escrow = OpenEscrow(wallet.new_hold_id(), payee, self.books.today, amount_micro)
-        if not self._can_afford(amount_micro):
+        if not self.can_afford(amount_micro):
             return OVER_BUDGET
         if not self.books.open_purchase(escrow) and self.limits.budget_per_day is not None:
             return "books_unwritable"
@@ -133,7 +145,7 @@ class Buyer:
 
     def close_escrow(self, hold_id: str, paid_micro: int) -> None:
         self.books.close_purchase(hold_id, paid_micro)
-        self._escrow_closed.set()
+        self.budget_freed.set()
 
     def is_late(self, deadline: Deadline | None, tokens: int) -> bool:
         """Return whether an answer that ends now misses the deadline that its seller has signed."""

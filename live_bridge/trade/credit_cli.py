@@ -4,6 +4,7 @@ import argparse
 import math
 import sys
 import unicodedata
+from collections import Counter
 from contextlib import closing, suppress
 from dataclasses import astuple, fields
 from pathlib import Path
@@ -21,7 +22,7 @@ from live_bridge.stored_settings import command_settings, stored_overrides
 from live_bridge.tables import csv_text, print_csv, print_table, printable
 from live_bridge.trade.books import Books
 from live_bridge.trade.debts import Payment, Position, format_money, plan_payments, read_debts, unpaid_by_day
-from live_bridge.trade.statement import LAST_DAY, add_period_arguments, node_folder, open_journal, parse_period
+from live_bridge.trade.statement import LAST_DAY, Journal, add_period_arguments, node_folder, open_journal, parse_period
 from live_bridge.training_terms import DEFAULT_RATE
 from wwwserve.market.market_config import MICRO
 
@@ -31,7 +32,7 @@ _COLUMNS = ["payer", "payee", "credits", "currency"]
 
 def add_commands(jobs: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
     member = "a name, or at least 8 characters of an id"
-    parser = jobs.add_parser("settle", help="show who owes whom, in credits and currency; it changes nothing")
+    parser = jobs.add_parser("settle", help="show who owes whom, in credits and currency; it only clears vouchers")
     add_period_arguments(parser)
     parser.add_argument("--rate", type=float, metavar="CREDITS", help="per unit of currency (default: the network's rate)")
     parser.add_argument("--csv", action="store_true", help="print the payments that are due as CSV")
@@ -130,8 +131,12 @@ async def settle(args: argparse.Namespace) -> int:
     settings = command_settings(args.config, args.data_dir)
     data_dir = node_folder(args, settings)
     given = None if args.rate is None else _to_micro("--rate", args.rate) / MICRO
+    absent = await _collect_vouchers(data_dir)
     async with open_journal(settings, data_dir) as journal:
         positions, confirmed = await read_debts(journal, since, until)
+        uncleared = await _uncleared(journal, data_dir, until)
+    if absent and journal.vouchers:
+        sys.stderr.write(f"warning: vouchers could not be collected from {absent}, so uncleared ones may be missing\n")
     agreed = await _network_rate(args.config, data_dir, journal.genesis)
     rate = given or agreed or DEFAULT_RATE
     if not (given or agreed):
@@ -145,7 +150,13 @@ async def settle(args: argparse.Namespace) -> int:
     def amounts(payment: Payment) -> list[str]:
         return [f"{payment.amount_micro / MICRO:.6f}", format_money(payment.amount_micro, rate)]
 
+    rests = "".join(
+        f"uncleared, and not part of what is due: "
+        f"{labels.get(payer, payer)} has signed {micro / MICRO:.6f} credits to {labels.get(payee, payee)}\n"
+        for (payer, payee), micro in sorted(uncleared.items())
+    )
     if args.csv or args.excel:
+        sys.stderr.write(rests)
         rows = [[csv_text(labels[one.payer]), csv_text(labels[one.payee]), *amounts(one)] for one in due]
         print_csv([_COLUMNS, *rows], has_byte_order_mark=args.excel)
         return 0
@@ -166,7 +177,32 @@ async def settle(args: argparse.Namespace) -> int:
                 sys.stdout.write(f"{labels[payee]} was removed, so {_PAYOUT}\n")
     else:
         sys.stdout.write("\nnothing is due\n")
+    sys.stdout.write(rests)
     return 0
+
+
+async def _collect_vouchers(data_dir: Path) -> str:
+    """Have the members clear their vouchers; name those that cannot."""
+    try:
+        return await control.command(data_dir, "collect")
+    except UserError:
+        return "any member"
+
+
+async def _uncleared(journal: Journal, data_dir: Path, until: str) -> Counter[tuple[str, str]]:
+    """Return what is signed but unpaid, by payer and payee. Two members can invent such a debt, so it binds nobody else."""
+    if journal.vouchers is None:
+        return Counter()
+    presented = await journal.vouchers("", "") + await journal.vouchers(load(data_dir / "node.key").id, "")
+    paid = {one.voucher.series: one.paid_micro for one in presented}
+    totals = Counter({one.voucher.series: one.voucher.total_micro for one in presented})
+    with closing(Books(data_dir)) as books:
+        totals |= Counter({tab.series: tab.total_micro for tab in books.tabs(journal.genesis.domain.ledger)})
+    rests: Counter[tuple[str, str]] = Counter()
+    for series, total_micro in totals.items():
+        if series.day <= until:
+            rests[series.payer, series.payee] += total_micro - paid.get(series, 0)
+    return +rests
 
 
 async def _network_rate(config: Path | None, data_dir: Path, genesis: Genesis) -> float | None:

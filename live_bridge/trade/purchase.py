@@ -1,27 +1,28 @@
 """A bought request from ask to payment: `Order.quote`, then `Purchase.hold`, `Purchase.start` and `Purchase.settle`."""
 
-from collections.abc import Awaitable, Callable, Mapping
+import math
+from collections.abc import Callable, Mapping
 from enum import Enum, auto
-from typing import Protocol
+from typing import Any, Protocol
 
 from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, SUCCESS
 from live_bridge.execution.framing import MOST_TOKENS, TOLERANCE, Deadline, Delivery, billable_tokens
 from live_bridge.execution.job import NO_CREDIT, OVER_BUDGET
 from live_bridge.execution.request import BYTES_PER_TOKEN, RequestInfo
-from live_bridge.ledger.wallet import Escrow
+from live_bridge.ledger.wallet import LEDGER_AWAY, Escrow
 from live_bridge.trade.asks import Ask, Coverage, Usage, token_price
 from live_bridge.trade.billing import Bill, Outcome, Progress, bill
+from live_bridge.trade.books import Trade
 from live_bridge.trade.bounds import Bounds
 from live_bridge.trade.buyer import Buyer
 from live_bridge.trade.counts import TokenMeter
+from live_bridge.trade.payments import EscrowPayment, Payment, Spawn, secure_payment
 from wwwserve.market.market_config import MICRO
-
-Spawn = Callable[[Awaitable[object]], None]
 
 
 class PurchaseState(Enum):
     QUOTED = auto()
-    HELD = auto()  # the seller has accepted, and the ask's maximum is in escrow
+    HELD = auto()  # the seller has accepted, and the ask's maximum is set aside
     RUNNING = auto()
     SETTLED = auto()
 
@@ -48,21 +49,45 @@ class Purchase:
         self.bounds = bounds
         self.rejection = ""  # the limit that forbids the ask
         self.starts_engine = False
-        self.escrow: Escrow | None = None  # free work has none
+        self._payment: Payment | None = None  # free work has none
+        self._tab_terms: object = None
+        self._allowed_s = math.inf
+        self.lacks_ledger = False  # it needs an escrow, and the ledger does not answer
         self.is_disputed = False
         self._buyer = buyer
         self._spawn = spawn
         self._answer: SellersAnswer | None = None  # while it runs
         self._owed_micro = 0
 
+    @property
+    def escrow(self) -> Escrow | None:
+        """The seller signs its deadline and receipt for this, if there is one. Duels need it, too."""
+        return self._payment.escrow if isinstance(self._payment, EscrowPayment) else None
+
+    def accepted(self, offer: Mapping[str, Any], reply: Mapping[str, object]) -> None:
+        """Note the terms on which the seller has accepted the work."""
+        self.starts_engine = reply.get("starts") is True
+        self._tab_terms = reply.get("tab")
+        if offer.get("has_deadline", True):
+            self._allowed_s = offer["remaining_s"]
+
+    def proof(self) -> dict[str, object]:
+        return self._payment.proof() if self._payment else {}
+
+    def _is_late(self, answer: SellersAnswer, tokens: int) -> bool:
+        return self._payment is not None and self._payment.is_late(answer.deadline, tokens)
+
     async def hold(self, request: str) -> bool:
-        """Hold the ask's maximum in escrow; return whether the work may be sent."""
+        """Set the ask's maximum aside; return whether the work may be sent."""
         if self.state is PurchaseState.QUOTED and self.ask.max_micro:
-            held = await self._buyer.hold(self.seller, self.ask.max_micro, "work", request)
+            held = await secure_payment(
+                self._buyer, self._spawn, self.seller, self.ask.max_micro, request, self._tab_terms, self._allowed_s
+            )
             if isinstance(held, str):
                 self.rejection = held if held in (OVER_BUDGET, NO_CREDIT) else ""
+                self.lacks_ledger = held == LEDGER_AWAY
                 return False
-            self.escrow = held
+            self._payment = held
         if self.state is PurchaseState.SETTLED:  # the request has ended meanwhile
             self._release()
             return False
@@ -79,10 +104,10 @@ class Purchase:
         if self._answer is None:
             return self._owed_micro
         due, tokens = self._bill(self._answer, SUCCESS)
-        return 0 if self._buyer.is_late(self._answer.deadline, tokens) else due.amount_micro
+        return 0 if self._is_late(self._answer, tokens) else due.amount_micro
 
     def settle(self, result: str = FAILED_BEFORE_OUTPUT, *, is_in_duel: bool = False) -> None:
-        """Record the bill, pay it in the background, and release the rest of the escrow. Only the first call counts."""
+        """Record the bill, pay it in the background, and release the rest. Only the first call counts."""
         if self.state is PurchaseState.SETTLED:
             return
         self.state = PurchaseState.SETTLED
@@ -97,19 +122,17 @@ class Purchase:
             return
         buyer = self._buyer
         amount_micro = self.ask.max_micro if is_in_duel else due.amount_micro  # as the ledger requires of a duel
-        self._owed_micro = 0 if buyer.is_late(answer.deadline, tokens) else amount_micro
+        self._owed_micro = 0 if self._is_late(answer, tokens) else amount_micro
         if not amount_micro and buyer.has_statement:
             buyer.books.record_free_trade(self.model, self.seller, due.reported, is_sale=False)
-        if self.escrow:
+        if self._payment:
             is_verified = answer.meter is None or self._review_counts(answer.meter, due.usage)
-            buyer.books.record_debt(self.escrow.hold_id, self.model, due.reported, self._owed_micro, is_verified=is_verified)
             receipt = answer.delivery if due.outcome is Outcome.COMPLETE else None
-            tokens = max(tokens, 1)  # the ledger pays nothing for no token
-            self._spawn(buyer.pay(self.escrow, amount_micro, tokens, receipt, answer.deadline))
+            self._payment.pay(Trade(self.model, due.reported, amount_micro, is_verified), tokens, receipt, answer.deadline)
 
     def _release(self) -> None:
-        if self.escrow:
-            self._spawn(self._buyer.pay(self.escrow, 0, 0, None))
+        if self._payment:
+            self._payment.release()
 
     def _bill(self, answer: SellersAnswer, result: str) -> tuple[Bill, int]:
         """Return the bill and the output tokens for the ledger, and note whether the seller claims more."""

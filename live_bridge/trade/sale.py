@@ -2,6 +2,7 @@
 
 import asyncio
 import heapq
+import time
 from collections.abc import Callable
 from enum import Enum, auto
 from weakref import WeakSet
@@ -9,10 +10,12 @@ from weakref import WeakSet
 from live_bridge.execution.attempt import FAILED_BEFORE_OUTPUT
 from live_bridge.ledger.local import Ledger
 from live_bridge.ledger.wallet import verify_escrow
-from live_bridge.trade.asks import Ask, Offer
+from live_bridge.trade.asks import Ask, Coverage, Offer
 from live_bridge.trade.billing import Outcome, Progress, bill, misses_deadline
-from live_bridge.trade.books import Books
+from live_bridge.trade.books import Books, Trade
 from live_bridge.trade.bounds import Bounds, max_prompt_tokens
+from live_bridge.trade.cashier import Cashier
+from live_bridge.trade.claims import TAB_FULL, Claim, EscrowClaim, VoucherClaim
 from wwwserve.market.market_config import MICRO
 
 HOLD_LEFT_S = 10.0
@@ -27,7 +30,7 @@ NEVER_US = 10**18 - 1
 
 class SaleState(Enum):
     RESERVED = auto()
-    HELD = auto()  # the work has arrived with its escrow
+    HELD = auto()  # the work has arrived with its payment
     RUNNING = auto()
     SETTLED = auto()
 
@@ -42,8 +45,9 @@ class Sale:
         self.offer = offer
         self.purpose = purpose
         self.ask = ask
-        self.hold_id = offer.id  # free work has no escrow
+        self.hold_id = offer.id  # unless it has an escrow
         self.held_us = 0
+        self.claim: Claim | None = None  # free work has none
         self.until_us = NEVER_US
         self.starts_engine = False
         self._ledger = ledger
@@ -68,22 +72,40 @@ class Sale:
         self._model = model
         self._bounds = bounds
         if self.offer.has_deadline:
-            now_us = max(self._ledger.now_us(), self.held_us)  # the former lags by the delay of the network
-            self.until_us = now_us + round(self.offer.remaining_s * 1e6)
+            self.until_us = self._now_us() + round(self.offer.remaining_s * 1e6)
+
+    def _now_us(self) -> int:
+        return (self.claim or self._ledger).now_us()
+
+    def use_escrow(self, hold_id: str, held_us: int) -> None:
+        if self.claim:  # the buyer does not take the tab
+            self.claim.close()
+        self.hold_id = hold_id
+        self.held_us = held_us
+        self.claim = EscrowClaim(self._ledger, self._books, hold_id, held_us)
+
+    @property
+    def needs_delivery_record(self) -> bool:
+        """Whether the ledger must learn when the answer is complete."""
+        return isinstance(self.claim, EscrowClaim)
 
     def settle(self, result: str = FAILED_BEFORE_OUTPUT, progress: Progress | None = None) -> int:
         """Record and return what the buyer owes, in micro-credits. Only the first call counts."""
         was_running = self.state is SaleState.RUNNING
+        if self.claim and self.state is not SaleState.SETTLED:
+            self.claim.close()
         self.state = SaleState.SETTLED
         if not (was_running and progress and self._bounds and self._books):
             return self._billed_micro
         due = bill(self.ask, self._bounds, result, progress, starts_engine=self.starts_engine)
-        if not misses_deadline(self.until_us, self.offer.forecast_tokens, progress.output, self._ledger.now_us()):
+        fee_micro = 0
+        if not misses_deadline(self.until_us, self.offer.forecast_tokens, progress.output, self._now_us()):
             self._billed_micro = due.amount_micro
         elif due.outcome is Outcome.COMPLETE:
-            self._books.turnover.late_fees -= self.ask.max_micro * self._ledger.genesis.late_fee_per_mille / 1000 / MICRO
-        if self.ask.max_micro:
-            self._books.record_sale(self.hold_id, self._model, due.reported, self._billed_micro)
+            fee_micro = self.ask.max_micro * self._ledger.genesis.late_fee_per_mille // 1000
+            self._books.turnover.late_fees -= fee_micro / MICRO
+        if self.claim:
+            self.claim.bill(Trade(self._model, due.reported, self._billed_micro), fee_micro)
         if not due.amount_micro and due.outcome is not Outcome.NO_ANSWER:
             self._books.record_free_trade(self._model, self.buyer, due.reported, is_sale=True)
         return self._billed_micro
@@ -112,9 +134,10 @@ class UsedEscrows:
 class Sales:
     """The sales whose work has not arrived."""
 
-    def __init__(self, me: str, ledger: Ledger, on_cancel: Callable[[str], object]) -> None:
+    def __init__(self, me: str, ledger: Ledger, on_cancel: Callable[[str], object], cashier: Cashier | None = None) -> None:
         """`on_cancel` is called with the id of a reservation that ends without work."""
         self._me = me
+        self._cashier = cashier
         self._ledger = ledger
         self._on_cancel = on_cancel
         self._reserved: dict[str, tuple[Sale, asyncio.TimerHandle]] = {}
@@ -129,6 +152,27 @@ class Sales:
         self._sales.add(sale)
         self._reserved[sale.offer.id] = sale, asyncio.get_running_loop().call_later(wait_s, self.cancel, sale.offer.id)
 
+    def fit_coverage(self, buyer: str, coverage: Coverage, pays_by: object) -> Coverage:
+        """If a buyer cannot get an escrow, end an answer without `max_tokens` well within that buyer's limit."""
+        if (
+            self._cashier
+            and coverage.max_micro
+            and pays_by == ["voucher"]
+            and (share_micro := self._cashier.room_micro(buyer) // 4)
+        ):
+            return coverage._replace(max_micro=min(coverage.max_micro, share_micro))
+        return coverage
+
+    def payment_terms(self, sale: Sale, pays_by: object) -> dict[str, object]:
+        """Return the part of an acceptance that offers a tab, with its latest voucher; empty if the buyer needs an escrow."""
+        cashier, max_micro = self._cashier, sale.ask.max_micro
+        if not (cashier and max_micro and isinstance(pays_by, list) and "voucher" in pays_by):
+            return {}
+        if tab := cashier.grant(sale.buyer, max_micro):
+            sale.claim = VoucherClaim(cashier, tab, max_micro)
+            return {"tab": {"day": tab.series.day, "voucher": tab.voucher}}
+        return {"tab": TAB_FULL} if cashier.tabs.awaits_voucher(sale.buyer, time.monotonic()) else {}
+
     def reserved(self, buyer: str, work_id: str) -> Sale | None:
         sale, _ = self._reserved.get(work_id, (None, None))
         return sale if sale and sale.buyer == buyer else None
@@ -139,9 +183,10 @@ class Sales:
             self._on_cancel(work_id)
 
     def claim(self, sale: Sale, proof: object) -> str:
-        """End a reservation with the proof of its escrow. If that does not pay for it, cancel it and return the reason."""
+        """End a reservation with the proof of its payment. If that does not pay for it, cancel it and return the reason."""
         is_free = sale.purpose == "work" and not sale.ask.max_micro
-        if not is_free and (reason := self._use_escrow(sale, proof)):
+        is_on_tab = isinstance(sale.claim, VoucherClaim) and proof == {"tab": sale.claim.tab.series.day}
+        if not (is_free or is_on_tab) and (reason := self._use_escrow(sale, proof)):
             self.cancel(sale.offer.id)
             return reason
         self._take(sale.offer.id).state = SaleState.HELD
@@ -156,8 +201,8 @@ class Sales:
         verified = verify_escrow(proof, self._ledger.genesis, sale.buyer, self._me, sale.purpose)
         if isinstance(verified, str):
             return verified
-        hold, sale.held_us = verified
-        sale.hold_id = hold.hold_id
+        hold, held_us = verified
+        sale.use_escrow(hold.hold_id, held_us)
         if hold.amount_micro != sale.ask.max_micro:  # a larger escrow would raise the fee for a late answer
             return f"{hold.amount_micro} micro-credits are set aside, the price is {sale.ask.max_micro}"
         lapses_us, now_us = sale.held_us + hold.ttl_us, self._ledger.now_us()

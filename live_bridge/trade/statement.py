@@ -5,7 +5,7 @@ import asyncio
 import re
 import sys
 from collections import Counter, defaultdict
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass
 from datetime import date
@@ -21,18 +21,20 @@ from live_bridge.errors import UserError
 from live_bridge.factory import client_for
 from live_bridge.identity import load, node_id
 from live_bridge.ledger.audit import PAGE, Pages
-from live_bridge.ledger.chain import MICROSECONDS, ChainEntry, ChainError, Genesis, from_json, read_genesis
-from live_bridge.ledger.client import PREFIX, read_json, read_signed_by, read_view
+from live_bridge.ledger.chain import ChainEntry, ChainError, Genesis, from_json, read_genesis
+from live_bridge.ledger.client import PREFIX, read_json, read_signed_by, read_view, read_vouchers
 from live_bridge.ledger.credit import SignedBy
 from live_bridge.ledger.local import FILE, View, with_unbonded_stake
 from live_bridge.ledger.rate import SignedRate
 from live_bridge.ledger.sqlite import SqliteStore
+from live_bridge.ledger.vouchers import FEE, ClearingResult, PresentedVoucher, Series, Voucher
 from live_bridge.ledger.wallet import RENEWED
 from live_bridge.network.roster import Roster
 from live_bridge.stored_settings import command_settings, joined_url
 from live_bridge.tables import csv_text, print_csv, print_table, printable
 from live_bridge.trade.asks import Usage
-from live_bridge.trade.books import Books, BooksError, day_of
+from live_bridge.trade.books import Books, BooksError
+from live_bridge.trade.tabs import Tab
 from wwwserve.market.market_config import MICRO
 
 KEYS = ("day", "model", "peer")
@@ -47,10 +49,11 @@ class Journal:
     view: View
     pages: Pages
     signed_by: SignedBy
+    vouchers: Callable[[str, str], Awaitable[list[PresentedVoucher]]] | None = None  # see Store; None if the network uses none
 
 
 def ledger_day(genesis: Genesis, at_us: int) -> str:
-    return day_of(genesis.founded_us / MICROSECONDS + at_us / genesis.speed_micro)
+    return genesis.day(at_us)
 
 
 class Statement:
@@ -68,9 +71,13 @@ class Statement:
         self._penalty_day = ""  # of a late fee or duel whose amount the next balance will show
         self.balance_micro = 0
         self.sums: defaultdict[tuple[str, str, str], Counter[str]] = defaultdict(Counter)
+        self._presented: dict[Series, PresentedVoucher] = {}
+        self.differences: defaultdict[tuple[str, str], int] = defaultdict(int)
+        """Between the books and the ledger in the period, by their description and peer."""
 
-    async def read(self, pages: Pages, view: View) -> None:
-        """Add the period's part of the journal, and as much before it as its first penalty needs."""
+    async def read(self, pages: Pages, view: View, *, has_vouchers: bool = False) -> None:
+        """Add the period's part of the journal, as much before it as its first penalty needs, and all later clearings."""
+        self._last_day = LAST_DAY if has_vouchers else self._until
         first, lead = await self._first_place(pages, view.head.place), PAGE
         while not await self._read_from(max(first - lead, 1), pages, view):
             if lead >= first:
@@ -81,6 +88,49 @@ class Statement:
             self.sums[day, model, ""]["gpu_cost"] += round(cost * MICRO)
         for day, model, peer, is_sale, requests, *usage in self._books.free_trades():
             self._add_requests((day, model, peer), "sold" if is_sale else "bought", requests, Usage(*usage))
+        tabs = {tab.series: tab for tab in self._books.tabs(self._genesis.domain.ledger, self._since)}
+        for series in tabs.keys() | self._presented.keys():
+            if self._since <= series.day <= self._until:
+                self._add_vouchers(tabs.get(series) or Tab(series), self._presented.get(series))
+
+    def _add_vouchers(self, tab: Tab, presented: PresentedVoucher | None) -> None:
+        """Count a signed total for its day. What the books do not explain has no model."""
+        series = tab.series
+        is_payer = series.payer == self._account
+        peer = series.payee if is_payer else series.payer
+        paid_micro = presented.paid_micro if presented else 0
+        total_micro = max(tab.total_micro, paid_micro)
+        self.differences["uncleared, and included above: owed " + ("to" if is_payer else "by"), peer] += total_micro - paid_micro
+        self.differences["unsigned or disputed, and left out: billed to", peer] += max(tab.billed_micro - total_micro, 0)
+        if series.purpose == FEE:
+            self.sums[series.day, "", ""]["penalties"] += total_micro if is_payer else -total_micro
+            return
+        count, money = ("bought", "spent") if is_payer else ("sold", "earned")
+        requests = max((one.voucher.requests for one in (tab, presented) if one and one.voucher), default=0)
+        for model, booked, amount_micro, unverified_micro, *usage in self._books.tab_trades(self._genesis.domain.ledger, series):
+            signed_micro, signed = min(amount_micro, total_micro), min(booked, requests)
+            self._add_requests((series.day, model, peer), count, signed, Usage(*usage))
+            self.sums[series.day, model, peer].update({money: signed_micro}, unverified=unverified_micro)
+            total_micro -= signed_micro
+            requests -= signed
+        if total_micro or requests:
+            self.sums[series.day, "", peer].update({money: total_micro, count: requests})
+
+    def _clear(self, voucher: Voucher, result: ClearingResult) -> None:
+        series = voucher.series
+        if self._account in (series.payer, series.payee):
+            if series in self._presented:
+                voucher = max(voucher, self._presented[series].voucher, key=lambda one: one.total_micro)
+            self._presented[series] = PresentedVoucher(voucher, result.paid_micro)
+            self._expect(result.moved_micro if series.payee == self._account else -result.moved_micro)
+
+    def notes(self) -> list[str]:
+        names = self._books.names()
+        return [
+            f"{what} {printable(names.get(peer, 'peer'))} ({peer[:8]}): {micro / MICRO:.6f} credits\n"
+            for (what, peer), micro in sorted(self.differences.items())
+            if micro
+        ]
 
     async def _first_place(self, pages: Pages, head: int) -> int:
         """Find the period's first entry by bisection."""
@@ -108,7 +158,7 @@ class Statement:
                 if entry.account == self._account and not self._reconcile(entry.at_us, sum(entry.after)):
                     return False
             open_days = [self._day(entries[-1].at_us), self._penalty_day, *(day for day, _ in self._holds.values())]
-            if min(filter(None, open_days)) > self._until:
+            if min(filter(None, open_days)) > self._last_day:
                 return True
         return self._reconcile(view.head.at_us, sum(view.accounts[self._account]))
 
@@ -134,6 +184,8 @@ class Statement:
             self._others_holds.add(terms["hold_id"])
         elif kind == "line" and terms["member"] == self._account:
             self._expect(terms["change_micro"])
+        elif kind == "clear":
+            self._clear(Voucher(**terms["voucher"]), ClearingResult.from_reason(entry.reason))
         elif kind == "settle":
             self._settle(entry, terms, change_micro)
         elif kind == "duel" and self._account.encode() in entry.body:
@@ -259,6 +311,7 @@ def run(args: argparse.Namespace) -> int:
             raise UserError(f"ledger: {error}; a statement needs the journal, including its archive") from None
         if args.csv or args.excel:
             _print_csv(statement, by, for_excel=args.excel)
+            sys.stderr.writelines(statement.notes())
         else:
             _print_table(statement, by)
     return 0
@@ -270,7 +323,7 @@ async def _read(settings: NodeSettings, data_dir: Path, books: Books, since: str
         if account not in journal.view.accounts:
             raise UserError(f"ledger: has no account {account[:8]}; start the node of {data_dir}, which opens it")
         statement = Statement(account, journal.genesis, books, since, until)
-        await statement.read(journal.pages, journal.view)
+        await statement.read(journal.pages, journal.view, has_vouchers=journal.vouchers is not None)
     return statement
 
 
@@ -284,6 +337,7 @@ async def open_journal(settings: NodeSettings, data_dir: Path) -> AsyncIterator[
             raise
         sys.stderr.write(f"the node does not answer, so this statement ends where {data_dir / FILE} does\n")
         url = ""
+    has_vouchers = (data_dir / NETWORK_FILE).exists() and bool(Roster.load(data_dir).vouchers)
     if not url:  # also if the node serves its ledger to nobody
         store = SqliteStore(data_dir / FILE, make=False)
         try:
@@ -294,7 +348,7 @@ async def open_journal(settings: NodeSettings, data_dir: Path) -> AsyncIterator[
                 sys.stderr.write(
                     f"warning: {data_dir / FILE} is from before this node joined another network; start the node to read that one\n"
                 )
-            yield Journal(genesis, view, store.journal, store.signed_by)
+            yield Journal(genesis, view, store.journal, store.signed_by, store.vouchers if has_vouchers else None)
         finally:
             await store.close()
         return
@@ -306,7 +360,13 @@ async def open_journal(settings: NodeSettings, data_dir: Path) -> AsyncIterator[
 
         genesis = read_genesis((await pages(0, 1))[0].body)
         view = read_view(await read_json(client, "GET", f"{url}{PREFIX}accounts", b""), genesis)
-        yield Journal(genesis, view, pages, partial(read_signed_by, client, url))
+        yield Journal(
+            genesis,
+            view,
+            pages,
+            partial(read_signed_by, client, url),
+            partial(read_vouchers, client, url) if has_vouchers else None,
+        )
 
 
 def _has_left(data_dir: Path, genesis: Genesis) -> bool:
@@ -331,4 +391,5 @@ def _print_table(statement: Statement, by: Sequence[str]) -> None:
     totals = [["total", *[" "] * (len(by) - 1), *row] for row in statement.rows(())]
     rows = [[cell or "-" for cell in row] for row in (head, *statement.rows(by), *totals)]
     print_table(rows, text_columns=len(by))
+    sys.stdout.writelines(statement.notes())
     sys.stdout.write(f"balance in the ledger, with stake and escrow: {statement.balance_micro / MICRO:.6f} credits\n")

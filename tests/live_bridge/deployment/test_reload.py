@@ -45,7 +45,11 @@ CHANGES = {
     "no commands": ({"engine": {"start_command": [], "stop_command": []}}, "router", "serving"),
     "on demand": ({"engine": {"release_after_idle_s": 0.1, "gpu": 0}}, "router", "released"),
     "engine": ({"engine": TIMEOUTS | {"cost_per_hour": 3, "aliases": ["big"], "python": sys.executable}}, "fleet", "released"),
-    "prices": ({"trade": {"price": PRICES, "max_price": PRICES, "budget_per_day": 5, "max_owed": 9}}, "fleet", "released"),
+    "prices": (
+        {"trade": {"price": PRICES, "max_price": PRICES, "budget_per_day": 5, "max_owed": 9, "max_uncleared": 1}},
+        "fleet",
+        "released",
+    ),
     "others": (
         {"trade": {"min_price": PRICES}, "duels": {"judging_enabled": False}, "log": {"level": "debug"}},
         "fleet",

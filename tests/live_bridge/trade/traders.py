@@ -4,6 +4,7 @@ import asyncio
 import itertools
 import json
 from contextlib import asynccontextmanager
+from dataclasses import asdict
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -18,6 +19,8 @@ from live_bridge.ledger.wallet import Wallet
 from live_bridge.peers.delegation_client import OFFER, DelegationClient
 from live_bridge.peers.delegation_server import DelegationServer
 from live_bridge.trade.books import Books
+from live_bridge.trade.cashier import Cashier
+from live_bridge.trade.clearing import Clearing
 from tests.live_bridge.ledger.helpers import FakeWallClock, ledger_on, person
 from tests.live_bridge.peers.test_delegation_client import RecordingWriter
 from tests.live_bridge.schedulers import ALWAYS, PATIENT, context, engine_client_with, runner_of, scheduler
@@ -86,7 +89,9 @@ async def quiet():
 
 
 class Traders:
-    def __init__(self, ledger, wall, buyer_settings, seller_settings):
+    def __init__(self, ledger, wall, buyer_settings, seller_settings, has_vouchers):
+        self._has_vouchers = has_vouchers
+        self.cashiers, self.clearings = {}, {}  # by identity
         self.ledger, self.wall, self._buyer_settings = ledger, wall, buyer_settings
         self.books, self.sellers_books = Books(unix_s=wall), Books(unix_s=wall)
         self.wallets = [Wallet(ledger, owner, 900.0, lambda *_: None, self.spawn) for owner in (BUYER, SELLER)]
@@ -100,12 +105,32 @@ class Traders:
         models = Mock(own={"m": {}}, context=lambda _: CONTEXT)
         engine_client = engine_client_with(self._run_engine)
         self.receivable = 0.0
-        self.server = DelegationServer(node, engine_client, self.wallets[1], models, self.sellers_books, lambda: self.receivable)
+        cashier = self._cashier(node, self.sellers_books, self.wallets[1], BUYER)
+        self.server = DelegationServer(
+            node, engine_client, self.wallets[1], models, self.sellers_books, lambda: self.receivable, cashier
+        )
         self.start_buyer()
 
     def _node(self, identity, settings, **parts):
         runner = runner_of(scheduler(terms=OPEN, policy=ALWAYS, peers=[BUYER.id]), self._clock)
         return context({"market": "open"} | settings, runner=runner, identity=identity, **parts)
+
+    def _cashier(self, node, books, wallet, partner):
+        if not self._has_vouchers:
+            return None
+        me = node.identity
+        node.status.is_ledger_away = node.status.faults.is_ledger_stalled = False
+        cashier = self.cashiers[me] = Cashier(node, books, self.ledger, lambda: True)
+        cashier.on_debt = lambda tab: self.cashiers[partner].receive(me.id, asdict(cashier.tabs.signed(tab)))
+        self.clearings[me] = Clearing(
+            me.id, cashier, wallet, Mock(accounts=self.ledger.accounts, vouchers=self.ledger.store.vouchers)
+        )
+        return cashier
+
+    async def clear(self):
+        for clearing in self.clearings.values():
+            assert await clearing.clear_all()
+            await clearing.read_accounts()
 
     def start_buyer(self):
         def spawn(work):
@@ -117,6 +142,7 @@ class Traders:
         self.node.runner.dispatch = Mock()
         self.node.runner.scheduler.world.account[0].credit_micro = self.ledger.genesis.initial_credit_micro
         self.client = DelegationClient(self.node, self, Mock(result=lambda: self.wallets[0]), books=self.books)
+        self.client.buyer.cashier = self._cashier(self.node, self.books, self.wallets[0], SELLER)
         self.is_buyer_dead = False
 
     def spawn(self, work):
@@ -213,12 +239,13 @@ class Traders:
 
 
 @asynccontextmanager
-async def traders(buyer_settings=None, seller_settings=None):
+async def traders(buyer_settings=None, seller_settings=None, *, has_vouchers=False):
     wall = FakeWallClock()
     async with ledger_on(MemoryStore(), wall, OPEN) as ledger:
-        pair = Traders(ledger, wall, buyer_settings or {}, seller_settings or {})
+        pair = Traders(ledger, wall, buyer_settings or {}, seller_settings or {}, has_vouchers)
         for wallet in pair.wallets:
             await wallet.open()
+        await pair.clear()
         yield pair
         pair.client.tokenizers.close()
         pair.books.close()
