@@ -135,7 +135,7 @@ class ApiKeys:
     def reload(self) -> bool:
         """Reload the file if it has changed; return whether it had. Requests counted so far still count.
 
-        errors   ApiKeysError; the former keys stay in force, except those that the file revokes
+        errors   ApiKeysError; the former keys stay in force, except those that the file revokes or omits
         """
         try:
             facts = self._path.stat()
@@ -155,13 +155,13 @@ class ApiKeys:
         return True
 
     def _apply_revocations(self, text: str) -> None:
-        """Revoke keys before the file is validated, so that no mistake in it keeps them working."""
-        for line in text.lower().splitlines():
-            words = line.partition("#")[0].split()
-            if REVOKED in words[2:] and DIGEST.fullmatch(words[0]):
-                lookup_key = self._lookup_key(bytes.fromhex(words[0]))
-                if user := self._users.get(lookup_key):
-                    self._users[lookup_key] = user._replace(revoked=True)
+        """End revoked and deleted keys before the file is validated, so that no mistake in it keeps them working."""
+        lines = [line.partition("#")[0] for line in text.lower().splitlines()]
+        listed = {bytes.fromhex(digest) for line in lines for digest in DIGEST.findall(line)}
+        revoked = {bytes.fromhex(digest) for line in lines if REVOKED in line.split()[2:] for digest in DIGEST.findall(line)}
+        if listed:  # otherwise this is no file of keys
+            kept = {key: user for key, user in self._users.items() if user.digest in listed}
+            self._users = {key: user._replace(revoked=user.revoked or user.digest in revoked) for key, user in kept.items()}
 
     def authenticate(self, headers: Headers, now_s: float, unix_s: float) -> ApiKey | AuthFailure:
         """Authenticate a client and count the request, or return the error response.

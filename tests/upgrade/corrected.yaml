@@ -23,5 +23,5 @@
     - "shipped: benchmark *: policies * -> *pricing_autoscaler*"
   SIGHUP applies API keys, whatever else is rejected:
     - "reload: *: revoked key 200 -> 403; deleted key 200 -> 401; added key 401 -> 200"
-    - "reload: invalid line of keys: revoked key 200 -> 403"
+    - "reload: invalid line of keys: revoked key 200 -> 403; deleted key 200 -> 401"
     - "reload: a class that imports only once: revoked key 200 -> 403; *; log not reloaded -> reloaded; *"

@@ -300,13 +300,17 @@ def test_a_key_is_revoked_while_the_node_runs(file: Path) -> None:
 
 
 @pytest.mark.parametrize("mistake", [b"nonsense", b"# caf\xe9", f"{digest(KEY)} alice 60 -".encode()])
-def test_a_key_is_revoked_despite_a_mistake_in_another_line(file: Path, mistake: bytes) -> None:
+def test_a_key_is_revoked_or_deleted_despite_a_mistake_in_another_line(file: Path, mistake: bytes) -> None:
     known = ApiKeys(file)
     file.write_bytes(FILE.replace("alice 60 -", "alice 60 revoked").encode() + mistake)
     with pytest.raises(ApiKeysError):
         known.reload()
     assert denied(known.authenticate(bearer(KEY), 0.0, NOW)).status == 403
     assert isinstance(known.authenticate(bearer(BUSY), 0.0, NOW), ApiKey)
+    file.write_bytes(file.read_bytes().replace(digest(BUSY).encode(), b"#"))
+    with pytest.raises(ApiKeysError):
+        known.reload()
+    assert denied(known.authenticate(bearer(BUSY), 0.0, NOW)).status == 401
 
 
 def test_a_bad_file_is_refused_and_the_former_users_stay(file: Path) -> None:
