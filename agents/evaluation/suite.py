@@ -28,6 +28,7 @@ from wwwserve.conf import YAML, ConfigError, import_named, load, suggest, valida
 from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import configure
 from wwwserve.conf.market_choice import choose_market
+from wwwserve.conf.moved_files import follow_move
 from wwwserve.market.action import LEVELS
 from wwwserve.market.market_config import Range
 
@@ -228,7 +229,7 @@ def input_digests(simulation: episodes.Simulation) -> list[str]:
         elif (folder := folder_of(name)) and folder.resolve().parent != ROOT / FOLDER:
             files.append(folder / POLICY_FILE)
     digests = [digest(asdict(simulation.profiles[name]), ()) for name in sorted(env.profile_names) if name.lower().endswith(YAML)]
-    for file in filter(Path.is_file, files):
+    for file in filter(Path.is_file, map(follow_move, files)):
         with file.open("rb") as content:
             digests.append(hashlib.file_digest(content, "sha256").hexdigest())
     return digests
