@@ -1,7 +1,7 @@
 """Autoscalers: the rules that an operator would run instead of a trained policy, as baselines of the elastic market.
 
-All but `merit_order` and `pricing_rule` are central: they read exact counts of every engine, without delay, and scale each model
-by itself. Their defaults are the best that `python -m benchmarks.elastic tune` finds in the default scenario.
+All but MeritOrder and its subclasses are central: they read exact counts of every engine, without delay, and scale each model
+by itself. Unless a class says otherwise, `python -m benchmarks.elastic tune` found its defaults in the default scenario.
 """
 
 from collections import deque
@@ -114,6 +114,17 @@ def _first(order: Array, count: Array) -> Array:
     return np.asarray(order.argsort(axis=1) < count[:, None])
 
 
+def _price_level(observation: Array, markup: float, elasticity: float, markups: tuple[float, ...]) -> Array:
+    """The level nearest to a markup that follows the load of the running engines, and is `markup` at a load of 0.5."""
+    load = np.maximum(unsquash(observation[:, [AT.load_with]], 0.7), 1e-3)
+    wanted = markup * (load / 0.5) ** elasticity
+    return np.asarray(np.abs(np.log(wanted / np.array(markups))).argmin(axis=1))
+
+
+def _running_count(observation: Array) -> Array:
+    return 1.0 + unsquash(observation[:, AT.peers_alive], 8.0)
+
+
 @dataclass
 class Hpa(Autoscaler):
     """Kubernetes' HorizontalPodAutoscaler on requests in flight per place, with its default behaviour."""
@@ -200,9 +211,25 @@ class PricingRule(MeritOrder):
         return np.column_stack([super().routing(observation), self.price(observation)])
 
     def price(self, observation: Array) -> Array:
-        load = np.maximum(unsquash(observation[:, [AT.load_with]], 0.7), 1e-3)
-        wanted = self.markup * (load / 0.5) ** self.elasticity
-        return np.asarray(np.abs(np.log(wanted / np.array(self.markups))).argmin(axis=1))
+        return _price_level(observation, self.markup, self.elasticity, self.markups)
+
+
+@dataclass
+class TunedPricingRule(PricingRule):
+    """`pricing_rule` as `python -m benchmarks.baselines` tunes it for the default scenario of the open market."""
+
+    target: float = 0.84
+    band: float = 1.6
+    fast_share: float = 1.6
+    markup: float = 2.0
+    elasticity: float = 0.99
+    least: float = 3.3
+    specialise_from: float = 7.0  # running engines from which they divide the tiers
+
+    def routing(self, observation: Array) -> NDArray[np.int64]:
+        levels = super().routing(observation)
+        levels[_running_count(observation) < self.specialise_from, 0] = ALL_TIERS
+        return levels
 
 
 @dataclass
@@ -235,9 +262,33 @@ class TunedAutoscaler(Autoscaler):
 
     def routing(self, observation: Array) -> NDArray[np.int64]:
         levels = super().routing(observation)
-        levels[1.0 + unsquash(observation[:, AT.peers_alive], 8.0) < self.specialise_from, 0] = ALL_TIERS
+        levels[_running_count(observation) < self.specialise_from, 0] = ALL_TIERS
         levels[:, FORWARD] = round(self.forward)
         return levels
+
+
+@dataclass
+class PricingAutoscaler(TunedAutoscaler):
+    """`tuned_autoscaler` with a price, as `python -m benchmarks.baselines` tunes it for the default scenario of the open market."""
+
+    fill_share: float = 0.55
+    fast_share: float = 2.2
+    speed: float = 0.68
+    loyalty: float = 8.3
+    least: float = 2.0
+    specialise_from: float = 6.2
+    forward: float = 1.4
+    markup: float = 1.1  # at a load of 0.5
+    elasticity: float = 0.0  # of the markup to the load
+    markups = tuple[float, ...](PRICE_LEVELS)  # of the market
+    observation_version = OPEN_VERSION
+
+    def act(self, observation: Array, mask: Array) -> NDArray[np.int64]:
+        return with_assumed_prices(super().act, observation, mask, len(self.markups))
+
+    def routing(self, observation: Array) -> NDArray[np.int64]:
+        price = _price_level(observation, self.markup, self.elasticity, self.markups)
+        return np.column_stack([super().routing(observation), price])
 
 
 AUTOSCALERS: dict[str, Any] = {
@@ -247,4 +298,6 @@ AUTOSCALERS: dict[str, Any] = {
     "merit_order": MeritOrder,
     "pricing_rule": PricingRule,
     "tuned_autoscaler": TunedAutoscaler,
+    "pricing_autoscaler": PricingAutoscaler,
+    "tuned_pricing_rule": TunedPricingRule,
 }

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from wwwserve.agents.policies.adapters import AlwaysOn, FixedMarkup, OnOrOff
-from wwwserve.agents.policies.autoscalers import Autoscaler, PricingRule, TunedAutoscaler
+from wwwserve.agents.policies.autoscalers import Autoscaler, PricingAutoscaler, PricingRule, TunedAutoscaler
 from wwwserve.agents.policies.built_in import ConstantPolicy, MarketRules, RulePolicy, UniformPolicy
 from wwwserve.agents.policies.hindsight import Hindsight
 from wwwserve.agents.policies.inference import OnnxPolicy
@@ -147,7 +147,7 @@ class LoadedPolicy:
 def _adapt_prices(policy: Policy, terms: MarketConfig) -> None:
     if isinstance(policy, OnnxPolicy):
         check_markups(policy.name, policy.card, terms)
-    elif isinstance(policy, PricingRule):
+    elif isinstance(policy, PricingRule | PricingAutoscaler):
         policy.markups = terms.markups
     elif isinstance(policy, ConstantPolicy):
         check_price_level(policy.name, policy.levels, len(terms.markups))

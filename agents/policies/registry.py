@@ -58,18 +58,23 @@ FLEET_KINDS: dict[str, tuple[Controller, Dispatch]] = dict.fromkeys(("target_rul
 """Built-in policies of a node with a target for attainment."""
 OPEN_KINDS: dict[str, tuple[Controller, Dispatch]] = {"pricing_rule": ("policy", "market")}
 """Built-in policies that set prices."""
+TUNED_OPEN_RULES = ("pricing_autoscaler", "tuned_pricing_rule")
+"""The best central rule and the best that a node can run, tuned with their prices for the default scenario."""
 STRANGER_NAMES = ("undercutter", "cartel", "retaliator", "free_rider")
 """Built-in rules of held-out populations; they set prices, too."""
 HINDSIGHT = "hindsight"
 _BUILT_IN = KINDS | ELASTIC_KINDS | FLEET_KINDS | OPEN_KINDS
-_BUILT_IN |= dict.fromkeys((*STRANGER_NAMES, HINDSIGHT), OPEN_KINDS["pricing_rule"])
+_BUILT_IN |= dict.fromkeys((*TUNED_OPEN_RULES, *STRANGER_NAMES, HINDSIGHT), OPEN_KINDS["pricing_rule"])
 OPEN_POLICY, PROVIDER_POLICY = "ppo_provider_v4", "ppo_selfish"
 """The default policy of a provider under a target in the open market, and of one that sets no prices."""
 THIS_POLICY = "this policy"
 """How the advice on a card names the card's own policy."""
 TARGET_POLICY = "ppo_fleet_v2"
 """The default of a node that can release an engine."""
-TARGET = re.compile(r"(target_rule|tuned_autoscaler|merit_order|pricing_rule|hpa|knative|idle_timeout)(?::(?=.*[1-9])(\d*\.?\d+))?")
+TARGET = re.compile(
+    r"(target_rule|tuned_autoscaler|pricing_autoscaler|merit_order|pricing_rule|tuned_pricing_rule|hpa|knative|idle_timeout)"
+    r"(?::(?=.*[1-9])(\d*\.?\d+))?"
+)
 """An autoscaler, with a target other than its default: hpa:0.5."""
 CARD_VERSION = 1
 CARD_FILE, POLICY_FILE = "card.yaml", "policy.onnx"
@@ -218,7 +223,7 @@ def sets_prices(name: str) -> bool:
     if named.folder:
         return bool(read_card(named.folder)["observation"]["version"] == OPEN_VERSION)
     rule = split_quote(name)[0].partition(":")[0]
-    return rule in {*OPEN_KINDS, *STRANGER_NAMES} or len(named.levels or ()) > len(ACTION_LEVELS)
+    return rule in {*OPEN_KINDS, *TUNED_OPEN_RULES, *STRANGER_NAMES} or len(named.levels or ()) > len(ACTION_LEVELS)
 
 
 def action_levels(observation_version: int, markups: Sequence[float] = PRICE_LEVELS) -> dict[str, Any]:

@@ -16,7 +16,7 @@ from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.export import Origin
 from wwwserve.agents.policies.input_ranges import RangeRecorder, Ranges
 from wwwserve.agents.policies.lineup import export_trained
-from wwwserve.agents.policies.registry import CARD_FILE, read_card
+from wwwserve.agents.policies.registry import CARD_FILE, TUNED_OPEN_RULES, read_card
 from wwwserve.agents.training import curve
 from wwwserve.agents.training.drawn_markets import DrawnBatch
 from wwwserve.agents.training.learners import learner_of
@@ -60,6 +60,7 @@ def learn(
         baselines = list(CURVE_BASELINES if run.market.elastic else FREE_GPU_BASELINES)
         baselines = run.baselines[:2] if run.env.front_door or run.env.buyers else baselines
         baselines = baselines[:1] if run.env.recorded else baselines
+        baselines += [name for name in TUNED_OPEN_RULES[:1] if name in run.baselines]
         points = curve.RECORDED_POINTS if run.env.recorded else None
         simulation = Simulation(env=run.env.for_training(), market=run.market)
         options["on_update"] = curve.LearningCurve(

@@ -8,7 +8,16 @@ from typing import TYPE_CHECKING, Annotated
 
 from wwwserve.agents.evaluation.episodes import check_tables
 from wwwserve.agents.evaluation.metrics import BUYER_METRICS, METRICS, RELATIVE
-from wwwserve.agents.policies.registry import ELASTIC_KINDS, FLEET_KINDS, KINDS, OPEN_KINDS, check_markups, folder_of, read_card
+from wwwserve.agents.policies.registry import (
+    ELASTIC_KINDS,
+    FLEET_KINDS,
+    KINDS,
+    OPEN_KINDS,
+    TUNED_OPEN_RULES,
+    check_markups,
+    folder_of,
+    read_card,
+)
 from wwwserve.agents.reserve.checks import check_drawn_markets, check_training
 from wwwserve.agents.training.resume import AUTO, resume_path, run_folder_of, with_stored_settings
 from wwwserve.agents.training.settings import (
@@ -256,6 +265,8 @@ class RunConfig(Simulation):
         names = [*ELASTIC_KINDS, *ELASTIC_BASELINES, "cache_aware"] if self.market.elastic else KINDS
         names = RECORDED_BASELINES if self.env.recorded and self.market.elastic else names
         names = [*OPEN_KINDS, *names] if self.market.payment else names
+        if self.market.payment and not self.env.recorded:  # recorded days are slow to play
+            names = [*names, *TUNED_OPEN_RULES]
         return [name for name in names if self.env.has_sessions or name not in for_sessions]
 
     @property

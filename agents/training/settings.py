@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 from pydantic import Field
 
-from wwwserve.agents.policies.registry import ELASTIC_KINDS, FLEET_KINDS, HINDSIGHT, KINDS, OPEN_KINDS
+from wwwserve.agents.policies.registry import ELASTIC_KINDS, FLEET_KINDS, HINDSIGHT, KINDS, OPEN_KINDS, TUNED_OPEN_RULES
 from wwwserve.conf.count_format import CountFormat
 from wwwserve.market.action import LEVELS
 from wwwserve.market.autoscaler.learned import INPUT_NAMES
@@ -26,7 +26,7 @@ if TYPE_CHECKING:  # it follows tables, which a type checker cannot read
     _BaselineName = str
     _RuleWeights = dict[str, dict[str, float]]
 else:
-    _BaselineName = Literal[*KINDS, *ELASTIC_KINDS, *FLEET_KINDS, *OPEN_KINDS]
+    _BaselineName = Literal[*KINDS, *ELASTIC_KINDS, *FLEET_KINDS, *OPEN_KINDS, *TUNED_OPEN_RULES]
     _RuleWeights = dict[Literal[*OUTPUT_NAMES], dict[Literal[*INPUT_NAMES, "bias"], float]]
 
 

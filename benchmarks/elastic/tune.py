@@ -13,7 +13,7 @@ from wwwserve.agents.benchmark.entries import among
 from wwwserve.agents.evaluation.episodes import make_batch, play_episodes
 from wwwserve.agents.policies.autoscalers import AUTOSCALERS
 from wwwserve.agents.policies.policy import ConstantPolicy, LoadedPolicy, load
-from wwwserve.agents.policies.registry import OPEN_KINDS
+from wwwserve.agents.policies.registry import OPEN_KINDS, TUNED_OPEN_RULES
 from wwwserve.conf import YAML
 from wwwserve.envs.config_files import Simulation, scenario, terms
 from wwwserve.market.action import LEVELS
@@ -115,7 +115,9 @@ def search_constants(benchmark: str) -> None:
 def main(names: list[str], trials: int) -> None:
     welfare = _welfare_of()
     for name in names or [*AUTOSCALERS, "constant", "clock_only"]:
-        if name == "constant":
+        if name in TUNED_OPEN_RULES:
+            print(f"{name}: is tuned in the open market, by `python -m benchmarks.baselines {name}`", flush=True)
+        elif name == "constant":
             constants = ["constant:{}-{}-{}".format(*levels) for levels in product((0, 1, 3, 4), (1, 2, 3), (0, 3, 4))]
             print(name, max((welfare(load(one)), one) for one in constants), flush=True)
         elif name in {"open", "strangers"} or name.endswith(YAML):

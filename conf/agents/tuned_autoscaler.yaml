@@ -1,2 +1,2 @@
-# Autoscaler: the best hand-written rule; central, with quotes and tiers
+# Autoscaler: the best hand-written rule at the flat price; central, with quotes and tiers
 name: tuned_autoscaler

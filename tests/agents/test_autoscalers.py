@@ -17,7 +17,7 @@ from wwwserve.agents.evaluation.evaluate import evaluate_in
 from wwwserve.agents.evaluation.results import ResultsTable
 from wwwserve.agents.policies.export import put_start
 from wwwserve.agents.policies.policy import load
-from wwwserve.agents.policies.registry import PolicyError, folder_of
+from wwwserve.agents.policies.registry import TUNED_OPEN_RULES, PolicyError, folder_of
 from wwwserve.agents.training.mappo import Actor
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.config_files import Simulation, terms
@@ -54,11 +54,24 @@ def test_older_policies_rules_and_load_balancers_never_release(name: str) -> Non
     assert gpu_cost(name) == 1.0
 
 
-@pytest.mark.parametrize("name", ["hpa", "knative", "idle_timeout", "merit_order", "tuned_autoscaler"])
+@pytest.mark.parametrize("name", ["hpa", "knative", "idle_timeout", "merit_order", "tuned_autoscaler", *TUNED_OPEN_RULES])
 def test_an_autoscaler_releases_idle_engines_and_is_refused_in_an_older_market(name: str) -> None:
     assert 0.0 < gpu_cost(name) < 1.0
     with pytest.raises(PolicyError, match="market=elastic"):
         gpu_cost(name, "quotes")
+
+
+@pytest.mark.parametrize("name", TUNED_OPEN_RULES)
+@pytest.mark.parametrize(("markups", "level"), [((0.5, 1.0, 2.0, 4.0, 8.0), 3), ((2.0, 4.0, 8.0, 16.0, 32.0, 64.0), 1)])
+def test_tuned_rules_choose_among_the_markups_of_their_market(name, markups, level):
+    batch = BatchedMarket(QUIET, replace(terms("open"), price_levels=markups), PROFILES)
+    rule = load(name)
+    rule.policy.markup = 4.2
+    rule.policy.elasticity = 0.0
+    rule.install(batch)
+    player = rule.player_in(batch)
+    player.reset(20.0)
+    assert player.act(batch.observations[0], batch.masks[0])[:, -1].tolist() == [level] * 4
 
 
 def running_under_hpa(name: str, loads: list[float]) -> list[int]:

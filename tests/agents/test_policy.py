@@ -21,6 +21,7 @@ from wwwserve.agents.policies.registry import (
     OPEN_KINDS,
     POLICY_FILE,
     STRANGER_NAMES,
+    TUNED_OPEN_RULES,
     PolicyError,
 )
 from wwwserve.agents.policies.rules import RULES
@@ -29,7 +30,7 @@ from wwwserve.market.observation import OBSERVATION_NAMES, OBSERVATION_SIZE
 
 WriteFolder = Callable[..., Path]
 ROOT = Path(__file__).parents[2]
-BUILT_IN = ", ".join([*KINDS, *ELASTIC_KINDS, *FLEET_KINDS, *OPEN_KINDS, *STRANGER_NAMES, HINDSIGHT])
+BUILT_IN = ", ".join([*KINDS, *ELASTIC_KINDS, *FLEET_KINDS, *OPEN_KINDS, *TUNED_OPEN_RULES, *STRANGER_NAMES, HINDSIGHT])
 
 
 def observations(count: int, seed: int = 0) -> np.ndarray:
