@@ -8,6 +8,7 @@ import re
 from collections.abc import Callable, Collection
 
 from benchmarks import figures, routing, summaries
+from benchmarks.baselines import report as baselines
 from benchmarks.collusion import report as collusion
 from benchmarks.elastic import report as elastic
 from benchmarks.fleets import report as fleets
@@ -122,6 +123,8 @@ def excerpt(text: str, rows: str, without: Collection[str]) -> str:
 
 
 WRITERS: dict[str, Callable[[], str]] = {
+    "headline": baselines.headline_table,
+    "open_market": baselines.leaderboard_table,
     "gains": paper.gains,
     "live_fleets": live_fleets,
     "scheduling": scheduling,
@@ -134,7 +137,7 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "routing": routing.table,
     "paper_latencies": paper.latencies,
     "paper_settings": paper.tuned_settings,
-    "paper_tuned": paper.tuned_in_open_market,
+    "searches": baselines.searches_table,
     "harm": harm.summary,
     "deviation": elastic.deviation,
     "markets": markets.table,
@@ -161,7 +164,7 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "dispatch_live": games.live_table,
     "heads": games.heads_tables,
     "served": served.default_table,
-    "served_summary": served.summary_table,
+    "cost_of_limits": served.cost_of_limits,
     "providers": served.providers_table,
     "finetune": served.finetune_table,
     "fallback_stress": served.stress_table,
@@ -178,7 +181,7 @@ _FLEET_DETAILS = ("points lost, mean", "the rule's at this attainment", "starts 
 EXCERPTS: dict[str, tuple[str, Collection[str]]] = {
     "benchmark: elastic": ("`ppo(_long|_cooperative)?`", ("attainment", "GPU cost", "runs above it")),
     "benchmark: ablation": ("3 runs", ("attainment", "GPU cost", "runs above it")),
-    "benchmark: ceiling": ("hindsight|ppo", ("attainment", "GPU cost", "runs above it")),
+    "benchmark: ceiling": ("hindsight|ppo|pricing", ("attainment", "GPU cost", "runs above it")),
     "markets: simulator/markets": ("^(?!`ppo_selfish)", ()),
     "reserve_stress: simulator/reserve": ("", ("within 1, 2 points", "starts per engine")),
     "fleets: simulator/fleets": ("tuned|ppo_fleet_v2|target_rule(:1.25)?`|clairvoyant|fixed_fleet", _FLEET_DETAILS),

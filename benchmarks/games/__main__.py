@@ -37,6 +37,7 @@ def score_dispatch(file: ResultFile, seeds: range) -> None:
         file.update(("dispatch", "baselines", name), inputs, partial(dispatch.score, run, name))
     file.update(("dispatch", "baselines", "constant"), inputs, partial(dispatch.best_constant, run))
     file.update(("dispatch", "baselines", "tuned_paper"), inputs, partial(dispatch.best_paper, run))
+    file.update(("dispatch", "baselines", "tuned_specialist"), inputs, partial(dispatch.best_specialist, run))
 
 
 def score_heads(file: ResultFile, seeds: range) -> None:

@@ -4,10 +4,12 @@ from itertools import product
 from typing import Any
 
 from benchmarks import tuned_paper
+from benchmarks.baselines import rules
 from benchmarks.games.heads import welfare
 from benchmarks.games.search import SEARCH_SEED, TEST_SEED, best_of
 from wwwserve import Simulation, load
 from wwwserve.agents.evaluation.episodes import run_seeds
+from wwwserve.agents.policies.policy import LoadedPolicy
 from wwwserve.market.action import ACTION_NVEC
 
 RULES = "specialist", "paper", "random", "local_only"
@@ -18,7 +20,17 @@ EPISODES, PAPER_SEARCH_EPISODES = 128, 32
 
 
 def score(simulation: Simulation, policy: str) -> dict[str, Any]:
-    [result] = run_seeds(simulation, load(policy, seed=TEST_SEED), EPISODES, TEST_SEED).played.values()
+    return _metrics(simulation, load(policy, seed=TEST_SEED))
+
+
+def best_specialist(simulation: Simulation) -> dict[str, Any]:
+    rule = rules.RULES["specialist"]
+    search = rule.tune()
+    return {"search": search, **_metrics(simulation, rule.policy(search["settings"]))}
+
+
+def _metrics(simulation: Simulation, policy: LoadedPolicy) -> dict[str, Any]:
+    [result] = run_seeds(simulation, policy, EPISODES, TEST_SEED).played.values()
     return {key: result.metrics[key].round(4).tolist() for key in METRICS}
 
 

@@ -20,7 +20,7 @@ def dispatch_table(results: Found) -> str:
     trained = {key: np.array([run[key] for run in results["dispatch"]["trained"].values()]) for key in FORMATS}
     labels = {
         "trained": "**PPO from random weights**",
-        "specialist": "best rule, `specialist`",
+        "tuned_specialist": "`specialist`, retuned",
         "constant": f"best constant, `{baselines['constant']['policy']}`",
         "tuned_paper": "the paper's rules, tuned",
         "paper": "the paper's rules, as published",

@@ -9,8 +9,6 @@ from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.statistics import cell, estimate, mean
 
 SHIPPED = "ppo_provider_v4"
-TOLERATED_LOSS = 0.05
-"""Share of the cost of an owner's GPU."""
 
 
 def _label(name: str) -> str:
@@ -18,7 +16,7 @@ def _label(name: str) -> str:
 
 
 def _losers(gains: np.ndarray) -> str:
-    return f"{(gains < -TOLERATED_LOSS).sum()} of {len(gains)}"
+    return f"{(gains < 0).sum()} of {len(gains)}"
 
 
 def days_table(results: Mapping[str, Any]) -> str:

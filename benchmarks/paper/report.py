@@ -3,12 +3,11 @@
 import numpy as np
 
 from benchmarks.paper.latencies import FITTED
-from benchmarks.published import LEARNED, PAPER_RANGE_S, SETTINGS, TUNED, Found, benchmark, kept
+from benchmarks.published import LEARNED, PAPER_RANGE_S, SETTINGS, TUNED, Found, kept
 from benchmarks.tuned_paper import CANDIDATES
 from wwwserve import terms
 from wwwserve.agents.benchmark.reports import markdown
-from wwwserve.agents.evaluation.results import BEST_RULE
-from wwwserve.agents.evaluation.statistics import cell, estimate, mean
+from wwwserve.agents.evaluation.statistics import cell
 
 _SCHEDULERS = {"local_only": "single", "paper": "WWW.Serve", "paper_central": "centralised"}
 
@@ -34,15 +33,6 @@ def tuned_settings(results: Found) -> str:
     markets = {"published": {key: getattr(terms("paper"), key) for key in CANDIDATES}} | results["settings"]
     rows = [[name, *(f"{settings[key]:g}" for key in CANDIDATES)] for name, settings in markets.items()]
     return markdown(["scenario", *(f"`{key}`" for key in CANDIDATES)], rows)
-
-
-def tuned_in_open_market(results: Found) -> str:
-    played = results["default"][TUNED]
-    lead = estimate(played["welfare"] - benchmark("open")["default"].column(BEST_RULE)[0], mean)
-    return (
-        f"With [tuned settings](paper.md#tuned-rules), `paper` attains {np.mean(played['attainment']):.3f} on these episodes, "
-        f"with a welfare of {np.mean(played['welfare']):,.0f}, or {cell(lead, '+,.0f')} against `{BEST_RULE}`."
-    )
 
 
 def gains() -> str:

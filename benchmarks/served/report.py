@@ -1,13 +1,12 @@
 """Tables of the results of `python -m benchmarks.served`."""
 
-from collections.abc import Mapping, Sequence
-
 import numpy as np
 
-from benchmarks.published import TUNED, Found, kept
+from benchmarks.baselines.report import FORMATS, format_means, lead
+from benchmarks.published import Found
 from wwwserve.agents.benchmark.reports import markdown
 from wwwserve.agents.evaluation.served import standard_error
-from wwwserve.agents.evaluation.statistics import cell, estimate, mean
+from wwwserve.agents.evaluation.statistics import Array, cell
 from wwwserve.agents.policies.registry import OPEN_POLICY
 
 CONTROL = "constant"
@@ -17,42 +16,33 @@ _HEADLINE = {
     "learned": ("**the same, served by default**", "learned"),
     OPEN_POLICY: ("shipped provider", "learned"),
     CONTROL: ("constant that releases whenever it may", "learned"),
-    "tuned_autoscaler": ("best tuned rule, central", "none"),
     "always_on": ("shared GPUs, always on", "none"),
-    "hpa": ("Kubernetes' HPA", "none"),
-    TUNED: ("the paper's rules, tuned", "none"),
-    "paper": ("the paper's rules, as published", "none"),
-    "random": ("random actions", "none"),
     "local_only": ("no sharing", "none"),
 }
-_SUMMARY = {
-    "as trained": ("**PPO** (`make train`)",),
-    "tuned_autoscaler": ("best hand-written rule: a tuned central autoscaler",),
-    **{name: _HEADLINE[name][:1] for name in ("always_on", "hpa", TUNED, "paper")},
-}
+
+
+def _episodes(results: Found, name: str, metric: str) -> Array:
+    """Return (training runs, episodes)."""
+    return np.array([played[name][metric] for played in (results["others"], *results["seeds"].values()) if name in played])
 
 
 def default_table(results: Found) -> str:
-    header = ["default scenario", "reserve", "attainment", "GPU cost", "welfare", "over the constant"]
-    return markdown(header, _default_rows(results, _HEADLINE, CONTROL))
+    scores = {name: {key: _episodes(results, name, key) for key in FORMATS} for name in _HEADLINE}
+    rows = [
+        [*label, *format_means(scores[name]), "" if name == CONTROL else cell(lead(scores, name, CONTROL), "+,.0f")]
+        for name, label in _HEADLINE.items()
+    ]
+    return markdown(["default scenario", "reserve", "attainment", "GPU cost", "welfare", "over the constant"], rows)
 
 
-def summary_table(results: Found) -> str:
-    header = ["policy", "attainment", "GPU cost", "welfare", "over the best rule"]
-    return markdown(header, _default_rows(results, _SUMMARY, "tuned_autoscaler"))
-
-
-def _default_rows(results: Found, labels: Mapping[str, Sequence[str]], reference: str) -> list[list[str]]:
-    """Trained policies are averaged over their seeds in each episode. The paper's tuned rules come from `benchmarks.paper`."""
-    others = kept("simulator/paper-tuned")["default"] | results["others"]
-    rows = []
-    for name, label in labels.items():
-        runs = [one[name] for one in (others, *results["seeds"].values()) if name in one]
-        attainment, cost, welfare = (np.mean([run[key] for run in runs], axis=0) for key in ("attainment", "gpu_cost", "welfare"))
-        lead = estimate(welfare - others[reference]["welfare"], mean)
-        figures = f"{attainment.mean():.1%}", f"{cost.mean():.0%}", f"{welfare.mean():,.0f}"
-        rows.append([*label, *figures, "" if name == reference else cell(lead, "+,.0f")])
-    return rows
+def cost_of_limits(results: Found) -> str:
+    attainment, welfare = (
+        np.mean(_episodes(results, "learned", key) - _episodes(results, "as trained", key)) for key in ("attainment", "welfare")
+    )
+    return (
+        "When you [serve the policy](docs/leaderboard.md#the-default-training-as-served), a node's default safety limits "
+        f"change its attainment by {100 * attainment:+.1f} points, and its welfare by {welfare:+,.0f}."
+    )
 
 
 def providers_table(results: Found) -> str:

@@ -3,7 +3,7 @@ name: ceiling
 report: elastic
 seeds: 5
 learners: {}
-policies: [hindsight, ppo_provider, always_on]
+policies: [hindsight, ppo_provider, pricing_autoscaler, always_on]
 tasks:
   default:
     question: What does knowing the demand in advance add?

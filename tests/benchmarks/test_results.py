@@ -96,7 +96,7 @@ def test_every_measurement_is_shown() -> None:
     measured = {f"{folder}/{path.stem}" for folder in ("live", "simulator") for path in (KEPT / folder).glob("*.json")}
     drawn = {"trust", "simulator/markets-economics"}
     summarised = {f"simulator/{name}" for name in ("fleets-live", "fleets-live-slow", "limits", "limits-none", "limits-slow")}
-    assert set(shown) == {*measured, *BENCHMARKS} - drawn - summarised
+    assert set(shown) == {*measured, *BENCHMARKS} - drawn - summarised - {"open"}  # its marks take no name
 
 
 def test_an_excerpt_keeps_the_chosen_cells_and_the_caption() -> None:

@@ -1,0 +1,89 @@
+"""The rules to tune, each with its market and the start of its search."""
+
+import math
+from collections.abc import Callable
+from dataclasses import asdict, dataclass, replace
+from functools import cached_property, partial
+from time import process_time
+from typing import Any
+
+from benchmarks.baselines.search import CANDIDATES, Settings, evolve
+from benchmarks.elastic.tune import SEED
+from wwwserve.agents.evaluation.episodes import play_episodes
+from wwwserve.agents.policies.autoscalers import PricingAutoscaler, PricingRule, TunedAutoscaler, TunedPricingRule
+from wwwserve.agents.policies.policy import LoadedPolicy, RulePolicy, load
+from wwwserve.agents.policies.rules import PATIENT, specialist
+from wwwserve.envs.config_files import Simulation, scenario, terms
+from wwwserve.market.action import LEVELS
+
+EPISODES = 16
+"""On which the candidates of a generation are compared."""
+FINAL_SEED = 2_000_000
+
+
+@dataclass(frozen=True)
+class Rule:
+    original: str  # the policy from which it derives
+    make: Callable[..., Any]  # settings -> policy
+    start: Settings
+    generations: int
+    env: str = "waves"
+    market: str = "open"
+    rival: Settings | None = None  # the result of another search
+    final_episodes: int = 192
+
+    @cached_property
+    def simulation(self) -> Simulation:
+        return Simulation(env=scenario(self.env), market=terms(self.market))
+
+    def policy(self, settings: Settings) -> LoadedPolicy:
+        bounded = {key: min(value, LEVELS - 1) if key.startswith("forward") else value for key, value in settings.items()}
+        return replace(load(self.original), policy=self.make(**bounded))
+
+    def welfare(self, settings: Settings, seed: int, episodes: range) -> float:
+        """Return the sum over the episodes."""
+        market = self.simulation.batch(networks=len(episodes), first_network=episodes.start, seed=seed, autoreset=False)
+        return float(play_episodes(market, self.policy(settings)).rewards.sum())
+
+    def tune(self) -> dict[str, Any]:
+        """Maximise welfare on episodes that no table reports."""
+
+        def score(settings: Settings, generation: int) -> float:
+            return self.welfare(settings, SEED, range(generation * EPISODES, (generation + 1) * EPISODES))
+
+        score(self.start, 0)  # compiling the simulator does not count as searching
+        began_s = process_time()
+        settings = evolve(self.start, score, self.generations)
+        cpu_s = round(process_time() - began_s)
+        return {"settings": settings, "episodes": self.generations * CANDIDATES * EPISODES, "cpu_s": cpu_s}
+
+    def choose(self, tuned: Settings) -> Settings:
+        """Return the best of the tuned settings, the rival's, and two blends of them, on further episodes."""
+        if not self.rival:
+            return tuned
+        price = {key: self.rival[key] for key in ("markup", "elasticity")}
+        midpoint = {key: float(f"{math.sqrt(value * self.rival[key]):.2g}") for key, value in tuned.items()}
+        finalists = [tuned, self.rival, {**tuned, **price}, midpoint | price]
+        return max(finalists, key=lambda settings: self.welfare(settings, FINAL_SEED, range(self.final_episodes)))
+
+
+def _specialist(forward_urgent: float, forward_patient: float, **settings: Any) -> RulePolicy:
+    forward = (round(forward_urgent),) * PATIENT + (round(forward_patient),)
+    return RulePolicy("specialist", partial(specialist, forward=forward, **settings))
+
+
+_CENTRAL_START = asdict(TunedAutoscaler()) | {"markup": 1.5, "elasticity": 0.5}
+_CENTRAL_RIVAL = asdict(
+    TunedAutoscaler(fill_share=0.55, fast_share=2.2, speed=0.68, loyalty=8.3, least=2.0, specialise_from=6.2, forward=1.4)
+) | {"markup": 1.1, "elasticity": 0.0}
+"""From `benchmarks.elastic.tune.search`, with 70 trials on 96 episodes of the open market at this fixed markup."""
+_LOCAL_START = {
+    **{key: getattr(PricingRule, key) for key in ("target", "band", "fast_share")},
+    **{key: _CENTRAL_START[key] for key in ("least", "specialise_from", "markup", "elasticity")},
+}
+_SPECIALIST_START = {"bias": 0.85, "fill": 0.5, "slow_s": 0.017, "forward_urgent": 2, "forward_patient": 3}
+RULES = {
+    "pricing_autoscaler": Rule("tuned_autoscaler", PricingAutoscaler, _CENTRAL_START, 26, rival=_CENTRAL_RIVAL),
+    "tuned_pricing_rule": Rule("pricing_rule", TunedPricingRule, _LOCAL_START, 26),
+    "specialist": Rule("specialist", _specialist, _SPECIALIST_START, 16, "wwwserve", "wwwserve"),
+}
