@@ -112,15 +112,6 @@ async def test_a_request_that_all_replicas_refuse_is_a_miss_only_in_an_outage(tm
 
 
 @pytest.mark.e2e
-async def test_a_peer_stands_in_during_an_outage_of_the_only_engine(tmp_path):
-    async with Engine() as home, Engine() as peer, running_nodes(tmp_path, [home, peer], policy=NEVER, **steady()) as nodes:
-        for code in (401, 403, 404, 429, 500):
-            home.script = status(code, LOST)
-            assert (await nodes.ask(model="stub"))[0] == 200
-            assert f"status {code}" in (await nodes.get("/status"))["faults"]["engine"]
-
-
-@pytest.mark.e2e
 @pytest.mark.promise("R5")
 @pytest.mark.parametrize("is_bought", [False, True])
 async def test_a_request_that_crashes_engines_spares_the_third_replica(tmp_path, is_bought):

@@ -1,0 +1,99 @@
+"""Run networks of real nodes in virtual time, with overlapping faults from a seed, and check their invariants."""
+
+import argparse
+import asyncio
+import gc
+import io
+import multiprocessing
+import os
+import shlex
+import shutil
+import sys
+import tempfile
+import time
+from contextlib import redirect_stdout
+from datetime import UTC, datetime
+from pathlib import Path
+
+from .cluster import SimulatedCluster
+from .faults import FAULTS
+from .invariants import INVARIANTS
+from .patches import seed_randomness
+from .planted_bugs import BUGS
+
+DEFAULT_FAULTS = [*FAULTS, "burst", "burst", "crash"]
+MAX_EXAMPLES = 3
+
+
+def parse_arguments():
+    """Return all options, and the words of those that describe a run apart from its seed."""
+    seeds = argparse.ArgumentParser(add_help=False)
+    seeds.add_argument("--seeds", type=int, nargs="+", default=[0], metavar="SEED")
+    parser = argparse.ArgumentParser(f"python -m {__package__}", description=__doc__, parents=[seeds])
+    parser.add_argument("--nodes", type=int, default=4, choices=range(3, 9))
+    parser.add_argument("--market", default="open", choices=("open", "quotes", "wwwserve"))
+    parser.add_argument("--minutes", type=float, default=1.0, help="virtual time in which faults begin")
+    parser.add_argument("--rate", type=float, default=0.5, help="requests per second, without bursts")
+    parser.add_argument("--start", type=datetime.fromisoformat, default="2027-01-15T12:00", help="date and time in UTC")
+    parser.add_argument("--faults", nargs="*", choices=FAULTS, default=DEFAULT_FAULTS, help="repeat one to make it likelier")
+    parser.add_argument("--plant", choices=BUGS, help="add a bug to the nodes")
+    parser.add_argument("--keep", action="store_true", help="keep the files of seeds that pass, too")
+    return parser.parse_args(), seeds.parse_known_args()[1]
+
+
+async def collect_garbage():
+    """Finalizers must run at the same virtual times in each run."""
+    gc.disable()
+    while True:
+        gc.collect()
+        await asyncio.sleep(60)
+
+
+async def simulate(kernel, seed, args):
+    """Return a summary, and the violations by invariant."""
+    collector = asyncio.create_task(collect_garbage())
+    cluster = SimulatedCluster(kernel, seed, args.nodes, args.market)
+    await cluster.start()
+    await cluster.run(args.minutes, [FAULTS[name] for name in args.faults], args.rate)
+    complete = sum(request.is_complete for request in cluster.requests)
+    summary = f"{len(cluster.outages)} outages, {complete} of {len(cluster.requests)} requests complete"
+    violations = {check.__name__: [text async for text in check(cluster)] for check in INVARIANTS}
+    collector.cancel()
+    return f"{summary}, digest {cluster.digest()}", violations
+
+
+def run_seed(kernel, seed, args, folder):
+    os.chdir(folder)
+    kernel.now_s = 0.0
+    kernel.epoch_s = args.start.replace(tzinfo=args.start.tzinfo or UTC).timestamp()
+    seed_randomness(kernel, seed)
+    with redirect_stdout(io.StringIO()):  # of operators' commands
+        summary, violations = kernel.run(simulate(kernel, seed, args))
+    print(f"seed {seed}: {summary}, {kernel.now_s:.0f} s in {time.process_time():.1f} CPU s")
+    for name, texts in violations.items():
+        if texts:
+            print(f"  {name}: {len(texts)} violations", *texts[:MAX_EXAMPLES], sep="\n    ")
+    sys.exit(any(violations.values()))
+
+
+def main(kernel):
+    args, options = parse_arguments()
+    if args.plant:
+        BUGS[args.plant]()
+    gc.freeze()
+    failures = 0
+    for seed in args.seeds:
+        folder = Path(tempfile.mkdtemp(prefix=f"cluster-{seed}-"))
+        child = multiprocessing.get_context("fork").Process(target=run_seed, args=(kernel, seed, args, folder))
+        child.start()
+        child.join()
+        if child.exitcode:
+            failures += 1
+            command = shlex.join([sys.orig_argv[0], "-m", __package__, "--seeds", str(seed), *options])
+            print(f"  FAILED; repeat with: {command}")
+        if child.exitcode or args.keep:
+            print(f"  files: {folder}")
+        else:
+            shutil.rmtree(folder)
+    print(f"{len(args.seeds) - failures} of {len(args.seeds)} seeds passed")
+    return 1 if failures else 0

@@ -1,0 +1,155 @@
+"""An invite-only network of real nodes, with users and overlapping faults that one seed chooses."""
+
+import asyncio
+import hashlib
+import logging
+import math
+import random
+import time
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from live_bridge.http.client import HttpClient
+
+from .members import Member
+from .users import SLO_S, UserRequest
+
+LOG = logging.getLogger(__name__)
+MODELS = ("alpha", "beta")
+ESCROW_TTL_S = 120
+SETTINGS = {
+    **{f"slo_s.{tier}": seconds for tier, seconds in SLO_S.items()},
+    "policy": "constant:4-1-4",  # accepts all work; a trained policy may decline a tier although it has room
+    "ledger.escrow_ttl_s": ESCROW_TTL_S,
+    "engine.learn_profile": False,  # a fake engine has exactly its profile
+    "engine.metrics_interval_s": 2,
+}
+MEETING_S = 10
+INCIDENT_GAP_S = (15, 45)
+INCIDENT_S = 6
+"""The faults of one incident begin within this time."""
+
+
+@dataclass
+class Outage:
+    kind: str
+    parts: set  # a member, an engine, or the two members of a link
+    start_s: float
+    end_s: float = math.inf
+
+
+class ClusterLog(logging.FileHandler):
+    """Writes all hosts' logs to one file, and collects the exceptions in them."""
+
+    STANDARD_FIELDS = frozenset(vars(logging.makeLogRecord({}))) | {"message"}
+
+    def __init__(self, kernel):
+        super().__init__("cluster.log")
+        self.setFormatter(logging.Formatter("%(levelname)s %(message)s"))
+        self.exceptions = []
+        self._kernel = kernel
+
+    def format(self, record):
+        fields = [f"{key}={value}" for key, value in vars(record).items() if key not in self.STANDARD_FIELDS]
+        line = " ".join([f"{self._kernel.now_s:.3f}", self._kernel.current.host.name, super().format(record), *fields])
+        if record.exc_info:
+            self.exceptions.append(line)
+        return line
+
+
+class SimulatedCluster:
+    """Keeps its files in the working directory. Members serve the models in turn, and their users ask for any of them."""
+
+    def __init__(self, kernel, seed, nodes, market):
+        self.kernel = kernel
+        self.log = ClusterLog(kernel)
+        self.requests = []
+        self.request_tasks = []
+        self.outages = []
+        self.members = []
+        self.prices = {}  # credits per million tokens by member, if the market lets owners set them
+        self._seed = seed
+        self._client = HttpClient()
+        rng = self._rng("members")
+        for index, rank in enumerate(rng.sample(range(nodes), nodes)):
+            is_public = index == 0 or rng.random() < 0.6
+            member = Member(kernel, index, MODELS[index % len(MODELS)], SETTINGS | {"market": market}, is_public=is_public)
+            if market == "open":
+                price = self.prices[member] = 10 + 400 * rank
+                member.settings["trade.price"] = [{"prompt": price, "output": price}]
+            self.members.append(member)
+        self.keeper = self.members[0]
+        self.victims = self.members[1:]  # of faults in nodes and links: trade needs the keeper
+        logging.basicConfig(level=logging.INFO, handlers=[self.log])
+
+    def _rng(self, purpose):
+        return random.Random(f"{purpose} {self._seed}")
+
+    async def start(self):
+        for member in self.members:
+            if member is not self.keeper:
+                member.settings["join"] = [await self.keeper.command("invite", 3600.0)]
+            await member.engine.start()
+            await member.start()
+        await asyncio.sleep(MEETING_S)
+
+    async def run(self, minutes, faults, rate):
+        """Return when all faults and requests have ended. `rate` is in requests per second, without bursts."""
+        users = asyncio.create_task(self._send_requests(rate))
+        rng = self._rng("faults")
+        async with asyncio.TaskGroup() as group:
+            group.create_task(asyncio.sleep(60 * minutes))
+            incident_s = 0.0
+            while faults and incident_s < 60 * minutes:
+                for fault in rng.choices(faults, k=rng.randint(2, 4)):
+                    delay_s = incident_s + rng.uniform(0, INCIDENT_S)
+                    group.create_task(self._inject(fault, delay_s, random.Random(rng.random())))
+                incident_s += rng.uniform(*INCIDENT_GAP_S)
+        users.cancel()
+        await asyncio.gather(*self.request_tasks)
+
+    async def _inject(self, fault, delay_s, rng):
+        await asyncio.sleep(delay_s)
+        await fault(self, rng)
+
+    async def _send_requests(self, rate):
+        rng = self._rng("users")
+        while True:
+            await asyncio.sleep(rng.expovariate(rate))
+            self.send(
+                rng.choice(self.members),
+                rng.choice(MODELS),
+                tokens=rng.randint(10, 150),
+                is_streamed=rng.random() < 0.5,
+                tier=rng.choice(list(SLO_S)),
+            )
+
+    def send(self, origin, model, **options):
+        """Return a task whose result is the ended request. Cancel it to hang up."""
+        request = UserRequest(len(self.requests), origin, model, **options)
+        task = asyncio.create_task(request.send(self._client))
+        self.requests.append(request)
+        self.request_tasks.append(task)
+        return task
+
+    @contextmanager
+    def outage(self, kind, *parts):
+        outage = Outage(kind, set(parts), time.monotonic())
+        self.outages.append(outage)
+        names = " and ".join(part.name for part in parts)
+        LOG.info("FAULT %s of %s begins", kind, names)
+        yield
+        outage.end_s = time.monotonic()
+        LOG.info("FAULT %s of %s ends", kind, names)
+
+    def outages_of(self, parts, start_s, end_s):
+        """Return the outages of these members and engines, and of the links between them, that overlap a period."""
+        return [one for one in self.outages if one.parts <= parts and one.start_s <= end_s and one.end_s >= start_s]
+
+    def digest(self):
+        """Hash the event logs, the ledger's journal and all answers."""
+        logs = [path.read_bytes() for path in sorted(Path().glob("*/event_log*.jsonl"))]
+        journal = self.keeper.table("ledger", "journal")
+        answers = [(request.ended_s, request.body) for request in self.requests]
+        return hashlib.sha256(b"".join(logs) + repr((journal, answers)).encode()).hexdigest()[:16]

@@ -1,0 +1,70 @@
+"""Each test starts a new interpreter, since a simulated cluster replaces its clocks."""
+
+import re
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="simulated clusters need Linux")
+COMMAND = f"{shlex.quote(sys.executable)} -m {__package__}"
+ONE_INCIDENT = "--minutes 0.2"
+
+
+@pytest.fixture(autouse=True)
+def keep_files_in_tmp_path(tmp_path, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+
+
+def run(command, status=0):
+    result = subprocess.run(shlex.split(command), cwd=Path(__file__).parents[3], capture_output=True, text=True, check=False)
+    assert result.returncode == status, result.stdout + result.stderr
+    return result.stdout
+
+
+def event_logs(output):
+    folder = Path(re.search(r"files: (.*)", output)[1])
+    return {path.relative_to(folder): path.read_bytes() for path in folder.glob("*/event_log*.jsonl")}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("market", "seed"),
+    [
+        pytest.param("open", 3, id="a seller crashes during a burst"),
+        pytest.param("open", 6, id="the only engine of a node refuses"),
+        pytest.param("wwwserve", 9, id="fixed prices"),
+    ],
+)
+def test_invariants_hold_after_overlapping_faults(market, seed):
+    run(f"{COMMAND} {ONE_INCIDENT} --market {market} --seeds {seed}")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(50))
+def test_invariants_hold_after_several_incidents(seed):
+    run(f"{COMMAND} --seeds {seed}")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("bug", "invariant"),
+    [
+        ("forget_escrows", "no_escrow_or_slot_remains"),
+        ("book_refunds_as_spent", "buyers_book_what_the_ledger_paid"),
+    ],
+)
+def test_a_planted_bug_in_payments_is_found(bug, invariant):
+    assert invariant in run(f"{COMMAND} {ONE_INCIDENT} --seeds 3 --faults crash --rate 2 --plant {bug}", status=1)
+
+
+@pytest.mark.long
+def test_a_planted_bug_in_retries_is_found_and_the_printed_command_repeats_it_with_identical_event_logs():
+    first = run(f"{COMMAND} {ONE_INCIDENT} --seeds 3 --plant never_replace_sellers", status=1)
+    assert "requests_succeed_if_an_engine_is_able" in first
+    second = run(re.search(r"repeat with: (.*)", first)[1], status=1)
+    assert len(event_logs(first)) >= 4
+    assert event_logs(first) == event_logs(second)
+    assert re.search(r"digest \w+", first)[0] in second
