@@ -29,7 +29,9 @@ from live_bridge.engine.controller import EngineController
 from live_bridge.engine.description import DescriptionFile
 from live_bridge.engine.driver import EngineDriver
 from live_bridge.engine.learner import ProfileLearner, learns
-from live_bridge.engine.monitor import EngineMonitor, Job, monitor_of
+from live_bridge.engine.limits import limits_for
+from live_bridge.engine.monitor import monitor_of
+from live_bridge.engine.periodic import every
 from live_bridge.engine.pool import EnginePool
 from live_bridge.engine.reserve import LearnedReserve
 from live_bridge.engine.state_file import StateFile
@@ -37,19 +39,14 @@ from live_bridge.engine.states import SERVING, Wanted
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
-from live_bridge.observability.capacity import capacity_report
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.engines import OwnEngine
-from live_bridge.scheduler.periodic import every
 from live_bridge.training_terms import DEFAULT_RATE
 from wwwserve.conf import suggest
-from wwwserve.market.action import TIER_NAMES
-from wwwserve.market.autoscaler.demand import FLOOR_HEADROOM
-from wwwserve.market.autoscaler.reserve import HEADROOM
 from wwwserve.market.autoscaler.state import HOUR_S
 from wwwserve.market.capacity import LOT_SPREAD
 from wwwserve.market.queues import NONE
-from wwwserve.reserve_model import FALLBACK, FALLBACK_HEADROOM, FORMULA
+from wwwserve.reserve_model import FALLBACK, FORMULA
 
 LOG = logging.getLogger(__name__)
 _POLL_S = 0.05
@@ -67,7 +64,7 @@ class EngineManager:
         """`failed` gets the errors of background tasks."""
         self._node, self._runner, self._client, self._failed = node, node.runner, client, failed
         self.pool = EnginePool([])
-        self.pool.reassign, self.pool.discover = self._reassign, self._discover
+        self.pool.discover = self._discover
         self.on_change: Callable[[], None] = lambda: None
         """Called when an engine has started, or is removed."""
         self.engines: list[EngineController] = []
@@ -160,27 +157,7 @@ class EngineManager:
 
     def _set_limits(self, settings: NodeSettings) -> None:
         capacity = self._capacity = settings.capacity
-        target = capacity.target if settings.may_release else 0.0
-        limits = on.LimitsConfigured(
-            min_running=1 if capacity.min_running is None else capacity.min_running,
-            min_attainment=capacity.min_attainment,
-            all_on_s=capacity.all_on_s,
-            max_starts_per_hour=capacity.max_starts_per_hour,
-            is_dry_run=capacity.dry_run,
-            target_attainment=target,
-            floor_headroom=capacity.headroom or FLOOR_HEADROOM,
-            is_provider=bool(capacity.miss_cost),
-            protects_users=bool(target or capacity.target_attainment),
-            admission=self._node.settings.admission,
-            reserve_target=settings.reserve_target,
-            reserve_headroom=capacity.headroom or (FALLBACK_HEADROOM if capacity.reserve == FALLBACK else HEADROOM),
-            own_tiers=[TIER_NAMES.index(settings.service_tier)] if settings.limits.reject_late else [],
-            wakes_for_peers=True,
-            keeps_headroom=capacity.headroom is not None,
-            needs_evidence=bool(self._node.settings.admission),
-            ignores_outliers=True,
-            aligns_turns=True,
-        )
+        limits = limits_for(settings, at_start=self._node.settings)
         self._reserve.model = capacity.reserve_model if limits.reserve_target else None
         if capacity.reserve not in {None, FORMULA} and not limits.reserve_target:
             terms = self._runner.scheduler.config.terms
@@ -351,12 +328,11 @@ class EngineManager:
 
     def _check_target(self) -> None:
         """Say when the target gets out of reach, and when it no longer is."""
-        guard, note = self._runner.scheduler.guard, None
-        enforced = [fleet for fleet in guard.fleets if fleet.limits.target_attainment]
-        failing = [index for fleet in enforced if fleet.demand.is_unreachable for index in fleet.members]
-        if models := dict.fromkeys(model for index in failing for model in self._runner.scheduler.engines[index].models):
+        view = self._runner.view
+        note = None
+        if models := view.models_below_target():
             note = (
-                f"{', '.join(models)}: attainment is below capacity.target_attainment = {guard.limits.target_attainment:g} "
+                f"{', '.join(models)}: attainment is below capacity.target_attainment = {view.target_attainment():g} "
                 "although all engines serve, so all stay on; add engines, relax the objectives, or lower the target"
             )
         if note != self._target_note:
@@ -387,11 +363,6 @@ class EngineManager:
             await asyncio.sleep(_POLL_S)
         return []
 
-    def _reassign(self, job: Job, failed: EngineMonitor) -> bool:
-        if len(self.pool.monitors) > 1:
-            self._runner.dispatch(on.EngineFailed(job.id, failed.stale_s))
-        return job.take_assignment()
-
     # -- for the operator
 
     async def pause(self, name: str | None, *, is_paused: bool) -> str:
@@ -416,15 +387,15 @@ class EngineManager:
 
     def report(self) -> dict[str, Any]:
         """Return the engines' part of GET /status; costs are in the currency of `cost_per_hour`."""
-        guard, now = self._runner.scheduler.guard, self._runner.clock.now()
-        target = guard.limits.target_attainment
+        view, now = self._runner.view, self._runner.clock.now()
+        target = view.target_attainment()
         for engine in self.engines:
             engine.count()
         return {
-            "engines": [_report(engine) | {"why_running": guard.why_running(engine.provider, now)} for engine in self.engines],
+            "engines": [_report(engine) | {"why_running": view.why_running(engine.provider, now)} for engine in self.engines],
             "cost": asdict(self._bill) | {"dry_run": self._capacity.dry_run},
             "target": {"attainment": target, "note": self._target_note} if target else None,
-            "capacity": capacity_report([*self._providers().values()], guard.fleets, self._reserve.fallback),
+            "capacity": view.capacity([*self._providers().values()], self._reserve.fallback),
             "learned_reserve_s": self._reserve.applied_s,
             "miss_cost": self._own_miss_cost,
         }

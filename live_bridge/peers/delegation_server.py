@@ -10,44 +10,39 @@ from typing import Any, NamedTuple, TypeGuard
 
 import orjson
 
-from live_bridge.api import request as reading
-from live_bridge.api.failover import Failover
-from live_bridge.api.models import ModelCatalog
-from live_bridge.api.proxy import (
-    ASK_USAGE,
-    BUSY,
-    EVENTS,
-    FAILED_BEFORE_OUTPUT,
-    KEEP_ALIVE,
-    REJECTED,
-    REROUTED,
-    SUCCESS,
-    EngineClient,
-    is_streamed,
-)
-from live_bridge.api.request import ALL_USAGE, LOCAL, BadRequestError, InFlightRequest, RequestInfo
 from live_bridge.config import is_pool
 from live_bridge.context import NodeContext
 from live_bridge.encoding import parse_json_or_none
+from live_bridge.engine.client import ASK_USAGE, EngineClient
+from live_bridge.engine.failover import Failover
+from live_bridge.engine.scheduled_loop import ScheduledLoop
+from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, INTERRUPTED, NO_RETRY, SUCCESS
+from live_bridge.execution.fields import MAX_NAMES, NO_LIMIT, OTHER_ROUTE, UNPAID_TOKENS, WEB_SEARCH, restricted_fields
+from live_bridge.execution.framing import DEADLINE, Encoder, is_header
+from live_bridge.execution.job import NO_ENGINE, OTHER_TERMS, RESTRICTED, TOO_LARGE, TOO_SLOW, InFlightRequest
+from live_bridge.execution.request import (
+    ALL_USAGE,
+    NO_USAGE,
+    ROUTES,
+    BadRequestError,
+    RequestInfo,
+    ask_usage,
+    parse_request,
+    read_object,
+    whole_number,
+    with_fields,
+)
+from live_bridge.execution.retry import best_error, final_response
+from live_bridge.execution.writers import EVENTS, KEEP_ALIVE, is_streamed
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response
 from live_bridge.http.types import Headers, Request
 from live_bridge.ledger.wallet import Wallet, verify_duel_result
-from live_bridge.peers.fields import MAX_NAMES, NO_LIMIT, OTHER_ROUTE, UNPAID_TOKENS, WEB_SEARCH, restricted_fields
-from live_bridge.peers.framing import DEADLINE, Encoder, is_header
+from live_bridge.peers.models import ModelCatalog
 from live_bridge.peers.signing import SignedRequest
-from live_bridge.scheduler.events import (
-    Accept,
-    Details,
-    DuelFinished,
-    EngineBusy,
-    OfferReceived,
-    Price,
-    RequestFinished,
-    WorkReceived,
-)
+from live_bridge.scheduler.events import Accept, Details, DuelFinished, OfferReceived, Price, RequestFinished, WorkReceived
 from live_bridge.trade.asks import Ask, Coverage, Offer, charges_for_tokens, fixed_ask, read_coverage
-from live_bridge.trade.billing import CANCELLED, Progress
+from live_bridge.trade.billing import Progress
 from live_bridge.trade.books import Books
 from live_bridge.trade.bounds import bounds_of
 from live_bridge.trade.sale import MAX_OWED, Sale, Sales
@@ -156,7 +151,7 @@ class DelegationServer:
             self.refuse(
                 message, response, 400, "malformed", "an offer has id, service_tier, prompt_tokens, forecast_tokens and remaining_s"
             )
-        elif offer.id in self._runner.scheduler.slots:
+        elif self._runner.view.is_open(offer.id):
             self.refuse(message, response, 400, "known_id", "an offer has a new id")
         else:
             return offer
@@ -167,7 +162,7 @@ class DelegationServer:
         if offer is None:
             return
         if refusal := other_terms(message, self._runner.terms) or self.refusal(message.sender, offer):
-            if refusal["refusal"] in (reading.RESTRICTED, reading.TOO_LARGE):
+            if refusal["refusal"] in (RESTRICTED, TOO_LARGE):
                 self._metrics.refused(str(refusal["refusal"]))
             self._status.offered(False)
             self.reply(message, response, 200, {"accept": False} | refusal)
@@ -205,28 +200,28 @@ class DelegationServer:
     def refusal(self, origin: str, offer: Offer) -> dict[str, object]:
         """Say why this node would not take the work even with a free place, as part of a reply; empty if it would."""
         scheduler, own, is_only_here = self._runner.scheduler, self._models.own, self.is_only_here(origin, offer)
-        context = scheduler.world.net[0].max_prompt
+        context = self._runner.view.max_context_tokens()
         if self._status.draining or scheduler.is_down or (offer.model and own and offer.model not in own):
-            return {"refusal": reading.NO_ENGINE}
+            return {"refusal": NO_ENGINE}
         if self._is_cold(offer) and self._abandoned_starts() >= MAX_ABANDONED_STARTS:
-            return {"refusal": reading.NO_ENGINE}
+            return {"refusal": NO_ENGINE}
         if self._is_at_max_owed():
             return {"refusal": MAX_OWED}
         if fields := self._not_allowed(offer, offer.fields):
-            return {"refusal": reading.RESTRICTED, "fields": fields}
+            return {"refusal": RESTRICTED, "fields": fields}
         fits = (
             offer.prompt_tokens <= _OVERESTIMATE * context
             if is_only_here
             else offer.prompt_tokens + offer.forecast_tokens <= context
         )
         if not fits or offer.body_bytes + ENVELOPE_BYTES > self._body_bytes:
-            return {"refusal": reading.TOO_LARGE}
+            return {"refusal": TOO_LARGE}
         if (
             is_only_here
             and offer.has_deadline
             and scheduler.is_too_slow(offer.tier, *self.size_of(origin, offer), offer.remaining_s)
         ):
-            return {"refusal": reading.TOO_SLOW}
+            return {"refusal": TOO_SLOW}
         return {}
 
     def _is_at_max_owed(self) -> bool:
@@ -272,7 +267,7 @@ class DelegationServer:
 
     def size_of(self, origin: str, offer: Offer) -> tuple[int, int]:
         """Return the tokens of prompt and answer to plan with: the forecast grows by what its origin has understated."""
-        lengths, context = self._lengths(origin), self._runner.scheduler.world.net[0].max_prompt
+        lengths, context = self._lengths(origin), self._runner.view.max_context_tokens()
         factor = lengths.answer / lengths.forecast if lengths.answer > _FORECAST_NOISE * lengths.forecast > 0.0 else 1.0
         forecast = max(min(round(factor * offer.forecast_tokens), offer.max_tokens), offer.forecast_tokens)
         prompt = min(offer.prompt_tokens, context - 1)
@@ -353,9 +348,9 @@ class DelegationServer:
         offered = facts._replace(prompt=offer.prompt_tokens, most=offer.max_tokens)  # as the buyer has them
         bounds = bounds_of(request.path, request.body, offered, fields, is_metered=charges_for_tokens(self._runner.terms))
         if refused := self._not_allowed(offer, fields | {UNPAID_TOKENS} if sale.would_be_underpaid(bounds) else fields):
-            raise BadRequestError(400, f"{', '.join(refused)}: not in peers.allowed_fields", reading.RESTRICTED)
+            raise BadRequestError(400, f"{', '.join(refused)}: not in peers.allowed_fields", RESTRICTED)
         if request.body.endswith(ASK_USAGE + b"}"):
-            request.body, _ = reading.ask_usage(request.body, reading.NO_USAGE, "final")
+            request.body, _ = ask_usage(request.body, NO_USAGE, "final")
         if sale.ask.max_output and NO_LIMIT in fields:
             request.body = _with_output_limit(request, sale.ask.max_output, self._engine_client.adapter.kind)
         sale.start(self._models_for(offer)[0], bounds, starts_engine=self._is_cold(offer))
@@ -379,10 +374,8 @@ class DelegationServer:
             self.refuse(message, response, error.status, error.code, str(error))
             return
         offer, hold_id = sale.offer, sale.hold_id
-        scheduler = self._runner.scheduler
-        engine = scheduler.placement.engine_of(scheduler.slots[offer.id])
         job.engines = self.engines_for(offer)
-        job.cached_tokens = engine.load.cached_tokens(offer.details.session, offer.details.shared_tokens)
+        job.cached_tokens = self._runner.view.cached_tokens(offer.id, offer.details.session, offer.details.shared_tokens)
         encoder = Encoder(self._identity, self.ledger, hold_id)
         response.start(200, [*FRAMES, (DEADLINE, encoder.deadline(sale.until_us, offer.forecast_tokens))])
         deliver = partial(self._deliver, hold_id) if proof else lambda _: None  # free work is not in the ledger
@@ -393,7 +386,7 @@ class DelegationServer:
         try:
             await self.run(job, sink, message.sender, sale)
         except asyncio.CancelledError:
-            if sale.starts_engine and not job.is_complete:
+            if sale.starts_engine and not job.attempt.is_complete:
                 self._abandoned_s.append(self._runner.clock.now())
             raise
         finally:
@@ -403,38 +396,22 @@ class DelegationServer:
                 lengths.forecast += provider.EMA_WEIGHT * (offer.forecast_tokens - lengths.forecast)
                 lengths.answer += provider.EMA_WEIGHT * (job.tokens - lengths.answer)
 
-    async def _execute(self, job: InFlightRequest, sink: "FrameWriter") -> str:
-        while True:
-            kind, *rest = await job.wait_for_assignment()
-            if kind != LOCAL:
-                job.failure = str(rest[0])
-                return FAILED_BEFORE_OUTPUT
-            outcome = await self._engine_client.run(job, sink, self._runner.clock.now)
-            if outcome == BUSY:
-                self._runner.dispatch(EngineBusy(job.id))
-            elif outcome != REROUTED:
-                return outcome
-
     async def run(self, job: InFlightRequest, sink: "FrameWriter", origin: str, sale: Sale | None = None) -> None:
         """Run a peer's request from the arrival of its content to its end."""
         runner = self._runner
         runner.jobs[job.id] = job
-        job.failover = self._failover
         is_only_here = sale is not None and self.is_only_here(origin, sale.offer)
         runner.dispatch(WorkReceived(job.id, bool(job.facts.model), is_only_here))
         outcome = CANCELLED
         try:
-            outcome = await self._execute(job, sink)
-            if outcome == REJECTED and job.engine_error:
-                await sink.whole(*job.engine_error.response)
-            elif outcome == FAILED_BEFORE_OUTPUT and job.error is not None:
-                await sink.whole(*job.error)
-            elif outcome == FAILED_BEFORE_OUTPUT:
-                await sink.cut("executor_failed", 0)
+            await ScheduledLoop(job, sink, self._engine_client, self._failover).run()
+            outcome = job.attempt.outcome if job.attempts else FAILED_BEFORE_OUTPUT
+            if outcome not in (SUCCESS, INTERRUPTED):
+                await _send_error(job, sink)
         finally:
             del runner.jobs[job.id]
-            is_answered = outcome == SUCCESS or (outcome == CANCELLED and job.is_complete)
-            progress = Progress(job.prompt_tokens, job.reported_cached, job.tokens, job.is_complete)
+            is_answered = job.attempt.is_served
+            progress = Progress(job.prompt_tokens, job.attempt.reported_cached, job.tokens, job.attempt.is_complete)
             billed_micro = sale.settle(outcome, progress) if sale else None
             latency_s = runner.clock.now() - job.arrived_s
             runner.dispatch(RequestFinished(job.id, is_answered, latency_s, job.tokens, billed_micro=billed_micro))
@@ -523,10 +500,19 @@ class FrameWriter:
         self._response.end()
 
     async def cut(self, code: str, tokens: int) -> None:
-        if self._job.error_event:
-            await self._response.write(self._encoder.data(self._job.error_event))
+        if self._job.attempt.error_event:
+            await self._response.write(self._encoder.data(self._job.attempt.error_event))
         await self._response.write(self._encoder.error(code, tokens))
         self._response.end()
+
+
+async def _send_error(job: InFlightRequest, sink: FrameWriter) -> None:
+    error = best_error(job.attempts or [job.attempt])
+    status, headers, body = final_response(error, job.attempts, job.path, "no provider could answer")
+    if error.response or NO_RETRY in headers:
+        await sink.whole(status, headers, body)
+    else:
+        await sink.cut("executor_failed", 0)
 
 
 def offer_of(message: SignedRequest) -> Offer | None:
@@ -557,7 +543,7 @@ def offer_of(message: SignedRequest) -> Offer | None:
 def other_terms(message: SignedRequest, terms: Any) -> dict[str, object]:
     """As DelegationServer.refusal, for a valid offer that expects fixed prices from a node of the open market."""
     is_other = terms.payment_rule and "pricing" not in orjson.loads(message.body)
-    return {"refusal": reading.OTHER_TERMS} if is_other else {}
+    return {"refusal": OTHER_TERMS} if is_other else {}
 
 
 def _are_names(fields: object) -> TypeGuard[list[str]]:
@@ -575,7 +561,7 @@ def _facts(request: Request, offer: Offer) -> RequestInfo | str:
     A body without a limit always matches: its answer may be as long as the engine allows.
     """
     try:
-        facts = reading.parse_request(request, 1, offer.tier)
+        facts = parse_request(request, 1, offer.tier)
     except BadRequestError as error:
         return str(error)
     if offer.model and facts.model != offer.model:
@@ -591,19 +577,19 @@ def _facts(request: Request, offer: Offer) -> RequestInfo | str:
 
 def _with_output_limit(request: Request, tokens: int, engine_kind: str) -> bytes:
     """Return the body of a request without a length limit, so that its answer ends after `tokens`."""
-    content, (name, *others) = reading.read_object(request.body), reading.ROUTES[request.path][1]
+    content, (name, *others) = read_object(request.body), ROUTES[request.path][1]
     if request.path == "/v1/completions" and name not in content and engine_kind in ("vllm", "sglang"):
         return request.body  # their default is 16 tokens
-    limits = {key: reading.whole_number(content.get(key)) or 0 for key in (name, *others) if key == name or key in content}
+    limits = {key: whole_number(content.get(key)) or 0 for key in (name, *others) if key == name or key in content}
     tokens = min([tokens, *(limit for limit in limits.values() if limit > 0)])
-    return reading.with_fields(request.body, *(b'"%b":%d' % (key.encode(), tokens) for key in limits))
+    return with_fields(request.body, *(b'"%b":%d' % (key.encode(), tokens) for key in limits))
 
 
 def work_of(body: bytes) -> tuple[str, Request, object] | None:
     """Split a work message into its id, the client's request and the proof of payment; None if it is malformed."""
     size = int.from_bytes(body[:4], "big")
     match parse_json_or_none(body[4 : 4 + size]):
-        case {"id": str(work_id), "path": str(path), "headers": list(pairs), "proof": dict(proof)} if path in reading.ROUTES:
+        case {"id": str(work_id), "path": str(path), "headers": list(pairs), "proof": dict(proof)} if path in ROUTES:
             if all(is_header(pair) for pair in pairs):
                 # engines take options from other headers, too
                 headers = [(b"content-type", value.encode("latin-1")) for name, value in pairs if name == "content-type"]

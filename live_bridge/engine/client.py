@@ -1,0 +1,308 @@
+"""Sends requests to the node's own engines."""
+
+import asyncio
+import json
+import re
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from live_bridge.engine.adapters import Adapter
+from live_bridge.engine.answers import read_answer
+from live_bridge.engine.attempt_loop import AttemptLoop
+from live_bridge.engine.monitor import EngineMonitor, Execution
+from live_bridge.engine.pool import EnginePool
+from live_bridge.engine.speed import Served
+from live_bridge.execution.answer_events import error_in
+from live_bridge.execution.attempt import FAILED_BEFORE_OUTPUT, REJECTED, SUCCESS, Attempt, Failure, failure_of
+from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import ALL_USAGE, RESPONSES, ROUTES, ask_usage, read_object, with_fields
+from live_bridge.execution.retry import RetryBudget, repeats
+from live_bridge.execution.writers import Now, ResponseWriter, deliver_refusal
+from live_bridge.http.client import ClientResponse, HttpClient
+from live_bridge.http.server import error_body
+from live_bridge.http.types import JSON, ConnectFailed, Headers, HttpError, Request
+
+_SHORT_AND_PLAIN = b'"stream":false', b'"store":false', b'"background":false', b'"max_output_tokens":16'
+MOST_BODY = 64 << 20
+"""Maximum size of a page of the engine, and of text that a peer sends in one piece."""
+PAGE_S = 3.0
+"""Time limit (wall clock) of such a page: users wait for it."""
+ASK_USAGE = b'"stream_options":{"include_usage":1,"continuous_usage_stats":1}'
+"""What nodes of release 0.2.0 append to the work that they send. Strict engines refuse it."""
+PRIORITY = b'"priority":%d'
+"""A lower one is served first, so it is the tier."""
+_NO_SUCH_RESPONSE = b'{"input":"","max_output_tokens":1,"background":true,"previous_response_id":"resp_none"}'
+"""An engine that stores responses finds none by this id. Any other refuses the request for another reason."""
+_RESPONSE_ID = re.compile(r"[\w-]{1,200}", re.ASCII)
+_STORES_S = 600.0
+"""Wall-clock seconds until the engine is asked that again."""
+
+
+class _FirstBytes:
+    """Shows the beginning of an answer to a function before its receiver gets it."""
+
+    def __init__(self, sink: ResponseWriter, show: Callable[[bytes], None]) -> None:
+        self._sink, self._show = sink, show
+        self._is_first = True
+
+    def whole(self, status: int, headers: Headers, body: bytes) -> Awaitable[None]:
+        self._show(body)
+        return self._sink.whole(status, headers, body)
+
+    def head(self, status: int, headers: Headers) -> Awaitable[None]:
+        return self._sink.head(status, headers)
+
+    def write(self, chunk: bytes) -> Awaitable[None]:
+        if chunk and self._is_first:
+            self._is_first = False
+            self._show(chunk)
+        return self._sink.write(chunk)
+
+    def end(self) -> Awaitable[None]:
+        return self._sink.end()
+
+    def cut(self, code: str, tokens: int) -> Awaitable[None]:
+        return self._sink.cut(code, tokens)
+
+
+class EngineClient:
+    def __init__(
+        self,
+        client: HttpClient,
+        engines: EnginePool,
+        headers: Headers,
+        connect_timeout_s: float,
+        first_byte_timeout_s: float,
+        idle_timeout_s: float,
+        *,
+        has_priorities: bool = False,
+        stream_usage: str = "final",
+    ) -> None:
+        """Take the engines and the headers of requests to those that have none of their own (an API key).
+
+        has_priorities   the engine schedules by the field `priority` of a request, as vLLM can
+        stream_usage     the setting engine.stream_usage
+        """
+        self._client = client
+        self._engines = engines
+        self._headers = headers
+        self._connect_s = connect_timeout_s
+        self._first_byte_s = first_byte_timeout_s
+        self._idle_timeout_s = idle_timeout_s
+        self._has_priorities = has_priorities
+        self._stream_usage = stream_usage
+
+    @property
+    def adapter(self) -> Adapter:
+        return self._engines.adapter
+
+    @property
+    def alive(self) -> bool:
+        return self._engines.alive
+
+    @property
+    def engines(self) -> EnginePool:
+        return self._engines
+
+    async def get(self, path: str, engine: EngineMonitor | None = None) -> tuple[int, bytes]:
+        """Fetch a small page of an engine.
+
+        errors   HttpError
+        """
+        engine = engine or self._engines.pick()
+        url, headers = engine.root + path, engine.headers or self._headers
+        with await self._client.request("GET", url, headers, connect_timeout_s=PAGE_S, first_byte_timeout_s=PAGE_S) as reply:
+            return reply.status, await reply.body(MOST_BODY)
+
+    async def models(self) -> dict[str, dict[str, Any]] | None:
+        """Return the engines' entries for GET /v1/models by name, each with the longest context; None if none is known.
+
+        An engine that does not list its models now, such as a released one, keeps its former ones.
+        """
+        engines = self._engines.listed
+        asked = [engine for engine in engines if engine.is_in_service and (engine.alive or len(engines) == 1)]
+        await asyncio.gather(*(engine.read_models(self._headers) for engine in asked))
+        self._engines.resolve_aliases()
+        models: dict[str, dict[str, Any]] = {}
+        longest: dict[str, int] = {}
+        for engine in engines:
+            for name, entry in engine.offered_models().items():
+                if engine.context(name) > longest.get(name, -1):
+                    models[name], longest[name] = entry, engine.context(name)
+        return models or None
+
+    async def post(self, path: str, body: bytes, engine: EngineMonitor | None = None) -> tuple[int, bytes]:
+        """Send a request of the node itself to an engine, by default to one with its model.
+
+        errors   HttpError
+        """
+        engine = engine or self._engines.pick(model=str(read_object(body).get("model", "")))
+        body = _without_alias(body, engine)
+        url, headers = engine.root + path, [*JSON, *(engine.headers or self._headers)]
+        with (
+            engine.in_use(),
+            await self._client.request(
+                "POST", url, headers, body, connect_timeout_s=self._connect_s, first_byte_timeout_s=self._first_byte_s
+            ) as reply,
+        ):
+            return reply.status, await reply.body(MOST_BODY)
+
+    async def send(self, request: Request, engine: EngineMonitor | None = None) -> ClientResponse:
+        """Send a client's request as it is.
+
+        errors   HttpError
+        """
+        engine = engine or self._engines.pick()
+        return await self._client.request(
+            request.method,
+            f"{engine.root}{request.path}?{request.query}",
+            request.headers + (engine.headers or self._headers),
+            _without_alias(request.body, engine),
+            connect_timeout_s=self._connect_s,
+            first_byte_timeout_s=self._first_byte_s,
+            is_at_work=engine.is_at_work,
+        )
+
+    async def holder(self, response_id: str) -> EngineMonitor | None:
+        """Return the engine that stores a response, if there are several. After a restart, the node has to ask them."""
+        engines = self._engines
+        if len(engines.monitors) == 1 or not _RESPONSE_ID.fullmatch(response_id):
+            return None
+        if known := engines.holder(response_id):
+            return known
+        for engine in engines.listed:
+            with suppress(HttpError):
+                if engine.alive and (await self.get(f"{RESPONSES}/{response_id}", engine))[0] == 200:
+                    return engine
+        return None
+
+    async def stores_responses(self, model: str = "") -> bool:
+        """Return whether the engines store responses. Then only they can continue them, so they must execute them."""
+        engine = self._engines.pick(model=model)
+        if time.monotonic() >= engine.stores_until_s and engine.alive:
+            engine.stores, engine.stores_until_s = True, time.monotonic() + 2 * PAGE_S  # the safe guess, until it answers
+            with suppress(HttpError, TimeoutError):
+                status, body = await asyncio.wait_for(self.post(RESPONSES, _NO_SUCH_RESPONSE, engine), PAGE_S)
+                engine.stores, engine.stores_until_s = status == 404 and b"resp_none" in body, time.monotonic() + _STORES_S
+        return engine.stores
+
+    async def serves_canary(self, job: InFlightRequest) -> bool:
+        """Return whether the engine of a failed request takes a trivial one on the same route."""
+        engine = self._engines.engine_of(job)
+        prompt, limits = ROUTES[job.path]
+        canary = {"model": job.facts.model or None, prompt: [{"role": "user", "content": "Hi"}] if prompt == "messages" else "Hi"}
+        body = json.dumps(canary | dict.fromkeys(limits[:1], 1)).encode()
+        try:
+            status, answer = await asyncio.wait_for(self.post(job.path, body, engine), PAGE_S)
+        except TimeoutError:
+            return engine.is_at_work()
+        except HttpError:
+            return False
+        return error_in(answer) is None if status < 400 else failure_of(status) is Failure.INVALID
+
+    async def run(self, job: InFlightRequest, sink: ResponseWriter, now: Now) -> str:
+        """Execute `job` into `sink` on any replica, for programs without a scheduler; return the outcome, such as SUCCESS."""
+        job.engine = self._engines.pick(model=job.facts.model).index
+        await AttemptLoop(job, self._engines, RetryBudget(), partial(self.attempt, job, sink, now)).run()
+        return await deliver_refusal(job.attempt, sink)
+
+    async def attempt(self, job: InFlightRequest, sink: ResponseWriter, now: Now) -> Attempt:
+        """Execute a request once on `job.engine`. `sink` gets no error that comes before the first output."""
+        engine = self._engines.engine_of(job)
+        attempt = job.begin_attempt(engine.index)
+        execution = engine.executions[job] = Execution()
+        execution.start_s = now()
+        engine.in_flight += 1
+        engine.requests += 1
+        try:
+            await (self._send_in_turn if engine.shared_cache_tokens else self._send)(engine, job, sink, now)
+        except HttpError as error:
+            attempt.fail(Failure.UNREACHABLE if isinstance(error, ConnectFailed) else Failure.ERROR, f"engine: {error}")
+        except asyncio.CancelledError:
+            if not execution.was_recalled():
+                raise
+            attempt.fail(Failure.ERROR, f"engine: {engine.root} has stopped answering")
+            attempt.is_alive = False
+            if attempt.is_answered:  # its answer has begun in this very moment
+                await sink.cut("executor_failed", attempt.tokens)
+        finally:
+            engine.in_flight -= 1
+            del engine.executions[job]
+            _record_speed(engine, job, execution.start_s, now())
+            self._engines.record(attempt, engine)
+        return attempt
+
+    def _would_mistake(self, engine: EngineMonitor, model: str) -> bool:
+        """Return whether an engine would answer with another model: it may have changed while the request waited."""
+        is_unlisted = bool(model and engine.models) and model not in engine.aliases
+        return is_unlisted and engine.adapter.takes_other_names and not self._engines.takes_other_names
+
+    async def _send_in_turn(self, engine: EngineMonitor, job: InFlightRequest, sink: ResponseWriter, now: Now) -> None:
+        """Wait for room in a cache that must not overflow. A peer's work needs it for its limit: its forecast may be a lie."""
+        facts = job.facts
+        async with engine.room_for(facts.prompt + (facts.most if job.sink is None else facts.forecast)):
+            engine.executions[job].start_s = now()
+            await self._send(engine, job, sink, now)
+
+    async def _explain_drop(self, engine: EngineMonitor, job: InFlightRequest) -> None:
+        """Ask for the beginning of a dropped answer without a stream: only then does vLLM say that the request is invalid."""
+        with suppress(HttpError, TimeoutError):
+            status, body = await asyncio.wait_for(self.post(job.path, with_fields(job.body, *_SHORT_AND_PLAIN), engine), PAGE_S)
+            if status in (400, 422):
+                job.attempt.fail(Failure.INVALID, "", status, (status, JSON, body))
+
+    async def _send(self, engine: EngineMonitor, job: InFlightRequest, sink: ResponseWriter, now: Now) -> None:
+        body, usage = job.body, ALL_USAGE
+        if job.facts.usage != ALL_USAGE and engine.adapter.counts_tokens:
+            body, usage = ask_usage(body, job.facts.usage, self._stream_usage)
+        if job.facts.model not in engine.models:
+            if self._would_mistake(engine, job.facts.model):
+                text = f"model: no {job.facts.model[:100]!r}; its engine has restarted with other models"
+                answer = 404, JSON, json.dumps(error_body(job.path, 404, text, "model_not_found")).encode()
+                job.attempt.fail(Failure.INVALID, "", 404, answer)
+                return
+            body = _without_alias(body, engine)
+        if self._has_priorities:
+            body = with_priority(body, job.facts.tier)
+        reply = await self._client.request(
+            "POST",
+            engine.root + job.path,
+            job.headers + (engine.headers or self._headers),
+            body,
+            connect_timeout_s=self._connect_s,
+            first_byte_timeout_s=self._first_byte_s,
+            idle_timeout_s=self._idle_timeout_s,
+            is_at_work=engine.is_at_work,
+        )
+        del body  # a copy, which limits.max_queue_mb does not count
+        if (job.facts.store or job.facts.needs_store) and job.is_pinned and len(self._engines.monitors) > 1:
+            sink = _FirstBytes(sink, partial(self._engines.note_response, engine))
+        with reply:
+            await read_answer(reply, job, sink, now, usage, engine)
+        if job.attempt.failure is Failure.DROPPED and repeats(job.attempts) == 1:
+            await self._explain_drop(engine, job)
+
+
+def _without_alias(body: bytes, engine: EngineMonitor) -> bytes:
+    """Name the model of a request as the engine lists it."""
+    name = read_object(body).get("model") if engine.aliases else None
+    listed = engine.aliases.get(name) if isinstance(name, str) else None
+    return body if listed is None else with_fields(body, b'"model":' + json.dumps(listed).encode())
+
+
+def _record_speed(engine: EngineMonitor, job: InFlightRequest, start_s: float, now_s: float) -> None:
+    attempt = job.attempt
+    if attempt.outcome not in (REJECTED, FAILED_BEFORE_OUTPUT):
+        is_whole = attempt.outcome == SUCCESS and job.facts.choices == 1
+        size = attempt.prompt_tokens or job.facts.prompt, attempt.tokens
+        served = Served(start_s, now_s, *size, is_whole, engine.first_token_s(job), job.cached_tokens)
+        engine.served.extend(served.split(job.facts.choices, job.samples))
+        if is_whole:
+            engine.progress.learn(job)
+
+
+def with_priority(body: bytes, tier: int) -> bytes:
+    return with_fields(body, PRIORITY % tier)
