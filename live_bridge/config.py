@@ -329,7 +329,7 @@ class LedgerSettings:
     storage: Literal["sqlite", "memory", "postgres"]
     dsn: str | None
     escrow_ttl_s: Positive
-    follow: bool = False
+    follow: bool = True
     credits_per_unit: Annotated[float, Range(1e-18, 1e18, "credits per unit of currency")] | None = None
 
 
