@@ -106,7 +106,7 @@ ledger:
   storage: sqlite                             # sqlite | memory | postgres, for a node that creates a network
   dsn: null                                   # address of the PostgreSQL server
   escrow_ttl_s: 900                           # s after which credit in escrow for work that never came is refunded
-  follow: false                               # keep a verified copy of an invite-only network's ledger; its successor always does
+  follow: true                                # keep a verified copy of an invite-only network's ledger, to restart without the keeper; its successor always does
   credits_per_unit: null                      # rate of credits to the currency of cost_per_hour, for a node that creates a network; null = 400, or miss_price over a capacity.miss_cost that you set
 duels:
   judging_enabled: true                       # judge duels of peers with the engine's model; very small models cannot tell which answer is better
