@@ -404,6 +404,7 @@ class Node:
             (DAY_S * self.clock.time_scale, self._prune_logs),
             (self.settings.tick_s, self._reload_on_signal),  # it runs forever, and is restarted after an error
         ]
+        rounds += [(wall_s * self.clock.time_scale, work) for wall_s, work in self.delegation_client.rounds()]
         if self._network:
             rounds += [(self.clock.time_scale, work) for work in self._network.rounds()]
         if self._clearing:
@@ -506,7 +507,7 @@ class Node:
 
     async def _refresh_rate(self) -> None:
         if not is_pool(self.runner.scheduler.config.terms):
-            await self._rate.refresh(self.wallet.ledger)
+            await self._rate.refresh(self.wallet.ledger, is_reachable=self._network is None or self._network.is_keeper_linked)
 
     async def _update_credit(self) -> None:
         credit = self._network.credit if self._network else None
@@ -523,15 +524,13 @@ class Node:
             case [("pause" | "resume") as action, (str() | None) as engine]:
                 return await self.fleet.pause(engine, is_paused=action == "pause")
             case ["ledger_url"] if self.ledger:
-                if is_pool(self.runner.scheduler.config.terms):
-                    raise UserError("market: work in a pool is free, so it has no statement; `live_bridge usage` shows its tokens")
-                await self._accountant.save()
-                if self._clearing:
-                    await self._clearing.clear_all()
-                return "" if self.ledger.routes and self.settings.is_closed_to_peers else self.ledger.url or self.address
+                return await self._ledger_url(self.ledger)
             case ["credits_per_unit"]:
-                await self._refresh_rate()
+                if not await self._must_use_copy():
+                    await self._refresh_rate()
                 return str(self.fleet.credits_per_unit)
+            case ["collect"] if await self._must_use_copy():
+                raise UserError("the keeper does not answer, so no voucher can be cleared")
             case ["address"]:
                 return self.address
             case ["line" | "confirm" | "payout" | "rate", *_] if self._network:
@@ -541,6 +540,25 @@ class Node:
         if self._network is None:
             raise UserError(control.no_node(self._data_dir, is_invite_only=True))
         return await self._network.admin.execute(command)
+
+    async def _ledger_url(self, ledger: factory.LedgerHandle) -> str:
+        """Bring books and ledger up to date; return where a command reads the journal, or nothing for the data folder."""
+        if is_pool(self.runner.scheduler.config.terms):
+            raise UserError("market: work in a pool is free, so it has no statement; `live_bridge usage` shows its tokens")
+        await self._accountant.save()
+        if await self._must_use_copy():
+            return ""
+        if self._clearing:
+            await self._clearing.clear_all()
+        return "" if ledger.routes and self.settings.is_closed_to_peers else ledger.url or self.address
+
+    async def _must_use_copy(self) -> bool:
+        return self._network is not None and await self._network.must_use_copy()
+
+    async def _leave_ledger(self) -> None:
+        """Clear all vouchers, and leave a copy that includes them."""
+        if self._clearing and self._network and await self._clearing.clear_all():
+            await self._network.update_copy()
 
     async def _drain(self, server: HttpServer) -> None:
         """Accept no more requests, announce the shutdown, and let running requests finish."""
@@ -556,8 +574,7 @@ class Node:
         self.completions.refuse_unanswered()
         self.dashboard.close()
         await server.drain(max(until - time.monotonic(), 0.1))
-        if self._clearing:
-            self.spawn(self._clearing.clear_all())
+        self.spawn(self._leave_ledger())
         if self._tasks:
             await asyncio.wait(self._tasks, timeout=SETTLING_S)
 

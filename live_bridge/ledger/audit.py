@@ -12,13 +12,28 @@ from typing import Any, NamedTuple
 import orjson
 
 from live_bridge.http.client import HttpClient
+from live_bridge.ledger.audit_tables import AuditTables
 from live_bridge.ledger.chain import ChainEntry, ChainError, Genesis, from_json, genesis_entry, hash_chained, read_genesis
 from live_bridge.ledger.client import PREFIX, read_json, read_view
 from live_bridge.ledger.credit import CreditLines
 from live_bridge.ledger.local import with_unbonded_stake
 from live_bridge.ledger.rules import LedgerRules
-from live_bridge.ledger.store import OPEN, DamagedArchiveError, MemoryStore, State, Store
-from live_bridge.ledger.transactions import Confirm, Line, Pay, Payout, Settle, Transaction, TransactionError, check, decode, encode
+from live_bridge.ledger.store import DamagedArchiveError, ScannableStore, State, Store
+from live_bridge.ledger.transactions import (
+    Clear,
+    Confirm,
+    Line,
+    Pay,
+    Payout,
+    Settle,
+    Transaction,
+    TransactionError,
+    VerifiedTransaction,
+    check,
+    decode,
+    encode,
+)
+from live_bridge.ledger.vouchers import WORK, ClearingResult
 
 PAGE = 500
 """Entries per read."""
@@ -47,7 +62,7 @@ class AuditReport(NamedTuple):
 
 @dataclass
 class Totals:
-    """The entries that have moved credit, and their amounts, by kind: settle (trade), pay, confirm and line."""
+    """The entries that have moved credit, and their amounts, by kind: settle (trade, also by voucher), pay, confirm and line."""
 
     counts: Counter[str] = field(default_factory=Counter)
     micro: Counter[str] = field(default_factory=Counter)
@@ -72,10 +87,9 @@ class Auditor:
             raise AuditFailure(0, str(error)) from None
         if genesis_entry(self.genesis) != first:
             raise AuditFailure(0, "entry 0: does not match the genesis; the journal was changed")
-        self._store = MemoryStore()
-        self._store.begin(first)
+        self.tables = AuditTables(first)
         self._book = LedgerRules(self.genesis)
-        self._last = first
+        self.head = first
         self._lines = CreditLines(self.genesis)
         self._totals = totals or Totals()
 
@@ -84,7 +98,7 @@ class Auditor:
 
         errors   AuditFailure
         """
-        last, self._last = self._last, entry
+        last, self.head = self.head, entry
         height = last.place + 1
         if entry.place != height:
             raise AuditFailure(height, f"entry {height}: is missing; the next one is {entry.place}")
@@ -95,60 +109,69 @@ class Auditor:
         if entry.at_us < last.at_us:
             raise AuditFailure(height, f"entry {height}: time goes backwards, from {last.at_us} to {entry.at_us} us")
         transactions = self.transactions(entry) if entry.account else ()
-        self._store.write_now(transactions, entry.at_us, self._book.apply)
-        made = self._store.since(height)
+        try:
+            made = self.tables.write(transactions, entry.at_us, self._book.apply)
+        except OverflowError:
+            raise AuditFailure(height, f"entry {height}: its time or amount is too large for any ledger") from None
         if made != [entry]:
             raise AuditFailure(height, f"entry {height}: does not follow from the rules: {_difference(entry, made)}")
         if transactions and entry.accepted and entry.reason != "late":
-            self._count(height, transactions[0].signed)
+            self._count(entry, transactions[0].signed)
 
-    def _count(self, height: int, transaction: Transaction) -> None:
+    def _count(self, entry: ChainEntry, transaction: Transaction) -> None:
         terms = transaction.terms
         if isinstance(terms, Settle | Pay | Confirm):
             self._totals.add(transaction.kind, terms.amount_micro)
+        elif isinstance(terms, Clear) and terms.voucher.purpose == WORK:
+            self._totals.add("settle", ClearingResult.from_reason(entry.reason).moved_micro)
         elif isinstance(terms, Payout):
             self._totals.add("confirm", terms.amount_micro)
         elif isinstance(terms, Line):
             self._totals.add(transaction.kind, terms.change_micro)
             self._lines.add(terms)
             if self._lines.line_micro(terms.member) < 0:
-                raise AuditFailure(height, f"entry {height}: lowers the line of {terms.member} below zero")
+                raise AuditFailure(entry.place, f"entry {entry.place}: lowers the line of {terms.member} below zero")
 
     def transactions(self, entry: ChainEntry) -> tuple[Any, ...]:
-        try:
-            transaction = decode(orjson.loads(entry.body))
-            checked = check(transaction, self.genesis.domain)
-        except (TransactionError, ValueError) as error:
-            raise AuditFailure(entry.place, f"entry {entry.place}: its transaction is invalid: {error}") from None
-        if encode(transaction) != entry.body or checked.transaction_id != entry.transaction_id or checked.account != entry.account:
-            raise AuditFailure(entry.place, f"entry {entry.place}: its transaction or account differs from the signed one")
-        return (checked,)
+        return verify_transaction(entry, self.genesis)
 
     def state(self) -> State:
-        """Return the state that follows from the entries so far."""
-        return self._store.state_now()
+        """Return the state that follows from the entries so far, with all holds in memory."""
+        return State(self.head, self.tables.accounts(), [*self.tables.holds()])
 
     def verdict(self) -> AuditReport:
         """Compare balances with the credits minted.
 
         errors   AuditFailure when they differ
         """
-        state = self.state()
-        minted = sum(self._lines.minted_micro(row.account) for row in state.rows)
-        owned = sum(sum(row[1:5]) for row in state.rows)
+        rows = self.tables.accounts()
+        minted = sum(self._lines.minted_micro(row.account) for row in rows)
+        owned = sum(sum(row[1:5]) for row in rows)
         if owned != minted:
             raise AuditFailure(None, f"accounts: {minted} micro-credits were minted, and {owned} are there")
-        if any(min(row[1:5]) < 0 for row in state.rows):
+        if any(min(row[1:5]) < 0 for row in rows):
             raise AuditFailure(None, "accounts: a balance is below zero")
-        held = {row.account: row.escrow_micro for row in state.rows}
-        open_holds = [hold for hold in state.holds if hold.state == OPEN]
-        for hold in open_holds:
+        held = {row.account: row.escrow_micro for row in rows}
+        open_holds = 0
+        for hold in self.tables.open_holds():
+            open_holds += 1
             held[hold.origin] -= hold.held_micro
         if any(held.values()):
             raise AuditFailure(None, "holds: what accounts have set aside is not the sum of their open holds")
         return AuditReport(
-            self.genesis, self._last.place + 1, len(state.rows), minted, len(open_holds), self._last.digest.hex()
+            self.genesis, self.head.place + 1, len(rows), minted, open_holds, self.head.digest.hex()
         )  # fmt: skip
+
+
+def verify_transaction(entry: ChainEntry, genesis: Genesis) -> tuple[VerifiedTransaction]:
+    try:
+        transaction = decode(orjson.loads(entry.body))
+        checked = check(transaction, genesis.domain)
+    except (TransactionError, ValueError) as error:
+        raise AuditFailure(entry.place, f"entry {entry.place}: its transaction is invalid: {error}") from None
+    if encode(transaction) != entry.body or checked.transaction_id != entry.transaction_id or checked.account != entry.account:
+        raise AuditFailure(entry.place, f"entry {entry.place}: its transaction or account differs from the signed one")
+    return (checked,)
 
 
 async def audit_store(store: Store, totals: Totals | None = None) -> AuditReport:
@@ -158,14 +181,17 @@ async def audit_store(store: Store, totals: Totals | None = None) -> AuditReport
     """
     await store.head()  # there is a journal
     auditor = Auditor((await store.journal(0, 1))[0], totals)  # before the tables are read: another version has others
-    state = await store.state()
+    if isinstance(store, ScannableStore):
+        head, rows = await store.scan(auditor.tables.add_stored_holds)
+    else:
+        head, rows, holds = await store.state()
+        auditor.tables.add_stored_holds(holds)
     try:
-        await _replay(auditor, store.journal, state.head)
+        await _replay(auditor, store.journal, head)
     except DamagedArchiveError as error:
         raise AuditFailure(error.place, str(error)) from None
-    proved = auditor.state()
-    _same("account", {row.account: row for row in proved.rows}, {row.account: row for row in state.rows})
-    _same("hold", {hold.hold_id: hold for hold in proved.holds}, {hold.hold_id: hold for hold in state.holds})
+    _same("account", {row.account: row for row in auditor.tables.accounts()}, {row.account: row for row in rows})
+    _same("hold", *({hold.hold_id: hold} if hold else {} for hold in auditor.tables.first_difference()))
     return auditor.verdict()
 
 
@@ -185,7 +211,7 @@ async def audit_url(client: HttpClient, url: str, totals: Totals | None = None) 
         await _replay(auditor, pages, view.head)
     except (ChainError, KeyError, IndexError, TypeError) as error:
         raise AuditFailure(None, f"{url}: does not answer as a ledger: {error!r}") from None
-    _same("account", with_unbonded_stake(auditor.state().rows, view.at_us), view.accounts)
+    _same("account", with_unbonded_stake(auditor.tables.accounts(), view.at_us), view.accounts)
     return auditor.verdict()
 
 
@@ -199,7 +225,8 @@ async def _replay(auditor: Auditor, pages: Pages, head: ChainEntry) -> None:
         for entry in page:
             auditor.take(entry)
         height += len(page)
-    if auditor.state().head.digest != head.digest:
+        del page  # before the next one is read
+    if auditor.head.digest != head.digest:
         raise AuditFailure(head.place, f"entry {head.place}: is not the head that the ledger names")
 
 

@@ -20,8 +20,9 @@ from live_bridge.identity import load
 from live_bridge.ledger import rate
 from live_bridge.ledger.api import LedgerApi
 from live_bridge.ledger.audit import AuditFailure, AuditReport, Totals, audit_store, audit_url
-from live_bridge.ledger.chain import Balances, ChainError, read_genesis
+from live_bridge.ledger.chain import Balances, ChainError, Genesis, read_genesis
 from live_bridge.ledger.client import PREFIX, LedgerClient, read_json, read_view
+from live_bridge.ledger.copies import SECOND_FILE, describe_age, sync_file
 from live_bridge.ledger.local import FILE, KEY, open_ledger, with_unbonded_stake
 from live_bridge.ledger.rules import REASONS
 from live_bridge.ledger.sqlite import SqliteStore, archive_files, archive_of, backup, copy_file
@@ -32,6 +33,7 @@ from live_bridge.peers.gossip import INFO
 from live_bridge.stored_settings import DESCRIPTION_FILE, command_settings, joined_url
 from live_bridge.tools.doctor import node_url
 from live_bridge.trade import books, credit_cli
+from live_bridge.trade.statement import ledger_file
 from wwwserve.market.market_config import MICRO
 
 OPTIONS = {
@@ -63,7 +65,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     for job, meaning in meanings.items():
         asked = jobs.add_parser(job, help=meaning)
         asked.add_argument(
-            "where", metavar="FILE_OR_URL", help="DATA_DIR/ledger.sqlite, http://HOST:PORT, or postgresql://USER@HOST/NAME"
+            "where", metavar="FILE_OR_URL", help="DATA_DIR, its ledger.sqlite, http://HOST:PORT, or postgresql://USER@HOST/NAME"
         )
     copy = jobs.add_parser(
         "backup", help="copy a node's keys, books and any ledger, also while it runs; a node can start on the copy"
@@ -133,7 +135,17 @@ async def _store(where: str) -> Store:
         from live_bridge.ledger.postgres import PostgresStore
 
         return await PostgresStore.connect(where, make=False)
-    return SqliteStore(Path(where), make=False)
+    return SqliteStore(_file(where), make=False)
+
+
+def _file(where: str) -> Path:
+    path = Path(where)
+    return ledger_file(path) if path.is_dir() else path
+
+
+async def _report_age(where: str, store: Store, genesis: Genesis) -> None:
+    if isinstance(store, SqliteStore) and sync_file(_file(where)).exists():
+        sys.stderr.write(f"{describe_age(_file(where), genesis, await store.head())}\n")
 
 
 async def _audit(args: argparse.Namespace) -> int:
@@ -164,7 +176,9 @@ async def _proved(where: str, totals: Totals) -> AuditReport:
             sound = await store.integrity()
             if sound != "ok":
                 raise AuditFailure(None, f"the file is damaged: {sound}")
-        return await audit_store(store, totals)
+        report = await audit_store(store, totals)
+        await _report_age(where, store, report.genesis)
+        return report
     finally:
         await store.close()
 
@@ -187,6 +201,7 @@ async def _balances(where: str) -> dict[str, Balances]:
     try:
         await store.head()
         genesis = read_genesis((await store.journal(0, 1))[0].body)
+        await _report_age(where, store, genesis)
         at_us = genesis.at_us(time.time())
         return with_unbonded_stake((await store.holdings(at_us)).rows, at_us)
     finally:
@@ -195,35 +210,39 @@ async def _balances(where: str) -> dict[str, Balances]:
 
 async def _backup(args: argparse.Namespace) -> int:
     file, to = args.where / FILE if args.where.is_dir() else args.where, args.to / FILE
+    ledgers = {
+        source: target for source, target in [(file, to), (args.where / SECOND_FILE, args.to / SECOND_FILE)] if source.is_file()
+    }
     is_member = (args.where / "node.key").is_file() and not (args.where / KEY).exists()
-    if not (file.is_file() or is_member):
+    if not (ledgers or is_member):
         raise UserError(
             f"{file}: does not exist; a PostgreSQL ledger is copied by pg_dump, and others are in their node's data_dir"
         )
-    for target in (to, args.to / books.FILE):
+    for target in (to, args.to / SECOND_FILE, args.to / books.FILE):
         if target.exists():
             raise UserError(f"{target}: already exists; name a new folder")
     names = [KEY, "node.key", "members", "invited", releases.FILE, rate.FILE, rate.OWN_FILE]
     names += [NETWORK_FILE, TERMS_FILE, QUOTES_MARK, DESCRIPTION_FILE]
     keys = {file.parent / name: args.to / name for name in names if (file.parent / name).is_file()}
-    archived = {source: archive_of(to) / source.name for source in archive_files(file)}
+    keys |= {sync_file(source): sync_file(target) for source, target in ledgers.items() if sync_file(source).exists()}
+    archived = {one: archive_of(target) / one.name for source, target in ledgers.items() for one in archive_files(source)}
     for source, target in (keys | archived).items():
         if target.exists() and not filecmp.cmp(source, target, shallow=False):
             raise UserError(f"{target}: already exists, and differs from {source}; name a new folder")
     args.to.mkdir(parents=True, exist_ok=True, mode=0o700)
     for source, target in keys.items():
         copy_file(source, target)
-    if file.is_file():
-        await asyncio.to_thread(backup, file, to)
+    for source, target in ledgers.items():
+        await asyncio.to_thread(backup, source, target)
     await asyncio.to_thread(books.backup, file.parent, args.to)  # after the ledger, so that they describe all its trades
-    if not file.is_file():
+    if is_member or len(ledgers) > 1:
         _say(f"{args.to}: holds this node's key, membership and books; its balance is in the keeper's ledger")
-        return 0
-    store = SqliteStore(to, make=False)
-    try:
-        _say(f"{to}: {(await store.head()).place + 1} entries; `live_bridge ledger audit {to}` verifies them")
-    finally:
-        await store.close()
+    for target in ledgers.values():
+        store = SqliteStore(target, make=False)
+        try:
+            _say(f"{target}: {(await store.head()).place + 1} entries; `live_bridge ledger audit {target}` verifies them")
+        finally:
+            await store.close()
     return 0
 
 

@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, Self
 from urllib.parse import quote
 
@@ -53,6 +53,10 @@ class LedgerClient:
     def __init__(self, client: HttpClient, url: str, genesis: Genesis, patience_s: float) -> None:
         """Use `connect` instead."""
         self.genesis = genesis
+        self.on_head: Callable[[ChainEntry], None] = lambda _head: None
+        """Called with each reading of the accounts."""
+        self.accept_restart: Callable[[bool], bool] = lambda _is_shorter: False
+        """Called when the ledger has restarted, perhaps from a backup; returns whether to forget what it has shown before."""
         self._client = client
         self._url = url.rstrip("/")
         self._patience_s = patience_s
@@ -124,10 +128,16 @@ class LedgerClient:
     async def vouchers(self, account: str, since: str) -> list[PresentedVoucher]:
         return await read_vouchers(self._client, self._url, account, since)
 
+    async def signed_by(self, signer: str, sequence: int, limit: int) -> list[ChainEntry]:
+        return await read_signed_by(self._client, self._url, signer, sequence, limit)
+
     async def start_over(self) -> None:
         """Accept a shorter journal: a successor has taken over with its copy."""
         async with self._reading:
-            self._height, self._cursor, self._accounts, self._receipts, self._clock = 0, "0", {}, {}, None
+            self._forget()
+
+    def _forget(self) -> None:
+        self._height, self._cursor, self._accounts, self._receipts, self._clock = 0, "0", {}, {}, None
 
     async def _read_changes(self) -> None:
         try:
@@ -135,12 +145,21 @@ class LedgerClient:
             view = read_view(value, self.genesis, self._cursor)
         except (HttpError, ChainError) as error:
             raise StoreError(f"{self._url}: {error}") from error
-        if view.head.place < self._height:
+        cursor = str(value.get("cursor", "0"))
+        is_shorter = view.head.place < self._height
+        is_new_process = self._cursor.partition("-")[0] not in ("0", cursor.partition("-")[0])  # see AccountChanges
+        if (is_shorter or is_new_process) and self.accept_restart(is_shorter):
+            self._forget()
+            await self._read_changes()
+            return
+        if is_shorter:
             raise StoreError(
                 f"{self._url}: shows accounts of entry {view.head.place}, and has shown entry {self._height} before; "
                 "if it was restored from a backup, restart this node to accept that"
             )
-        self._height, self._cursor = view.head.place, str(value.get("cursor", "0"))
+        self._height = view.head.place
+        self._cursor = cursor
+        self.on_head(view.head)
         self._accounts |= view.accounts
         if self._clock is None or view.at_us > self._clock[0]:  # a repeated answer must not stop the clock
             self._clock = view.at_us, time.monotonic()

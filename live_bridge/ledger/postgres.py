@@ -31,6 +31,7 @@ from live_bridge.ledger.store import (
     HoldRow,
     State,
     StoreError,
+    TakeHolds,
     accounts_of,
     holds_of,
     record_of,
@@ -195,10 +196,16 @@ class PostgresStore:
             ]
 
     async def state(self) -> State:
+        holds: list[HoldRow] = []
+        return State(*await self.scan(holds.extend), holds)
+
+    async def scan(self, take: TakeHolds) -> tuple[ChainEntry, list[AccountRow]]:
         async with self._transaction(isolation="repeatable_read", readonly=True) as db:
             last = last_entry(await db.fetchrow(LAST), self._source)
             rows = [AccountRow(*row) for row in await db.fetch(f'{ACCOUNTS} ORDER BY account COLLATE "C"')]
-            return State(last, rows, [HoldRow(*row) for row in await db.fetch(f'{HOLDS} ORDER BY hold_id COLLATE "C"')])
+            async for row in db.cursor(f'{HOLDS} ORDER BY hold_id COLLATE "C"', prefetch=100):
+                take([HoldRow(*row)])
+            return last, rows
 
     async def holdings(self, at_us: int) -> Holdings:
         async with self._transaction(isolation="repeatable_read", readonly=True) as db:

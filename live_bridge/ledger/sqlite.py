@@ -31,6 +31,7 @@ from live_bridge.ledger.store import (
     HoldRow,
     State,
     StoreError,
+    TakeHolds,
     accounts_of,
     holds_of,
     record_of,
@@ -164,6 +165,42 @@ def _chunks(rows: Sequence[T]) -> Iterator[Sequence[T]]:
             at += length
 
 
+def read_batch(
+    db: sqlite3.Connection, source: str, transactions: Sequence[VerifiedTransaction], now_us: Callable[[], int]
+) -> Batch:
+    ask = db.execute
+    last = last_entry(ask(LAST).fetchone(), source)
+    batch = Batch(last.place, max(last.at_us, now_us()), last.digest)
+    for row in ask(f"{HOLDS} WHERE state = {OPEN} AND expires_us <= ?", (batch.at_us,)):
+        hold = HoldRow(*row)
+        batch.holds[hold.hold_id] = hold
+        batch.due.append(hold.hold_id)
+    for row in _load(db, "holds", [(key,) for key in holds_of(transactions).difference(batch.holds)]):
+        batch.holds[row[1]] = HoldRow(*row)
+    for row in _load(db, "accounts", [(name,) for name in accounts_of(transactions, batch.holds)]):
+        batch.money[row[0]] = record_of(AccountRow(*row))
+    for row in _load(db, "journal", [(transaction.account, transaction.signed.sequence) for transaction in transactions]):
+        entry = entry_from(row)
+        batch.used[entry.account, entry.sequence] = entry
+    return batch
+
+
+def _load(db: sqlite3.Connection, table: str, keys: Sequence[tuple[Any, ...]]) -> Iterator[Any]:
+    for chunk in _chunks(keys):
+        yield from db.execute(_READ[table, len(chunk)], list(chain.from_iterable(chunk))).fetchall()
+
+
+def save_rows(db: sqlite3.Connection, table: str, rows: Sequence[tuple[Any, ...]]) -> None:
+    for chunk in _chunks(rows):
+        db.execute(_WRITE[table, len(chunk)], list(chain.from_iterable(chunk)))
+
+
+def save_batch(db: sqlite3.Connection, batch: Batch) -> None:
+    save_rows(db, "accounts", batch.changed_rows())
+    save_rows(db, "holds", batch.changed_holds())
+    save_rows(db, "journal", [entry_row(entry) for entry in batch.entries])
+
+
 class SqliteStore:
     """Uses one thread for writing and one for reading, so that a long read never delays a payment."""
 
@@ -192,6 +229,7 @@ class SqliteStore:
             elif not self._fetch("SELECT 1 FROM sqlite_master WHERE name = 'journal'"):
                 raise StoreError(f"{path}: is a database, but not a ledger: it has no journal")
         except sqlite3.Error as error:
+            os.close(self._turn)
             if "STRICT" in str(error):
                 raise StoreError(
                     f"{path}: needs SQLite 3.37 or later, which has written it; here is {sqlite3.sqlite_version}"
@@ -243,7 +281,7 @@ class SqliteStore:
         with self._exclusively():
             row = self._db.execute("SELECT * FROM journal WHERE place = 0").fetchone()
             if row is None:
-                self._save("journal", [entry_row(entry)])
+                save_rows(self._db, "journal", [entry_row(entry)])
                 self._db.execute("COMMIT")
         return entry if row is None else entry_from(row)
 
@@ -256,39 +294,12 @@ class SqliteStore:
         self, transactions: Sequence[VerifiedTransaction], now_us: Callable[[], int], apply: Apply
     ) -> list[TransactionReceipt]:
         with self._exclusively():
-            batch = self._read(transactions, now_us)
+            batch = read_batch(self._db, str(self._path), transactions, now_us)
             receipts = apply(batch, transactions)
             if batch.entries:
-                self._save("accounts", batch.changed_rows())
-                self._save("holds", batch.changed_holds())
-                self._save("journal", [entry_row(entry) for entry in batch.entries])
+                save_batch(self._db, batch)
                 self._db.execute("COMMIT")
         return receipts
-
-    def _read(self, transactions: Sequence[VerifiedTransaction], now_us: Callable[[], int]) -> Batch:
-        ask = self._db.execute
-        last = last_entry(ask(LAST).fetchone(), str(self._path))
-        batch = Batch(last.place, max(last.at_us, now_us()), last.digest)
-        for row in ask(f"{HOLDS} WHERE state = {OPEN} AND expires_us <= ?", (batch.at_us,)):
-            hold = HoldRow(*row)
-            batch.holds[hold.hold_id] = hold
-            batch.due.append(hold.hold_id)
-        for row in self._load("holds", [(key,) for key in holds_of(transactions).difference(batch.holds)]):
-            batch.holds[row[1]] = HoldRow(*row)
-        for row in self._load("accounts", [(name,) for name in accounts_of(transactions, batch.holds)]):
-            batch.money[row[0]] = record_of(AccountRow(*row))
-        for row in self._load("journal", [(transaction.account, transaction.signed.sequence) for transaction in transactions]):
-            entry = entry_from(row)
-            batch.used[entry.account, entry.sequence] = entry
-        return batch
-
-    def _load(self, table: str, keys: Sequence[tuple[Any, ...]]) -> Iterator[Any]:
-        for chunk in _chunks(keys):
-            yield from self._db.execute(_READ[table, len(chunk)], list(chain.from_iterable(chunk))).fetchall()
-
-    def _save(self, table: str, rows: Sequence[tuple[Any, ...]]) -> None:
-        for chunk in _chunks(rows):
-            self._db.execute(_WRITE[table, len(chunk)], list(chain.from_iterable(chunk)))
 
     async def head(self) -> ChainEntry:
         return await self._run(self._reader, self._last)
@@ -316,13 +327,16 @@ class SqliteStore:
         return [voucher_in(HoldRow(*row)) for row in rows]
 
     async def state(self) -> State:
-        return await self._run(self._reader, self._state)
+        holds: list[HoldRow] = []
+        return State(*await self.scan(holds.extend), holds)
 
-    def _state(self) -> State:
+    async def scan(self, take: TakeHolds) -> tuple[ChainEntry, list[AccountRow]]:
+        return await self._run(self._reader, self._scan, take)
+
+    def _scan(self, take: TakeHolds) -> tuple[ChainEntry, list[AccountRow]]:
         with self._snapshot():
-            rows = [AccountRow(*row) for row in self._fetch(f"{ACCOUNTS} ORDER BY account")]
-            holds = [HoldRow(*row) for row in self._fetch(f"{HOLDS} ORDER BY hold_id")]
-            return State(self._last(), rows, holds)
+            take(map(HoldRow._make, self._view.execute(f"{HOLDS} ORDER BY hold_id")))
+            return self._last(), [AccountRow(*row) for row in self._fetch(f"{ACCOUNTS} ORDER BY account")]
 
     async def holdings(self, at_us: int) -> Holdings:
         return await self._run(self._reader, self._holdings, at_us)
@@ -381,7 +395,7 @@ class SqliteStore:
             if _pragma(self._db, "user_version") == count:
                 rows = self._db.execute(f"SELECT * {where} ORDER BY place").fetchall()
                 self._db.execute(f"DELETE {where}")
-                self._save("journal", [entry_row(_stripped(entry_from(row))) for row in rows])
+                save_rows(self._db, "journal", [entry_row(_stripped(entry_from(row))) for row in rows])
                 self._db.execute(f"PRAGMA user_version = {count + 1}")
                 self._db.execute("COMMIT")
 

@@ -6,7 +6,7 @@ transaction.
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from heapq import heappop, heappush
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol, runtime_checkable
 
 import orjson
 
@@ -225,6 +225,17 @@ class Store(Protocol):
         """Close files and connections."""
 
 
+TakeHolds = Callable[[Iterable[HoldRow]], None]
+
+
+@runtime_checkable
+class ScannableStore(Protocol):
+    """A store whose holds may not fit into memory."""
+
+    async def scan(self, take: TakeHolds) -> tuple[ChainEntry, list[AccountRow]]:
+        """Read the state of one moment: hand the holds to `take`, and return the head and the accounts."""
+
+
 class MemoryStore:
     """The store in memory, for tests and for markets that end with their process.
 
@@ -253,7 +264,7 @@ class MemoryStore:
         return self.write_now(transactions, now_us(), apply)
 
     def write_now(self, transactions: Sequence[VerifiedTransaction], now_us: int, apply: Apply) -> list[TransactionReceipt]:
-        """Apply transactions synchronously; an audit uses it to replay a journal."""
+        """Apply transactions synchronously."""
         batch = self._read(transactions, now_us)
         receipts = apply(batch, transactions)
         for row in batch.changed_rows():

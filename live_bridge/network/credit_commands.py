@@ -26,16 +26,17 @@ class CreditCommands:
         self._client = client
         self._custody = custody
         self._signed_by = partial(read_signed_by, client, KEEPER)
-        self._keeper = ""
         self._lines: CreditLines | None = None
 
+    def start_over(self) -> None:
+        """Read all lines again: a successor or a restored keeper may lack the last change."""
+        self._lines = None
+
     async def lines(self) -> CreditLines:
-        """Return the current lines. After a takeover they are read again, since the successor may lack the last change."""
-        if self._lines is None or self._keeper != self._mesh.roster.keeper:
-            self._lines = CreditLines(self._custody.genesis)
-            self._keeper = self._mesh.roster.keeper
-        await self._lines.read(self._signed_by)
-        return self._lines
+        lines = self._lines = self._lines or CreditLines(self._custody.genesis)
+        copy = self._custody.current_copy()
+        await lines.read(copy.store.signed_by if copy else self._signed_by)
+        return lines
 
     async def execute(self, command: object) -> str:
         try:

@@ -1,8 +1,9 @@
-"""What a member does for the ledger: the keeper runs it, followers copy it, and the successor also holds its key."""
+"""What a member does for the ledger: the keeper runs it, the others copy it, and the successor also holds its key."""
 
 import asyncio
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -14,19 +15,20 @@ from live_bridge.ledger.api import LedgerApi
 from live_bridge.ledger.audit import AuditFailure
 from live_bridge.ledger.chain import ChainEntry, ChainError, Genesis, from_json, genesis_entry, read_genesis
 from live_bridge.ledger.client import PREFIX, read_json
+from live_bridge.ledger.copies import sync_file
 from live_bridge.ledger.credit import CreditLines
 from live_bridge.ledger.local import FILE, KEY, LocalLedger, open_ledger
 from live_bridge.ledger.rate import SignedRate
-from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.ledger.store import StoreError
-from live_bridge.network import replica
 from live_bridge.network.approvals import VoucherApprovals
 from live_bridge.network.client import KEEPER, MemberClient
 from live_bridge.network.mesh import Mesh
+from live_bridge.network.replica import Replica
 from live_bridge.private_files import write_private
 
 LEDGER_KEY = "/members/v1/ledger-key"
 _FOLLOW_S = 0.5
+"""Between two fetches of the successor. Other members fetch only when the ledger has named a new head."""
 
 
 class Custody:
@@ -35,6 +37,9 @@ class Custody:
         self._data_dir = Path(node.settings.data_dir)
         self._lock = asyncio.Lock()
         self._follower: asyncio.Task[None] | None = None
+        self._head: ChainEntry | None = None
+        self._wake = asyncio.Event()
+        self.copy: Replica | None = None
         self.ledger: LocalLedger | None = None
         self.api: LedgerApi | None = None
         self.approvals = VoucherApprovals(mesh)
@@ -53,7 +58,45 @@ class Custody:
             elif self.ledger or not (mesh.roster.successor == mesh.me or self._node.settings.ledger.follow):
                 await self.close()
             elif self._follower is None or self._follower.done():
+                if self.copy is None:
+                    self.copy = Replica(self._data_dir, self.genesis, self._pages, self._warn)
+                    with suppress(OSError):  # each update tries again, and warns
+                        await self.copy.open()
                 self._follower = mesh.spawn(self._follow())
+            elif mesh.roster.successor == mesh.me:
+                self._wake.set()
+
+    def note_head(self, head: ChainEntry) -> None:
+        self._head = head
+        self._wake.set()
+
+    def current_copy(self) -> Replica | None:
+        """Return the copy, unless it is empty, or the keeper can tell more."""
+        copy = self.copy
+        if copy is None or copy.synced_s is None:
+            return None
+        return copy if copy.head == self._head or self._node.status.is_ledger_away else None
+
+    async def update_copy(self, head: ChainEntry | None = None, *, with_key: bool = False) -> bool:
+        """See Replica.update; return whether it has succeeded."""
+        copy = self.copy
+        if copy is None:
+            return False
+        try:
+            if with_key:
+                await copy.replace_own_ledger()
+            await copy.update(head)
+            if with_key:
+                await self._fetch_key()
+        except HttpError:
+            self._warn("the copy of the ledger is not being updated: the keeper does not answer")
+        except OSError as error:
+            self._warn(f"the copy of the ledger cannot be stored: {error}; free its disk, or move a damaged file away and restart")
+        except (AuditFailure, KeyError, TypeError, ValueError) as error:
+            self._warn(f"the copy of the ledger has stopped: {error}; check the keeper with `live_bridge ledger audit`")
+        else:
+            return True
+        return False
 
     async def take_over(self) -> str:
         """Become the keeper, once the copy has opened as the ledger; return where it continues."""
@@ -92,6 +135,7 @@ class Custody:
             self.ledger = await open_ledger(settings, time.time, self._node.metrics.refused)
         except (StoreError, ChainError) as error:
             raise UserError(f"ledger: {error}") from None
+        sync_file(self._data_dir / FILE).unlink(missing_ok=True)
         self.api = LedgerApi(self.ledger, self._node.metrics.refused, self.approvals.refusal)
         if not roster.genesis:
             self._mesh.amend(genesis=genesis_entry(self.ledger.genesis).body.decode())
@@ -103,30 +147,24 @@ class Custody:
         if follower:
             follower.cancel()
             await asyncio.wait([follower])
+        if self.copy:
+            await self.copy.close()
+            self.copy = None
         if ledger:
             await ledger.close()
 
     async def _follow(self) -> None:
-        genesis, store, grant = self.genesis, SqliteStore(self._data_dir / FILE), None
-        try:
-            await store.create(genesis_entry(genesis))
-            while True:
-                try:
-                    await replica.catch_up(store, genesis, self._pages)
-                    roster = self._mesh.roster
-                    if roster.successor == self._mesh.me and roster.grants[-1] != grant:
-                        await self._fetch_key()
-                        grant = roster.grants[-1]
-                except HttpError:
-                    self._warn("the copy of the ledger is not being updated: the keeper does not answer")
-                except (AuditFailure, ChainError, StoreError, KeyError, TypeError, ValueError) as error:
-                    self._warn(f"the copy of the ledger has stopped: {error}; check the keeper with `live_bridge ledger audit`")
+        grant = None  # under which the key was fetched
+        while True:
+            await self._wake.wait()
+            self._wake.clear()
+            if self._mesh.roster.successor != self._mesh.me:
+                await self.update_copy(self._head)
+            while self._mesh.roster.successor == self._mesh.me:
+                latest = self._mesh.roster.grants[-1]
+                if await self.update_copy(with_key=latest != grant or not (self._data_dir / KEY).exists()):
+                    grant = latest
                 await asyncio.sleep(_FOLLOW_S)
-        except replica.DivergedError as error:
-            reason = str(error)
-        finally:
-            await store.close()
-        self._warn(f"{reason}; that copy is now in {replica.set_aside(self._data_dir)}, and a new one begins")
 
     async def _pages(self, first: int, most: int) -> list[ChainEntry]:
         page = await read_json(self._client, "GET", f"{KEEPER}{PREFIX}entries?from={first}&limit={most}", b"")
@@ -136,8 +174,5 @@ class Custody:
         seed = await read_json(self._client, "GET", KEEPER + LEDGER_KEY, b"")
         if Identity(bytes.fromhex(seed)).public.hex() != self.genesis.public:
             raise ValueError("the keeper has sent the key of another ledger")
-        key = self._data_dir / KEY
-        if key.exists() and key.read_text(encoding="ascii", errors="replace").strip() != seed:
-            raise replica.DivergedError(f"{key} belongs to another ledger, and is set aside with this node's copy")
-        write_private(key, f"{seed}\n")
+        write_private(self._data_dir / KEY, f"{seed}\n")
         self._node.history.event("this node is the successor, and ready to take over")

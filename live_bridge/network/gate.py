@@ -141,5 +141,6 @@ class Gate:
                 with await self._client.request(request.method, url, JSON, request.body, first_byte_timeout_s=ANSWER_S) as reply:
                     response.send(reply.status, JSON, await reply.body(MOST_BYTES))
             except HttpError as error:
-                send_error(response, 503, str(error), "ledger_unavailable")
+                advice = "; `live_bridge ledger audit DATA_DIR` reads this node's copy" if self._custody.current_copy() else ""
+                send_error(response, 503, f"{error}{advice}", "ledger_unavailable")
         return response.ended

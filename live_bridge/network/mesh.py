@@ -358,5 +358,6 @@ class Mesh:
         for relay in self._relays_of(self.me):
             if linked < _RELAYS:
                 with suppress(OSError):
-                    await self.reach(relay, is_direct=True)
+                    async with asyncio.timeout(_RETRY_S):  # a frozen one must not hold up the others
+                        await self.reach(relay, is_direct=True)
                     linked += 1

@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import math
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -15,14 +16,15 @@ from live_bridge.engine.periodic import Round
 from live_bridge.errors import UserError
 from live_bridge.http.server import HttpServer
 from live_bridge.ledger.chain import ChainError
-from live_bridge.ledger.client import LedgerClient, read_json
+from live_bridge.ledger.client import PREFIX, LedgerClient, read_json
+from live_bridge.ledger.local import with_unbonded_stake
 from live_bridge.ledger.wallet import Wallet
 from live_bridge.network.admin import Admin, changes
 from live_bridge.network.client import KEEPER, MemberAddresses, MemberClient, url_of
 from live_bridge.network.credit_commands import CreditCommands
 from live_bridge.network.custody import Custody
 from live_bridge.network.gate import ENTRY, Gate, MemberConnection
-from live_bridge.network.handshake import RefusedError
+from live_bridge.network.handshake import TIMEOUT_S, RefusedError
 from live_bridge.network.joining import allows_vouchers, entry_of
 from live_bridge.network.mesh import Mesh
 from live_bridge.network.roster import Roster
@@ -34,6 +36,8 @@ from live_bridge.trade.clearing import Clearing
 _LOG = logging.getLogger(__name__)
 _MAX_WARNINGS = 32
 """Different ones within WARN_S."""
+_PROBE_S = 2.0
+"""Wall-clock seconds after which a command or a start goes on without a member that does not answer."""
 _REJOIN = "restart with --join and a new token from `live_bridge invite`, which keeps the account"
 
 
@@ -59,11 +63,14 @@ class Network:
         self.admin = Admin(mesh, self._client, self._custody)
         self.credit = CreditCommands(node.identity, mesh, self._client, self._custody) if self._custody else None
         self._account_at = ""  # the keeper that has confirmed this node's account
+        self._clearing: Clearing | None = None
+        self._probe_failed_s = -math.inf
         self._server: HttpServer | None = None
         self.address = url_of(mesh.me)
         self.peer_client = PeerClient(node.signer, MemberAddresses(), self._client, url_of)
         node.directory.admit_only(lambda peer: peer in mesh.roster.members)
         node.status.show_members(self._describe)
+        node.status.ledger_copy_age_s = self.copy_age_s
 
     def uses_vouchers(self) -> bool:
         return bool(self._mesh.roster.vouchers) and self._allows_vouchers
@@ -78,21 +85,70 @@ class Network:
         self._server = HttpServer(self._gate.handle, factory.limits_of(node.settings), node.metrics.http_error)
         self._server.open()
         await self._mesh.listen(self._entry.address)
-        if refusal := await self._call_keepers():  # here a former keeper learns of a takeover, before it opens its ledger
-            raise UserError(refusal)
-        handle = None
-        if self._custody:
-            await self._custody.assume_role()
-            ledger = LedgerClient(self._client, KEEPER, self._custody.genesis, factory.LEDGER_PATIENCE_S)
-            handle = factory.LedgerHandle(ledger, "", None)
-        return handle
+        is_keeper = self._mesh.roster.keeper == self._mesh.me  # a former one must learn of a takeover before it opens its ledger
+        with suppress(TimeoutError):
+            if refusal := await asyncio.wait_for(self._call_keepers(), None if is_keeper else TIMEOUT_S):
+                raise UserError(refusal)
+        if self._custody is None:
+            return None
+        await self._custody.assume_role()
+        ledger = LedgerClient(self._client, KEEPER, self._custody.genesis, factory.LEDGER_PATIENCE_S)
+        ledger.on_head = self._custody.note_head
+        ledger.accept_restart = self._accept_restart
+        return factory.LedgerHandle(ledger, "", None)
+
+    @property
+    def is_keeper_linked(self) -> bool:
+        mesh = self._mesh
+        return mesh.roster.keeper == mesh.me or mesh.link_to(mesh.roster.keeper) is not None
 
     async def join(self, wallet: Wallet, membership: Membership, clearing: Clearing | None = None) -> None:
         self._clearing = clearing
-        self._wallet, self._membership, mesh = wallet, membership, self._mesh
+        self._wallet = wallet
+        self._membership = membership
         self._forget_models = membership.forget_models
-        if self._custody is None or mesh.roster.keeper == mesh.me or mesh.link_to(mesh.roster.keeper):
+        if self._custody is None or self.is_keeper_linked:
             await self._register()
+        if self._node.status.is_ledger_away:
+            try:
+                await self._read_copy()
+            except OSError as error:
+                self._warn(f"the copy of the ledger cannot be read, so trade waits for the keeper: {error}")
+            for step in (self._mesh.keep_relays, self._greet):
+                with suppress(TimeoutError):
+                    await asyncio.wait_for(step(), _PROBE_S)
+
+    async def _read_copy(self) -> None:
+        """Take balances and lines from the copy, together with the clearings that they include."""
+        copy = self._custody.current_copy() if self._custody else None
+        if copy and self._clearing and self.credit:
+            cashier, now_us = self._clearing.cashier, self._wallet.ledger.now_us()
+            cashier.lines = await self.credit.lines()
+            self._clearing.merge(await copy.store.vouchers(self._mesh.me, ""), "")
+            cashier.update_balances(with_unbonded_stake((await copy.store.holdings(now_us)).rows, now_us))
+
+    async def update_copy(self) -> None:
+        if self._custody and self.is_keeper_linked:
+            await self._custody.update_copy()
+
+    async def must_use_copy(self) -> bool:
+        """Return whether there is a copy, and the keeper does not answer promptly. A command can ask several times in a row."""
+        if self.copy_age_s() is None:
+            return False
+        if time.monotonic() < self._probe_failed_s + _PROBE_S:
+            return True
+        try:
+            await asyncio.wait_for(read_json(self._client, "GET", f"{KEEPER}{PREFIX}head", b""), _PROBE_S)
+        except TimeoutError:
+            self._probe_failed_s = time.monotonic()
+            return True
+        except (OSError, ChainError):
+            return True
+        return False
+
+    def copy_age_s(self) -> float | None:
+        copy = self._custody.copy if self._custody else None
+        return max(time.time() - copy.synced_s, 0.0) if copy and copy.synced_s else None
 
     def rounds(self) -> list[Round]:
         """Return what the node must run every second."""
@@ -150,13 +206,41 @@ class Network:
             if self._account_at != roster.keeper:
                 if isinstance(ledger, LedgerClient):
                     await ledger.start_over()
-                if self._clearing:
-                    self._clearing.start_over()
-                await self._wallet.open()
+                has_account = self._mesh.me in await ledger.accounts()
+                self._start_over()
+                if not has_account:
+                    await self._wallet.open()
                 await self._membership.read_ledger()
                 self._account_at = roster.keeper
+            elif self._has_new_peer():
+                await self._membership.read_ledger()
             if roster.members.get(self._mesh.me) != self._entry:
                 await read_json(self._client, "POST", KEEPER + ENTRY, self._entry.model_dump_json().encode())
+
+    def _has_new_peer(self) -> bool:
+        """A new member's account is read at once, since it can trade in an outage only with those who know it."""
+        if self._clearing is None or self._node.status.is_ledger_away:
+            return False
+        return any(map(self._node.directory.get, self._mesh.roster.members.keys() - self._clearing.cashier.balances.keys()))
+
+    def _accept_restart(self, is_shorter: bool) -> bool:
+        """With vouchers, members can submit again what a restored keeper has lost. Its journal need not be shorter by now."""
+        if not self._mesh.roster.vouchers:
+            return False
+        if is_shorter:
+            self._warn(
+                "the ledger has lost entries, as after a restore from a backup or a takeover; vouchers are cleared again, "
+                "but check the latest settlements, transfers and lines"
+            )
+        self._account_at = ""
+        self._start_over()
+        return True
+
+    def _start_over(self) -> None:
+        if self._clearing:
+            self._clearing.start_over()
+        if self.credit:
+            self.credit.start_over()
 
     async def _greet(self) -> None:
         """Gossip with linked members of which there is no record."""

@@ -1,22 +1,108 @@
 """A member's copy of the ledger. Each entry is verified as in an audit before it is stored, so the copy can replace the ledger."""
 
 import asyncio
-from collections.abc import Sequence
+import sqlite3
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from tempfile import mkdtemp
 
-from live_bridge.ledger.audit import PAGE, AuditFailure, Auditor, Pages
+from live_bridge.ledger.audit import PAGE, AuditFailure, Pages, verify_transaction
 from live_bridge.ledger.chain import ChainEntry, Genesis, TransactionReceipt, genesis_entry
+from live_bridge.ledger.copies import copy_path, sync_file, synced_at
 from live_bridge.ledger.local import FILE, KEY
 from live_bridge.ledger.rate import OWN_FILE
 from live_bridge.ledger.rules import LedgerRules
 from live_bridge.ledger.sqlite import SqliteStore, archive_of
-from live_bridge.ledger.store import OPEN, Batch
+from live_bridge.ledger.store import OPEN, Batch, StoreError
 from live_bridge.ledger.transactions import VerifiedTransaction
 
 
 class DivergedError(Exception):
     """The copy holds entries that the ledger lacks."""
+
+
+class Replica:
+    def __init__(self, data_dir: Path, genesis: Genesis, pages: Pages, warn: Callable[[str], None]) -> None:
+        self._data_dir = data_dir
+        self._genesis = genesis
+        self._pages = pages
+        self._warn = warn
+        self._path = copy_path(data_dir, genesis)
+        self._lock = asyncio.Lock()
+        self._store: SqliteStore | None = None
+        self._may_replace = True  # once only, since the disk may be at fault
+        self.head: ChainEntry | None = None
+        self.synced_s: float | None = None
+        """Unix time at which it last matched the ledger; None while it is empty."""
+
+    @property
+    def store(self) -> SqliteStore:
+        if self._store is None:
+            raise StoreError(f"{self._path}: is not open")
+        return self._store
+
+    async def open(self) -> None:
+        """Open or create the copy. One that is damaged or of another ledger is set aside."""
+        first = genesis_entry(self._genesis)
+        try:
+            self._store = SqliteStore(self._path)
+            is_same_ledger = await self._store.create(first) == first
+            self.head = await self._store.head()
+        except StoreError as error:
+            await self.close()
+            if isinstance(error.__cause__, sqlite3.OperationalError) or not self._may_replace:  # such as a full disk
+                raise
+            self._may_replace = False
+            await self._start_over(str(error).partition(";")[0])
+            return
+        if not is_same_ledger:
+            await self._start_over(f"{self._path}: belongs to another ledger")
+            return
+        self.synced_s = synced_at(self._path, self._genesis, self.head) if self.head.place else None
+        sync_file(self._path).touch()
+
+    async def update(self, head: ChainEntry | None = None) -> None:
+        """Fetch new entries, unless the copy ends at `head`, which the ledger has just named.
+
+        errors   AuditFailure, OSError, and those of `pages`
+        """
+        async with self._lock:
+            if self._store is None:
+                await self.open()
+            if head is None or head != self.head:
+                try:
+                    await catch_up(self.store, self._genesis, self._pages)
+                except DivergedError as error:
+                    await self._start_over(f"{error}, as after a restore or a takeover")
+                    await catch_up(self.store, self._genesis, self._pages)
+                self.head = await self.store.head()
+            self.synced_s = time.time()
+            with suppress(OSError), sync_file(self._path).open("r+", encoding="ascii") as file:  # in place: it is never empty
+                file.write(str(int(self.synced_s)))
+
+    async def replace_own_ledger(self) -> None:
+        """Move the copy to where a takeover opens it, if the folder's earlier ledger is there."""
+        async with self._lock:
+            target = self._data_dir / FILE
+            if self._path != target:
+                await self.close()
+                self._warn(f"this node is the successor, so its earlier ledger is now in {set_aside(self._data_dir)}")
+                for path in _files_of(self._path):
+                    path.rename(path.with_name(path.name.replace(self._path.stem, target.stem)))
+                self._path = target
+
+    async def _start_over(self, reason: str) -> None:
+        await self.close()
+        self._warn(f"{reason}; that copy is now in {set_aside(self._data_dir, self._path.name)}, and a new one begins")
+        await self.open()
+
+    async def close(self) -> None:
+        store = self._store
+        self._store = self.head = self.synced_s = None
+        if store:
+            await store.close()
 
 
 async def catch_up(store: SqliteStore, genesis: Genesis, pages: Pages) -> None:
@@ -38,8 +124,8 @@ async def catch_up(store: SqliteStore, genesis: Genesis, pages: Pages) -> None:
 
 async def _append(store: SqliteStore, genesis: Genesis, head: ChainEntry, entries: list[ChainEntry]) -> None:
     """Replay entries in one database transaction, which is rolled back unless it reproduces all of them."""
-    auditor, rules = Auditor(genesis_entry(genesis)), LedgerRules(genesis)
-    signed = await asyncio.to_thread(lambda: [auditor.transactions(entry) if entry.account else () for entry in entries])
+    rules = LedgerRules(genesis)
+    signed = await asyncio.to_thread(lambda: [verify_transaction(entry, genesis) if entry.account else () for entry in entries])
 
     def replay(batch: Batch, _: Sequence[VerifiedTransaction]) -> list[TransactionReceipt]:
         batch.at_us = head.at_us
@@ -54,11 +140,16 @@ async def _append(store: SqliteStore, genesis: Genesis, head: ChainEntry, entrie
     await store.write([one for transactions in signed for one in transactions], lambda: entries[-1].at_us, replay)
 
 
-def set_aside(data_dir: Path) -> Path:
+def _files_of(path: Path) -> list[Path]:
+    """The database comes last: if a move is interrupted, no new copy begins beside the archive of the old one."""
+    return [one for one in (archive_of(path), *path.parent.glob(f"{path.name}-*"), path) if one.exists()]
+
+
+def set_aside(data_dir: Path, name: str = FILE) -> Path:
     """Move a closed ledger into a new folder, which is returned: it shows what was lost or rewritten."""
     folder = Path(mkdtemp(prefix="ledger-diverged-", dir=data_dir))
-    # The database goes last: if this is interrupted, no new copy begins beside the archive of the old one.
-    for path in [data_dir / KEY, data_dir / OWN_FILE, archive_of(data_dir / FILE), *data_dir.glob(f"{FILE}*")]:
+    companions = [data_dir / KEY, data_dir / OWN_FILE] if name == FILE else []
+    for path in companions + _files_of(data_dir / name):
         if path.exists():
             path.rename(folder / path.name)
     return folder

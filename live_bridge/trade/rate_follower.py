@@ -38,10 +38,12 @@ class RateFollower:
                 self._warn(text)
         self._conflicts = conflicts
 
-    async def refresh(self, ledger: Ledger) -> None:
+    async def refresh(self, ledger: Ledger, *, is_reachable: bool = True) -> None:
         with suppress(OSError, ValueError):  # the last rate holds during an outage, which other parts report
             if not self._is_verified:
                 self._verify_stored_rate(bytes.fromhex(ledger.genesis.public))
+            if not is_reachable:
+                return
             rate = await asyncio.wait_for(ledger.read_rate(), _TIMEOUT_S)
             if rate != self._rate:
                 if self._rate and self._rate.credits_per_unit != rate.credits_per_unit:

@@ -23,6 +23,7 @@ from live_bridge.identity import load, node_id
 from live_bridge.ledger.audit import PAGE, Pages
 from live_bridge.ledger.chain import ChainEntry, ChainError, Genesis, from_json, read_genesis
 from live_bridge.ledger.client import PREFIX, read_json, read_signed_by, read_view, read_vouchers
+from live_bridge.ledger.copies import copy_path, describe_age
 from live_bridge.ledger.credit import SignedBy
 from live_bridge.ledger.local import FILE, View, with_unbonded_stake
 from live_bridge.ledger.rate import SignedRate
@@ -329,25 +330,32 @@ async def _read(settings: NodeSettings, data_dir: Path, books: Books, since: str
 
 @asynccontextmanager
 async def open_journal(settings: NodeSettings, data_dir: Path) -> AsyncIterator[Journal]:
-    """Read the journal through the running node, or else from its data folder."""
+    """Read the journal through the running node, or from its data folder if the node or its keeper does not answer."""
+    roster = Roster.load(data_dir) if (data_dir / NETWORK_FILE).exists() else None
+    has_vouchers = bool(roster and roster.vouchers)
+    path = ledger_file(data_dir)
     try:
         url = await control.command(data_dir, "ledger_url")
+        absent = "keeper" if roster and not url else ""
     except UserError:
-        if not (data_dir / FILE).exists():
+        if not path.exists():
             raise
-        sys.stderr.write(f"the node does not answer, so this statement ends where {data_dir / FILE} does\n")
         url = ""
-    has_vouchers = (data_dir / NETWORK_FILE).exists() and bool(Roster.load(data_dir).vouchers)
+        absent = "node"
+    if absent:
+        sys.stderr.write(f"the {absent} does not answer, so this statement ends where {path} does\n")
     if not url:  # also if the node serves its ledger to nobody
-        store = SqliteStore(data_dir / FILE, make=False)
+        store = SqliteStore(path, make=False)
         try:
             head, rows, _ = await store.holdings(0)
             view = View(head, head.at_us, with_unbonded_stake(rows, head.at_us))
             genesis = read_genesis((await store.journal(0, 1))[0].body)
             if _has_left(data_dir, genesis):
                 sys.stderr.write(
-                    f"warning: {data_dir / FILE} is from before this node joined another network; start the node to read that one\n"
+                    f"warning: {path} is from before this node joined another network; start the node to read that one\n"
                 )
+            elif roster and roster.keeper != load(data_dir / "node.key").id:
+                sys.stderr.write(f"{describe_age(path, genesis, head)}\n")
             yield Journal(genesis, view, store.journal, store.signed_by, store.vouchers if has_vouchers else None)
         finally:
             await store.close()
@@ -367,6 +375,13 @@ async def open_journal(settings: NodeSettings, data_dir: Path) -> AsyncIterator[
             partial(read_signed_by, client, url),
             partial(read_vouchers, client, url) if has_vouchers else None,
         )
+
+
+def ledger_file(data_dir: Path) -> Path:
+    """Return a member's copy of the ledger, or else the folder's own ledger."""
+    genesis = Roster.load(data_dir).genesis if (data_dir / NETWORK_FILE).exists() else ""
+    path = copy_path(data_dir, read_genesis(genesis.encode())) if genesis else None
+    return path if path and path.exists() else data_dir / FILE
 
 
 def _has_left(data_dir: Path, genesis: Genesis) -> bool:

@@ -10,11 +10,11 @@ import orjson
 import pytest
 
 from live_bridge.cli import main as command
-from live_bridge.ledger.audit import AuditFailure, Auditor, audit_store
+from live_bridge.ledger.audit import AuditFailure, Auditor, Totals, audit_store
 from live_bridge.ledger.chain import Balances, ChainEntry, genesis_entry, hash_chained, make_genesis, read_genesis
 from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.ledger.store import MemoryStore
-from live_bridge.ledger.transactions import Pay, Stake, Unstake, encode
+from live_bridge.ledger.transactions import Clear, Pay, Stake, Unstake, encode
 from wwwserve.market.market_config import MICRO
 
 from .helpers import (
@@ -34,6 +34,7 @@ from .helpers import (
     person,
     signers,
 )
+from .test_vouchers import voucher
 
 PAID = 6
 """Place of ann's payment in the journal that `lively` writes."""
@@ -269,17 +270,23 @@ async def test_receipts_prove_that_a_journal_was_rewritten() -> None:
     assert (await store.journal(told.place, 1))[0].digest.hex() == told.digest
 
 
-async def test_an_audit_holds_less_than_2_kb_per_entry():
-    store, wall = MemoryStore(), FakeWallClock()
-    async with ledger_on(store, wall) as ledger:
+@pytest.mark.long
+@pytest.mark.parametrize("engine", ["sqlite", "postgres"], indirect=True)
+async def test_an_audits_memory_does_not_grow_with_the_journal(engine, monkeypatch):
+    monkeypatch.setattr("live_bridge.ledger.audit.PAGE", 120)
+    peaks = []
+    async with ledger_on(await engine(), FakeWallClock()) as ledger:
         ann, bob = await opened(ledger, 2)
-        for number in range(100):
-            await accepted(ledger, ann, hold(bob, f"h{number}", ttl_s=60))
-            wall.s += 61  # its expiry is an entry too
-        tracemalloc.start()
-        try:
-            report = await audit_store(store)
-            _, peak_bytes = tracemalloc.get_traced_memory()
-        finally:
-            tracemalloc.stop()
-    assert peak_bytes < 2000 * report.entries
+        for numbers in (range(1, 41), range(41, 401)):
+            trades = [(hold(bob, f"h{number}", 5), paid(bob, f"h{number}", 5), Clear(voucher(number))) for number in numbers]
+            await accepted(ledger, ann, *(terms for trade in trades for terms in trade))
+            totals = Totals()
+            await audit_store(ledger.store)  # fills caches and Python's free lists
+            tracemalloc.start()
+            try:
+                await audit_store(ledger.store, totals)
+                peaks.append(tracemalloc.get_traced_memory()[1])
+            finally:
+                tracemalloc.stop()
+    assert peaks[1] < 1.5 * peaks[0]
+    assert (totals.counts["settle"], totals.micro["settle"]) == (800, 400 * 6), "clearings count as trades"

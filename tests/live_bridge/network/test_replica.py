@@ -1,19 +1,22 @@
+import asyncio
+from contextlib import asynccontextmanager
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from live_bridge.cli import main
 from live_bridge.config import load_terms
-from live_bridge.identity import Identity
 from live_bridge.ledger.audit import AuditFailure
-from live_bridge.ledger.chain import NOTHING, genesis_entry, hash_chained, make_genesis, to_json
-from live_bridge.ledger.local import KEY
+from live_bridge.ledger.chain import NOTHING, genesis_entry, hash_chained, make_genesis
+from live_bridge.ledger.copies import SECOND_FILE, copy_path, sync_file
+from live_bridge.ledger.local import FILE, KEY
 from live_bridge.ledger.rules import LedgerRules
 from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.ledger.store import MemoryStore
 from live_bridge.ledger.transactions import Hold, Open, Pay, TransactionSigner, check
-from live_bridge.network import custody
-from live_bridge.network.replica import DivergedError, catch_up
+from live_bridge.network.replica import DivergedError, Replica, catch_up
+from tests.live_bridge.ledger.helpers import FakeWallClock, ledger_on, opened
 from tests.live_bridge.network.test_roster import ANN, BOB, EVE
 
 
@@ -39,13 +42,49 @@ async def test_a_copy_equals_the_ledger_and_takes_no_forged_or_shortened_journal
     await copy.close()
 
 
-async def test_a_successor_sets_the_key_of_another_ledger_aside(tmp_path: Path, monkeypatch) -> None:
-    """A folder whose ledger is in PostgreSQL holds only the key."""
-    seed = bytes(32)
-    first = genesis_entry(make_genesis(Identity(seed), "n", load_terms("paper"), 0.0, 1.0))
-    answers = [{"entries": [to_json(first)]}, seed.hex()]
-    monkeypatch.setattr(custody, "read_json", AsyncMock(side_effect=answers))
-    (tmp_path / KEY).write_text("the only copy")
-    mesh = Mock(me="me", roster=Mock(genesis=first.body.decode(), successor="me", grants=["grant"]))
-    await custody.Custody(Mock(settings=Mock(data_dir=tmp_path)), mesh, Mock(), Mock())._follow()
-    assert [key.read_text() for key in tmp_path.glob(f"ledger-diverged-*/{KEY}")] == ["the only copy"]
+@asynccontextmanager
+async def copied(folder, accounts=2):
+    """Yield a ledger, its updated copy, and the mock that serves the pages."""
+    async with ledger_on(MemoryStore(), FakeWallClock()) as ledger:
+        await opened(ledger, accounts)
+        pages = AsyncMock(side_effect=ledger.store.journal)
+        copy = Replica(folder, ledger.genesis, pages, Mock())
+        try:
+            await copy.update(await ledger.store.head())
+            assert await copy.store.state() == await ledger.store.state()
+            yield ledger, copy, pages
+        finally:
+            await copy.close()
+
+
+async def test_an_unchanged_head_renews_the_age_without_a_fetch(tmp_path):
+    async with copied(tmp_path) as (ledger, copy, pages):
+        await copy.close()
+        sync_file(tmp_path / FILE).write_text("1234")
+        await copy.open()
+        assert copy.synced_s == 1234
+        await copy.update(await ledger.store.head())
+        assert pages.await_count == 1
+        assert int(sync_file(tmp_path / FILE).read_text()) == int(copy.synced_s) > 1234
+
+
+async def test_damaged_and_diverged_copies_are_kept_and_replaced(tmp_path):
+    (tmp_path / FILE).write_text("no database" * 100)
+    for count, accounts in enumerate((3, 2), start=1):
+        async with copied(tmp_path, accounts):
+            assert len([*tmp_path.glob(f"ledger-diverged-*/{FILE}")]) == count
+
+
+async def test_a_folder_keeps_its_earlier_ledger_until_it_is_the_successor(tmp_path):
+    async with ledger_on(SqliteStore(tmp_path / FILE), identity=EVE):
+        (tmp_path / KEY).write_text(EVE.seed.hex())
+    earlier = {name: (tmp_path / name).read_bytes() for name in (KEY, FILE)}
+    async with copied(tmp_path) as (ledger, copy, pages):
+        assert await asyncio.to_thread(main, ["ledger", "backup", str(tmp_path), str(tmp_path / "backup")]) == 0
+        assert all((tmp_path / "backup" / name).exists() for name in (KEY, FILE, SECOND_FILE))
+        await copy.replace_own_ledger()
+        await copy.update(await ledger.store.head())
+        assert pages.await_count == 1
+        assert copy_path(tmp_path, ledger.genesis) == tmp_path / FILE
+    [aside] = tmp_path.glob("ledger-diverged-*")
+    assert {name: (aside / name).read_bytes() for name in earlier} == earlier
