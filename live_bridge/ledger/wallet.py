@@ -13,6 +13,7 @@ from live_bridge.ledger.chain import Genesis, TransactionReceipt, is_signed, ref
 from live_bridge.ledger.local import Ledger
 from live_bridge.ledger.store import StoreError
 from live_bridge.ledger.transactions import (
+    LONGEST_TTL_US,
     Clear,
     Deliver,
     Duel,
@@ -35,7 +36,6 @@ from live_bridge.ledger.transactions import (
 from live_bridge.ledger.vouchers import Voucher
 
 MICRO_S = 1_000_000
-_RENEWED_TTL_US = 86_400 * MICRO_S
 HOLD_PATIENCE_S = 2.0
 """Wall-clock seconds that a request waits for its escrow; without one, this node can execute it."""
 AGAIN_S = 1.0
@@ -43,7 +43,8 @@ AGAIN_S = 1.0
 LEDGER_AWAY = "ledger_away"
 """Reason of a local rejection: the ledger has not answered."""
 RENEWED = ":renewed"
-"""Suffix of the id of an escrow that replaces an expired one."""
+"""Suffix of the id of an escrow that replaces an expired or lost one."""
+HOLD_GONE = "hold_expired", "no_such_hold"
 
 
 class Escrow(NamedTuple):
@@ -77,18 +78,23 @@ class Wallet:
         self.ledger = ledger
         self.domain = ledger.genesis.domain
         self._signer = TransactionSigner(identity, self.domain)
-        self._identity = identity
+        self.account = identity.id
         self._ttl_us = round(ttl_s * MICRO_S)
         self._on_result = on_result
         self._spawn = spawn
         self._late: set[asyncio.Future[TransactionReceipt]] = set()
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether the ledger's answer to a hold is overdue."""
+        return bool(self._late)
 
     async def open(self) -> TransactionReceipt:
         """Open the account, once for all runs."""
         return await self._submit(self._signer.write(Open()))
 
     def new_hold_id(self) -> str:
-        return f"{self._identity.id[:12]}.{secrets.token_hex(8)}"
+        return f"{self.account[:12]}.{secrets.token_hex(8)}"
 
     async def hold(
         self, payee: str, amount_micro: int, purpose: str, request: str, hold_id: str = ""
@@ -98,8 +104,8 @@ class Wallet:
         An unreachable ledger counts as a rejection; after the first timeout, further requests do not wait for it. An escrow that
         is created after all is released.
         """
-        if self._late:
-            return refusal("", self._identity.id, LEDGER_AWAY)
+        if self.is_stalled:
+            return refusal("", self.account, LEDGER_AWAY)
         hold_id = hold_id or self.new_hold_id()
         transaction = self._signer.write(Hold(hold_id, payee, amount_micro, self._ttl_us, purpose, request))
         asked = asyncio.ensure_future(self._submit(transaction))
@@ -113,7 +119,7 @@ class Wallet:
         if not done or isinstance(asked.exception(), StoreError):
             self._abandon(asked, hold_id)
             self._on_result("hold", None)
-            return refusal("", self._identity.id, LEDGER_AWAY)
+            return refusal("", self.account, LEDGER_AWAY)
         receipt = asked.result()
         if not receipt.accepted:
             return receipt
@@ -145,11 +151,22 @@ class Wallet:
         """As `settle`; the amount must be less than the escrow."""
         return await self._submit_until_answered(self._signer.write(Settle(hold_id, amount_micro, tokens, None)))
 
-    async def pay_expired(self, hold_id: str, payee: str, amount_micro: int, tokens: int) -> TransactionReceipt:
-        """Pay for work that has outlasted its escrow, through a new one: a transfer would look like a gift. Safe to repeat."""
-        renewed = Hold(hold_id + RENEWED, payee, amount_micro + 1, max(self._ttl_us, _RENEWED_TTL_US), "work", hold_id)
-        await self._submit_until_answered(self._signer.write(renewed))
-        return await self.settle_without_receipt(renewed.hold_id, amount_micro, tokens)
+    async def settle_debt(self, payee: str, terms: Settle) -> tuple[int, TransactionReceipt]:
+        """Settle an escrow; return the sequence number and the receipt of the last transaction. Safe to repeat.
+
+        Only the terms for a late answer have a deadline. Any other answer whose escrow is gone is paid through a new one,
+        since a transfer would look like a gift. That one outlasts any outage, so no third is needed.
+        """
+        transaction = self._signer.write(terms)
+        receipt = await self._submit_until_answered(transaction)
+        if receipt.code in HOLD_GONE and terms.amount_micro and not terms.deadline:
+            renewed = Hold(terms.hold_id + RENEWED, payee, terms.amount_micro + 1, LONGEST_TTL_US, "work", terms.hold_id)
+            transaction = self._signer.write(renewed)
+            receipt = await self._submit_until_answered(transaction)
+            if receipt.accepted or receipt.code == "hold_exists":
+                transaction = self._signer.write(Settle(renewed.hold_id, terms.amount_micro, terms.tokens, None))
+                receipt = await self._submit_until_answered(transaction)
+        return transaction.sequence, receipt
 
     async def deliver(self, hold_id: str, digest: str) -> TransactionReceipt:
         """Report that the answer for an escrow is complete; retried until the ledger answers."""
@@ -167,7 +184,7 @@ class Wallet:
 
     def name_duel(self, request: str, a: Side, b: Side) -> str:
         """Return the id of the duel between two executors of one request; judges sign it with their votes."""
-        return duel_name(self.domain.network, self._identity.id, request, a, b)
+        return duel_name(self.domain.network, self.account, request, a, b)
 
     async def duel(self, request: str, a: Side, b: Side, votes: list[Vote]) -> tuple[TransactionReceipt, dict[str, object]]:
         """Settle a duel by its votes; return the receipt, and the proof of the result for others."""

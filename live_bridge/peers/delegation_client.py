@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
 from http import HTTPStatus
 from pathlib import Path
@@ -16,7 +16,16 @@ from live_bridge.execution.answer_events import AnswerError, error_in
 from live_bridge.execution.attempt import NO_RETRY, SUCCESS, Attempt, Failure, WholeResponse, failure_of
 from live_bridge.execution.fields import MAX_NAMES, restricted_fields
 from live_bridge.execution.framing import DEADLINE, Deadline, Decoder, Delivery, ErrorFrame, FrameError, Head
-from live_bridge.execution.job import NO_ENGINE, OTHER_TERMS, OVER_BUDGET, RESTRICTED, TOO_LARGE, TOO_SLOW, InFlightRequest
+from live_bridge.execution.job import (
+    NO_CREDIT,
+    NO_ENGINE,
+    OTHER_TERMS,
+    OVER_BUDGET,
+    RESTRICTED,
+    TOO_LARGE,
+    TOO_SLOW,
+    InFlightRequest,
+)
 from live_bridge.execution.request import (
     ALL_USAGE,
     BYTES_PER_TOKEN,
@@ -51,8 +60,10 @@ from live_bridge.trade.books import Books
 from live_bridge.trade.bounds import bounds_of
 from live_bridge.trade.buyer import Buyer
 from live_bridge.trade.counts import TokenMeter
+from live_bridge.trade.payment_monitor import CHECK_S, PaymentMonitor
 from live_bridge.trade.purchase import Order, Purchase
 from live_bridge.trade.sale import MAX_OWED
+from live_bridge.trade.settler import RECONCILE_S
 from live_bridge.trade.tokenizer import Tokenizers
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.engine_model import BLOCK_TOKENS
@@ -112,12 +123,25 @@ class DelegationClient:
         self.buyer = Buyer(node.settings.trade, node.runner.scheduler.config.terms, books or Books(), wallet.result)
         self.tokenizers = Tokenizers(Path(node.settings.data_dir) / "tokenizers")
         self.refusals = Refusals(has_quotes=node.runner.terms.quote_peers > 0)
+        self._payments = PaymentMonitor(node.runner)
         self._orders: dict[str, Order] = {}  # by request
         self._away: dict[str, asyncio.Timeout] = {}
         self.delivered: dict[str, Side] = {}
         """Signed and paid answers by request id, kept while a duel may need them."""
         node.runner.register(SendOffer, lambda offer: node.spawn(self.offer(offer.request, offer.peer, offer.price_micro)))
         node.runner.register(AbandonPeer, lambda abandon: self.abandon(abandon.request))
+
+    def rounds(self) -> list[tuple[float, Callable[[], Awaitable[None]]]]:
+        """Return the periodic tasks with their intervals in wall-clock seconds. A pool pays nothing, and has none."""
+        return [(CHECK_S, self.check_payments), (RECONCILE_S, self.buyer.settler.reconcile)] if self.buyer.has_statement else []
+
+    async def check_payments(self) -> None:
+        is_away = self._is_ledger_away or self._wallet.result().is_stalled
+        self._payments.check(is_ledger_away=is_away, has_vouchers=self.buyer.has_vouchers)
+
+    @property
+    def _is_ledger_away(self) -> bool:
+        return self._status.is_ledger_away or self._status.faults.is_ledger_stalled
 
     def abandon(self, job_id: str) -> None:
         """Abandon the peer that executes a request, even if its connection is open."""
@@ -130,7 +154,7 @@ class DelegationClient:
         job = self._runner.jobs.get(job_id)
         if job is None:
             return
-        was_away = self._status.is_ledger_away or self._status.faults.is_ledger_stalled  # otherwise a new offer may get a tab
+        was_away = self._is_ledger_away  # otherwise a new offer may get a tab
         with ExitStack() as in_vain:  # after an internal error, other peers are tried: a client waits for this request
             in_vain.callback(self._runner.dispatch, OfferAnswered(job_id, peer, "declined"))
             answer = await self._answer(job, peer, price_micro)
@@ -139,6 +163,8 @@ class DelegationClient:
             is_held = answer == "accepted" and purchase is not None and await purchase.hold(request)
             in_vain.pop_all()
         is_wanted = self._runner.jobs.get(job_id) is job  # otherwise the client has left, or the duel is over
+        if is_wanted and purchase and answer == "accepted" and not job.only_at and request == job_id:
+            self._record_payment(request, purchase, is_held=is_held)
         if not (is_wanted and is_held):
             if purchase:
                 purchase.settle()  # an ask binds only once
@@ -152,6 +178,14 @@ class DelegationClient:
         if is_wanted:
             self._metrics.offer("sent", "declined" if answer in {"busy", "refused"} else answer)
             self._runner.dispatch(OfferAnswered(job_id, peer, answer))
+
+    def _record_payment(self, request: str, purchase: Purchase, *, is_held: bool) -> None:
+        if is_held:
+            self._payments.record_success(request)
+        else:
+            balance = self._runner.view.balance()  # running purchases return most of their escrow
+            lacks_credit = purchase.rejection == NO_CREDIT and purchase.ask.max_micro > balance.free_micro + balance.escrow_micro
+            self._payments.record_failure(request, lacks_credit=lacks_credit)
 
     async def _withdraw(self, job_id: str, peer: str) -> None:
         """Tell a peer that accepted work will not arrive, so that it frees the reservation."""

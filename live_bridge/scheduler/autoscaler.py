@@ -21,6 +21,8 @@ FIRST_DEMAND_S = 10.0
 """Time from the market's first demand until a provider follows its policy, which has to see the demand first."""
 FIRST_REQUEST_S = 1.0
 """Time that a started engine keeps a shared GPU for its first request, which may have waited for its list of models."""
+_IDLE_RATE = 1e-4
+"""Requests per s below which an engine has had no recent users, as in merit_order.survey."""
 
 
 class Autoscaler:
@@ -33,7 +35,7 @@ class Autoscaler:
         self.able: dict[int, Sequence[int]] = {}  # as in FleetState
         self._engines = engines
         self._begun_s = 0.0  # when a provider last awaited demand
-        self._blocked_until_s = 0.0  # a limit of the owner keeps it from buying
+        self._blocked_until_s = 0.0  # it cannot pay, or a limit of the owner keeps it from buying
         self.regroup()
 
     def regroup(self) -> None:
@@ -144,6 +146,17 @@ class Autoscaler:
     def block_purchases(self, now: float) -> None:
         self._blocked_until_s = now + decide.WITHOUT_PEERS_S
         self.propose(min(self._engines, key=lambda engine: engine.readiness(now)), reasons.PURCHASE_BLOCKED, now)
+
+    def serve_locally(self, until_s: float, now: float) -> None:
+        """Run an engine for each model with recent users. Engines that run on demand start for their queues anyway."""
+        self._blocked_until_s = max(self._blocked_until_s, until_s)
+        for replicas in self.all.replicas or [self.all.members]:
+            engines = [self._engines[index] for index in replicas]
+            able = [one for one in engines if not (one.is_paused or one.node.on_demand or state.is_gpu_taken(self.all, one.index))]
+            if able and any(one.node.arrivals or one.node.queued or one.node.rate_fast > _IDLE_RATE for one in engines):
+                engine = min(able, key=lambda one: (one.readiness(now), one.node.withdrawn))
+                engine.node.keep_until_s = max(engine.node.keep_until_s, until_s)
+                self.propose(engine, reasons.NO_SELLER, now)
 
     def record_arrival(self, able: Sequence[OwnEngine], request: Request) -> None:
         if fleet := self.fleet_of(able):

@@ -95,6 +95,13 @@ class PaymentRuleLoaded:
 
 
 @dataclass(slots=True)
+class PaymentBlocked:
+    """The node cannot pay its peers, so it does not count on them for `hold_s` market seconds."""
+
+    hold_s: float
+
+
+@dataclass(slots=True)
 class PurchaseBlocked:
     """A limit of the owner keeps a request at home, so the node cannot count on its peers."""
 
@@ -478,6 +485,7 @@ Event = (
     | EngineLoad | EngineSize | EngineMeasured | MetricsStale | EngineDown | EngineUp | Tick
     | EngineFailed | EngineAdded | EngineConfigured | EngineStarting | EngineStarted | EnginePaused | LimitsConfigured
     | EngineStopped | EngineOverdue | PaymentRuleLoaded | PurchaseBlocked | EngineBusy | AdmissionDue | EngineProgress
+    | PaymentBlocked
     | PolicyQueried | PolicyDecided | FallbackActive | QuoteRequested | QuotesReceived | QuoteFunctionLoaded | PolicyLoaded
     | GossipRound | PeersUpdated | PeersHeard | PeerUnresponsive | PeerLeaving | PeerEvicted
     | BalancesUpdated | VoteReceived | DuelFinished | ReserveSized | ReserveRestored | EngineRefused | EngineAvoided | Message

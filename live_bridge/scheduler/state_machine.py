@@ -119,6 +119,9 @@ class Scheduler:
                 out += self._compare_quotes(event, now)
             case on.PaymentRuleLoaded(function):
                 self.world.quoter[SELF].payment_function = NamedQuote(function)
+            case on.PaymentBlocked(hold_s):
+                self.autoscaler.serve_locally(now + hold_s, now)
+                out += self.placement.settle(now)
             case on.PurchaseBlocked():
                 self.autoscaler.block_purchases(now)
             case on.QuoteFunctionLoaded(weights, function):

@@ -12,6 +12,8 @@ from typing import Any, NamedTuple
 import orjson
 
 from live_bridge.errors import UserError
+from live_bridge.execution.framing import Deadline, Delivery
+from live_bridge.ledger.transactions import Settle
 from live_bridge.ledger.vouchers import Series, Voucher
 from live_bridge.trade.asks import Usage
 from live_bridge.trade.tabs import Tab
@@ -28,6 +30,11 @@ CREATE TABLE IF NOT EXISTS trades (
 CREATE TABLE IF NOT EXISTS unsettled (
     hold_id TEXT PRIMARY KEY, payee TEXT, day TEXT, held_micro INTEGER, owed_micro INTEGER
 ) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS settlements (
+    hold_id TEXT PRIMARY KEY, journal TEXT, payee TEXT, terms BLOB, day TEXT, state TEXT, sequence INTEGER, place INTEGER
+);
+CREATE INDEX IF NOT EXISTS settlements_by_place ON settlements (journal, state, place);
+CREATE INDEX IF NOT EXISTS settlements_by_day ON settlements (day) WHERE state = 'verified';
 CREATE TABLE IF NOT EXISTS unverified (hold_id TEXT PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS free_trades (
     day TEXT, model TEXT, peer TEXT, is_sale INTEGER, requests INTEGER, prompt INTEGER, cached INTEGER, output INTEGER,
@@ -77,6 +84,13 @@ def backup(data_dir: Path, folder: Path) -> None:
             books.backup(copy)
     except (OSError, sqlite3.Error) as error:
         raise UserError(f"{target}: cannot copy {source} there: {error}; repeat the backup into a new folder") from None
+
+
+def _decode_settlement(text: bytes) -> Settle:
+    fields = orjson.loads(text)
+    delivery = fields.pop("delivery")
+    deadline = fields.pop("deadline")
+    return Settle(**fields, delivery=delivery and Delivery(**delivery), deadline=deadline and Deadline(**deadline))
 
 
 class BooksError(UserError, OSError):
@@ -202,6 +216,35 @@ class Books:
 
     def unsettled(self) -> list[OpenEscrow]:
         return [OpenEscrow(*row) for row in self._read("SELECT * FROM unsettled")]
+
+    def save_settlement(self, journal: str, payee: str, terms: Settle, sequence: int = 0, place: int = 0) -> None:
+        """An escrow's settlement is pending, then confirmed by a receipt with its `place`, and then verified in the journal."""
+        row = terms.hold_id, journal, payee, orjson.dumps(terms), self.today, "confirmed" if place else "pending", sequence, place
+        self._write(("REPLACE INTO settlements VALUES (?, ?, ?, ?, ?, ?, ?, ?)", row))
+
+    def settlement(self, hold_id: str) -> Settle | None:
+        rows = self._read("SELECT terms FROM settlements WHERE hold_id = ?", (hold_id,))
+        return _decode_settlement(rows[0][0]) if rows else None
+
+    def pending_settlements(self, journal: str, limit: int) -> list[tuple[str, Settle]]:
+        """Return payee and terms, except for open purchases, which submit their own."""
+        query = """SELECT payee, terms FROM settlements WHERE journal = ? AND state = 'pending'
+        AND hold_id NOT IN (SELECT hold_id FROM unsettled) LIMIT ?"""
+        return [(payee, _decode_settlement(terms)) for payee, terms in self._read(query, (journal, limit))]
+
+    def settlement_sequences(self, journal: str, *, is_verified: bool, limit: int = -1) -> dict[str, int]:
+        """Return the sequence numbers of the latest verified or confirmed settlements, by escrow."""
+        query = "SELECT hold_id, sequence FROM settlements WHERE journal = ? AND state = ? ORDER BY place DESC LIMIT ?"
+        return dict(self._read(query, (journal, "verified" if is_verified else "confirmed", limit)))
+
+    def mark_settlements(self, verified: Iterable[str], lost: Iterable[str]) -> bool:
+        states = dict.fromkeys(verified, "verified") | dict.fromkeys(lost, "pending")
+        update = "UPDATE settlements SET state = ? WHERE hold_id = ?"
+        return self._write(*((update, (state, hold_id)) for hold_id, state in states.items()))
+
+    def prune_settlements(self, keep_days: int) -> None:
+        first_day = day_of(self._unix_s() - keep_days * 86_400)
+        self._write(("DELETE FROM settlements WHERE state = 'verified' AND day < ?", (first_day,)))
 
     def record_sale(self, hold_id: str, model: str, usage: Usage, billed_micro: int) -> None:
         self._write((_ADD_TRADE, (hold_id, model, *usage)))

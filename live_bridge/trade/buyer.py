@@ -4,17 +4,20 @@ import asyncio
 import logging
 from collections.abc import Callable
 from dataclasses import replace
+from functools import cached_property
 
 from live_bridge.config import TradeSettings, is_pool
 from live_bridge.execution.framing import Deadline, Delivery
 from live_bridge.execution.job import ABOVE_MAX_PRICE, ABOVE_MISS_PRICE, NO_CREDIT, OVER_BUDGET
 from live_bridge.execution.request import RequestInfo
-from live_bridge.ledger.wallet import Escrow, Wallet
+from live_bridge.ledger.transactions import Settle
+from live_bridge.ledger.wallet import LEDGER_AWAY, Escrow, Wallet
 from live_bridge.trade.asks import MILLION, Ask, is_uncapped, owners_rates
 from live_bridge.trade.billing import misses_deadline
 from live_bridge.trade.books import Books, OpenEscrow
 from live_bridge.trade.cashier import Cashier
 from live_bridge.trade.counts import Overcounts
+from live_bridge.trade.settler import Settler
 from wwwserve.market.market_config import MICRO, MarketConfig
 from wwwserve.market.payment import Rates
 
@@ -36,6 +39,10 @@ class Buyer:
         self._wallet = wallet
         self._left_over = books.unsettled()  # by an earlier run
         self.cashier: Cashier | None = None  # in an invite-only network
+
+    @cached_property
+    def settler(self) -> Settler:
+        return Settler(self.books, self._wallet())
 
     @property
     def has_vouchers(self) -> bool:
@@ -134,6 +141,7 @@ class Buyer:
         if not self.books.open_purchase(escrow) and self.limits.budget_per_day is not None:
             return "books_unwritable"
         held = None
+        is_sent = not wallet.is_stalled
         try:
             held = await wallet.hold(payee, amount_micro, purpose, request, escrow.hold_id)
         finally:
@@ -141,6 +149,8 @@ class Buyer:
                 self.close_escrow(escrow.hold_id, 0)
         if isinstance(held, Escrow):
             return held
+        if held.code == LEDGER_AWAY and is_sent:  # the ledger may still create it, also after this process has ended
+            self.settler.enqueue(payee, Settle(escrow.hold_id, 0, 0, None))
         return NO_CREDIT if held.code == "insufficient_credit" else held.code
 
     def close_escrow(self, hold_id: str, paid_micro: int) -> None:
@@ -154,25 +164,19 @@ class Buyer:
     async def pay(
         self, held: Escrow, amount_micro: int, tokens: int, delivery: Delivery | None, deadline: Deadline | None = None
     ) -> None:
-        """Settle an escrow, also one that has expired meanwhile."""
-        wallet, is_late = self._wallet(), self.is_late(deadline, tokens)
-        receipt = await wallet.settle(held, amount_micro, tokens, delivery, deadline)
-        if receipt.code == "hold_expired" and amount_micro and not is_late:
-            receipt = await wallet.pay_expired(held.hold_id, held.payee, amount_micro, tokens)
-        if receipt.code == "late" and delivery:
+        """Settle an escrow, also an expired or lost one. The ledger gets only a missed deadline: it may be away until after it."""
+        missed = deadline if self.is_late(deadline, tokens) else None
+        owed_micro, is_late = await self.settler.settle(held.payee, Settle(held.hold_id, amount_micro, tokens, delivery, missed))
+        if is_late and delivery:
             self.books.turnover.late_fees += held.amount_micro * self._terms.late_fee_per_mille / 1000 / MICRO
-        is_paid = receipt.accepted and receipt.code != "late"
-        self.close_escrow(held.hold_id, amount_micro if is_paid else 0)
+        self.close_escrow(held.hold_id, owed_micro)
 
     async def recover_open_escrows(self) -> None:
         """After a crash, pay for the answers that had ended, and release the other escrows."""
-        wallet = self._wallet()
         for hold_id, payee, _, held_micro, owed_micro in self._left_over:
-            amount_micro = min(owed_micro, held_micro - 1)  # the seller's receipt is lost
-            receipt = await wallet.settle_without_receipt(hold_id, amount_micro, 1)
-            if receipt.code == "hold_expired" and amount_micro:
-                await wallet.pay_expired(hold_id, payee, amount_micro, 1)
-            self.close_escrow(hold_id, owed_micro)
+            without_receipt = Settle(hold_id, min(owed_micro, held_micro - 1), 1, None)
+            paid_micro, _ = await self.settler.settle(payee, self.books.settlement(hold_id) or without_receipt)
+            self.close_escrow(hold_id, paid_micro)
 
 
 def _describe(rates: Rates) -> str:

@@ -44,10 +44,11 @@ class EscrowPayment:
         return self.buyer.is_late(deadline, tokens)
 
     def pay(self, trade: Trade, tokens: int, receipt: Delivery | None, deadline: Deadline | None) -> None:
-        owed_micro = 0 if self.is_late(deadline, tokens) else trade.amount_micro
+        missed = deadline if self.is_late(deadline, tokens) else None
+        owed_micro = 0 if missed else trade.amount_micro
         self.buyer.books.record_debt(self.escrow.hold_id, trade.model, trade.usage, owed_micro, is_verified=trade.is_verified)
         tokens = max(tokens, 1)  # the ledger pays nothing for no token
-        self.spawn(self.buyer.pay(self.escrow, trade.amount_micro, tokens, receipt, deadline))
+        self.spawn(self.buyer.pay(self.escrow, trade.amount_micro, tokens, receipt, missed))
 
     def release(self) -> None:
         self.spawn(self.buyer.pay(self.escrow, 0, 0, None))

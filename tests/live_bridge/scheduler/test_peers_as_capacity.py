@@ -137,3 +137,16 @@ def test_the_policy_prices_every_engine(engines):
     assert min(engine.node.markup for engine in node.scheduler.engines) > 4.0
     decision = ask(load_policy("ppo_provider", 20.0, 0).player, *node.scheduler.seen)
     assert [*map(len, (decision.action, *decision.others))] == [4] * engines
+
+
+def test_a_buyer_that_cannot_pay_starts_one_engine_at_once_and_keeps_it(engines):
+    node = Node(engines)
+    node.tell(peer())
+    assert not node.run(100)
+    node.tell(on.PaymentBlocked(200.0))
+    assert sum(engine.node.starts for engine in node.scheduler.engines) == 1
+    assert node.run(180)
+    assert not node.run(700)
+    node.run(600, has_users=False)
+    node.tell(on.PaymentBlocked(200.0))
+    assert all(engine.node.withdrawn for engine in node.scheduler.engines)
