@@ -49,7 +49,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} does not answer'
-          description: Start the node. If it is the keeper, nobody trades until it returns or its successor takes over.
+          description: Start the node. If it is the keeper, members trade only by voucher, if at all, until it returns or its successor takes over.
 
       - alert: WWWServeEngineDown
         expr: wwwserve_engine_state{state="down"} == 1
@@ -74,6 +74,22 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} cannot read or write the ledger'
           description: *doctor
+
+      - alert: WWWServeTradeRunsOut
+        expr: wwwserve_trade_left_seconds < 3600 and ignoring (side, cause) wwwserve_fault{cause="ledger"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} has about {{ $value | humanizeDuration }} of {{ $labels.side }} left without the ledger'
+          description: &keeper Start the keeper, or run `live_bridge members takeover` on its successor.
+
+      - alert: WWWServeVouchersUncleared
+        expr: wwwserve_uncleared_credits > 0 and ignoring (direction, cause) wwwserve_fault{cause="ledger"} == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has {{ $value | printf "%.2f" }} credits {{ $labels.direction }} that wait for the ledger'
+          description: *keeper
 
       - alert: WWWServeDiskUnwritable
         expr: wwwserve_fault{cause="disk"} == 1

@@ -57,3 +57,27 @@ tests:
             exp_annotations:
               summary: strict has attained 95% in the last hour, below its target
               description: Check its engines, peers and credit with `live_bridge doctor`.
+
+  - name: time left and uncleared credits alert only while the ledger is away
+    interval: 1m
+    input_series:
+      - {series: 'wwwserve_fault{instance="bob", cause="ledger"}', values: 0x40 1x40}
+      - {series: 'wwwserve_trade_left_seconds{instance="bob", side="selling"}', values: 600x80}
+      - {series: 'wwwserve_trade_left_seconds{instance="bob", side="buying"}', values: 9000x80}
+      - {series: 'wwwserve_uncleared_credits{instance="bob", direction="receivable"}', values: 12x80}
+      - {series: 'wwwserve_uncleared_credits{instance="bob", direction="payable"}', values: 0x80}
+    alert_rule_test:
+      - {eval_time: 40m, alertname: WWWServeTradeRunsOut}
+      - {eval_time: 45m, alertname: WWWServeVouchersUncleared}
+      - eval_time: 45m
+        alertname: WWWServeTradeRunsOut
+        exp_alerts:
+          - exp_labels: {instance: bob, side: selling, severity: critical}
+            exp_annotations:
+              summary: bob has about 10m 0s of selling left without the ledger
+              description: &keeper Start the keeper, or run `live_bridge members takeover` on its successor.
+      - eval_time: 75m
+        alertname: WWWServeVouchersUncleared
+        exp_alerts:
+          - exp_labels: {instance: bob, direction: receivable, severity: warning}
+            exp_annotations: {summary: bob has 12.00 credits receivable that wait for the ledger, description: *keeper}

@@ -61,7 +61,7 @@ class Faults:
         """Whether transactions fail, although the accounts may be readable."""
         return time.monotonic() - self._unanswered_since_s >= LEDGER_PATIENCE_S
 
-    def report(self, *, is_ledger_away: bool) -> dict[str, str]:
+    def report(self, *, is_ledger_away: bool, has_vouchers: bool = False) -> dict[str, str]:
         """Describe the present faults, by the name of their check in `doctor`."""
         disk = disk_fault(self.data_dir) if self.data_dir else ""
         faults = {
@@ -70,8 +70,9 @@ class Faults:
             "users": self.requests.describe(),
             "engine": self.describe_engines(),
         }
+        effect = "trades only by voucher" if has_vouchers else "buys nothing"
         if is_ledger_away:
-            faults["ledger"] = "the node cannot read the accounts, so it buys nothing; its log says why"
+            faults["ledger"] = f"the node cannot read the current accounts, so it {effect}; its log says why"
         elif self.is_ledger_stalled:
-            faults["ledger"] = "it confirms no transaction, so the node buys nothing; run `live_bridge doctor` on the keeper"
+            faults["ledger"] = f"it confirms no transaction, so the node {effect}; run `live_bridge doctor` on the keeper"
         return {check: text for check, text in faults.items() if text}

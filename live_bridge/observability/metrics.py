@@ -15,6 +15,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.registry import Collector
 
 from live_bridge.former_names import restore_former_names
+from live_bridge.observability.outlook import TradeOutlook
 from wwwserve.former_names import grown_from
 from wwwserve.market.action import TIER_NAMES
 
@@ -176,6 +177,7 @@ class NodeMetrics:
         self._declare_market()
         self._declare_guards()
         self._declare_levels()
+        self._declare_outlook()
 
     def _counter(self, name: str, meaning: str, labels: Mapping[str, Iterable[str]]) -> dict[tuple[str, ...], int]:
         """Create a counter that starts at 0 for all known label values; return its counts."""
@@ -285,8 +287,8 @@ class NodeMetrics:
 
         self._in_flight = gauge("wwwserve_requests_in_flight", "Local clients' requests in flight.")
         self._queue = gauge("wwwserve_requests_waiting", "Requests that wait in the node for the engine or for a peer.")
-        self._credit = gauge("wwwserve_credit_balance", "Free credit, as last read from the ledger.")
-        self._stake = gauge("wwwserve_staked_credits", "Staked credit, as last read from the ledger.")
+        self._credit = gauge("wwwserve_credit_balance", "Free credit, as if all vouchers were cleared.")
+        self._stake = gauge("wwwserve_staked_credits", "Staked credit, as if all vouchers were cleared.")
         self._line = gauge("wwwserve_credit_line", "The node's line of credit.")
         self._owed = gauge("wwwserve_credit_owed", "Credits that the node is owed; negative if it owes.")
         self._days_left = gauge("wwwserve_credit_days_left", "Days until credit runs out; +Inf if the node earns what it spends.")
@@ -302,7 +304,7 @@ class NodeMetrics:
         )
         peers = Gauge("wwwserve_peers", "Peers by status.", ("status",), registry=self.registry)
         self._peers = {status: peers.labels(status) for status in PEERS}
-        faults = Gauge("wwwserve_fault", "1 while a fault keeps the node from trading.", ("cause",), registry=self.registry)
+        faults = Gauge("wwwserve_fault", "1 while a fault stops or limits trade.", ("cause",), registry=self.registry)
         self._faults = {cause: faults.labels(cause) for cause in FAULTS}
         self._node = Gauge(
             "wwwserve_node_info",
@@ -319,6 +321,26 @@ class NodeMetrics:
         self._age.set(float("inf"))
         self._engines = _Engines()
         self.registry.register(self._engines)
+
+    def _declare_outlook(self) -> None:
+        self._uncleared = Gauge(
+            "wwwserve_uncleared_credits",
+            "Vouchers that the ledger has not paid yet: owed by the node (payable), and to it (receivable).",
+            ("direction",),
+            registry=self.registry,
+        )
+        self._trade_left = Gauge(
+            "wwwserve_trade_left_seconds",
+            "Estimated time until trade without the ledger reaches a limit; 0 if it needs escrows, +Inf if it reaches none.",
+            ("side",),
+            registry=self.registry,
+        )
+        self._copy_age = Gauge(
+            "wwwserve_ledger_copy_age_seconds",
+            "Wall-clock age of the node's copy of the ledger; +Inf without a copy.",
+            registry=self.registry,
+        )
+        self.outlook(TradeOutlook(buying_left_s=float("inf"), selling_left_s=float("inf")), None)
 
     def identify(self, node_id: str, name: str, policy: str, version: str) -> None:
         """Export the node's identity; called again when the policy changes."""
@@ -430,6 +452,13 @@ class NodeMetrics:
         self._line.set(line)
         self._owed.set(owed)
         self._days_left.set(days_left)
+
+    def outlook(self, outlook: TradeOutlook, copy_age_s: float | None) -> None:
+        self._uncleared.labels("payable").set(outlook.uncleared_payable)
+        self._uncleared.labels("receivable").set(outlook.uncleared_receivable)
+        self._trade_left.labels("buying").set(outlook.buying_left_s)
+        self._trade_left.labels("selling").set(outlook.selling_left_s)
+        self._copy_age.set(float("inf") if copy_age_s is None else copy_age_s)
 
     def faults(self, present: Container[str]) -> None:
         for cause, gauge in self._faults.items():

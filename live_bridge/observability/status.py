@@ -16,6 +16,7 @@ from live_bridge.observability.day import DayHistory, Money, Totals
 from live_bridge.observability.faults import Faults
 from live_bridge.observability.labels import explain_observation
 from live_bridge.observability.metrics import KEPT, GaugeValues, NodeMetrics
+from live_bridge.observability.outlook import TradeOutlook
 from live_bridge.observability.policy_watch import PolicyWatch
 from live_bridge.peers.directory import PeerDirectory
 from live_bridge.scheduler.duels import DUPLICATE_SUFFIX
@@ -226,6 +227,8 @@ class NodeStatus:
         self._directory = directory
         self._policy_runner = policy_runner
         self.is_ledger_away = False
+        self.ledger_copy_age_s: Callable[[], float | None] = lambda: None
+        """Wall-clock seconds since the copy of the ledger was known to be complete; None without a copy."""
         self.faults = Faults()
         self.policy_watch = PolicyWatch(metrics, history.event)
         self._history = history
@@ -245,6 +248,10 @@ class NodeStatus:
         self._warned_s: dict[str, float] = {}
         self._day = DayHistory()
         self._trade: Callable[[], dict[str, Any]] = dict
+        self._outlook: Callable[[], TradeOutlook | None] = lambda: None  # a pool has no ledger
+
+    def show_outlook(self, outlook: Callable[[], TradeOutlook]) -> None:
+        self._outlook = outlook
 
     def show_trade(self, report: Callable[[], dict[str, Any]]) -> None:
         self._trade = report
@@ -263,16 +270,25 @@ class NodeStatus:
         scheduler, terms = self._runner.scheduler, self._runner.terms
         node, credit = scheduler.node, self._runner.view.balance().free_micro
         price = max(payment.reserve_micro(terms, int(node.mean_prompt), int(node.mean_forecast), k) for k in range(len(TIER_NAMES)))
-        if not price or not scheduler.peers.with_status(membership.ALIVE) or self.is_ledger_away:
+        if not price or not scheduler.peers.with_status(membership.ALIVE) or (self.is_ledger_away and not self._has_vouchers()):
             return "ok"
         line = self._trade().get("line", scheduler.config.terms.initial_credit)
         return "exhausted" if credit < price else "low" if credit < _LOW_CREDIT * line * MICRO else "ok"
+
+    def _has_vouchers(self) -> bool:
+        outlook = self._outlook()
+        return outlook is not None and outlook.has_vouchers
+
+    def _ledger(self) -> dict[str, Any] | None:
+        outlook = self._outlook()
+        is_away = self.is_ledger_away or self.faults.is_ledger_stalled
+        return outlook.report(is_away=is_away, copy_age_s=self.ledger_copy_age_s()) if outlook else None
 
     def lack_of_credit(self) -> str:
         return credit_advice(self._runner.me, self._balances(0))
 
     def present_faults(self) -> dict[str, str]:
-        faults = self.faults.report(is_ledger_away=self.is_ledger_away)
+        faults = self.faults.report(is_ledger_away=self.is_ledger_away, has_vouchers=self._has_vouchers())
         return faults | ({"credit": self.lack_of_credit()} if self._credit() == "exhausted" else {})
 
     def arrived(self) -> None:
@@ -327,7 +343,9 @@ class NodeStatus:
         self._history.decision(verdict.action, verdict.failure, explain_observation(seen))
 
     def levels(self) -> GaugeValues:
-        """Return the values that metrics read at each scrape."""
+        """Update the ledger's gauges, and return the other values that metrics read at each scrape."""
+        if outlook := self._outlook():
+            self._metrics.outlook(outlook, self.ledger_copy_age_s())
         scheduler = self._runner.scheduler
         peers = {name: len(scheduler.peers.with_status(status)) for status, name in STATUS.items()}
         mine = self._runner.view.balance()
@@ -379,6 +397,7 @@ class NodeStatus:
             **self.policy_watch.report(),
             "tiers": self.tiers(),
             "credit_status": self._credit(),
+            "ledger": self._ledger(),
             "reward": self._reward(),
             **self._engines(),
         }

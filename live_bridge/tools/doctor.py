@@ -15,7 +15,16 @@ from typing import Any
 from live_bridge import factory, serve
 from live_bridge.cli import user_errors
 from live_bridge.clock import Clock
-from live_bridge.config import EngineSettings, NodeSettings, defaults, is_pool, load_profile, load_terms, node_settings
+from live_bridge.config import (
+    NETWORK_FILE,
+    EngineSettings,
+    NodeSettings,
+    defaults,
+    is_pool,
+    load_profile,
+    load_terms,
+    node_settings,
+)
 from live_bridge.deployment.loading import load_deployment
 from live_bridge.deployment.version import Version, reserve_version
 from live_bridge.engine.driver import COMMAND_LOGS, SLEEP_ADVICE
@@ -45,6 +54,10 @@ LOOK_UP_S = 2.0
 MOST_CLOCKS = 8
 """Number of known peers whose clocks are compared."""
 add_arguments = serve.add_arguments
+
+
+class CheckWarning(Warning):
+    """A check has found risks, one in each argument. They do not change the exit status."""
 
 
 def run(args: argparse.Namespace) -> int:
@@ -81,12 +94,17 @@ async def examine(settings: NodeSettings) -> int:
         others = doctor.disk, doctor.peers, doctor.ledger, doctor.credit, doctor.clock, doctor.policy, doctor.users
         checks += [(check.__name__, "", check) for check in others]
         checks += [("reserve", "", doctor.reserve)] if settings.reserve_target else []
+        checks += [("trade", "", doctor.trade), ("network", "", doctor.network)] if settings.is_invite_only else []
         for name, subject, check in checks:
             try:
-                verdict, text = "ok", await check()
+                lines = [("ok", await check())]
+            except CheckWarning as warning:
+                lines = [("warn", text) for text in warning.args]
             except failures as error:
-                verdict, text, status = "wrong", str(error), 1
-            sys.stdout.write(f"{name:<7} {verdict:<6} {subject}{without_secrets(text)}\n")
+                lines = [("wrong", str(error))]
+                status = 1
+            for verdict, text in lines:
+                sys.stdout.write(f"{name:<7} {verdict:<6} {subject}{without_secrets(text)}\n")
     return status
 
 
@@ -296,9 +314,35 @@ class Doctor:
             await ledger.close()
         head = await read_json(self._client, "GET", f"{url.rstrip('/')}{PREFIX}head", b"")
         if reason := head.get("write_error"):
-            raise UserError(f"the keeper cannot write it, so nobody trades; make room on the keeper's disk ({reason!r:.200})")
+            effect = "no voucher is cleared" if self._ledger_status().get("has_vouchers") else "nobody trades"
+            raise UserError(f"the keeper cannot write it, so {effect}; make room on the keeper's disk ({reason!r:.200})")
         self._raise_reported("ledger")
         return f"{url} answers; accounts: {len(accounts)}"
+
+    def _ledger_status(self) -> dict[str, Any]:
+        return (self._status or {}).get("ledger") or {}
+
+    async def trade(self) -> str:
+        """Ask the running node what is uncleared, and how long it can trade without the ledger."""
+        if is_pool(load_terms(self._settings.market)):
+            return "a pool needs no ledger"
+        ledger = self._ledger_status()
+        if not ledger:
+            return "only a running node of this release knows what is uncleared"
+        summary = "; ".join(ledger["summary"])
+        if ledger["is_away"]:
+            raise CheckWarning(f"the ledger is away; {summary}")
+        return summary
+
+    async def network(self) -> str:
+        from live_bridge.tools.network_risks import network_risks
+
+        data_dir = Path(self._settings.data_dir)
+        if not os.access(data_dir / NETWORK_FILE, os.R_OK):
+            return f"not checked: the node has not joined yet, or {data_dir} belongs to another user"
+        if risks := [*network_risks(data_dir)]:
+            raise CheckWarning(*risks)
+        return "it has a successor, and no member depends on a single relay"
 
     async def credit(self) -> str:
         """Ask the running node whether it can pay peers."""

@@ -11,8 +11,10 @@ from live_bridge.config import TradeSettings, is_pool
 from live_bridge.context import NodeContext
 from live_bridge.engine.controller import EngineController
 from live_bridge.engine.fleet import EngineManager
+from live_bridge.observability.outlook import TradeOutlook
 from live_bridge.trade.buyer import Buyer
 from live_bridge.trade.credit_monitor import CreditMonitor
+from live_bridge.trade.outage_forecast import OutageForecast
 from wwwserve.conf import suggest
 from wwwserve.market.autoscaler.state import HOUR_S
 from wwwserve.market.market_config import MICRO
@@ -32,8 +34,9 @@ def unused_limits(
     """
     if no_trade and limits.budget_per_day is not None:
         yield f"trade.budget_per_day is unused, since {no_trade}"
-    if (no_trade or no_sales) and limits.max_owed is not None:
-        yield f"trade.max_owed is unused, since {no_trade or no_sales}"
+    for key in ("max_owed", "max_uncleared"):
+        if (no_trade or no_sales) and getattr(limits, key) is not None:
+            yield f"trade.{key} is unused, since {no_trade or no_sales}"
     selling = own, "engine", no_trade or no_sales, {price.model for price in (*limits.price, *limits.min_price)}
     buying = of_peers, "peer", no_trade, {price.model for price in limits.max_price}
     for key, (models, server, reason, priced) in {"price": selling, "min_price": selling, "max_price": buying}.items():
@@ -57,9 +60,24 @@ class Accountant:
         self._counted_s: WeakKeyDictionary[EngineController, float] = WeakKeyDictionary()
         self._unsaved: defaultdict[str, float] = defaultdict(float)  # credits by model
         self._unused: set[str] = set()
+        self._forecast: OutageForecast | None = None
+        if not is_pool(node.runner.scheduler.config.terms):
+            node.status.show_outlook(self._outlook)
+
+    def _outage_forecast(self) -> OutageForecast | None:
+        """A member gets its cashier only once it has connected to its network."""
+        if self._forecast is None and self._buyer.cashier:
+            self._forecast = OutageForecast(self._node.identity.id, self._buyer.cashier)
+        return self._forecast
+
+    def _outlook(self) -> TradeOutlook:
+        forecast = self._outage_forecast()
+        return forecast.outlook(self.credit.receivable()) if forecast else TradeOutlook()
 
     async def count(self) -> None:
-        """Add the engines' time since the last call. A dry run releases nothing, so all of it counts."""
+        """Add the trade and the engines' time since the last call. A dry run releases nothing, so all of its time counts."""
+        if forecast := self._outage_forecast():
+            forecast.update_rates()
         is_dry_run = self._node.runner.view.is_dry_run()
         for engine in self._fleet.engines:
             total_s = engine.meter.listed_s if is_dry_run else engine.meter.running_s

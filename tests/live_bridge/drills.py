@@ -91,6 +91,8 @@ async def network_in(folder: Path) -> AsyncIterator[Network]:
                 values |= {"market": str(terms), "members": {"address": f"127.0.0.1:{public}"}}
             else:
                 values |= {"join": [await command(data_dirs[KEEPER], "invite", 600.0)]}
+            if at == SELLER:
+                values |= {"members": {"address": f"127.0.0.1:{public}"}}
             member = node(name, folder / name, port, values)
             if at == BUYER:
                 member = member._replace(words=(sys.executable, "-m", "tests.live_bridge.skewed_node", *member.words[3:]))
@@ -148,6 +150,21 @@ async def full_disk(at: int, network: Network) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
+async def ledger_outage(
+    fault: Callable[[int, Network], AbstractAsyncContextManager[None]], network: Network
+) -> AsyncIterator[None]:
+    """Cause a fault at the keeper. No purchase asks the ledger, so members may only notice it when they clear."""
+
+    async def is_noticed() -> bool:
+        return all([(await network.nodes.get("/status", at))["ledger"]["is_away"] for at in (BUYER, SELLER)])
+
+    async with fault(KEEPER, network):
+        await network.buy()
+        await network.nodes.until(is_noticed)
+        yield
+
+
+@asynccontextmanager
 async def wrong_clock(network: Network) -> AsyncIterator[None]:
     pid = network.nodes.cluster.pids()["buyer"]
     os.kill(pid, signal.SIGUSR1)
@@ -180,15 +197,24 @@ class Drill(NamedTuple):
     fault: Callable[[Network], AbstractAsyncContextManager[None]]
     alert: str  # that must fire
     diagnoses: dict[int, str]  # by node: the pattern of a line of `doctor`
+    stops_trade: bool = True
 
 
 DRILLS = {
     "none": Drill(no_fault, "", {}),
-    "dead keeper": Drill(partial(dead_node, KEEPER), "LedgerUnavailable at buyer", {BUYER: "ledger .*keeper does not answer"}),
+    "dead keeper": Drill(
+        partial(ledger_outage, dead_node),
+        "VouchersUncleared at seller",
+        {BUYER: "ledger .*keeper does not answer"},
+        stops_trade=False,
+    ),
     "dead seller": Drill(partial(dead_node, SELLER), "NodeDown at seller", {BUYER: "users .*(seller does not answer|was seller)"}),
     "dead engine": Drill(dead_engine, "EngineDown at seller", {BUYER: "users .*seller has no engine", SELLER: "engine .*start"}),
     "keeper's disk full": Drill(
-        partial(full_disk, KEEPER), "DiskUnwritable at keeper", {BUYER: "ledger .*keeper's disk", KEEPER: "disk .*make room"}
+        partial(ledger_outage, full_disk),
+        "DiskUnwritable at keeper",
+        {BUYER: "ledger .*keeper's disk", KEEPER: "disk .*make room"},
+        stops_trade=False,
     ),
     "seller's disk full": Drill(
         partial(full_disk, SELLER), "DiskUnwritable at seller", {BUYER: "users .*seller", SELLER: "disk .*make room"}

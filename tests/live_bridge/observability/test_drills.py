@@ -19,5 +19,9 @@ async def test_a_fault_is_counted_alerted_and_diagnosed(tmp_path: Path, fault: s
     drill = DRILLS[fault]
     result = await run_drill(drill, tmp_path)
     assert result.missed == REQUESTS - result.answers["200"]
-    assert {drill.alert, "RequestsFail at buyer", "TargetMissed at buyer"} <= result.alerts
+    if drill.stops_trade:
+        assert {drill.alert, "RequestsFail at buyer", "TargetMissed at buyer"} <= result.alerts
+    else:
+        assert result.answers == {"200": REQUESTS}
+        assert {drill.alert, "LedgerUnavailable at buyer"} <= result.alerts
     assert len(result.diagnoses) == len(drill.diagnoses)

@@ -11,6 +11,7 @@ from PIL import Image
 from live_bridge.http.server import HttpServer
 from live_bridge.observability.dashboard import DashboardStream
 from live_bridge.observability.labels import explain_observation, label_tables
+from live_bridge.observability.outlook import TradeOutlook
 from live_bridge.tools.local_cluster import reserve_ports
 from tests.live_bridge.dashboard_demo import Demo, FakeClock, lived
 from tests.live_bridge.take_screenshot import CHROMIUM, MISSING, PATIENCE_S, WIDTH, chromium, take, until
@@ -351,6 +352,22 @@ def test_a_failure_of_the_policy_and_low_credit_are_alarms_in_words(browser):
         assert "owes 300" in await page.inner_text("#credit")
 
     look(browser, scene, small(decisions=[failed], me={**small()["me"], "controller": "paper"}))
+
+
+def test_an_outage_of_the_ledger_is_shown_until_it_ends(browser):
+    def snapshot(is_away):
+        outlook = TradeOutlook(12.5, 3.0, has_vouchers=True, buying_left_s=9 * 3600, selling_left_s=600)
+        return small(me=small()["me"] | {"ledger": outlook.report(is_away=is_away, copy_age_s=45)})
+
+    async def scene(page, feed, _):
+        assert await page.is_visible("#outage")
+        text = await page.inner_text("#outage")
+        assert all(figure in text for figure in ("owes 12.5", "owed 3", "9 h", "10 min", "45 s"))
+        feed.publish(snapshot(is_away=False))
+        await until(page, "$('outage').hidden && !$('uncleared').hidden")
+        assert "owes 12.5" in await page.inner_text("#uncleared")
+
+    look(browser, scene, snapshot(is_away=True))
 
 
 def test_duels_show_the_winner_and_each_vote_by_name(browser):

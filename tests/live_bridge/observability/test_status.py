@@ -9,6 +9,7 @@ import pytest
 from live_bridge.clock import Clock
 from live_bridge.identity import Identity
 from live_bridge.observability.metrics import NodeMetrics
+from live_bridge.observability.outlook import TradeOutlook
 from live_bridge.observability.status import History, NodeStatus
 from live_bridge.peers.directory import Bounds, PeerDirectory, PeerRecord, sign, write
 from live_bridge.scheduler import events as on
@@ -149,6 +150,17 @@ def test_the_state_is_plain_json_with_all_that_reports_need() -> None:
     assert state["stakes"] == dict.fromkeys(("me", *PEERS), STAKE / 1e6)
     assert set(state["counters"]) >= {"offers_made", "offers_accepted", "offers_received", "offers_declined"}
     assert (state["works"], state["duels"]) == (0, 0)
+
+
+@pytest.mark.parametrize("has_vouchers", [False, True])
+def test_an_outage_is_said_to_stop_purchases_only_without_vouchers(has_vouchers):
+    status = Scene().node_status
+    status.show_outlook(lambda: TradeOutlook(has_vouchers=has_vouchers, buying_left_s=float("inf")))
+    status.ledger_copy_age_s = lambda: 7.0
+    status.is_ledger_away = True
+    state = status.state()
+    assert state["ledger"].items() >= {"is_away": True, "copy_age_s": 7.0, "buying_left_s": None}.items()
+    assert ("buys nothing" in state["faults"]["ledger"]) != has_vouchers
 
 
 def test_metrics_show_the_state_of_the_scheduler() -> None:

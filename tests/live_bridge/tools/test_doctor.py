@@ -8,11 +8,15 @@ from typing import Any
 
 import orjson
 import pytest
+import yaml
 
 from live_bridge import cli
-from live_bridge.config import node_settings
+from live_bridge.config import load_terms, node_settings
 from live_bridge.http.server import HttpServer, Response
 from live_bridge.http.types import Request
+from live_bridge.identity import load
+from live_bridge.network.joining import roster_terms
+from live_bridge.network.roster import Grant, Member, Roster
 from live_bridge.tools import doctor
 from live_bridge.tools.local_cluster import reserve_ports
 from tests.live_bridge.promises.test_load import metrics_of
@@ -114,3 +118,36 @@ async def test_given_only_a_folder_it_finds_the_node_and_a_replica_that_retries_
         assert await asyncio.to_thread(cli.main, ["doctor", "--data-dir", str(nodes.data_dirs[0])]) == 1
     [wrong] = [line for line in capsys.readouterr().out.splitlines() if " wrong " in line]
     assert str(lost.port) in wrong and "404" in wrong
+
+
+def write_network(folder, addresses=("b:1", ""), successor="1" * 40, market="open", amended="", vouchers=True, key="node.key"):
+    keeper = load(folder / key)
+    members = {str(number) * 40: Member(name="", address=address) for number, address in enumerate(addresses, 1)}
+    members[keeper.id] = Member(name="ann", address="a:1")
+    terms = roster_terms(load_terms(amended or market))
+    roster = Roster(network="n", terms=terms, time_scale=1, members=members, grants=[Grant.sign(keeper, successor)])
+    roster.amended(keeper, vouchers=roster.permit_vouchers(keeper) if vouchers else "").save(folder)
+    (folder / "terms.yaml").write_text(yaml.safe_dump(roster_terms(load_terms(market))))
+    (folder / "network.yaml").write_text("{network: n, time_scale: 1}")
+
+
+@pytest.mark.parametrize(
+    ("network", "expected"),
+    [
+        ({}, []),
+        ({"successor": "", "addresses": [""]}, ["no successor"]),
+        ({"successor": "", "addresses": ["", ""]}, ["no successor", "only relay"]),
+        ({"vouchers": False}, ["members amend {folder}/terms.yaml"]),
+        ({"vouchers": False, "key": "other.key"}, ["members amend DATA_DIR/terms.yaml` on the keeper ann"]),
+        ({"vouchers": False, "market": "pool"}, []),
+        ({"vouchers": False, "market": "paper"}, []),
+        ({"vouchers": False, "amended": "wwwserve"}, ["restart this node"]),
+    ],
+)
+async def test_risks_of_a_network_are_warnings_that_keep_the_exit_status(tmp_path, capsys, network, expected):
+    write_network(tmp_path, **network)
+    settings = {"engine.kind": "fake", "listen": f"127.0.0.1:{reserve_ports(1)[0]}", "policy": "paper", "data_dir": str(tmp_path)}
+    assert await doctor.examine(node_settings(None, settings)) == 0
+    warnings = [line for line in capsys.readouterr().out.splitlines() if line.split()[1] == "warn"]
+    for text, warning in zip(expected, warnings, strict=True):
+        assert text.format(folder=tmp_path) in warning
