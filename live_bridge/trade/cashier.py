@@ -1,6 +1,7 @@
 """Keeps a member's tabs in its books, and shows the scheduler its balance as if all vouchers were cleared."""
 
 import time
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 
 from live_bridge.context import NodeContext
@@ -160,16 +161,18 @@ class Cashier:
         return payer.credit_micro if series.purpose == WORK else payer.stake_micro + payer.unbonding_micro
 
     def own_balances(self) -> Balances:
-        """Running purchases count as escrow. A claim counts only as far as it is plausible: anybody can sign any sum."""
+        """Running purchases count as escrow. A claim counts only as far as it is billed and covered: anybody can sign any sum."""
         credit, stake, unbonding, escrow = self.balances.get(self._me, NOTHING)
+        claims: Counter[Series] = Counter()  # of all days together, since the same funds pay them
         for series, tab in self.tabs.uncleared.items():
             if series.payee == self._me:
-                plausible_micro = max(tab.billed_micro - tab.paid_micro, 0) if series.purpose == WORK else self.funds_micro(series)
-                credit += min(tab.uncleared_micro, plausible_micro)
+                total_micro = min(tab.total_micro, tab.billed_micro) if series.purpose == WORK else tab.total_micro
+                claims[series._replace(day="")] += max(total_micro - tab.paid_micro, 0)
             elif series.purpose == WORK:
                 credit -= tab.uncleared_micro
             else:
                 stake -= tab.uncleared_micro
+        credit += sum(min(micro, self.funds_micro(series)) for series, micro in claims.items())
         reserved = self._books.reserved_micro
         return Balances(max(credit - reserved, 0), max(stake, 0), unbonding, escrow + reserved)
 
@@ -200,8 +203,9 @@ class Cashier:
         if wanted_micro < 0:
             return wanted_micro if self._unstaking.take(self.now()) else 0
         held = self.balances.get(self._me, NOTHING)
-        fees_micro = held.stake_micro - self.own_balances().stake_micro  # they are replaced once they are cleared
-        return max(min(wanted_micro - fees_micro, held.credit_micro), 0)
+        own = self.own_balances()
+        fees_micro = held.stake_micro - own.stake_micro  # they are replaced once they are cleared
+        return max(min(wanted_micro - fees_micro, held.credit_micro, own.credit_micro), 0)
 
 
 def publish_balances(runner: SchedulerRunner, balances: Mapping[str, Balances]) -> None:

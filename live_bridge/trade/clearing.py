@@ -48,9 +48,11 @@ class Clearing:
             if cashier.is_enabled() and (balance_micro != self._balance_micro or time.monotonic() > self._refreshed_s + _REFRESH_S):
                 first_day = cashier.day(-KEPT_DAYS if self._balance_micro is None else -1)
                 since = min([first_day, *(series.day for series in cashier.tabs.uncleared)])
-                self.merge(await self._ledger.vouchers(self._me, since), since)
                 self._balance_micro = balance_micro
                 self._refreshed_s = time.monotonic()
+                presented = await self._ledger.vouchers(self._me, since)
+                accounts = await self._ledger.accounts()  # a debt must not count as cleared while its credit still shows
+                self.merge(presented, since)
         except StoreError:
             self.start_over()
             raise
@@ -94,7 +96,8 @@ class Clearing:
         if tabs and self.cashier.is_ledger_away:
             return False
         try:
-            return all(await asyncio.wait_for(asyncio.gather(*map(self._clear, tabs)), _ON_DEMAND_S))
+            async with asyncio.timeout(_ON_DEMAND_S):
+                return all(await asyncio.gather(*map(self._clear, tabs)))
         except TimeoutError:
             return False
 

@@ -69,6 +69,7 @@ class Tabs:
         self.running_micro: Counter[str] = Counter()
         """By buyer: the most that its accepted work can cost."""
         self._unsigned: dict[str, tuple[float, float]] = {}  # by buyer: micro-credits, and when that was
+        self._prepaid_micro: defaultdict[str, float] = defaultdict(float)  # by buyer: signed for work that still runs here
         self._allowances: defaultdict[tuple[str, str], Allowance] = defaultdict(Allowance)
 
     def tab(self, series: Series) -> Tab:
@@ -102,9 +103,8 @@ class Tabs:
             return 0
         check_voucher(voucher, self._domain)
         self._raise(self.tab(series), voucher, now_s)
-        if series.purpose == WORK and series.payer in self._unsigned:
-            unsigned_micro, since_s = self._unsigned[series.payer]
-            self._unsigned[series.payer] = max(unsigned_micro - increase_micro, 0.0), since_s
+        if series.purpose == WORK and series.payee == self._identity.id:
+            self._count_as_signed(series.payer, increase_micro)
         return increase_micro
 
     def _raise(self, tab: Tab, voucher: Voucher, now_s: float) -> None:
@@ -119,7 +119,17 @@ class Tabs:
     def bill(self, tab: Tab, amount_micro: int, limit_micro: int, now_s: float) -> None:
         buyer = tab.series.payer
         tab.billed_micro += amount_micro
-        self._unsigned[buyer] = self.unsigned_micro(buyer, limit_micro, now_s) + amount_micro, now_s
+        prepaid_micro = min(self._prepaid_micro[buyer], amount_micro)
+        self._prepaid_micro[buyer] -= prepaid_micro
+        self._unsigned[buyer] = self.unsigned_micro(buyer, limit_micro, now_s) + amount_micro - prepaid_micro, now_s
+
+    def _count_as_signed(self, buyer: str, amount_micro: int) -> None:
+        """If a client hangs up, the voucher can arrive before the work has ended and is billed."""
+        unsigned_micro, since_s = self._unsigned.get(buyer, (0.0, 0.0))
+        if unsigned_micro:
+            self._unsigned[buyer] = max(unsigned_micro - amount_micro, 0.0), since_s
+        surplus_micro = max(amount_micro - unsigned_micro, 0.0)
+        self._prepaid_micro[buyer] = min(self._prepaid_micro[buyer] + surplus_micro, self.running_micro[buyer])
 
     def unsigned_micro(self, buyer: str, limit_micro: int, now_s: float) -> float:
         unsigned_micro, since_s = self._unsigned.get(buyer, (0.0, now_s))
@@ -158,6 +168,8 @@ class Tabs:
             tab.uncleared_since_s = -math.inf
         tab.presented_micro = presented_micro
         tab.paid_micro = paid_micro
+        if tab.series.purpose == WORK and tab.series.payee == self._identity.id:  # lost bills must not hide later unsigned work
+            tab.billed_micro = max(tab.billed_micro, paid_micro - self.running_micro[tab.series.payer])
         if tab.uncleared_micro:
             self.uncleared[tab.series] = tab
         else:

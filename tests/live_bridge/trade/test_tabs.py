@@ -70,3 +70,21 @@ def test_clearings_grow_with_time_and_money_but_not_with_requests(gap_s, price, 
             seller.record_clearing(tab, tab.total_micro, tab.total_micro)
             count += 1
     assert (count, tab.uncleared_micro) == (clearings, 0)
+
+
+def test_a_voucher_that_precedes_its_bill_covers_only_running_work():
+    seller = Tabs(BOB, DOMAIN)
+    seller.running_micro[ANN.id] = 100
+    seller.adopt(voucher(500), 0)
+    for unsigned_micro in (0, 60):
+        seller.bill(seller.tab(SERIES), 80, LIMIT, 0)
+        assert seller.unsigned_micro(ANN.id, LIMIT, 0) == unsigned_micro
+
+
+def test_bills_lost_in_a_restore_do_not_hide_later_unsigned_work():
+    seller = Tabs(BOB, DOMAIN)
+    tab = seller.tab(SERIES)
+    seller.adopt(voucher(500), 0)
+    seller.record_clearing(tab, 500, 500)
+    seller.bill(tab, 80, LIMIT, 0)
+    assert tab.billed_micro - tab.total_micro == 80

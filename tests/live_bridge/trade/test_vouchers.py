@@ -176,3 +176,34 @@ def test_the_keeper_approves_only_those_vouchers_of_a_removed_member_that_it_has
     approvals.refusal(SELLER.id, voucher(500))
     assert approvals.approve(BUYER.id) == 1
     assert [approvals.refusal(SELLER.id, voucher(total)) for total in (5, 500)] == ["", "payer_removed"]
+
+
+async def test_claims_of_all_days_count_only_as_far_as_their_payer_has_funds():
+    async with traders(has_vouchers=True) as pair:
+        await buy(pair)
+        pair.wall.s += 86_400
+        await buy(pair)
+        cashier = pair.cashiers[SELLER]
+        cashier.balances[BUYER.id] = cashier.balances[BUYER.id]._replace(credit_micro=5)
+        assert sum(cashier.own_balances()) == pair.ledger.genesis.endowment_micro + 5
+
+
+async def test_credit_that_vouchers_owe_is_not_staked():
+    async with traders(has_vouchers=True) as pair:
+        await buy(pair)
+        credit_micro = pair.ledger.genesis.initial_credit_micro
+        assert pair.cashiers[BUYER].allowed_stake_change(credit_micro) == credit_micro - BILL
+
+
+async def test_a_clearing_between_two_readings_does_not_return_spent_credit():
+    async def clear_and_read(account, since):
+        await pair.clearings[SELLER].clear_all()
+        return await pair.ledger.store.vouchers(account, since)
+
+    async with traders(has_vouchers=True) as pair:
+        await buy(pair)
+        clearing = pair.clearings[BUYER]
+        clearing._ledger.vouchers = clear_and_read
+        clearing.start_over()
+        await clearing.read_accounts()
+        assert sum(clearing.cashier.own_balances()) == pair.ledger.genesis.endowment_micro - BILL
