@@ -15,13 +15,14 @@ from contextlib import redirect_stdout
 from datetime import UTC, datetime
 from pathlib import Path
 
+from . import accounts, invariants
 from .cluster import SimulatedCluster
-from .faults import FAULTS
-from .invariants import INVARIANTS
+from .faults import FAULTS, long_outage
 from .patches import seed_randomness
 from .planted_bugs import BUGS
 
 DEFAULT_FAULTS = [*FAULTS, "burst", "burst", "crash"]
+INVARIANTS = [*invariants.INVARIANTS, *accounts.INVARIANTS]
 MAX_EXAMPLES = 3
 
 
@@ -31,7 +32,9 @@ def parse_arguments():
     seeds.add_argument("--seeds", type=int, nargs="+", default=[0], metavar="SEED")
     parser = argparse.ArgumentParser(f"python -m {__package__}", description=__doc__, parents=[seeds])
     parser.add_argument("--nodes", type=int, default=4, choices=range(3, 9))
-    parser.add_argument("--market", default="open", choices=("open", "quotes", "wwwserve"))
+    parser.add_argument("--market", choices=("open", "quotes", "wwwserve"), help="default: wwwserve in every fifth seed, else open")
+    parser.add_argument("--escrow-sellers", type=int, help="those that take no vouchers (default: one in every third seed)")
+    parser.add_argument("--keeper-away", type=float, metavar="MINUTES", help="end with an outage of the keeper, with few requests")
     parser.add_argument("--minutes", type=float, default=1.0, help="virtual time in which faults begin")
     parser.add_argument("--rate", type=float, default=0.5, help="requests per second, without bursts")
     parser.add_argument("--start", type=datetime.fromisoformat, default="2027-01-15T12:00", help="date and time in UTC")
@@ -52,11 +55,16 @@ async def collect_garbage():
 async def simulate(kernel, seed, args):
     """Return a summary, and the violations by invariant."""
     collector = asyncio.create_task(collect_garbage())
-    cluster = SimulatedCluster(kernel, seed, args.nodes, args.market)
+    market = args.market or ("wwwserve" if seed % 5 == 4 else "open")
+    escrow_sellers = int(seed % 3 == 0) if args.escrow_sellers is None else args.escrow_sellers
+    cluster = SimulatedCluster(kernel, seed, args.nodes, market, escrow_sellers)
     await cluster.start()
     await cluster.run(args.minutes, [FAULTS[name] for name in args.faults], args.rate)
+    if args.keeper_away:
+        await long_outage(cluster, args.keeper_away)
     complete = sum(request.is_complete for request in cluster.requests)
-    summary = f"{len(cluster.outages)} outages, {complete} of {len(cluster.requests)} requests complete"
+    takeovers = len(cluster.keepers) - 1
+    summary = f"{len(cluster.outages)} outages, {takeovers} takeovers, {complete} of {len(cluster.requests)} requests complete"
     violations = {check.__name__: [text async for text in check(cluster)] for check in INVARIANTS}
     collector.cancel()
     return f"{summary}, digest {cluster.digest()}", violations

@@ -10,9 +10,11 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from live_bridge.config import load_terms
 from live_bridge.http.client import HttpClient
 
 from .members import Member
+from .patches import record_escrows
 from .users import SLO_S, UserRequest
 
 LOG = logging.getLogger(__name__)
@@ -61,7 +63,7 @@ class ClusterLog(logging.FileHandler):
 class SimulatedCluster:
     """Keeps its files in the working directory. Members serve the models in turn, and their users ask for any of them."""
 
-    def __init__(self, kernel, seed, nodes, market):
+    def __init__(self, kernel, seed, nodes, market, escrow_sellers):
         self.kernel = kernel
         self.log = ClusterLog(kernel)
         self.requests = []
@@ -69,6 +71,11 @@ class SimulatedCluster:
         self.outages = []
         self.members = []
         self.prices = {}  # credits per million tokens by member, if the market lets owners set them
+        self.escrow_sellers = set()  # the cheapest ones, so that they get work
+        self.escrow_requests = record_escrows()
+        self.successor = None
+        self.takeover_lock = asyncio.Lock()
+        self.terms = load_terms(market)
         self._seed = seed
         self._client = HttpClient()
         rng = self._rng("members")
@@ -78,10 +85,16 @@ class SimulatedCluster:
             if market == "open":
                 price = self.prices[member] = 10 + 400 * rank
                 member.settings["trade.price"] = [{"prompt": price, "output": price}]
+            if rank < escrow_sellers:
+                self.escrow_sellers.add(member)
+                member.settings["trade.max_uncleared"] = 0
             self.members.append(member)
-        self.keeper = self.members[0]
-        self.victims = self.members[1:]  # of faults in nodes and links: trade needs the keeper
+        self.keepers = [self.members[0]]  # in the order of their takeovers
         logging.basicConfig(level=logging.INFO, handlers=[self.log])
+
+    @property
+    def keeper(self):
+        return self.keepers[-1]
 
     def _rng(self, purpose):
         return random.Random(f"{purpose} {self._seed}")
@@ -92,7 +105,15 @@ class SimulatedCluster:
                 member.settings["join"] = [await self.keeper.command("invite", 3600.0)]
             await member.engine.start()
             await member.start()
+        await self.name_successor(self._rng("successor"))
         await asyncio.sleep(MEETING_S)
+
+    async def name_successor(self, rng):
+        candidates = [member for member in self.members if member.is_public and member is not self.keeper]
+        if candidates:
+            self.successor = rng.choice(candidates)
+            async with self.keeper.lock:
+                LOG.info("%s", await self.keeper.command("successor", self.successor.name))
 
     async def run(self, minutes, faults, rate):
         """Return when all faults and requests have ended. `rate` is in requests per second, without bursts."""
@@ -114,7 +135,7 @@ class SimulatedCluster:
         await fault(self, rng)
 
     async def _send_requests(self, rate):
-        rng = self._rng("users")
+        rng = self._rng(f"users {len(self.requests)}")
         while True:
             await asyncio.sleep(rng.expovariate(rate))
             self.send(
@@ -146,6 +167,12 @@ class SimulatedCluster:
     def outages_of(self, parts, start_s, end_s):
         """Return the outages of these members and engines, and of the links between them, that overlap a period."""
         return [one for one in self.outages if one.parts <= parts and one.start_s <= end_s and one.end_s >= start_s]
+
+    def relays(self, one, other):
+        """Return the members that can link two others, if those need it."""
+        if one is other or one.is_public or other.is_public:
+            return set()
+        return {member for member in self.members if member.is_public}
 
     def digest(self):
         """Hash the event logs, the ledger's journal and all answers."""

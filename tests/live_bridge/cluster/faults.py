@@ -6,10 +6,15 @@ A fault declares what it takes down with `cluster.outage`. The invariants excuse
 import asyncio
 import logging
 import time
+from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
+
+from live_bridge.ledger.local import KEY
+from live_bridge.network.roster import Roster
 
 LOG = logging.getLogger(__name__)
 FAULTS = {}
+SPARSE_RATE = 0.03  # requests per second
 MAX_SKEW_S = 12
 """Two clocks then agree within peers.signature_ttl_s, as the manual requires."""
 
@@ -24,35 +29,55 @@ async def some_time(rng):
     await asyncio.sleep(rng.choice((1, 8, 40)) * rng.uniform(0.7, 1.3))
 
 
-async def kill_and_start(cluster, rng, victim):
+def choose_member(cluster, rng):
+    """The keeper is twice as likely as any other."""
+    return rng.choice([cluster.keeper, *cluster.members])
+
+
+@asynccontextmanager
+async def killed(cluster, victim):
     async with victim.lock:
         with cluster.outage("crash", victim):
             victim.process.kill()
-            await some_time(rng)
+            yield
             await victim.start()
 
 
-async def freeze_and_thaw(cluster, rng, victim):
+@asynccontextmanager
+async def frozen(cluster, victim):
     async with victim.lock:
         with cluster.outage("freeze", victim):
             victim.process.freeze()
-            await some_time(rng)
+            yield
             victim.process.thaw()
+
+
+@asynccontextmanager
+async def isolated(cluster, member, others=None):
+    """Cut a member's links to some others, by default to all."""
+    with ExitStack() as cuts:
+        for other in others or cluster.members:
+            if other is not member:
+                cuts.enter_context(cluster.outage("partition", member, other))
+                cuts.enter_context(cluster.kernel.network.cut(member.host, other.host))
+        yield
 
 
 @fault
 async def crash(cluster, rng):
-    await kill_and_start(cluster, rng, rng.choice(cluster.victims))
+    async with killed(cluster, choose_member(cluster, rng)):
+        await some_time(rng)
 
 
 @fault
 async def freeze(cluster, rng):
-    await freeze_and_thaw(cluster, rng, rng.choice(cluster.victims))
+    async with frozen(cluster, choose_member(cluster, rng)):
+        await some_time(rng)
 
 
 @fault
 async def restart(cluster, rng):
-    member = rng.choice(cluster.victims)
+    member = choose_member(cluster, rng)
     async with member.lock:
         with cluster.outage("restart", member):
             await member.stop()
@@ -62,12 +87,14 @@ async def restart(cluster, rng):
 @fault
 async def restore(cluster, rng):
     """Back a node up, lose its disk later, and start it from the backup."""
-    member = rng.choice(cluster.victims)
+    member = choose_member(cluster, rng)
     backup_s = time.monotonic()
     backup = Path(f"{member.name}-backup-{backup_s:.3f}")
     await member.back_up(backup)
     await some_time(rng)
     async with member.lock:
+        if member is cluster.keeper and not (backup / KEY).exists():
+            return  # a keeper needs a backup from after it became the successor
         with cluster.outage("restore", member):
             member.process.kill()
             member.lost_periods.append((backup_s, time.monotonic()))
@@ -79,26 +106,61 @@ async def restore(cluster, rng):
 
 @fault
 async def partition(cluster, rng):
-    one, other = rng.sample(cluster.victims, 2)
-    with cluster.outage("partition", one, other), cluster.kernel.network.cut(one.host, other.host):
+    member = choose_member(cluster, rng)
+    others = [other for other in cluster.members if other is not member]
+    async with isolated(cluster, member, rng.sample(others, rng.randint(1, len(others)))):
         await some_time(rng)
 
 
 @fault
+async def takeover(cluster, rng):
+    """The successor replaces a keeper that returns later. An isolated one goes on writing its own ledger until then."""
+    async with cluster.takeover_lock:
+        async with rng.choice((killed, frozen, isolated))(cluster, cluster.keeper):
+            await asyncio.sleep(rng.uniform(1, 15))
+            if cluster.successor:
+                await take_over(cluster)
+            await some_time(rng)
+        await cluster.name_successor(rng)
+
+
+async def take_over(cluster):
+    """Another fault may have kept the successor from learning of its role, or from getting the key."""
+    successor = cluster.successor
+    async with successor.lock:
+        if Roster.load(successor.data_dir).successor == successor.id and (successor.data_dir / KEY).exists():
+            LOG.info("FAULT takeover by %s: %s", successor.name, await successor.command("takeover", True))
+            cluster.keepers.append(successor)
+
+
+async def long_outage(cluster, minutes):
+    """The keeper is down for a long time. After three quarters of it, all others crash and restart."""
+    async with killed(cluster, cluster.keeper):
+        await cluster.run(0.75 * minutes, [], SPARSE_RATE)
+        for member in cluster.members:
+            if member is not cluster.keeper:
+                async with killed(cluster, member):
+                    await asyncio.sleep(1)
+        await cluster.run(0.25 * minutes, [], SPARSE_RATE)
+
+
+@fault
 async def skew_clock(cluster, rng):
-    host = rng.choice(cluster.victims).host
+    host = choose_member(cluster, rng).host
     host.clock_offset_s = rng.uniform(-MAX_SKEW_S, MAX_SKEW_S)
     LOG.info("FAULT the clock of %s is off by %.1f s from now on", host.name, host.clock_offset_s)
 
 
 @fault
 async def crash_engine(cluster, rng):
-    await kill_and_start(cluster, rng, rng.choice(cluster.members).engine)
+    async with killed(cluster, rng.choice(cluster.members).engine):
+        await some_time(rng)
 
 
 @fault
 async def freeze_engine(cluster, rng):
-    await freeze_and_thaw(cluster, rng, rng.choice(cluster.members).engine)
+    async with frozen(cluster, rng.choice(cluster.members).engine):
+        await some_time(rng)
 
 
 @fault

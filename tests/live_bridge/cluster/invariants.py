@@ -1,15 +1,17 @@
 """What must hold after the last fault, judged by answers, /status and databases. Each invariant yields its violations.
 
 They run in this order: the first ones wait for the network to recover, and the later ones read its final state.
+Those of accounts.py follow.
 """
 
 import asyncio
 import time
-from collections import defaultdict
+from collections import Counter
 
-from live_bridge.ledger.audit import AuditFailure, audit_store
-from live_bridge.ledger.sqlite import SqliteStore
+import orjson
+
 from live_bridge.ledger.store import OPEN
+from live_bridge.ledger.vouchers import Voucher
 
 from .cluster import ESCROW_TTL_S, Outage
 from .users import PATIENCE_S
@@ -26,6 +28,38 @@ TRANSIT_S = 1
 def invariant(function):
     INVARIANTS.append(function)
     return function
+
+
+async def lasting(violations, cluster, until_s):
+    """Return the violations that remain at a time, or none as soon as they are gone."""
+    while True:
+        texts = [text async for text in violations(cluster)]
+        if not texts or time.monotonic() >= until_s:
+            return texts
+        await asyncio.sleep(2)
+
+
+@invariant
+async def all_vouchers_reach_the_ledger(cluster):
+    """This comes first, because the next voucher of a pair would make up for a lost one."""
+    for text in await lasting(uncleared_vouchers, cluster, time.monotonic() + RECOVERY_S):
+        yield text
+
+
+async def uncleared_vouchers(cluster):
+    await cluster.keeper.command("collect")
+    holds = [hold for hold in cluster.keeper.table("ledger", "holds") if is_voucher(hold)]
+    for member in cluster.members:
+        paid = Counter({hold["hold_id"]: hold["paid_micro"] for hold in holds if member.id in (hold["origin"], hold["payee"])})
+        vouchers = [Voucher(**orjson.loads(tab["voucher"])) for tab in member.table("books", "tabs") if tab["voucher"] != b"null"]
+        signed = Counter({voucher.series.row_id: voucher.total_micro for voucher in vouchers})
+        for series in signed | paid:
+            if signed[series] != paid[series]:
+                yield f"{member.name} has a voucher for {signed[series]} micro-credits; the ledger paid {paid[series]}: {series}"
+
+
+def is_voucher(hold):
+    return "/" in hold["hold_id"]
 
 
 @invariant
@@ -56,13 +90,13 @@ async def no_escrow_or_slot_remains(cluster):
     """A restored node has forgotten its latest escrows, so those remain until they expire."""
     expiries = [end_s + ESCROW_TTL_S for member in cluster.members for _, end_s in member.lost_periods]
     until_s = max([time.monotonic(), *expiries]) + RECOVERY_S
-    while time.monotonic() < until_s and [text async for text in leftovers(cluster)]:
-        await asyncio.sleep(2)
-    async for text in leftovers(cluster):
+    for text in await lasting(leftovers, cluster, until_s):
         yield text
 
 
 async def leftovers(cluster):
+    async for text in uncleared_vouchers(cluster):
+        yield text
     holds = cluster.keeper.table("ledger", "holds")
     for member in cluster.members:
         status = await member.status()
@@ -102,78 +136,15 @@ async def requests_succeed_if_an_engine_is_able(cluster):
 
 
 def was_able(cluster, member, request):
+    """Only an escrow needs the keeper. A relay that fails breaks its links, and another must then replace it."""
+    period = request.sent_s - RECOVERY_S, request.ended_s
     path = {request.origin, member, member.engine}
-    if member is not request.origin and not (member.is_public or request.origin.is_public):
-        path |= {relay for relay in cluster.members if relay.is_public}
-    return not cluster.outages_of(path, request.sent_s - RECOVERY_S, request.ended_s)
-
-
-def purchases(cluster):
-    """Yield each complete answer of a peer, its seller, and the ledger's escrows for the request."""
-    members = {member.id: member for member in cluster.members}
-    holds = defaultdict(list)
-    for hold in cluster.keeper.table("ledger", "holds"):
-        holds[hold["request"]].append(hold)
-    for request in cluster.requests:
-        if request.is_complete and request.served_by not in ("", request.origin.id):
-            yield request, members[request.served_by], holds[request.id]
-
-
-def is_in_time(request):
-    return request.ended_s + TRANSIT_S < request.deadline_s
-
-
-@invariant
-async def delivered_work_is_paid_once(cluster):
-    for request, seller, holds in purchases(cluster):
-        payees = [hold["payee"] for hold in holds if hold["paid_micro"]]
-        if payees != [seller.id] and (payees or is_in_time(request)):
-            yield f"{len(payees)} payments for the answer of {seller.name} to {request}"
-
-
-@invariant
-async def work_in_time_is_never_fined(cluster):
-    late = b"".join(entry["body"] for entry in cluster.keeper.table("ledger", "journal") if entry["reason"] == "late")
-    for request, seller, holds in purchases(cluster):
-        if is_in_time(request) and any(hold["payee"] == seller.id and hold["hold_id"].encode() in late for hold in holds):
-            yield f"{seller.name} was fined for {request}"
-
-
-@invariant
-async def buyers_book_what_the_ledger_paid(cluster):
-    holds = cluster.keeper.table("ledger", "holds")
-    for member in cluster.members:
-        booked = sum(day["micro"] for day in member.table("books", "spending"))
-        paid = sum(hold["paid_micro"] for hold in holds if hold["origin"] == member.id)
-        if booked > paid or (booked < paid and not member.lost_periods):
-            yield f"{member.name} has booked {booked} micro-credits of spending, and the ledger {paid}"
-
-
-@invariant
-async def both_books_explain_each_payment(cluster):
-    trades = {member: {row["hold_id"]: row for row in member.table("books", "trades")} for member in cluster.members}
-    for request, seller, holds in purchases(cluster):
-        for member in (request.origin, seller):
-            if any(start_s - TRANSIT_S <= request.ended_s and request.sent_s <= end_s for start_s, end_s in member.lost_periods):
-                continue
-            for hold in holds:
-                trade = trades[member].get(hold["hold_id"])
-                if hold["paid_micro"] and not explains(trade, request, hold["paid_micro"], cluster.prices.get(seller)):
-                    yield f"{member.name} has booked {trade} for a payment of {hold['paid_micro']} micro-credits for {request}"
-
-
-def explains(trade, request, paid_micro, price):
-    if trade is None or (trade["model"], trade["output"]) != (request.model, request.tokens):
-        return False
-    return price is None or abs(price * (trade["prompt"] + trade["output"]) - paid_micro) <= 1  # a bill is rounded
-
-
-@invariant
-async def the_ledger_passes_its_audit(cluster):
-    try:
-        await audit_store(SqliteStore(cluster.keeper.data_dir / "ledger.sqlite", make=False))
-    except AuditFailure as failure:
-        yield str(failure)
+    if member in cluster.escrow_sellers and member is not request.origin and not request.has_begun:
+        path.update(cluster.keepers)
+    if relays := cluster.relays(request.origin, member):
+        has_broken = any(outage.start_s >= period[0] for outage in cluster.outages_of(path | relays, *period))
+        return not has_broken and any(not cluster.outages_of(path | {relay}, *period) for relay in relays)
+    return not cluster.outages_of(path, *period)
 
 
 @invariant

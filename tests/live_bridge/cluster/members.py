@@ -2,9 +2,10 @@
 
 import argparse
 import asyncio
+import io
 import signal
 import sqlite3
-from contextlib import closing
+from contextlib import closing, redirect_stdout
 from pathlib import Path
 
 import orjson
@@ -18,6 +19,9 @@ from live_bridge.http.server import HttpServer, send_error
 from live_bridge.ledger import cli as ledger_cli
 from live_bridge.network.joining import enrol
 from live_bridge.node import Node
+from live_bridge.stored_settings import command_settings
+from live_bridge.trade import credit_cli, statement
+from live_bridge.trade.books import Books
 
 from .network import ADDRESS
 from .processes import Host, Process
@@ -112,6 +116,21 @@ class Member:
 
     async def command(self, *words):
         return await control.command(self.data_dir, *words)
+
+    async def statement(self, month):
+        """Return the rows and the notes of `live_bridge statement` for a month."""
+        period = statement.parse_period(argparse.Namespace(since=month, until=month))
+        with closing(Books(self.data_dir)) as books:
+            result = await statement._read(command_settings(None, self.data_dir), self.data_dir, books, *period)
+            columns = "model", "peer", *statement.COUNTS, *statement.MONEY
+            return [dict(zip(columns, row, strict=True)) for row in result.rows(columns[:2])], result.notes()
+
+    async def settle(self, month):
+        """Return what `live_bridge ledger settle` prints for a month."""
+        args = argparse.Namespace(since=month, until=month, data_dir=self.data_dir, config=None, rate=None, csv=False, excel=False)
+        with redirect_stdout(io.StringIO()) as output:
+            await credit_cli.settle(args)
+        return output.getvalue()
 
     async def status(self):
         async with HttpClient() as client:

@@ -46,6 +46,21 @@ def patch_nodes():
     hash_by_first_use(engine.FakeSequence)
 
 
+def record_escrows():
+    """Return a dictionary that gets the request of each escrow. After a restore or a takeover, the ledger may lack that."""
+    from live_bridge.ledger.wallet import Wallet
+
+    requests = {}
+    hold = Wallet.hold
+
+    async def record_and_hold(self, payee, amount_micro, purpose, request, hold_id):
+        requests[hold_id] = request
+        return await hold(self, payee, amount_micro, purpose, request, hold_id)
+
+    Wallet.hold = record_and_hold
+    return requests
+
+
 def save_cpu_time():
     """Poll less often, and share the results of pure functions among the nodes."""
     from live_bridge import identity

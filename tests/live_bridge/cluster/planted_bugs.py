@@ -1,7 +1,9 @@
 """Bugs for `--plant`, which show that the invariants can fail. None has an effect until a fault strikes."""
 
+from live_bridge.execution import retry
 from live_bridge.trade.books import Books
 from live_bridge.trade.buyer import Buyer
+from live_bridge.trade.tabs import Tabs
 
 
 def forget_escrows():
@@ -24,11 +26,24 @@ def book_refunds_as_spent():
     Books.close_purchase = close_without_refund
 
 
+def ignore_own_vouchers():
+    """A restored buyer goes on from the total in its backup."""
+    adopt = Tabs.adopt
+    Tabs.adopt = lambda self, voucher, now_s: adopt(self, voucher, now_s) if voucher.payee == self._identity.id else 0
+
+
+def clear_only_once():
+    """Members do not submit the vouchers again that a restored keeper has lost."""
+    record = Tabs.record_clearing
+    Tabs.record_clearing = lambda self, tab, presented, paid: record(self, tab, presented, max(paid, tab.paid_micro))
+
+
 def never_replace_sellers():
     """A request ends when its first seller fails."""
-    from live_bridge.execution import retry  # the other bugs can be planted in release 0.10.0, too
-
     retry._after_peer = lambda *_: retry.FINISH
 
 
-BUGS = {bug.__name__: bug for bug in (forget_escrows, book_refunds_as_spent, never_replace_sellers)}
+BUGS = {
+    bug.__name__: bug
+    for bug in (forget_escrows, book_refunds_as_spent, ignore_own_vouchers, clear_only_once, never_replace_sellers)
+}

@@ -15,6 +15,9 @@ from .members import Member
 LOG = logging.getLogger(__name__)
 SLO_S = {"priority": 35, "flex": 90}
 PATIENCE_S = 300
+PROMPT_TOKENS = 64
+MAX_ESTIMATED_PROMPT_TOKENS = 90
+"""If an answer breaks off before its `usage`, the bill estimates the prompt from the size of the request."""
 
 
 @dataclass
@@ -60,7 +63,7 @@ class UserRequest:
     async def send(self, client):
         body = {
             "model": self.model,
-            "prompt": f"{self.number} " + "word " * 50,
+            "prompt": f"{self.number:04} " + "word " * 50,
             "max_tokens": self.tokens,
             "ignore_eos": True,
             "stream": self.is_streamed,
