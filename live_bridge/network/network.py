@@ -206,11 +206,13 @@ class Network:
             if self._account_at != roster.keeper:
                 if isinstance(ledger, LedgerClient):
                     await ledger.start_over()
-                has_account = self._mesh.me in await ledger.accounts()
-                self._start_over()
-                if not has_account:
+                if self._mesh.me not in await ledger.accounts():
                     await self._wallet.open()
+                if self._clearing:
+                    self._clearing.start_over()
                 await self._membership.read_ledger()
+                if self.credit:  # only now, or the lines could come from a copy that has diverged
+                    self.credit.start_over()
                 self._account_at = roster.keeper
             elif self._has_new_peer():
                 await self._membership.read_ledger()
@@ -233,14 +235,9 @@ class Network:
                 "but check the latest settlements, transfers and lines"
             )
         self._account_at = ""
-        self._start_over()
-        return True
-
-    def _start_over(self) -> None:
         if self._clearing:
             self._clearing.start_over()
-        if self.credit:
-            self.credit.start_over()
+        return True
 
     async def _greet(self) -> None:
         """Gossip with linked members of which there is no record."""
