@@ -173,7 +173,14 @@ class Wallet:
         return await self._submit_until_answered(self._signer.write(Deliver(hold_id, digest)))
 
     async def clear(self, voucher: Voucher) -> TransactionReceipt:
-        return await self._submit(self._signer.write(Clear(voucher)))
+        """After a StoreError, retry in the background, so that `on_result` also reports the end of the outage."""
+        transaction = self._signer.write(Clear(voucher))
+        try:
+            return await self._submit(transaction)
+        except StoreError:
+            self._on_result(transaction.kind, None)
+            self._spawn(self._submit_until_answered(transaction))
+            raise
 
     async def stake(self, amount_micro: int) -> TransactionReceipt:
         return await self._submit(self._signer.write(Stake(amount_micro)))

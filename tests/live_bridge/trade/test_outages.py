@@ -109,6 +109,17 @@ async def test_a_hold_that_a_frozen_ledger_creates_after_the_buyers_crash_is_rel
         await assert_paid(pair, 0)
 
 
+async def test_an_unanswered_clearing_reports_the_outage_and_its_end():
+    async with traders(has_vouchers=True) as pair:
+        await buy(pair)
+        with patch.object(pair.wallets[1], "_on_result") as on_result:
+            with outage(pair):
+                assert not await pair.clearings[SELLER].clear_all()
+            on_result.assert_called_with("clear", None)
+            await pair.tasks.pop()
+            assert on_result.call_args.args[1].accepted
+
+
 async def is_blocked(pair):
     runner = pair.node.runner
     runner.scheduler.own_engines.is_provider = True
