@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from live_bridge.ledger.store import MemoryStore
 from live_bridge.ledger.transactions import (
     KINDS,
+    Clear,
     Confirm,
     Duel,
     Hold,
@@ -33,6 +34,7 @@ from live_bridge.ledger.transactions import (
 )  # fmt: skip
 
 from .helpers import DOMAIN, NETWORK, deadline, delivered, delivery, duel_of, hold, ledger_on, opened, paid, person, signers, vote
+from .test_vouchers import voucher
 
 ANN, BOB, CAT, DAN, EVE = signers(5)
 JSON = st.recursive(
@@ -49,7 +51,7 @@ def one_of_each() -> list[Transaction]:
         for terms in (
             Open(), Pay(BOB.identity.id, 5), hold(BOB, "h1"), paid(BOB, "h1", until_s=5), Settle("h1", 0, 0, None),
             delivered("h1"), Stake(7), Unstake(3), Line(BOB.identity.id, -4), Confirm(BOB.identity.id, 6, "Zürich 1"),
-            Payout(BOB.identity.id, "a" * 40, 6, "Zürich 2"),
+            Payout(BOB.identity.id, "a" * 40, 6, "Zürich 2"), Clear(voucher(5)),
             duel_of(ANN, BOB, CAT, [(DAN, "A"), (EVE, "abstain")]),
         )
     ]  # fmt: skip
