@@ -90,7 +90,9 @@ class MarketLoop(ScheduledLoop):
         if isinstance(self.sink, ResumableWriter):
             self.sink.resume()
         if step.action is Action.REROUTE:
-            self.runner.dispatch(ExecutorFailed(job.id, refused=bool(last.peer) and not last.was_received, is_outage=True))
+            self.was_refused |= last.forbids_retry
+            is_declined = bool(last.peer) and (last.forbids_retry or not last.was_received)
+            self.runner.dispatch(ExecutorFailed(job.id, refused=is_declined, is_outage=True))
         elif step.action in (Action.TRY_PEERS, Action.TRY_ANY):
             self.was_refused = True
             job.only_at = step.peers

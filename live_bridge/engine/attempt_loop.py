@@ -11,9 +11,6 @@ from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import has_remote_media, uses_optional_feature
 from live_bridge.execution.retry import Action, Candidates, RequestTraits, RetryBudget, Step, next_step
 
-_CRASH_S = 0.5
-"""Wall-clock seconds that an engine may take to die after it has reported an error."""
-
 
 class AttemptLoop:
     """Tries running replicas without the scheduler. Subclasses add the scheduler's queues, released engines and peers."""
@@ -42,14 +39,16 @@ class AttemptLoop:
             candidates = self.candidates()
             step = next_step(job.attempts, traits, candidates, self.budget)
             if step.action is Action.CHECK_HEALTH:
+                await asyncio.sleep(step.delay_s)
                 await self._check_health()
             elif step.action is Action.SEND_CANARY:
                 job.attempt.is_request_fault = await self.serves_canary()
+                if job.attempt.is_request_fault:
+                    self.pool.health.excuse(job.attempts)
             else:
                 return step, candidates
 
     async def _check_health(self) -> None:
-        await asyncio.sleep(_CRASH_S)
         for attempt in self.job.attempts:
             if isinstance(attempt.executor, int) and attempt.is_alive is None:
                 engine = self.pool.monitors[attempt.executor]

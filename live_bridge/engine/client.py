@@ -18,7 +18,16 @@ from live_bridge.engine.speed import Served
 from live_bridge.execution.answer_events import error_in
 from live_bridge.execution.attempt import FAILED_BEFORE_OUTPUT, REJECTED, SUCCESS, Attempt, Failure, failure_of
 from live_bridge.execution.job import InFlightRequest
-from live_bridge.execution.request import ALL_USAGE, RESPONSES, ROUTES, ask_usage, read_object, with_fields
+from live_bridge.execution.request import (
+    ALL_USAGE,
+    READING,
+    RESPONSES,
+    ROUTES,
+    ask_usage,
+    has_remote_media,
+    read_object,
+    with_fields,
+)
 from live_bridge.execution.retry import RetryBudget, repeats
 from live_bridge.execution.writers import Now, ResponseWriter, deliver_refusal
 from live_bridge.http.client import ClientResponse, HttpClient
@@ -26,6 +35,9 @@ from live_bridge.http.server import error_body
 from live_bridge.http.types import JSON, ConnectFailed, Headers, HttpError, Request
 
 _SHORT_AND_PLAIN = b'"stream":false', b'"store":false', b'"background":false', b'"max_output_tokens":16'
+_CHAT = [{"role": "user", "content": "Hi"}]
+_POOLING = {"input": "Hi", "query": "Hi", "documents": ["Hi"], "text_1": "Hi", "text_2": "Hi"}
+"""A canary for /classify, /rerank and /score. vLLM ignores the fields of the other routes."""
 MOST_BODY = 64 << 20
 """Maximum size of a page of the engine, and of text that a peer sends in one piece."""
 PAGE_S = 3.0
@@ -193,15 +205,18 @@ class EngineClient:
         """Return whether the engine of a failed request takes a trivial one on the same route."""
         engine = self._engines.engine_of(job)
         prompt, limits = ROUTES[job.path]
-        canary = {"model": job.facts.model or None, prompt: [{"role": "user", "content": "Hi"}] if prompt == "messages" else "Hi"}
-        body = json.dumps(canary | dict.fromkeys(limits[:1], 1)).encode()
+        text = _CHAT if prompt == "messages" else "Hi"
+        fields = _POOLING if job.path in READING else {prompt: text, **dict.fromkeys(limits[:1], 1)}
+        body = json.dumps({"model": job.facts.model or None, **fields}).encode()
         try:
             status, answer = await asyncio.wait_for(self.post(job.path, body, engine), PAGE_S)
         except TimeoutError:
             return engine.is_at_work()
         except HttpError:
             return False
-        return error_in(answer) is None if status < 400 else failure_of(status) is Failure.INVALID
+        if status < 400:
+            return error_in(answer) is None
+        return failure_of(status) is Failure.INVALID and has_remote_media(job.body)  # the canary does not suit this route
 
     async def run(self, job: InFlightRequest, sink: ResponseWriter, now: Now) -> str:
         """Execute `job` into `sink` on any replica, for programs without a scheduler; return the outcome, such as SUCCESS."""

@@ -20,6 +20,8 @@ UNAVAILABLE = frozenset({402, 403, 407, 408, 429})
 NO_ROUTE = frozenset({404, 405, 501})
 NO_RETRY = b"x-should-retry", b"false"
 """OpenAI's and Anthropic's clients obey this header, and so does a buyer."""
+REQUEST_FAULT = b"x-request-fault", b"true"
+"""By this header, a seller says that its engine fails this request, and serves a canary."""
 Executor = int | str
 """The index of an own engine, or the id of a peer."""
 WholeResponse = tuple[int, Headers, bytes]

@@ -1,6 +1,7 @@
 """What recent attempts show about each executor."""
 
 import math
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from live_bridge.execution.attempt import Attempt, Executor, Failure
@@ -28,7 +29,7 @@ class Health:
         self._records: dict[Executor, _Record] = {}
 
     def record(self, attempt: Attempt, now_s: float) -> None:
-        if attempt.failure and attempt.failure in (Failure.ERROR, Failure.UNREACHABLE):
+        if attempt.failure and not attempt.is_request_fault and attempt.failure in (Failure.ERROR, Failure.UNREACHABLE):
             self._records = {key: one for key, one in self._records.items() if now_s - one.failed_s < _FORGOTTEN_S}
             failing = self._records.setdefault(attempt.executor, _Record())
             failing.failed_s = now_s
@@ -39,6 +40,12 @@ class Health:
             record.is_failing = False
             if attempt.is_served:
                 record.outages = max(record.outages - _FORGIVEN_PER_ANSWER, 0.0)
+
+    def excuse(self, attempts: Iterable[Attempt]) -> None:
+        """The request has turned out to be at fault."""
+        for attempt in attempts:
+            if record := self._records.get(attempt.executor):
+                record.is_failing = False
 
     def count_outage(self, attempt: Attempt, now_s: float) -> None:
         """All attempts that were open when an outage was counted belong to that one."""
@@ -51,5 +58,6 @@ class Health:
         record = self._records.get(executor)
         return record is None or not record.is_failing or now_s - record.failed_s > FAILING_S
 
-    def avoided(self, now_s: float) -> list[Executor]:
-        return [executor for executor, one in self._records.items() if one.is_failing and now_s - one.outage_s < 2.0**one.outages]
+    def is_avoided(self, executor: Executor, now_s: float) -> bool:
+        record = self._records.get(executor)
+        return record is not None and record.is_failing and now_s - record.outage_s < 2.0**record.outages

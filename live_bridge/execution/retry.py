@@ -3,7 +3,7 @@
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
-from itertools import takewhile
+from itertools import pairwise, takewhile
 
 import orjson
 
@@ -86,9 +86,12 @@ class Step:
     action: Action
     peers: Sequence[str] = ()
     uses_budget: bool = False
+    delay_s: float = 0.0  # of a health check
 
 
 FINISH = Step(Action.FINISH)
+_CHECK_FOR_CRASH = Step(Action.CHECK_HEALTH, delay_s=0.5)
+"""An engine can take a moment to die after it has reported an error."""
 
 
 def next_step(attempts: Sequence[Attempt], request: RequestTraits, candidates: Candidates, budget: RetryBudget) -> Step:
@@ -101,17 +104,21 @@ def next_step(attempts: Sequence[Attempt], request: RequestTraits, candidates: C
         return Step(Action.REPEAT)
     if crashes(attempts) >= max(MAX_CRASHES, budget.max_runs):
         is_unchecked = any(one.may_have_crashed and one.status and one.is_alive is None and not one.peer for one in attempts)
-        return Step(Action.CHECK_HEALTH) if is_unchecked else FINISH
-    if last.peer:
-        return _after_peer(attempts, request, candidates, budget)
+        return _CHECK_FOR_CRASH if is_unchecked else FINISH
+    return (_after_peer if last.peer else _after_engine)(attempts, request, candidates, budget)
 
+
+def _after_engine(attempts: Sequence[Attempt], request: RequestTraits, candidates: Candidates, budget: RetryBudget) -> Step:
+    last = attempts[-1]
     local = [one for one in attempts if not one.peer]
     may_move = len({one.executor for one in local if one.was_received}) < MAX_REFUSALS
     is_free = _is_free(last, candidates.running, candidates)
     if candidates.running and may_move and (is_free or not budget.is_spent):
         return Step(Action.TRY_REPLICA, uses_budget=not is_free)
-    is_gone = last.is_alive is False and not last.status
-    if is_gone and may_repeat and candidates.can_reroute and _runs(attempts) < max(MAX_CRASHES, budget.max_runs):
+    if candidates.running and may_move and last.is_alive is None and last.status in _AMBIGUOUS:
+        return Step(Action.CHECK_HEALTH)  # the work of a lost engine needs no budget
+    may_wait = last.is_alive is False and not last.status and repeats(attempts) <= MAX_REPEATS
+    if may_wait and candidates.can_reroute and _runs(attempts) < max(MAX_CRASHES, budget.max_runs):
         return Step(Action.REROUTE)  # to a peer, to a released replica, or to this engine after its restart
 
     error = best_error(local)
@@ -123,8 +130,8 @@ def next_step(attempts: Sequence[Attempt], request: RequestTraits, candidates: C
     is_unexplained = last.status in _AMBIGUOUS and last.is_alive is not False and last.is_request_fault is None
     if is_unexplained and (candidates.released or request.has_remote_media):
         return Step(Action.SEND_CANARY)
-    if candidates.released and may_move:
-        return Step(Action.START_REPLICA)
+    if candidates.released and may_move:  # by the end of a start, a crashed engine may be back
+        return _CHECK_FOR_CRASH if last.may_have_crashed and last.is_alive is None else Step(Action.START_REPLICA)
     return _try_peers(candidates.peers) if error.is_refusal else _after_last_replica(attempts, candidates, budget)
 
 
@@ -146,8 +153,9 @@ def _after_peer(attempts: Sequence[Attempt], request: RequestTraits, candidates:
     if last.failure is Failure.UNREACHABLE:
         return Step(Action.REROUTE)  # it counts as a declined offer, and the market's terms limit those
     if last.is_refusal or last.is_request_fault:
-        is_dead_link = request.has_remote_media and last.status in (422, 500)
-        is_worth_start = not any(one.is_about_request for one in attempts) or (request.uses_optional_feature and not is_dead_link)
+        is_worth_start = not any(one.is_about_request for one in attempts) or (
+            request.uses_optional_feature and not last.is_request_fault
+        )
         if candidates.needs_peer or not (candidates.running or is_worth_start):
             return _try_peers(candidates.peers)
         return Step(Action.TRY_ANY)
@@ -172,7 +180,9 @@ def _try_peers(peers: Sequence[str]) -> Step:
 
 
 def _runs(attempts: Sequence[Attempt]) -> int:
-    return sum(one.failure is Failure.ERROR for one in attempts)
+    """Count the attempts that ran. A dropped stream did if its engine was then gone."""
+    failures = [one.failure for one in attempts]
+    return failures.count(Failure.ERROR) + [*pairwise(failures)].count((Failure.DROPPED, Failure.UNREACHABLE))
 
 
 def repeats(attempts: Sequence[Attempt]) -> int:

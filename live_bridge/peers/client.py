@@ -285,5 +285,5 @@ class PeerClient:
         except (AddressError, HttpError) as error:
             if isinstance(error, ConnectFailed):
                 self._address_policy.forget(url)  # the name may resolve to another address by now, which is checked again
-            raise PeerUnavailableError(f"peer {peer[:8]}: {error}") from None
+            raise PeerUnavailableError(f"peer {peer[:8]}: {error}") from error
         return sent, reply

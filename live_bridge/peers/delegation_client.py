@@ -13,7 +13,7 @@ import orjson
 from live_bridge.context import NodeContext
 from live_bridge.engine.client import MOST_BODY, EngineClient
 from live_bridge.execution.answer_events import AnswerError, error_in
-from live_bridge.execution.attempt import NO_RETRY, SUCCESS, Attempt, Failure, WholeResponse, failure_of
+from live_bridge.execution.attempt import NO_RETRY, REQUEST_FAULT, SUCCESS, Attempt, Failure, WholeResponse, failure_of
 from live_bridge.execution.fields import MAX_NAMES, restricted_fields
 from live_bridge.execution.framing import DEADLINE, Deadline, Decoder, Delivery, ErrorFrame, FrameError, Head
 from live_bridge.execution.job import (
@@ -45,7 +45,7 @@ from live_bridge.execution.writers import ResponseWriter, StreamWriter, as_sent,
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import ClientResponse
 from live_bridge.http.server import error_body
-from live_bridge.http.types import JSON, HttpError, TimedOut
+from live_bridge.http.types import JSON, ConnectFailed, HttpError, TimedOut
 from live_bridge.ledger.transactions import LARGEST, Side
 from live_bridge.ledger.wallet import LEDGER_AWAY, Escrow, Wallet, escrow_proof
 from live_bridge.peers.client import ClockError, PeerClient, PeerUnavailableError
@@ -122,7 +122,7 @@ class DelegationClient:
         self._engine_client = engine_client
         self.buyer = Buyer(node.settings.trade, node.runner.scheduler.config.terms, books or Books(), wallet.result)
         self.tokenizers = Tokenizers(Path(node.settings.data_dir) / "tokenizers")
-        self.refusals = Refusals(has_quotes=node.runner.terms.quote_peers > 0)
+        self.refusals = Refusals()
         self._payments = PaymentMonitor(node.runner)
         self._orders: dict[str, Order] = {}  # by request
         self._away: dict[str, asyncio.Timeout] = {}
@@ -310,6 +310,11 @@ class DelegationClient:
             return True
         return False
 
+    def may_quote(self, job: InFlightRequest, peer: str) -> bool:
+        """After an outage, a seller briefly gets no request for a quote. If only peers can serve, it still gets the last offer."""
+        has_alternative = job.only_at or not self._runner.scheduler.is_down
+        return self.may_go_to(job, peer) and not (has_alternative and self.refusals.health.is_avoided(peer, time.monotonic()))
+
     def describe(self, job: InFlightRequest, peer: str, *, is_offer: bool = False) -> dict[str, object]:
         """Describe a request for a quote or an offer. Only its executors learn which conversation it belongs to."""
         message: dict[str, object] = {
@@ -399,8 +404,7 @@ class DelegationClient:
             await response.cut("executor_gone", "was abandoned")
         except (PeerUnavailableError, HttpError) as error:  # only silence counts against a peer
             self._runner.dispatch(PeerUnresponsive(peer))
-            attempt.is_alive = None if isinstance(error, TimedOut) else False
-            await response.cut("executor_failed", str(error))
+            await response.lose(error)
         finally:
             del self._away[job.id]
             if job.keep is kept:  # otherwise a duel keeps the answer
@@ -536,13 +540,25 @@ class PeerResponse:
             await self._sink.cut(code, self._attempt.tokens)
         return self._attempt.outcome
 
+    async def lose(self, error: Exception) -> None:
+        """Handle a connection that could not be made, has broken, or has fallen silent."""
+        cause = error.__cause__ or error
+        if not isinstance(cause, TimedOut):
+            self._attempt.is_alive = False
+        if isinstance(cause, ConnectFailed):
+            self._attempt.fail(Failure.UNREACHABLE, f"peer: {error}")
+        else:
+            await self.cut("executor_failed", str(error))
+
     def _record_error(self, status: int, response: WholeResponse) -> None:
         attempt, failure = self._attempt, failure_of(status)
         sent_status, headers, body = response
         reason = f"peer: its engine: status {status}: {body[:200]!r}" if failure is Failure.ERROR else ""
         attempt.fail(failure, reason, status, (sent_status, from_peer(headers), body))
         attempt.forbids_retry = NO_RETRY in headers
-        attempt.is_request_fault = status in (422, 500) and has_remote_media(self._job.body)
+        attempt.is_request_fault = REQUEST_FAULT in headers or (status == 422 and has_remote_media(self._job.body))
+        if status == HTTPStatus.SERVICE_UNAVAILABLE or attempt.is_request_fault:
+            attempt.is_alive = True
 
     async def _end(self) -> None:
         job, attempt, head = self._job, self._attempt, self._head

@@ -16,7 +16,7 @@ from live_bridge.encoding import parse_json_or_none
 from live_bridge.engine.client import ASK_USAGE, EngineClient
 from live_bridge.engine.failover import Failover
 from live_bridge.engine.scheduled_loop import ScheduledLoop
-from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, INTERRUPTED, NO_RETRY, SUCCESS
+from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, INTERRUPTED, NO_RETRY, REQUEST_FAULT, SUCCESS
 from live_bridge.execution.fields import MAX_NAMES, NO_LIMIT, OTHER_ROUTE, UNPAID_TOKENS, WEB_SEARCH, restricted_fields
 from live_bridge.execution.framing import DEADLINE, Encoder, is_header
 from live_bridge.execution.job import NO_ENGINE, OTHER_TERMS, RESTRICTED, TOO_LARGE, TOO_SLOW, InFlightRequest
@@ -516,7 +516,7 @@ async def _send_error(job: InFlightRequest, sink: FrameWriter) -> None:
     error = best_error(job.attempts or [job.attempt])
     status, headers, body = final_response(error, job.attempts, job.path, "no provider could answer")
     if error.response or NO_RETRY in headers:
-        await sink.whole(status, headers, body)
+        await sink.whole(status, [*headers, REQUEST_FAULT] if error.is_request_fault else headers, body)
     else:
         await sink.cut("executor_failed", 0)
 

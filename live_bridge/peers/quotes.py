@@ -85,7 +85,7 @@ class QuoteExchange:
 
     async def _ask(self, job: InFlightRequest, peer: str, since_s: float) -> float | None:
         known, now_s = self._peer(peer), time.monotonic()
-        if not self._client.may_go_to(job, peer) or known.late_s > since_s:
+        if not self._client.may_quote(job, peer) or known.late_s > since_s:
             return None
         if now_s < known.unable_s + _ASK_AGAIN_S or known.sent.take(1, now_s):
             return CANNOT_QUOTE

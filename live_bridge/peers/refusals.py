@@ -39,7 +39,7 @@ class Search:
     """One request's search for an executor that accepts it."""
 
     attempts: Sequence[Attempt]
-    avoided: frozenset[str]  # sellers that have refused similar requests, or have just had an outage
+    avoided: frozenset[str]  # sellers that have refused similar requests
     is_last_resort: bool = False  # avoided sellers are asked, too
     patience_s: float = SECOND_OPINION_S  # what is left of it
 
@@ -64,10 +64,8 @@ class Search:
 
 
 class Refusals:
-    def __init__(self, *, has_quotes: bool = True) -> None:
-        """Without quotes, stake alone chooses among the sellers that can serve a request, whatever their outages."""
+    def __init__(self) -> None:
         self.health = Health()
-        self._has_quotes = has_quotes
         self._limitations: dict[str, deque[_Limitation]] = {}  # by model
         self._searches: WeakKeyDictionary[InFlightRequest, Search] = WeakKeyDictionary()
 
@@ -77,8 +75,7 @@ class Refusals:
             known = [one for one in self._limitations.get(job.facts.model, ()) if now_s < one.until_s]
             features = features_of(job.path, job.body) if known else frozenset()
             avoided = (one.seller for one in known if one.features <= features and one.tokens <= job.facts.context_tokens)
-            failing = map(str, self.health.avoided(now_s) if self._has_quotes else ())
-            self._searches[job] = Search(job.attempts, frozenset((*avoided, *failing)))
+            self._searches[job] = Search(job.attempts, frozenset(avoided))
         return self._searches[job]
 
     def learn(self, job: InFlightRequest) -> None:

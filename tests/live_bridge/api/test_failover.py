@@ -127,14 +127,20 @@ async def test_a_request_that_crashes_engines_spares_the_third_replica(tmp_path,
         assert sorted(len(engine.asked) for engine in engines) == [0, 1, 1]
 
 
-async def test_a_dead_link_is_no_miss_unless_the_engine_fails_other_requests_too(tmp_path):
+@pytest.mark.parametrize("is_bought", [False, pytest.param(True, marks=pytest.mark.long)])
+async def test_a_dead_link_is_no_miss_unless_the_engine_fails_other_requests_too(tmp_path, is_bought):
     async def download(request, response):
         await (status(500) if b"image_url" in request.body else whole())(request, response)
 
-    async with Engine() as engine, running_nodes(tmp_path, [engine], **steady()) as nodes:
+    settings = steady() | {"peers": {"allowed_fields": ["media_url"]}}
+    async with (
+        Engine() as buyer,
+        Engine(model="m") as engine,
+        running_nodes(tmp_path, [buyer, engine] if is_bought else [engine], **settings) as nodes,
+    ):
         for script, missed in (download, 0), (status(500), 1):
             engine.script = script
-            assert (await nodes.ask(path="/v1/chat/completions", **REMOTE_IMAGE))[0] == 500
+            assert (await nodes.ask(path="/v1/chat/completions", model="m", **REMOTE_IMAGE))[0] == 500
             assert await misses(nodes) == missed
 
 

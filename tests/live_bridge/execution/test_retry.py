@@ -51,7 +51,9 @@ ROWS = {
     "a failure of sold work": ([failed(0, 500)], PLAIN, Candidates(), Action.FINISH),
     **{f"{code} beside a replica": ([failed(0, code)], PLAIN, REPLICA, Action.TRY_REPLICA) for code in (0, 400, 404, 429, 500)},
     "four replicas refuse": ([failed(k, 400) for k in range(4)], PLAIN, REPLICA, Action.FINISH),
-    **{f"outage {code}": ([failed(0, code)], PLAIN, RELEASED, Action.START_REPLICA) for code in (401, 403, 429, 503)},
+    **{f"outage {code}": ([failed(0, code)], PLAIN, RELEASED, Action.START_REPLICA) for code in (401, 403, 429)},
+    "a possible crash before a start": ([failed(0, 503)], PLAIN, RELEASED, Action.CHECK_HEALTH),
+    "an engine that restarts and crashes again": ([DROPPED, UNREACHABLE] * 2, PLAIN, ALONE, Action.FINISH),
     "an outage beside a peer": ([failed(0, 429)], PLAIN, PEER, Action.TRY_PEERS),
     "a missing route": ([failed(0, 501)], PLAIN, PEER, Action.TRY_PEERS),
     "refused tools": ([failed(0, 400)], TOOLS, PEER, Action.TRY_PEERS),
@@ -59,7 +61,7 @@ ROWS = {
     "an invalid request": ([failed(0, 400)], PLAIN, replace(PEER, released=[9]), Action.FINISH),
     "500 before a start": ([failed(0, 500)], PLAIN, RELEASED, Action.SEND_CANARY),
     "500 for a link": ([failed(0, 500)], LINK, ALONE, Action.SEND_CANARY),
-    "500 for the canary too": ([failed(0, 500, is_request_fault=False)], LINK, RELEASED, Action.START_REPLICA),
+    "500 for the canary too": ([failed(0, 500, is_request_fault=False, is_alive=True)], LINK, RELEASED, Action.START_REPLICA),
     "500 for this request alone": ([failed(0, 500, is_request_fault=True), failed(0, 500)], LINK, RELEASED, Action.FINISH),
     "two errors": ([failed(k, 500) for k in (0, 1)], PLAIN, REPLICA, Action.CHECK_HEALTH),
     "two errors of healthy engines": ([failed(k, 500, is_alive=True) for k in (0, 1)], PLAIN, REPLICA, Action.TRY_REPLICA),
@@ -100,6 +102,10 @@ def test_the_budget_limits_retries_only_while_all_executors_fail(executor, candi
     assert next_step(error, PLAIN, overloaded, RetryBudget()).uses_budget
 
 
+def test_an_engine_is_probed_before_the_budget_fails_its_work():
+    assert next_step([failed(0, 500)], PLAIN, replace(REPLICA, healthy=[]), spent_budget()).action is Action.CHECK_HEALTH
+
+
 @pytest.mark.promise("R5")
 def test_a_request_crashes_at_most_two_of_many_replicas_however_they_fail():
     chance = random.Random(0)
@@ -127,14 +133,14 @@ def test_one_outage_counts_once_and_each_further_one_doubles_the_pause():
     for start_s, pause_s in (0.0, 2.0), (100.0, 4.0), (200.0, 8.0):
         for _ in range(24):
             health.record(failed("ann", 0, started_s=start_s), start_s + 10.0)
-        assert health.avoided(start_s + 9.9 + pause_s) == ["ann"]
-        assert health.avoided(start_s + 10.0 + pause_s) == []
+        assert health.is_avoided("ann", start_s + 9.9 + pause_s)
+        assert not health.is_avoided("ann", start_s + 10.0 + pause_s)
     health.record(Attempt("ann", outcome=SUCCESS), 211.0)
-    assert health.avoided(211.0) == [] and health.is_healthy("ann", 211.0)
+    assert not health.is_avoided("ann", 211.0) and health.is_healthy("ann", 211.0)
 
 
 def test_an_error_with_a_status_is_no_outage_by_itself():
     health = Health()
     health.record(failed("ann", 500, started_s=0.0), 1.0)
-    assert health.avoided(1.0) == []
+    assert not health.is_avoided("ann", 1.0)
     assert not health.is_healthy("ann", 1.0) and health.is_healthy("ann", 1.1 + FAILING_S)
