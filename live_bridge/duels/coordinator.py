@@ -121,11 +121,12 @@ class DuelCoordinator:
 
     async def _pay(self, held: Escrow, delivery: Delivery | None) -> None:
         """Pay a judge for its signed vote; refund the rest."""
+        if self._buyer:
+            await self._buyer.pay(held, held.amount_micro if delivery else 0, 1 if delivery else 0, delivery)
+            return
         receipt = await self._wallet.settle(held, held.amount_micro, 1, delivery) if delivery else None
         if receipt is None or not receipt.accepted:
             await self._wallet.settle(held, 0, 0, None)
-        if self._buyer:
-            self._buyer.close_escrow(held.hold_id, held.amount_micro if receipt and receipt.accepted else 0)
 
     def _sides(self, duel: str) -> tuple[Side, Side] | None:
         """Return the paid and signed answers of both executors."""

@@ -25,7 +25,7 @@ class VoucherApprovals:
             return ""
         waiting = self._waiting[submitter]
         if submitter == series.payee and (series in waiting or len(waiting) < _MAX_WAITING):
-            waiting[series] = voucher.total_micro
+            waiting[series] = max(voucher.total_micro, waiting.get(series, 0))
         return "payer_removed"
 
     def show(self, payer: str) -> dict[Series, int]:
