@@ -205,7 +205,7 @@ class LedgerRules:
         _mature(batch, row.origin)
         moved_micro = _payable_micro(batch, row)
         if row.purpose == FEE:
-            batch.money[row.payee].credit_micro += rules.take_stake(batch.money[row.origin], moved_micro)
+            rules.refund_late(batch.money, row.payee, row.origin, moved_micro, per_mille=1000, escrowed=0)  # all of it is the fee
         elif moved_micro:
             rules.pay(batch.money, row.origin, row.payee, moved_micro)
         _end(batch, row._replace(paid_micro=row.paid_micro + moved_micro))
