@@ -88,7 +88,7 @@ async def buys_from(cluster, buyer, seller):
 @invariant
 async def no_escrow_or_slot_remains(cluster):
     """A restored node has forgotten its latest escrows, so those remain until they expire."""
-    expiries = [end_s + ESCROW_TTL_S for member in cluster.members for _, end_s in member.lost_periods]
+    expiries = [end_s + ESCROW_TTL_S for member in cluster.members for _, end_s in member.lost_periods if cluster.escrow_requests]
     until_s = max([time.monotonic(), *expiries]) + RECOVERY_S
     for text in await lasting(leftovers, cluster, until_s):
         yield text

@@ -32,18 +32,9 @@ def ignore_own_vouchers():
     Tabs.adopt = lambda self, voucher, now_s: adopt(self, voucher, now_s) if voucher.payee == self._identity.id else 0
 
 
-def clear_only_once():
-    """Members do not submit the vouchers again that a restored keeper has lost."""
-    record = Tabs.record_clearing
-    Tabs.record_clearing = lambda self, tab, presented, paid: record(self, tab, presented, max(paid, tab.paid_micro))
-
-
 def never_replace_sellers():
     """A request ends when its first seller fails."""
     retry._after_peer = lambda *_: retry.FINISH
 
 
-BUGS = {
-    bug.__name__: bug
-    for bug in (forget_escrows, book_refunds_as_spent, ignore_own_vouchers, clear_only_once, never_replace_sellers)
-}
+BUGS = {bug.__name__: bug for bug in (forget_escrows, book_refunds_as_spent, ignore_own_vouchers, never_replace_sellers)}

@@ -31,33 +31,40 @@ def event_logs(output):
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("market", "seed"),
+    "seed",
     [
-        pytest.param("open", 3, id="a seller crashes during a burst"),
-        pytest.param("open", 6, id="the only engine of a node refuses"),
-        pytest.param("wwwserve", 9, id="fixed prices"),
+        pytest.param(23, id="the keeper crashes during a burst"),
+        pytest.param(12, id="a keeper that sells by escrow is restored"),
+        pytest.param(19, id="a takeover at fixed prices"),
+        pytest.param(26, id="the only engine of a node refuses"),
     ],
 )
-def test_invariants_hold_after_overlapping_faults(market, seed):
-    run(f"{COMMAND} {ONE_INCIDENT} --market {market} --seeds {seed}")
+def test_invariants_hold_after_overlapping_faults(seed):
+    run(f"{COMMAND} {ONE_INCIDENT} --seeds {seed}")
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(50))
+@pytest.mark.parametrize("seed", range(100))
 def test_invariants_hold_after_several_incidents(seed):
     run(f"{COMMAND} --seeds {seed}")
 
 
+@pytest.mark.slow
+def test_each_month_gets_its_own_trades_after_an_hour_without_the_keeper():
+    run(f"{COMMAND} --seeds 1 --nodes 3 --start 2027-01-31T23:30 --keeper-away 60")
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("bug", "invariant"),
+    ("bug", "options", "invariant"),
     [
-        ("forget_escrows", "no_escrow_or_slot_remains"),
-        ("book_refunds_as_spent", "buyers_book_what_the_ledger_paid"),
+        ("forget_escrows", "--seeds 5 --faults crash --escrow-sellers 3", "no_escrow_or_slot_remains"),
+        ("book_refunds_as_spent", "--seeds 5 --faults crash --escrow-sellers 3", "buyers_book_what_the_ledger_paid"),
+        ("ignore_own_vouchers", "--seeds 3 --faults restore --escrow-sellers 0", "vouchers_pay_delivered_work_once_in_its_month"),
     ],
 )
-def test_a_planted_bug_in_payments_is_found(bug, invariant):
-    assert invariant in run(f"{COMMAND} {ONE_INCIDENT} --seeds 3 --faults crash --rate 2 --plant {bug}", status=1)
+def test_a_planted_bug_in_payments_is_found(bug, options, invariant):
+    assert invariant in run(f"{COMMAND} {ONE_INCIDENT} {options} --nodes 3 --rate 2 --plant {bug}", status=1)
 
 
 @pytest.mark.long
