@@ -9,7 +9,7 @@ import subprocess
 import sys
 import tarfile
 import time
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from itertools import permutations
 from pathlib import Path
 from urllib.error import HTTPError
@@ -140,6 +140,35 @@ def test_the_network_restarts_returns_the_escrow_and_trades(live_bridge):
             assert [sum(float(row[key] or 0) for row in rows) for key in ("sold", "earned")] == pytest.approx([4, earned])
         assert_all_pairs_trade(keeper=keeper, heir=heir, hidden=hidden)
         assert eventually(lambda: len(re.findall(r"(?m) \d+\.\d+\.\d+$", live_bridge("members", "--data-dir=keeper"))) == 3)
+
+
+@uses_signed_ports
+def test_an_amendment_keeps_every_balance_and_members_then_trade_without_the_keeper(live_bridge):
+    def balances():
+        return {account[:8]: sum(row) for account, row in get(f"{keeper}/ledger/v1/accounts")["accounts"].items()}
+
+    def vouchers():
+        account = get(f"{heir}/status")["id"]
+        return get(f"{keeper}/ledger/v1/vouchers?account={account}")["vouchers"]
+
+    with ExitStack() as members:
+        with node("keeper") as keeper:
+            before = balances()
+            amend = "members", "amend", "keeper/terms.yaml", "--data-dir=keeper"
+            assert "upgrade and start" in live_bridge(*amend), "the others have not run this release yet"
+            heir, hidden = (members.enter_context(node(name)) for name in ("heir", "hidden"))
+            assert eventually(lambda: "now pay by voucher" in live_bridge(*amend))
+            assert balances() == before
+            for name in IDS:
+                assert owed(live_bridge("ledger", "settle", f"--data-dir={name}")) == OWED
+        assert_all_pairs_trade(heir=heir, hidden=hidden)
+        heir_spent, hidden_spent = (round(1e6 * get(f"{url}/status")["trade"]["spent"]) for url in (heir, hidden))
+        assert heir_spent != hidden_spent
+        with node("keeper") as keeper:
+            assert eventually(lambda: len(vouchers()) == 2)
+            gains = {name: balances()[account] - before[account] for name, account in IDS.items()}
+            assert gains == {"keeper": 0, "heir": hidden_spent - heir_spent, "hidden": heir_spent - hidden_spent}
+            assert "3 accounts, 120060.000000" in live_bridge("ledger", "audit", keeper)
 
 
 @uses_signed_ports

@@ -4,10 +4,13 @@ import asyncio
 import json
 import subprocess
 import sys
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
 
+from live_bridge import control
+from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.tools.local_cluster import node, reserve_ports
 from tests.live_bridge.forked_nodes import COMMAND, ForkedCluster
@@ -75,13 +78,51 @@ async def test_a_peers_model_is_bought_in_both_directions_in_a_market_with_quote
         assert (await nodes.ask(0, model="old", client_metadata={}))[0] == 400, "nor does it know this field"
 
 
-async def assert_sale(nodes, engine, buyer, price):
-    """Buy a whole answer and a stream from the other node, at `price` micro-credits each."""
+async def run(command, *args):
+    return await asyncio.to_thread(subprocess.check_output, [*command, *args], stderr=subprocess.PIPE, text=True)
 
-    async def sees_the_model():
-        return engine.model in {model["id"] for model in (await nodes.get("/v1/models", buyer))["data"]}
 
-    await nodes.until(sees_the_model)
+class InviteOnlyNetwork(RunningNodes):
+    def __init__(self, folder, cluster, client):
+        super().__init__([], [], cluster, client)
+        self.folder = folder
+
+    async def add(self, command, engine, output_price, is_public=False):
+        """Start a node that is named after its model. The first one is the keeper."""
+        port, public = reserve_ports(2)
+        settings = {
+            "engine": {"url": engine.url} | steady()["engine"],
+            "trade": {"price": [{"prompt": 10, "output": output_price}]},
+            "policy": NEVER,
+        }
+        if is_public:
+            settings["members"] = {"address": f"127.0.0.1:{public}"}
+        if self.members:
+            settings["join"] = [await control.command(self.data_dirs[0], "invite", PATIENCE_S)]
+        else:
+            settings["market"] = str(market_file(self.folder, defaults=["open"], **steady()["terms"]))
+        process = node(engine.model, self.folder / engine.model, port, settings)
+        self.members.append(process._replace(words=(*command, *process.words[len(COMMAND) :])))
+        self.data_dirs.append(self.folder / engine.model / "data")
+        self.urls.append(process.url)
+        await self.cluster.start(self.members[-1:])
+        if len(self.members) > 1:
+            await self.know_each_other()
+
+
+@asynccontextmanager
+async def invite_only(folder):
+    async with HttpClient() as client, ForkedCluster(client, ready_s=PATIENCE_S, stop_s=10.0) as cluster:
+        yield InviteOnlyNetwork(folder, cluster, client)
+
+
+async def sees_model(nodes, at, name):
+    return name in {model["id"] for model in (await nodes.get("/v1/models", at))["data"]}
+
+
+async def assert_sale(nodes, engine, buyer, seller, price):
+    """Buy a whole answer and a stream by escrow, at `price` micro-credits each."""
+    await nodes.until(lambda: sees_model(nodes, buyer, engine.model))
     accounts = await ids(nodes)
     whole = {"choices": [{"text": " abc" * 5}], "usage": {"prompt_tokens": 40, "completion_tokens": 5}}
     for engine.script, is_stream in (status(200, json.dumps(whole).encode()), False), (stream(5), True):
@@ -94,7 +135,7 @@ async def assert_sale(nodes, engine, buyer, price):
             assert answer["choices"] == whole["choices"]
         await nodes.until(lambda: at_rest(nodes))
         after = await owned(nodes)
-        assert [after[account] - before[account] for account in (accounts[buyer], accounts[1 - buyer])] == [-price, price]
+        assert [after[account] - before[account] for account in (accounts[buyer], accounts[seller])] == [-price, price]
 
 
 @pytest.mark.parametrize("keeper", ["today", "released"])
@@ -105,31 +146,43 @@ async def assert_sale(nodes, engine, buyer, price):
 )
 async def test_either_version_invites_the_other_and_both_buy_and_sell_in_the_open_market(tmp_path, command, keeper):
     commands = (COMMAND, command) if keeper == "today" else (command, COMMAND)
-    folders = [tmp_path / name / "data" for name in ("keeper", "member")]
-    ports = reserve_ports(3)
+    async with invite_only(tmp_path) as network, Engine(model="small") as small, Engine(model="large") as large:
+        await network.add(commands[0], small, output_price=100, is_public=True)
+        await network.add(commands[1], large, output_price=300)
+        await assert_sale(network, large, buyer=0, seller=1, price=40 * 10 + 5 * 300)
+        await assert_sale(network, small, buyer=1, seller=0, price=40 * 10 + 5 * 100)
+        audit = await run(commands[1], "ledger", "audit", network.urls[0])
+        assert "2 accounts" in audit, "the member's version accepts the keeper's ledger"
 
-    async def start(at, engine, output_price, **settings):
-        settings["engine"] = {"url": engine.url} | steady()["engine"]
-        settings["trade"] = {"price": [{"prompt": 10, "output": output_price}]}
-        process = node(folders[at].parent.name, folders[at].parent, ports[at], settings | {"policy": NEVER})
-        await cluster.start([process._replace(words=(*commands[at], *process.words[len(COMMAND) :]))])
-        return process
 
-    async def run(at, *args):
-        return await asyncio.to_thread(subprocess.check_output, [*commands[at], *args], text=True)
+@pytest.mark.parametrize("command", ["0.10.0"], indirect=True)
+async def test_an_old_node_in_a_network_with_vouchers_trades_by_escrow_and_is_told_to_upgrade(tmp_path, command):
+    async def payments():
+        entries = (await network.get("/ledger/v1/entries?from=1&limit=1000"))["entries"]
+        kinds = [json.loads(entry["body"])["kind"] for entry in entries if entry["accepted"]]
+        return [kind for kind in kinds if kind in ("clear", "hold")]
 
     async with (
-        HttpClient() as client,
-        Engine(model="small") as small,
-        Engine(model="large") as large,
-        ForkedCluster(client, ready_s=PATIENCE_S, stop_s=10.0) as cluster,
+        invite_only(tmp_path) as network,
+        Engine(model="keeper") as keeper,
+        Engine(model="new") as new,
+        Engine(model="old") as old,
     ):
-        market = market_file(tmp_path, defaults=["open"], **steady()["terms"])
-        founder = await start(0, small, 100, market=str(market), members={"address": f"127.0.0.1:{ports[2]}"})
-        invite = await run(0, "invite", f"--data-dir={folders[0]}")
-        member = await start(1, large, 300, join=[invite.strip()])
-        nodes = RunningNodes([founder, member], folders, cluster, client)
-        await nodes.know_each_other()
-        await assert_sale(nodes, large, buyer=0, price=40 * 10 + 5 * 300)
-        await assert_sale(nodes, small, buyer=1, price=40 * 10 + 5 * 100)
-        assert "2 accounts" in await run(1, "ledger", "audit", nodes.urls[0]), "the member's version accepts the keeper's ledger"
+        await network.add(COMMAND, keeper, output_price=100, is_public=True)
+        await network.add(COMMAND, new, output_price=200)
+        await network.until(lambda: sees_model(network, 1, "keeper"))
+        assert (await network.ask(1, model="keeper"))[0] == 200
+        await network.until(payments)
+
+        await network.add(command, old, output_price=300, is_public=True)
+        await assert_sale(network, old, buyer=1, seller=2, price=40 * 10 + 5 * 300)
+        await assert_sale(network, new, buyer=2, seller=1, price=40 * 10 + 5 * 200)
+        assert await payments() == ["clear", *["hold"] * 4]
+
+        with pytest.raises(UserError, match=r"successor must read vouchers.*upgrade"):
+            await control.command(network.data_dirs[0], "successor", "old")
+        data_dir = f"--data-dir={network.data_dirs[2]}"
+        for args in ("statement", data_dir), ("ledger", "settle", data_dir), ("ledger", "audit", network.urls[2]):
+            with pytest.raises(subprocess.CalledProcessError) as failure:
+                await run(command, *args)
+            assert "upgrade this node" in failure.value.stderr
