@@ -17,6 +17,7 @@ from benchmarks.harm import report as harm
 from benchmarks.live import report as live
 from benchmarks.markets import report as markets
 from benchmarks.measure import ROOT
+from benchmarks.outage import report as outage
 from benchmarks.owners import report as owners
 from benchmarks.paper import report as paper
 from benchmarks.published import LEARNED, SETTINGS, TUNED, Found, benchmark, kept, settings_of
@@ -149,6 +150,7 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "reserve_stress": reserve.stress_table,
     "reserve_ablation": reserve.ablation_summary,
     "reserve_live": reserve.live_table,
+    "outage": outage.tables,
     "soak": summaries.soak,
     "forecast": summaries.forecast,
     "plan_latency": summaries.plan_latency,

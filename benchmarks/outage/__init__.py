@@ -1,0 +1,1 @@
+"""Trade without the keeper, and what a purchase costs."""
