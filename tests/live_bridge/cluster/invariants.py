@@ -64,8 +64,12 @@ def is_voucher(hold):
 
 @invariant
 async def every_seller_gets_work_again(cluster):
-    """Each buyer must use the cheapest seller of a model. That one then pauses its engine, so that the next has its turn."""
-    for seller in sorted(cluster.members, key=lambda member: cluster.prices.get(member, 0)):
+    """Each buyer must use the favourite seller of a model. That one then pauses its engine, so that the next has its turn.
+
+    The favourite is the cheapest. At fixed prices, sellers are drawn by stake, so it is the one with the most.
+    """
+    stakes = {row["account"]: row["stake_micro"] for row in cluster.keeper.table("ledger", "accounts")}
+    for seller in sorted(cluster.members, key=lambda member: (cluster.prices.get(member, 0), -stakes[member.id])):
         buyers = [member for member in cluster.members if member.model != seller.model]
         results = await asyncio.gather(*(buys_from(cluster, buyer, seller) for buyer in buyers))
         for buyer, has_bought in zip(buyers, results, strict=True):
