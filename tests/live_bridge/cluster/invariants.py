@@ -12,6 +12,7 @@ import orjson
 
 from live_bridge.ledger.store import OPEN
 from live_bridge.ledger.vouchers import Voucher
+from live_bridge.peers.refusals import UNABLE_S
 
 from .cluster import ESCROW_TTL_S, Outage
 from .users import PATIENCE_S
@@ -80,7 +81,9 @@ async def every_seller_gets_work_again(cluster):
 
 
 async def buys_from(cluster, buyer, seller):
-    until_s = time.monotonic() + SHUNNED_S
+    """A 404 looks like a feature that the engine lacks, so buyers ask its node last for UNABLE_S."""
+    refusals = [one for one in cluster.outages if one.kind == "status 404" and seller.engine in one.parts]
+    until_s = max([time.monotonic() + SHUNNED_S, *(one.end_s + UNABLE_S + RECOVERY_S for one in refusals)])
     while time.monotonic() < until_s:
         request = await cluster.send(buyer, seller.model, tokens=10)
         if request.is_complete and request.served_by == seller.id:
