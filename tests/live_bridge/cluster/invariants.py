@@ -12,6 +12,7 @@ import orjson
 
 from live_bridge.ledger.store import OPEN
 from live_bridge.ledger.vouchers import Voucher
+from live_bridge.peers.refusals import UNABLE_S
 
 from .cluster import ESCROW_TTL_S, Outage
 from .users import PATIENCE_S
@@ -64,8 +65,12 @@ def is_voucher(hold):
 
 @invariant
 async def every_seller_gets_work_again(cluster):
-    """Each buyer must use the cheapest seller of a model. That one then pauses its engine, so that the next has its turn."""
-    for seller in sorted(cluster.members, key=lambda member: cluster.prices.get(member, 0)):
+    """Each buyer must use the favourite seller of a model. That one then pauses its engine, so that the next has its turn.
+
+    The favourite is the cheapest. At fixed prices, sellers are drawn by stake, so it is the one with the most.
+    """
+    stakes = {row["account"]: row["stake_micro"] for row in cluster.keeper.table("ledger", "accounts")}
+    for seller in sorted(cluster.members, key=lambda member: (cluster.prices.get(member, 0), -stakes[member.id])):
         buyers = [member for member in cluster.members if member.model != seller.model]
         results = await asyncio.gather(*(buys_from(cluster, buyer, seller) for buyer in buyers))
         for buyer, has_bought in zip(buyers, results, strict=True):
@@ -76,7 +81,9 @@ async def every_seller_gets_work_again(cluster):
 
 
 async def buys_from(cluster, buyer, seller):
-    until_s = time.monotonic() + SHUNNED_S
+    """A 404 looks like a feature that the engine lacks, so buyers ask its node last for UNABLE_S."""
+    refusals = [one for one in cluster.outages if one.kind == "status 404" and seller.engine in one.parts]
+    until_s = max([time.monotonic() + SHUNNED_S, *(one.end_s + UNABLE_S + RECOVERY_S for one in refusals)])
     while time.monotonic() < until_s:
         request = await cluster.send(buyer, seller.model, tokens=10)
         if request.is_complete and request.served_by == seller.id:
