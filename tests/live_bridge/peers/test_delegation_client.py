@@ -164,20 +164,22 @@ class Origin:
         clock = SimpleNamespace(now=lambda: 0.0, to_wall_seconds=lambda span_s: span_s, time_scale=1.0)
         jobs = {self.job.id: self.job}
         self.runner = Mock(scheduler=scheduler, terms=terms, clock=clock, jobs=jobs, dispatch=self.events.append)
+        self.runner.view.balance.return_value = SimpleNamespace(free_micro=0, escrow_micro=0)
 
         async def held(*_: Any) -> Any:
             return await hold()
 
-        async def settle(_held: Any, amount_micro: int, tokens: int, _delivery: Any, deadline: Any) -> Mock:
-            self.settled.append((amount_micro, tokens))
-            self.deadlines.append(deadline and deadline.until_us)
-            return Mock(accepted=True, code="")
+        async def settle(_payee: str, terms: Any) -> tuple[int, bool]:
+            self.settled.append((terms.amount_micro, terms.tokens))
+            self.deadlines.append(terms.deadline and terms.deadline.until_us)
+            return terms.amount_micro, False
 
-        wallet: Any = SimpleNamespace(hold=held, settle=settle, domain=LedgerDomain("test", "test"), new_hold_id=lambda: "h1")
-        wallet.ledger = SimpleNamespace(now_us=lambda: 0)
+        wallet: Any = SimpleNamespace(hold=held, is_stalled=False, domain=LedgerDomain("test", "test"), new_hold_id=lambda: "h1")
+        wallet.ledger = SimpleNamespace(now_us=lambda: round(clock.now() * 1e6))
         directory = SimpleNamespace(get=lambda _: PEER, models_of=lambda _: ())
         node = context(runner=self.runner, directory=directory, spawn=self._spawn)
         self.delegation_client = DelegationClient(node, self.peer_client, Mock(result=lambda: wallet))
+        self.delegation_client.buyer.settler = Mock(settle=settle)
 
     def _spawn(self, work: Awaitable[Any]) -> None:
         self.tasks.append(asyncio.ensure_future(work))
@@ -269,14 +271,15 @@ async def test_what_is_called_back_ends_at_once_for_another_to_do_or_with_an_err
 @pytest.mark.parametrize(
     ("until_s", "now_s", "dueled", "outcome", "settled", "deadlines", "delivered"),
     [
-        (20.0, 0.0, True, SUCCESS, (1000, 1), 20_000_000, True),
-        (20.0, 0.0, False, SUCCESS, (1000, 1), 20_000_000, False),
+        (20.0, 0.0, True, SUCCESS, (1000, 1), None, True),
+        (20.0, 0.0, False, SUCCESS, (1000, 1), None, False),
         (20.001, 0.0, True, FAILED_BEFORE_OUTPUT, (0, 0), None, False),
-        (20.0, 10.5, True, SUCCESS, (1000, 1), 20_000_000, False),
+        (20.0, 10.5, True, SUCCESS, (1000, 1), None, False),
+        (20.0, 20.5, True, SUCCESS, (1000, 1), 20_000_000, False),
     ],
-    ids=["as asked for", "in no duel: nothing is kept", "later than asked for", "missed: out of the duel"],
+    ids=["as asked for", "in no duel: nothing is kept", "later than asked for", "late for its user: out of the duel", "missed"],
 )
-async def test_the_ledger_is_shown_the_deadline_that_an_executor_has_signed(
+async def test_the_ledger_is_shown_a_signed_deadline_only_if_it_was_missed(
     monkeypatch,
     until_s: float,
     now_s: float,
