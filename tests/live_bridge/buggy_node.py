@@ -14,7 +14,7 @@ from live_bridge.scheduler.periodic import PeriodicTasks
 
 BUGS = (
     *((Membership, name) for name in ("round", "exchange", "read_ledger")),
-    *((Wallet, name) for name in ("hold", "settle")),
+    *((Wallet, name) for name in ("hold", "settle_debt")),
     *((DuelCoordinator, name) for name in ("_run", "_vote")),
     *((PeriodicTasks, name) for name in ("tick", "decide")),
     (NodeStatus, "sample"),

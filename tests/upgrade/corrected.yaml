@@ -25,3 +25,5 @@
     - "reload: *: revoked key 200 -> 403; deleted key 200 -> 401; added key 401 -> 200"
     - "reload: invalid line of keys: revoked key 200 -> 403; deleted key 200 -> 401"
     - "reload: a class that imports only once: revoked key 200 -> 403; *; log not reloaded -> reloaded; *"
+  Every member keeps a copy of the ledger:
+    - "shipped: live *: ledger.follow False -> True"

@@ -217,7 +217,12 @@ async def test_a_network_keeps_its_terms_until_its_keeper_amends_them(tmp_path, 
             await nodes.know_each_other()
             before = await owned(nodes)
             assert (await nodes.ask(**REQUEST))[0] == 200
-            return (await settled(nodes))[seller] - before[seller]
+
+            async def paid_micro():
+                return (await owned(nodes))[seller] - before[seller]
+
+            await nodes.until(paid_micro)  # a voucher is cleared later
+            return await paid_micro()
 
         async def restart(at):
             await nodes.tell(at, signal.SIGTERM)
