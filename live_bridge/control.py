@@ -21,15 +21,26 @@ from live_bridge.stored_settings import data_folder
 
 CONTROL = "control"
 """File in the data folder with the port and the key."""
+_FOLDER = b"x-data-dir"
+
+
+def _folder_id(data_dir: Path) -> bytes:
+    """A copy of a folder has the port and key of the original's node, and must not command it."""
+    stat = data_dir.stat()
+    return f"{stat.st_dev}:{stat.st_ino}".encode()
 
 
 async def serve(data_dir: Path, execute: Callable[[object], Awaitable[str]]) -> HttpServer:
     """Answer commands with `execute`, which returns their output or raises UserError."""
     key = secrets.token_hex(32)
+    folder_id = _folder_id(data_dir)
 
     async def handle(request: Request, response: Response) -> None:
         if not hmac.compare_digest(request.header(b"authorization") or b"", key.encode()):
             send_error(response, 401, "commands need the key in DATA_DIR/control", "key_wrong")
+            return
+        if request.header(_FOLDER) not in (None, folder_id):
+            send_error(response, 401, "this node runs in another data_dir", "key_wrong")
             return
         try:
             response.send(200, [], (await execute(parse_json_or_none(request.body))).encode())
@@ -59,7 +70,7 @@ async def command(data_dir: Path, *words: object) -> str:
     with suppress(OSError, ValueError):
         port, key = (data_dir / CONTROL).read_bytes().split()
         async with HttpClient() as client:
-            url, headers = f"http://127.0.0.1:{int(port)}/", [(b"authorization", key)]
+            url, headers = f"http://127.0.0.1:{int(port)}/", [(b"authorization", key), (_FOLDER, _folder_id(data_dir))]
             patience_s = 86_400.0 if is_of_engines else 60.0
             with await client.request("POST", url, headers, orjson.dumps(words), first_byte_timeout_s=patience_s) as reply:
                 text = (await reply.body(1 << 20)).decode()

@@ -23,6 +23,7 @@ from live_bridge.peers.signing import FROM
 from live_bridge.private_files import WriteError
 
 ENTRY = "/members/v1/entry"
+LEAVE = "/members/v1/leave"
 _ENTRY_S = 10.0
 """Between two changes of a member's entry: each is written to disk and sent to everybody."""
 
@@ -56,6 +57,23 @@ def _reads_journal(request: Request) -> bool:
     return request.path == f"{PREFIX}entries" and "signer=" not in request.query
 
 
+async def refuse_strangers(keys: ApiKeys | None, request: Request, response: Response) -> bool:
+    """Guard the user port, also of a node that runs alone; return whether the request has been refused."""
+    connection, path = response.connection, request.path
+    if path in {"/health", "/ready"}:
+        return False
+    if request.method == "OPTIONS":  # browsers send it without a key
+        return False
+    caller, own = map(connection.transport.get_extra_info, ("peername", "sockname"))
+    is_trusted = bool(caller and own) and (caller[0] == own[0] or ip_address(caller[0]).is_loopback)  # from this host
+    if keys and not is_trusted:
+        is_trusted = not isinstance(keys.authenticate(request.headers, time.monotonic(), time.time()), AuthFailure)
+    if not is_trusted or (path.startswith("/peer/") and path != INFO):
+        text = "this network is invite-only: nodes join with a token, and pages need an API key from other hosts"
+        send_error(response, 403, text, "invite_only")
+    return response.ended
+
+
 class Gate:
     def __init__(
         self, mesh: Mesh, client: MemberClient, custody: Custody | None, admin: Admin, router: Router, api_keys: ApiKeys | None
@@ -79,6 +97,9 @@ class Gate:
             response.send(200, JSON, b"{}")
         elif self._mesh.roster.keeper != self._mesh.me:
             send_error(response, 404, "this node is not the keeper", "not_the_ledger")
+        elif request.path == LEAVE and request.method == "POST":
+            self._admin.accept_leave(connection.member)
+            response.send(200, JSON, b"{}")
         elif request.path == ENTRY:
             self._change_entry(connection.member, request, response)
         else:
@@ -123,19 +144,12 @@ class Gate:
 
     async def intercept(self, request: Request, response: Response) -> bool:
         """Guard all but the user API on the user port; return whether the request has been answered."""
-        connection, path, keys = response.connection, request.path, self._api_keys
-        if isinstance(connection, MemberConnection) or path in {"/health", "/ready"}:
+        if isinstance(response.connection, MemberConnection) or request.method == "OPTIONS":
             return False
-        if request.method == "OPTIONS":  # browsers send it without a key
-            return False
-        caller, own = map(connection.transport.get_extra_info, ("peername", "sockname"))
-        is_trusted = bool(caller and own) and (caller[0] == own[0] or ip_address(caller[0]).is_loopback)  # from this host
-        if keys and not is_trusted:
-            is_trusted = not isinstance(keys.authenticate(request.headers, time.monotonic(), time.time()), AuthFailure)
-        if not is_trusted or (path.startswith("/peer/") and path != INFO):
-            text = "this network is invite-only: nodes join with a token, and pages need an API key from other hosts"
-            send_error(response, 403, text, "invite_only")
-        elif path.startswith(PREFIX) and self._custody:  # for `live_bridge ledger` and `live_bridge doctor`
+        if await refuse_strangers(self._api_keys, request, response):
+            return True
+        path = request.path
+        if path.startswith(PREFIX) and self._custody:  # for `live_bridge ledger` and `live_bridge doctor`
             url = f"{KEEPER}{path}?{request.query}"
             try:
                 with await self._client.request(request.method, url, JSON, request.body, first_byte_timeout_s=ANSWER_S) as reply:

@@ -19,7 +19,7 @@ from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
-from pydantic import BaseModel, ValidationError
+from pydantic import BaseModel, Field, ValidationError
 from websockets.asyncio.client import ClientConnection, connect
 from websockets.asyncio.connection import Connection
 from websockets.exceptions import WebSocketException
@@ -52,6 +52,10 @@ OPTIONS: dict[str, Any] = {
 class RefusedError(OSError):
     """The right node answers, and does not let this one in."""
 
+    def __init__(self, reason: str, objection: str = "") -> None:
+        super().__init__(reason)
+        self.objection = objection
+
 
 class WrongKeyError(OSError):
     """Another node answers than the one that was called."""
@@ -69,6 +73,7 @@ class Hello(BaseModel):
     knows_payouts: bool = False  # those up to 0.8.0 know neither payouts nor the network's rate
     knows_vouchers: bool = False  # those up to 0.10.0 cannot read a journal that holds any
     version: str = ""  # of the software; those up to 0.9.0 state none
+    claim: str = Field("", max_length=256)  # identifies this run of the node; see peers/clones.py
 
 
 class Welcome(BaseModel):
@@ -78,6 +83,8 @@ class Welcome(BaseModel):
     knows_payouts: bool = False
     knows_vouchers: bool = False
     version: str = ""
+    claim: str = Field("", max_length=256)
+    objection: str = ""  # of a node that already runs with the caller's key
 
 
 def version_of(greeting: Hello | Welcome) -> str:
@@ -149,7 +156,7 @@ def _roster_in(message: str | bytes, on_welcome: Callable[[Welcome], None]) -> R
     except ValidationError:
         raise ValueError("its answer cannot be read; do both nodes run the same release?") from None
     if welcome.roster is None:
-        raise RefusedError("".join(filter(str.isprintable, welcome.refusal[:300])))
+        raise RefusedError("".join(filter(str.isprintable, welcome.refusal[:300])), welcome.objection)
     on_welcome(welcome)
     return welcome.roster
 

@@ -60,6 +60,12 @@ class Invites:
             self._records = _RECORDS.validate_json(self._path.read_bytes()) if self._path.exists() else {}
         except (OSError, ValueError):
             raise UserError(f"{self._path}: cannot be read; delete it, which cancels all open invites") from None
+        self._inherited = set(self._records)
+
+    def cancel_inherited(self) -> None:
+        """Forget the open invites of earlier runs: a restored record does not show that they were used."""
+        self._records = {key: record for key, record in self._records.items() if record[1] or key not in self._inherited}
+        self._save()
 
     def issue(self, roster: Roster, unix_s: float, valid_s: float) -> Token:
         token = Token(roster.founder, roster.keeper, secrets.token_hex(16), roster.members[roster.keeper].address)
@@ -89,4 +95,7 @@ class Invites:
 
     def _record(self, secret: str, expires_s: float, used_by: str) -> None:
         self._records[digest(secret)] = expires_s, used_by
+        self._save()
+
+    def _save(self) -> None:
         write_private(self._path, _RECORDS.dump_json(self._records).decode())

@@ -17,9 +17,9 @@ from live_bridge.network.handshake import FAILURES
 
 HEADER = struct.Struct(">QBI")
 """Stream, kind of frame, and bytes of its payload. The caller's streams have odd numbers."""
-OPEN, DATA, CREDIT, CLOSE, RETIRE = range(5)
+OPEN, DATA, CREDIT, CLOSE, RETIRE, CLAIM, OBJECTION = range(7)
 _NO_STREAM = 2**64 - 1
-"""The number in a RETIRE frame. Older nodes ignore frames of streams that they do not know."""
+"""The number in the last three kinds. Older nodes ignore frames of streams that they do not know."""
 HTTP = "http"
 """Target of a stream to the member's own server. The id of a third member asks for a tunnel to it."""
 WINDOW, TUNNEL_WINDOW = 512 << 10, 4 << 20
@@ -137,7 +137,11 @@ class Link:
         self._roster = ""
         self._wake = asyncio.Event()
         self._is_closed = False
-        self._notice = b""  # a frame of no stream, until it is sent
+        self._notices: dict[int, bytes] = {}  # frames of no stream by their kind, until they are sent
+        self._objection: asyncio.Future[str] | None = None
+        self._claiming = asyncio.Lock()
+        self.claim = ""  # of the other side
+        self.on_claim: Callable[[str], str] = lambda _: ""
         self.retired = asyncio.Event()  # the link will end soon: it keeps no stream open for a later request
 
     def open(self, target: str, protocol: asyncio.Protocol) -> None:
@@ -159,10 +163,30 @@ class Link:
         """Set `retired` on both sides."""
         if not self.retired.is_set():
             self.retired.set()
-            self._notice = HEADER.pack(_NO_STREAM, RETIRE, 0)
-            self._wake.set()
+            self._notify(RETIRE)
             for stream in self._streams[self.side].values():
                 stream.close_if_idle()
+
+    def _notify(self, kind: int, payload: bytes = b"") -> None:
+        self._notices[kind] = HEADER.pack(_NO_STREAM, kind, len(payload)) + payload
+        self._wake.set()
+
+    async def forward_claim(self, claim: str, patience_s: float) -> str:
+        """Show the other side another run's claim to its key; return its objection, if any. A silent link is aborted."""
+        async with self._claiming:
+            if self._is_closed:
+                return ""
+            self._objection = asyncio.get_running_loop().create_future()
+            self._notify(CLAIM, claim.encode())
+            try:
+                return await asyncio.wait_for(self._objection, patience_s)
+            except TimeoutError:
+                self.abort()
+                return ""
+
+    def _resolve_claim(self, objection: str) -> None:
+        if self._objection and not self._objection.done():
+            self._objection.set_result(objection)
 
     def has_streams(self) -> bool:
         return any(self._streams)
@@ -179,6 +203,7 @@ class Link:
 
     def abort(self) -> None:
         self._is_closed = True
+        self._resolve_claim("")
         self.socket.transport.abort()
         for stream in [stream for side in self._streams for stream in side.values()]:
             self.forget(stream)
@@ -212,6 +237,10 @@ class Link:
                 self._add(number, accept(payload.decode()), payload.decode())
             elif kind == RETIRE:
                 self.retire()
+            elif kind == CLAIM and OBJECTION not in self._notices:  # one signature per message, however many claims it has
+                self._notify(OBJECTION, self.on_claim(payload.decode()).encode())
+            elif kind == OBJECTION:
+                self._resolve_claim(payload.decode())
             elif number in streams:  # otherwise this side has closed it meanwhile
                 streams[number].receive(kind, payload)
 
@@ -221,7 +250,8 @@ class Link:
                 if self._roster:
                     roster, self._roster = self._roster, ""
                     await self.socket.send(roster)
-                message, self._notice = bytearray(self._notice), b""
+                message = bytearray().join(self._notices.values())
+                self._notices.clear()
                 while self._due and len(message) < CHUNK:
                     stream = next(iter(self._due))
                     del self._due[stream]

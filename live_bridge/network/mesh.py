@@ -21,9 +21,11 @@ from live_bridge.network.invites import ASK_AGAIN, Invites
 from live_bridge.network.link import HTTP, Link
 from live_bridge.network.relay import TUNNEL, Pipe, Relay
 from live_bridge.network.releases import MemberReleases
+from live_bridge.network.rollback import RosterHistory
 from live_bridge.network.roster import MAX_MEMBERS, ForkError, Roster
 from live_bridge.network.strangers import Caller, Strangers
 from live_bridge.peers.client import AddressPolicy, parse
+from live_bridge.peers.clones import PATIENCE_S, CloneError, CloneGuard
 from live_bridge.private_files import WriteError
 
 _NETWORKS = ("0.0.0.0/0", "::/0", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7")
@@ -66,6 +68,9 @@ class Mesh:
         self.serve_http, self._on_change, self._warn = serve_http, on_change, warn
         self._data_dir = Path(settings.data_dir)
         self.roster = Roster.load(self._data_dir)
+        self._history = RosterHistory(self.roster)
+        self.clones = CloneGuard(identity)
+        self._is_stopping = False
         self.invites = Invites(self._data_dir)
         self.releases = MemberReleases(self._data_dir, self.me)
         self._versions: dict[str, str] = {}
@@ -82,11 +87,23 @@ class Mesh:
         task.add_done_callback(self._tasks.discard)
         return task
 
+    async def check_for_original(self) -> None:
+        """Raise CloneError if another run answers at this member's address. A keeper may have nobody else to ask."""
+        entry = self.roster.members.get(self.me)
+        if entry and entry.address:
+            with suppress(*FAILURES):
+                async with asyncio.timeout(PATIENCE_S):
+                    link = await self._call(self.me, **await locate(entry.address, self._settings.peers.allowed_networks))
+                link.abort()
+                self.clones.is_clone = True  # releases up to 0.10.0 admit their own key
+        self.clones.check()
+
     async def listen(self, address: str) -> None:
         """Accept tunnels on a loopback port, and direct links if this node has an address."""
         strangers = Strangers(handshake.server_context(self._identity, self._data_dir), self.spawn)
         options = handshake.OPTIONS | {"create_connection": strangers.create_connection, "server_header": None}
-        self._servers.append(await serve(partial(self._answer, is_direct=False), "127.0.0.1", 0, **options))
+        if not self._servers:  # a call is repeated while the public port is taken
+            self._servers.append(await serve(partial(self._answer, is_direct=False), "127.0.0.1", 0, **options))
         if address:
             _, host, port = parse(f"https://{self._settings.members.listen or address}")
             is_exact = self._settings.members.listen or host in {"127.0.0.1", "::1", "localhost"}
@@ -97,6 +114,7 @@ class Mesh:
 
     def stop_relaying(self) -> None:
         """Refuse new tunnels, and ask the members to close theirs once no request is under way in them."""
+        self._is_stopping = True
         self._relay.is_on = False
         for links in self._links.values():
             for link in links:
@@ -125,10 +143,24 @@ class Mesh:
 
     def amend(self, **changes: Any) -> None:
         """Change the roster as its keeper; see Roster.amended."""
+        self.clones.check()
         self._adopt(self.roster.amended(self._identity, **changes))
 
     def permit_vouchers(self) -> None:
         self.amend(vouchers=self.roster.permit_vouchers(self._identity))
+
+    def _receive_roster(self, roster: Roster) -> None:
+        """Take a member's roster. If this keeper has signed and then lost it, repeat its changes."""
+        if self.roster.keeper != self.me or not self._history.is_lost(roster, self.roster):
+            self._adopt(roster)
+            return
+        self.invites.cancel_inherited()
+        self._adopt(self._history.merge(roster, self.roster).amended(self._identity))
+        self._history.base = roster
+        self._warn(
+            "this data_dir is older than the network, as after a restore; the list of members is recovered, "
+            "and earlier invites are cancelled; check `live_bridge members`"
+        )
 
     def _adopt(self, roster: Roster) -> None:
         former = self.roster
@@ -146,6 +178,7 @@ class Mesh:
             if roster.keeper == self.me:  # after a restart it would sign another roster of this version
                 raise
             self._warn(str(error))  # a removal must take effect all the same
+        self._history.add(roster)
         self.roster, text = roster, roster.model_dump_json()
         for peer, links in self._links.items():
             for link in links:
@@ -173,11 +206,7 @@ class Mesh:
         try:
             peer, hello = await handshake.identify(connection, self.me)
             try:
-                self._admit(peer, hello)
-                self._record_release(peer, hello)
-                welcome = Welcome(
-                    roster=self.roster, knows_settlements=True, knows_payouts=True, knows_vouchers=True, version=handshake.VERSION
-                )
+                welcome = await self._welcome(peer, hello)
             except WriteError as error:
                 self._warn(f"node {peer[:8]} cannot join: {error}")
                 welcome = Welcome(refusal="the keeper cannot write to its data_dir; use the same token again once it has room")
@@ -188,11 +217,37 @@ class Mesh:
             return
         if welcome.roster and not hello.invite:
             cast("Caller", connection).settled.set()
-            await asyncio.wait([self._carry(peer, Link(connection, is_caller=False, is_direct=is_direct))])
+            link = Link(connection, is_caller=False, is_direct=is_direct)
+            link.claim = hello.claim
+            await asyncio.wait([self._carry(peer, link)])
+
+    async def _welcome(self, peer: str, hello: Hello) -> Welcome:
+        if peer == self.me and not hello.invite:
+            return Welcome(refusal="this node has the caller's key", objection=self._object_to(hello.claim))
+        others = [link for link in self._links.get(peer, ()) if link.claim not in {"", hello.claim}]
+        objection = max(await asyncio.gather(*(link.forward_claim(hello.claim, PATIENCE_S) for link in others)), default="")
+        if objection:
+            self._warn(f"a second node with the key of {self.roster.label(peer)} was kept out; give it an empty --data-dir")
+            if hello.invite:  # the invite stays unused, and the clone learns why once it has started
+                return Welcome(roster=self.roster)
+            return Welcome(refusal=str(CloneError()), objection=objection)
+        self._admit(peer, hello)
+        self._record_release(peer, hello)
+        return Welcome(
+            roster=self.roster,
+            knows_settlements=True,
+            knows_payouts=True,
+            knows_vouchers=True,
+            version=handshake.VERSION,
+            claim=self.clones.claim,
+        )
+
+    def _object_to(self, claim: str) -> str:
+        return "" if self._is_stopping else self.clones.object_to(claim)
 
     def _admit(self, peer: str, hello: Hello) -> None:
         if hello.roster:  # it may have joined since this node last heard from the keeper
-            self._adopt(hello.roster)
+            self._receive_roster(hello.roster)
         if release := _too_old_for(self.roster.terms, hello):
             text = f"{self.roster.label(peer)} runs {release}; upgrade it"
             if peer in self.roster.members:
@@ -216,9 +271,12 @@ class Mesh:
     def _carry(self, peer: str, link: Link) -> asyncio.Task[None]:
         links = self._links.setdefault(peer, [])
         links.append(link)
-        for extra in links[:-_LINKS_PER_MEMBER] if peer in self.roster.members else links:
+        link.on_claim = self._object_to
+        for extra in links[:-_LINKS_PER_MEMBER] if peer in self.roster.members and not self.clones.is_clone else links:
             extra.abort()
-        task = self.spawn(link.run(partial(self._accept, peer), lambda text: self._adopt(Roster.model_validate_json(text))))
+        task = self.spawn(
+            link.run(partial(self._accept, peer), lambda text: self._receive_roster(Roster.model_validate_json(text)))
+        )
         task.add_done_callback(lambda _: links.remove(link))
         if not link.is_direct:  # perhaps only the other direction is blocked
             _ = self._dial(peer, is_direct=True)
@@ -250,6 +308,8 @@ class Mesh:
 
         errors   ConnectionError, RefusedError
         """
+        if self.clones.is_clone:
+            raise RefusedError(str(CloneError()))
         link = self.link_to(peer)
         if link and (link.is_direct or not is_direct):
             return link
@@ -334,11 +394,18 @@ class Mesh:
         await tunnel.socket.close()
 
     async def _call(self, peer: str, **where: Any) -> Link:
-        record_release = partial(self._record_release, peer)
-        connection, roster = await handshake.call(self._identity, peer, Hello(roster=self.roster), record_release, **where)
-        link = Link(connection, is_caller=True, is_direct="host" in where)
+        hello = Hello(roster=self.roster, claim=self.clones.claim)
+        welcomes: list[Welcome] = []
         try:
-            self._adopt(roster)
+            connection, roster = await handshake.call(self._identity, peer, hello, welcomes.append, **where)
+        except RefusedError as error:
+            self._receive_objection(error.objection)
+            raise
+        link = Link(connection, is_caller=True, is_direct="host" in where)
+        link.claim = welcomes[0].claim
+        try:
+            self._record_release(peer, welcomes[0])
+            self._receive_roster(roster)
         except FAILURES:
             link.abort()
             raise
@@ -346,6 +413,15 @@ class Mesh:
             link.announce(self.roster.model_dump_json())
         _ = self._carry(peer, link)
         return link
+
+    def _receive_objection(self, objection: str) -> None:
+        self.clones.receive_objection(objection)
+        if self.clones.is_clone:
+            for server in self._servers:
+                server.close()
+            for links in self._links.values():
+                for link in links:
+                    link.abort()
 
     def _relays_of(self, peer: str) -> list[str]:
         """Rank the members with an address by rendezvous hashing: all agree on where to look for `peer`, and the load spreads."""

@@ -1,6 +1,8 @@
 """Sends vouchers to their payees, receives them, and asks members to clear theirs."""
 
 import asyncio
+import time
+from collections import defaultdict
 from collections.abc import Collection
 
 from live_bridge.context import NodeContext
@@ -12,9 +14,10 @@ from live_bridge.peers.client import PeerClient, PeerUnavailableError
 from live_bridge.peers.delegation_server import DelegationServer
 from live_bridge.peers.signing import SignedRequest
 from live_bridge.trade.clearing import Clearing
-from live_bridge.trade.tabs import Tab
+from live_bridge.trade.tabs import Allowance, Tab
 
 VOUCHERS, CLEAR = "/peer/v1/vouchers", "/peer/v1/clear"
+TABS = "/peer/v1/tabs"
 _SPACING_S, _RETRY_S, _PATIENCE_S = 0.25, 2.0, 8.0
 """Wall-clock seconds between two vouchers of a series, after a failure, and for a reply."""
 
@@ -27,6 +30,8 @@ class VoucherExchange:
         self._clearing = clearing
         self._cashier = clearing.cashier
         self._sending: set[Series] = set()
+        self._asked: set[str] = set()
+        self._clearings: defaultdict[str, Allowance] = defaultdict(Allowance)  # by the member that asks
         self._cashier.on_debt = self._send_soon
         for series, tab in self._cashier.tabs.uncleared.items():
             if series.payer == node.identity.id:
@@ -62,7 +67,29 @@ class VoucherExchange:
             self._server.reply(message, response, 200, {})
 
     async def clear(self, message: SignedRequest, response: Response) -> None:
-        self._server.reply(message, response, 200 if await self._clearing.clear_all() else 503, {})
+        if self._cashier.tabs.uncleared and not self._clearings[message.sender].take(time.monotonic()):
+            self._server.reply(message, response, 429, {})
+        else:
+            self._server.reply(message, response, 200 if await self._clearing.clear_all() else 503, {})
+
+    async def show_tabs(self, message: SignedRequest, response: Response) -> None:
+        self._server.reply(message, response, 200, {"vouchers": self._cashier.vouchers_with(message.sender)})
+
+    async def recover(self) -> None:
+        """Ask each member once in a run for the vouchers that it shares with this node: the ledger lacks uncleared ones."""
+        if self._cashier.is_enabled():
+            peers = {record.id for record in self._node.directory.records()} - {self._node.identity.id}
+            await asyncio.gather(*map(self._recover_from, sorted(peers - self._asked)))
+
+    async def _recover_from(self, peer: str) -> None:
+        try:
+            _, answer = await self._peer_client.call(peer, TABS, {}, _RETRY_S)
+        except PeerUnavailableError as error:
+            if getattr(error, "status", 0) != 404:  # an earlier release has none
+                return
+        else:
+            self._cashier.recover(peer, answer.get("vouchers") if isinstance(answer, dict) else None)
+        self._asked.add(peer)
 
     async def collect(self, members: Collection[str]) -> list[str]:
         """Have members clear their vouchers now; return those that could not."""

@@ -3,7 +3,7 @@
 import logging
 import sqlite3
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
@@ -54,6 +54,7 @@ CREATE TABLE IF NOT EXISTS tab_trades (
 ) WITHOUT ROWID;
 """
 _ADD_SPENDING = "INSERT INTO spending VALUES (?, ?) ON CONFLICT (day) DO UPDATE SET micro = micro + excluded.micro"
+_RAISE_SPENDING = "INSERT INTO spending VALUES (?, ?) ON CONFLICT (day) DO UPDATE SET micro = max(micro, excluded.micro)"
 _ADD_GPU_COST = "INSERT INTO gpu_costs VALUES (?, ?, ?) ON CONFLICT (day, model) DO UPDATE SET credits = credits + excluded.credits"
 _ADD_NET_SPENDING = "INSERT INTO net_spending VALUES (?, ?) ON CONFLICT (hour) DO UPDATE SET credits = credits + excluded.credits"
 _ADD_TRADE = "INSERT OR IGNORE INTO trades VALUES (?, ?, ?, ?, ?)"
@@ -148,7 +149,7 @@ class Books:
             raise self._unusable(error) from None
 
     def _unusable(self, reason: object) -> BooksError:
-        way_out = "restore it, or delete it, which resets today's budget and the models and GPU costs of statements"
+        way_out = "restore it, or delete it, which loses the models and GPU costs of statements"
         return BooksError(f"{self._path}: cannot be used: {reason}; {way_out}")
 
     def _read(self, sql: str, values: tuple[object, ...] = ()) -> list[Any]:
@@ -192,6 +193,12 @@ class Books:
     def held_today_micro(self) -> int:
         """Return the part of that which running purchases hold."""
         return self.reserved_micro + int(self._read("SELECT total(held_micro) FROM unsettled WHERE day = ?", (self.today,))[0][0])
+
+    def raise_spending(self, day: str, escrows_micro: Mapping[str, int], vouchers_micro: int) -> bool:
+        """Count at least these payments for a day, besides its open escrows; return whether that is stored."""
+        held = {escrow.hold_id: escrow.held_micro for escrow in self.unsettled() if escrow.day == day}
+        total_micro = sum({**escrows_micro, **held}.values()) + vouchers_micro
+        return self._write((_RAISE_SPENDING, (day, total_micro)))
 
     def open_purchase(self, escrow: OpenEscrow) -> bool:
         """Count a whole escrow as spent until it is settled; return whether that is stored."""

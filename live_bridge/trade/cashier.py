@@ -19,6 +19,8 @@ from wwwserve.market.market_config import MICRO
 
 KEPT_DAYS = 62
 """For so long, a cleared voucher is submitted again if the ledger loses it."""
+_MAX_CURRENT = 12
+"""Vouchers of one pair: three days, two directions, two purposes."""
 
 
 class Cashier:
@@ -75,6 +77,20 @@ class Cashier:
         if not self.is_current(voucher.day) and (tab is None or voucher.total_micro > max(tab.billed_micro, tab.total_micro)):
             raise TransactionError("voucher_day", f"day: must be the one that was agreed for the work, got {voucher.day}")
         self.adopt(voucher)
+
+    def vouchers_with(self, peer: str) -> list[Voucher]:
+        """Return the current vouchers between this node and a peer."""
+        tabs = [tab for series, tab in self.tabs.all.items() if peer in (series.payer, series.payee) and tab.voucher]
+        return [self.tabs.signed(tab) for tab in tabs if self.is_current(tab.series.day)]
+
+    def recover(self, peer: str, content: object) -> None:
+        """Adopt a peer's `vouchers_with` this node, which restored books may lack."""
+        try:
+            for voucher in map(decode_voucher, content[:_MAX_CURRENT] if isinstance(content, list) else ()):
+                if peer in (voucher.series.payer, voucher.payee) and self.is_current(voucher.day):
+                    self.adopt(voucher)
+        except TransactionError as error:
+            self._node.metrics.refused(error.code)
 
     def record_clearing(self, tab: Tab, presented_micro: int, paid_micro: int) -> None:
         if (presented_micro, paid_micro) != (tab.presented_micro, tab.paid_micro):

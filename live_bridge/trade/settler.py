@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import time
+from contextlib import suppress
 from dataclasses import replace
 
 from live_bridge.http.types import HttpError
@@ -12,10 +13,12 @@ from live_bridge.ledger.credit import SignedBy
 from live_bridge.ledger.local import LocalLedger
 from live_bridge.ledger.rules import REASONS
 from live_bridge.ledger.store import StoreError
-from live_bridge.ledger.transactions import Settle
-from live_bridge.ledger.wallet import HOLD_GONE, Wallet
+from live_bridge.ledger.transactions import Settle, TransactionError
+from live_bridge.ledger.vouchers import WORK, Series
+from live_bridge.ledger.wallet import HOLD_GONE, HOLD_PATIENCE_S, Wallet
 from live_bridge.trade.books import Books
 from live_bridge.trade.cashier import KEPT_DAYS
+from live_bridge.trade.spending import escrow_payments
 
 _LOG = logging.getLogger(__name__)
 RECONCILE_S = 3.0
@@ -32,6 +35,8 @@ class Settler:
         self._wallet = wallet
         self._journal = genesis_entry(wallet.ledger.genesis).digest.hex()[:16]  # a new ledger can have the key of an old one
         self._retries: dict[str, tuple[float, float]] = {}  # by escrow: the time of the next attempt, and the backoff
+        self._recount: asyncio.Task[None] | None = None
+        self._is_recounted = False
 
     def enqueue(self, payee: str, terms: Settle) -> None:
         self._books.save_settlement(self._journal, payee, terms)
@@ -61,12 +66,36 @@ class Settler:
         _, backoff_s = self._retries.get(hold_id, (0.0, 0.0))
         self._retries[hold_id] = time.monotonic() + backoff_s, min(2 * backoff_s + RECONCILE_S, _MAX_BACKOFF_S)
 
-    async def reconcile(self) -> None:
-        """Submit the settlements that the journal lacks."""
+    @property
+    def _signed_by(self) -> SignedBy:
         ledger = self._wallet.ledger
         assert isinstance(ledger, LedgerClient | LocalLedger)
+        return ledger.signed_by if isinstance(ledger, LedgerClient) else ledger.store.signed_by
+
+    async def recount_spending(self) -> bool:
+        """Count today's payments in the journal against the budget, once in a run: the books may be from a backup.
+
+        Return whether that is done. A slow reading goes on in the background.
+        """
+        if not self._is_recounted:
+            if self._recount is None or self._recount.done():
+                self._recount = asyncio.create_task(self._read_spending())
+            await asyncio.wait([self._recount], timeout=HOLD_PATIENCE_S)
+        return self._is_recounted
+
+    async def _read_spending(self) -> None:
+        wallet = self._wallet
+        day = self._books.today
+        with suppress(OSError, ChainError, TransactionError):  # the next purchase tries again
+            escrows = await escrow_payments(self._signed_by, wallet.ledger.genesis, wallet.account, day)
+            tabs = self._books.tabs(wallet.domain.ledger, day)
+            own = [tab for tab in tabs if tab.series == Series(wallet.account, tab.series.payee, day, WORK)]
+            self._is_recounted = not escrows or self._books.raise_spending(day, escrows, sum(tab.total_micro for tab in own))
+
+    async def reconcile(self) -> None:
+        """Submit the settlements that the journal lacks."""
         try:
-            await self._find_lost(ledger.signed_by if isinstance(ledger, LedgerClient) else ledger.store.signed_by)
+            await self._find_lost(self._signed_by)
         except (HttpError, ChainError, StoreError):  # the reader of the balances reports an outage
             return
         now_s = time.monotonic()

@@ -8,9 +8,11 @@ import pytest
 from live_bridge.ledger.transactions import Clear, TransactionError
 from live_bridge.ledger.vouchers import PresentedVoucher
 from live_bridge.network.approvals import VoucherApprovals
+from live_bridge.peers.vouchers import VoucherExchange
 from live_bridge.trade.books import Books
 from live_bridge.trade.debts import read_debts
 from live_bridge.trade.statement import LAST_DAY, Journal, Statement
+from live_bridge.trade.tabs import Allowance
 from tests.live_bridge.ledger.helpers import accepted, opened
 from tests.live_bridge.ledger.test_vouchers import CAS, DAY, voucher
 from tests.live_bridge.trade.test_endings import SETTLEMENTS, offer
@@ -207,3 +209,15 @@ async def test_a_clearing_between_two_readings_does_not_return_spent_credit():
         clearing.start_over()
         await clearing.read_accounts()
         assert sum(clearing.cashier.own_balances()) == pair.ledger.genesis.endowment_micro - BILL
+
+
+async def test_requests_to_clear_tiny_vouchers_add_few_entries_to_the_journal():
+    async with traders(has_vouchers=True) as pair:
+        exchange = VoucherExchange(Mock(), Mock(), Mock(), pair.clearings[SELLER])
+        before = (await pair.ledger.store.head()).place
+        for total_micro in range(1, 20):
+            pair.cashiers[SELLER].receive(BUYER.id, asdict(voucher(total_micro)))
+            await exchange.clear(Mock(sender=BUYER.id), Mock())
+        assert (await pair.ledger.store.head()).place - before == Allowance.burst
+        await exchange.clear(Mock(sender=CAS.id), Mock())
+        assert not pair.cashiers[SELLER].tabs.uncleared
