@@ -3,6 +3,7 @@
 import argparse
 import asyncio
 import filecmp
+import re
 import signal
 import sys
 import time
@@ -11,6 +12,7 @@ from typing import Any
 
 from live_bridge import control
 from live_bridge.config import NETWORK_FILE, QUOTES_MARK, TERMS_FILE, NodeSettings, is_url, node_settings
+from live_bridge.engine.state_file import STATE_FILE
 from live_bridge.errors import UserError
 from live_bridge.factory import client_for, limits_of, server_certificate
 from live_bridge.http.client import HttpClient
@@ -30,6 +32,7 @@ from live_bridge.ledger.store import Store, StoreError
 from live_bridge.ledger.transactions import Pay, TransactionSigner
 from live_bridge.network import releases
 from live_bridge.peers.gossip import INFO
+from live_bridge.redaction import WITHHELD, without_secrets
 from live_bridge.stored_settings import DESCRIPTION_FILE, command_settings, joined_url
 from live_bridge.tools.doctor import node_url
 from live_bridge.trade import books, credit_cli
@@ -131,7 +134,7 @@ def _ignore(name: str) -> None:
 
 
 async def _store(where: str) -> Store:
-    if where.startswith(("postgresql://", "postgres://")):
+    if "://" in where or "password=" in where:  # a malformed address must not be shown as the name of a file
         from live_bridge.ledger.postgres import PostgresStore
 
         return await PostgresStore.connect(where, make=False)
@@ -150,14 +153,15 @@ async def _report_age(where: str, store: Store, genesis: Genesis) -> None:
 
 async def _audit(args: argparse.Namespace) -> int:
     totals = Totals()
+    shown = without_secrets(re.sub("(?<=password=)[^&]+", WITHHELD, args.where))  # also one with commas or quotes
     try:
         verdict = await _proved(args.where, totals)
     except AuditFailure as finding:
-        sys.stderr.write(f"{args.where}: {finding}\n")
+        sys.stderr.write(f"{shown}: {finding}\n")
         return 1
     minted = verdict.minted_micro / MICRO
     _say(
-        f"{args.where}: {verdict.entries} entries, {verdict.accounts} accounts, {minted:.6f} credits minted and all there, "
+        f"{shown}: {verdict.entries} entries, {verdict.accounts} accounts, {minted:.6f} credits minted and all there, "
         f"{verdict.open_holds} open holds; chain, signatures, rules and balances are good; head {verdict.digest}"
     )
     if totals.counts["confirm"] or totals.counts["line"]:
@@ -209,6 +213,8 @@ async def _balances(where: str) -> dict[str, Balances]:
 
 
 async def _backup(args: argparse.Namespace) -> int:
+    if str(args.where).startswith(("postgresql:/", "postgres:/")):
+        raise UserError("command line: DATA_DIR must be a folder, got a URL; a PostgreSQL ledger is copied by pg_dump")
     file, to = args.where / FILE if args.where.is_dir() else args.where, args.to / FILE
     ledgers = {
         source: target for source, target in [(file, to), (args.where / SECOND_FILE, args.to / SECOND_FILE)] if source.is_file()
@@ -221,8 +227,8 @@ async def _backup(args: argparse.Namespace) -> int:
     for target in (to, args.to / SECOND_FILE, args.to / books.FILE):
         if target.exists():
             raise UserError(f"{target}: already exists; name a new folder")
-    names = [KEY, "node.key", "members", "invited", releases.FILE, rate.FILE, rate.OWN_FILE]
-    names += [NETWORK_FILE, TERMS_FILE, QUOTES_MARK, DESCRIPTION_FILE]
+    names = [KEY, "node.key", "members", "invited", "left", releases.FILE, rate.FILE, rate.OWN_FILE]
+    names += [NETWORK_FILE, TERMS_FILE, QUOTES_MARK, DESCRIPTION_FILE, STATE_FILE]
     keys = {file.parent / name: args.to / name for name in names if (file.parent / name).is_file()}
     keys |= {sync_file(source): sync_file(target) for source, target in ledgers.items() if sync_file(source).exists()}
     archived = {one: archive_of(target) / one.name for source, target in ledgers.items() for one in archive_files(source)}

@@ -1,14 +1,18 @@
 """The PostgreSQL store, for ledger processes on several hosts. Every batch locks the journal first."""
 
+import logging
 import re
+import time
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any, Self
 
 import asyncpg
 
 from live_bridge.former_names import former_arguments
 from live_bridge.ledger.chain import ChainEntry, TransactionReceipt
+from live_bridge.ledger.postgres_pool import FAULTS, SILENCE_S, FailoverPool, describe_fault
+from live_bridge.ledger.postgres_url import parse_url
 from live_bridge.ledger.sqlite import (
     ACCOUNTS,
     COLUMNS,
@@ -42,11 +46,12 @@ from live_bridge.ledger.vouchers import PresentedVoucher
 
 CONNECTIONS = 4
 COMMAND_S = 60.0
-"""Wall-clock seconds for a statement, including the wait for locks."""
+"""Wall-clock seconds to wait for the journal's lock, or for a scan of all holds."""
+LOCK_ATTEMPT_S = SILENCE_S / 2
+"""The server interrupts the wait for a lock this often, so that it is not mistaken for a silent one."""
 _DEAD = "20s"
 """After which the server ends the transaction of a silent host, and so frees the journal's lock."""
-_FAULTS = (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError, TimeoutError)
-"""Errors of a lost connection; the driver reports some of them as the third."""
+_LOG = logging.getLogger(__name__)
 
 
 def _marks(count: int) -> str:
@@ -64,23 +69,39 @@ _LOCK = "LOCK TABLE journal IN EXCLUSIVE MODE"
 _USED = "SELECT journal.* FROM journal JOIN unnest($1::text[], $2::bigint[]) AS asked (account, sequence) USING (account, sequence)"
 
 
+async def _begin(db: Any, statements: str) -> None:
+    """Begin a transaction, and retry while its lock is taken."""
+    deadline_s = time.monotonic() + COMMAND_S
+    while True:
+        try:
+            await db.execute(statements)
+        except asyncpg.LockNotAvailableError:
+            if time.monotonic() > deadline_s:
+                raise
+            await db.execute("ROLLBACK")
+        else:
+            return
+
+
 class PostgresStore:
     """Reads and writes through a small connection pool; caches nothing between batches."""
 
     @former_arguments(place="source")
-    def __init__(self, pool: Any, source: str) -> None:
+    def __init__(self, pool: Any, source: str, settings: str = "") -> None:
         """Use `connect` instead."""
         self._pool = pool
         self._source = source
+        self._settings = settings
+        self._committed_place = 0
 
     @classmethod
     async def connect(cls, dsn: str, schema: str = "public", *, make: bool = True) -> Self:
         """Connect.
 
-        dsn      such as postgresql://USER:PASSWORD@HOST/DATABASE
+        dsn      such as postgresql://USER:PASSWORD@HOST,STANDBY/DATABASE
         schema   schema of the tables: several networks can share a database
-        make     create missing tables
-        errors   StoreError
+        make     create missing tables; False also accepts a standby
+        errors   StoreError; its cause is an OSError if a later attempt may succeed
         """
         if _NAME.fullmatch(schema) is None:
             raise StoreError(f"ledger: a schema's name must be a to z, 0 to 9 and _, got {schema!r}")
@@ -89,28 +110,34 @@ class PostgresStore:
             "synchronous_commit": "on",
             "idle_in_transaction_session_timeout": _DEAD,
             "tcp_user_timeout": _DEAD,
+            "tcp_keepalives_idle": "5s",  # a host that dies in the middle of a statement does not count as idle
+            "tcp_keepalives_interval": "5s",
         }
         try:
-            pool = await asyncpg.create_pool(
-                dsn, min_size=1, max_size=CONNECTIONS, command_timeout=COMMAND_S, server_settings=settings
-            )  # fmt: skip
-        except (*_FAULTS, ValueError) as error:
-            raise StoreError(
-                f"ledger.dsn: cannot connect: {error!r}; is PostgreSQL running, and are user and database right?"
-            ) from error
-        store = cls(pool, f"PostgreSQL schema {schema}")
-        if make:
+            url = parse_url(dsn)
+            pool = FailoverPool(url, CONNECTIONS, must_write=make)
+        except ValueError as error:
+            raise StoreError(f"ledger.dsn: cannot connect: {error}") from error
+        # per transaction, since a pooler refuses them at start-up, and may share the session with other clients
+        set_locally = "".join(f"SET LOCAL {name} = '{value}';" for name, value in settings.items())
+        store = cls(pool, f"PostgreSQL schema {schema}", set_locally)
+        async with AsyncExitStack() as on_failure:
+            on_failure.push_async_callback(store.close)
             try:
+                await pool.server()
+            except FAULTS as error:
+                suspects = ", ".join([*url.option_names, "user and database"])
+                raise StoreError(
+                    f"ledger.dsn: cannot connect: {error}; is PostgreSQL running, and are {suspects} right?"
+                ) from error
+            if make:
                 await store._make(schema)
-            except StoreError:
-                await store.close()
-                raise
+            on_failure.pop_all()
         return store
 
     async def _make(self, schema: str) -> None:
         """Create the tables, unless they are there: a user without the right to create any can use those of somebody else."""
-        async with self._transaction() as db:
-            await db.execute(f"SELECT pg_advisory_xact_lock({_TURN})")
+        async with self._transaction(lock=f"SELECT pg_advisory_xact_lock({_TURN})") as db:
             if await db.fetchval("SELECT to_regclass($1)", f"{schema}.journal") is not None:
                 return
             if await db.fetchval("SELECT to_regnamespace($1)", schema) is None:
@@ -119,21 +146,29 @@ class PostgresStore:
                 await db.execute(statement.replace("INTEGER", "BIGINT").replace("BLOB", "BYTEA").replace(") STRICT", ")"))
 
     @asynccontextmanager
-    async def _transaction(self, **kind: Any) -> AsyncIterator[Any]:
-        """Run the block in one transaction."""
+    async def _transaction(self, *, readonly: bool = False, lock: str = "") -> AsyncIterator[Any]:
+        """Run the block in one transaction.
+
+        readonly   read from one snapshot
+        lock       statement that takes a lock first
+        """
+        begin = f"BEGIN ISOLATION LEVEL {'REPEATABLE READ READ ONLY' if readonly else 'READ COMMITTED'}; {self._settings}"
+        if lock:
+            begin += f"SET LOCAL lock_timeout = '{LOCK_ATTEMPT_S}s'; {lock}"
         try:
-            async with self._pool.acquire() as db, db.transaction(**kind):
+            async with self._pool.acquire() as db:
+                await _begin(db, begin)
                 yield db
+                await db.execute("COMMIT")
         except asyncpg.InsufficientPrivilegeError as error:
             raise StoreError(
                 f"{self._source}: {error}; GRANT CREATE to the user of ledger.dsn, or create the tables as another"
             ) from error
-        except _FAULTS as error:
-            raise StoreError(f"{self._source}: {error!r}") from error
+        except FAULTS as error:
+            raise StoreError(f"{self._source}: {describe_fault(error)}") from error
 
     async def create(self, entry: ChainEntry) -> ChainEntry:
-        async with self._transaction() as db:
-            await db.execute(_LOCK)
+        async with self._transaction(lock=_LOCK) as db:
             row = await db.fetchrow("SELECT * FROM journal WHERE place = 0")
             if row is None:
                 await db.execute(_APPEND, *entry_row(entry))
@@ -142,18 +177,27 @@ class PostgresStore:
     async def write(
         self, transactions: Sequence[VerifiedTransaction], now_us: Callable[[], int], apply: Apply
     ) -> list[TransactionReceipt]:
-        async with self._transaction() as db:
-            await db.execute(_LOCK)
+        async with self._transaction(lock=_LOCK) as db:
             batch = await self._read(db, transactions, now_us)
             receipts = apply(batch, transactions)
             if batch.entries:
                 await db.executemany(_UPSERTS["accounts"], batch.changed_rows())
                 await db.executemany(_UPSERTS["holds"], batch.changed_holds())
                 await db.executemany(_APPEND, [entry_row(entry) for entry in batch.entries])
+        if batch.entries:
+            self._committed_place = batch.entries[-1].place
         return receipts
 
     async def _read(self, db: Any, transactions: Sequence[VerifiedTransaction], now_us: Callable[[], int]) -> Batch:
         last = last_entry(await db.fetchrow(LAST), self._source)
+        if last.place < self._committed_place:
+            _LOG.error(
+                "%s: has lost the confirmed entries %d to %d; set synchronous_standby_names, so that a failover loses none",
+                self._source,
+                last.place + 1,
+                self._committed_place,
+            )
+            self._committed_place = last.place
         batch = Batch(last.place, max(last.at_us, now_us()), last.digest)
         due = f"{HOLDS} WHERE hold_id = ANY($1) OR (state = {OPEN} AND expires_us <= $2)"
         for row in await db.fetch(due, list(holds_of(transactions)), batch.at_us):
@@ -200,15 +244,17 @@ class PostgresStore:
         return State(*await self.scan(holds.extend), holds)
 
     async def scan(self, take: TakeHolds) -> tuple[ChainEntry, list[AccountRow]]:
-        async with self._transaction(isolation="repeatable_read", readonly=True) as db:
+        async with self._transaction(readonly=True) as db:
             last = last_entry(await db.fetchrow(LAST), self._source)
             rows = [AccountRow(*row) for row in await db.fetch(f'{ACCOUNTS} ORDER BY account COLLATE "C"')]
-            async for row in db.cursor(f'{HOLDS} ORDER BY hold_id COLLATE "C"', prefetch=100):
-                take([HoldRow(*row)])
+            # the driver's cursor would leave a prepared statement in a pooler's session
+            await db.execute(f'DECLARE all_holds NO SCROLL CURSOR FOR {HOLDS} ORDER BY hold_id COLLATE "C"')
+            while page := await db.fetch("FETCH 100 FROM all_holds", timeout=COMMAND_S):
+                take([HoldRow(*row) for row in page])
             return last, rows
 
     async def holdings(self, at_us: int) -> Holdings:
-        async with self._transaction(isolation="repeatable_read", readonly=True) as db:
+        async with self._transaction(readonly=True) as db:
             last = last_entry(await db.fetchrow(LAST), self._source)
             found = await db.fetch(f'{ACCOUNTS} ORDER BY account COLLATE "C"')
             due = await db.fetchrow(_DUE, at_us)
