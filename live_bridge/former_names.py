@@ -64,6 +64,11 @@ def _context(overrides: dict[str, Any], **parts: Any) -> SimpleNamespace:
     return SimpleNamespace(settings=resolve_name("live_bridge.config:node_settings")(None, overrides), **parts)
 
 
+def _status(add_event: Callable[[str], None]) -> SimpleNamespace:
+    faults = resolve_name("live_bridge.observability.faults")
+    return SimpleNamespace(faults=faults.Faults(), problems=faults.NetworkProblems(add_event), alone_reason="")
+
+
 # fmt: off
 def _completions(
     new: Any, self: Any, core: Any, relay: Any, trade: Any, metrics: Any, node_status: Any, default_max_tokens: int,
@@ -109,9 +114,10 @@ def _membership(
 ) -> None:
     """Its owner assigns `wallet`, `address`, `name` and `models` later. Without a wallet it leaves the ledger alone."""
     parts = {"runner": core, "identity": identity, "directory": directory, "signer": door, "history": recent, "spawn": spawn}
-    node = _context({}, **parts, name="", status=SimpleNamespace(faults=resolve_name("live_bridge.observability.faults:Faults")()))
-    models = _Late(lambda: SimpleNamespace(contexts=self.models, note=list))
-    new(self, node, peer_client, SimpleNamespace(domain=SimpleNamespace(ledger=None)), models, "")
+    node = _context({}, **parts, name="", status=_status(recent.event))
+    models = _Late(lambda: SimpleNamespace(contexts=self.models, note=lambda *_: None))
+    wallet = SimpleNamespace(domain=SimpleNamespace(ledger=None), ledger=SimpleNamespace(genesis=None))
+    new(self, node, peer_client, wallet, models, "")
     self.wallet, self.address, self.name, self.models, self.met = None, "", "", dict, {}
     self._wallet = _Late(lambda: self.wallet)
     post, read_ledger, move_stake, exchange = self._post, self.read_ledger, self.move_stake, self._exchange
@@ -141,6 +147,9 @@ def _models(_new: Any, self: Any, engine: Any, directory: Any, me: str, prices: 
     self._engine, self._directory, self._me, self._prices, self.own = engine, directory, me, prices, {}
     self._announced, self._saved = {}, {}
     self._announcers = {}
+    self._known_sellers = {}
+    self._status = _status(lambda _: None)
+    self._is_closed = False
 
 
 def _router(new: Any, self: Any, node: Any) -> None:

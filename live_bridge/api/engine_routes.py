@@ -83,7 +83,9 @@ async def pass_on(handler: CompletionsHandler, request: Request, response: Respo
     if error and response.started:
         response.abort()
     elif error:
-        fault = "refuses the node's key; set engine.api_key_file" if error.status else "does not answer; GET /ready says why"
+        fault = (
+            "refuses the node's key; set engine.api_key_file" if error.status else "does not answer; `live_bridge doctor` says why"
+        )
         response.send(*final_response(error, job.attempts, job.path, f"the engine {fault}"))
     elif facts:
         handler.failover.record_success(job, client.engines)

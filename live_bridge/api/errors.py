@@ -15,6 +15,7 @@ from live_bridge.http.server import Response, error_body, send_error
 from live_bridge.http.types import Headers
 from live_bridge.ledger.wallet import LEDGER_AWAY
 from live_bridge.peers.delegation_client import SELLER_FAULTS, DelegationClient
+from live_bridge.peers.mismatches import TERMS
 from live_bridge.peers.models import LISTED, ModelCatalog
 from live_bridge.scheduler.routing import EXPECTED_LATE, QUEUE_FULL, TOO_LATE
 from live_bridge.trade.sale import MAX_OWED
@@ -110,6 +111,11 @@ class ErrorResponses:
                 text += f"; {self.name_of(peer)} {fault or 'does not answer'}"
         return text
 
+    def _other_terms(self, job: InFlightRequest) -> str:
+        """Name the terms in which a seller of the request differs, as the end of an error message."""
+        text = self._status.problems.text_of(TERMS) if job.only_at else ""
+        return f"; {text}" if any(peer[:8] in text for peer in job.only_at) else ""
+
     async def send_best_error(self, job: InFlightRequest, sink: ResponseWriter) -> str:
         """End a request whose attempts have all failed; return the outcome."""
         search = self._delegation_client.refusals.search(job)
@@ -119,9 +125,9 @@ class ErrorResponses:
         if error.is_refusal or error.status == 401:
             text = cause = f"{engine} refuses it with status {error.status}, and no other takes it"
         else:
-            text = "no provider could answer"
+            text = f"no provider could answer{self._other_terms(job)}"
             fault = f"answers with status {error.status}" if error.status else "gives no answer"
-            cause = f"{engine} {fault}; the log has the details"
+            cause = f"{engine} {fault}; the log has the details{self._other_terms(job)}"
         if error.peer and error.status in UNAVAILABLE - {403, 429}:  # a seller's gateway; vLLM answers 403 on a disabled route
             error = replace(error, response=None)
         await sink.whole(*final_response(error, job.attempts, job.path, text))
@@ -142,7 +148,8 @@ class ErrorResponses:
             return outcome
         text += "".join(f"; {advice}" for refusal, advice in _ADVICE.items() if refusal in refusals)
         if refusals and refusals <= {RESTRICTED, TOO_LARGE, TOO_SLOW}:
-            text, reason = "the peers that serve this model would answer after the deadline even when idle", TOO_LATE
+            text = "the peers that serve this model would answer after the deadline, or after their own slo_s, even when idle"
+            reason = TOO_LATE
         if reason == QUEUE_FULL:
             text += f" (limits.max_waiting is {scheduler.config.max_waiting})"
         elif reason in (EXPECTED_LATE, TOO_LATE):
@@ -151,13 +158,17 @@ class ErrorResponses:
             text += f"; {_NO_LEDGER}" if job.only_at else ""
         elif self.lacks_credit(job):
             text += f"; {self._status.lack_of_credit()}"
-        text += self._seller_faults(job)
+        text += self._seller_faults(job) + self._other_terms(job)
+        if not job.only_at and all(engine.is_paused for engine in scheduler.providers.able(job.engines)):
+            text += "; the node's operator ends the pause with `live_bridge resume`"
         self.record_cause(job.facts, text)
         if kind == REJECT:
             refuse(job, response, 429, f"{text}; {AGAIN}", OVERLOADED, retry_after(self._runner.clock.to_wall_seconds(rest[1])))
             return OVERLOADED
         if reason == TOO_LATE:  # an automatic retry by the client would add load to an overloaded node
             refuse(job, response, 504, text, "too_late", [NO_RETRY])
+        elif refusals == {OTHER_TERMS}:
+            refuse(job, response, 503, text, "no_executor", [NO_RETRY])
         else:
             refuse(job, response, 503, text, "no_executor", [(b"retry-after", b"1")])
         return "failed"

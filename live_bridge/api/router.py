@@ -26,6 +26,7 @@ from live_bridge.peers.delegation_client import CANCEL, EXECUTE, OFFER
 from live_bridge.peers.delegation_server import DelegationServer
 from live_bridge.peers.gossip import GOSSIP, INFO, Membership
 from live_bridge.peers.messenger import MESSAGE, Messenger
+from live_bridge.peers.mismatches import shared_settings
 from live_bridge.peers.models import ModelCatalog
 from live_bridge.peers.signing import Reply, SignedRequest
 
@@ -184,9 +185,9 @@ class Router:
         """Say which methods or paths there are."""
         methods = [method for method, known in (*self._users, *self._open) if known == path] + ["POST"] * (path in self._peers)
         if path in CLOSED:
-            send_error(
-                response, 403, f"{path} administers the engine, so a node does not pass it on; ask the engine itself", "closed"
-            )
+            is_of_power = path in ("/sleep", "/wake_up", "/pause", "/resume")  # the node may undo these at the engine
+            advice = "use `live_bridge pause` and `live_bridge resume`" if is_of_power else "ask the engine itself"
+            send_error(response, 403, f"{path} administers the engine, so a node does not pass it on; {advice}", "closed")
         elif methods:
             allowed = ", ".join([*methods, "OPTIONS"]).replace("GET", "GET, HEAD")
             allow = [(b"allow", allowed.encode())]
@@ -202,7 +203,10 @@ class Router:
             send_error(response, 404, f"no {request.path[:100]}; try {', '.join(PATHS)} and /v1/models", "not_found")
 
     async def _starting(self, request: Request, response: Response) -> None:
-        send_error(response, 503, "the node is starting", "starting", [(b"retry-after", b"1")])
+        if self._node.status.alone_reason and request.path != "/ready":
+            send_error(response, 503, "this node is no longer in a network, and serves only its own users", "no_network")
+        else:
+            send_error(response, 503, "the node is starting", "starting", [(b"retry-after", b"1")])
 
     async def _health(self, request: Request, response: Response) -> None:
         response.send(200, [], b"")
@@ -213,9 +217,21 @@ class Router:
         if node.status.draining:
             send_error(response, 503, "this node is shutting down", "draining")
         elif not any(engine.alive if engine.is_in_service else self._can_wait(engine.index) for engine in self._engines.monitors):
-            send_error(response, 503, f"the engine does not answer: {self._engines.error or 'it is paused'}", "engine_down")
+            send_error(response, 503, self._why_not_ready(), "engine_down")
         else:
             response.send(200, JSON, orjson.dumps({"ready": True, "id": node.identity.id, "address": address}))
+
+    def _why_not_ready(self) -> str:
+        """The probes of a paused engine fail too, but their advice does not end the pause."""
+        engines = self._engines.listed
+        parts = []
+        for engine in engines:
+            name = f"engine {engine.label}" if len(engines) > 1 else "the engine"
+            if self._node.runner.scheduler.engines[engine.index].is_paused:
+                parts.append(f"{name} is paused; run `live_bridge resume`")
+            else:
+                parts.append(f"{name} does not answer: {engine.error or 'see `live_bridge doctor`'}")
+        return "; ".join(parts)
 
     def _can_wait(self, engine: int) -> bool:
         return not self._node.runner.scheduler.engines[engine].load.is_down
@@ -230,7 +246,8 @@ class Router:
     async def _info(self, address: str, ledger_url: str, request: Request, response: Response) -> None:
         identity, network = self._node.identity, self._node.settings.network
         info = {"id": identity.id, "public": identity.public.hex(), "network": network, "address": address, "ledger": ledger_url}
-        response.send(200, JSON, orjson.dumps(info | ({"invite_only": True} if self._intercept else {})))
+        settings = shared_settings(self._node.settings, self._node.runner.scheduler.config.terms)
+        response.send(200, JSON, orjson.dumps(info | {"settings": settings} | ({"invite_only": True} if self._intercept else {})))
 
 
 restore_former_names(__name__)

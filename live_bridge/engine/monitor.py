@@ -431,7 +431,9 @@ class EngineMonitor:
         return True
 
     def _note_asleep(self) -> bool:
-        self._failed("asleep", f"{self.url}: the engine is asleep; wake it with POST {self.root}/wake_up")
+        is_managed = self.settings and self.settings.engine.release == "sleep" and not self.settings.capacity.dry_run
+        advice = "" if is_managed else f"; wake it with POST {self.root}/wake_up"
+        self._failed("asleep", f"{self.url}: the engine is asleep{advice}")
         return False
 
     def _no_answer(self, error: OSError) -> str:

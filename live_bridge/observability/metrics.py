@@ -55,7 +55,7 @@ KEPT = {
 """Why a request runs on the own engine, and the dashboard's words for it. Of several reasons the first counts."""
 VERSION_LABELS = ("name", "checksum", "run", "wandb")
 PEERS = ("alive", "suspect", "gone")
-FAULTS = ("ledger", "disk", "clock", "credit")
+FAULTS = ("ledger", "disk", "clock", "credit", "peers")
 ENGINE_STATES = ("serving", "draining", "stopping", "released", "starting", "paused", "down")
 _OF_ENGINES = (
     (GaugeMetricFamily, "requests_running", "running", "Requests that an engine runs."),

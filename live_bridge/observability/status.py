@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from live_bridge.former_names import former_arguments
 from live_bridge.observability.day import DayHistory, Money, Totals
-from live_bridge.observability.faults import Faults
+from live_bridge.observability.faults import Faults, NetworkProblems
 from live_bridge.observability.labels import explain_observation
 from live_bridge.observability.metrics import KEPT, GaugeValues, NodeMetrics
 from live_bridge.observability.outlook import TradeOutlook
@@ -206,7 +206,7 @@ def _attainment(totals: dict[str, int]) -> float | None:
 def credit_advice(account: str, balances: dict[str, float]) -> str:
     return (
         f"the node has {balances['credit']:g} credits left to pay peers ({balances['stake']:g} are staked); "
-        f"see `live_bridge ledger settle`, send it credit with `ledger pay {account[:8]} CREDITS`, or use market=pool"
+        f"see `live_bridge ledger settle`, or send it credit from another node with `ledger pay {account[:8]} CREDITS`"
     )
 
 
@@ -230,6 +230,9 @@ class NodeStatus:
         self.ledger_copy_age_s: Callable[[], float | None] = lambda: None
         """Wall-clock seconds since the copy of the ledger was known to be complete; None without a copy."""
         self.faults = Faults()
+        self.problems = NetworkProblems(history.event)
+        self.alone_reason = ""
+        """Why the node will not trade again unless its operator acts, as after its removal from a network."""
         self.policy_watch = PolicyWatch(metrics, history.event)
         self._history = history
         self._name = name
@@ -280,7 +283,7 @@ class NodeStatus:
         return outlook is not None and outlook.has_vouchers
 
     def _ledger(self) -> dict[str, Any] | None:
-        outlook = self._outlook()
+        outlook = None if self.alone_reason else self._outlook()
         is_away = self.is_ledger_away or self.faults.is_ledger_stalled
         return outlook.report(is_away=is_away, copy_age_s=self.ledger_copy_age_s()) if outlook else None
 
@@ -288,7 +291,8 @@ class NodeStatus:
         return credit_advice(self._runner.me, self._balances(0))
 
     def present_faults(self) -> dict[str, str]:
-        faults = self.faults.report(is_ledger_away=self.is_ledger_away, has_vouchers=self._has_vouchers())
+        faults = self.faults.report(is_ledger_away=self.is_ledger_away and not self.alone_reason, has_vouchers=self._has_vouchers())
+        faults |= self.problems.faults_by_check()
         return faults | ({"credit": self.lack_of_credit()} if self._credit() == "exhausted" else {})
 
     def arrived(self) -> None:
@@ -398,6 +402,8 @@ class NodeStatus:
             "tiers": self.tiers(),
             "credit_status": self._credit(),
             "ledger": self._ledger(),
+            "alone_reason": self.alone_reason,
+            "problems": self.problems.report(),
             "reward": self._reward(),
             **self._engines(),
         }

@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 import orjson
 
+from live_bridge.encoding import parse_json_or_none
 from live_bridge.former_names import former_arguments
 from live_bridge.http.client import ClientResponse, HttpClient
 from live_bridge.http.types import JSON, ConnectFailed, Headers, HttpError
@@ -190,7 +191,7 @@ class _UnsignedError(PeerUnavailableError):
 
 
 class ClockError(PeerUnavailableError):
-    """A peer rejects messages, and its clock differs from this node's by more than signatures last."""
+    """A peer rejects messages, since its clock or its peers.signature_ttl_s differs too much from this node's."""
 
 
 def clock_lead_s(reply: ClientResponse) -> float | None:
@@ -250,8 +251,20 @@ class PeerClient:
                     f"this host's clock differs by {lead_s:+.0f} s from that of {other}, and "
                     f"peers.signature_ttl_s allows {most_s:g} s; synchronise both by NTP"
                 )
+            self._check_signature_ttl(peer, answer)
             raise _UnsignedError(f"peer {peer[:8]}: {path}: the answer ({reply.status}) is not signed by it", reply.status)
         return reply.status, answer
+
+    def _check_signature_ttl(self, peer: str, answer: bytes) -> None:
+        """Raise ClockError if the peer says that this node's signatures last too long."""
+        match parse_json_or_none(answer[:1024]):
+            case {"error": {"code": "early", **details}}:
+                ttl_s = details.get("signature_ttl_s")
+                theirs = f"{ttl_s:g}" if isinstance(ttl_s, int | float) else "lower"
+                raise ClockError(
+                    f"peer {peer[:8]} rejects this node's messages: peers.signature_ttl_s is {self._signer.ttl_s:g} here "
+                    f"and {theirs} there; set the same value on both"
+                )
 
     async def stream(
         self, peer: str, path: str, body: bytes, patience_s: float, idle_timeout_s: float | None = None

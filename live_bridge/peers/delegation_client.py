@@ -82,7 +82,7 @@ GRACE_S = 5.0
 SELLER_FAULTS = {
     NO_ENGINE: "has no engine in service",
     "disk_full": "cannot write to its disk",
-    "clock_skew": "rejects the time of this node's clock",
+    "clock_skew": "rejects the time of this node's clock, or its peers.signature_ttl_s",
 }
 """Replies of a seller that is out of service, and the words for them."""
 

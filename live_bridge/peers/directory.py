@@ -210,11 +210,15 @@ class PeerDirectory:
         self._checks = CHECKS
         self._begin = 0  # offset of the next exchange, so that every record is sent in turn
         self._introduced: dict[str, str] = {}
+        self.on_forbidden_address: Callable[[str, str], None] = lambda _peer, _reason: None
         self.outranked = -1
         """Greatest version of a record signed with this node's key and newer than its own: from an earlier run."""
 
     def admit_only(self, is_member: Callable[[str], bool]) -> None:
         self._admits = is_member
+
+    def admits(self, peer: str) -> bool:
+        return self._admits(peer)
 
     def __len__(self) -> int:
         return len(self._rows)
@@ -365,7 +369,8 @@ class PeerDirectory:
         try:
             if peer not in self._rows or self._rows[peer].row.address != held.row.address:
                 self._check(held.row.address)
-        except AddressError:
+        except AddressError as error:
+            self.on_forbidden_address(peer, str(error))
             return "row_address"
         if peer not in self._rows:
             self._newcomers -= 1.0

@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import math
 import random
 import time
 from collections.abc import Awaitable, Mapping
@@ -14,7 +13,7 @@ import orjson
 
 from live_bridge.config import is_pool
 from live_bridge.context import NodeContext
-from live_bridge.errors import UserError
+from live_bridge.errors import UnreachableError, UserError
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import Response
@@ -22,6 +21,7 @@ from live_bridge.http.types import HttpError
 from live_bridge.ledger.chain import TransactionReceipt
 from live_bridge.ledger.store import StoreError
 from live_bridge.ledger.wallet import Wallet
+from live_bridge.observability.faults import RecentFaults
 from live_bridge.peers.client import AddressError, AddressPolicy, ClockError, PeerClient, PeerUnavailableError
 from live_bridge.peers.directory import (
     LONGEST_MODEL,
@@ -36,6 +36,7 @@ from live_bridge.peers.directory import (
     pack,
     unpack,
 )
+from live_bridge.peers.mismatches import MismatchMonitor
 from live_bridge.peers.models import ModelCatalog
 from live_bridge.peers.signing import SignedRequest
 from live_bridge.scheduler.events import (
@@ -69,11 +70,17 @@ MODELS_CHARACTERS = 1000
 """Maximum length of all model names in a record."""
 UNCALLED_EXCHANGES = 15
 """Answered gossip without a call from any peer, before the node doubts its address. A node is called once a round on average."""
+ONE_WAY_EXCHANGES = 3
+"""Failed calls to a peer, each followed by a call from it, before the node reports that it cannot reach the peer."""
+UNREACHABLE_S = 60.0
+"""Wall-clock seconds for which it then does so."""
+PEERS_PER_CHECK = 8
+"""With more peers than this, settings are compared less often, so that the mean cost of a round stays constant."""
 WARN_S = 600.0
 """Wall-clock seconds until a warning of the same kind is repeated."""
 
 
-class NodeUnreachableError(UserError):
+class NodeUnreachableError(UnreachableError):
     """No node answers at an address."""
 
 
@@ -117,7 +124,14 @@ class Membership:
         self._left: set[str] = set()
         self._plain: set[str] = set()  # peers of release 0.1.0
         self._uncalled = 0
-        self._warned_s: dict[str, float] = {}
+        self._settings = node.settings
+        self._mismatches = MismatchMonitor(node, wallet.ledger.genesis)
+        self._rounds = 0
+        self._failures: dict[str, str] = {}  # by peer: why the latest call failed, unless the peer has called since
+        self._one_way: dict[str, int] = {}
+        self._unreachable = RecentFaults(UNREACHABLE_S)
+        self._other_networks = RecentFaults()
+        node.directory.on_forbidden_address = self._note_unreachable
         self._ledger_faults: set[type[object]] = set()
         self._moving = False
         self._kept: list[str] = []
@@ -143,8 +157,25 @@ class Membership:
         self._left &= runner.scheduler.peers.index.keys()
         self._plain &= runner.scheduler.peers.index.keys()
         self._call_lost_peer()
-        if self._directory.outranked > runner.view.gossip_row().version:
-            self._warn(
+        self._failures = {peer: reason for peer, reason in self._failures.items() if self._directory.get(peer)}
+        self._one_way = {peer: count for peer, count in self._one_way.items() if self._directory.get(peer)}
+        self._report_problems()
+
+    def _report_problems(self) -> None:
+        problems = self._status.problems
+        self._rounds += 1
+        if self._rounds * PEERS_PER_CHECK >= self._runner.scheduler.peers_alive:
+            self._rounds = 0
+            self._mismatches.check(self._models.contexts(), self._seller.limits if self._seller else self._settings.trade)
+        problems.record("clock", self._status.faults.clocks.describe(), check="clock")
+        problems.record("unreachable", self._unreachable.describe(), is_warning=True)
+        problems.record("other_network", self._other_networks.describe(), is_warning=True)
+        if self._uncalled >= UNCALLED_EXCHANGES and self._runner.scheduler.peers_alive:
+            problems.record("address", self._describe_uncalled())
+        else:
+            problems.clear("address")
+        if self._directory.outranked > self._runner.view.gossip_row().version:
+            problems.record(
                 "outranked",
                 "peers ignore this node, since they know a later start with its key; stop any other node with this node.key, "
                 f"write {self._directory.outranked // membership.INCARNATION} to DATA_DIR/incarnation, and restart",
@@ -163,22 +194,31 @@ class Membership:
             self._spawn(self.exchange(lost[drawn]))
 
     async def _gossip_with(self, peer: str) -> None:
-        """Exchange the gossip of a round; warn when peers keep answering and none ever calls."""
+        """Exchange the gossip of a round, and count the answers since a peer last called."""
         if await self.exchange(peer):
             self._uncalled += 1
-        if self._uncalled >= UNCALLED_EXCHANGES:
-            self._warn(
-                "address",
-                f"no peer reaches this node at {self._address}; set `advertise` to an address that they can reach, "
-                "and check the firewall and their peers.allowed_networks",
-            )
 
-    def _warn(self, kind: str, text: str) -> None:
-        """Tell the operator in the log and on the dashboard; rarely, since peers can cause it at will."""
-        if time.monotonic() - self._warned_s.get(kind, -math.inf) >= WARN_S:
-            self._warned_s[kind] = time.monotonic()
-            LOG.warning(text)
-            self._history.event(text)
+    def _describe_uncalled(self) -> str:
+        if self._settings.is_invite_only:
+            return "members answer this node, but none calls it; run `live_bridge doctor` on one of them"
+        trust = " and tls.ca_file" if self._address.startswith("https:") else ""
+        return (
+            f"no peer reaches this node at {self._address}; set `advertise` to an address that they can reach, "
+            f"and check the firewall and their peers.allowed_networks{trust}"
+        )
+
+    def _note_unreachable(self, peer: str, reason: str) -> None:
+        self._unreachable.record(peer, f"peer {peer[:8]} runs, but this node cannot call it: {reason}")
+
+    def _note_call(self, peer: str) -> None:
+        self._uncalled = 0
+        if reason := self._failures.pop(peer, ""):
+            self._one_way[peer] = self._one_way.get(peer, 0) + 1
+            if self._one_way[peer] >= ONE_WAY_EXCHANGES and not self._settings.is_invite_only:
+                advice = (
+                    "its certificate and this node's tls.ca_file" if "certificate" in reason else "its `advertise` and firewall"
+                )
+                self._note_unreachable(peer, f"{reason}; check {advice}")
 
     def _post(self) -> None:
         """Sign the record that the scheduler publishes."""
@@ -215,13 +255,18 @@ class Membership:
         try:
             await self._exchange(peer, least_s)
         except PeerUnavailableError as error:
-            if isinstance(error, (ClockError, OtherNetworkError)):
-                self._warn(type(error).__name__, str(error))
             if isinstance(error, ClockError):
                 self._status.faults.clocks.record(peer, str(error))
+            elif isinstance(error, OtherNetworkError):
+                self._other_networks.record(peer, str(error))
+            else:
+                self._failures[peer] = str(error).removeprefix(f"peer {peer[:8]}: ")
             self._runner.dispatch(PeerUnresponsive(peer))
             return False
-        self._status.faults.clocks.clear(peer)
+        for faults in (self._status.faults.clocks, self._unreachable, self._other_networks):
+            faults.clear(peer)
+        self._failures.pop(peer, None)
+        self._one_way.pop(peer, None)
         return True
 
     async def join(self, peers: list[dict[str, str]], patience_s: float) -> None:
@@ -242,7 +287,7 @@ class Membership:
                 advice = "are `advertise` of that node and peers.allowed_networks of this one right?"
                 reasons.append(f"{peer['address']}: no answer to signed messages ({error}); {advice}")
         if peers and len(reasons) == len(peers):
-            raise UserError(f"join: {'; '.join(reasons)}")
+            raise NodeUnreachableError(f"join: {'; '.join(reasons)}")
 
     async def _exchange(self, peer: str, least_s: float) -> None:
         runner = self._runner
@@ -252,46 +297,54 @@ class Membership:
         call = partial(self._peer_client.call_raw, peer, GOSSIP, patience_s=patience_s, complete_s=GOSSIP_S)
         rows = self._directory.export(runner.clock.now(), {})
         answer, ledger = b"", None
+        reply = b""
+        attachment = self._mismatches.attachment_for(peer)
         if peer not in self._plain:
-            answer, ledger = unpack((await call(pack(rows, self._ledger)))[1], self._most_peers)
+            _, reply = await call(pack(rows, self._ledger) + attachment)
+            answer, ledger = unpack(reply, self._most_peers)
         if ledger is None:
             self._plain.add(peer)
             _, answer = await call(rows)
         elif ledger != self._ledger:
             self._left.add(peer)
-            raise OtherNetworkError(self._other_network(self._directory.address_of(peer) or peer[:8], ledger))
+            raise OtherNetworkError(self._other_network(self._directory.address_of(peer) or peer[:8], ledger, reply))
         self._merge(answer)
+        if attachment:
+            self._mismatches.read(peer, reply)
 
-    def _other_network(self, peer: str, ledger: str) -> str:
+    def _other_network(self, peer: str, ledger: str, body: bytes) -> str:
+        text = f"two networks are named {self._signer.network}: {peer} has the ledger {ledger[:8]}, this node {self._ledger[:8]}"
+        if terms := self._mismatches.describe("that node", body):
+            return f"{text}, and {terms}, and let `join` and `ledger.url` name only one network"
         return (
-            f"two networks are named {self._signer.network}: {peer} has the ledger {ledger[:8]}, this node {self._ledger[:8]}; "
-            "let `join` and `ledger.url` name only one of them, and rename the other by `network`; in a pool, all need market=pool"
+            f"{text}; let `join` and `ledger.url` name only one of them, and rename the other by `network`; "
+            "in a pool, all need market=pool"
         )
 
     async def receive(self, message: SignedRequest, response: Response) -> None:
         """Merge a peer's gossip, and reply in the same form with the records that it lacks."""
         payload, ledger = unpack(message.body, self._most_peers)
+        attachment = self._mismatches.attachment_in_reply(message.body)
         if ledger in {None, self._ledger}:
-            self._uncalled = 0
+            self._note_call(message.sender)
             known = self._merge(payload).known
+            if attachment:
+                self._mismatches.read(message.sender, message.body)
             body = self._directory.export(self._runner.clock.now(), known)
         else:
-            self._warn(OtherNetworkError.__name__, self._other_network(f"peer {message.sender[:8]}", str(ledger)))
+            text = self._other_network(f"peer {message.sender[:8]}", str(ledger), message.body)
+            self._other_networks.record(message.sender, text)
             body = b"[]"
         if ledger is not None:
             self._plain.discard(message.sender)
-            body = pack(body, self._ledger)
+            body = pack(body, self._ledger) + attachment
         response.send(200, self._signer.reply(message, 200, body), body)
-
-    def forget_models(self, peer: str) -> None:
-        if record := self._directory.get(peer):
-            self._models.forget(record.models)
 
     def _merge(self, payload: bytes) -> GossipUpdate:
         runner = self._runner
         update = self._directory.merge(payload, runner.clock.now())
         for one in update.rows:
-            self._models.note(one.row.models)
+            self._models.note(one.row.models, one.row.id)
             if one.row.id not in runner.scheduler.peers.index:
                 self._history.event(f"{one.row.name} ({one.row.id[:8]}) has joined")
         changed, ages = runner.scheduler.peers.split_news([self._as_event(one) for one in update.rows])
@@ -441,8 +494,8 @@ def _within(value: float, most: float) -> float:
     return min(max(float(value), 0.0), most) if value == value else most  # noqa: PLR0124 - NaN differs from itself
 
 
-async def fetch_peer_info(client: HttpClient, guard: AddressPolicy, url: str, network: str) -> dict[str, str]:
-    """Fetch the identity of the node at `url`: id, public, address, ledger.
+async def fetch_peer_info(client: HttpClient, guard: AddressPolicy, url: str, network: str) -> dict[str, Any]:
+    """Fetch the identity of the node at `url`: id, public, address, ledger, and settings unless it is of 0.10.0 or older.
 
     errors   NodeUnreachableError when no node answers there, UserError for a node of another network
     """
@@ -453,19 +506,27 @@ async def fetch_peer_info(client: HttpClient, guard: AddressPolicy, url: str, ne
         ) as reply:
             info = orjson.loads(await reply.body(INFO_BYTES))
     except (HttpError, AddressError) as error:
-        raise NodeUnreachableError(f"join: {url}: {error}") from None
+        advice = "; check its certificate, and this node's tls.ca_file" if "certificate" in str(error) else ""
+        raise NodeUnreachableError(f"join: {url}: {error}{advice}") from None
     except orjson.JSONDecodeError:
         raise NodeUnreachableError(f"join: {url} {NO_NODE}") from None
     match info:
         case {"invite_only": True} | {"error": {"code": "invite_only"}}:
             raise UserError(f"join: {url} is of an invite-only network; join with a token from `live_bridge invite`")
+        case {"error": {"code": "no_peers"}}:
+            raise NodeUnreachableError(f"join: {url} serves clients only; set `advertise` on that node")
+        case {"error": {"code": "no_network"}}:
+            raise NodeUnreachableError(f"join: {url} is no longer in a network; name another node")
         case {"error": {"code": "starting"}}:
-            raise NodeStartingError(f"join: {url} is still starting; try again when its /ready answers 200")
+            raise NodeStartingError(f"join: {url} is still starting, or has not reached its own network; its /status says why")
     wanted = {"id", "public", "network", "address", "ledger"}
     if not isinstance(info, dict) or not wanted <= set(info) or not all(isinstance(info[key], str) for key in wanted):
         raise NodeUnreachableError(f"join: {url} {NO_NODE}")
     if info["network"] != network:
-        raise UserError(f"join: {url} is in network {info['network']}, this node in {network}; set network={info['network']}")
+        theirs = "".join(filter(str.isprintable, info["network"][:LONGEST_NAME]))
+        raise UserError(f"join: {url} is in network {theirs}, this node in {network}; set network={theirs}")
+    if isinstance(info.get("settings"), dict):
+        wanted.add("settings")
     return {key: info[key] for key in wanted}
 
 
@@ -490,7 +551,7 @@ async def fetch_all_peer_info(
         await asyncio.sleep(STARTING_POLL_S)
     reasons = [str(error).removeprefix("join: ") for error in absent.values()]
     if absent and not found:
-        raise UserError(f"join: {'; '.join(reasons)}")
+        raise NodeUnreachableError(f"join: {'; '.join(reasons)}")
     for reason in reasons:
         LOG.warning("a node to join does not answer; retrying", extra={"reason": reason})
     return found, list(absent)

@@ -27,6 +27,10 @@ LISTED = 20
 """Maximum number of names in an error message."""
 _FILE, _MAX_NAMES, _REMEMBERED_H = "peer_models.json", 10_000, 24
 """Models that peers have announced: where they are kept in the data folder, how many, and for how many hours."""
+_MAX_SELLERS = 8
+"""Peers that are remembered for each model."""
+_SELLERS_KEY = ""
+"""Their key in that file. It is no model's name, and releases up to 0.10.0 skip it."""
 
 
 def no_model(name: str, names: Collection[str]) -> str:
@@ -39,6 +43,8 @@ class ModelCatalog:
 
     def __init__(self, node: NodeContext, engine: EngineClient) -> None:
         self._directory = node.directory
+        self._status = node.status
+        self._is_closed = node.settings.is_closed_to_peers
         self._engine = engine
         self._me = node.identity.id
         terms, tier = node.runner.terms, TIER_NAMES.index(node.settings.service_tier)
@@ -49,35 +55,57 @@ class ModelCatalog:
         self.own: dict[str, dict[str, Any]] = {}
         """The engine's entries of GET /v1/models by name; empty while they are unknown."""
         self._announced: dict[str, int] = {}  # the latest hour since 1970 in which a peer announced each model
-        self._saved: dict[str, int] = {}
+        self._known_sellers: dict[str, list[str]] = {}  # by model: ids of the peers that have announced it
+        self._saved: dict[str, object] = {}
         self._announcers: dict[str, str] = {}  # by model: the name of a peer that had it at the latest request
 
-    def note(self, names: Iterable[str]) -> None:
+    def note(self, names: Iterable[str], peer: str = "") -> None:
         """Remember models that a peer announces: while it is away they are unavailable, and not unknown."""
         hour = int(time.time() // 3600)
         for name in names:
             if name in self._announced or len(self._announced) < _MAX_NAMES:
                 self._announced[name] = hour
-
-    def forget(self, names: Iterable[str]) -> None:
-        """Drop the models of a peer that will not return; those that others announce come back by gossip."""
-        for name in names:
-            self._announced.pop(name, None)
+                sellers = self._known_sellers.get(name, [])
+                if peer and peer not in sellers and len(sellers) < _MAX_SELLERS:
+                    self._known_sellers[name] = [*sellers, peer]
 
     def load(self, data_dir: Path) -> None:
         with suppress(OSError):
             if isinstance(saved := parse_json_or_none((data_dir / _FILE).read_bytes()), dict):
                 self._announced = {name: hour for name, hour in saved.items() if isinstance(hour, int)}
+                if isinstance(sellers := saved.get(_SELLERS_KEY), dict):
+                    self._known_sellers = {name: [*map(str, ids)] for name, ids in sellers.items() if isinstance(ids, list)}
 
     def save(self, data_dir: Path) -> None:
         """Forget what no peer has announced for long, and keep the rest for the next start."""
         since = time.time() // 3600 - _REMEMBERED_H
         self._announced = {name: hour for name, hour in self._announced.items() if hour >= since}
         self._announcers = {name: peer for name, peer in self._announcers.items() if name in self._announced}
-        if self._announced != self._saved:
+        self._known_sellers = {name: ids for name, ids in self._known_sellers.items() if name in self._announced}
+        content: dict[str, object] = dict(self._announced)
+        if self._known_sellers:
+            content[_SELLERS_KEY] = dict(self._known_sellers)
+        if content != self._saved:
             with suppress(OSError):  # the next call tries again
-                write_private(data_dir / _FILE, orjson.dumps(self._announced).decode())
-                self._saved = dict(self._announced)
+                write_private(data_dir / _FILE, orjson.dumps(content).decode())
+                self._saved = content
+
+    def _why_gone(self, name: str) -> str:
+        """Return why waiting will not bring back a model of peers; empty if it may."""
+        if self._is_closed:
+            return "this node has no `advertise`, so it has no peers"
+        if self._status.alone_reason:
+            return self._status.alone_reason
+        sellers = self._known_sellers.get(name, [])
+        if not 0 < len(sellers) < _MAX_SELLERS:  # there may be others
+            return ""
+        lists = [self._directory.models_of(peer) for peer in sellers if self._directory.admits(peer)]
+        if not lists:
+            return "the members that served it have left the network or were removed"
+        return "its peers now serve other models" if all(models and name not in models for models in lists) else ""
+
+    def _is_expected(self, name: str) -> bool:
+        return name in self._announced and not self._why_gone(name)
 
     def is_of_peers(self, name: str) -> bool:
         """Return whether peers serve a model, or did of late, and the own engine does not list it."""
@@ -98,7 +126,8 @@ class ModelCatalog:
         return {name: self.context(name) for name in self.own}
 
     def _peers(self) -> Iterator[PeerRecord]:
-        return (row for row in self._directory.records() if row.id != self._me and not row.leaving)
+        records = () if self._status.alone_reason else self._directory.records()
+        return (row for row in records if row.id != self._me and not row.leaving)
 
     def sellers(self, name: str) -> dict[str, int]:
         """Return the context length of each peer that serves a model; 0 = unknown."""
@@ -117,7 +146,7 @@ class ModelCatalog:
         name = facts.model
         if not self.own and name in self._announced and self._engine.alive:
             await self.refresh()
-        if name and name not in self.own and not (self.own and name in self._announced):
+        if name and name not in self.own and not (self.own and self._is_expected(name)):
             await self._wait_for_lists(name)
         if not name or not self.own:
             return []
@@ -130,14 +159,19 @@ class ModelCatalog:
         engines = self._engine.engines
         if name not in self.own and not engines.lists(name):
             await self.refresh()  # engines load LoRA adapters while they run
-        if self.is_of_peers(name):
-            last = f" (one was {self._announcers[name]})" if self._announcers.get(name) else ""
-            text = f"model: the peers that serve {name!r} are away{last}; send the request again later"
-            raise BadRequestError(503, text, "no_executor")
-        if name in self.own or engines.lists(name) or engines.takes_other_names or engines.able(name):
+        if self.is_of_peers(name) and self._is_expected(name):
+            raise BadRequestError(503, f"model: {self._describe_absence(name)}", "no_executor")
+        reason = self._why_gone(name) if self.is_of_peers(name) else ""
+        if name in self.own or engines.lists(name) or (engines.takes_other_names and not reason) or engines.able(name):
             return []
         names = dict.fromkeys([*self.own, *(name for row in self._peers() for name in row.models)])
-        raise BadRequestError(404, no_model(name, names), "model_not_found")
+        raise BadRequestError(404, no_model(name, names) + (f" ({reason})" if reason else ""), "model_not_found")
+
+    def _describe_absence(self, name: str) -> str:
+        if not self._status.problems.faults_by_check().keys().isdisjoint({"peers", "clock"}):
+            return f"only peers serve {name!r}, and this node reaches none of them; `live_bridge doctor` names its network problem"
+        last = f" (one was {self._announcers[name]})" if self._announcers.get(name) else ""
+        return f"the peers that serve {name!r} are away{last}; send the request again later"
 
     async def _wait_for_lists(self, name: str) -> None:
         """Wait for engines whose models are unknown: one of them may have the model, or answer in its place."""
@@ -146,9 +180,9 @@ class ModelCatalog:
             return
         absent = await engines.discover(name)
         await self.refresh()
-        if absent and name not in self._announced and not engines.lists(name):
+        if absent and not self._is_expected(name) and not engines.lists(name):
             text = f"no engine lists {name[:100]!r}, and the models of {', '.join(absent[:LISTED])} are unknown until it answers"
-            raise BadRequestError(503, f"model: {text}; send the request again later", "no_executor")
+            raise BadRequestError(503, f"model: {text}; `live_bridge doctor` says why it does not", "no_executor")
 
     def _lowest_prices(self) -> dict[str, list[float]]:
         """Return the posted prices of each model's cheapest provider, this node included; empty in a market with fixed prices."""

@@ -17,6 +17,8 @@ from live_bridge.encoding import canonical_bytes, shrink_to_fit
 from live_bridge.http.types import JSON, Headers, Request
 from live_bridge.identity import ID_BYTES, KEY_BYTES, SIGNATURE_BYTES, Identity, node_id, verify
 
+CLAIM = "/peer/v1/claim"
+"""The only path on which a node accepts messages with its own key; see clones.py."""
 DOMAIN = "wwwserve/1/message"
 REPLY_DOMAIN = "wwwserve/1/reply"
 FROM = b"x-peer-from"  # public key, hex
@@ -37,7 +39,7 @@ REASONS = {
     "network": (403, "the message is for another network"),
     "own": (403, "the message has this node as its sender"),
     "expired": (401, "the message has expired; compare the clocks"),
-    "early": (401, "x-peer-expires is too far in the future; compare the clocks"),
+    "early": (401, "x-peer-expires is too far in the future; compare the clocks, and peers.signature_ttl_s"),
     "signature": (401, "the signature does not match the message"),
     "duplicate": (409, "the message was received before; its first reply is no longer stored"),
     "nonce": (409, "the nonce was used for another message"),
@@ -287,7 +289,7 @@ class MessageSigner:
         if reason:
             return self._refuse(reason)
         sender = node_id(stamp.public)
-        if sender == self._identity.id:
+        if sender == self._identity.id and request.path != CLAIM:
             return self._refuse("own")
         payload = _payload(
             self.network, self._identity.id, sender, request.method, request.path, stamp.nonce, stamp.expires_ms, request.body
@@ -362,7 +364,10 @@ class MessageSigner:
     def _refuse(self, reason: str) -> Reply:
         self._count(reason)
         status, text = REASONS[reason]
-        return Reply(status, JSON, orjson.dumps({"error": {"message": text, "type": "peer_message", "code": reason}}))
+        error: dict[str, object] = {"message": text, "type": "peer_message", "code": reason}
+        if reason == "early":
+            error["signature_ttl_s"] = self.ttl_s
+        return Reply(status, JSON, orjson.dumps({"error": error}))
 
 
 def _payload(network: str, to: str, sender: str, method: str, path: str, nonce: bytes, expires_ms: int, body: bytes) -> bytes:

@@ -43,6 +43,7 @@ from live_bridge.observability.faults import disk_fault
 from live_bridge.observability.status import credit_advice
 from live_bridge.peers.client import AddressError, AddressPolicy, clock_lead_s
 from live_bridge.peers.gossip import INFO, fetch_peer_info, load_known_peers
+from live_bridge.peers.mismatches import breaks_trade, describe_terms, shared_settings
 from live_bridge.redaction import without_secrets
 from live_bridge.stored_settings import data_folder, stored_overrides, working_directory
 from live_bridge.tools import hardware
@@ -103,6 +104,8 @@ async def examine(settings: NodeSettings) -> int:
             except failures as error:
                 lines = [("wrong", str(error))]
                 status = 1
+            if warnings := [("warn", text) for text in doctor.reported_warnings(name)]:
+                lines = [line for line in lines if line[0] != "ok"] + warnings
             for verdict, text in lines:
                 sys.stdout.write(f"{name:<7} {verdict:<6} {subject}{without_secrets(text)}\n")
     return status
@@ -150,7 +153,8 @@ class Doctor:
         try:
             status = await read_json(self._client, "GET", f"{url}/status", b"")
             if not self._settings.is_closed_to_peers:
-                self._ledger_url = (await read_json(self._client, "GET", url + INFO, b""))["ledger"]
+                with suppress(ChainError):  # it is starting, or has not joined
+                    self._ledger_url = (await read_json(self._client, "GET", url + INFO, b""))["ledger"]
             self._status = status | {key: status[key] for key in ("alive", "policy", "actions", "controller")}
         except ConnectFailed:
             return f"no node answers at {url}: only the settings are checked"
@@ -173,6 +177,8 @@ class Doctor:
             logs = map(settings.engine_file, COMMAND_LOGS.values())
             said = next((last_lines(log, 1)[:200] for log in logs if log.name in report["error"]), "")
             raise UserError(report["error"] + (f"; it ends with {said!r}" if said else ""))
+        if report.get("state") == "paused":
+            return "is paused; `live_bridge resume` ends that"
         if report.get("state", "serving") not in ("serving", "down"):
             return f"is {report['state']}"
         if settings.engine.can_restart and self._status is None:
@@ -222,7 +228,12 @@ class Doctor:
         monitor = factory.monitor_of(settings, self._client, settings.engine.url, Clock(), lambda _: None)
         await monitor.poll()
         if not monitor.alive:
-            raise UserError(f"engine.url: {monitor.error}; start the engine, or let the node do so with engine.launch_model")
+            is_asleep = await monitor.is_sleeping()
+            if is_asleep and settings.engine.release == "sleep" and self._status is None:
+                return "is asleep; the node will wake it"
+            must_start = monitor.is_absent and not (is_asleep or settings.engine.can_restart or "; " in str(monitor.error))
+            advice = "; start the engine, or let the node do so with engine.launch_model" if must_start else ""
+            raise UserError(f"engine.url: {monitor.error}{advice}")
         if monitor.error:
             raise UserError(f"{monitor.error}; until then the node estimates the load from its own requests")
         if settings.engine.release == "sleep" and (await monitor.ask(f"{monitor.root}/is_sleeping"))[0] != 200:
@@ -246,6 +257,19 @@ class Doctor:
         if fault := (self._status or {}).get("faults", {}).get(check):
             raise UserError(fault)
 
+    def reported_warnings(self, check: str) -> list[str]:
+        problems = (self._status or {}).get("problems", ())
+        return [problem["text"] for problem in problems if problem["check"] == check and problem["is_warning"]]
+
+    @property
+    def _alone_reason(self) -> str:
+        from live_bridge.network.leaving import has_left
+
+        if self._status is not None:
+            return str(self._status.get("alone_reason", ""))
+        has_left_network = not self._settings.join and has_left(Path(self._settings.data_dir))
+        return "this node has left its network" if has_left_network else ""
+
     async def disk(self) -> str:
         """Ask the running node whether it can write, since its limits may differ from those of this process; or else try."""
         self._raise_reported("disk")
@@ -265,19 +289,32 @@ class Doctor:
 
     async def peers(self) -> str:
         """Ask the nodes to join, and the running node whom it knows."""
+        self._raise_reported("peers")
+        if self._alone_reason:
+            return f"none: {self._alone_reason}"
+        settings_by_url = {}
         for url in self._settings.join_urls:
             found = await fetch_peer_info(self._client, self._address_policy, url, self._settings.network)
             self._ledger_url = self._ledger_url or found["ledger"]
+            settings_by_url[url] = found.get("settings", {})
         if self._settings.is_invite_only:
             return await self._members()
         if self._status is None:
+            self._compare_terms(settings_by_url)
             return f"nodes to join that answer: {len(self._settings.join_urls)}"
         alive = len(self._status["alive"])
         if self._settings.join and not alive:
+            self._raise_reported("clock")
             raise UserError(
                 "the node reaches no peer; does `advertise` lead to it from there, and do peers.allowed_networks of both allow it?"
             )
         return f"alive: {alive}"
+
+    def _compare_terms(self, settings_by_url: dict[str, dict[str, Any]]) -> None:
+        ours = shared_settings(self._settings, load_terms(self._settings.market))
+        for url, theirs in settings_by_url.items():
+            if text := describe_terms(ours, theirs, url):
+                raise UserError(text) if breaks_trade(ours, theirs) else CheckWarning(text)
 
     async def _members(self) -> str:
         from live_bridge.control import command
@@ -296,18 +333,18 @@ class Doctor:
         """Read the accounts, and ask the ledger and the node whether transactions succeed."""
         if is_pool(load_terms(self._settings.market)):
             return "a pool needs none"
+        if self._alone_reason:
+            return f"not used: {self._alone_reason}"
         url = self._ledger_url
-        if url is None and self._settings.is_invite_only:
-            return "only a running member reaches it"
         if url is None:
-            return f"the node keeps it; `live_bridge ledger audit {self._settings.data_dir}/ledger.sqlite` verifies it"
+            self._raise_reported("ledger")
+            return self._describe_unread_ledger()
         try:
             ledger = await LedgerClient.connect(self._client, url, network=self._settings.network, patience_s=0.0)
         except StoreError as error:
             if not self._settings.is_invite_only:
                 raise
-            advice = "start it, or run `live_bridge members takeover` on its successor"
-            raise UserError(f"the keeper does not answer; {advice} ({error.__cause__ or error})") from None
+            raise UserError(f"{self._describe_silent_keeper()} ({error.__cause__ or error})") from None
         try:
             accounts = await ledger.accounts()
         finally:
@@ -319,6 +356,30 @@ class Doctor:
         self._raise_reported("ledger")
         return f"{url} answers; accounts: {len(accounts)}"
 
+    def _describe_unread_ledger(self) -> str:
+        settings = self._settings
+        if self._status is not None and not settings.is_closed_to_peers:
+            return "not checked: the node is starting, or has not reached its network"
+        if settings.is_invite_only:
+            return "only a running member reaches it"
+        if settings.join:
+            return "not checked: no node to join has named it"
+        if settings.ledger.storage != "sqlite":
+            return f"the node keeps it in {settings.ledger.storage}"
+        return f"the node keeps it; `live_bridge ledger audit {settings.data_dir}/ledger.sqlite` verifies it"
+
+    def _describe_silent_keeper(self) -> str:
+        from live_bridge.network.roster import Roster
+
+        advice = "start it, or run `live_bridge members takeover` on its successor"
+        with suppress(OSError, UserError):  # the folder may belong to another user
+            roster = Roster.load(Path(self._settings.data_dir))
+            if roster.keeper == (self._status or {}).get("id"):
+                return "this node is the keeper, and cannot read it; check its ledger.storage and its log"
+            if not roster.successor:
+                advice = "start it, or restore a backup of its data_dir, since it has named no successor"
+        return f"the keeper does not answer; {advice}"
+
     def _ledger_status(self) -> dict[str, Any]:
         return (self._status or {}).get("ledger") or {}
 
@@ -326,6 +387,8 @@ class Doctor:
         """Ask the running node what is uncleared, and how long it can trade without the ledger."""
         if is_pool(load_terms(self._settings.market)):
             return "a pool needs no ledger"
+        if self._alone_reason:
+            return f"none: {self._alone_reason}"
         ledger = self._ledger_status()
         if not ledger:
             return "only a running node of this release knows what is uncleared"
@@ -337,6 +400,9 @@ class Doctor:
     async def network(self) -> str:
         from live_bridge.tools.network_risks import network_risks
 
+        self._raise_reported("network")
+        if self._alone_reason:
+            return f"not checked: {self._alone_reason}"
         data_dir = Path(self._settings.data_dir)
         if not os.access(data_dir / NETWORK_FILE, os.R_OK):
             return f"not checked: the node has not joined yet, or {data_dir} belongs to another user"

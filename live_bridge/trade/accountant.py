@@ -111,6 +111,7 @@ class Accountant:
             _LOG.warning("%s", unused[key])
             node.history.event(unused[key])
         self._unused = set(unused)
+        node.status.problems.show("unused_limits", "; ".join(unused.values()), check="credit", is_warning=True)
 
     def report(self) -> dict[str, Any]:
         """Return `trade` of GET /status; money is in credits."""

@@ -113,15 +113,16 @@ class Buyer:
         budget, limit = self.limits.budget_per_day, self.max_rates(model)
         asked = f"the best ask is {_describe(ask.rates)}, up to {ask.max_micro / MICRO:g} credits for the longest answer"
         if reason == NO_CREDIT:
-            return f"{asked}: more than this node's credit; set a lower max_tokens, or add credit"
+            return f"{asked}: more than this node's credit; {'set a lower max_tokens, or ' if ask.is_metered else ''}add credit"
         if reason == OVER_BUDGET and budget is not None:
             left = f"the {self._budget_left_micro() / MICRO:g} credits left of trade.budget_per_day = {budget:g}"
             if self.fits_budget_later(ask):
                 return f"{asked}, while running requests hold {self.books.held_today_micro() / MICRO:g} of {left}"
             tomorrow = ", or wait until 00:00 UTC" if ask.max_micro <= budget * MICRO else ""
-            return f"{asked}: more than {left}; raise the budget, or set a lower max_tokens{tomorrow}"
+            can_shorten = ask.is_metered and self._budget_left_micro() > ask.rates.fixed * MICRO
+            return f"{asked}: more than {left}; raise the budget{', or set a lower max_tokens' if can_shorten else ''}{tomorrow}"
         if limit:
-            return f"{asked}: more than trade.max_price, {_describe(limit)}; raise it, or retry with a shorter prompt or later"
+            return f"{asked}: more than trade.max_price, {_describe(limit)}; raise it, unless a seller lowers its ask"
         return (
             f"{asked}: more than the market's miss_price of {self._terms.miss_price:g} credits; "
             "set a lower max_tokens, or trade.max_price, which replaces that limit"
@@ -135,6 +136,8 @@ class Buyer:
     async def hold(self, payee: str, amount_micro: int, purpose: str, request: str) -> Escrow | str:
         """Hold credit in escrow, or return why not. It counts first, so concurrent requests cannot exceed the budget."""
         wallet = self._wallet()
+        if self.limits.budget_per_day is not None and not await self.settler.recount_spending():
+            return LEDGER_AWAY
         escrow = OpenEscrow(wallet.new_hold_id(), payee, self.books.today, amount_micro)
         if not self.can_afford(amount_micro):
             return OVER_BUDGET
@@ -177,6 +180,8 @@ class Buyer:
             without_receipt = Settle(hold_id, min(owed_micro, held_micro - 1), 1, None)
             paid_micro, _ = await self.settler.settle(payee, self.books.settlement(hold_id) or without_receipt)
             self.close_escrow(hold_id, paid_micro)
+        if self.limits.budget_per_day is not None:
+            await self.settler.recount_spending()
 
 
 def _describe(rates: Rates) -> str:

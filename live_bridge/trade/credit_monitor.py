@@ -69,9 +69,10 @@ class CreditMonitor:
         self._warnings = []
         if self._days_left < WARN_DAYS:
             forecast = f"credit runs out in {self._days_left:.1f} days: {left:g} credits left, {rate:g} spent per day"
-            self._warn(
-                "days", f"{forecast}; pay what `live_bridge ledger settle` shows, or ask the keeper for a higher line", now_h
-            )
+            advice = "pay what `live_bridge ledger settle` shows, or ask the keeper for a higher line"
+            if not self._node.settings.is_invite_only:
+                advice = "send it credit from another node with `live_bridge ledger pay`"
+            self._warn("days", f"{forecast}; {advice}", now_h)
         if max_owed is not None and owed >= max_owed:
             reason = f"sales have stopped: this node is owed {owed:g} credits, and trade.max_owed is {max_owed:g}"
             self._warn("cap", f"{reason}; collect what `live_bridge ledger settle` shows, or raise the limit", now_h)

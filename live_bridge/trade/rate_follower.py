@@ -37,6 +37,7 @@ class RateFollower:
             if text not in self._conflicts:
                 self._warn(text)
         self._conflicts = conflicts
+        self._node.status.problems.show("rate", "; ".join(conflicts), check="credit", is_warning=True)
 
     async def refresh(self, ledger: Ledger, *, is_reachable: bool = True) -> None:
         with suppress(OSError, ValueError):  # the last rate holds during an outage, which other parts report

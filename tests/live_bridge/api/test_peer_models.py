@@ -11,6 +11,7 @@ import pytest
 
 from live_bridge.api.models import ModelCatalog
 from live_bridge.api.request import PATHS, ROUTES, BadRequestError, RequestInfo
+from tests.live_bridge.observability.test_status import Scene
 from tests.live_bridge.real_nodes import EVENTS, JSON, NEVER, Engine, running_nodes, status, steady, whole
 from tests.live_bridge.schedulers import context, runner_of, scheduler
 
@@ -140,7 +141,7 @@ async def test_eight_conversations_of_coding_agents_are_shared_and_stay_where_th
 
 
 async def test_an_engine_that_takes_any_name_does_not_answer_for_an_absent_peer_within_a_day(tmp_path: Path, monkeypatch) -> None:
-    node = context(runner=runner_of(scheduler()), directory=Mock(records=list))
+    node = context(runner=runner_of(scheduler()), directory=Mock(records=list), status=Scene().node_status)
     engines = Mock(listed=[Mock()], lists=lambda _: False, takes_other_names=True)
     catalog = ModelCatalog(node, Mock(models=AsyncMock(return_value={"small": {}}), engines=engines))
     catalog.note(["far"])
@@ -151,3 +152,27 @@ async def test_an_engine_that_takes_any_name_does_not_answer_for_an_absent_peer_
     monkeypatch.setattr("live_bridge.peers.models._REMEMBERED_H", -1)
     catalog.save(tmp_path)
     assert await catalog.providers(facts) == []
+
+
+@pytest.mark.parametrize(
+    ("members", "alone_reason", "status", "words"),
+    [
+        ({"bob": []}, "", 503, "again later"),
+        ({}, "", 404, "were removed"),
+        ({"bob": ["new"]}, "", 404, "other models"),
+        ({"bob": []}, "this node was removed", 404, "this node was removed"),
+    ],
+)
+async def test_a_model_is_awaited_after_a_restart_only_if_a_seller_can_return(tmp_path, members, alone_reason, status, words):
+    directory = Mock(records=list, admits=members.__contains__, models_of=members.get)
+    node = context(runner=runner_of(scheduler()), directory=directory, status=Scene().node_status)
+    node.status.alone_reason = alone_reason
+    engines = Mock(listed=[Mock()], lists=lambda _: False, able=lambda _: (), takes_other_names=True)
+    before, after = (ModelCatalog(node, Mock(models=AsyncMock(return_value={"small": {}}), engines=engines)) for _ in range(2))
+    for peer in ("ann", "bob"):
+        before.note(["far"], peer)
+    before.save(tmp_path)
+    after.load(tmp_path)
+    with pytest.raises(BadRequestError, match=words) as refusal:
+        await after.providers(RequestInfo(1, 1, False, "far", 1, 0))
+    assert refusal.value.status == status

@@ -12,7 +12,7 @@ from live_bridge.http.types import Request
 def answer(method: str, path: str, *, has_ledger: bool = True) -> tuple[int, dict[bytes, bytes]]:
     """Status and headers of the response to a request that reaches no part of the node."""
     response = MagicMock()
-    part = MagicMock(**{"settings.is_closed_to_peers": False})
+    part = MagicMock(**{"settings.is_closed_to_peers": False, "status.alone_reason": ""})
     router = Router(part, part, part, part, part, None)
     if has_ledger:
         router.add_peer_routes(part, part, part, part)
@@ -68,3 +68,16 @@ def test_a_node_that_waits_for_its_ledger_is_healthy_and_asks_to_retry(route: st
 @pytest.mark.parametrize("route", ["OPTIONS /v1/completions", "GET /v1/completions", "GET /nothing"])
 def test_other_paths_and_methods_are_answered_alike_without_a_ledger(route: str) -> None:
     assert answer(*route.split(), has_ledger=False) == answer(*route.split())
+
+
+@pytest.mark.parametrize("is_paused", [True, False])
+async def test_ready_advises_to_wake_a_sleeping_engine_only_if_it_is_not_paused(is_paused):
+    engine = MagicMock(alive=False, index=0, error="wake it with POST /wake_up")
+    part = MagicMock(monitors=[engine], listed=[engine], **{"status.draining": False})
+    part.runner.scheduler.engines = [MagicMock(is_paused=is_paused)]
+    router = Router(part, part, part, part, part, None)
+    router.report_ready("http://node")
+    response = MagicMock()
+    await router.handle(Request("GET", "/ready", "", [], b""), response)
+    status, _, body = response.send.call_args.args
+    assert (status, b"live_bridge resume" in body, b"/wake_up" in body) == (503, is_paused, not is_paused)

@@ -370,6 +370,18 @@ def test_an_outage_of_the_ledger_is_shown_until_it_ends(browser):
     look(browser, scene, snapshot(is_away=True))
 
 
+def test_a_network_problem_is_shown_as_text_until_it_ends(browser):
+    problem = {"text": "the terms of <i>ann</i> differ", "is_warning": False}
+
+    async def scene(page, feed, _):
+        assert await page.is_visible("#problems")
+        assert problem["text"] in await page.inner_text("#problems")
+        feed.publish(small())
+        await until(page, "$('problems').hidden")
+
+    look(browser, scene, small(me=small()["me"] | {"problems": [problem]}))
+
+
 def test_duels_show_the_winner_and_each_vote_by_name(browser):
     duels = [
         {"at_s": 40.0, "a": "a" * 40, "b": "b" * 40, "winner": "b" * 40, "votes": ["B", "B", "abstain"], "judges": ["c" * 40] * 3},

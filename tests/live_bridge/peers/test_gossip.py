@@ -15,8 +15,9 @@ from live_bridge.clock import Clock
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.identity import Identity
-from live_bridge.ledger.chain import refusal
+from live_bridge.ledger.chain import make_genesis, refusal
 from live_bridge.ledger.store import StoreError
+from live_bridge.observability.faults import Faults, NetworkProblems
 from live_bridge.observability.status import History
 from live_bridge.peers.client import AddressPolicy, PeerUnavailableError
 from live_bridge.peers.directory import Bounds, PeerDirectory
@@ -47,12 +48,12 @@ class Member:
 
     network = NETWORK
 
-    def __init__(self, number: int, world: dict[str, "Member"], ledger: str = "ab") -> None:
+    def __init__(self, number: int, world: dict[str, "Member"], ledger: str = "ab", settings=None, **changes) -> None:
         self.identity = Identity(bytes([number]) * 32)
         self.now_s = 0.0
         self.lines: list[Any] = []
         self.runner = runner_of(
-            Scheduler(config(me=self.identity.id, key=derive_key(number, 0))),
+            Scheduler(config(me=self.identity.id, key=derive_key(number, 0), **changes)),
             Clock(1.0, lambda: self.now_s),
             write=self.lines.append,
         )
@@ -65,7 +66,11 @@ class Member:
         self.silent, self.side = False, 0
         self.wallet, self.models = FakeWallet(), {}
         self.wallet.domain = SimpleNamespace(ledger=ledger * 20)
+        self.wallet.genesis = make_genesis(self.identity, NETWORK, self.runner.scheduler.config.terms, 0.0, 1.0)
+        self.problems = NetworkProblems(self.recent.event)
         self.node = context(
+            settings,
+            status=SimpleNamespace(faults=Faults(), problems=self.problems),
             name=f"n{number}",
             identity=self.identity,
             signer=self,
@@ -74,7 +79,7 @@ class Member:
             history=self.recent,
             spawn=self.beside.append,
         )
-        models = SimpleNamespace(note=list, contexts=lambda: self.models)
+        models = SimpleNamespace(note=lambda *_: None, contexts=lambda: self.models)
         self.membership = Membership(self.node, self, self.wallet, models, f"http://127.0.0.1:{9000 + number}")
         world[self.identity.id] = self
 
@@ -235,6 +240,10 @@ async def test_a_node_that_no_peer_reaches_says_so_once() -> None:
     await rounds(all_of, 30)
     assert sum("no peer reaches this node at http://127.0.0.1:9004; set `advertise`" in text for text in hidden.events()) == 1
     assert not any("reaches" in text for one in others for text in one.events())
+    assert any(hidden.id[:8] in one.problems.text_of("unreachable") for one in others)
+    hidden.silent = False
+    await rounds(all_of, 30)
+    assert not any(one.problems.report() for one in all_of)
 
 
 async def test_two_networks_of_one_name_stay_apart_and_both_say_so() -> None:
@@ -243,6 +252,7 @@ async def test_two_networks_of_one_name_stay_apart_and_both_say_so() -> None:
     with pytest.raises(UserError, match="join: two networks are named test: http://a has the ledger abababab, this node cdcdcdcd"):
         await stranger.membership.join([{"id": a.id, "address": "http://a"}], 1.0)
     assert (a.alive(), stranger.alive()) == ([b.id], [])
+    await a.round()
     assert a.events()[-1].startswith("two networks are named test")
 
 
@@ -496,7 +506,7 @@ async def test_a_node_that_is_still_starting_is_awaited(monkeypatch: pytest.Monk
 
     async with serving(handle) as (client, url):
         args = client, AddressPolicy(["127.0.0.0/8"], 10, 1.0), [url], NETWORK
-        with pytest.raises(UserError, match="is still starting; try again"):
+        with pytest.raises(UserError, match="is still starting"):
             await fetch_all_peer_info(*args)
         assert await fetch_all_peer_info(*args, patience_s=60.0) == ([GOOD], [])
 

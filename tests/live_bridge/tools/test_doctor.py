@@ -21,6 +21,7 @@ from live_bridge.tools import doctor
 from live_bridge.tools.local_cluster import reserve_ports
 from tests.live_bridge.promises.test_load import metrics_of
 from tests.live_bridge.real_nodes import Engine, running_nodes, status
+from tests.live_bridge.serving import serving
 
 PAGES: dict[str, Any] = {
     "/status": {"alive": [], "policy": "local_only", "actions": {}, "controller": "policy"}
@@ -92,6 +93,29 @@ async def test_each_check_says_what_to_do(
     assert "http://127.0.0.1:1/metrics" in (await lines_of(replicas, capsys))["engine"]
     assert "choose another port" in (await lines_of(settings, capsys))["node"]
     server.close()
+
+
+async def test_other_terms_are_found_before_the_node_starts(capsys, tmp_path):
+    info = PAGES["/peer/v1/info"] | {"settings": {"market": "open", "market.payment": "asks"}}
+    async with serving(status(200, orjson.dumps(info))) as (_, url):
+        settings = {"engine.kind": "fake", "join": [url], "listen": f"127.0.0.1:{reserve_ports(1)[0]}", "policy": "paper"}
+        wrong = await lines_of(settings | {"data_dir": str(tmp_path)}, capsys)
+    assert "market is quotes here and open there, market.payment is null here and asks there" in wrong["peers"]
+
+
+async def test_a_starting_node_is_not_taken_for_another_program_and_its_problems_are_printed(capsys, tmp_path):
+    problems = [{"check": "peers", "text": "other names", "is_warning": True}]
+    page = PAGES["/status"] | {"faults": {"peers": "not joined"}, "problems": problems}
+
+    async def handle(request, response):
+        response.send(200 if request.path == "/status" else 503, [], orjson.dumps(page))
+
+    async with serving(handle) as (_, url):
+        settings = {"engine.kind": "fake", "listen": url.removeprefix("http://"), "policy": "paper", "data_dir": str(tmp_path)}
+        await doctor.examine(node_settings(None, settings))
+    output = " ".join(capsys.readouterr().out.split())
+    assert output.startswith("node ok")
+    assert "peers wrong not joined peers warn other names" in output
 
 
 async def test_a_truncated_token_is_found_before_the_node_starts(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
