@@ -26,7 +26,10 @@ async def mistakes(world: World, folder: Path) -> dict[str, str]:
         await market.until(f"{founder.url}/ready", node=founder)
         market.launch(torn, f"--join={founder.address}")
         await market.until(f"{hidden.url}/status", lambda status: status["now_s"] > 60, hidden)
-        assert ahead.process.wait(60) == torn.process.wait(60) == 2
+        assert torn.process.wait(60) == 2
+        await market.until(f"{ahead.url}/status", lambda status: "peers" in status["faults"], ahead)
+        ahead.process.terminate()
+        ahead.process.wait(60)
         said = {name: node.config.log.read_text() for name, node in (("clock", ahead), ("address", hidden), ("networks", torn))}
         ahead.host = ahead.host._replace(clock_lead_s=0)
         await market.start([ahead])
