@@ -73,7 +73,7 @@ class Hello(BaseModel):
     knows_payouts: bool = False  # those up to 0.8.0 know neither payouts nor the network's rate
     knows_vouchers: bool = False  # those up to 0.10.0 cannot read a journal that holds any
     version: str = ""  # of the software; those up to 0.9.0 state none
-    claim: str = Field("", max_length=256)  # identifies this run of the node; see peers/clones.py
+    claim: str = Field(default="", max_length=256)  # identifies this run of the node; see peers/clones.py
 
 
 class Welcome(BaseModel):
@@ -83,7 +83,7 @@ class Welcome(BaseModel):
     knows_payouts: bool = False
     knows_vouchers: bool = False
     version: str = ""
-    claim: str = Field("", max_length=256)
+    claim: str = Field(default="", max_length=256)
     objection: str = ""  # of a node that already runs with the caller's key
 
 
