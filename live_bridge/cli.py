@@ -50,8 +50,13 @@ JOBS = {
     ),
     "members": Command(
         "live_bridge.network.cli",
-        "list or remove the members of an invite-only network, amend its terms, name a successor, or take over",
-        ("live_bridge members remove bob", "live_bridge members successor carol", "live_bridge members takeover"),
+        "list or remove the members of an invite-only network, amend its terms, name a successor, take over, or leave",
+        (
+            "live_bridge members remove bob",
+            "live_bridge members successor carol",
+            "live_bridge members takeover",
+            "live_bridge members leave",
+        ),
     ),
     "doctor": Command(
         "live_bridge.tools.doctor",

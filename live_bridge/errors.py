@@ -9,3 +9,11 @@ def without_invites(text: str) -> str:
 
 class UserError(Exception):
     """A problem outside the program: a port is taken, an engine does not answer, a file is damaged."""
+
+
+class SettingsError(UserError):
+    """The settings contradict the data folder, so a retry cannot help."""
+
+
+class UnreachableError(UserError):
+    """Another host does not answer as it should, so a retry may help."""

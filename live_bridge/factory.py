@@ -20,7 +20,7 @@ from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.monitor import engine_key as engine_key  # noqa: PLC0414
 from live_bridge.engine.monitor import monitor_of as monitor_of  # noqa: PLC0414
 from live_bridge.engine.pool import EnginePool
-from live_bridge.errors import UserError
+from live_bridge.errors import SettingsError, UnreachableError, UserError
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
@@ -184,7 +184,19 @@ async def ledger_of(
     except (StoreError, ChainError) as error:
         is_advertised = joined is not None and settings.ledger.url is None and isinstance(error.__cause__, ConnectFailed)
         advice = "; the node to join names this address: start the ledger, or correct `advertise` or `ledger.url` of that node"
-        raise UserError(f"ledger: {error}{advice if is_advertised else ''}") from None
+        if url is not None and error.__cause__:
+            raise UnreachableError(f"ledger: {error}{advice if is_advertised else ''}") from None
+        raise ledger_error(error) from None
+
+
+def ledger_error(error: StoreError | ChainError) -> UserError:
+    """Classify the reason why a ledger does not open."""
+    text = f"ledger: {error}"
+    if isinstance(error.__cause__, (ConnectionError, TimeoutError)):
+        return UnreachableError(text)
+    if isinstance(error, ChainError) or str(error).startswith("ledger.dsn"):
+        return SettingsError(text)
+    return UserError(text)
 
 
 def next_incarnation(data_dir: Path, unix_s: float = 0.0) -> int:

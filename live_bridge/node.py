@@ -6,19 +6,20 @@ import math
 import os
 import secrets
 import signal
+import socket
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
 from ssl import SSLContext
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from live_bridge import control, factory, hang_up
 from live_bridge.api.auth import ApiKeys, ApiKeysError
 from live_bridge.api.router import Router
 from live_bridge.clock import Clock
-from live_bridge.config import NodeSettings, engine_profile, is_pool
+from live_bridge.config import NETWORK_FILE, NodeSettings, engine_profile, is_pool
 from live_bridge.context import NodeContext
 from live_bridge.deployment.loading import Deployment, load_deployment
 from live_bridge.deployment.reloading import reload_deployment
@@ -28,7 +29,7 @@ from live_bridge.duels.coordinator import DuelCoordinator
 from live_bridge.duels.judge_server import JudgeServer
 from live_bridge.engine.fleet import EngineManager
 from live_bridge.engine.periodic import PeriodicTasks, Round, every
-from live_bridge.errors import UserError
+from live_bridge.errors import UnreachableError, UserError
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
@@ -38,21 +39,23 @@ from live_bridge.ledger.client import LedgerClient
 from live_bridge.ledger.credit import CreditLines
 from live_bridge.ledger.store import StoreError
 from live_bridge.ledger.wallet import Wallet
+from live_bridge.network.retry import Retrier, report_clone
 from live_bridge.observability.dashboard import DashboardStream
 from live_bridge.observability.json_logs import LEVELS, redact
 from live_bridge.observability.metrics import NodeMetrics
 from live_bridge.observability.status import History, NodeStatus
-from live_bridge.peers.client import AddressPolicy, PeerClient
+from live_bridge.peers.client import AddressError, AddressPolicy, PeerClient
+from live_bridge.peers.clones import CloneError, UrlCloneCheck
 from live_bridge.peers.delegation_server import DelegationServer
 from live_bridge.peers.directory import Bounds, PeerDirectory
 from live_bridge.peers.gossip import Membership, fetch_all_peer_info, load_known_peers, record_receipt
 from live_bridge.peers.messenger import Messenger
 from live_bridge.peers.models import ModelCatalog
 from live_bridge.peers.quotes import QUOTE, QuoteExchange
-from live_bridge.peers.signing import MessageSigner, ReplayBounds, ReplayCache
-from live_bridge.peers.vouchers import CLEAR, VOUCHERS, VoucherExchange
+from live_bridge.peers.signing import CLAIM, MessageSigner, ReplayBounds, ReplayCache
+from live_bridge.peers.vouchers import CLEAR, TABS, VOUCHERS, VoucherExchange
 from live_bridge.scheduler.event_log import EventLog
-from live_bridge.scheduler.events import PaymentRuleLoaded, PolicyLoaded, QuoteFunctionLoaded
+from live_bridge.scheduler.events import GossipRound, MoveStake, PaymentRuleLoaded, PolicyLoaded, QuoteFunctionLoaded
 from live_bridge.scheduler.policy_runner import PolicyRunner, load_in_time
 from live_bridge.scheduler.replay import header
 from live_bridge.scheduler.runner import SchedulerRunner
@@ -69,6 +72,7 @@ from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.rng import derive_key
 
 if TYPE_CHECKING:
+    from live_bridge.network.joining import PendingJoin
     from live_bridge.network.network import Network
 
 VERSION = "0.10.0"
@@ -77,6 +81,10 @@ MOST_NAMES = 1000
 LOOK_UP_S = 2.0
 JOIN_S = 20.0
 """Wall-clock seconds that a node to join has for its first answer: many may join it at once."""
+CONNECT_S = 15.0
+"""Wall-clock seconds after which a node is ready, even if its first attempt to reach its network has not ended."""
+LEAVE_S = 30.0
+"""Wall-clock seconds for running requests before a node leaves its network."""
 GOSSIP_WALL_S = 0.1
 """Minimum wall-clock seconds between two gossip rounds, at any clock speed."""
 AGAIN_S = 60.0
@@ -89,10 +97,22 @@ SETTLING_S = 2.0
 """Wall-clock seconds at the end of a shutdown for outstanding payments."""
 
 
+async def _cancel(tasks: Sequence[asyncio.Future[Any]]) -> None:
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)
+
+
 class Node:
     """A live provider in the market."""
 
-    def __init__(self, settings: NodeSettings, read_settings: Callable[[], NodeSettings], market_reason: str = "as set") -> None:
+    def __init__(
+        self,
+        settings: NodeSettings,
+        read_settings: Callable[[], NodeSettings],
+        market_reason: str = "as set",
+        pending_join: "PendingJoin | None" = None,
+    ) -> None:
         """Take the settings and the function that reads them again on SIGHUP."""
         self.settings = settings
         self._read_settings = read_settings
@@ -100,6 +120,12 @@ class Node:
         self._data_dir = Path(settings.data_dir)
         self._stop, self._hang_up = asyncio.Event(), asyncio.Event()
         self._tasks: set[asyncio.Future[object]] = set()
+        self._pending_join = pending_join
+        self._network_tasks: list[asyncio.Task[None]] = []
+        self._is_connected = False  # it has a ledger and an account, and gossips
+        self._absent: list[str] = []
+        self.is_restarting = False
+        self.sockets: list[socket.socket] = []  # that listen for clients across such a restart
         self.ready = False
         self.api_keys: ApiKeys | None = None
         self.ledger: factory.LedgerHandle | None = None  # until it answers
@@ -121,7 +147,7 @@ class Node:
         """
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
-            loop.add_signal_handler(number, self._stop.set)
+            loop.add_signal_handler(number, self._on_stop)
         loop.add_signal_handler(signal.SIGHUP, self._on_hang_up)
         if hang_up.received:
             self._hang_up.set()
@@ -152,11 +178,10 @@ class Node:
             self._start_scheduler()
             node = self._build_context()
             self._deploy(self._initial)
-            if settings.is_invite_only:
-                from live_bridge.network.network import Network
-
-                self._network = Network(node)
-                self._cleanup.push_async_callback(self._network.close)
+            self._retrier = Retrier(self.node_status.problems, self._data_dir)
+            self._check_join_urls()
+            if (self._data_dir / NETWORK_FILE).exists():
+                self._load_network(node)
             self.client = await self._cleanup.enter_async_context(HttpClient(trust=client_tls))
             await self._connect_engines(node)
             wallet: asyncio.Future[Wallet] = asyncio.Future()
@@ -164,28 +189,14 @@ class Node:
             server = HttpServer(self.router.handle, factory.limits_of(settings), self.metrics.http_error, settings.api.cors_origins)
             try:
                 self.address = await self._listen(server, server_tls)
+                self._cleanup.push_async_callback(factory.close_server, await control.serve(self._data_dir, self._execute))
                 await self.fleet.until_one_is_launched()
                 self.engine_process = self.fleet.engines[0].driver.process
-                peers, absent = await fetch_all_peer_info(
-                    self.client,
-                    self.address_policy,
-                    settings.join_urls,
-                    settings.network,
-                    patience_s=settings.engine.start_timeout_s,
-                )
-                self._absent = [] if self._network else load_known_peers(self._data_dir) + absent
-                ledger = await self._connect_ledger(node, peers[0]["ledger"] if peers else None)
-                await self._refresh_rate()
-                wallet.set_result(self.wallet)
-                self._build_peer_api(node, ledger)
-                await self._join(peers)
-                self._cleanup.push_async_callback(factory.close_server, await control.serve(self._data_dir, self._execute))
+                await self._start_connecting(node, wallet)
                 await self._serve(server)
             finally:  # requests and background tasks use all parts, so they end first
                 await factory.close_server(server)
-                for task in self._tasks:
-                    task.cancel()
-                await asyncio.gather(*self._tasks, return_exceptions=True)
+                await _cancel([*self._network_tasks, *self._tasks])
 
     def _start_scheduler(self) -> None:
         """Build the state machine, its policy and its event log."""
@@ -318,12 +329,16 @@ class Node:
         self.router = Router(node, self.completions, self.models, self.engines, self.dashboard, self.api_keys)
         if self._network:
             self._network.guard(self.router, self.api_keys)
+        elif self.settings.is_invite_only:
+            from live_bridge.network.gate import refuse_strangers
+
+            self.router.add_gate(partial(refuse_strangers, self.api_keys))
 
     async def _listen(self, server: HttpServer, tls: SSLContext | None) -> str:
         """Return the URL at which peers reach this node."""
         host, port = self.settings.address()
         try:
-            port = await server.listen(host, port, tls)
+            port = await (server.adopt(self.sockets, tls) if self.sockets else server.listen(host, port, tls))
         except OSError as error:
             reason = os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror
             raise UserError(f"listen: {host}:{port}: cannot be used: {reason}; choose another") from None
@@ -331,6 +346,97 @@ class Node:
             LOG.warning("listen: anybody who reaches port %d can use the engines; `live_bridge keys add` makes API keys", port)
         host = f"[{host}]" if ":" in host else host
         return self.settings.advertise or f"{'https' if tls else 'http'}://{host}:{port}"
+
+    # -- the network
+
+    def _check_join_urls(self) -> None:
+        errors = []
+        for url in self.settings.join_urls:
+            try:
+                self.address_policy.check(url)
+            except AddressError as error:
+                errors.append(f"{url}: {error}")
+        if errors and len(errors) == len(self.settings.join_urls):
+            raise UserError(f"join: {'; '.join(errors)}")
+
+    def _load_network(self, node: NodeContext) -> None:
+        from live_bridge.network.leaving import has_left
+        from live_bridge.network.network import Network
+
+        if has_left(self._data_dir):
+            self._report_left()
+            return
+        try:
+            self._network = Network(node)
+        except UserError as error:
+            if self._retrier.is_mistake(error):
+                raise
+            self.node_status.alone_reason = "this node cannot use its membership"
+            self.node_status.problems.record("membership", f"{error}; then restart the node, which serves its own users meanwhile")
+        else:
+            self._cleanup.push_async_callback(self._network.close)
+
+    async def _start_connecting(self, node: NodeContext, wallet: asyncio.Future[Wallet]) -> None:
+        """Wait for the first attempt to reach the network, which shows mistakes in the settings. Retries run in the background."""
+        self.runner.register(MoveStake, lambda _: None)  # until there is a ledger
+        if self.settings.is_invite_only and self._network is None:
+            return
+        start_is_over = self._retrier.start_is_over
+        connecting = asyncio.create_task(self._connect(node, wallet))
+        connecting.add_done_callback(lambda _: start_is_over.set())
+        self._network_tasks.append(connecting)
+        with suppress(TimeoutError):
+            await asyncio.wait_for(start_is_over.wait(), CONNECT_S)
+        start_is_over.set()
+        if connecting.done():
+            connecting.result()
+        connecting.add_done_callback(self._done)
+
+    async def _connect(self, node: NodeContext, wallet: asyncio.Future[Wallet]) -> None:
+        settings = self.settings
+        peers: list[dict[str, str]] = []
+
+        async def find_ledger() -> factory.LedgerHandle:
+            nonlocal peers
+            if not (settings.ledger.url or is_pool(self._deployment.terms)):
+                peers = await self._find_peers()
+            if self._network is None:
+                await self._clones.check()
+            return await self._connect_ledger(node, peers[0]["ledger"] if peers else None)
+
+        async def meet_peers() -> None:
+            try:
+                await self.membership.join(peers or await self._find_peers(), JOIN_S)
+            finally:
+                peers.clear()
+
+        self._absent = [] if self._network else load_known_peers(self._data_dir)
+        self._clones = UrlCloneCheck(node, self.client, self.address_policy)
+        try:
+            ledger = await self._retrier.run(find_ledger)
+        except CloneError:
+            report_clone(self.node_status)
+            return
+        await self._refresh_rate()
+        wallet.set_result(self.wallet)
+        self._build_peer_api(node, ledger)
+        await self._retrier.run(self._open_account)
+        self._is_connected = True
+        self._network_tasks += self._start_rounds(self._network_rounds())
+        self.spawn(self.delegation_client.buyer.recover_open_escrows())
+        if settings.join_urls:
+            await self._retrier.run(meet_peers)
+        if self.ready:
+            LOG.info("the node has reached its network")
+            self.history.event("the node has reached its network")
+
+    async def _find_peers(self) -> list[dict[str, str]]:
+        settings = self.settings
+        peers, absent = await fetch_all_peer_info(
+            self.client, self.address_policy, settings.join_urls, settings.network, patience_s=CONNECT_S
+        )
+        self._absent += [url for url in absent if url not in self._absent]
+        return peers
 
     async def _connect_ledger(self, node: NodeContext, peers_ledger: str | None) -> factory.LedgerHandle:
         shared = await self._network.start() if self._network else None
@@ -364,12 +470,14 @@ class Node:
             vouchers = self._network.admin.exchange = VoucherExchange(node, peer_client, self.delegation_server, self._clearing)
             self.router.add_peer_route(VOUCHERS, vouchers.receive)
             self.router.add_peer_route(CLEAR, vouchers.clear)
+            self.router.add_peer_route(TABS, vouchers.show_tabs)
+        if self._network is None:
+            self.router.add_peer_route(CLAIM, self._clones.answer)
         self.runner.check_handlers()
         self.router.add_peer_routes(self.delegation_server, self.judge_server, self.membership, self.messenger)
         self.router.add_ledger_routes(ledger, self.address)
 
-    async def _join(self, peers: list[dict[str, str]]) -> None:
-        """Open the account, and exchange gossip with the nodes to join."""
+    async def _open_account(self) -> None:
         if self._network:
             await self._network.join(self.wallet, self.membership, self._clearing)
             return
@@ -377,13 +485,89 @@ class Node:
             await self.wallet.open()
             await self.membership.read_ledger()
         except StoreError as error:
-            raise UserError(f"ledger: {error}") from None
-        await self.membership.join(peers, JOIN_S)
+            raise UnreachableError(f"ledger: {error}") from None
+
+    async def _join_late(self, pending: "PendingJoin", server: HttpServer) -> None:
+        """Redeem an invite, and then restart within the process, since the scheduler and the policy depend on the terms."""
+        status = self.node_status
+        if not await pending.complete(status.problems, is_member=self._network is not None):
+            return
+        if any(engine.settings.is_launched for engine in self.fleet.engines):
+            status.problems.record("joined", "the node has joined; to trade, restart it, which also restarts its engines")
+            return
+        status.problems.record("joined", "the node has joined, and begins to trade once no request is running", is_warning=True)
+        while self.runner.jobs:
+            await asyncio.sleep(0.02)
+        if not self._stop.is_set():
+            self.sockets = server.duplicate_sockets()
+            self.is_restarting = True
+            self._stop.set()
+
+    async def _leave_network(self, network: "Network") -> str:
+        """Stop trading, let running requests finish, and hand in all vouchers. The node keeps serving its own users."""
+        network.begin_leave()
+        was_connected = self._is_connected
+        self._network = None
+        self._is_connected = False
+        await _cancel(self._network_tasks)
+        self.runner.register(MoveStake, lambda _: None)
+        if was_connected:
+            peers = [record.id for record in self.directory.records() if record.id != self.identity.id]
+            self.membership.leaving = True
+            await self.membership.round()
+            with suppress(TimeoutError):
+                await asyncio.wait_for(asyncio.gather(*map(self.membership.exchange, peers)), SETTLING_S)
+            network.forget_peers()
+            running = set(self.runner.jobs)
+            until_s = time.monotonic() + LEAVE_S
+            await network.drain(until_s)
+            while running & self.runner.jobs.keys() and time.monotonic() < until_s:
+                await asyncio.sleep(0.02)
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._leave_ledger(network), 3 * SETTLING_S)
+        outcome = await network.finish_leave()
+        await self._accountant.save()
+        self._report_left()
+        return outcome
+
+    def _report_left(self) -> None:
+        status = self.node_status
+        for problem in status.problems.report():
+            status.problems.clear(str(problem["subject"]))
+        status.alone_reason = "this node has left its network"
+        advice = "to join one, restart it with --join and a new token"
+        status.problems.record("left", f"{status.alone_reason}, and serves its own users alone; {advice}", is_warning=True)
 
     # -- running
 
     async def _reconnect(self) -> None:
-        self._absent = await self.membership.reconnect(self._absent, self.client, self.address_policy)
+        urls = self._absent
+        self._absent = []  # `_find_peers` may add some meanwhile
+        absent = await self.membership.reconnect(urls, self.client, self.address_policy)
+        self._absent = [*dict.fromkeys(absent + self._absent)]
+
+    def _start_rounds(self, rounds: list[tuple[float, Round]]) -> list[asyncio.Task[None]]:
+        return [asyncio.create_task(every(self.runner, span_s, work, self._failed)) for span_s, work in rounds]
+
+    def _network_rounds(self) -> list[tuple[float, Round]]:
+        rounds: list[tuple[float, Round]] = [
+            (self.gossip_s, self.membership.read_ledger),
+            (max(2 * self.gossip_s, UPDATE_S * self.clock.time_scale), self._update_credit),
+            (REFRESH_S * self.clock.time_scale, self._refresh_rate),
+            (AGAIN_S, self._reconnect),
+        ]
+        rounds += [(wall_s * self.clock.time_scale, work) for wall_s, work in self.delegation_client.rounds()]
+        if self._network:
+            rounds += [(self.clock.time_scale, work) for work in self._network.rounds()]
+        if self._clearing:
+            rounds.append((self.clock.time_scale, self._clearing.clear_due))
+        return rounds
+
+    async def _gossip(self) -> None:
+        if self._is_connected:
+            await self.membership.round()
+        else:  # the scheduler also updates its own row in this round
+            self.runner.dispatch(GossipRound())
 
     async def _serve(self, server: HttpServer) -> None:
         """Serve until a signal arrives, then drain."""
@@ -393,37 +577,32 @@ class Node:
             (self.settings.tick_s, self._accountant.count),
             (SAVE_S * self.clock.time_scale, self._accountant.save),
             (self.settings.tick_s, self.node_status.sample),
-            (self.gossip_s, self.membership.round),
-            (self.gossip_s, self.membership.read_ledger),
-            (max(2 * self.gossip_s, UPDATE_S * self.clock.time_scale), self._update_credit),
-            (REFRESH_S * self.clock.time_scale, self._refresh_rate),
-            (AGAIN_S, self._reconnect),
+            (self.gossip_s, self._gossip),
             (PAGE_S * self.clock.time_scale, self._publish_status),
             (MODELS_S * self.clock.time_scale, self._read_models),
             (MODELS_S * self.clock.time_scale, self._warn_of_unused_limits),
             (DAY_S * self.clock.time_scale, self._prune_logs),
             (self.settings.tick_s, self._reload_on_signal),  # it runs forever, and is restarted after an error
         ]
-        rounds += [(wall_s * self.clock.time_scale, work) for wall_s, work in self.delegation_client.rounds()]
-        if self._network:
-            rounds += [(self.clock.time_scale, work) for work in self._network.rounds()]
-        if self._clearing:
-            rounds.append((self.clock.time_scale, self._clearing.clear_due))
         if silence_s := self.settings.api.max_silence_s:
             rounds.append((silence_s / 2.0 * self.clock.time_scale, self.completions.keep_alive))
-        parts = [asyncio.create_task(every(self.runner, span_s, work, self._failed)) for span_s, work in rounds]
+        parts = self._start_rounds(rounds)
         self._start_deciding()
-        self.spawn(self.delegation_client.buyer.recover_open_escrows())
+        if self._pending_join:
+            self._network_tasks.append(asyncio.create_task(self._join_late(self._pending_join, server)))
+            self._network_tasks[-1].add_done_callback(self._done)
         await self._warn_of_unused_limits()
         self.ready = True
         self.router.report_ready(self.address)
         self.event_log.flush()
         LOG.info("ready", extra={"address": self.address, "node": self.identity.id} | self._deployment.log_fields() | self._market)
         await self._stop.wait()
-        await self._drain(server)
-        for part in parts:
-            part.cancel()
-        await asyncio.gather(*parts, return_exceptions=True)
+        if self.is_restarting:
+            self.dashboard.close()
+            await server.drain(self.settings.limits.shutdown_grace_s)
+        else:
+            await self._drain(server)
+        await _cancel(parts)
         self._deciding.cancel()  # after any reload, which restarts it
         await asyncio.wait([self._deciding])
 
@@ -431,6 +610,10 @@ class Node:
         interval_s = self.policy_runner.decision_interval_s
         phase_s = self.clock.phase_s(interval_s) if self.runner.terms.elastic else 0.0  # all decide together, as in training
         self._deciding = asyncio.create_task(every(self.runner, interval_s, self.periodic.decide, self._failed, phase_s))
+
+    def _on_stop(self) -> None:
+        self.is_restarting = False
+        self._stop.set()
 
     def _on_hang_up(self) -> None:
         """Read the API keys at once: the rest of a reload can be rejected, or wait for a start or for an earlier reload."""
@@ -521,8 +704,21 @@ class Node:
     async def _execute(self, command: object) -> str:
         """Execute a command of the operator."""
         match command:
+            case ["pause" | "resume" | "leave", *_] if not self.ready:
+                raise UserError("the node is starting; repeat the command once its log says `ready`")
             case [("pause" | "resume") as action, (str() | None) as engine]:
                 return await self.fleet.pause(engine, is_paused=action == "pause")
+            case ["address"]:
+                return self.address
+            case ["leave"]:
+                return await asyncio.shield(self._leave_network(self._network)) if self._network else ""
+            case _ if not self._is_connected:
+                reasons = [str(problem["text"]) for problem in self.node_status.problems.report()]
+                raise UserError("; ".join(reasons) or "the node has not reached its network yet; try again in a moment")
+        return await self._execute_in_network(command)
+
+    async def _execute_in_network(self, command: object) -> str:
+        match command:
             case ["ledger_url"] if self.ledger:
                 return await self._ledger_url(self.ledger)
             case ["credits_per_unit"]:
@@ -531,8 +727,6 @@ class Node:
                 return str(self.fleet.credits_per_unit)
             case ["collect"] if await self._must_use_copy():
                 raise UserError("the keeper does not answer, so no voucher can be cleared")
-            case ["address"]:
-                return self.address
             case ["line" | "confirm" | "payout" | "rate", *_] if self._network:
                 if self._network.credit is None:
                     raise UserError("market: work in a pool is free, so it has no credit to limit or settle")
@@ -555,10 +749,10 @@ class Node:
     async def _must_use_copy(self) -> bool:
         return self._network is not None and await self._network.must_use_copy()
 
-    async def _leave_ledger(self) -> None:
+    async def _leave_ledger(self, network: "Network") -> None:
         """Clear all vouchers, and leave a copy that includes them."""
-        if self._clearing and self._network and await self._clearing.clear_all():
-            await self._network.update_copy()
+        if self._clearing and await self._clearing.clear_all():
+            await network.update_copy()
 
     async def _drain(self, server: HttpServer) -> None:
         """Accept no more requests, announce the shutdown, and let running requests finish."""
@@ -566,7 +760,8 @@ class Node:
         until = time.monotonic() + self.settings.limits.shutdown_grace_s
         self.history.event("shutting down: new requests are rejected, running ones finish")
         LOG.info("leaving", extra={"jobs": len(self.runner.jobs), "shutdown_grace_s": self.settings.limits.shutdown_grace_s})
-        self.spawn(self.membership.announce_leave())
+        if self._is_connected:
+            self.spawn(self.membership.announce_leave())
         if self._network:
             await self._network.drain(until)
         while self.runner.jobs and time.monotonic() < until:
@@ -574,7 +769,8 @@ class Node:
         self.completions.refuse_unanswered()
         self.dashboard.close()
         await server.drain(max(until - time.monotonic(), 0.1))
-        self.spawn(self._leave_ledger())
+        if self._network:
+            self.spawn(self._leave_ledger(self._network))
         if self._tasks:
             await asyncio.wait(self._tasks, timeout=SETTLING_S)
 
@@ -586,7 +782,7 @@ class Node:
         self._tasks.add(task)
         task.add_done_callback(self._done)
 
-    def _done(self, task: "asyncio.Future[object]") -> None:
+    def _done(self, task: asyncio.Future[Any]) -> None:
         self._tasks.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
             self._failed(error)
@@ -608,8 +804,9 @@ class Node:
     async def _publish_status(self) -> None:
         self.dashboard.publish_if_watched(self.node_status.snapshot)
         self.models.save(self._data_dir)
-        if not self._network:
+        if self._is_connected and not self._network:
             self.membership.keep(self._data_dir)
+            self._clones.guard.report(self.node_status.problems)
 
     async def _prune_logs(self) -> None:
         """Delete event logs that are older than the settings allow."""

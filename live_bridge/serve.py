@@ -2,14 +2,28 @@
 
 import argparse
 import gc
+import socket
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from live_bridge.config import FIRST, NodeSettings, given_keys, node_market, node_settings, setting_docs
+from live_bridge.config import (
+    FIRST,
+    NETWORK_FILE,
+    NodeSettings,
+    given_keys,
+    merged_settings,
+    node_market,
+    node_settings,
+    setting_docs,
+)
 from live_bridge.event_loop import raise_open_file_limit, run_loop
 from live_bridge.memory import releasing_memory
 from wwwserve.conf import ConfigError, flatten, parse_value, read_yaml
+
+if TYPE_CHECKING:
+    from live_bridge.node import Node
 
 OPTIONS = {
     "--policy": "policy",
@@ -100,18 +114,45 @@ def settings_reader(args: argparse.Namespace) -> Callable[[], NodeSettings]:
 
 
 def run(args: argparse.Namespace) -> int:
-    """Run a node; return when it has stopped."""
-    settings = node_settings(args.config, overrides(args))
+    """Run a node; return when it has stopped. After a late join, a node with the network's terms takes over its sockets."""
+    sockets: list[socket.socket] = []
+    while True:
+        node = _build_node(args)
+        node.sockets = sockets
+        raise_open_file_limit(2 * node.settings.limits.max_connections)  # a request takes two
+        gc.freeze()  # exclude loaded modules from garbage collection
+        gc.set_threshold(*COLLECT)
+        status = run_loop(releasing_memory(node.run()))
+        if not node.is_restarting:
+            return status
+        sockets = node.sockets
+
+
+def _build_node(args: argparse.Namespace) -> "Node":
+    settings = merged_settings(args.config, overrides(args))
+    pending = None
+    if settings.is_invite_only:
+        from live_bridge.network.joining import PendingJoin, restore_agreed_settings, try_enrol
+
+        folder = Path(settings.data_dir)
+        restore_agreed_settings(folder)
+        settings = node_settings(args.config, overrides(args))
+        if error := run_loop(try_enrol(settings)):
+            pending = PendingJoin(settings, error, partial(_check_as_member, args))
+        if not (folder / NETWORK_FILE).exists() and "market" not in given_keys(args.config, overrides(args)):
+            # until the terms are known: only this market accepts all settings under `trade`
+            args = argparse.Namespace(**vars(args) | {"settings": [*args.settings, "market=open"]})
+    settings = node_settings(args.config, overrides(args))  # with the network's terms
     from live_bridge.node import Node
 
-    if settings.is_invite_only:
-        from live_bridge.network.joining import enrol
-
-        run_loop(enrol(settings))
-        settings = node_settings(args.config, overrides(args))  # with the network's terms
     market = node_market(settings, given_keys(args.config, overrides(args)))
-    node = Node(settings, settings_reader(args), market.reason)
-    raise_open_file_limit(2 * settings.limits.max_connections)  # a request takes two
-    gc.freeze()  # exclude loaded modules from garbage collection
-    gc.set_threshold(*COLLECT)
-    return run_loop(releasing_memory(node.run()))
+    return Node(settings, settings_reader(args), market.reason, pending)
+
+
+def _check_as_member(args: argparse.Namespace) -> None:
+    from live_bridge.deployment.loading import load_deployment
+    from live_bridge.network.joining import check_agreed_settings
+    from live_bridge.network.roster import Roster
+
+    settings = node_settings(args.config, overrides(args))
+    check_agreed_settings(settings, load_deployment(settings, 0).terms, Roster.load(Path(settings.data_dir)))

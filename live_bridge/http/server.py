@@ -2,6 +2,8 @@
 
 import asyncio
 import logging
+import os
+import socket
 import traceback
 from collections import deque
 from collections.abc import Callable, Collection, Coroutine
@@ -243,7 +245,8 @@ class Connection(asyncio.Protocol):
         server.body_bytes += size - self._arriving
         self._arriving, whole, limit = size, max(size, self._parser.content_length), server.limits.max_queue_bytes
         if whole > SLICE_BYTES and server.body_bytes - size + whole > limit:
-            raise Refusal(429, "queue_full", f"requests would hold more than {limit} bytes (limits.max_queue_mb); try again later")
+            advice = "send a smaller body, or raise the limit" if whole > limit else "try again later"
+            raise Refusal(429, "queue_full", f"requests would hold more than {limit} bytes (limits.max_queue_mb); {advice}")
 
     def _drop_body(self) -> None:
         self._parser.drop_body()
@@ -449,14 +452,25 @@ class HttpServer:
 
     async def listen(self, host: str, port: int, tls: SSLContext | None = None) -> int:
         """Accept connections; port 0 chooses a free one. Returns the port."""
+        return await self._accept(tls, host=host, port=port)
+
+    def duplicate_sockets(self) -> list[socket.socket]:
+        """Return copies of the listening sockets. After `close`, new clients queue on them until another server adopts them."""
+        return [socket.socket(fileno=os.dup(one.fileno())) for listener in self._listeners for one in listener.sockets]
+
+    async def adopt(self, sockets: list[socket.socket], tls: SSLContext | None) -> int:
+        """As `listen`, on the sockets of an earlier server."""
+        ports = [await self._accept(tls, sock=one) for one in sockets]
+        return ports[0]
+
+    async def _accept(self, tls: SSLContext | None, **where: Any) -> int:
         self.open()
         listener = await self._loop.create_server(
             lambda: Connection(self),
-            host,
-            port,
             ssl=tls,
             backlog=BACKLOG,
             ssl_handshake_timeout=self.limits.header_timeout_s if tls else None,
+            **where,
         )
         for listening in listener.sockets:  # connections inherit the options
             probe_when_silent(listening, _GONE_S)

@@ -1,6 +1,7 @@
 """The operator's commands, as the running node executes them. Each returns its output, or raises UserError."""
 
 import asyncio
+import logging
 import time
 from contextlib import suppress
 from dataclasses import replace
@@ -19,6 +20,7 @@ from live_bridge.peers.vouchers import VoucherExchange
 from wwwserve.conf import validate
 from wwwserve.market.market_config import MarketConfig
 
+_LOG = logging.getLogger(__name__)
 _PROBE_S, _COPY_S = 3.0, 20.0
 AMENDABLE = "/members/v1/amendable"
 """Members that can follow an amendment answer here; those of releases up to 0.5.0 do not."""
@@ -33,6 +35,7 @@ def changes(old: dict[str, Any], new: dict[str, Any]) -> str:
 class Admin:
     def __init__(self, mesh: Mesh, client: MemberClient, custody: Custody | None) -> None:
         self._mesh, self._client, self._custody = mesh, client, custody
+        self._leaving: set[str] = set()
         self.key_fetched = asyncio.Event()
         self.refusal = ""  # why the keeper does not let this node in: a removed member gets no new roster
         self.exchange: VoucherExchange | None = None  # a pool has none
@@ -87,7 +90,7 @@ class Admin:
         if len(matches) != 1:
             raise UserError(f"MEMBER must match one member, got {name!r}, which matches {len(matches)}; see `live_bridge members`")
         if matches[0] == self._mesh.me:
-            raise UserError(f"MEMBER must not be the keeper itself, got {name!r}; to leave, let a successor take over")
+            raise UserError(f"MEMBER must not be the keeper itself, got {name!r}; see `live_bridge members leave`")
         return matches[0]
 
     async def _collect(self, *, without: str = "") -> str:
@@ -114,13 +117,26 @@ class Admin:
         head = f"{name} was removed; vouchers approved: {approved}, waiting: {len(lines)}"
         return "\n".join([head, *lines, "repeat this command with --force to approve them"]) if lines else head
 
+    def accept_leave(self, member: str) -> None:
+        """Remove a member at its own request. That ends its link, so it happens after the reply."""
+
+        async def remove() -> None:
+            with suppress(UserError, OSError):  # the member notices, and asks its owner to have it removed
+                _LOG.info("a member has left: %s", await self._remove(member))
+            self._leaving.discard(member)
+
+        if member != self._mesh.me and member not in self._leaving:
+            self._leaving.add(member)
+            self._mesh.spawn(remove())
+
     async def _remove(self, member: str) -> str:
         await self._collect(without=member)  # its partners hold the same vouchers, and it gets no warning
+        self._require_keeper()  # a successor may have taken over meanwhile
         roster = self._mesh.roster
         others = {key: entry for key, entry in roster.members.items() if key != member}
         self._mesh.amend(members=others, successor="" if member == roster.successor else None)
         removed = f"removed {roster.label(member)}"
-        owed_micro = await self._custody.owed_micro(member) if self._custody else 0
+        owed_micro = await self._custody.owed_micro(member) if self._custody and self._custody.ledger else 0
         if owed_micro > 0:
             return (
                 f"{removed}, who is still owed {format_credits(owed_micro)} credits; `live_bridge ledger settle` lists who pays. "

@@ -1,17 +1,21 @@
 """`live_bridge members`: sends commands to the node that runs on a data folder."""
 
 import argparse
+import asyncio
 from dataclasses import asdict
 
 from live_bridge.config import load_terms
 from live_bridge.control import add_node_arguments, print_answer
 from live_bridge.errors import UserError
+from live_bridge.stored_settings import data_folder
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    meaning = "on the keeper: remove MEMBER, successor MEMBER, amend MARKET; on the successor: takeover (default: list)"
+    meaning = (
+        "on the keeper: remove MEMBER, successor MEMBER, amend MARKET; on the successor: takeover; on any: list (default), leave"
+    )
     parser.add_argument(
-        "action", nargs="?", default="list", choices=("list", "remove", "successor", "amend", "takeover"), help=meaning
+        "action", nargs="?", default="list", choices=("list", "remove", "successor", "amend", "takeover", "leave"), help=meaning
     )
     parser.add_argument(
         "member", nargs="?", metavar="MEMBER|MARKET", help="a name, at least 8 characters of an id, or the YAML file of a market"
@@ -39,6 +43,11 @@ def run(args: argparse.Namespace) -> int:
     needs_member = args.action in {"remove", "successor"}
     if needs_member != (args.member is not None):
         raise UserError(f"command line: {args.action} takes {'a' if needs_member else 'no'} MEMBER; see --help")
+    if args.action == "leave":
+        from live_bridge.network.leave_command import leave
+
+        asyncio.run(leave(data_folder(args.config, args.data_dir)))
+        return 0
     if args.action == "remove" and args.force:
         return print_answer(args, "remove", args.member, args.force)
     return print_answer(args, args.action, *{"list": [], "takeover": [args.force]}.get(args.action, [args.member]))

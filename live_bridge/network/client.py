@@ -31,6 +31,7 @@ class MemberClient(HttpClient):
     def __init__(self, mesh: Mesh) -> None:
         super().__init__()
         self._mesh = mesh
+        self.has_left = False
 
     async def request(self, *args: Any, address: str | None = None, **kwargs: Any) -> ClientResponse:
         """Send a request to the member whose id is `address`; None = the keeper."""
@@ -44,6 +45,8 @@ class MemberClient(HttpClient):
 
     async def _connect(self, parsed: ParsedUrl, route: Route, url: str, connect_timeout_s: float) -> ClientConnection:
         mesh, member, connection = self._mesh, str(route[1]), ClientConnection(self, route, connect_timeout_s)
+        if self.has_left:
+            raise ConnectFailed("this node has left its network")
         try:
             if member == mesh.me:  # the keeper is a client of its own ledger, so that the ledger can move while nodes run
                 ours, theirs = socket.socketpair()

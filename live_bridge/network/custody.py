@@ -9,6 +9,7 @@ from pathlib import Path
 
 from live_bridge.context import NodeContext
 from live_bridge.errors import UserError
+from live_bridge.factory import ledger_error
 from live_bridge.http.types import HttpError
 from live_bridge.identity import Identity, load
 from live_bridge.ledger.api import LedgerApi
@@ -134,7 +135,7 @@ class Custody:
         try:
             self.ledger = await open_ledger(settings, time.time, self._node.metrics.refused)
         except (StoreError, ChainError) as error:
-            raise UserError(f"ledger: {error}") from None
+            raise ledger_error(error) from None
         sync_file(self._data_dir / FILE).unlink(missing_ok=True)
         self.api = LedgerApi(self.ledger, self._node.metrics.refused, self.approvals.refusal)
         if not roster.genesis:

@@ -1,30 +1,120 @@
-"""Founds an invite-only network or joins one, before the node starts. A refused token creates nothing."""
+"""Founds an invite-only network or joins one. A refused token creates nothing."""
 
+import asyncio
+import logging
 import os
+from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
 import yaml
 
 from live_bridge.config import NETWORK_FILE, TERMS_FILE, NodeSettings, is_pool, load_terms
-from live_bridge.errors import UserError
+from live_bridge.errors import SettingsError, UserError
 from live_bridge.factory import prepare_data_dir
 from live_bridge.former_names import NEWER_TERMS
 from live_bridge.identity import KEY_BYTES, Identity, load
 from live_bridge.network import handshake
 from live_bridge.network.invites import ASK_AGAIN, Token, digest
+from live_bridge.network.leaving import LEFT_FILE, archive_network, has_left
 from live_bridge.network.mesh import locate
+from live_bridge.network.retry import MAX_BACKOFF_S
 from live_bridge.network.roster import Grant, Member, Roster
+from live_bridge.observability.faults import NetworkProblems
 from live_bridge.peers.client import AddressError, parse
 from live_bridge.private_files import write_private
-from wwwserve.conf import read_yaml
+from wwwserve.conf import ConfigError, read_yaml
 from wwwserve.market.market_config import MarketConfig
 
+_LOG = logging.getLogger(__name__)
+_DRAFT_KEY = "joining.key"
 
-class _NotJoinedError(UserError):
+
+class JoinError(UserError):
+    """A well-formed token has not been redeemed."""
+
+
+class _NotJoinedError(JoinError):
     """The keeper has certainly not admitted this node."""
+
+
+class TokenRefusedError(_NotJoinedError):
+    """The keeper has answered, and does not accept the token."""
+
+
+@dataclass
+class PendingJoin:
+    """An invite that could not be redeemed before the node started."""
+
+    settings: NodeSettings
+    error: JoinError
+    check_settings: Callable[[], object]  # raises if the node would not start with the network's terms
+
+    async def complete(self, problems: NetworkProblems, *, is_member: bool) -> bool:
+        """Retry while that can help; return whether the node has joined, and can start as a member."""
+        while not isinstance(self.error, TokenRefusedError):
+            problems.record("join", f"{self.error}. The node serves its own users, and keeps trying", is_warning=is_member)
+            await asyncio.sleep(MAX_BACKOFF_S)
+            try:
+                await enrol(self.settings)
+                await asyncio.to_thread(self.check_settings)
+            except JoinError as error:
+                self.error = error
+            except (UserError, ConfigError, OSError) as error:
+                self.error = TokenRefusedError(str(error))
+            else:
+                problems.clear("join")
+                return True
+        problems.clear("join")
+        problems.record(
+            "invite", f"{self.error}; then restart the node, which serves its own users meanwhile", is_warning=is_member
+        )
+        return False
+
+
+async def try_enrol(settings: NodeSettings) -> JoinError | None:
+    """As `enrol`, but return an error with which the node can run alone. A token that is wrong at the first start is a mistake."""
+    folder = Path(settings.data_dir)
+    try:
+        await enrol(settings)
+    except JoinError as error:
+        if not (folder / "node.key").exists():
+            if isinstance(error, TokenRefusedError):
+                raise UserError(f"{error}, or start without --join to run alone") from None
+            prepare_data_dir(settings, folder)
+            with suppress(FileNotFoundError):  # the keeper may have admitted this key already
+                (folder / _DRAFT_KEY).replace(folder / "node.key")
+        return error
+    return None
+
+
+def restore_agreed_settings(folder: Path) -> None:
+    """Write a member's settings from its roster, if they are amended or damaged. The node reports a damaged roster."""
+    if not os.access(folder / NETWORK_FILE, os.F_OK):
+        return
+    with suppress(UserError):
+        _write_agreed_settings(folder, Roster.load(folder))
+
+
+def _write_agreed_settings(folder: Path, roster: Roster) -> None:
+    files = {TERMS_FILE: roster.terms, NETWORK_FILE: {"network": roster.network, "time_scale": roster.time_scale}}
+    for name, values in files.items():
+        with suppress(ConfigError):
+            if read_yaml(folder / name) == values:
+                continue
+        write_private(folder / name, yaml.safe_dump(values))
+
+
+def check_agreed_settings(settings: NodeSettings, terms: MarketConfig, roster: Roster, *, is_keeper: bool = False) -> None:
+    """A member's `market` may have been right until the keeper amended it, so that is no SettingsError."""
+    agreed = [(key, getattr(settings, key), getattr(roster, key)) for key in ("network", "time_scale")]
+    agreed += [(f"market: {key}", getattr(terms, key, None), value) for key, value in roster.terms.items()]
+    for key, ours, theirs in agreed:
+        if ours != theirs:
+            kind = UserError if key.startswith("market") and not is_keeper else SettingsError
+            raise kind(f"{key} must be {theirs} in the network of {settings.data_dir}, got {ours}; leave the setting out")
 
 
 def entry_of(settings: NodeSettings, former: Member | None = None) -> Member:
@@ -42,16 +132,19 @@ async def enrol(settings: NodeSettings) -> None:
     folder = Path(settings.data_dir)
     _check(settings, folder)
     key, used = folder / "node.key", folder / "invited"
-    known = Roster.load(folder) if (folder / NETWORK_FILE).exists() else None
+    is_member = (folder / NETWORK_FILE).exists()
     token = Token.decode(settings.join[0]) if settings.join else None
-    if known and (token is None or (used.exists() and used.read_text() == digest(token.secret))):
-        if read_yaml(folder / TERMS_FILE) != known.terms:  # an amendment takes effect
-            write_private(folder / TERMS_FILE, yaml.safe_dump(known.terms))
+    if is_member and (token is None or (used.exists() and used.read_bytes() == digest(token.secret).encode())):
+        restore_agreed_settings(folder)
         return
-    if known and token and token.founder != known.founder:
-        raise UserError(f"join: the token is for another network than the one that {folder} belongs to; use another --data-dir")
+    known = Roster.load(folder) if is_member else None
+    if known and token and token.founder != known.founder and not has_left(folder):
+        raise TokenRefusedError(
+            f"join: the token is for another network than the one that {folder} belongs to; "
+            "run `live_bridge members leave` first, or use another --data-dir"
+        )
     # The key is stored before the token is used: if the join breaks off, only this key may show the token again.
-    draft = key if key.exists() else folder / "joining.key"
+    draft = key if key.exists() else folder / _DRAFT_KEY
     created = [path for path in (draft, *draft.parents) if not path.exists()]
     if created:
         folder.mkdir(parents=True, exist_ok=True)
@@ -65,9 +158,11 @@ async def enrol(settings: NodeSettings) -> None:
         raise
     prepare_data_dir(settings, folder)
     draft.replace(key)
+    if known and known.founder != roster.founder:
+        _LOG.warning("the books and the ledger of the former network are now in %s", archive_network(folder, known))
     roster.save(folder)
-    write_private(folder / TERMS_FILE, yaml.safe_dump(roster.terms))
-    write_private(folder / NETWORK_FILE, yaml.safe_dump({"network": roster.network, "time_scale": roster.time_scale}))
+    _write_agreed_settings(folder, roster)
+    (folder / LEFT_FILE).unlink(missing_ok=True)
     if token:  # the same command starts the node again
         write_private(used, digest(token.secret))
 
@@ -122,11 +217,14 @@ async def _redeem(token: Token, identity: Identity, settings: NodeSettings) -> R
         connection, roster = await handshake.call(identity, token.keeper, hello, **where)
         await connection.close()
         return roster.check(token.founder)
-    except (handshake.RefusedError, AddressError) as error:
+    except handshake.RefusedError as error:
+        is_temporary = "use the same token again" in str(error)
+        raise (_NotJoinedError if is_temporary else TokenRefusedError)(f"join: {token.address}: {error}") from None
+    except AddressError as error:
         raise _NotJoinedError(f"join: {token.address}: {error}") from None
     except handshake.WrongKeyError as error:
-        raise _NotJoinedError(f"join: {token.address}: {error}, which issued the token; {ASK_AGAIN}") from None
+        raise TokenRefusedError(f"join: {token.address}: {error}, which issued the token; {ASK_AGAIN}") from None
     except handshake.FAILURES as error:
         reason = f"{str(error) or 'no answer in time'}; check that the inviting node runs and that its firewall opens this port"
-        kind = _NotJoinedError if isinstance(error, ConnectionRefusedError) else UserError
+        kind = _NotJoinedError if isinstance(error, ConnectionRefusedError) else JoinError
         raise kind(f"join: {token.address}: {reason}") from None

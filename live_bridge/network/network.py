@@ -4,8 +4,8 @@ import asyncio
 import logging
 import math
 import time
-from collections.abc import Callable
 from contextlib import suppress
+from pathlib import Path
 
 from live_bridge import factory
 from live_bridge.api.auth import ApiKeys
@@ -15,6 +15,7 @@ from live_bridge.context import NodeContext
 from live_bridge.engine.periodic import Round
 from live_bridge.errors import UserError
 from live_bridge.http.server import HttpServer
+from live_bridge.ledger import rate
 from live_bridge.ledger.chain import ChainError
 from live_bridge.ledger.client import PREFIX, LedgerClient, read_json
 from live_bridge.ledger.local import with_unbonded_stake
@@ -23,10 +24,12 @@ from live_bridge.network.admin import Admin, changes
 from live_bridge.network.client import KEEPER, MemberAddresses, MemberClient, url_of
 from live_bridge.network.credit_commands import CreditCommands
 from live_bridge.network.custody import Custody
-from live_bridge.network.gate import ENTRY, Gate, MemberConnection
+from live_bridge.network.gate import ENTRY, LEAVE, Gate, MemberConnection
 from live_bridge.network.handshake import TIMEOUT_S, RefusedError
-from live_bridge.network.joining import allows_vouchers, entry_of
+from live_bridge.network.joining import allows_vouchers, check_agreed_settings, entry_of
+from live_bridge.network.leaving import mark_as_left, removal_advice
 from live_bridge.network.mesh import Mesh
+from live_bridge.network.retry import report_clone
 from live_bridge.network.roster import Roster
 from live_bridge.peers.client import PeerClient
 from live_bridge.peers.gossip import WARN_S, Membership
@@ -38,6 +41,10 @@ _MAX_WARNINGS = 32
 """Different ones within WARN_S."""
 _PROBE_S = 2.0
 """Wall-clock seconds after which a command or a start goes on without a member that does not answer."""
+_LEAVE_S = 10.0
+"""Wall-clock seconds for the keeper to collect all vouchers and remove a member that leaves."""
+_REMOVED = "was removed from the network"
+"""In the refusal of every release."""
 _REJOIN = "restart with --join and a new token from `live_bridge invite`, which keeps the account"
 
 
@@ -46,17 +53,14 @@ class Network:
         settings, terms = node.settings, node.runner.scheduler.config.terms
         self._node = node
         self._allows_vouchers = allows_vouchers(terms)
-        self._forget_models: Callable[[str], None] = lambda _peer: None  # none are known before the node gossips
         self._warned_s: dict[str, float] = {}
         self._mesh = mesh = Mesh(settings, node.identity, self._serve_http, self._changed, self._warn)
         roster = mesh.roster
-        agreed = [(key, getattr(settings, key), getattr(roster, key)) for key in ("network", "time_scale")]
-        agreed += [(f"market: {key}", getattr(terms, key, None), value) for key, value in roster.terms.items()]
-        for key, ours, theirs in agreed:
-            if ours != theirs:
-                raise UserError(f"{key} must be {theirs} in the network of {settings.data_dir}, got {ours}; leave the setting out")
+        check_agreed_settings(settings, terms, roster, is_keeper=roster.keeper == mesh.me)
         if mesh.me not in roster.members:
             raise UserError(f"{settings.data_dir}/node.key: is not the key of a member; restore it, or join with a new invite")
+        if roster.keeper != mesh.me:
+            self._drop_damaged_rate(Path(settings.data_dir))
         self._entry = entry_of(settings, roster.members[mesh.me])
         self._client = MemberClient(mesh)
         self._custody = None if is_pool(terms) else Custody(node, mesh, self._client, self._warn)
@@ -66,11 +70,22 @@ class Network:
         self._clearing: Clearing | None = None
         self._probe_failed_s = -math.inf
         self._server: HttpServer | None = None
+        self._is_listening = False
+        self._is_removed = False
+        self._keeper_error = ""
+        self._is_leaving = False
         self.address = url_of(mesh.me)
         self.peer_client = PeerClient(node.signer, MemberAddresses(), self._client, url_of)
-        node.directory.admit_only(lambda peer: peer in mesh.roster.members)
+        node.directory.admit_only(lambda peer: peer in mesh.roster.members and not (self._is_removed or self._is_leaving))
         node.status.show_members(self._describe)
         node.status.ledger_copy_age_s = self.copy_age_s
+
+    def _drop_damaged_rate(self, data_dir: Path) -> None:
+        try:
+            rate.SignedRate.load(data_dir)
+        except UserError:
+            moved = (data_dir / rate.FILE).replace(data_dir / f"{rate.FILE}.damaged")
+            self._warn(f"the damaged rate is now {moved}; this node uses the rate of its own settings until the keeper answers")
 
     def uses_vouchers(self) -> bool:
         return bool(self._mesh.roster.vouchers) and self._allows_vouchers
@@ -80,15 +95,17 @@ class Network:
         router.add_gate(self._gate.intercept)
 
     async def start(self) -> factory.LedgerHandle | None:
-        """Link to the other members, and return the ledger unless this is a pool. A node also starts while the keeper is away."""
+        """Link to the other members, and return the ledger unless this is a pool. Repeat it if the own ledger does not open."""
         node = self._node
-        self._server = HttpServer(self._gate.handle, factory.limits_of(node.settings), node.metrics.http_error)
-        self._server.open()
-        await self._mesh.listen(self._entry.address)
+        if self._server is None:
+            await self._mesh.check_for_original()
+            self._server = HttpServer(self._gate.handle, factory.limits_of(node.settings), node.metrics.http_error)
+            self._server.open()
+        await self._listen()
         is_keeper = self._mesh.roster.keeper == self._mesh.me  # a former one must learn of a takeover before it opens its ledger
         with suppress(TimeoutError):
-            if refusal := await asyncio.wait_for(self._call_keepers(), None if is_keeper else TIMEOUT_S):
-                raise UserError(refusal)
+            await asyncio.wait_for(self._stay_linked(), None if is_keeper else TIMEOUT_S)
+        self._mesh.clones.check()
         if self._custody is None:
             return None
         await self._custody.assume_role()
@@ -96,6 +113,18 @@ class Network:
         ledger.on_head = self._custody.note_head
         ledger.accept_restart = self._accept_restart
         return factory.LedgerHandle(ledger, "", None)
+
+    async def _listen(self) -> None:
+        if self._is_listening or self._mesh.clones.is_clone:
+            return
+        problems = self._node.status.problems
+        try:
+            await self._mesh.listen(self._entry.address)
+        except UserError as error:
+            problems.record("port", f"{error}, or free it. Until then, no member can call this node directly")
+        else:
+            self._is_listening = True
+            problems.clear("port")
 
     @property
     def is_keeper_linked(self) -> bool:
@@ -106,7 +135,6 @@ class Network:
         self._clearing = clearing
         self._wallet = wallet
         self._membership = membership
-        self._forget_models = membership.forget_models
         if self._custody is None or self.is_keeper_linked:
             await self._register()
         if self._node.status.is_ledger_away:
@@ -152,7 +180,9 @@ class Network:
 
     def rounds(self) -> list[Round]:
         """Return what the node must run every second."""
-        rounds: list[Round] = [self._mesh.keep_relays, self._stay_linked, self._register, self._greet]
+        rounds: list[Round] = [self._mesh.keep_relays, self._stay_linked, self._register, self._greet, self._listen]
+        if self.admin.exchange:
+            rounds.append(self.admin.exchange.recover)
         return [*rounds, self._custody.assume_role] if self._custody else rounds
 
     async def drain(self, until_s: float) -> None:
@@ -160,6 +190,26 @@ class Network:
         self._mesh.stop_relaying()
         while self._mesh.is_relaying and time.monotonic() < until_s:
             await asyncio.sleep(0.02)
+
+    def begin_leave(self) -> None:
+        """Make the leave permanent, or raise UserError on a keeper that must stay."""
+        mark_as_left(Path(self._node.settings.data_dir), self._mesh.roster, self._mesh.me)
+        self._is_leaving = True
+
+    async def finish_leave(self) -> str:
+        """Ask the keeper to remove this node, and close all links; return what the keeper knows."""
+        mesh = self._mesh
+        if mesh.link_to(mesh.roster.keeper):
+            with suppress(OSError, ChainError):  # the latter from release 0.10.0 or older
+                async with asyncio.timeout(_LEAVE_S):
+                    with suppress(OSError):  # the removal can overtake the reply
+                        await read_json(self._client, "POST", KEEPER + LEAVE, b"{}")
+                    while not self._is_removed:
+                        await asyncio.sleep(0.1)
+                        self._is_removed = _REMOVED in await self._call_keepers()
+        self._client.has_left = True
+        await self.close()
+        return "the keeper has removed it" if self._is_removed else removal_advice(mesh.roster, mesh.me)
 
     async def close(self) -> None:
         await self._client.close()
@@ -182,22 +232,41 @@ class Network:
                 await self._mesh.reach(peer)
             except RefusedError as error:
                 return f"{who} refuses this node: {error}"
-            except ConnectionError:
+            except ConnectionError as error:
                 lost = "run `live_bridge members takeover` on the successor"
                 if not roster.successor:
                     lost = "restore a backup of its data_dir, since it has named no successor"
                 advice = f"start it if it is down; if its address has changed, {_REJOIN}; if it is lost, {lost}"
                 if peer != roster.keeper:
                     advice = "check that it has not taken over"
-                self._warn(f"{who} does not answer at {roster.members[peer].address}; {advice}")
+                text = f"{who} does not answer at {roster.members[peer].address} ({error}); {advice}"
+                if peer == roster.keeper:
+                    self._keeper_error = f"{text}; to give up this network, run `live_bridge members leave`"
+                else:
+                    self._warn(text)
             return ""
 
         return max(await asyncio.gather(*map(call, {roster.keeper, roster.successor} - {self._mesh.me, ""})), default="")
 
     async def _stay_linked(self) -> None:
-        self.admin.refusal = await self._call_keepers()
-        if self.admin.refusal:
-            self._warn(self.admin.refusal)
+        status = self._node.status
+        refusal = self.admin.refusal = await self._call_keepers()
+        self._mesh.clones.report(status.problems)
+        if self._mesh.clones.is_clone:
+            report_clone(status)
+            self.forget_peers()
+        elif _REMOVED in refusal and not self.is_keeper_linked:
+            self._is_removed = True
+            status.alone_reason = "this node was removed from its network"
+            status.problems.record("removed", f"{refusal}, or run `live_bridge members leave`. The node serves its own users alone")
+            self.forget_peers()
+        elif self._is_removed and self.is_keeper_linked:
+            self._is_removed = False
+            status.alone_reason = ""
+            status.problems.clear("removed")
+        absence = "" if self.is_keeper_linked else self._keeper_error
+        status.problems.record("refused", "" if status.alone_reason else refusal)
+        status.problems.record("keeper", "" if status.alone_reason or refusal else absence, is_warning=True)
 
     async def _register(self) -> None:
         """Bring this node's entry and account up to date at the keeper: a successor may lack the latest of either."""
@@ -244,13 +313,21 @@ class Network:
         unknown = [peer for peer in self._mesh.roster.members if self._mesh.link_to(peer) and not self._node.directory.get(peer)]
         await asyncio.gather(*map(self._membership.exchange, unknown))
 
+    def forget_peers(self) -> None:
+        for record in list(self._node.directory.records()):
+            if record.id != self._mesh.me:
+                self._forget(record.id)
+
+    def _forget(self, peer: str) -> None:
+        node = self._node
+        node.directory.forget(peer)
+        if peer in node.runner.scheduler.peers.index:
+            node.runner.dispatch(PeerLeaving(peer))
+
     def _changed(self, former: Roster) -> None:
-        node, roster = self._node, self._mesh.roster
+        roster = self._mesh.roster
         for peer in former.members.keys() - roster.members.keys() - {self._mesh.me}:
-            self._forget_models(peer)
-            node.directory.forget(peer)
-            if peer in node.runner.scheduler.peers.index:
-                node.runner.dispatch(PeerLeaving(peer))
+            self._forget(peer)
             self._tell(f"{former.label(peer)} was removed")
         for peer in roster.members.keys() - former.members.keys():
             self._tell(f"{roster.label(peer)} has become a member")

@@ -89,8 +89,7 @@ class Replica:
             if self._path != target:
                 await self.close()
                 self._warn(f"this node is the successor, so its earlier ledger is now in {set_aside(self._data_dir)}")
-                for path in _files_of(self._path):
-                    path.rename(path.with_name(path.name.replace(self._path.stem, target.stem)))
+                rename_ledger(self._path, target)
                 self._path = target
 
     async def _start_over(self, reason: str) -> None:
@@ -143,6 +142,11 @@ async def _append(store: SqliteStore, genesis: Genesis, head: ChainEntry, entrie
 def _files_of(path: Path) -> list[Path]:
     """The database comes last: if a move is interrupted, no new copy begins beside the archive of the old one."""
     return [one for one in (archive_of(path), *path.parent.glob(f"{path.name}-*"), path) if one.exists()]
+
+
+def rename_ledger(path: Path, target: Path) -> None:
+    for one in _files_of(path):
+        one.rename(target.with_name(one.name.replace(path.stem, target.stem)))
 
 
 def set_aside(data_dir: Path, name: str = FILE) -> Path:

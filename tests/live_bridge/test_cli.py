@@ -231,16 +231,10 @@ MISTAKES: dict[str, tuple[Mistake, str]] = {
     "policy_of_markets": (lambda _: [*HERE, "--policy", "central"], r"central is a central scheduler"),
     "no_market": (lambda _: [*HERE, "market=papr"], r"conf/market: has no papr\.yaml; did you mean paper\?"),
     "no_profile": (lambda _: [*HERE, "--profile", "l4_qwen3_8c"], r"conf/serving: has no l4_qwen3_8c\.yaml; did you mean "),
-    "nobody_to_join": (lambda _: [*HERE, "--join", "http://127.0.0.1:1"], r"join: http://127\.0\.0\.1:1: .*refused"),
-    "none_of_two_to_join": (
-        lambda _: [*HERE, "--join", "http://127.0.0.1:1", "--join", "http://127.0.0.1:2"],
-        r"join: http://127\.0\.0\.1:1: .*refused.*; http://127\.0\.0\.1:2: .*refused",
-    ),
     "join_afar": (
         lambda _: [*HERE, "--join", "http://10.0.0.1:1"],
         r"join: .*is in no allowed network; add one to peers\.allowed_networks",
     ),
-    "no_ledger": (lambda _: [*HERE, "ledger.url=http://127.0.0.1:1"], r"ledger: http://127\.0\.0\.1:1: no ledger answers there"),
     "no_dsn": (lambda _: [*HERE, "ledger.storage=postgres"], r"ledger: ledger\.dsn: must be a PostgreSQL address"),
     "advertise": (lambda _: [*HERE, "--advertise", "me:9000"], r"advertise must be http://HOST\[:PORT\]"),
     "network": (lambda _: [*HERE, "--network", "a b"], r"network must be 1 to 64 of A-Z a-z 0-9 \. _ -, got 'a b'"),
@@ -294,17 +288,6 @@ async def test_the_wrong_network_is_named_with_the_right_one(tmp_path: Path) -> 
         status, _, err = await asyncio.to_thread(run, *words, "--network", "paris")
         assert status == 2
         assert err == (f"live_bridge serve: join: {nodes.urls[0]} is in network berlin, this node in paris; set network=berlin\n")
-
-
-@pytest.mark.long
-async def test_what_answers_but_is_no_node_cannot_be_joined(tmp_path: Path) -> None:
-    async with Engine() as engine:
-        words = ["serve", *HERE, "--data-dir", str(tmp_path / "data"), "--join", engine.url]
-        status, _, err = await asyncio.to_thread(run, *words)
-        assert (status, err) == (
-            2,
-            f"live_bridge serve: join: {engine.url} answers, but not as a node of this version; is it another release?\n",
-        )
 
 
 @pytest.mark.long

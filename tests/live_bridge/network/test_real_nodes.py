@@ -100,8 +100,9 @@ async def test_invited_nodes_trade_through_a_relay_and_outlive_their_founder(tmp
         with pytest.raises(UserError, match="was removed from the network"):
             await nodes.until(is_never_listed)
         await nodes.tell(BOB, signal.SIGKILL)
-        with pytest.raises(UserError, match="was removed from the network"):
-            await nodes.revive(BOB)
+        await nodes.revive(BOB)
+        assert (await nodes.ask(BOB, model="bob"))[0] == 200
+        assert "was removed from the network" in (await nodes.get("/status", BOB))["faults"]["peers"]
     logs = "".join(member.log.read_text() for member in members)
     assert all(f"{name} (" in members[FOUNDER].log.read_text() for name in ("ann", "bob")), "the keeper logs who joins"
     assert "wws1_" not in logs and '"level":"error"' not in logs and "Traceback" not in logs

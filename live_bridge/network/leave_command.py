@@ -1,0 +1,95 @@
+"""`live_bridge members leave`: ends the membership of a running or stopped node, and says what is still owed."""
+
+import shlex
+import sys
+from collections import Counter
+from contextlib import closing
+from pathlib import Path
+
+from live_bridge import control
+from live_bridge.config import NETWORK_FILE
+from live_bridge.errors import UserError
+from live_bridge.identity import load
+from live_bridge.ledger.chain import Genesis, read_genesis
+from live_bridge.ledger.copies import copy_path, describe_age
+from live_bridge.ledger.credit import CreditLines, format_credits
+from live_bridge.ledger.local import with_unbonded_stake
+from live_bridge.ledger.rate import stored_rate
+from live_bridge.ledger.sqlite import SqliteStore
+from live_bridge.ledger.store import StoreError
+from live_bridge.ledger.vouchers import PresentedVoucher
+from live_bridge.network.leaving import has_left, mark_as_left, removal_advice
+from live_bridge.network.roster import Roster
+from live_bridge.tables import printable
+from live_bridge.trade.books import Books
+from live_bridge.trade.debts import format_money, plan_payments
+
+
+async def leave(data_dir: Path) -> None:
+    if not all((data_dir / name).exists() for name in (NETWORK_FILE, "node.key")):
+        raise UserError(
+            f"data_dir: {data_dir}: holds no member of an invite-only network; name its folder by --data-dir. Any other node "
+            "runs alone if you restart it without --join and ledger.url, and in a pool with another --network"
+        )
+    roster = Roster.load(data_dir)
+    me = load(data_dir / "node.key").id
+    try:
+        outcome = await control.command(data_dir, "leave")
+    except UserError as error:
+        if str(error) != control.no_node(data_dir, is_invite_only=True):
+            raise
+        outcome = ""
+    if not has_left(data_dir):
+        mark_as_left(data_dir, roster, me)
+    lines = [f"this node has left the network {roster.network}; {outcome or removal_advice(roster, me)}"]
+    lines += await _describe_debts(data_dir, roster, me) if roster.genesis else ["work in a pool is free, so nothing is owed"]
+    lines.append("the node serves its own users alone, with the same command; to join a network, restart it with a new token")
+    sys.stdout.write("\n".join(lines) + "\n")
+
+
+async def _read_copy(path: Path, genesis: Genesis, me: str) -> tuple[dict[str, int], list[PresentedVoucher], str]:
+    """Return the micro-credits that each account is owed, this node's vouchers, and the age of these figures."""
+    store = SqliteStore(path, make=False)
+    try:
+        head, rows, _ = await store.holdings(0)
+        lines = CreditLines(genesis)
+        await lines.read(store.signed_by)
+        owed = {account: sum(held) - lines.minted_micro(account) for account, held in with_unbonded_stake(rows, head.at_us).items()}
+        if me not in owed:
+            raise StoreError(f"{path}: ends before this node's account begins")
+        return owed, await store.vouchers(me, ""), describe_age(path, genesis, head)
+    finally:
+        await store.close()
+
+
+async def _describe_debts(data_dir: Path, roster: Roster, me: str) -> list[str]:
+    genesis = read_genesis(roster.genesis.encode())
+    rate = stored_rate(data_dir, bytes.fromhex(genesis.public))
+    with closing(Books(data_dir)) as books:
+        tabs = books.tabs(genesis.domain.ledger)
+        escrows = books.unsettled()
+
+    def describe(payer: str, payee: str, micro: int) -> str:
+        who = f"it owes {roster.label(payee)}" if payer == me else f"{roster.label(payer)} owes it"
+        money = f" ({format_money(micro, rate.credits_per_unit)} in currency)" if rate else ""
+        return f"{printable(who)} {format_credits(micro)} credits{money}"
+
+    totals = Counter({tab.series: tab.total_micro for tab in tabs})
+    try:
+        owed, presented, age = await _read_copy(copy_path(data_dir, genesis), genesis, me)
+    except StoreError as error:
+        paid = {tab.series: tab.paid_micro for tab in tabs}
+        debts = ["its balance is unknown here, so ask the keeper's owner for the output of `live_bridge ledger settle`"]
+        notes = [f"it has no usable copy of the ledger: {error}"]
+    else:
+        totals |= Counter({one.voucher.series: one.voucher.total_micro for one in presented})
+        paid = {one.voucher.series: one.paid_micro for one in presented}
+        debts = [describe(one.payer, one.payee, one.amount_micro) for one in plan_payments(owed) if me in (one.payer, one.payee)]
+        notes = [age, f"its books stay; `live_bridge statement --data-dir {shlex.quote(str(data_dir))}` reads them"]
+    uncleared: Counter[tuple[str, str]] = Counter()
+    for series, total_micro in totals.items():
+        uncleared[series.payer, series.payee] += total_micro - paid.get(series, 0)
+    for escrow in escrows:
+        uncleared[me, escrow.payee] += escrow.owed_micro
+    debts += [f"not in the ledger yet: {describe(*parties, micro)}" for parties, micro in sorted(uncleared.items()) if micro > 0]
+    return (debts or ["it owes nothing, and is owed nothing"]) + notes

@@ -1,0 +1,175 @@
+"""A node serves its own users whatever happens to its network, and can leave it."""
+
+import signal
+import socket
+from contextlib import AsyncExitStack, asynccontextmanager, closing
+from pathlib import Path
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from live_bridge import factory
+from live_bridge.config import node_settings
+from live_bridge.control import command
+from live_bridge.errors import SettingsError, UnreachableError, UserError
+from live_bridge.http.client import HttpClient
+from live_bridge.identity import load
+from live_bridge.network import handshake, joining, retry
+from live_bridge.network.invites import Token
+from live_bridge.network.leave_command import leave
+from live_bridge.network.leaving import has_left
+from live_bridge.network.roster import Member, Roster
+from live_bridge.observability.faults import NetworkProblems
+from live_bridge.tools.local_cluster import node, reserve_ports
+from tests.live_bridge.forked_nodes import ForkedCluster
+from tests.live_bridge.network.test_outage import run
+from tests.live_bridge.real_nodes import NEVER, PATIENCE_S, Engine, RunningNodes, market_file, steady
+from tests.live_bridge.trade.test_real_nodes import REQUEST, answers
+
+TOKEN = Token("a" * 40, "a" * 40, "b" * 32, "127.0.0.1:1").encode()
+ANN, BOB, CAS = range(3)
+
+
+@pytest.fixture
+def problems(monkeypatch):
+    monkeypatch.setattr(retry, "FIRST_BACKOFF_S", 0)
+    monkeypatch.setattr(joining, "MAX_BACKOFF_S", 0)
+    monkeypatch.setattr(factory.json_logs, "configure", Mock())
+    return NetworkProblems(Mock())
+
+
+@pytest.mark.parametrize(
+    ("kind", "has_met_peers", "is_retried"),
+    [(UnreachableError, False, True), (UserError, False, False), (UserError, True, True), (SettingsError, True, False)],
+)
+async def test_only_mistakes_end_a_start(tmp_path, problems, kind, has_met_peers, is_retried):
+    if has_met_peers:
+        (tmp_path / "peers").touch()
+    attempt = retry.Retrier(problems, tmp_path).run(AsyncMock(side_effect=[kind("first"), SettingsError("later"), "done"]))
+    if is_retried:
+        assert await attempt == "done"
+        assert not problems.report()
+    else:
+        with pytest.raises(kind, match="first"):
+            await attempt
+
+
+@pytest.mark.parametrize("scheme", ["http", "postgresql"])
+async def test_a_ledger_that_is_down_is_no_mistake(tmp_path, scheme):
+    url = f"{scheme}://127.0.0.1:{reserve_ports(1)[0]}"
+    settings = node_settings(None, {"ledger.url": url} if scheme == "http" else {"ledger.storage": "postgres", "ledger.dsn": url})
+    async with HttpClient() as client:
+        with pytest.raises(UnreachableError):
+            await factory.ledger_of(settings, client, tmp_path, None, Mock())
+
+
+async def test_an_invite_is_retried_with_the_same_key_until_it_is_refused(tmp_path, problems, monkeypatch):
+    call = AsyncMock(side_effect=[TimeoutError(), ConnectionRefusedError(), handshake.RefusedError("the token has expired")])
+    monkeypatch.setattr(handshake, "call", call)
+    settings = node_settings(None, {"data_dir": str(tmp_path), "join": [TOKEN]})
+    pending = joining.PendingJoin(settings, await joining.try_enrol(settings), Mock())
+    assert not await pending.complete(problems, is_member=False)
+    assert "expired" in problems.text_of("invite")
+    assert {attempt.args[0].id for attempt in call.call_args_list} == {load(tmp_path / "node.key").id}
+
+
+async def test_a_refused_token_ends_only_the_first_start(tmp_path, monkeypatch):
+    monkeypatch.setattr(handshake, "call", AsyncMock(side_effect=handshake.RefusedError("used")))
+    settings = node_settings(None, {"data_dir": str(tmp_path), "join": [TOKEN]})
+    with pytest.raises(UserError, match="run alone"):
+        await joining.try_enrol(settings)
+    load(tmp_path / "node.key")
+    assert "used" in str(await joining.try_enrol(settings))
+
+
+@pytest.mark.usefixtures("problems")
+async def test_a_keeper_leaves_only_as_the_last_member(tmp_path):
+    await joining.enrol(node_settings(None, {"data_dir": str(tmp_path), "market": "pool", "members.address": "127.0.0.1:1"}))
+    roster = Roster.load(tmp_path)
+    roster.amended(load(tmp_path / "node.key"), members=roster.members | {"b" * 40: Member(name="", address="")}).save(tmp_path)
+    with pytest.raises(UserError, match="members successor"):
+        await leave(tmp_path)
+    assert not has_left(tmp_path)
+    roster.save(tmp_path)
+    await leave(tmp_path)
+    assert has_left(tmp_path)
+
+
+class Owners(RunningNodes):
+    """Ann and Cas sell the model of REQUEST, and Bob has another."""
+
+    def __init__(self, folder: Path, engines, cluster, client):
+        self.market = str(market_file(folder, defaults=["open"], **steady()["terms"]))
+        self._engines = engines
+        self._places = [(name, folder / name, port) for name, port in zip(("ann", "bob", "cas"), reserve_ports(3), strict=True)]
+        super().__init__(
+            [node(*place, {}) for place in self._places], [place[1] / "data" for place in self._places], cluster, client
+        )
+
+    async def start(self, at, **settings):
+        engine = {"url": self._engines[at].url, "metrics_max_age_s": 30}
+        node(*self._places[at], {"engine": engine, "policy": NEVER, "trade": {"price": [{"prompt": 10, "output": 100}]}} | settings)
+        await self.revive(at)
+
+    async def invite(self, keeper):
+        return [await command(self.data_dirs[keeper], "invite", 600.0)]
+
+    async def move_bob(self, keeper):
+        await self.tell(BOB, signal.SIGTERM)
+        await self.start(BOB, join=await self.invite(keeper))
+
+    async def problems(self, at):
+        assert (await self.ask(at, model=self._engines[at].model))[0] == 200
+        return {problem["subject"] for problem in (await self.get("/status", at))["problems"]}
+
+    async def bob_buys(self):
+        return (await self.ask(BOB, **REQUEST))[0] == 200
+
+
+@asynccontextmanager
+async def owners(folder):
+    async with AsyncExitStack() as stack:
+        client = await stack.enter_async_context(HttpClient())
+        engines = [await stack.enter_async_context(Engine(answers(), model)) for model in ("m", "own", "m")]
+        cluster = await stack.enter_async_context(ForkedCluster(client, ready_s=PATIENCE_S, stop_s=10.0))
+        yield Owners(folder, engines, cluster, client)
+    assert not any("Traceback" in log.read_text() for log in folder.glob("*/output.log"))
+
+
+@pytest.mark.e2e
+async def test_a_node_that_boots_before_the_founder_serves_and_joins_later(tmp_path):
+    async with owners(tmp_path) as nodes:
+        await nodes.start(BOB, market=nodes.market, join=[nodes.urls[ANN]])
+        assert await nodes.problems(BOB) == {"join"}
+        await nodes.start(ANN, market=nodes.market)
+        await nodes.until(nodes.bob_buys)
+        assert not await nodes.problems(BOB)
+
+
+@pytest.mark.e2e
+async def test_a_member_joins_late_leaves_and_returns_from_another_network_with_its_debt(tmp_path, capsys):
+    async with owners(tmp_path) as nodes:
+        leave_args = "members", "leave", "--data-dir", nodes.data_dirs[BOB]
+        with closing(socket.create_server(("127.0.0.1", reserve_ports(1)[0]))) as taken:
+            await nodes.start(ANN, market=nodes.market, members={"address": f"127.0.0.1:{taken.getsockname()[1]}"})
+            assert await nodes.problems(ANN) == {"port"}
+            await nodes.start(BOB, join=await nodes.invite(ANN))
+            assert await nodes.problems(BOB) == {"join"}
+        await nodes.until(nodes.bob_buys)
+        debt = (await run(capsys, *leave_args)).splitlines()[1]
+        assert debt.startswith("it owes ann") and "0.0009 credits" in debt
+        assert "bob" not in await command(nodes.data_dirs[ANN], "list")
+        assert await nodes.problems(BOB) == {"left"}
+        assert (await nodes.ask(BOB, **REQUEST))[0] == 404
+
+        await nodes.start(CAS, market=nodes.market, members={"address": f"127.0.0.1:{reserve_ports(1)[0]}"})
+        await nodes.move_bob(CAS)
+        await nodes.until(nodes.bob_buys)
+        [archive] = nodes.data_dirs[BOB].glob("network-*")
+        assert "0.000900" in await run(capsys, "statement", "--data-dir", archive)
+        await nodes.tell(CAS, signal.SIGKILL)
+        assert "it owes cas" in await run(capsys, *leave_args)
+
+        await nodes.move_bob(ANN)
+        assert not await nodes.problems(BOB)
+        assert debt in await run(capsys, *leave_args)
