@@ -136,8 +136,6 @@ class Buyer:
     async def hold(self, payee: str, amount_micro: int, purpose: str, request: str) -> Escrow | str:
         """Hold credit in escrow, or return why not. It counts first, so concurrent requests cannot exceed the budget."""
         wallet = self._wallet()
-        if self.limits.budget_per_day is not None and not await self.settler.recount_spending():
-            return LEDGER_AWAY
         escrow = OpenEscrow(wallet.new_hold_id(), payee, self.books.today, amount_micro)
         if not self.can_afford(amount_micro):
             return OVER_BUDGET
@@ -146,6 +144,12 @@ class Buyer:
         held = None
         is_sent = not wallet.is_stalled
         try:
+            budget = self.limits.budget_per_day
+            if budget is not None and amount_micro:
+                if not await self.settler.recount_spending():
+                    return LEDGER_AWAY
+                if self.books.spent_today_micro() > round(budget * MICRO):
+                    return OVER_BUDGET
             held = await wallet.hold(payee, amount_micro, purpose, request, escrow.hold_id)
         finally:
             if not isinstance(held, Escrow):
