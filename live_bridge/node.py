@@ -124,6 +124,7 @@ class Node:
         self._network_tasks: list[asyncio.Task[None]] = []
         self._is_connected = False  # it has a ledger and an account, and gossips
         self._absent: list[str] = []
+        self.membership: Membership
         self.is_restarting = False
         self.sockets: list[socket.socket] = []  # that listen for clients across such a restart
         self.ready = False
@@ -523,6 +524,8 @@ class Node:
             await network.drain(until_s)
             while running & self.runner.jobs.keys() and time.monotonic() < until_s:
                 await asyncio.sleep(0.02)
+            if self._tasks:  # the last payments
+                await asyncio.wait(self._tasks, timeout=SETTLING_S)
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._leave_ledger(network), 3 * SETTLING_S)
         outcome = await network.finish_leave()

@@ -127,7 +127,7 @@ class Admin:
 
         if member != self._mesh.me and member not in self._leaving:
             self._leaving.add(member)
-            self._mesh.spawn(remove())
+            _ = self._mesh.spawn(remove())
 
     async def _remove(self, member: str) -> str:
         await self._collect(without=member)  # its partners hold the same vouchers, and it gets no warning

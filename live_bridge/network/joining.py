@@ -55,7 +55,7 @@ class PendingJoin:
     async def complete(self, problems: NetworkProblems, *, is_member: bool) -> bool:
         """Retry while that can help; return whether the node has joined, and can start as a member."""
         while not isinstance(self.error, TokenRefusedError):
-            problems.record("join", f"{self.error}. The node serves its own users, and keeps trying", is_warning=is_member)
+            problems.record("join", f"{self.error} (the node serves its own users, and keeps trying)", is_warning=is_member)
             await asyncio.sleep(MAX_BACKOFF_S)
             try:
                 await enrol(self.settings)

@@ -3,7 +3,7 @@
 import shlex
 import sys
 from collections import Counter
-from contextlib import closing
+from contextlib import AsyncExitStack, closing
 from pathlib import Path
 
 from live_bridge import control
@@ -18,7 +18,7 @@ from live_bridge.ledger.rate import stored_rate
 from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.ledger.store import StoreError
 from live_bridge.ledger.vouchers import PresentedVoucher
-from live_bridge.network.leaving import has_left, mark_as_left, removal_advice
+from live_bridge.network.leaving import has_left, journal_id, mark_as_left, removal_advice
 from live_bridge.network.roster import Roster
 from live_bridge.tables import printable
 from live_bridge.trade.books import Books
@@ -43,53 +43,76 @@ async def leave(data_dir: Path) -> None:
         mark_as_left(data_dir, roster, me)
     lines = [f"this node has left the network {roster.network}; {outcome or removal_advice(roster, me)}"]
     lines += await _describe_debts(data_dir, roster, me) if roster.genesis else ["work in a pool is free, so nothing is owed"]
-    lines.append("the node serves its own users alone, with the same command; to join a network, restart it with a new token")
+    lines.append("from now on the node serves its own users alone; to join a network, restart it with --join and a new token")
     sys.stdout.write("\n".join(lines) + "\n")
 
 
-async def _read_copy(path: Path, genesis: Genesis, me: str) -> tuple[dict[str, int], list[PresentedVoucher], str]:
-    """Return the micro-credits that each account is owed, this node's vouchers, and the age of these figures."""
-    store = SqliteStore(path, make=False)
-    try:
-        head, rows, _ = await store.holdings(0)
-        lines = CreditLines(genesis)
-        await lines.read(store.signed_by)
-        owed = {account: sum(held) - lines.minted_micro(account) for account, held in with_unbonded_stake(rows, head.at_us).items()}
-        if me not in owed:
-            raise StoreError(f"{path}: ends before this node's account begins")
-        return owed, await store.vouchers(me, ""), describe_age(path, genesis, head)
-    finally:
-        await store.close()
+async def _owed_by_account(store: SqliteStore, genesis: Genesis) -> dict[str, int]:
+    head, rows, _ = await store.holdings(0)
+    lines = CreditLines(genesis)
+    await lines.read(store.signed_by)
+    return {account: sum(held) - lines.minted_micro(account) for account, held in with_unbonded_stake(rows, head.at_us).items()}
+
+
+async def _paid_after_copy_micro(store: SqliteStore, books: Books, genesis: Genesis, me: str) -> int:
+    """Sum the escrows that the keeper has settled since the copy's last entry."""
+    paid_micro = 0
+    for is_verified in (False, True):
+        for hold_id, sequence in books.settlement_sequences(journal_id(genesis), is_verified=is_verified).items():
+            if any(entry.sequence == sequence for entry in await store.signed_by(me, sequence, 1)):
+                break
+            terms = books.settlement(hold_id)
+            if terms and not terms.deadline:  # a late answer is refunded
+                paid_micro += terms.amount_micro
+    return paid_micro
+
+
+def _uncleared(books: Books, genesis: Genesis, me: str, presented: list[PresentedVoucher] | None) -> Counter[tuple[str, str]]:
+    """Return micro-credits by payer and payee. `presented` is None without a copy of the ledger."""
+    tabs = books.tabs(genesis.domain.ledger)
+    totals = Counter({tab.series: tab.total_micro for tab in tabs})
+    paid = {tab.series: tab.paid_micro for tab in tabs}
+    if presented is not None:
+        totals |= Counter({one.voucher.series: one.voucher.total_micro for one in presented})
+        paid = {one.voucher.series: one.paid_micro for one in presented}
+    uncleared: Counter[tuple[str, str]] = Counter()
+    for series, total_micro in totals.items():
+        uncleared[series.payer, series.payee] += total_micro - paid.get(series, 0)
+    for escrow in books.unsettled():
+        uncleared[me, escrow.payee] += escrow.owed_micro
+    for payee, terms in books.pending_settlements(journal_id(genesis), limit=-1):
+        uncleared[me, payee] += 0 if terms.deadline else terms.amount_micro
+    return +uncleared
 
 
 async def _describe_debts(data_dir: Path, roster: Roster, me: str) -> list[str]:
     genesis = read_genesis(roster.genesis.encode())
     rate = stored_rate(data_dir, bytes.fromhex(genesis.public))
-    with closing(Books(data_dir)) as books:
-        tabs = books.tabs(genesis.domain.ledger)
-        escrows = books.unsettled()
+    path = copy_path(data_dir, genesis)
 
     def describe(payer: str, payee: str, micro: int) -> str:
-        who = f"it owes {roster.label(payee)}" if payer == me else f"{roster.label(payer)} owes it"
+        who = f"it owes {roster.label(payee) or 'its sellers'}" if payer == me else f"{roster.label(payer)} owes it"
         money = f" ({format_money(micro, rate.credits_per_unit)} in currency)" if rate else ""
         return f"{printable(who)} {format_credits(micro)} credits{money}"
 
-    totals = Counter({tab.series: tab.total_micro for tab in tabs})
-    try:
-        owed, presented, age = await _read_copy(copy_path(data_dir, genesis), genesis, me)
-    except StoreError as error:
-        paid = {tab.series: tab.paid_micro for tab in tabs}
-        debts = ["its balance is unknown here, so ask the keeper's owner for the output of `live_bridge ledger settle`"]
-        notes = [f"it has no usable copy of the ledger: {error}"]
-    else:
-        totals |= Counter({one.voucher.series: one.voucher.total_micro for one in presented})
-        paid = {one.voucher.series: one.paid_micro for one in presented}
-        debts = [describe(one.payer, one.payee, one.amount_micro) for one in plan_payments(owed) if me in (one.payer, one.payee)]
-        notes = [age, f"its books stay; `live_bridge statement --data-dir {shlex.quote(str(data_dir))}` reads them"]
-    uncleared: Counter[tuple[str, str]] = Counter()
-    for series, total_micro in totals.items():
-        uncleared[series.payer, series.payee] += total_micro - paid.get(series, 0)
-    for escrow in escrows:
-        uncleared[me, escrow.payee] += escrow.owed_micro
-    debts += [f"not in the ledger yet: {describe(*parties, micro)}" for parties, micro in sorted(uncleared.items()) if micro > 0]
+    async with AsyncExitStack() as stack:
+        books = stack.enter_context(closing(Books(data_dir)))
+        try:
+            store = SqliteStore(path, make=False)
+            stack.push_async_callback(store.close)
+            owed = await _owed_by_account(store, genesis)
+            uncleared = _uncleared(books, genesis, me, await store.vouchers(me, ""))
+            uncleared[me, ""] = await _paid_after_copy_micro(store, books, genesis, me)
+            notes = [describe_age(path, genesis, await store.head())]
+            notes.append(f"its books stay; `live_bridge statement --data-dir {shlex.quote(str(data_dir))}` reads them")
+        except StoreError as error:
+            owed = {}
+            uncleared = _uncleared(books, genesis, me, None)
+            notes = [f"it has no usable copy of the ledger: {error}"]
+    debts = [describe(one.payer, one.payee, one.amount_micro) for one in plan_payments(owed) if me in (one.payer, one.payee)]
+    if me not in owed:
+        debts.append("its balance is unknown here, so ask the keeper's owner for the output of `live_bridge ledger settle`")
+    debts += [
+        f"not in its copy of the ledger: {describe(*parties, micro)}" for parties, micro in sorted(uncleared.items()) if micro
+    ]
     return (debts or ["it owes nothing, and is owed nothing"]) + notes

@@ -59,11 +59,15 @@ def archive_network(data_dir: Path, roster: Roster) -> Path:
     return archive
 
 
+def journal_id(genesis: Genesis) -> str:
+    """Return the key of a ledger's settlements in the books."""
+    return genesis_entry(genesis).digest.hex()[:16]
+
+
 def _defer_open_escrows(data_dir: Path, genesis: Genesis) -> None:
     """Keep their settlements for a return to this ledger. Otherwise the next start would send them to another."""
-    journal = genesis_entry(genesis).digest.hex()[:16]
     with closing(books.Books(data_dir)) as own:
         for hold_id, payee, _, held_micro, owed_micro in own.unsettled():
             terms = own.settlement(hold_id) or Settle(hold_id, min(owed_micro, held_micro - 1), 1, None)
-            own.save_settlement(journal, payee, terms)
+            own.save_settlement(journal_id(genesis), payee, terms)
             own.close_purchase(hold_id, terms.amount_micro)

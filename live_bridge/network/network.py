@@ -192,7 +192,8 @@ class Network:
             await asyncio.sleep(0.02)
 
     def begin_leave(self) -> None:
-        """Make the leave permanent, or raise UserError on a keeper that must stay."""
+        """Make the leave permanent, or raise UserError on a clone, or on a keeper that must stay."""
+        self._mesh.clones.check()
         mark_as_left(Path(self._node.settings.data_dir), self._mesh.roster, self._mesh.me)
         self._is_leaving = True
 

@@ -45,7 +45,7 @@ class Retrier:
                 if isinstance(error, CloneError) or self.is_mistake(error):
                     raise
                 check = "ledger" if str(error).startswith("ledger") else "peers"
-                self._problems.record("join", f"{error}. The node serves its own users, and keeps trying", check=check)
+                self._problems.record("join", f"{error} (the node serves its own users, and keeps trying)", check=check)
                 self.start_is_over.set()
             else:
                 self._problems.clear("join")

@@ -20,6 +20,7 @@ from live_bridge.network.leave_command import leave
 from live_bridge.network.leaving import has_left
 from live_bridge.network.roster import Member, Roster
 from live_bridge.observability.faults import NetworkProblems
+from live_bridge.peers.client import AddressError
 from live_bridge.tools.local_cluster import node, reserve_ports
 from tests.live_bridge.forked_nodes import ForkedCluster
 from tests.live_bridge.network.test_outage import run
@@ -64,7 +65,14 @@ async def test_a_ledger_that_is_down_is_no_mistake(tmp_path, scheme):
 
 
 async def test_an_invite_is_retried_with_the_same_key_until_it_is_refused(tmp_path, problems, monkeypatch):
-    call = AsyncMock(side_effect=[TimeoutError(), ConnectionRefusedError(), handshake.RefusedError("the token has expired")])
+    call = AsyncMock(
+        side_effect=[
+            TimeoutError(),
+            ConnectionRefusedError(),
+            AddressError("cannot be resolved"),
+            handshake.RefusedError("the token has expired"),
+        ]
+    )
     monkeypatch.setattr(handshake, "call", call)
     settings = node_settings(None, {"data_dir": str(tmp_path), "join": [TOKEN]})
     pending = joining.PendingJoin(settings, await joining.try_enrol(settings), Mock())
@@ -156,8 +164,8 @@ async def test_a_member_joins_late_leaves_and_returns_from_another_network_with_
             await nodes.start(BOB, join=await nodes.invite(ANN))
             assert await nodes.problems(BOB) == {"join"}
         await nodes.until(nodes.bob_buys)
-        debt = (await run(capsys, *leave_args)).splitlines()[1]
-        assert debt.startswith("it owes ann") and "0.0009 credits" in debt
+        debt = f"it owes ann ({load(nodes.data_dirs[ANN] / 'node.key').id[:8]}) 0.0009 credits"
+        assert debt in await run(capsys, *leave_args)
         assert "bob" not in await command(nodes.data_dirs[ANN], "list")
         assert await nodes.problems(BOB) == {"left"}
         assert (await nodes.ask(BOB, **REQUEST))[0] == 404
@@ -168,7 +176,7 @@ async def test_a_member_joins_late_leaves_and_returns_from_another_network_with_
         [archive] = nodes.data_dirs[BOB].glob("network-*")
         assert "0.000900" in await run(capsys, "statement", "--data-dir", archive)
         await nodes.tell(CAS, signal.SIGKILL)
-        assert "it owes cas" in await run(capsys, *leave_args)
+        assert "0.0009 credits" in await run(capsys, *leave_args)
 
         await nodes.move_bob(ANN)
         assert not await nodes.problems(BOB)
