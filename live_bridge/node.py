@@ -705,7 +705,10 @@ class Node:
             self._accountant.credit.update(lines, self.wallet.ledger.now_us() / MICROSECONDS, max_owed)
 
     async def _execute(self, command: object) -> str:
-        """Execute a command of the operator."""
+        """Execute a command of the operator. A node can already answer requests shortly before it is ready."""
+        until_s = time.monotonic() + SETTLING_S
+        while not self.ready and time.monotonic() < until_s:
+            await asyncio.sleep(0.02)
         match command:
             case ["pause" | "resume" | "leave", *_] if not self.ready:
                 raise UserError("the node is starting; repeat the command once its log says `ready`")

@@ -131,7 +131,7 @@ class Owners(RunningNodes):
         return {problem["subject"] for problem in (await self.get("/status", at))["problems"]}
 
     async def bob_buys(self):
-        return (await self.ask(BOB, **REQUEST))[0] == 200
+        return "ready" in await self.get("/ready", BOB) and (await self.ask(BOB, **REQUEST))[0] == 200
 
 
 @asynccontextmanager
@@ -151,7 +151,11 @@ async def test_a_node_that_boots_before_the_founder_serves_and_joins_later(tmp_p
         assert await nodes.problems(BOB) == {"join"}
         await nodes.start(ANN, market=nodes.market)
         await nodes.until(nodes.bob_buys)
-        assert not await nodes.problems(BOB)
+
+        async def has_no_problem():
+            return not await nodes.problems(BOB)
+
+        await nodes.until(has_no_problem)
 
 
 @pytest.mark.e2e
