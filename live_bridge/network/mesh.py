@@ -155,7 +155,9 @@ class Mesh:
             self._adopt(roster)
             return
         self.invites.cancel_inherited()
-        self._adopt(self._history.merge(roster, self.roster).amended(self._identity))
+        merged = self._history.merge(roster, self.roster)
+        is_successor_removed = merged.successor and merged.successor not in merged.members
+        self._adopt(merged.amended(self._identity, successor="" if is_successor_removed else None))
         self._history.base = roster
         self._warn(
             "this data_dir is older than the network, as after a restore; the list of members is recovered, "

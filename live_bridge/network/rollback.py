@@ -7,17 +7,21 @@ class RosterHistory:
     def __init__(self, stored: Roster) -> None:
         self.base = stored
         """The latest known roster from before this run."""
-        self._signatures: set[str] = set()  # of this run
+        self._signatures: set[bytes] = set()  # of this run; decoded, since a peer can spell the same hex in many ways
+        self._members: set[str] = set()  # at any time of this run
 
     def add(self, roster: Roster) -> None:
-        self._signatures.add(roster.signature)
+        self._signatures.add(bytes.fromhex(roster.signature))
+        self._members.update(roster.members)
 
     def is_lost(self, shown: Roster, current: Roster) -> bool:
         """Return whether an earlier run of this keeper has signed `shown` after `base`.
 
         errors   ValueError if it is forged
         """
-        if shown.version <= self.base.version or len(shown.grants) < len(self.base.grants) or shown.signature in self._signatures:
+        if shown.version <= self.base.version or len(shown.grants) < len(self.base.grants):
+            return False
+        if bytes.fromhex(shown.signature) in self._signatures:
             return False
         shown.check(current.founder)
         is_same_chain = all(ours == theirs for ours, theirs in zip(current.grants, shown.grants, strict=False))
@@ -27,14 +31,14 @@ class RosterHistory:
     def merge(self, lost: Roster, current: Roster) -> Roster:
         """Return the changes of both since `base`, unsigned. A removal in either holds."""
         base = self.base
-        grants = max(lost.grants, current.grants, key=len)
         changed = {key: member for key, member in current.members.items() if base.members.get(key) != member}
-        removed = base.members.keys() - (lost.members.keys() & current.members.keys()) - {grants[-1].successor}
+        removed = base.members.keys() - (lost.members.keys() & current.members.keys())
+        removed |= self._members - current.members.keys()
         members = current.members | lost.members | changed
         merged = {
             "members": {key: member for key, member in members.items() if key not in removed},
             "terms": lost.terms if current.terms == base.terms else current.terms,
-            "grants": grants,
+            "grants": max(lost.grants, current.grants, key=len),
             "version": max(lost.version, current.version),
             "vouchers": current.vouchers or lost.vouchers,
         }

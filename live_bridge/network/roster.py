@@ -31,7 +31,7 @@ class Member(BaseModel, frozen=True):
 class Grant(BaseModel, frozen=True):
     """A keeper names its successor, or nobody. Either of them signs the next grant: if the successor does, it has taken over."""
 
-    public: str
+    public: Annotated[str, Field(pattern="^[0-9a-f]*$")]  # another spelling of the same key would look like a fork
     successor: str
     signature: str  # also covers the signature of the previous grant
 

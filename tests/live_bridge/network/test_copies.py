@@ -14,7 +14,7 @@ from live_bridge.http.client import HttpClient
 from live_bridge.identity import load
 from live_bridge.network.handshake import RefusedError
 from live_bridge.network.mesh import Mesh
-from live_bridge.network.roster import Member
+from live_bridge.network.roster import Member, Roster
 from live_bridge.observability.faults import NetworkProblems
 from live_bridge.peers.clones import CloneError, CloneGuard
 from live_bridge.tools.local_cluster import node, reserve_ports
@@ -116,6 +116,42 @@ async def test_a_restored_keeper_revives_no_removed_member_and_no_used_invite(tm
         assert ann.roster.members.keys() == {keeper.me, ann.me, *added} and removed.me not in ann.roster.members
         with pytest.raises(UserError, match="token is unknown"):
             await members.add("eve", token.encode())
+
+
+async def test_a_replayed_roster_is_not_mistaken_for_a_lost_one(tmp_path):
+    async with Members(tmp_path) as members:
+        keeper, removed = await members.add("keeper"), await members.add("removed")
+        shown = removed.roster.model_copy(update={"signature": removed.roster.signature.upper()})
+        keeper.amend(members={keeper.me: keeper.roster.members[keeper.me]})
+        roster = keeper.roster
+        keeper._receive_roster(shown)
+        assert keeper.roster == roster
+
+
+async def test_a_keepers_key_has_one_spelling(tmp_path):
+    """No signature covers the spelling, and another one would look like a fork."""
+    async with Members(tmp_path) as members:
+        roster = (await members.add("keeper")).roster
+        public = roster.grants[0].public
+        with pytest.raises(ValueError, match="public"):
+            Roster.model_validate_json(roster.model_dump_json().replace(public, public.upper()))
+
+
+@pytest.mark.parametrize("is_successor", [False, True])
+async def test_a_lost_roster_does_not_undo_a_removal_after_the_restore(tmp_path, is_successor):
+    async with Members(tmp_path) as members:
+        keeper = await members.add("keeper")
+        alone = keeper.roster.members
+        with_eve = alone | {EVE.id: Member(name="eve", address="")}
+        shutil.copytree(tmp_path / "keeper", tmp_path / "backup")
+        keeper.amend()
+        keeper.amend(members=with_eve, successor=EVE.id if is_successor else None)
+        restored = mesh_on(members, "backup")
+        restored.amend(members=with_eve)
+        restored.amend(members=alone)
+        restored._receive_roster(keeper.roster)
+        assert restored.roster.members == alone and not restored.roster.successor
+        assert restored.roster.supersedes(keeper.roster)
 
 
 async def test_commands_follow_a_renamed_folder_but_not_a_copy(tmp_path):
