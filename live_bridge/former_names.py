@@ -313,7 +313,10 @@ FORMER: dict[str, dict[str, Any]] = {
             "sglang": _Names("an SGLang", *_SGLANG, "SGLang exports it with --enable-metrics"),
         }
     },
-    "live_bridge.node": {"Node.core": property(lambda self: self.runner)},
+    "live_bridge.node": {
+        **{name: f"live_bridge.network.connector:{name}" for name in ("AGAIN_S", "JOIN_S")},
+        "Node.core": property(lambda self: self.runner),
+    },
     "live_bridge.observability.metrics": {"TIERS": "wwwserve.market.action:TIER_NAMES"},
     "live_bridge.peers.delegation_client": {"DelegationClient.__init__": _delegation_client},
     "live_bridge.peers.delegation_server": {

@@ -8,9 +8,10 @@ import secrets
 import signal
 import socket
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
 from functools import partial
+from operator import attrgetter
 from pathlib import Path
 from ssl import SSLContext
 from typing import TYPE_CHECKING, Any
@@ -19,43 +20,31 @@ from live_bridge import control, factory, hang_up
 from live_bridge.api.auth import ApiKeys, ApiKeysError
 from live_bridge.api.router import Router
 from live_bridge.clock import Clock
-from live_bridge.config import NETWORK_FILE, NodeSettings, engine_profile, is_pool
+from live_bridge.config import NodeSettings, engine_profile
 from live_bridge.context import NodeContext
 from live_bridge.deployment.loading import Deployment, load_deployment
 from live_bridge.deployment.reloading import reload_deployment
 from live_bridge.deployment.user_code import are_unchanged, fresh_imports
 from live_bridge.duels.audits import ModelAudits
-from live_bridge.duels.coordinator import DuelCoordinator
-from live_bridge.duels.judge_server import JudgeServer
 from live_bridge.engine.fleet import EngineManager
-from live_bridge.engine.periodic import PeriodicTasks, Round, every
-from live_bridge.errors import UnreachableError, UserError
+from live_bridge.engine.periodic import PeriodicTasks, Round, cancel_all, every, start_rounds
+from live_bridge.errors import UserError
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
 from live_bridge.identity import load
-from live_bridge.ledger.chain import MICROSECONDS, ChainError, Genesis
-from live_bridge.ledger.client import LedgerClient
-from live_bridge.ledger.credit import CreditLines
-from live_bridge.ledger.store import StoreError
-from live_bridge.ledger.wallet import Wallet
-from live_bridge.network.retry import Retrier, report_clone
+from live_bridge.ledger.chain import Genesis
+from live_bridge.network.connector import SETTLING_S, LocalParts, NetworkConnector
 from live_bridge.observability.dashboard import DashboardStream
 from live_bridge.observability.json_logs import LEVELS, redact
 from live_bridge.observability.metrics import NodeMetrics
 from live_bridge.observability.status import History, NodeStatus
-from live_bridge.peers.client import AddressError, AddressPolicy, PeerClient
-from live_bridge.peers.clones import CloneError, UrlCloneCheck
-from live_bridge.peers.delegation_server import DelegationServer
+from live_bridge.peers.client import AddressPolicy, PeerClient
 from live_bridge.peers.directory import Bounds, PeerDirectory
-from live_bridge.peers.gossip import Membership, fetch_all_peer_info, load_known_peers, record_receipt
-from live_bridge.peers.messenger import Messenger
 from live_bridge.peers.models import ModelCatalog
-from live_bridge.peers.quotes import QUOTE, QuoteExchange
-from live_bridge.peers.signing import CLAIM, MessageSigner, ReplayBounds, ReplayCache
-from live_bridge.peers.vouchers import CLEAR, TABS, VOUCHERS, VoucherExchange
+from live_bridge.peers.signing import MessageSigner, ReplayBounds, ReplayCache
 from live_bridge.scheduler.event_log import EventLog
-from live_bridge.scheduler.events import GossipRound, MoveStake, PaymentRuleLoaded, PolicyLoaded, QuoteFunctionLoaded
+from live_bridge.scheduler.events import PaymentRuleLoaded, PolicyLoaded, QuoteFunctionLoaded
 from live_bridge.scheduler.policy_runner import PolicyRunner, load_in_time
 from live_bridge.scheduler.replay import header
 from live_bridge.scheduler.runner import SchedulerRunner
@@ -63,44 +52,24 @@ from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
 from live_bridge.scheduler.user_quote import register
 from live_bridge.trade.accountant import SAVE_S, Accountant
 from live_bridge.trade.books import Books
-from live_bridge.trade.cashier import Cashier
-from live_bridge.trade.clearing import Clearing
-from live_bridge.trade.credit_monitor import UPDATE_S
-from live_bridge.trade.rate_follower import REFRESH_S, RateFollower
+from live_bridge.trade.rate_follower import RateFollower
 from wwwserve.conf import ConfigError
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.rng import derive_key
 
 if TYPE_CHECKING:
     from live_bridge.network.joining import PendingJoin
-    from live_bridge.network.network import Network
 
 VERSION = "0.10.0"
 LOG = logging.getLogger(__name__)
 MOST_NAMES = 1000
 LOOK_UP_S = 2.0
-JOIN_S = 20.0
-"""Wall-clock seconds that a node to join has for its first answer: many may join it at once."""
-CONNECT_S = 15.0
-"""Wall-clock seconds after which a node is ready, even if its first attempt to reach its network has not ended."""
-LEAVE_S = 30.0
-"""Wall-clock seconds for running requests before a node leaves its network."""
 GOSSIP_WALL_S = 0.1
 """Minimum wall-clock seconds between two gossip rounds, at any clock speed."""
-AGAIN_S = 60.0
-"""Market seconds between two attempts to reach peers that did not answer."""
 PAGE_S = 1.0
 MODELS_S = 10.0
 """Wall-clock seconds between two readings of the engine's models, which can change while it runs."""
 DAY_S = 86_400.0
-SETTLING_S = 2.0
-"""Wall-clock seconds at the end of a shutdown for outstanding payments."""
-
-
-async def _cancel(tasks: Sequence[asyncio.Future[Any]]) -> None:
-    for task in tasks:
-        task.cancel()
-    await asyncio.gather(*tasks, return_exceptions=True)
 
 
 class Node:
@@ -121,18 +90,10 @@ class Node:
         self._stop, self._hang_up = asyncio.Event(), asyncio.Event()
         self._tasks: set[asyncio.Future[object]] = set()
         self._pending_join = pending_join
-        self._network_tasks: list[asyncio.Task[None]] = []
-        self._is_connected = False  # it has a ledger and an account, and gossips
-        self._absent: list[str] = []
-        self.membership: Membership
         self.is_restarting = False
         self.sockets: list[socket.socket] = []  # that listen for clients across such a restart
         self.ready = False
         self.api_keys: ApiKeys | None = None
-        self.ledger: factory.LedgerHandle | None = None  # until it answers
-        self._network: Network | None = None  # if it is invite-only
-        self.cashier: Cashier | None = None  # if that has a ledger
-        self._clearing: Clearing | None = None
         self._cleanup = AsyncExitStack()
         self.metrics = NodeMetrics()
         self.clock = Clock(settings.time_scale)
@@ -179,25 +140,22 @@ class Node:
             self._start_scheduler()
             node = self._build_context()
             self._deploy(self._initial)
-            self._retrier = Retrier(self.node_status.problems, self._data_dir)
-            self._check_join_urls()
-            if (self._data_dir / NETWORK_FILE).exists():
-                self._load_network(node)
+            self.connector = NetworkConnector(node, self.address_policy, self._cleanup, self._failed)
             self.client = await self._cleanup.enter_async_context(HttpClient(trust=client_tls))
             await self._connect_engines(node)
-            wallet: asyncio.Future[Wallet] = asyncio.Future()
-            self._build_client_api(node, wallet)
+            self._build_client_api(node)
             server = HttpServer(self.router.handle, factory.limits_of(settings), self.metrics.http_error, settings.api.cors_origins)
             try:
                 self.address = await self._listen(server, server_tls)
                 self._cleanup.push_async_callback(factory.close_server, await control.serve(self._data_dir, self._execute))
                 await self.fleet.until_one_is_launched()
                 self.engine_process = self.fleet.engines[0].driver.process
-                await self._start_connecting(node, wallet)
+                await self.connector.start(self._local_parts())
                 await self._serve(server)
             finally:  # requests and background tasks use all parts, so they end first
                 await factory.close_server(server)
-                await _cancel([*self._network_tasks, *self._tasks])
+                await self.connector.stop()
+                await cancel_all(self._tasks)
 
     def _start_scheduler(self) -> None:
         """Build the state machine, its policy and its event log."""
@@ -310,17 +268,18 @@ class Node:
         await self.models.refresh()
         self.fleet.describe()
 
-    def _build_client_api(self, node: NodeContext, wallet: asyncio.Future[Wallet]) -> None:
+    def _build_client_api(self, node: NodeContext) -> None:
         """Build the parts that answer clients: the own engine serves them while the node waits for its ledger."""
         self._peer_client = PeerClient(node.signer, self.address_policy, self.client, self.directory.address_of)
-        if self._network:
-            self._peer_client = self._network.peer_client
+        network = self.connector.network
+        if network:
+            self._peer_client = network.peer_client
         audits = ModelAudits(node, self.engine_client, self.models) if self.settings.audits.share else None
         self._books = Books(self._data_dir)
         self._cleanup.callback(self._books.close)
         self._books.check()
         self.delegation_client = self._classes.delegation_client(
-            node, self._peer_client, wallet, audits, self._books, self.engine_client
+            node, self._peer_client, self.connector.future_wallet, audits, self._books, self.engine_client
         )
         self._cleanup.callback(self.delegation_client.tokenizers.close)
         self._accountant = Accountant(node, self.fleet, self.delegation_client.buyer)
@@ -328,8 +287,8 @@ class Node:
         self.node_status.show_trade(self._accountant.report)
         self.completions = self._classes.completions(node, self.engine_client, self.delegation_client, self.models)
         self.router = Router(node, self.completions, self.models, self.engines, self.dashboard, self.api_keys)
-        if self._network:
-            self._network.guard(self.router, self.api_keys)
+        if network:
+            network.guard(self.router, self.api_keys)
         elif self.settings.is_invite_only:
             from live_bridge.network.gate import refuse_strangers
 
@@ -348,150 +307,27 @@ class Node:
         host = f"[{host}]" if ":" in host else host
         return self.settings.advertise or f"{'https' if tls else 'http'}://{host}:{port}"
 
-    # -- the network
-
-    def _check_join_urls(self) -> None:
-        errors = []
-        for url in self.settings.join_urls:
-            try:
-                self.address_policy.check(url)
-            except AddressError as error:
-                errors.append(f"{url}: {error}")
-        if errors and len(errors) == len(self.settings.join_urls):
-            raise UserError(f"join: {'; '.join(errors)}")
-
-    def _load_network(self, node: NodeContext) -> None:
-        from live_bridge.network.leaving import has_left
-        from live_bridge.network.network import Network
-
-        if has_left(self._data_dir):
-            self._report_left()
-            return
-        try:
-            self._network = Network(node)
-        except UserError as error:
-            if self._retrier.is_mistake(error):
-                raise
-            self.node_status.alone_reason = "this node cannot use its membership"
-            self.node_status.problems.record("membership", f"{error}; then restart the node, which serves its own users meanwhile")
-        else:
-            self._cleanup.push_async_callback(self._network.close)
-
-    async def _start_connecting(self, node: NodeContext, wallet: asyncio.Future[Wallet]) -> None:
-        """Wait for the first attempt to reach the network, which shows mistakes in the settings. Retries run in the background."""
-        self.runner.register(MoveStake, lambda _: None)  # until there is a ledger
-        if self.settings.is_invite_only and self._network is None:
-            return
-        start_is_over = self._retrier.start_is_over
-        connecting = asyncio.create_task(self._connect(node, wallet))
-        connecting.add_done_callback(lambda _: start_is_over.set())
-        self._network_tasks.append(connecting)
-        with suppress(TimeoutError):
-            await asyncio.wait_for(start_is_over.wait(), CONNECT_S)
-        start_is_over.set()
-        if connecting.done():
-            connecting.result()
-        connecting.add_done_callback(self._done)
-
-    async def _connect(self, node: NodeContext, wallet: asyncio.Future[Wallet]) -> None:
-        settings = self.settings
-        peers: list[dict[str, str]] = []
-
-        async def find_ledger() -> factory.LedgerHandle:
-            nonlocal peers
-            if not (settings.ledger.url or is_pool(self._deployment.terms)):
-                peers = await self._find_peers()
-            if self._network is None:
-                await self._clones.check()
-            return await self._connect_ledger(node, peers[0]["ledger"] if peers else None)
-
-        async def meet_peers() -> None:
-            try:
-                await self.membership.join(peers or await self._find_peers(), JOIN_S)
-            finally:
-                peers.clear()
-
-        self._absent = [] if self._network else load_known_peers(self._data_dir)
-        self._clones = UrlCloneCheck(node, self.client, self.address_policy)
-        try:
-            ledger = await self._retrier.run(find_ledger)
-        except CloneError:
-            report_clone(self.node_status)
-            return
-        await self._refresh_rate()
-        wallet.set_result(self.wallet)
-        self._build_peer_api(node, ledger)
-        await self._retrier.run(self._open_account)
-        self._is_connected = True
-        self._network_tasks += self._start_rounds(self._network_rounds())
-        self.spawn(self.delegation_client.buyer.recover_open_escrows())
-        if settings.join_urls:
-            await self._retrier.run(meet_peers)
-        if self.ready:
-            LOG.info("the node has reached its network")
-            self.history.event("the node has reached its network")
-
-    async def _find_peers(self) -> list[dict[str, str]]:
-        settings = self.settings
-        peers, absent = await fetch_all_peer_info(
-            self.client, self.address_policy, settings.join_urls, settings.network, patience_s=CONNECT_S
+    def _local_parts(self) -> LocalParts:
+        return LocalParts(
+            address=self.address,
+            gossip_s=self.gossip_s,
+            client=self.client,
+            peer_client=self._peer_client,
+            router=self.router,
+            fleet=self.fleet,
+            engine_client=self.engine_client,
+            models=self.models,
+            delegation_client=self.delegation_client,
+            books=self._books,
+            accountant=self._accountant,
+            rate=self._rate,
+            background=self._tasks,
         )
-        self._absent += [url for url in absent if url not in self._absent]
-        return peers
-
-    async def _connect_ledger(self, node: NodeContext, peers_ledger: str | None) -> factory.LedgerHandle:
-        shared = await self._network.start() if self._network else None
-        self.ledger = shared or await factory.ledger_of(
-            self.settings, self.client, self._data_dir, peers_ledger, self.metrics.refused
-        )
-        self._cleanup.push_async_callback(self.ledger.ledger.close)
-        ttl_s = self.settings.ledger.escrow_ttl_s
-        ledger = self.ledger.ledger
-        if self._network and shared:
-            self.cashier = self.delegation_client.buyer.cashier = Cashier(node, self._books, ledger, self._network.uses_vouchers)
-        self.wallet = Wallet(ledger, self.identity, ttl_s, partial(record_receipt, node, cashier=self.cashier), self.spawn)
-        if self.cashier and isinstance(ledger, LedgerClient):
-            self._clearing = Clearing(self.identity.id, self.cashier, self.wallet, ledger)
-        return self.ledger
-
-    def _build_peer_api(self, node: NodeContext, ledger: factory.LedgerHandle) -> None:
-        """Build the parts that need the ledger: they answer peers and execute the scheduler's other commands."""
-        engine_client, models, wallet, peer_client = self.engine_client, self.models, self.wallet, self._peer_client
-        self.messenger = Messenger(node, peer_client)
-        self.delegation_server = DelegationServer(
-            node, engine_client, wallet, models, self._books, self._accountant.credit.receivable, self.cashier
-        )
-        seller = self.delegation_server.seller
-        self.membership = Membership(node, peer_client, wallet, models, (self._network or self).address, seller, self._clearing)
-        self.judge_server = JudgeServer(node, self.delegation_server, engine_client, models)
-        self.duel_coordinator = DuelCoordinator(node, self.delegation_client, peer_client, wallet, self.delegation_client.buyer)
-        exchange = QuoteExchange(node, peer_client, self.delegation_client, self.delegation_server, self.engines.monitors)
-        self.router.add_peer_route(QUOTE, exchange.answer)
-        if self._network and self._clearing:
-            vouchers = self._network.admin.exchange = VoucherExchange(node, peer_client, self.delegation_server, self._clearing)
-            self.router.add_peer_route(VOUCHERS, vouchers.receive)
-            self.router.add_peer_route(CLEAR, vouchers.clear)
-            self.router.add_peer_route(TABS, vouchers.show_tabs)
-        if self._network is None:
-            self.router.add_peer_route(CLAIM, self._clones.answer)
-        self.runner.check_handlers()
-        self.router.add_peer_routes(self.delegation_server, self.judge_server, self.membership, self.messenger)
-        self.router.add_ledger_routes(ledger, self.address)
-
-    async def _open_account(self) -> None:
-        if self._network:
-            await self._network.join(self.wallet, self.membership, self._clearing)
-            return
-        try:
-            await self.wallet.open()
-            await self.membership.read_ledger()
-        except StoreError as error:
-            raise UnreachableError(f"ledger: {error}") from None
 
     async def _join_late(self, pending: "PendingJoin", server: HttpServer) -> None:
         """Redeem an invite, and then restart within the process, since the scheduler and the policy depend on the terms."""
         status = self.node_status
-        if not await pending.complete(status.problems, is_member=self._network is not None):
+        if not await pending.complete(status.problems, is_member=self.connector.network is not None):
             return
         if any(engine.settings.is_launched for engine in self.fleet.engines):
             status.problems.record("joined", "the node has joined; to trade, restart it, which also restarts its engines")
@@ -504,73 +340,7 @@ class Node:
             self.is_restarting = True
             self._stop.set()
 
-    async def _leave_network(self, network: "Network") -> str:
-        """Stop trading, let running requests finish, and hand in all vouchers. The node keeps serving its own users."""
-        network.begin_leave()
-        was_connected = self._is_connected
-        self._network = None
-        self._is_connected = False
-        await _cancel(self._network_tasks)
-        self.runner.register(MoveStake, lambda _: None)
-        if was_connected:
-            peers = [record.id for record in self.directory.records() if record.id != self.identity.id]
-            self.membership.leaving = True
-            await self.membership.round()
-            with suppress(TimeoutError):
-                await asyncio.wait_for(asyncio.gather(*map(self.membership.exchange, peers)), SETTLING_S)
-            network.forget_peers()
-            running = set(self.runner.jobs)
-            until_s = time.monotonic() + LEAVE_S
-            await network.drain(until_s)
-            while running & self.runner.jobs.keys() and time.monotonic() < until_s:
-                await asyncio.sleep(0.02)
-            if self._tasks:  # the last payments
-                await asyncio.wait(self._tasks, timeout=SETTLING_S)
-            with suppress(TimeoutError):
-                await asyncio.wait_for(self._leave_ledger(network), 3 * SETTLING_S)
-        outcome = await network.finish_leave()
-        await self._accountant.save()
-        self._report_left()
-        return outcome
-
-    def _report_left(self) -> None:
-        status = self.node_status
-        for problem in status.problems.report():
-            status.problems.clear(str(problem["subject"]))
-        status.alone_reason = "this node has left its network"
-        advice = "to join one, restart it with --join and a new token"
-        status.problems.record("left", f"{status.alone_reason}, and serves its own users alone; {advice}", is_warning=True)
-
     # -- running
-
-    async def _reconnect(self) -> None:
-        urls = self._absent
-        self._absent = []  # `_find_peers` may add some meanwhile
-        absent = await self.membership.reconnect(urls, self.client, self.address_policy)
-        self._absent = [*dict.fromkeys(absent + self._absent)]
-
-    def _start_rounds(self, rounds: list[tuple[float, Round]]) -> list[asyncio.Task[None]]:
-        return [asyncio.create_task(every(self.runner, span_s, work, self._failed)) for span_s, work in rounds]
-
-    def _network_rounds(self) -> list[tuple[float, Round]]:
-        rounds: list[tuple[float, Round]] = [
-            (self.gossip_s, self.membership.read_ledger),
-            (max(2 * self.gossip_s, UPDATE_S * self.clock.time_scale), self._update_credit),
-            (REFRESH_S * self.clock.time_scale, self._refresh_rate),
-            (AGAIN_S, self._reconnect),
-        ]
-        rounds += [(wall_s * self.clock.time_scale, work) for wall_s, work in self.delegation_client.rounds()]
-        if self._network:
-            rounds += [(self.clock.time_scale, work) for work in self._network.rounds()]
-        if self._clearing:
-            rounds.append((self.clock.time_scale, self._clearing.clear_due))
-        return rounds
-
-    async def _gossip(self) -> None:
-        if self._is_connected:
-            await self.membership.round()
-        else:  # the scheduler also updates its own row in this round
-            self.runner.dispatch(GossipRound())
 
     async def _serve(self, server: HttpServer) -> None:
         """Serve until a signal arrives, then drain."""
@@ -580,7 +350,7 @@ class Node:
             (self.settings.tick_s, self._accountant.count),
             (SAVE_S * self.clock.time_scale, self._accountant.save),
             (self.settings.tick_s, self.node_status.sample),
-            (self.gossip_s, self._gossip),
+            (self.gossip_s, self.connector.gossip),
             (PAGE_S * self.clock.time_scale, self._publish_status),
             (MODELS_S * self.clock.time_scale, self._read_models),
             (MODELS_S * self.clock.time_scale, self._warn_of_unused_limits),
@@ -589,11 +359,10 @@ class Node:
         ]
         if silence_s := self.settings.api.max_silence_s:
             rounds.append((silence_s / 2.0 * self.clock.time_scale, self.completions.keep_alive))
-        parts = self._start_rounds(rounds)
+        parts = start_rounds(self.runner, rounds, self._failed)
         self._start_deciding()
         if self._pending_join:
-            self._network_tasks.append(asyncio.create_task(self._join_late(self._pending_join, server)))
-            self._network_tasks[-1].add_done_callback(self._done)
+            self.connector.spawn(self._join_late(self._pending_join, server))
         await self._warn_of_unused_limits()
         self.ready = True
         self.router.report_ready(self.address)
@@ -605,7 +374,7 @@ class Node:
             await server.drain(self.settings.limits.shutdown_grace_s)
         else:
             await self._drain(server)
-        await _cancel(parts)
+        await cancel_all(parts)
         self._deciding.cancel()  # after any reload, which restarts it
         await asyncio.wait([self._deciding])
 
@@ -664,11 +433,9 @@ class Node:
         settings = deployment.settings
         await self.fleet.until_addable(settings)  # the old policy decides meanwhile
         logging.getLogger("live_bridge").setLevel(LEVELS[settings.log.level])
-        self.delegation_client.buyer.limits = self.delegation_server.seller.limits = settings.trade
-        if self.cashier:
-            self.cashier.limits = settings.trade
+        self.delegation_client.buyer.limits = settings.trade
+        self.connector.configure(settings)
         self._rate.configure(settings)
-        self.judge_server.configure(settings.duels)
         self._deciding.cancel()  # neither policy may decide under the limits of the other
         try:
             waiting = [*dict.fromkeys(waiting + await self.fleet.reload(settings, self._read_models))]
@@ -691,19 +458,6 @@ class Node:
     async def _warn_of_unused_limits(self) -> None:
         self._accountant.warn_of_unused_limits(self.models.own)
 
-    async def _refresh_rate(self) -> None:
-        if not is_pool(self.runner.scheduler.config.terms):
-            await self._rate.refresh(self.wallet.ledger, is_reachable=self._network is None or self._network.is_keeper_linked)
-
-    async def _update_credit(self) -> None:
-        credit = self._network.credit if self._network else None
-        with suppress(OSError, ChainError):  # `read_ledger` reports an outage
-            lines = await credit.lines() if credit else CreditLines(self.genesis)
-            if self.cashier:
-                self.cashier.lines = lines
-            max_owed = self.delegation_server.seller.limits.max_owed
-            self._accountant.credit.update(lines, self.wallet.ledger.now_us() / MICROSECONDS, max_owed)
-
     async def _execute(self, command: object) -> str:
         """Execute a command of the operator. A node can already answer requests shortly before it is ready."""
         until_s = time.monotonic() + SETTLING_S
@@ -716,49 +470,7 @@ class Node:
                 return await self.fleet.pause(engine, is_paused=action == "pause")
             case ["address"]:
                 return self.address
-            case ["leave"]:
-                return await asyncio.shield(self._leave_network(self._network)) if self._network else ""
-            case _ if not self._is_connected:
-                reasons = [str(problem["text"]) for problem in self.node_status.problems.report()]
-                raise UserError("; ".join(reasons) or "the node has not reached its network yet; try again in a moment")
-        return await self._execute_in_network(command)
-
-    async def _execute_in_network(self, command: object) -> str:
-        match command:
-            case ["ledger_url"] if self.ledger:
-                return await self._ledger_url(self.ledger)
-            case ["credits_per_unit"]:
-                if not await self._must_use_copy():
-                    await self._refresh_rate()
-                return str(self.fleet.credits_per_unit)
-            case ["collect"] if await self._must_use_copy():
-                raise UserError("the keeper does not answer, so no voucher can be cleared")
-            case ["line" | "confirm" | "payout" | "rate", *_] if self._network:
-                if self._network.credit is None:
-                    raise UserError("market: work in a pool is free, so it has no credit to limit or settle")
-                return await self._network.credit.execute(command)
-        if self._network is None:
-            raise UserError(control.no_node(self._data_dir, is_invite_only=True))
-        return await self._network.admin.execute(command)
-
-    async def _ledger_url(self, ledger: factory.LedgerHandle) -> str:
-        """Bring books and ledger up to date; return where a command reads the journal, or nothing for the data folder."""
-        if is_pool(self.runner.scheduler.config.terms):
-            raise UserError("market: work in a pool is free, so it has no statement; `live_bridge usage` shows its tokens")
-        await self._accountant.save()
-        if await self._must_use_copy():
-            return ""
-        if self._clearing:
-            await self._clearing.clear_all()
-        return "" if ledger.routes and self.settings.is_closed_to_peers else ledger.url or self.address
-
-    async def _must_use_copy(self) -> bool:
-        return self._network is not None and await self._network.must_use_copy()
-
-    async def _leave_ledger(self, network: "Network") -> None:
-        """Clear all vouchers, and leave a copy that includes them."""
-        if self._clearing and await self._clearing.clear_all():
-            await network.update_copy()
+        return await self.connector.execute(command)
 
     async def _drain(self, server: HttpServer) -> None:
         """Accept no more requests, announce the shutdown, and let running requests finish."""
@@ -766,17 +478,13 @@ class Node:
         until = time.monotonic() + self.settings.limits.shutdown_grace_s
         self.history.event("shutting down: new requests are rejected, running ones finish")
         LOG.info("leaving", extra={"jobs": len(self.runner.jobs), "shutdown_grace_s": self.settings.limits.shutdown_grace_s})
-        if self._is_connected:
-            self.spawn(self.membership.announce_leave())
-        if self._network:
-            await self._network.drain(until)
+        await self.connector.drain(until)
         while self.runner.jobs and time.monotonic() < until:
             await asyncio.sleep(0.02)
         self.completions.refuse_unanswered()
         self.dashboard.close()
         await server.drain(max(until - time.monotonic(), 0.1))
-        if self._network:
-            self.spawn(self._leave_ledger(self._network))
+        self.connector.hand_in_vouchers()
         if self._tasks:
             await asyncio.wait(self._tasks, timeout=SETTLING_S)
 
@@ -810,9 +518,7 @@ class Node:
     async def _publish_status(self) -> None:
         self.dashboard.publish_if_watched(self.node_status.snapshot)
         self.models.save(self._data_dir)
-        if self._is_connected and not self._network:
-            self.membership.keep(self._data_dir)
-            self._clones.guard.report(self.node_status.problems)
+        self.connector.save_peers()
 
     async def _prune_logs(self) -> None:
         """Delete event logs that are older than the settings allow."""
@@ -826,9 +532,22 @@ class Node:
         else:
             LOG.info("old event logs are deleted", extra={"files": gone, "retention_days": days})
 
+    # -- parts that exist once the ledger has answered
+
+    wallet = property(attrgetter("connector.wallet"))
+    membership = property(attrgetter("connector.membership"))
+    messenger = property(attrgetter("connector.messenger"))
+    delegation_server = property(attrgetter("connector.delegation_server"))
+    judge_server = property(attrgetter("connector.judge_server"))
+    duel_coordinator = property(attrgetter("connector.duel_coordinator"))
+
+    @property
+    def ledger(self) -> factory.LedgerHandle | None:
+        return self.connector.ledger if hasattr(self, "connector") else None
+
     @property
     def genesis(self) -> Genesis:
-        return self.wallet.ledger.genesis
+        return self.connector.wallet.ledger.genesis
 
 
 restore_former_names(__name__)

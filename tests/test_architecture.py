@@ -131,8 +131,7 @@ def test_only_the_scheduler_accesses_its_tables() -> None:
         for node in ast.walk(ast.parse(path.read_text("utf-8")))
         if isinstance(node, ast.Attribute) and node.attr in closed
     }
-    of_other_objects = {"node.py: self._network.guard", "node.py: self._clones.guard", "peers/clones.py: self.guard"}
-    assert accesses == of_other_objects
+    assert accesses == {"node.py: network.guard"}  # a method of the network
 
 
 def test_every_file_and_function_of_the_architecture_page_exists() -> None:

@@ -2,7 +2,8 @@
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Container
+from collections.abc import Awaitable, Callable, Collection, Container
+from typing import Any
 
 from live_bridge.context import NodeContext
 from live_bridge.engine.load_reporter import LoadReporter
@@ -47,6 +48,18 @@ async def every(
             failed(error)
         due = max(due + span_s, runner.clock.now())
         await runner.clock.sleep(due - runner.clock.now())
+
+
+def start_rounds(
+    runner: SchedulerRunner, rounds: list[tuple[float, Round]], failed: Callable[[BaseException], None]
+) -> list[asyncio.Task[None]]:
+    return [asyncio.create_task(every(runner, span_s, work, failed)) for span_s, work in rounds]
+
+
+async def cancel_all(tasks: Collection[asyncio.Future[Any]]) -> None:
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)
 
 
 class PeriodicTasks:

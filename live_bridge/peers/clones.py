@@ -107,7 +107,7 @@ class UrlCloneCheck:
         self._node = node
         self._client = client
         self._address_policy = address_policy
-        self.guard = CloneGuard(node.identity)
+        self._guard = CloneGuard(node.identity)
 
     async def check(self) -> None:
         """Raise CloneError if another run answers at the address that peers know for this key."""
@@ -115,7 +115,10 @@ class UrlCloneCheck:
         urls = [*dict.fromkeys([*settings.join_urls, *load_known_peers(Path(settings.data_dir))])]
         with suppress(TimeoutError):
             await asyncio.wait_for(asyncio.gather(*map(self._ask, urls[:_MAX_CONTACTS])), PATIENCE_S)
-        self.guard.check()
+        self._guard.check()
+
+    def report(self) -> None:
+        self._guard.report(self._node.status.problems)
 
     async def _ask(self, url: str) -> None:
         me = self._node.identity
@@ -127,8 +130,8 @@ class UrlCloneCheck:
                 if record is None:
                     return
                 url = record.address
-            objection = await self._call(me.id, url, CLAIM, self.guard.claim.encode())
-            self.guard.receive_objection(objection.decode())
+            objection = await self._call(me.id, url, CLAIM, self._guard.claim.encode())
+            self._guard.receive_objection(objection.decode())
 
     async def _call(self, peer: str, url: str, path: str, body: bytes) -> bytes:
         client = PeerClient(self._node.signer, self._address_policy, self._client, lambda _: url)
@@ -138,5 +141,5 @@ class UrlCloneCheck:
         node = self._node
         body = b""
         if message.sender == node.identity.id and not node.status.draining:
-            body = self.guard.object_to(message.body.decode(errors="replace")).encode()
+            body = self._guard.object_to(message.body.decode(errors="replace")).encode()
         response.send(200, node.signer.reply(message, 200, body), body)

@@ -1,5 +1,6 @@
 """A node serves its own users whatever happens to its network, and can leave it."""
 
+import os
 import signal
 import socket
 from contextlib import AsyncExitStack, asynccontextmanager, closing
@@ -114,9 +115,12 @@ class Owners(RunningNodes):
             [node(*place, {}) for place in self._places], [place[1] / "data" for place in self._places], cluster, client
         )
 
-    async def start(self, at, **settings):
+    def configure(self, at, **settings):
         engine = {"url": self._engines[at].url, "metrics_max_age_s": 30}
         node(*self._places[at], {"engine": engine, "policy": NEVER, "trade": {"price": [{"prompt": 10, "output": 100}]}} | settings)
+
+    async def start(self, at, **settings):
+        self.configure(at, **settings)
         await self.revive(at)
 
     async def invite(self, keeper):
@@ -145,12 +149,23 @@ async def owners(folder):
 
 
 @pytest.mark.e2e
-async def test_a_node_that_boots_before_the_founder_serves_and_joins_later(tmp_path):
+async def test_a_node_that_boots_before_the_founder_serves_reloads_and_joins_later(tmp_path):
     async with owners(tmp_path) as nodes:
         await nodes.start(BOB, market=nodes.market, join=[nodes.urls[ANN]])
         assert await nodes.problems(BOB) == {"join"}
+        nodes.configure(BOB, market=nodes.market, join=[nodes.urls[ANN]], trade={"price": [{"prompt": 10, "output": 77.25}]})
+        os.kill(nodes.cluster.pids()["bob"], signal.SIGHUP)
+
+        async def has_reloaded():
+            return (await nodes.get("/status", BOB))["last_reload"]
+
+        async def posts_new_price():
+            return "77.25" in str(await nodes.get("/v1/models", ANN))
+
+        await nodes.until(has_reloaded)
         await nodes.start(ANN, market=nodes.market)
         await nodes.until(nodes.bob_buys)
+        await nodes.until(posts_new_price)
 
         async def has_no_problem():
             return not await nodes.problems(BOB)
@@ -173,6 +188,7 @@ async def test_a_member_joins_late_leaves_and_returns_from_another_network_with_
         assert "bob" not in await command(nodes.data_dirs[ANN], "list")
         assert await nodes.problems(BOB) == {"left"}
         assert (await nodes.ask(BOB, **REQUEST))[0] == 404
+        assert "0.000900" in await run(capsys, "statement", "--data-dir", nodes.data_dirs[BOB])
 
         await nodes.start(CAS, market=nodes.market, members={"address": f"127.0.0.1:{reserve_ports(1)[0]}"})
         await nodes.move_bob(CAS)
