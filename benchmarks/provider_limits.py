@@ -73,6 +73,7 @@ class VirtualNode:
                 protects_users=target > 0.0,
                 reserve_target=target,
                 reserve_headroom=FALLBACK_HEADROOM if is_fallback else limits["headroom"],
+                make_or_buy=bool(limits.get("make_or_buy")),
             )
         )
         rent = cost_per_s, spec.releasable, self.profile.start_s

@@ -171,6 +171,7 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "finetune": served.finetune_table,
     "fallback_stress": served.stress_table,
     "owners": owners.days_table,
+    "make_or_buy": owners.make_or_buy_table,
     "week": owners.week_table,
     "owners_among_strangers": owners.strangers_table,
     "check": live.check_tables,

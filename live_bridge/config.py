@@ -203,6 +203,7 @@ class CapacitySettings:
     markup: Annotated[float, Range(0.0, 1.0, "")] | None = None
     headroom: Annotated[float, Range(0.1, 100.0, "ratio")] | None = None
     reserve: str | None = None
+    make_or_buy: bool | None = None
 
     def __post_init__(self) -> None:
         target = self.target_attainment

@@ -291,6 +291,7 @@ _UNUSED: dict[str, tuple[object, ...]] = {
     "markup_s": (70,),
     "masked": (False,),
     "reserve": ("formula",),
+    "make_or_buy": (None,),
     **dict.fromkeys(("values", "gaps", "time_column", "label_columns", "demand_format"), (None,)),
 }
 UNUSED_IN_0_8 = _UNUSED | {"any_hour": (False,), "zero_gaps": (False,)}

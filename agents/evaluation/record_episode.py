@@ -321,6 +321,8 @@ def _limits(scenario: Scenario, group: Group) -> dict[str, Any]:
     values = asdict(limits) if limits.target_attainment else {"admission": True, "reject_set_back": limits.reject_set_back}
     if values.get("reserve") == "formula":  # as in the episodes of releases without this setting
         del values["reserve"]
+    if not limits.make_or_buy:
+        values.pop("make_or_buy", None)
     for kind in (scenario.workloads[name] for name in group.workloads):
         values |= {f"{key}.{kind.service_tier}": getattr(kind, key) for key in ("ttft_s", "tpot_s") if getattr(kind, key)}
     return values

@@ -1,4 +1,4 @@
-"""Plays policies as nodes would serve them: under a target, with a reserve."""
+"""Plays policies as nodes would serve them: under a target, with a reserve and the make-or-buy limit."""
 
 import math
 from collections.abc import Sequence
@@ -72,6 +72,7 @@ def play_served(
 ) -> ServedResult:
     """Play a deployment on all providers, or only on the first `among` others that have a learned reserve."""
     limits = replace(simulation.env.limits, target_attainment=target_of(simulation), reserve=(among or deployment).reserve)
+    limits = replace(limits, make_or_buy=limits.make_or_buy is not False)
     if deployment.reserve:
         simulation = Simulation(env=replace(simulation.env, limits=limits), market=simulation.market)
     policy = load(deployment.policy, seed=seed)

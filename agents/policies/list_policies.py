@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 METRIC = "slo_attainment"
 PURPOSES = {
     "ppo_provider_v4": "a node that trades, under its owner's limits",
-    "ppo_provider_v3": "such a node among peers that ask high prices",
+    "ppo_provider_v3": "such a node, with a learned markup",
     "ppo_provider_v2": "a node that trades without a target attainment",
     "ppo_provider": "a market of providers that compete and set prices",
     "ppo_fleet_v2": "one operator's fleet, whose engines can be released",

@@ -230,7 +230,16 @@ class RunConfig(Simulation):
             only_evaluated = "on the weights of a fine-tuning, only on its evaluation"
             yield ("market.initial_credit",), only_evaluated
             if not self.finetune.keep_limits:
-                lifted = "target_attainment", "headroom", "min_*", "all_on_s", "max_starts_per_hour", "learn_profile", "reserve"
+                lifted = (
+                    "target_attainment",
+                    "headroom",
+                    "min_*",
+                    "all_on_s",
+                    "max_starts_per_hour",
+                    "learn_profile",
+                    "reserve",
+                    "make_or_buy",
+                )
                 yield tuple(map("env.limits.{}".format, lifted)), f"{only_evaluated}; set finetune.keep_limits=true"
 
     def _measures(self, metric: str) -> bool:

@@ -28,6 +28,16 @@ def days_table(results: Mapping[str, Any]) -> str:
     return markdown(["five days", "attainment", "GPU cost", "owners who lose", "among gougers"], sorted(rows))
 
 
+def make_or_buy_table(results: Mapping[str, Any]) -> str:
+    rows = []
+    for peers, limits in results["peers"].items():
+        for limit, markets in limits.items():
+            gains, attained = np.transpose([np.subtract(played, results["alone"][name]) for name, played in markets.items()])
+            figures = f"{gains.min():+.2f}", f"{np.median(gains):+.2f}", f"{100 * attained.min():+.1f}"
+            rows.append([peers, limit, _losers(gains + 0.05), *figures])
+    return markdown(["peers", "limit", "loses over 0.05", "worst gain", "median gain", "worst attainment, points"], rows)
+
+
 def week_table(results: Mapping[str, Any]) -> str:
     rows = []
     for name, week in results["week"].items():

@@ -274,6 +274,7 @@ class OwnerLimits:
     admission: bool | None = None  # admission control; null = under a target, if a workload has ttft_s or tpot_s
     reject_set_back: bool = False  # a request that can no longer be in time fails, instead of waiting for spare capacity
     reserve: str = "formula"  # what sizes the market's reserve: formula, learned, fallback, or a trained folder; needs a target
+    make_or_buy: bool | None = None  # stop buying what the own engine makes for less; null = only where nodes are predicted
 
     @property
     def reserve_headroom(self) -> float:

@@ -10,12 +10,14 @@ from live_bridge.scheduler.replayed_limits import limits_in_force
 from live_bridge.scheduler.tables import SELF
 from wwwserve.market import capacity, payment, power, protocol
 from wwwserve.market.action import COMMIT
-from wwwserve.market.autoscaler import decide, demand, forecast, reasons, reserve, state
+from wwwserve.market.autoscaler import decide, demand, forecast, make_or_buy, reasons, reserve, state
+from wwwserve.market.autoscaler.reserve_state import Bills
 from wwwserve.market.autoscaler.state import NO_LIMITS, FleetState
-from wwwserve.market.jit import allocate_records
+from wwwserve.market.jit import allocate_records, dtype_of
 from wwwserve.market.membership import Member
 from wwwserve.market.provider import DRAINING, RELEASED, SERVING, STARTING
 from wwwserve.market.queues import NONE, OFFERED, Request
+from wwwserve.market.tables import clear_fields
 
 FIRST_DEMAND_S = 10.0
 """Time from the market's first demand until a provider follows its policy, which has to see the demand first."""
@@ -47,6 +49,9 @@ class Autoscaler:
             engine.node.admission = self.limits.admission
             engine.node.needs_evidence = int(self.limits.needs_evidence)
             engine.node.ignores_outliers = int(self.limits.ignores_outliers)
+            engine.node.make_or_buy = int(self.limits.make_or_buy and engine.world.terms[0].payment_rule > 0)
+            if not engine.node.make_or_buy:
+                clear_fields(engine.node, dtype_of(Bills))
             engine.write_flags()
         models = (model for engine in engines for model in engine.models)
         self.all = FleetState(
@@ -108,6 +113,9 @@ class Autoscaler:
         node = engine.node
         if node.withdrawn or node.down or node.power == RELEASED:
             return None
+        if node.must_make and node.releasable and not node.on_demand:
+            times = make_or_buy.expected_bills(node)
+            return f"buying from peers would cost {times:.1f}x as much as running it (capacity.make_or_buy)"
         reason = decide.verdict(self.fleet_of([engine]) or self.all, engine.index, reasons.POLICY_RELEASE, now)
         if reason == reasons.HELD and now < node.keep_until_s:
             return f"a safety limit holds it for another {math.ceil(node.keep_until_s - now)} s"
@@ -161,6 +169,13 @@ class Autoscaler:
     def record_arrival(self, able: Sequence[OwnEngine], request: Request) -> None:
         if fleet := self.fleet_of(able):
             demand.record_arrival(fleet.demand, request)
+
+    def record_purchase(self, able: Sequence[OwnEngine], request: Request, tokens: int, bill_micro: int, now: float) -> None:
+        """Hold a bill against the engine that could best have saved it: the running ones come first, then the next to start."""
+        candidates = [engine for engine in able if engine.node.make_or_buy and not engine.node.down]
+        if candidates:
+            engine = min(candidates, key=lambda one: (one.avoids_purchases, one.readiness(now), one.node.token_cost))
+            engine.record_answer(request, tokens, bill_micro)
 
     def record_end(self, able: Sequence[OwnEngine], arrival_s: float, now: float, *, missed: bool) -> list[on.Command]:
         """Record the end of an own request. Under a target it counts only if a fleet can execute it: others are beyond its help."""

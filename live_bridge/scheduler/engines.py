@@ -14,7 +14,7 @@ from live_bridge.scheduler.events import EngineProgress
 from live_bridge.scheduler.tables import OWN_MODEL, SELF, EngineLoadEstimate
 from wwwserve.market import admission, capacity, membership, pacing, payment, pricing, protocol, provider, quotes, saturation
 from wwwserve.market.action import TIER_NAMES, TIERS
-from wwwserve.market.autoscaler import placement, reasons, reserve
+from wwwserve.market.autoscaler import make_or_buy, placement, reasons, reserve
 from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s
 from wwwserve.market.jit import allocate_records
 from wwwserve.market.profile import EngineProfile
@@ -66,6 +66,11 @@ class OwnEngine:
     @property
     def counts_on_no_peer(self) -> bool:
         return reserve.distrusts_peers(self.node) or bool(self.node.must_start and not self.node.gap_s)
+
+    @property
+    def avoids_purchases(self) -> bool:
+        """Whether it serves, and the make-or-buy limit already keeps its requests at home."""
+        return bool(self.node.overpays and self.node.power == provider.SERVING)
 
     @property
     def _reason(self) -> int:
@@ -177,6 +182,17 @@ class OwnEngine:
             yield
         finally:
             node.cost_per_s, node.cost_advantage = former
+
+    def record_answer(self, record: Any, tokens: int, bill_micro: int) -> None:
+        """Tell the make-or-buy limit of an answer to a local user."""
+        if self.node.make_or_buy:
+            with self.at_market_cost():
+                make_or_buy.record_answer(self.node, self.world.terms[0], self.load.profile, record, tokens, bill_micro)
+
+    def record_sale(self, bill_micro: int) -> None:
+        self.node.income_micro += bill_micro
+        with self.at_market_cost():
+            make_or_buy.record_sale(self.node, self.world.terms[0], bill_micro)
 
     def price(self, record: Any, now: float) -> tuple[payment.Rates, int, float]:
         """Return the rates for a peer's request, its cached tokens, and the part of its quote (misses) that they charge for."""

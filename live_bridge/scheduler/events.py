@@ -366,6 +366,7 @@ class LimitsConfigured:
     aligns_turns: bool = False  # turns of the merit order count from the first demand; False = from its start, as up to 0.8.0
     counts_request_age: bool = False  # of a peer's request, in offers as in quotes; False = as up to 0.10.0
     always_keeps_reserve: bool = False  # also with one engine that cannot be released; False = as up to 0.10.0
+    make_or_buy: bool = False  # as in the provider's record
 
 
 @dataclass(slots=True)

@@ -28,10 +28,12 @@ from live_bridge.scheduler.state_machine import Scheduler
 from live_bridge.scheduler.tables import EngineLoadEstimate, FairQueue, PeerTable
 from live_bridge.scheduler.user_quote import NamedQuote, load_payment_rule, register
 from wwwserve.agents.policies.policy import LoadedPolicy
+from wwwserve.market.autoscaler.reserve_state import Bills
 from wwwserve.market.autoscaler.state import FleetState
+from wwwserve.market.jit import dtype_of
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.profile import EngineProfile
-from wwwserve.market.tables import World
+from wwwserve.market.tables import World, clear_fields
 
 FORMAT = 9
 STATE = (
@@ -62,7 +64,13 @@ def _move_into_parts(scheduler: Scheduler) -> None:
                 setattr(part, new, vars(scheduler).pop(old))
 
 
-MIGRATIONS = {1: upgrade_scheduler, 2: _move_into_parts}
+def _add_make_or_buy(scheduler: Scheduler) -> None:
+    scheduler.autoscaler.limits.make_or_buy = False
+    for engine in scheduler.engines:
+        clear_fields(engine.node, dtype_of(Bills))
+
+
+MIGRATIONS = {1: upgrade_scheduler, 2: _move_into_parts, 3: _add_make_or_buy}
 """The step that leads to each state revision; a header without one has revision 0. Add a step when an attribute changes."""
 STATE_REVISION = max(MIGRATIONS)
 

@@ -325,13 +325,15 @@ class Scheduler:
         is_paid = answered and latency_s <= record.deadline_s - record.arrival_s  # the price of a late answer is refunded
         if answered and tokens:
             self.market_router.record_answer(r, event, now, is_own=is_own)
+        if is_own:
+            self._record_cost(r, event, now)
         self.market_router.correct_charges(r, event)
         self.requests.remove(r)
         out: list[on.Command] = []
         if record.origin != SELF:
             node.delegated_in -= 1
             price_micro = self.hosting.income.pop(r)
-            node.income_micro += is_paid * price_micro if event.billed_micro is None else event.billed_micro
+            engine.record_sale(is_paid * price_micro if event.billed_micro is None else event.billed_micro)
         elif was_remote and answered:
             node.spend_micro += is_paid * self.requests.price(r) if event.billed_micro is None else event.billed_micro
             record.arrival_s = now - latency_s
@@ -354,6 +356,15 @@ class Scheduler:
         self.peer_router.forget(r)
         self.requests.close(r)
         return out + self.placement.settle(now) if engine.gpu and not engine.has_work else out
+
+    def _record_cost(self, r: int, event: on.RequestFinished, now: float) -> None:
+        """Tell the make-or-buy limit who has made the answer to a local user, and at which price."""
+        record = self.world.request[r]
+        tokens = min(event.tokens, record.max_tokens or event.tokens) or record.forecast_tokens
+        if record.state == RUNNING and event.answered:
+            self.placement.engine_of(r).record_answer(record, tokens, NONE)
+        elif record.state == REMOTE and event.billed_micro:
+            self.autoscaler.record_purchase(self._router(r).able_engines(r), record, tokens, event.billed_micro, now)
 
     # -- time
 

@@ -56,7 +56,7 @@ BESIDE = {"VLLM_ENABLE_V1_MULTIPROCESSING": "0"}
 OF_ENGINES = {"profiles": "profile", "costs_per_hour": "cost_per_hour"}
 """Settings of `wwwserve record`, and those of an entry of --engines that they list."""
 OF_LIMITS = {
-    **{key: f"capacity.{key}" for key in ("target_attainment", "headroom", "reserve", *NO_LIMITS)},
+    **{key: f"capacity.{key}" for key in ("target_attainment", "headroom", "reserve", "make_or_buy", *NO_LIMITS)},
     "learn_profile": "engine.learn_profile",
     "admission": "limits.admission",
     "reject_set_back": "limits.reject_set_back",
@@ -285,6 +285,8 @@ def _limits_of_serve(env: dict[str, Any], given: dict[str, str], policies: Seque
     has_own_limits = (env.get("limits") or {}).get("target_attainment")
     if not (has_own_limits or "headroom" in limits or "env.limits.headroom" in given):
         limits.setdefault("reserve", LEARNED)
+    if (env.get("limits") or {}).get("make_or_buy") is None:
+        limits.setdefault("make_or_buy", "true")
     if "target_attainment" in limits:
         limits.setdefault("min_running", "1")
     elif not has_own_limits:
@@ -414,6 +416,7 @@ def _limits_of(spec: ProviderSpec, episode: Episode) -> dict[str, Any]:
     settings = {OF_LIMITS.get(key, key): value for key, value in limits.items()}
     if "target_attainment" in limits:
         settings |= {"capacity.miss_cost": episode.reward.miss_cost, "capacity.markup": spec.markup}
+        settings.setdefault("capacity.make_or_buy", False)
     if "reserve" in limits and limits["headroom"] == HEADROOM:  # on a node, it would count as the owner's lower bound
         del settings["capacity.headroom"]
     return settings

@@ -7,6 +7,7 @@ import pytest
 
 from benchmarks import overload
 from benchmarks.markets.limits import SCENARIOS, TARGET, simulation_of
+from benchmarks.study import DAYS, FIRST_SEED
 from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, run_seeds
 from wwwserve.agents.policies.policy import load, mix_policies
 from wwwserve.conf import ConfigError
@@ -62,6 +63,24 @@ def test_unequal_engines_that_are_slower_than_believed_attain_about_as_much_as_a
     slow = simulation_of(scenario("benchmarks/paced/four.yaml"), {"env.engine_slowdown": 1.3})
     episodes = 48  # the difference in one episode has a standard deviation of about 3 points
     assert means(slow, "ppo_provider_v2", episodes)["slo_attainment"] > means(slow, "always_on", episodes)["slo_attainment"] - 0.03
+
+
+@pytest.mark.long
+def test_the_cheapest_seller_keeps_room_for_its_users_when_expensive_peers_buy_from_it():
+    hours = dict.fromkeys(("env.horizon_s", "env.arrivals_until_s"), 7200)
+    day = scenario(str(DAYS[6]))
+    demand = {"env.wave": None, "env.providers.0.demand.schedule": [[7200, 0.7, 0.7]]}
+    simulation = simulation_of(day, hours | demand | {"env.limits.reserve": "learned"})
+    lineup = mix_policies(load("constant:4-1-4-4"), {0: load("constant:4-1-4-1")}, simulation.env.population)
+
+    def misses(make_or_buy):
+        batch = make_batch(simulation, lineup, FIRST_SEED, range(1), record=False)
+        batch.world.node["make_or_buy"][0] = make_or_buy
+        counts = []
+        play_episodes(batch, lineup, lambda: counts.append(batch.reward_parts[0, 0, 1]))
+        return sum(counts)
+
+    assert misses(make_or_buy=1) < 0.3 * misses(make_or_buy=0)
 
 
 def test_a_provider_learns_the_speed_of_its_engine():

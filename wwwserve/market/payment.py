@@ -117,7 +117,7 @@ def reserve_micro(terms: Terms, prompt: int, output: int, tier: int) -> int:
 
 
 @jit
-def _total(tokens: Tokens, each: Tokens) -> float:
+def total_of(tokens: Tokens, each: Tokens) -> float:
     return tokens.uncached * each.uncached + tokens.cached * each.cached + tokens.output * each.output
 
 
@@ -160,7 +160,7 @@ def price_of(terms: Terms, node: provider.Provider, seller: Seller, job: Job, co
     """Apply the market's payment rule; the price is not yet capped."""
     tokens = job.tokens
     prompt = tokens.uncached + tokens.cached
-    cost = _total(tokens, job.token_costs)
+    cost = total_of(tokens, job.token_costs)
     sale = Sale(
         prompt_tokens=prompt,
         cached_tokens=tokens.cached,
@@ -196,7 +196,7 @@ def rates_of(terms: Terms, node: provider.Provider, seller: Seller, job: Job, as
         _rise(terms, node, seller, job, Tokens(uncached, cached, output + 1.0), base),
     )
     price = max(ask + price_of(terms, node, seller, job, 0.0, surplus) - base, 0.0)
-    variable = _total(job.tokens, each)
+    variable = total_of(job.tokens, each)
     scale = price / variable if variable > price else 1.0
     return Rates(max(price - variable, 0.0), scale * each.uncached, scale * each.cached, scale * each.output)
 

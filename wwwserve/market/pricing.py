@@ -75,8 +75,8 @@ def survey(
 
 @jit
 def has_expensive_peers(node: Provider) -> bool:
-    """Whether the limits let a buyer avoid its peers' prices. Never under the formula, whose released logs replay exactly."""
-    return node.is_learned == 1 and node.peers_markup >= _EXPENSIVE_MARKUP
+    """Whether gossip shows high prices to a buyer without the make-or-buy limit. Never under the formula, as in released logs."""
+    return node.make_or_buy == 0 and node.is_learned == 1 and node.peers_markup >= _EXPENSIVE_MARKUP
 
 
 @jit

@@ -42,6 +42,7 @@ from wwwserve.market.action import (
     middle_price,
     write_mask,
 )
+from wwwserve.market.autoscaler import make_or_buy
 from wwwserve.market.autoscaler.decide import lacks_sellers
 from wwwserve.market.duel_protocol import begin_duel, count_answer
 from wwwserve.market.gossip import draw_peer, peer_row, survey_capacity
@@ -200,7 +201,9 @@ def route_request(w: quotes.Tables, g: int, r: int, now: float) -> None:
         _start_offers(w, g, r, now)
         return
     if _uses_quotes(w, g):
-        if node.forward_above[request.tier] >= NO_LIMIT or quotes.is_negligible(w, g, request, now):
+        if node.forward_above[request.tier] >= NO_LIMIT or (
+            not make_or_buy.needs_quotes(node, now) and quotes.is_negligible(w, g, request, now)
+        ):
             enqueue(w, g, r, now, 1)
         else:
             _start_offers(w, g, r, now)
@@ -300,6 +303,8 @@ def quotes_received(world: quotes.Tables, origin: int, index: int, now: float) -
     """
     request, node = world.request[index], world.node[origin]
     request.own_cost = quotes.own_bid(world, origin, request, now)
+    if node.overpays == 1 and request.own_cost < quotes.NO_QUOTE:
+        make_or_buy.record_quotes(node, world.terms[0], world.profile[origin], request, now)
     for slot in range(request.bidders):
         if request.quote[slot] == quotes.CANNOT_QUOTE:
             fits = quotes.forecast(world, origin, request, 0)[1] <= node.forward_above[request.tier] * (request.deadline_s - now)
@@ -459,17 +464,19 @@ def apply_action(w: quotes.Tables, g: int, accept: int, forward: int, commit: in
 
 
 @jit
-def before_tick(w, g, now, span_s):
-    """Apply the paper's rules if provider g follows them; returns micro-credits to stake (> 0) or to release (< 0)."""
+def before_tick(w: quotes.Tables, g: int, now: float, span_s: float) -> int:
+    """Apply provider g's make-or-buy limit and the paper's rules; returns micro-credits to stake (> 0) or to release (< 0)."""
     node = w.node[g]
     terms = w.terms[0]
     account = w.account[g]
+    if node.make_or_buy == 1:
+        make_or_buy.update(node, span_s)
     if node.paper_rules == 1:
         engine = w.engine[g]
         engine_model.advance(engine, w.profile[g], w.request, now)
         apply_paper_rules(node, terms, engine_model.kv_cache_usage(engine, w.profile[g]), engine.waiting, node.queued)
     target = selection.stake_target(node, ledger.total_balance(account), terms.min_stake_micro, terms.collateral_micro)
-    return ledger.stake_change(account, target, int(terms.stake_rate_micro * span_s))
+    return int(ledger.stake_change(account, target, int(terms.stake_rate_micro * span_s)))
 
 
 @jit

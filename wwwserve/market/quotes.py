@@ -10,6 +10,7 @@ from typing import Annotated, NamedTuple, Protocol
 
 from wwwserve.market import capacity, deadlines, engine_model, pacing, payment, pricing, provider
 from wwwserve.market.action import TIERS
+from wwwserve.market.autoscaler import make_or_buy
 from wwwserve.market.decoding import BLOCK_TOKENS, Engine
 from wwwserve.market.duel import Duel
 from wwwserve.market.jit import dtype_of, hot, jit
@@ -416,9 +417,11 @@ def _protected_output(node: provider.Provider, tier: int) -> float:
 def admits_peer(world: Tables, host: int, request: Request, now: float) -> bool:
     """Whether the owner's limits leave room for a peer's request. Own users who were set back come before new conversations."""
     node, engine, profile = world.node[host], world.engine[host], world.profile[host]
-    if not node.admission and node.target == 0.0:
+    if not node.admission and node.target == 0.0 and node.overpays == 0:
         return True
     engine_model.advance(engine, profile, world.request, now)
+    if warm_host(request) != host and not make_or_buy.has_room_to_sell(node, engine, profile, request):
+        return False
     if node.admission:
         has_backlog = provider.up_to(node.tier_set_back, request.tier) > 0 and warm_host(request) != host
         return not has_backlog and pacing.has_room_for_peer(node, engine, profile, request, now)
@@ -492,7 +495,8 @@ def price_weight(node: provider.Provider) -> float:
 @jit
 def purchase_weight(node: provider.Provider) -> float:
     """What a peer's price counts for a buyer. The shorter its credit, the likelier a miss that a purchase has to prevent."""
-    return price_weight(node) + _SHORTAGE_WEIGHT * node.credit_shortage
+    weight = 1.0 if node.overpays == 1 and node.power == provider.SERVING else price_weight(node)
+    return weight + _SHORTAGE_WEIGHT * node.credit_shortage
 
 
 @jit
@@ -501,6 +505,9 @@ def own_bid(world: Tables, origin: int, request: Request, now: float) -> float:
     if not _is_serving(world, origin) or not serves(world.node[origin].model, world.node[origin].named_model):
         return NO_QUOTE
     features = features_of(world, origin, request, now)
+    if world.node[origin].overpays == 1:  # it pays only to avoid misses, and for a likely one as much as ever
+        likely_miss = max(features.miss_chance - _TOLERATED, 0.0) / max(price_weight(world.node[origin]), 0.01)
+        return features.miss_chance + features.other_misses + likely_miss
     surcharge = ask_for(world, origin, request, features)[1]
     return _own_cost_for(world, origin, request, features) + price_weight(world.node[origin]) * surcharge
 

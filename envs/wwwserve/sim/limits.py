@@ -4,8 +4,8 @@ import math
 from typing import Any
 
 from wwwserve.envs.sim.front_door import fleet_of
-from wwwserve.envs.sim.state import ProviderSpec, SimTables
-from wwwserve.market.autoscaler import decide, reserve
+from wwwserve.envs.sim.state import ProviderSpec, SimRequest, SimTables
+from wwwserve.market.autoscaler import decide, make_or_buy, reserve
 from wwwserve.market.jit import jit
 
 _LEARNING_ANSWERS = 2
@@ -25,6 +25,7 @@ def set_limits(world: SimTables, index: int, spec: ProviderSpec) -> None:
         node.target = setting.target_attainment
         node.headroom = setting.floor_headroom
         node.keeps_headroom = int(node.headroom != reserve.HEADROOM)
+        node.make_or_buy = setting.make_or_buy if world.terms[0].payment_rule else 0
 
 
 @jit
@@ -34,6 +35,12 @@ def record_end(world: SimTables, origin: int, missed: bool, now: float) -> None:
     if node.target > 0.0:
         reserve.record_outcome(node, missed)
         decide.keep_min_attainment(fleet_of(world, node.network, range(origin, origin + 1)), world.driver[origin], missed, now)
+
+
+@jit
+def record_answer(world: SimTables, request: SimRequest, bill_micro: int) -> None:
+    origin = request.origin
+    make_or_buy.record_answer(world.node[origin], world.terms[0], world.profile[origin], request, request.output_tokens, bill_micro)
 
 
 @jit

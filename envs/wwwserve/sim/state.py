@@ -83,6 +83,7 @@ class SimConfig(Limits):
     admission: int  # as in market/admission.py
     admission_with_objectives: int  # likewise, for a provider whose users have ttft_s or tpot_s
     learn_profile: int
+    make_or_buy: int
     engine_slowdown: float  # this and the next as in the scenario
     engine_slowdown_spread: float
     max_in_flight: int  # 0 = no limit

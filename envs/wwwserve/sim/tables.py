@@ -211,9 +211,9 @@ def _limits_values(scenario: Scenario, dispatch: str) -> dict[str, Any]:
     has_target = limits.target_attainment is not None
     mode = partial(admission_mode, limits.admission, rejects=limits.reject_set_back)
     values = (
-        asdict(limits) | {"floor_headroom": limits.reserve_headroom}
+        asdict(limits) | {"floor_headroom": limits.reserve_headroom, "make_or_buy": bool(limits.make_or_buy)}
         if has_target and dispatch == "market"
-        else {"learn_profile": False}
+        else {"learn_profile": False, "make_or_buy": False}
     )
     return values | {
         "admission": mode(has_token_objectives=False),

@@ -7,6 +7,7 @@ from wwwserve.envs.sim.requests import complete_request, fail_request, record_sa
 from wwwserve.envs.sim.state import SimRequest, SimTables
 from wwwserve.market import duel as duels
 from wwwserve.market import engine_model, ledger, pacing, payment, protocol, provider, quotes
+from wwwserve.market.autoscaler import make_or_buy
 from wwwserve.market.jit import jit
 from wwwserve.market.protocol import (
     ACCEPTED,
@@ -182,6 +183,8 @@ def _pay(world: SimTables, request: SimRequest, executor: int) -> None:
     world.node[executor].income_micro += paid
     if request.kind == USER:
         record_sale(world, request, executor, paid)
+        make_or_buy.record_sale(world.node[executor], terms, paid)
+        limits.record_answer(world, request, paid)
 
 
 @jit
@@ -280,6 +283,7 @@ def _hand_out(w: SimTables, g: int, r: int) -> None:
         if request.buyer == 1 and request.missed == 0:
             buyers.pay(w, request)
         limits.record_end(w, g, request.missed == 1, request.finish_s)
+        limits.record_answer(w, request, NONE)
         if w.setting[0].front_door == 1:
             w.node[g].experience += 1.0
             front_door.record_end(w, request, request.finish_s)

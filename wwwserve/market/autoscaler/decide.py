@@ -28,7 +28,7 @@ _EXCHANGE_SAVING = 0.15
 
 
 @jit
-def verdict(fleet: FleetState, index: int, proposal: int, now: float) -> int:
+def verdict(fleet: FleetState, index: int, proposal: int, now: float) -> int:  # noqa: C901 - one list of priorities
     """The reason that prevails over a proposal, or the proposal itself: the first rule that applies wins."""
     node = fleet.node[index]
     # 1. operator
@@ -49,6 +49,8 @@ def verdict(fleet: FleetState, index: int, proposal: int, now: float) -> int:
         return reasons.MIN_RUNNING
     if node.on_demand == 1:
         return proposal if proposal == reasons.IDLE else reasons.UNCHANGED
+    if node.must_make == 1:
+        return reasons.OVERPAYING
     if node.withdrawn == 0 and not demand.keeps_floor(fleet, index):
         return reasons.FLOOR
     if node.withdrawn == 0 and node.in_reserve == 1:

@@ -31,7 +31,20 @@ class History:
     scale: Annotated[list[float], len(OUTPUT_NAMES)]  # logarithms of the factors in force
 
 
-class Reserve(History):
+class Bills:
+    """What the make-or-buy limit remembers, in the units of make_or_buy.py."""
+
+    make_or_buy: int  # 1: the limit is on
+    own_load: float  # share of the engine that the requests of local users would take
+    recent_prices_s: float  # fading sum of bills and asks
+    recent_work_s: float  # and of the work for which they were made
+    loss_s: float  # purchases that the engine could have made, minus sales and saved rent
+    asked_s: float  # when quotes last came in
+    overpays: int  # 1: it buys only what its engine would serve late
+    must_make: int  # 1: its engine has to run
+
+
+class Reserve(History, Bills):
     target: float  # for attainment
     headroom: float
     in_reserve: int  # 1: it may neither release its engine nor stop selling

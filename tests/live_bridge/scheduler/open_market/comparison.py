@@ -3,12 +3,14 @@
 from collections import Counter, defaultdict
 from dataclasses import replace
 
+import numpy as np
 import pytest
 
 import wwwserve
 from live_bridge.config import node_settings
 from tests.live_bridge.scheduler.open_market.differences import DIFFERENCES, wrap
 from tests.live_bridge.scheduler.open_market.nodes import Network
+from wwwserve.agents.policies.rules import within_mask
 from wwwserve.envs import config_files
 from wwwserve.envs.batch import BatchedMarket
 from wwwserve.envs.sim import transport
@@ -19,7 +21,7 @@ from wwwserve.market.provider import RELEASED
 COMPARED = ("asks", "bills", "starts", "releases", "observations", "masks")
 TOLERANCE = 2e-6
 """A node rounds asks to micro-credits, and sums over its peers in another order."""
-_RESERVE = {"env.limits.target_attainment": 0.99, "env.limits.reserve": "learned"}
+_RESERVE = {"env.limits.target_attainment": 0.99, "env.limits.reserve": "learned", "env.limits.make_or_buy": True}
 GAMES = {
     "reserve": (_RESERVE, {}),
     "admission": (
@@ -40,7 +42,7 @@ class MismatchError(AssertionError):
     pass
 
 
-def compare(game, seed, steps, differences=DIFFERENCES):
+def compare(game, seed, steps, differences=DIFFERENCES, *, has_expensive_peers=False):
     """Return how much has happened, or raise MismatchError."""
     env_overrides, node_overrides = GAMES[game]
     batch = _market(env_overrides, seed)
@@ -57,12 +59,15 @@ def compare(game, seed, steps, differences=DIFFERENCES):
         expected = _record_simulator(patch, batch.world)
         for _ in range(steps):
             actions = shipped.policy.act(batch.observations[0], batch.masks[0])
+            if has_expensive_peers:
+                actions[1:] = within_mask(np.tile((4, 1, 4, 4), (3, 1)), batch.masks[0, 1:])
             batch.step(actions[None])
             expected.update(observations=batch.observations[0], masks=batch.masks[0])
             network.step(actions, batch.world.log[len(network.requests) : batch.world.net[0].logged])
             for kind in COMPARED:
                 counts[kind] += len(expected[kind])
                 _check(f"{kind} differ by {network.now:g} s", network.history.pop(kind, []), expected.pop(kind))
+    counts["forced to run"] = sum(node.state.must_make for node in network.nodes)
     counts["deferred"] = sum(node.state.set_backs for node in network.nodes)
     counts["learned reserves"] = sum(node.state.is_learned for node in network.nodes)
     return counts

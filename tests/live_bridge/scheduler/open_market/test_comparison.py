@@ -41,6 +41,11 @@ def test_nodes_match_the_simulator(seed, game):
     assert counts["learned reserves"] == (0 if game == "no target" else 4)
 
 
+@pytest.mark.long
+def test_nodes_match_the_simulator_among_expensive_peers():
+    assert compare("reserve", 0, STEPS, has_expensive_peers=True)["forced to run"]
+
+
 def test_an_error_in_the_markup_of_nodes_is_found(monkeypatch):
     @wrap(monkeypatch, Autoscaler, "apply")
     def apply(original, autoscaler, actions, now):

@@ -1,0 +1,100 @@
+"""A buyer whose policy always wants to release, beside one seller whose gossip always shows a fair markup."""
+
+from dataclasses import replace
+
+import pytest
+
+from live_bridge.config import node_settings
+from live_bridge.engine.limits import limits_for
+from live_bridge.scheduler import events as on
+from tests.live_bridge.scheduler.test_reserve import Node
+from tests.live_bridge.schedulers import PATIENT
+from wwwserve.market import pricing
+from wwwserve.market.market_config import MICRO
+
+COST_PER_S = 0.001
+RENT = 2 * 5 * COST_PER_S
+"""Credits for the 5 s between two requests."""
+
+
+class Buyer(Node):
+    def __init__(self):
+        super().__init__()
+        self.set_limit(True)
+        self.tell(on.EngineConfigured(0, COST_PER_S, True, 100.0, ["m"], market_cost_per_s=COST_PER_S))
+        assert not self.runs_after(300)
+
+    def set_limit(self, is_on):
+        self.tell(replace(self.scheduler.autoscaler.limits, make_or_buy=is_on))
+
+    def buys(self, price, tokens=100, name="r"):
+        """Send a request, and return whether it goes to the seller."""
+        commands = self.scheduler.handle(on.RequestArrived(name, PATIENT, 100, tokens), self.now)
+        if on.AskQuotes(name, ["ann"]) in commands:
+            commands = self.scheduler.handle(on.QuotesReceived(name, [0.0], [price]), self.now)
+        return any(isinstance(command, on.SendOffer) for command in commands)
+
+    def runs_after_trading(self, seconds, price, tokens=100):
+        for _ in range(0, seconds, 5):
+            bill_micro = None
+            if self.buys(price, tokens):
+                self.tell(on.OfferAnswered("r", "ann", "accepted"))
+                bill_micro = round(price * MICRO)
+            self.tell(on.RequestFinished("r", True, 1.0, tokens, billed_micro=bill_micro))
+            runs = self.runs_after(5)
+        return runs
+
+
+def test_the_engine_runs_while_bills_would_exceed_its_rent():
+    buyer = Buyer()
+    assert buyer.runs_after_trading(300, 5 * RENT)
+    assert buyer.runs_after_trading(1800, 5 * RENT)
+    assert buyer.scheduler.node.starts == 1
+    reason = buyer.scheduler.autoscaler.why_running(buyer.scheduler.engines[0], buyer.now)
+    assert "capacity.make_or_buy" in reason
+    assert not buyer.runs_after_trading(1200, 0.1 * RENT)
+
+
+def test_a_high_price_for_little_work_starts_no_engine():
+    assert not Buyer().runs_after_trading(1800, 0.8 * RENT, tokens=1)
+
+
+def test_one_expensive_request_starts_no_engine():
+    buyer = Buyer()
+    assert not buyer.runs_after_trading(5, 40 * RENT)
+    assert not buyer.runs_after(60)
+
+
+def test_turning_the_limit_off_takes_effect_at_once():
+    buyer = Buyer()
+    assert buyer.runs_after_trading(600, 5 * RENT)
+    buyer.set_limit(False)
+    assert not buyer.runs_after_trading(300, 5 * RENT)
+
+
+def test_an_overpaying_node_still_buys_what_its_engine_would_serve_late():
+    buyer = Buyer()
+    assert buyer.runs_after_trading(300, 5 * RENT)
+    bought = [buyer.buys(1.9, tokens=2000, name=str(index)) for index in range(400)]
+    assert not any(bought[:10])
+    assert bought[-1]
+
+
+def test_gossiped_markups_do_not_move_the_limit():
+    node = Buyer().scheduler.node
+    node.is_learned = 1
+    node.peers_markup = 6.5
+    assert not pricing.has_expensive_peers(node)
+
+
+@pytest.mark.parametrize(
+    ("settings", "is_on"),
+    [
+        ({}, True),
+        ({"capacity.make_or_buy": False}, False),
+        ({"capacity.miss_cost": 0.005}, False),
+        ({"capacity.miss_cost": 0.005, "capacity.make_or_buy": True}, True),
+    ],
+)
+def test_the_limit_is_on_by_default_for_providers_with_a_target(settings, is_on):
+    assert limits_for(node_settings(None, {"market": "open"} | settings)).make_or_buy == is_on
