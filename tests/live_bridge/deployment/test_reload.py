@@ -38,6 +38,7 @@ CHANGES = {
     "reserve": ({"policy": "pricing_rule", "capacity": {"reserve": str(SHIPPED), "headroom": 1.5}}, "provider", "serving"),
     "miss cost": ({"capacity": {"miss_cost": 0.01, "markup": 0.2}}, "provider", "serving"),
     "miss worth": ({"capacity": {"miss_worth_s": 5}, "decision_interval_s": 0.3}, "fleet", "released"),
+    "make or buy": ({"capacity": {"make_or_buy": False}}, "fleet", "released"),
     "limits": ({"capacity": {"target_attainment": 0.9, "min_attainment": 0.5, "max_starts_per_hour": 9}}, "fleet", "released"),
     "minimum": ({"capacity": {"min_running": 1}}, "fleet", "serving"),
     "dry run": ({"capacity": {"dry_run": True}}, "fleet", "serving"),

@@ -52,7 +52,7 @@ def test_the_engine_runs_while_bills_would_exceed_its_rent():
     assert buyer.scheduler.node.starts == 1
     reason = buyer.scheduler.autoscaler.why_running(buyer.scheduler.engines[0], buyer.now)
     assert "capacity.make_or_buy" in reason
-    assert not buyer.runs_after_trading(1200, 0.1 * RENT)
+    assert not buyer.runs_after_trading(180, 0.1 * RENT)
 
 
 def test_a_high_price_for_little_work_starts_no_engine():

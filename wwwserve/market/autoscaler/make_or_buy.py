@@ -23,20 +23,25 @@ _MAX_LOAD = 0.8
 """The load that an engine serves within the objectives. Purchases beyond it have no alternative."""
 _FAIR_PRICE = 1.6
 """No price up to this is an overpayment: sellers cannot keep their engines full."""
-_HIGH_PRICE = 2.0
-"""The same while the own engine runs. It then buys mostly in peaks, when asks include congestion."""
-_FLOODING_PRICE = 4.0
-"""Among sellers who ask more, the market's demand can fill a cheap engine, and make its own users late."""
+_HIGH_PRICE = 3.2
+"""Fair sellers ask less, even where tight objectives add much congestion to their asks."""
+_FLOODING_S = 1800.0
+"""A high price that lasts this long is no peak. Then the market's demand can fill a cheap engine, and make its own users late."""
 _TOLERATED_LOSS_S = 120.0
+_MAX_SAVINGS_S = 600.0
+"""The loss that a provider bears at a high price, and the most that earlier savings offset."""
+_TOLERATED_LASTING_LOSS_S = 900.0
+_MAX_LASTING_SAVINGS_S = 4 * 3600.0
+"""The same at a moderate price, at which a peak may cost what the rest of the day has saved."""
 _TOLERATED_LOSS_RATE = 0.02
 """Share of its rent that a running engine may spend on purchases beyond its sales."""
-_MAX_SAVINGS_S = 600.0
-"""Earlier savings offset at most this much loss."""
 _RELEASE_BELOW = 0.75
 """Share of the rent to which the expected bills must fall before the engine may stop again."""
 _SOLD_SHARE = 0.6
 """An overpaying provider sells only while its batch is at most this full."""
 _ASK_INTERVAL_S = 10.0
+_PRICE_DROP_S = 120.0
+"""Earlier prices are forgotten once all asks have been below a third of them for this long."""
 
 
 @jit
@@ -53,6 +58,12 @@ def _work_s(node: Provider, terms: Terms, profile: EngineProfile, request: Reque
 
 
 @jit
+def _add_loss(node: Provider, loss_s: float) -> None:
+    node.loss_s += loss_s
+    node.lasting_loss_s += loss_s
+
+
+@jit
 def record_answer(node: Provider, terms: Terms, profile: EngineProfile, request: Request, output: int, bill_micro: int) -> None:
     """Count the answer to a local user; `bill_micro` is NONE if the own engine has made it."""
     if node.make_or_buy == 0:
@@ -63,13 +74,13 @@ def record_answer(node: Provider, terms: Terms, profile: EngineProfile, request:
         bill_s = _rent_s(node, terms, bill_micro / MICRO)
         node.recent_prices_s += bill_s
         node.recent_work_s += work_s
-        node.loss_s += bill_s * _MAX_LOAD / max(node.own_load, _MAX_LOAD)
+        _add_loss(node, bill_s * _MAX_LOAD / max(node.own_load, _MAX_LOAD))
 
 
 @jit
 def record_sale(node: Provider, terms: Terms, bill_micro: int) -> None:
     if node.make_or_buy == 1:
-        node.loss_s -= _rent_s(node, terms, bill_micro / MICRO)
+        _add_loss(node, -_rent_s(node, terms, bill_micro / MICRO))
 
 
 @jit
@@ -81,6 +92,7 @@ def needs_quotes(node: Provider, now: float) -> bool:
 @jit
 def record_quotes(node: Provider, terms: Terms, profile: EngineProfile, request: Request, now: float) -> None:
     """Count the ask of the peer that would have got a request."""
+    elapsed_s = min(now - node.asked_s, 3.0 * _ASK_INTERVAL_S)
     node.asked_s = now
     best = NONE
     least = math.inf
@@ -88,10 +100,16 @@ def record_quotes(node: Provider, terms: Terms, profile: EngineProfile, request:
         if 0.0 <= request.quote[slot] < least:
             best = slot
             least = request.quote[slot]
-    if best != NONE:
-        cached = request.shared_tokens if request.bidder[best] == request.warm_host else 0
-        node.recent_prices_s += _rent_s(node, terms, request.ask[best])
-        node.recent_work_s += _work_s(node, terms, profile, request, cached, request.forecast_tokens)
+    if best == NONE:
+        return
+    cached = request.shared_tokens if request.bidder[best] == request.warm_host else 0
+    work_s = _work_s(node, terms, profile, request, cached, request.forecast_tokens)
+    ask_s = _rent_s(node, terms, request.ask[best])
+    node.low_asks_s = node.low_asks_s + elapsed_s if 3.0 * ask_s < price(node) * work_s else 0.0
+    if node.low_asks_s > _PRICE_DROP_S:
+        node.recent_prices_s = node.recent_work_s = 0.0
+    node.recent_prices_s += ask_s
+    node.recent_work_s += work_s
 
 
 @jit
@@ -114,14 +132,16 @@ def update(node: Provider, span_s: float) -> None:
     node.recent_prices_s *= fade
     node.recent_work_s *= fade
 
-    is_released = node.power == RELEASED
     tolerated_s = _TOLERATED_LOSS_S + 0.5 * node.start_s
-    node.loss_s -= span_s if is_released else span_s * _TOLERATED_LOSS_RATE
+    _add_loss(node, -span_s if node.power == RELEASED else -span_s * _TOLERATED_LOSS_RATE)
     node.loss_s = min(max(node.loss_s, -_MAX_SAVINGS_S), 2.0 * tolerated_s)
+    node.lasting_loss_s = min(max(node.lasting_loss_s, -_MAX_LASTING_SAVINGS_S), 2.0 * _TOLERATED_LASTING_LOSS_S)
 
-    loses_money = node.loss_s > tolerated_s and (is_released or price(node) > _HIGH_PRICE)
-    is_flooded = is_cautious(node) and node.delegated_in > 0 and price(node) > _FLOODING_PRICE
-    if price(node) <= _FAIR_PRICE or (is_released and node.loss_s <= -_MAX_SAVINGS_S):
+    paid = price(node)
+    node.high_price_s = node.high_price_s + span_s if paid > _HIGH_PRICE else 0.0
+    loses_money = node.lasting_loss_s > _TOLERATED_LASTING_LOSS_S or (paid > _HIGH_PRICE and node.loss_s > tolerated_s)
+    is_flooded = node.high_price_s > _FLOODING_S and is_cautious(node) and node.delegated_in > 0
+    if paid <= (_FAIR_PRICE if node.lasting_loss_s > 0.0 else 0.9 * _HIGH_PRICE):
         node.overpays = 0
     elif loses_money or is_flooded:
         node.overpays = 1
@@ -130,8 +150,8 @@ def update(node: Provider, span_s: float) -> None:
 
 @jit
 def has_room_to_sell(node: Provider, engine: Engine, profile: EngineProfile, request: Request) -> bool:
-    """An overpaying provider keeps room for local users, whom it could not afford to send away."""
-    if node.overpays == 0 or node.delegated_in == 0:
+    """At a high price, a provider keeps room for local users, whom it could not afford to send away."""
+    if node.overpays == 0 or node.delegated_in == 0 or price(node) <= _HIGH_PRICE:
         return True
     prompt = float(request.prompt_tokens)
     stall_s = prefill_s(profile, float(request.shared_tokens), max(prompt - request.shared_tokens, 1.0))

@@ -39,6 +39,9 @@ class Bills:
     recent_prices_s: float  # fading sum of bills and asks
     recent_work_s: float  # and of the work for which they were made
     loss_s: float  # purchases that the engine could have made, minus sales and saved rent
+    lasting_loss_s: float  # the same, with a longer memory of savings
+    high_price_s: float  # time for which the price has been high
+    low_asks_s: float  # time for which all asks have been far below it
     asked_s: float  # when quotes last came in
     overpays: int  # 1: it buys only what its engine would serve late
     must_make: int  # 1: its engine has to run
