@@ -37,6 +37,7 @@ def check_evaluates_and_serves(policy: str, folder: Path) -> None:
 
 @pytest.mark.e2e
 def test_the_tutorial_leads_from_a_foreign_trainer_to_a_served_answer(tmp_path: Path) -> None:
+    pytest.importorskip("supersuit", reason="needs `pip install supersuit`, and a C compiler for that")
     [tutorial] = [example for example in LONG if "import supersuit" in example.text]
     done = play(tutorial._replace(text=re.sub(r"learn\([\d_]+\)", "learn(1)", tutorial.text)), tmp_path)
     assert done.returncode == 0, done.stderr
