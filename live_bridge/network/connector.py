@@ -183,6 +183,8 @@ class NetworkConnector:
         self.configure(self._latest_settings)
         await self._retrier.run(self._open_account)
         self._is_connected = True
+        if self.network:  # members are greeted at once, so the record must be filled in first
+            await self.membership.round()
         self._tasks += start_rounds(self._node.runner, self._rounds(), self._failed)
         self._node.spawn(self._parts.delegation_client.buyer.recover_open_escrows())
         if settings.join_urls:
