@@ -5,7 +5,6 @@ A stopped command continues from the cached results; jobs with changed inputs ru
 
 import hashlib
 import json
-import os
 import sys
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ProcessPoolExecutor, as_completed
@@ -18,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from wwwserve import former_names
+from wwwserve.agents.cpus import available_cpus
 from wwwserve.agents.progress import progress_bar
 from wwwserve.agents.signals import exit_status, interrupt_on_sigterm
 from wwwserve.conf import ConfigError
@@ -72,7 +72,7 @@ def run_jobs(title: str, jobs: Iterable[Job], workers: int | None = None) -> Non
     if not missing:
         return
     others = set(active_children())
-    pool = ProcessPoolExecutor(workers or min(os.cpu_count() or 1, 8), mp_context=get_context("spawn"))
+    pool = ProcessPoolExecutor(workers or min(available_cpus(), 8), mp_context=get_context("spawn"))
     try:
         with progress_bar(title, sum(job.weight for job in missing)) as advance:
             running = {pool.submit(job.work, job.path): job for job in missing}

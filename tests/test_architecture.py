@@ -21,6 +21,7 @@ DEPENDENCIES: dict[str, set[str]] = {
 }
 """Which package may import which."""
 PROGRAMS = {
+    "wwwserve.agents.cpus": {"envs"},
     "wwwserve.agents.evaluation.episode_tables": {"envs"},
     "wwwserve.agents.evaluation.episodes": {"envs"},
     "wwwserve.agents.evaluation.evaluate": {"envs"},

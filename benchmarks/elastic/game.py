@@ -1,6 +1,5 @@
 """Whether the market is a game: what one provider gains by deviating, and what cooperation costs it."""
 
-import os
 import tempfile
 from collections.abc import Sequence
 from dataclasses import replace
@@ -12,6 +11,7 @@ import torch
 
 from benchmarks.elastic.experiments import elastic_market
 from wwwserve.agents.benchmark.entries import play, policy_of, train_stages
+from wwwserve.agents.cpus import available_cpus
 from wwwserve.agents.evaluation.episodes import Settings, make_batch, play_episodes
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.evaluation.results import rounded
@@ -47,7 +47,7 @@ PROVIDERS, SCHELLING_EPISODES = 8, 96
 
 def _trained(*overrides: str) -> LoadedPolicy:
     run = configure(RunConfig, overrides)
-    return policy_of(train_stages(run, os.cpu_count() or 1, 1)[-1], run)
+    return policy_of(train_stages(run, available_cpus(), 1)[-1], run)
 
 
 def _layers_of(name: str) -> list[str]:

@@ -2,10 +2,22 @@
 
 import os
 import sys
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
 from wwwserve.conf import ConfigError
+
+
+def cgroup_folders(controller: str, root: Path) -> Iterator[Path]:
+    """Yield the folders of this process's cgroup and of all that enclose it."""
+    groups = root / "proc/self/cgroup"
+    for line in groups.read_text(encoding="utf-8").splitlines() if groups.exists() else ():
+        _, controllers, path = line.split(":", 2)
+        if not controllers or controller in controllers.split(","):
+            mount = root / "sys/fs/cgroup" / (controller if controllers else "")
+            group = Path(path.lstrip("/"))
+            yield from (mount / folder for folder in (group, *group.parents))
 
 
 def limit_bytes(root: Path = Path("/")) -> int:
@@ -15,14 +27,10 @@ def limit_bytes(root: Path = Path("/")) -> int:
     except ImportError:  # Windows, which has no os.sysconf either
         return sys.maxsize
     limits = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"), resource.getrlimit(resource.RLIMIT_AS)[0]]
-    groups = root / "proc/self/cgroup"
-    for line in groups.read_text(encoding="utf-8").splitlines() if groups.exists() else ():
-        _, controller, path = line.split(":", 2)
-        group = Path(path.lstrip("/"))
-        for folder in (group, *group.parents) if controller in {"", "memory"} else ():
-            file = root / "sys/fs/cgroup" / controller / folder / ("memory.limit_in_bytes" if controller else "memory.max")
+    for folder in cgroup_folders("memory", root):
+        for name in ("memory.max", "memory.limit_in_bytes"):  # cgroup v2 and v1
             with suppress(OSError, ValueError):  # no limit at this level
-                limits.append(int(file.read_text(encoding="utf-8")))
+                limits.append(int((folder / name).read_text(encoding="utf-8")))
     return min(limit for limit in limits if limit > 0)
 
 
