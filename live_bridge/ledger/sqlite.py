@@ -235,7 +235,8 @@ class SqliteStore:
                     f"{path}: needs SQLite 3.37 or later, which has written it; here is {sqlite3.sqlite_version}"
                 ) from error
             raise StoreError(
-                f"{path}: cannot be used as a ledger: {error}; is its disk full, or is it another kind of file, or damaged?"
+                f"{path}: cannot be used as a ledger: {error}; is its disk full, or is it another kind of file, or damaged? "
+                "If its file system has no locks, set data_dir to a folder on a local disk"
             ) from error
 
     def _make(self, has_log: bool) -> None:
@@ -259,14 +260,16 @@ class SqliteStore:
     @contextmanager
     def _exclusively(self) -> Iterator[None]:
         """Lock the file, in the order of arrival: SQLite alone would poll."""
-        fcntl.flock(self._turn, fcntl.LOCK_EX)
+        with suppress(OSError):  # on a file system without flock, SQLite's own lock still excludes other writers
+            fcntl.flock(self._turn, fcntl.LOCK_EX)
         try:
             self._db.execute("BEGIN IMMEDIATE")
             yield
         finally:
             if self._db.in_transaction:
                 self._db.execute("ROLLBACK")
-            fcntl.flock(self._turn, fcntl.LOCK_UN)
+            with suppress(OSError):
+                fcntl.flock(self._turn, fcntl.LOCK_UN)
 
     async def _run(self, thread: ThreadPoolExecutor, work: Callable[..., T], *arguments: Any) -> T:
         try:

@@ -208,10 +208,18 @@ def _locked(path: Path) -> int:
     lock = path.with_suffix(".lock")
     handle = os.open(lock, os.O_RDWR | os.O_CREAT, 0o600)
     try:
-        fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
+        try:
+            fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise
+        except OSError:  # a file system without flock may have POSIX locks
+            fcntl.lockf(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except (BlockingIOError, PermissionError):
         os.close(handle)
         raise UserError(
             f"{path}: another node writes here; give each node a separate data_dir, such as data_dir=.live_bridge/b"
         ) from None
+    except OSError as error:
+        advice = "run only one node in it, or set data_dir to a folder on a local disk"
+        _LOG.warning("%s: cannot lock this folder (%s); %s", path.parent, error.strerror, advice)
     return handle

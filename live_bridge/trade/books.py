@@ -150,6 +150,8 @@ class Books:
 
     def _unusable(self, reason: object) -> BooksError:
         way_out = "restore it, or delete it, which loses the models and GPU costs of statements"
+        if "LOCK" in getattr(reason, "sqlite_errorname", "") or str(reason) == "database is locked":
+            way_out = "close any other program that has it open; if its file system has no locks, move data_dir to a local disk"
         return BooksError(f"{self._path}: cannot be used: {reason}; {way_out}")
 
     def _read(self, sql: str, values: tuple[object, ...] = ()) -> list[Any]:
