@@ -110,7 +110,7 @@ def sync_s(folder: Path) -> float:
 
     def write() -> None:
         os.pwrite(handle, bytes(4096), 0)
-        os.fdatasync(handle)
+        getattr(os, "fdatasync", os.fsync)(handle)  # macOS lacks the former
 
     taken = spread(timeit.repeat(write, number=1, repeat=100)).median
     os.close(handle)

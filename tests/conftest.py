@@ -1,9 +1,12 @@
-"""The examples that Hypothesis tries, and less time in the garbage collector and in Hydra."""
+"""Skips by platform, the examples that Hypothesis tries, and less time in the garbage collector and in Hydra."""
 
 import gc
 import io
+import os
 import pickle
+import sys
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -15,6 +18,13 @@ settings.register_profile("same", deadline=None, max_examples=25, derandomize=Tr
 settings.register_profile("explore", deadline=None, max_examples=1000)
 settings.load_profile("same")
 gc.set_threshold(50_000, 10, 10)
+
+IS_LINUX = sys.platform == "linux" and hasattr(os, "sched_getaffinity") and Path("/proc/self").exists()
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    if item.get_closest_marker("linux") and not IS_LINUX:
+        pytest.skip("needs Linux")
 
 
 def pytest_collection_finish() -> None:

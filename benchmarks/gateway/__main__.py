@@ -75,6 +75,8 @@ def main() -> None:
     names = words.cells.split(",")
     if unknown := sorted(set(names) - {*NAMES, *ON_REQUEST}):
         parser.error(f"--cells: {unknown[0]} is not a row; one of {', '.join(NAMES + ON_REQUEST)}")
+    if not hasattr(os, "sched_setaffinity"):
+        parser.error("needs Linux, to pin each server to a core")
     skipped: dict[str, str] = {}
     servers: dict[str, Running] = {}
     with contextlib.ExitStack() as stack:

@@ -20,7 +20,8 @@ BRIDGE = (sys.executable, "-m", "live_bridge")
 ROUTER = "vllm-router==0.1.17"
 ROUTER_FOLDER = Path.home() / ".cache" / "wwwserve_bench" / ROUTER.replace("==", "-")
 READY_S, END_S = 900.0, 40.0
-CORES = min(os.sched_getaffinity(0)), max(os.sched_getaffinity(0))
+ALLOWED_CORES = os.sched_getaffinity(0) if hasattr(os, "sched_getaffinity") else {0}
+CORES = min(ALLOWED_CORES), max(ALLOWED_CORES)
 """Of the server that is measured, and of its load and its engine."""
 NAMES = ("direct", "node", "four-engines", "quoted", "vllm-router")
 """`four-engines` is a node that compares the quotes of four engines for every request.

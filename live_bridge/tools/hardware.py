@@ -243,7 +243,7 @@ def select_devices(visible: tuple[Gpu, ...], args: Sequence[str]) -> tuple[Gpu, 
 
 def _on_core(number: int) -> Placement:
     prefix = ["env", *(f"{name}={os.environ.get(name, value)}" for name, value in CPU_ENVIRONMENT.items())]
-    if shutil.which("taskset"):
+    if hasattr(os, "sched_getaffinity") and shutil.which("taskset"):
         cores = sorted(os.sched_getaffinity(0))
         core = cores[number % len(cores)]
         prefix += [f"VLLM_CPU_OMP_THREADS_BIND={core}", "taskset", "--cpu-list", str(core)]

@@ -18,6 +18,7 @@ from benchmarks.gateway.stub_engine import CHUNKS, GAP_S
 
 
 @pytest.mark.long
+@pytest.mark.linux
 def test_loads_through_a_node_count_every_answer_and_fail_with_it():
     with servers.engine() as url, servers.server("node", url) as node:
         whole = uvloop.run(requests(node.url, node.pid, connections=4, seconds=0.1))
@@ -70,6 +71,7 @@ def test_an_unknown_row_is_refused(capsys, monkeypatch):
 
 
 @pytest.mark.slow
+@pytest.mark.linux
 def test_the_last_line_holds_every_figure(tmp_path):
     rows = servers.NAMES[:-1]
     args = [sys.executable, "-m", "benchmarks.gateway", "--quick", "--cells", ",".join(rows), "--json", tmp_path / "line.json"]

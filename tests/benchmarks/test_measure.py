@@ -27,6 +27,7 @@ def test_a_rate_counts_the_work_of_the_whole_time() -> None:
     assert 0.0 < found.wall <= 2 * len(calls) / 0.05 and found.cpu > 0.0
 
 
+@pytest.mark.linux
 def test_cpu_time_is_that_of_the_process() -> None:
     done = child([sys.executable, "-c", "import time\nwhile time.process_time() < 0.1: pass\nprint('done')"])
     assert done.out == "done\n" and done.cpu_s > 0.07
@@ -38,6 +39,7 @@ def test_a_child_that_fails_ends_the_benchmark_with_its_last_words() -> None:
         child([sys.executable, "-c", "import sys; sys.stderr.write('no such market'); sys.exit(3)"])
 
 
+@pytest.mark.linux
 def test_what_a_process_holds_can_be_read() -> None:
     assert 1e6 < measure.resident_bytes("VmRSS") <= measure.resident_bytes("VmHWM", os.getpid())
     assert measure.resident_bytes("VmRSS", 2**22 + 1) == 0

@@ -57,6 +57,7 @@ def test_a_quick_run_writes_its_figures(tmp_path, name, key):
 
 
 @pytest.mark.slow
+@pytest.mark.linux
 def test_the_load_generator_measures_the_bare_proxy():
     with servers.engine() as url, servers.server("plain", url) as proxy:
         command = [sys.executable, "-m", "benchmarks.gateway.load_generator", proxy.url, "--connections=2", f"--pid={proxy.pid}"]

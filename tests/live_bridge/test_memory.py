@@ -12,6 +12,7 @@ from tests.live_bridge.engine.virtual_clock import in_virtual_time
 
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs glibc")
 @in_virtual_time
+@pytest.mark.linux
 async def test_garbage_between_live_allocations_is_returned():
     async def freed_bytes():
         buffers = [b"x" * 50_000 for _ in range(2000)]

@@ -331,6 +331,7 @@ def test_an_engine_gets_json_and_no_headers_of_one_hop() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.linux
 def test_a_large_body_is_parsed_under_a_memory_limit() -> None:
     program = """
 import re, resource

@@ -271,6 +271,7 @@ async def test_sighup_replaces_an_engine_without_losing_a_request_that_runs_or_w
 
 
 @pytest.mark.long
+@pytest.mark.linux
 async def test_a_launched_engine_is_restarted_after_a_crash_and_ends_with_its_node(tmp_path):
     [port] = reserve_ports(1)
     async with node_with(tmp_path, [launched("gpu", port)]) as nodes:
@@ -288,6 +289,7 @@ async def test_a_launched_engine_is_restarted_after_a_crash_and_ends_with_its_no
 
 @pytest.mark.parametrize("cause", ["frozen", "new command"])
 @pytest.mark.long
+@pytest.mark.linux
 async def test_a_launched_engine_in_sleep_mode_gets_a_new_process_when_sleep_would_not_help(tmp_path, cause):
     [port] = reserve_ports(1)
     entry = launched("gpu", port) | {"release": "sleep", "metrics_max_age_s": 1.0}
@@ -396,6 +398,7 @@ async def test_a_node_for_remote_clients_needs_no_address_for_peers_and_is_close
 
 
 @pytest.mark.slow
+@pytest.mark.linux
 async def test_200_releases_starts_failed_starts_and_kills_under_load_lose_no_request(tmp_path):
     ports, chance, broken, answers = reserve_ports(3), random.Random(0), tmp_path / "broken", []
     entries = [launched(f"gpu{k}", port) for k, port in enumerate(ports)]

@@ -87,6 +87,7 @@ async def listening(engine: EngineProcess, folder: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.linux
 def test_an_engine_is_ready_when_it_is_healthy_and_gone_when_stopped(tmp_path: Path) -> None:
     pids: list[int] = []
 
@@ -103,6 +104,7 @@ def test_an_engine_is_ready_when_it_is_healthy_and_gone_when_stopped(tmp_path: P
     wait_until(lambda: not alive(pids[0]))
 
 
+@pytest.mark.linux
 def test_an_engine_that_ends_early_is_an_error_with_its_last_words(tmp_path: Path) -> None:
     async def scenario(engine: EngineProcess, client: HttpClient) -> None:
         with pytest.raises(LaunchError, match=r"ended with status 3 before it was ready\n(.*\n)*not enough memory"):
@@ -123,6 +125,7 @@ def test_an_engine_that_is_never_healthy_is_given_up(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.linux
 def test_an_engine_that_ignores_sigterm_is_killed(tmp_path: Path) -> None:
     words = script(tmp_path, before="import signal; signal.signal(signal.SIGTERM, signal.SIG_IGN); print('deaf', flush=True)")
 
@@ -157,6 +160,7 @@ asyncio.run(main())
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGINT])
 @pytest.mark.long
+@pytest.mark.linux
 def test_nothing_outlives_a_node_however_it_ends(number: int, tmp_path: Path) -> None:
     words = [sys.executable, "-c", NODE, str(tmp_path / "engine.log"), *script(tmp_path)]
     node = subprocess.Popen(words, stderr=subprocess.DEVNULL, start_new_session=True)

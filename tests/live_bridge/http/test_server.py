@@ -480,6 +480,7 @@ async def test_senders_of_halves_take_nothing_from_the_others():
         assert one.counts.count("slow_header") == one.counts.count("slow_body") == 100
 
 
+@pytest.mark.linux
 async def test_five_hundred_idle_connections_hold_at_most_20_mb():
     async with front() as one:
         await one.ask(GET)
@@ -691,6 +692,7 @@ async def test_bodies_beyond_the_memory_of_all_requests_are_refused_before_they_
         await until(lambda: one.server.body_bytes == 0)
 
 
+@pytest.mark.linux
 async def test_a_connection_ends_when_its_client_acknowledges_nothing():
     async with front(None) as one:
         await one.wire()

@@ -139,6 +139,7 @@ async def test_a_new_invite_leads_a_member_to_a_keeper_that_has_moved(tmp_path: 
         assert again.me == ann.me and again.link_to(keeper.me)
 
 
+@pytest.mark.linux
 async def test_a_host_with_many_idle_connections_displaces_only_its_own(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setattr(strangers, "MAX_STRANGERS", 3)
     monkeypatch.setattr(strangers, "TIMEOUT_S", 600.0)

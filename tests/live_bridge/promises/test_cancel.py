@@ -130,6 +130,7 @@ Way = Callable[[RunningNodes, Engine, int], Awaitable[float]]
 
 
 @pytest.mark.promise("R2")
+@pytest.mark.linux
 def test_users_leave_in_the_queue_before_the_first_token_and_in_mid_stream_over_one_hop_and_two(tmp_path: Path) -> None:
     async def cancel(nodes: RunningNodes, engine: Engine, ways: tuple[Way, ...]) -> None:
         for way in ways:
@@ -171,6 +172,7 @@ def test_users_leave_in_the_queue_before_the_first_token_and_in_mid_stream_over_
 
 @pytest.mark.slow
 @pytest.mark.promise("R2")
+@pytest.mark.linux
 def test_a_thousand_users_leave_at_any_moment_and_nothing_leaks(tmp_path: Path) -> None:
     draw = random.Random(0)
 

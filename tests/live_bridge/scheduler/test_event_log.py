@@ -371,6 +371,7 @@ def test_a_full_disk_is_told_and_what_was_held_follows_when_there_is_room(tmp_pa
     assert list(read(path))[1:] == [event(k) for k in range(4)]
 
 
+@pytest.mark.linux
 def test_a_file_that_cannot_be_begun_leaves_the_full_one_in_use(tmp_path, monkeypatch):
     monkeypatch.setattr(event_logs, "FILE_BYTES", 2_000)
     path = tmp_path / "event_log.jsonl"

@@ -123,6 +123,7 @@ def test_real_nodes_trade_as_simulated_ones_do(mark: str, tmp_path: Path, monkey
 
 
 @pytest.mark.slow
+@pytest.mark.linux
 def test_ctrl_c_ends_a_check_and_leaves_nothing(mark: str, tmp_path: Path) -> None:
     words = [sys.executable, "-c", PROGRAM, str(STUB), "compare", *QUICK, "--time-scale", "1", "--out", str(tmp_path)]
     environment = {**os.environ, "PYTHONPATH": str(ROOT), "MARK": mark}

@@ -34,7 +34,7 @@ from live_bridge.tools.local_cluster import (
 )
 from tests.live_bridge.serving import serving
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.linux]
 
 STUB = Path(__file__).with_name("stub_node.py")
 ROOT = Path(__file__).parents[3]
@@ -258,7 +258,6 @@ def test_a_second_ctrl_c_kills_what_will_not_stop(tmp_path: Path) -> None:
     assert gone(pids)
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="other systems cannot reserve a port")
 def test_a_reserved_port_is_given_to_nobody_but_the_server_that_is_to_have_it() -> None:
     ports = reserve_ports(40)
     assert len(set(ports)) == 40

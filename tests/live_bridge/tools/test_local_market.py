@@ -57,6 +57,7 @@ def test_it_shows_where_it_is_and_what_users_got_and_ends_when_the_time_is_over(
     assert all((tmp_path / f"node-{i}" / name).exists() for i in range(2) for name in ("config.yaml", "profile", "output.log"))
 
 
+@pytest.mark.linux
 def test_ctrl_c_ends_the_load_and_still_tells_what_users_got(mark: str) -> None:
     process = put_up(mark, "--time-scale", "20")
     content = read_until(process, " answered, ")
@@ -68,6 +69,7 @@ def test_ctrl_c_ends_the_load_and_still_tells_what_users_got(mark: str) -> None:
     assert gone(pids)
 
 
+@pytest.mark.linux
 def test_ctrl_c_before_the_market_is_up_leaves_nothing(mark: str) -> None:
     process = put_up(mark, "--time-scale", "20")
     until = time.monotonic() + 120.0
@@ -80,6 +82,7 @@ def test_ctrl_c_before_the_market_is_up_leaves_nothing(mark: str) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.linux
 def test_a_node_that_crashes_is_named_and_the_market_goes_on(mark: str) -> None:
     process = put_up(mark, "--time-scale", "20", "--duration", "6")
     read_until(process, " answered, ")

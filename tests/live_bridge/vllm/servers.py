@@ -23,6 +23,8 @@ def reason_to_skip() -> str | None:
     """Why no server can be started here; None when one can."""
     if not PYTHON.exists():
         return f"{PYTHON} does not exist; `make vllm` makes it"
+    if not Path("/proc/meminfo").exists():
+        return "needs Linux"
     lines = Path("/proc/meminfo").read_text(encoding="ascii").splitlines()
     free_gb = next(int(line.split()[1]) for line in lines if line.startswith("MemAvailable")) / 2**20
     if free_gb < NEEDED_GB:
