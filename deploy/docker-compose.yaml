@@ -62,7 +62,7 @@ services:
       node-a: {condition: service_healthy}
 
   vllm:
-    image: vllm/vllm-openai:${VLLM_TAG:-latest}
+    image: vllm/vllm-openai:${VLLM_TAG:-v0.32.0} # the release whose CPU build the tests run
     profiles: [gpu]
     restart: unless-stopped
     # use the fake engines' model name, so that any node can execute any request; the model's full context exceeds an L4
