@@ -22,7 +22,8 @@ from wwwserve.market.jit import allocate_records
 from wwwserve.market.profile import EngineProfile, to_record
 
 _DATA = Path(__file__).with_name("fidelity_data")
-_PAGE = Path(__file__).parents[1] / "docs" / "leaderboard.md"
+_PAGE = _DATA / "README.md"
+_FIGURE = Path(__file__).parents[1] / "docs" / "figures" / "fidelity.png"
 _MARKS = ("<!-- fidelity: written by `python -m benchmarks.fidelity` -->\n", "<!-- end of fidelity -->\n")
 _METRICS = ("throughput, output tokens/s", "TPOT, ms", "TTFT, ms")
 _SEEDS = 5
@@ -160,7 +161,7 @@ def main() -> None:
         print(label, *(f"{error:+8.1%}" for error in simulated / measured - 1))
     table, page = _table(points), _PAGE.read_text(encoding="utf-8")
     _PAGE.write_text(page.split(_MARKS[0])[0] + table.join(_MARKS) + page.split(_MARKS[1])[1], encoding="utf-8")
-    plot = draw_figure(_PAGE.parent / "figures" / "fidelity.png", partial(_plot, points), (11.0, 6.4))
+    plot = draw_figure(_FIGURE, partial(_plot, points), (11.0, 6.4))
     print(f"Median absolute error, %\n{table}wrote {_PAGE} and {plot}")
 
 

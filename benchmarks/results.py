@@ -1,4 +1,4 @@
-"""Writes the tables and figures of the manual from benchmarks/results.
+"""Writes the tables and figures of the manual and the studies' pages from benchmarks/results.
 
 python -m benchmarks.results     write the pages' tables, and the pictures in docs/figures; `make results` is the same
 """
@@ -29,6 +29,7 @@ from wwwserve.agents.evaluation.statistics import cell
 
 PAGES = (
     *(ROOT / "docs" / f"{page}.md" for page in ("leaderboard", "results", "paper", "pricing_game", "games")),
+    *sorted(ROOT.glob("benchmarks/*/README.md")),
     ROOT / "README.md",
 )
 FIGURES = ROOT / "docs" / "figures"
@@ -175,6 +176,7 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "week": owners.week_table,
     "owners_among_strangers": owners.strangers_table,
     "check": live.check_tables,
+    "check_headline": live.headline_table,
     "sizing": live.sizing_table,
     "plans": live.plans_table,
     "fleets": fleets.table,
@@ -186,6 +188,8 @@ EXCERPTS: dict[str, tuple[str, Collection[str]]] = {
     "benchmark: ablation": ("3 runs", ("attainment", "GPU cost", "runs above it")),
     "benchmark: ceiling": ("hindsight|ppo|pricing", ("attainment", "GPU cost", "runs above it")),
     "markets: simulator/markets": ("^(?!`ppo_selfish)", ()),
+    "served: simulator/served-default": ("^(?!.*(as trained|always on))", ()),
+    "providers: simulator/served-providers": ("", ("`ppo_provider_v3`",)),
     "reserve_stress: simulator/reserve": ("", ("within 1, 2 points", "starts per engine")),
     "fleets: simulator/fleets": ("tuned|ppo_fleet_v2|target_rule(:1.25)?`|clairvoyant|fixed_fleet", _FLEET_DETAILS),
     "fleets: simulator/fleets-drawn": ("ppo_fleet_v2|target_rule`", _FLEET_DETAILS),

@@ -26,8 +26,9 @@ def soak(result: Found) -> str:
 def forecast(result: Found) -> str:
     *others, worst = sorted(case["absolute"] for case in result["cases"].values())
     return (
-        f"With known answer lengths, latency forecasts err by {others[0]:.0%} to {others[-1]:.0%} under {len(others)} loads, "
-        f"and by {worst:.0%} under the worst (`python -m benchmarks.forecast`)."
+        f"`python -m benchmarks.forecast` tests a provider's latency forecasts on {len(result['cases'])} simulated workloads, "
+        f"given each answer's true length.\nThe mean error is {others[0]:.0%} to {others[-1]:.0%} of the latency, "
+        f"except for one workload with {worst:.0%}."
     )
 
 

@@ -30,7 +30,8 @@ from wwwserve.conf.compose import configure, configure_each
 
 ROOT = Path(__file__).parents[1]
 DOCS = ROOT / "docs"
-PAGES = {path.relative_to(ROOT).as_posix(): path for path in [*ROOT.glob("*.md"), *sorted(DOCS.rglob("*.md"))]}
+STUDIES = sorted(ROOT.glob("benchmarks/**/README.md"))
+PAGES = {path.relative_to(ROOT).as_posix(): path for path in [*ROOT.glob("*.md"), *sorted(DOCS.rglob("*.md")), *STUDIES]}
 RUN = {"python": ["python"], "bash": ["bash", "-euo", "pipefail"], "sh": ["bash", "-euo", "pipefail"]}
 FENCE = re.compile(r"^(?:<!--\s*(?P<note>[^>]*?)\s*-->\n)?```[ ]?(?P<language>\w*)\n(?P<text>.*?)^```$", re.MULTILINE | re.DOTALL)
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
@@ -183,6 +184,11 @@ def test_links_lead_somewhere(page: str) -> None:
 def test_commands_name_modules_that_exist(page: str) -> None:
     for module in MODULE.findall(PAGES[page].read_text(encoding="utf-8")):
         assert find_spec(module) is not None, f"{page}: there is no module {module}"
+
+
+def test_the_manual_names_the_page_of_every_study() -> None:
+    named = {ROOT / path for page in PAGES for path in re.findall(r"`(benchmarks/[\w/]*README\.md)`", prose(page))}
+    assert named == set(STUDIES)
 
 
 def test_every_page_is_found_from_the_index_and_in_the_site() -> None:

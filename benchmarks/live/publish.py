@@ -3,6 +3,8 @@
 import argparse
 import json
 import shlex
+import subprocess
+import tomllib
 from dataclasses import asdict
 from pathlib import Path
 
@@ -11,8 +13,10 @@ from benchmarks.measure import ROOT
 from benchmarks.results import FIGURES, fill
 from live_bridge.tools import behaviour, behaviour_plot
 from live_bridge.tools.check.steps import read_observations
+from wwwserve.plotting import default_style
 
-RESULT, PAGE = ROOT / "benchmarks/results/live/check.json", ROOT / "docs/results.md"
+RESULT = ROOT / "benchmarks/results/live/check.json"
+PAGES = ROOT / "docs/results.md", ROOT / "README.md"
 
 
 def main() -> None:
@@ -23,17 +27,23 @@ def main() -> None:
     folder = args.out
     if not (folder / "check.json").exists():
         parser.error(f"{folder} has no check.json; wait until the check has finished")
+    project = subprocess.run(["git", "show", f"{args.commit}:pyproject.toml"], cwd=ROOT, capture_output=True, check=False)
+    if project.returncode:
+        parser.error(f"COMMIT must be a commit of this repository, got {args.commit}; fetch it first")
+    release = tomllib.loads(project.stdout.decode())["project"]["version"]
     content = json.loads((folder / "check.json").read_text(encoding="utf-8"))
     content["command"] = shlex.join(arg for arg in shlex.split(content["command"]) if not arg.startswith(LOCAL_FLAGS))
     observed = read_observations(folder, content["runs"])
     content["behaviour"] = {role: [*map(asdict, behaviour.differences(episodes))] for role, episodes in observed.items()}
     summary = summary_of(content)
     content |= {key: getattr(summary, key) for key in ("verdict", "control_verdict", "is_due_to_policy", "is_predicted")}
-    RESULT.write_text(json.dumps({"commit": args.commit} | content, indent=1) + "\n", encoding="utf-8")
-    figure = behaviour_plot.draw(observed, "paced" if content["is_paced"] else "real")
-    figure.savefig(FIGURES / "check.png", dpi=80, metadata={"Software": None})
-    PAGE.write_text(fill(PAGE.read_text(encoding="utf-8")), encoding="utf-8")
-    print(f"wrote {RESULT}, {FIGURES / 'check.png'} and {PAGE}")
+    RESULT.write_text(json.dumps({"commit": args.commit, "release": release} | content, indent=1) + "\n", encoding="utf-8")
+    with default_style():
+        figure = behaviour_plot.draw(observed, "paced" if content["is_paced"] else "real")
+        figure.savefig(FIGURES / "check.png", dpi=80, metadata={"Software": None})
+    for page in PAGES:
+        page.write_text(fill(page.read_text(encoding="utf-8")), encoding="utf-8")
+    print(f"wrote {RESULT}, {FIGURES / 'check.png'} and the tables in {' and '.join(page.name for page in PAGES)}")
 
 
 if __name__ == "__main__":

@@ -7,6 +7,7 @@ from typing import Any
 
 from live_bridge.tools.behaviour import EntryDifference
 from live_bridge.tools.check.planning import reserve_alone_note
+from live_bridge.tools.check.power import CONTROL_LEVEL, LEVEL, interval_text
 from live_bridge.tools.check.report import IS_DUE_TO_POLICY, IS_PREDICTED
 from live_bridge.tools.check.sizing import Design
 from live_bridge.tools.check.summary import METRICS, WORLDS, Summary
@@ -23,6 +24,29 @@ def summary_of(results: Mapping[str, Any]) -> Summary:
     flagged = results.get("behaviour", {})
     values["behaviour"] = {role: [EntryDifference(**entry) for entry in entries] for role, entries in flagged.items()}
     return Summary(**values)
+
+
+def _release_note(results: Mapping[str, Any]) -> str:
+    return f"This check ran on the code of release {results['release']} (commit `{results['commit'][:8]}`)."
+
+
+def headline_table(results: Mapping[str, Any]) -> str:
+    """Write the README's summary of a published check."""
+    summary = summary_of(results)
+
+    def means(role: str) -> list[str]:
+        return [f"{summary.values(role, 'real', metric).mean():.1f}%" for metric in ("slo_attainment", "gpu_cost")]
+
+    def lead(role: str, level: float) -> str:
+        return f"{interval_text(summary.gain('real', 'welfare', role), level)} ({level:.0%} interval)"
+
+    rows = [
+        ["**trained by the check**", *means("policy"), ""],
+        ["control", *means("control"), lead("control", CONTROL_LEVEL)],
+        ["always on", *means("baseline"), lead("baseline", LEVEL)],
+    ]
+    table = markdown(["policy", "attainment", "GPU cost", "lead of the trained policy, in welfare"], rows)
+    return f"{table}\n\n{_release_note(results)}"
 
 
 def check_tables(results: Mapping[str, Any]) -> str:
@@ -48,6 +72,8 @@ def check_tables(results: Mapping[str, Any]) -> str:
         parts.append("![Demand, running engines, accepted tiers and prices over time](figures/check.png)")
         flagged = ", ".join(f"`{one.entry}` ({role})" for role, entries in summary.behaviour.items() for one in entries)
         notes.append(f"Observed entries beyond the simulator's noise: {flagged or 'none'}.")
+    if "release" in results:
+        parts.insert(1, _release_note(results))
     return "\n\n".join([*parts, "\n".join(notes)])
 
 

@@ -48,20 +48,21 @@ def stress_table(results: Results) -> str:
 
 
 def ablation_summary(results: Results) -> str:
-    lines = ["These markets stay within a point of always on if one mechanism at a time is turned off:", ""]
+    lines = ["The reserve's mechanisms are turned off one at a time. A market passes if it stays within a point of always on.", ""]
     for case in ("days", "hours"):
         scores = results[f"ablation on {case}"]
         within = {name: (_against(scores, name, _BASELINE)[0] >= -1.0).sum() for name in scores if name != _BASELINE}
-        changed = ", ".join(f"{count} without {name}" for name, count in within.items() if count != within["learned"])
-        lines.append(f"- On {case}: {within['learned']} of {len(scores['learned'])} with all mechanisms; {changed or 'no change'}.")
+        changed = ", ".join(f"{count} pass without {name}" for name, count in within.items() if count != within["learned"])
+        lines.append(
+            f"- On {case}, {within['learned']} of {len(scores['learned'])} markets pass with all mechanisms, "
+            f"and {changed or 'as many pass without any one of them'}."
+        )
     return "\n".join(lines)
 
 
 def savings(results: Results) -> str:
     rule, formula = (_with_interval(_against(results["days"], other, "learned")[1], ".3f") for other in ("rule", "formula"))
-    return (
-        f"Paired by market, the learned reserve's GPU cost on days is {formula} below the formula's, and {rule} below the rule's."
-    )
+    return f"Paired by market, the learned reserve's GPU cost is {formula} below the formula's, and {rule} below the rule's."
 
 
 def live_table(results: Results) -> str:

@@ -12,8 +12,8 @@ from wwwserve.agents.policies.registry import OPEN_POLICY
 CONTROL = "constant"
 _HEADLINE = {
     "as trained": ("**`python train.py`**, as trained", "none"),
-    "fallback": ("the same, served", "fallback"),
-    "learned": ("**the same, served by default**", "learned"),
+    "fallback": ("`python train.py`, served", "fallback"),
+    "learned": ("**`python train.py`, served by default**", "learned"),
     OPEN_POLICY: ("shipped provider", "learned"),
     CONTROL: ("constant that releases whenever it may", "learned"),
     "always_on": ("shared GPUs, always on", "none"),
@@ -40,8 +40,8 @@ def cost_of_limits(results: Found) -> str:
         np.mean(_episodes(results, "learned", key) - _episodes(results, "as trained", key)) for key in ("attainment", "welfare")
     )
     return (
-        "When you [serve the policy](docs/leaderboard.md#the-default-training-as-served), a node's default safety limits "
-        f"change its attainment by {100 * attainment:+.1f} points, and its welfare by {welfare:+,.0f}."
+        "When you [serve the policy](docs/leaderboard.md#the-default-training-as-served), a node's default reserve "
+        f"changes its attainment by {100 * attainment:+.1f} points, and its welfare by {welfare:+,.0f}."
     )
 
 

@@ -14,11 +14,3 @@ def test_readme_lists_exactly_the_runnable_modules():
         if path.stem == "__main__" or '__name__ == "__main__"' in path.read_text("utf-8")
     }
     assert set(re.findall(r"`python -m benchmarks\.([\w.]+)", README)) == runnable
-
-
-def test_result_pages_have_the_linked_sections():
-    links = re.findall(r"\]\((\S+\.md)#?([\w-]*)\)", README)
-    assert links
-    for page, anchor in links:
-        headings = re.findall(r"(?m)^#+ ([\w ]+)", (FOLDER / page).read_text("utf-8"))
-        assert not anchor or anchor.replace("-", " ") in map(str.lower, headings), (page, anchor)

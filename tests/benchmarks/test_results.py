@@ -32,14 +32,16 @@ RELEASED = "6e62315"
 ESTIMATE = re.compile(r"[-+]?\d+\.\d+ \[[-+]?\d+\.\d+, [-+]?\d+\.\d+\]")
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.relative_to(ROOT).as_posix())
 @pytest.mark.long
 def test_a_page_is_what_the_kept_results_say(page: Path) -> None:
     text = page.read_text(encoding="utf-8")
     assert text == fill(text), f"{page.name} is stale; run make results"
 
 
-@pytest.mark.parametrize("page", sorted({*PAGES, *(ROOT / "docs").glob("*.md")}), ids=lambda page: page.name)
+@pytest.mark.parametrize(
+    "page", sorted({*PAGES, *(ROOT / "docs").glob("*.md")}), ids=lambda page: page.relative_to(ROOT).as_posix()
+)
 def test_no_interval_is_quoted_that_the_results_do_not_hold(page: Path) -> None:
     text = page.read_text(encoding="utf-8")
     assert not ESTIMATE.findall(results.MARK.sub("", text)), "an interval outside of a table that is written by make results"
@@ -181,8 +183,11 @@ def test_a_picture_shows_something(tmp_path: Path) -> None:
         assert (ROOT / "docs" / "figures" / path.name).is_file()
 
 
-def test_the_readme_quotes_the_stored_costs_of_the_reserve() -> None:
-    costs = {f"{np.mean([cost for _, cost, _ in markets.values()]):.0%}" for markets in kept("simulator/reserve")["days"].values()}
-    for paragraph in results.MARK.sub("", (ROOT / "README.md").read_text("utf-8")).split("\n\n"):
-        if "`python -m benchmarks.reserve`" in paragraph:
-            assert set(re.findall(r"[\d.]+%", paragraph)) <= costs, "put other figures between the marks of `make results`"
+def test_the_readme_has_no_handwritten_table_of_figures() -> None:
+    handwritten = results.MARK.sub("", (ROOT / "README.md").read_text("utf-8"))
+    assert not re.findall(r"\| *[-+]?\d.*", handwritten), "put figures between the marks of `make results`"
+
+
+def test_each_generated_table_stands_once() -> None:
+    marks = [match.group("kind", "name") for page in PAGES for match in results.MARK.finditer(page.read_text("utf-8"))]
+    assert len(marks) == len(set(marks))
