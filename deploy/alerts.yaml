@@ -106,3 +106,11 @@ groups:
         annotations:
           summary: 'The clocks of {{ $labels.instance }} and a peer differ too much to trade'
           description: Synchronise both by NTP. `live_bridge doctor` names the peer.
+
+      - alert: WWWServeNetworkProblem
+        expr: wwwserve_fault{cause="peers"} == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} is outside its network, or does not fit its peers'
+          description: *doctor
