@@ -30,6 +30,7 @@ def explained(program: str) -> Iterator[None]:
         way_out = "clone again with `git clone -c core.symlinks=true`, which on Windows needs Developer Mode, or use WSL"
         sys.stderr.write(f"{program}: {link} must be a symbolic link, got a text file; {way_out}\n")
         raise SystemExit(2)
+    os.environ.pop("MPLBACKEND", None)  # commands only draw into files, and an unknown backend breaks `import matplotlib`
     try:
         try:
             yield

@@ -2,6 +2,7 @@
 
 import os
 import sys
+from contextlib import suppress
 from typing import Any
 
 import wandb
@@ -9,6 +10,9 @@ import wandb.errors
 
 from wwwserve.conf import ConfigError
 from wwwserve.former_names import has_wandb_key
+
+FINISH_TIMEOUT_S = 60.0
+"""By default, wandb waits forever for a server that has become unreachable."""
 
 
 def resolved() -> Any:
@@ -43,7 +47,11 @@ def _may_go_online(wanted: str) -> bool:
 def start_run(wanted: str, settings: dict[str, Any], **arguments: Any) -> Any:
     """Call `wandb.init` beside any open run. Under `auto`, a run that the server refuses stays offline; else: ConfigError."""
     mode: Any = choose_mode(wanted)
-    options = wandb.Settings(**(settings | {"silent": True} if mode == "offline" else settings))
+    if mode == "offline":  # each start records the whole history, which `wandb sync` must not append to an earlier upload
+        arguments.pop("resume", None)
+        settings = settings | {"silent": True}
+    timeout_s = resolved().finish_timeout or settings.get("finish_timeout", FINISH_TIMEOUT_S)
+    options = wandb.Settings(**settings | {"finish_timeout": timeout_s, "finish_timeout_raises": True})
     try:
         return wandb.init(mode=mode, reinit="create_new", settings=options, **arguments)
     except wandb.errors.Error as error:
@@ -58,6 +66,9 @@ def start_run(wanted: str, settings: dict[str, Any], **arguments: Any) -> Any:
 
 def finish_run(run: Any, exit_code: int) -> None:
     """Unless another run is open, also stop wandb's process, which removes its temporary folders."""
-    run.finish(exit_code=exit_code)
-    if wandb.setup().most_recent_active_run is None:
-        wandb.teardown()
+    try:
+        run.finish(exit_code=exit_code)
+    finally:
+        if wandb.setup().most_recent_active_run in (None, run):  # a run stays active if wandb's process has died
+            with suppress(SystemExit):  # wandb exits with the status of its process if a signal has ended that
+                wandb.teardown()

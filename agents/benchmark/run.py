@@ -4,7 +4,6 @@ Each training and each policy leaves an entry, OUTPUT/BENCHMARK/TASK/NAME.json. 
 and those of policy classes.
 """
 
-import os
 import re
 import sys
 from collections import defaultdict
@@ -37,6 +36,7 @@ from wwwserve.agents.benchmark.entries import (
     warn_of_former_lengths,
     with_stored_lengths,
 )
+from wwwserve.agents.cpus import available_cpus
 from wwwserve.agents.evaluation.results import BEST_RULE, SCALE
 from wwwserve.agents.evaluation.suite import Entrant, file_digests, has_class, with_market
 from wwwserve.agents.fingerprint import named_contents
@@ -48,6 +48,7 @@ from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import configure
 from wwwserve.conf.validation import warn_once
 from wwwserve.market.market_config import Range
+from wwwserve.plotting import optional_figure
 
 ABOUT = "Score learners and policies on tasks: 0 is the best hand-written rule, 1 the greedy scheduler `omniscient`."
 EXAMPLES = {
@@ -128,7 +129,7 @@ def main(arguments: Sequence[str]) -> int:
     settings = replace(settings, benchmark=replace(settings.benchmark, tasks=tasks))
     for name, task in tasks.items():
         check_folder(settings.folder / name, task)
-    cores = os.cpu_count() or 1
+    cores = available_cpus()
     workers = settings.workers or min(cores, 8)
     threads = max(1, cores // workers)
     trainings = list(training_jobs(settings, threads))
@@ -146,7 +147,10 @@ def main(arguments: Sequence[str]) -> int:
     write_whole(settings.folder / "table.md", f"{table}\n".encode())
     print(f"{table}\n\nwrote {settings.folder / 'table.md'}")
     if settings.benchmark.report == "populations" or any(result.learners for result in results.values()):
-        print(f"wrote {draw_figure(settings.folder / 'figure.png', partial(report.figure, results), report.size)}")
+        draw = optional_figure("figure.png")(draw_figure)
+        picture = draw(settings.folder / "figure.png", partial(report.figure, results), report.size)
+        if picture:
+            print(f"wrote {picture}")
     return 0
 
 

@@ -1,7 +1,6 @@
 """Plays one policy in a batch of episodes, and measures them."""
 
 import math
-import os
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Annotated, TypeVar
@@ -9,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, TypeVar
 import numpy as np
 from numpy.typing import NDArray
 
+from wwwserve.agents.cpus import available_cpus
 from wwwserve.agents.evaluation import metrics
 from wwwserve.agents.evaluation.results import Evaluation, PolicyResult
 from wwwserve.agents.policies.registry import sets_prices
@@ -161,7 +161,7 @@ def make_batch(simulation: Simulation, policy: "LoadedPolicy", seed: int, chunk:
         dispatch=policy.dispatch,
         record=record,
         autoreset=False,
-        threads=os.cpu_count() or 1,
+        threads=available_cpus(),
     )
 
 

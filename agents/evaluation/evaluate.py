@@ -106,13 +106,13 @@ def write(evaluation: Evaluation, folder: Path, **more: Any) -> list[Path]:
     """Write evaluation.json, marl_eval.json and report.png into a folder, each atomically.
 
     more     entries of evaluation.json to add, such as config and source
-    returns  the three paths
+    returns  the paths that were written
     """
     from wwwserve.agents.evaluation.plots import draw
 
-    paths = [*write_json(evaluation, folder, **more), folder / "report.png"]
-    draw(evaluation, paths[-1])
-    return paths
+    paths = write_json(evaluation, folder, **more)
+    picture = draw(evaluation, folder / "report.png")
+    return [*paths, picture] if picture else paths
 
 
 def write_json(evaluation: Evaluation, folder: Path, **more: Any) -> list[Path]:

@@ -17,6 +17,7 @@ from matplotlib.ticker import EngFormatter
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.evaluation.results import Evaluation, PolicyResult
 from wwwserve.agents.evaluation.statistics import band
+from wwwserve.plotting import default_style, optional_figure
 
 BLUE, ORANGE, GREEN, RED, PURPLE, SKY = "#0072B2", "#E69F00", "#009E73", "#D55E00", "#CC79A7", "#56B4E9"
 """Colours of Okabe and Ito, which people with any colour vision tell apart."""
@@ -47,7 +48,8 @@ Curves = dict[str, list[tuple[float, float]]]
 """Agent-steps and values, by metric."""
 
 
-def draw(evaluation: Evaluation, path: Path) -> None:
+@optional_figure("report.png")
+def draw(evaluation: Evaluation, path: Path) -> Path:
     """Write the plot as a PNG file, atomically."""
     figure = Figure(figsize=(15, 9 if evaluation.has_prices else 4.9), dpi=120, layout="constrained")
     FigureCanvasAgg(figure)
@@ -61,6 +63,7 @@ def draw(evaluation: Evaluation, path: Path) -> None:
         _plain_frame(axes)
     figure.suptitle(f"{evaluation.scenario}: {evaluation.seeds} seeds of {evaluation.horizon_s:g} s", fontsize=13, color=INK)
     save(figure, path)
+    return path
 
 
 def read_curves(metrics: Path) -> Curves:
@@ -76,13 +79,14 @@ def read_curves(metrics: Path) -> Curves:
     return curves
 
 
-def draw_curves(metrics: Path, path: Path) -> None:
+@optional_figure("curves.png")
+def draw_curves(metrics: Path, path: Path) -> Path | None:
     """Write a PNG file with every metric of a training that changes, over agent-steps; nothing before the second row of metrics."""
     series = read_curves(metrics)
     names = [name for name, points in series.items() if np.ptp([value for _, value in points]) > ROUNDING_NOISE]
     names.sort(key=lambda name: name != WELFARE_CURVE)
     if not names:
-        return
+        return None
     figure = Figure(figsize=(16, 2.6 * math.ceil(len(names) / CURVE_COLUMNS)), dpi=100, layout="constrained")
     FigureCanvasAgg(figure)
     for index, name in enumerate(names, 1):
@@ -98,8 +102,10 @@ def draw_curves(metrics: Path, path: Path) -> None:
         _plain_frame(axes)
     figure.supxlabel("agent-steps", fontsize=10, color=INK)
     save(figure, path)
+    return path
 
 
+@default_style()
 def draw_figure(path: Path, paint: Callable[[Figure], None], size: tuple[float, float]) -> Path:
     """Draw a picture of this size (inches) into a PNG file."""
     figure = Figure(figsize=size, dpi=120, layout="constrained")

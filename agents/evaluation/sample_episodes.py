@@ -5,13 +5,13 @@ of `wwwserve record`. The first episode is the one that `record` plays.
 """
 
 import json
-import os
 import sys
 from collections.abc import Sequence
 from dataclasses import asdict, replace
 
 import numpy as np
 
+from wwwserve.agents.cpus import available_cpus
 from wwwserve.agents.evaluation.record_episode import EpisodeSetup, Settings, prepare, restore_histories
 from wwwserve.agents.policies.policy import LoadedPolicy, load
 from wwwserve.agents.policies.rules import within_mask
@@ -31,7 +31,7 @@ def make_batch(setup: EpisodeSetup, policy: LoadedPolicy, episodes: int) -> Batc
         seed=setup.seed,
         dispatch=policy.dispatch,
         autoreset=False,
-        threads=os.cpu_count() or 1,
+        threads=available_cpus(),
     )
     restore_histories(batch, setup.histories)
     return batch

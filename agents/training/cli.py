@@ -1,9 +1,11 @@
 """The command line of `wwwserve train`: Hydra, sweeps and resuming. Slow imports follow after the settings are checked."""
 
 import argparse
+import os
 import shlex
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
 from unittest.mock import patch
@@ -12,16 +14,17 @@ import hydra
 import yaml
 from hydra.core.hydra_config import HydraConfig
 from hydra.errors import CompactHydraException
+from hydra.types import RunMode
 from omegaconf import DictConfig, OmegaConf
 
 from wwwserve.agents.signals import exit_status
-from wwwserve.agents.training.resume import AUTO, command_of, resume_path, run_folder_of, with_stored_settings
+from wwwserve.agents.training.resume import AUTO, command_of, find_in_sweep, resume_path, run_folder_of, with_stored_settings
 from wwwserve.agents.training.run import finished_score, train_in
 from wwwserve.agents.training.run_config import RunConfig, announce_market, check_fits
 from wwwserve.agents.training.run_state import CHECKPOINT_FILE, auto_folder, locked
 from wwwserve.conf import FOLDER, ConfigError
 from wwwserve.conf.command_line import parser
-from wwwserve.conf.compose import checked, configure, configure_each, force, key_of, options_of, readable, text_of
+from wwwserve.conf.compose import checked, configure, configure_each, force, key_of, options_of, quoted, text_of
 from wwwserve.conf.run_folder import new_folder
 
 STOPPED = 130
@@ -78,7 +81,11 @@ def _with_auto_folder(overrides: list[str], *, is_sweep: bool) -> list[str]:
     if key in by_key:
         folder = Path(text_of(by_key[key]))
     else:
-        folder = auto_folder({name: override for name, override in by_key.items() if not name.startswith("hydra")})
+        settings = {name: override for name, override in by_key.items() if not name.startswith("hydra")}
+        folder = auto_folder(settings)
+        if is_sweep and not folder.exists():  # up to 0.10.0, the swept values were part of the digest
+            swept = [name for name, values in options_of(overrides).items() if len(values) > 1]
+            folder = auto_folder(settings | dict.fromkeys(swept))
         overrides = [*overrides, f"{key}={folder.as_posix()}"]
     if not is_sweep and (folder / "config.yaml").exists():
         try:
@@ -94,7 +101,7 @@ def _sweep(overrides: Sequence[str]) -> list[str]:
     same = [key for key, values in options.items() if len(values) == 1]
     folder = text_of(options["hydra.sweep.dir"][0]) if "hydra.sweep.dir" in options else new_folder("runs/sweeps")
     exclude = f"hydra.job.config.override_dirname.exclude_keys=[{','.join(same)}]"
-    return ["--multirun", exclude, readable(f"hydra.sweep.dir={folder}")]
+    return ["--multirun", exclude, f"hydra.sweep.dir={quoted(Path(folder).absolute().as_posix())}"]
 
 
 def resumed(overrides: Sequence[str]) -> list[str]:
@@ -115,9 +122,14 @@ def job(config: DictConfig) -> float:
     from wwwserve.agents.training.loop import CheckpointError, LearningError
 
     folder = Path(HydraConfig.get().runtime.output_dir)
+    launch_folder = Path(HydraConfig.get().runtime.cwd)
+    if launch_folder.is_dir() and not HydraConfig.get().job.chdir:
+        os.chdir(launch_folder)  # Ray's workers start elsewhere, and settings may hold relative paths
     try:
         run = checked(RunConfig, config, HydraConfig.get())
         check_fits(run)
+        if run.resume == AUTO and HydraConfig.get().mode == RunMode.MULTIRUN:
+            folder = _folder_in_sweep(run, folder)
         with locked(folder):
             score = finished_score(run, folder)
             if score is not None:
@@ -132,6 +144,20 @@ def job(config: DictConfig) -> float:
             way_on = "; run the same command again to continue"
         sys.stderr.write(f"stopped{way_on}\n")
         sys.exit(exit_status(stop))
+
+
+def _folder_in_sweep(run: RunConfig, assigned: Path) -> Path:
+    """Return the folder in which a run was started. Hydra assigns folders by position, which changes with the swept values."""
+    if (assigned / "config.yaml").exists():
+        return assigned
+    config = HydraConfig.get()
+    fixed = config.job.config.override_dirname.exclude_keys
+    swept = [override for override in config.overrides.task if key_of(override) not in fixed]
+    earlier = find_in_sweep(assigned.parent, asdict(run), swept)
+    if earlier:
+        with suppress(OSError):  # a launcher may keep its logs there
+            assigned.rmdir()
+    return earlier or assigned
 
 
 def _hydra_files(config: DictConfig) -> dict[str, str]:

@@ -1,6 +1,6 @@
 """The stages of a run that need torch: learning and export."""
 
-import os
+import sys
 import time
 from collections.abc import Callable
 from dataclasses import asdict, replace
@@ -11,12 +11,14 @@ from typing import Unpack
 import numpy as np
 import torch
 
-from wwwserve.agents.evaluation.plots import draw_curves
+from wwwserve.agents.cpus import available_cpus
+from wwwserve.agents.evaluation.plots import WELFARE_CURVE, draw_curves, read_curves
 from wwwserve.agents.git_info import source
 from wwwserve.agents.policies.export import Origin
 from wwwserve.agents.policies.input_ranges import RangeRecorder, Ranges
 from wwwserve.agents.policies.lineup import export_trained
 from wwwserve.agents.policies.registry import CARD_FILE, TUNED_OPEN_RULES, read_card
+from wwwserve.agents.signals import Terminated
 from wwwserve.agents.training import curve
 from wwwserve.agents.training.drawn_markets import DrawnBatch
 from wwwserve.agents.training.learners import learner_of
@@ -74,13 +76,16 @@ def learn(
     options["probe"] = partial(_probe, run, batch, recorder)
     try:
         trained = learner_of(settings)(batch, settings, tracker, seed=seed, **options)
+        if resumed and run.curve_seeds and trained.steps not in dict(read_curves(folder / METRICS).get(WELFARE_CURVE, [])):
+            options["on_update"](trained)  # the earlier start was stopped while it measured the last point
         began_s = time.perf_counter()
-        quote = run.learn_quote(trained, os.cpu_count() or 1)
+        quote = run.learn_quote(trained, available_cpus())
     finally:  # a run that is stopped has its curves, too
         torch.set_num_threads(threads)
-        draw_curves(folder / METRICS, folder / "curves.png")
-    if "on_update" in options and (folder / "curves.png").exists():
-        tracker.picture("curve/all", folder / "curves.png", trained.steps)
+        is_preempted = run.resume == AUTO and isinstance(sys.exception(), Terminated)  # its grace time is short
+        picture = None if is_preempted else draw_curves(folder / METRICS, folder / "curves.png")
+    if "on_update" in options and picture:
+        tracker.picture("curve/all", picture, trained.steps)
     ranges = recorder.ranges() or _exported_ranges(run, folder)
     return replace(trained, wall_s=trained.wall_s + time.perf_counter() - began_s, ranges=ranges), quote
 

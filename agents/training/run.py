@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.git_info import source
 from wwwserve.agents.signals import interrupt_on_sigterm
+from wwwserve.agents.training.inputs import Inputs
 from wwwserve.agents.training.result import METRICS, Result
 from wwwserve.agents.training.resume import (
     AUTO,
@@ -33,8 +34,9 @@ from wwwserve.agents.training.run_config import RunConfig, announce_test_days, c
 from wwwserve.agents.training.run_state import RunState, auto_folder, back_up_checkpoints, checkpoint_files, locked
 from wwwserve.agents.training.settings import Learner, ReserveLearner
 from wwwserve.agents.training.tracker import Run, Tracker
-from wwwserve.agents.training.tracking import MetricsFile, WatchedTracker, open_tracker
+from wwwserve.agents.training.tracking import GuardedTracker, MetricsFile, WatchedTracker, open_tracker
 from wwwserve.conf.run_folder import new_folder
+from wwwserve.conf.validation import warn_once
 from wwwserve.former_names import restore
 
 if TYPE_CHECKING:
@@ -62,10 +64,20 @@ def train(
 
 
 def finished_score(run: RunConfig, folder: Path) -> float | None:
-    """Return the score if resume=auto finds this run finished."""
-    if run.resume != AUTO or changed_settings(folder, asdict(keep_shipped_policy(run))):
+    """Return the score if resume=auto finds this run finished. Raises ConfigError if its files have changed."""
+    score = RunState.read(folder).score if run.resume == AUTO else None
+    if score is None:
         return None
-    return RunState.read(folder).score
+    run = keep_shipped_policy(run)
+    inputs = Inputs(run)
+    _refuse_other_run(run, inputs, folder)
+    return None if changed_settings(folder, asdict(run), inputs.unchanged_files(folder)) else score
+
+
+def _refuse_other_run(run: RunConfig, inputs: Inputs, folder: Path) -> None:
+    way_out = f"undo the change, start a new run in another hydra.run.dir, or continue with the change by resume={folder}"
+    refuse_changes(folder, asdict(run), (*NOT_LEARNED_FROM, *inputs.unchanged_files(folder)), way_out)
+    inputs.refuse_changes(folder, way_out)
 
 
 def train_in(
@@ -102,11 +114,15 @@ def train_in(
 def _prepare_folder(run: RunConfig, folder: Path) -> "tuple[Checkpoint | None, RunState]":
     """Find where the run starts, and clear its folder of what does not lead up to that."""
     earlier, resumed, tracker_id = folder, None, None
+    inputs = Inputs(run)
     if run.resume == AUTO:
-        resumed, tracker_id = _resume_auto(run, folder)
+        resumed, tracker_id = _resume_auto(run, inputs, folder)
     elif run.resume:
         earlier = run_folder_of(Path(run.resume))
         resumed, tracker_id = _resume(run, Path(run.resume))
+        changes = inputs.describe_changes(earlier)
+        if changes:
+            warn_once(f"resume: {changes}; this run uses the new content, but starts from the same weights")
     state = RunState(tracker_id=tracker_id)
     if resumed:
         legs = RunState.read(earlier).legs or [(0, stored_command(earlier))]
@@ -114,20 +130,31 @@ def _prepare_folder(run: RunConfig, folder: Path) -> "tuple[Checkpoint | None, R
     if resumed and earlier.samefile(folder):
         if not _is_latest(resumed, folder):
             back_up_checkpoints(folder, resumed.steps)
-        MetricsFile(folder / METRICS).rewind(resumed.steps)
     else:
         back_up_checkpoints(folder)
         (folder / METRICS).unlink(missing_ok=True)
+    if resumed:
+        _continue_metrics(run, earlier, folder, resumed.steps)
+    inputs.write(folder)
     return resumed, state
 
 
-def _resume_auto(run: RunConfig, folder: Path) -> "tuple[Checkpoint | None, str]":
+def _continue_metrics(run: RunConfig, earlier: Path, folder: Path, steps: int) -> None:
+    """Keep the metrics that lead up to the checkpoint at `steps`."""
+    dropped: tuple[str, ...] = ()
+    if not earlier.samefile(folder) and (earlier / METRICS).exists():
+        write_whole(folder / METRICS, (earlier / METRICS).read_bytes())
+        is_other_market = any(key.startswith(("env.", "market.")) for key in changed_settings(earlier, asdict(run)))
+        dropped = ("eval/", "curve/") if is_other_market else ("eval/",)  # welfare in another market is not comparable
+    MetricsFile(folder / METRICS).rewind(steps or -1, dropped)  # a start at step 0 measures that step again
+
+
+def _resume_auto(run: RunConfig, inputs: Inputs, folder: Path) -> "tuple[Checkpoint | None, str]":
     """Return the folder's latest checkpoint, if any, and the id under which all starts are tracked."""
     state = RunState.read(folder)
     new_id = os.environ.get("WANDB_RUN_ID") or secrets.token_hex(6)
     if checkpoint_files(folder) or state.score is not None:
-        way_out = f"restore them, start a new run in another hydra.run.dir, or continue with the new settings by resume={folder}"
-        refuse_changes(folder, asdict(run), NOT_LEARNED_FROM, way_out)
+        _refuse_other_run(run, inputs, folder)
     if not checkpoint_files(folder):
         print(f"resume=auto: no checkpoint in {folder}; starting from the beginning", file=sys.stderr)
         return None, state.tracker_id or new_id
@@ -195,9 +222,9 @@ def _open_tracker(run: RunConfig, folder: Path, resumed_id: str | None) -> Track
         config=asdict(run),
         source=source(),
         resumed_id=resumed_id,
-        history=metrics.history() if run.resume == AUTO else None,
+        history=metrics.history() if run.resume else None,
     )
-    return WatchedTracker(open_tracker(run.tracking, folder, about), metrics.log)
+    return GuardedTracker(lambda: open_tracker(run.tracking, folder, about), metrics)
 
 
 def main(arguments: Sequence[str] | None = None, command: str = "wwwserve train") -> None:

@@ -35,7 +35,7 @@ from wwwserve.conf import read_yaml
 from wwwserve.conf.command_line import market_of
 from wwwserve.conf.market_choice import kind_of_market
 from wwwserve.conf.unused import Unused
-from wwwserve.conf.validation import warn_once
+from wwwserve.conf.validation import names_its_file, warn_once
 from wwwserve.envs.config_files import Simulation, scenario
 from wwwserve.envs.selection import Selection
 from wwwserve.market.market_config import Range
@@ -106,8 +106,7 @@ class RunConfig(Simulation):
             self._check_finetune()
         if self.seed == self.eval_first_seed:
             raise ValueError(f"seed must differ from eval_first_seed, got {self.seed} for both")
-        if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]*", self.title):
-            raise ValueError(f"name must be letters, digits, '.', '_' and '-', since it names a folder; got {self.title}")
+        self._check_title()
         try:
             _ = self.training_env
         except ValueError as error:
@@ -115,12 +114,28 @@ class RunConfig(Simulation):
         if self.mixture and isinstance(self.agents, MappoLearner):
             raise ValueError(f"mixture needs a critic of single providers, got agents={self.agents.name}; use agents=ppo")
         for name in (*self.mixture, *((self.quote_search and self.quote_search.mixture) or ())):
-            if (got_s := scenario(name).horizon_s) != self.env.horizon_s:
-                raise ValueError(f"mixture needs the horizon_s of env, {self.env.horizon_s:g}, got {got_s:g} in {name}; change one")
+            key = "mixture" if name in self.mixture else "quote_search.mixture"
+            try:
+                got_s = scenario(name).horizon_s
+            except ValueError as error:
+                if names_its_file(error):
+                    raise
+                raise ValueError(f"{key} cannot be used: {error}") from None
+            if got_s != self.env.horizon_s:
+                raise ValueError(f"{key} needs the horizon_s of env, {self.env.horizon_s:g}, got {got_s:g} in {name}; change one")
 
     @property
     def is_independent(self) -> bool:
         return getattr(self.agents, "independent", False)
+
+    def _check_title(self) -> None:
+        if re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]*", self.title):
+            return
+        rule = "must be letters, digits, '.', '_' and '-' in ASCII, since it names a folder"
+        for key, part in (("env.name", self.env.name), ("agents.name", self.agents.name)):
+            if part in self.title and re.search(r"[^A-Za-z0-9._-]", part):
+                raise ValueError(f"{key} {rule}; got {part}. Change it, or name the run with name=NAME")
+        raise ValueError(f"name {rule}; got {self.title}")
 
     def _check_scenario(self) -> None:
         env = self.env

@@ -18,6 +18,7 @@ from wwwserve.conf.validation import warn_once
 
 CHECKPOINT_FILE = "checkpoint.pt"
 STATE_FILE = ".state.json"
+INPUTS_FILE = ".inputs.json"
 SEE_CONFIG = "  # with the config below"
 """Ends the command of a run from Python, which names only its main settings."""
 
@@ -71,7 +72,7 @@ def back_up_checkpoints(folder: Path, after_steps: int = -1) -> None:
     if not files:
         return
     backup = new_folder(folder / "replaced")
-    for pattern in ("config.yaml", "metrics.csv", "evaluation.json", STATE_FILE, ".hydra/*.yaml"):
+    for pattern in ("config.yaml", "metrics.csv", "evaluation.json", STATE_FILE, INPUTS_FILE, ".hydra/*.yaml"):
         for file in folder.glob(pattern):
             write_whole(backup / file.relative_to(folder), file.read_bytes())
     for file in files:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import yaml
 
 from wwwserve.agents.atomic_io import write_whole
+from wwwserve.agents.cpus import available_cpus
 from wwwserve.agents.evaluation.episode_tables import MAX_LOGGED_ROWS, record_tables, row_count, rows_of, write_tables
 from wwwserve.agents.evaluation.evaluate import write_json
 from wwwserve.agents.evaluation.report.behaviour import Behaviour
@@ -57,7 +58,7 @@ def learn_export_evaluate(
 
         if run.agents.warm_start:
             _keep_warm_start(Path(run.agents.warm_start), folder)
-        batch = run.training_batch(seed, os.cpu_count() or 1)
+        batch = run.training_batch(seed, available_cpus())
         with evaluating_baselines(run) as evaluate:
             trained, quote = learn(run, _with_time_left(run, run.agents, resumed), batch, tracker, seed=seed, **options)
             policy = export_policy(run, trained, quote, tracker, folder=folder, command=command)
@@ -228,9 +229,10 @@ def _report(
     title = f"{result.subject}, simulated in env={run.env.name}"
     if market := _shipped_market(run):
         title += f" market={market}"
-    draw_report(path, title, sentences, curves, comparison, behaviour)
-    tracker.picture("eval/report", path, result.agent_steps)
-    print(f"report: {path}, and evaluation.json beside it", "", *sentences, "", sep="\n")
+    if draw_report(path, title, sentences, curves, comparison, behaviour):
+        tracker.picture("eval/report", path, result.agent_steps)
+        print(f"report: {path}, and evaluation.json beside it")
+    print("", *sentences, "", sep="\n")
 
 
 def _report_tables(run: RunConfig, subject: LoadedPolicy, result: Result, tracker: Tracker) -> None:

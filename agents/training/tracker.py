@@ -21,7 +21,7 @@ class Run:
     config: Mapping[str, Any]  # resolved, plain
     source: Source
     resumed_id: str | None  # tracker's own id of the run that this one continues
-    history: Sequence[tuple[Mapping[str, float], int]] | None = None  # under resume=auto, the metrics and steps logged so far
+    history: Sequence[tuple[Mapping[str, float], int]] | None = None  # the metrics and steps of a resumed run so far
 
 
 class Tracker(Protocol):

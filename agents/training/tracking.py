@@ -6,7 +6,9 @@ A tracker is opened in the run's folder and leaves nothing outside it. Its libra
 import csv
 import json
 import os
-from collections.abc import Callable, Mapping, Sequence
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -42,6 +44,52 @@ class WatchedTracker:
         """Write metrics, then show them."""
         self._tracker.log(values, step)
         self._watch(values, step)
+
+
+class GuardedTracker:
+    """Writes metrics to the run's file, and forwards all calls to a tracker whose failures must not end the run."""
+
+    def __init__(self, start: Callable[[], Tracker], metrics: "MetricsFile") -> None:
+        self._metrics = metrics
+        self._has_warned = False
+        self._tracker: Tracker = NoTracker()
+        with self._guard():
+            self._tracker = start()
+        self.id = self._tracker.id
+        self.where = self._tracker.where
+
+    def log(self, values: Mapping[str, float], step: int) -> None:
+        self._metrics.log(values, step)
+        with self._guard():
+            self._tracker.log(values, step)
+
+    def table(self, name: str, columns: Sequence[str], rows: Sequence[Row], step: int) -> None:
+        with self._guard():
+            self._tracker.table(name, columns, rows, step)
+
+    def picture(self, name: str, path: Path, step: int) -> None:
+        with self._guard():
+            self._tracker.picture(name, path, step)
+
+    def artifact(self, path: Path, name: str, metadata: Mapping[str, Any], step: int) -> None:
+        with self._guard():
+            self._tracker.artifact(path, name, metadata, step)
+
+    def finish(self, *, failed: bool = False) -> None:
+        with self._guard():
+            self._tracker.finish(failed=failed)
+
+    @contextmanager
+    def _guard(self) -> Iterator[None]:
+        try:
+            yield
+        except ConfigError:
+            raise
+        except Exception as error:  # noqa: BLE001 - no result depends on a tracker
+            if not self._has_warned:
+                reason = f"{type(error).__name__}: {error}".splitlines()[0].rstrip(": ")
+                print(f"tracking: the tracker has failed ({reason}); metrics.csv still has all metrics", file=sys.stderr)
+            self._has_warned = True
 
 
 class NoTracker:
@@ -94,9 +142,10 @@ class MetricsFile:
         rows = self._rows()
         return [({name: float(row[name]) for name in self._columns[1:] if row[name]}, int(row["agent_steps"])) for row in rows]
 
-    def rewind(self, step: int) -> None:
-        """Drop the rows after `step`, which a resumed run logs again."""
-        self._rewrite([row for row in self._rows() if int(row["agent_steps"]) <= step])
+    def rewind(self, step: int, without: tuple[str, ...] = ()) -> None:
+        """Drop the rows after `step`, which a resumed run logs again, and those with a metric whose prefix is in `without`."""
+        dropped = [name for name in self._columns if name.startswith(without)]
+        self._rewrite([row for row in self._rows() if int(row["agent_steps"]) <= step and not any(map(row.get, dropped))])
 
     def _rows(self) -> list[dict[str, str]]:
         if not self._path.exists():
@@ -126,9 +175,15 @@ class TensorboardTracker:
             way_out = f"{install_command(str(error.name))}, or take tracking=none"
             raise ConfigError(f"tracking=tensorboard: the package {error.name} is not installed; {way_out}") from error
         self.where: str | None = str(folder / "tensorboard")
-        self._writer = SummaryWriter(self.where)
+        history = run.history or []
+        is_continued = any(folder.glob("tensorboard/events.*"))
+        purge_step = history[-1][1] + 1 if history and is_continued else None  # hides what was logged after the checkpoint
+        self._writer = SummaryWriter(self.where, purge_step=purge_step)
         self._writer.add_text("config", f"```\n{json.dumps(dict(run.config), indent=1, default=str)}\n```", 0)
         self._writer.add_text("source", f"commit {run.source.commit}, {'with' if run.source.dirty else 'no'} local changes", 0)
+        if not is_continued:
+            for values, step in history:
+                self.log(values, step)
 
     def log(self, values: Mapping[str, float], step: int) -> None:
         """Write and flush scalars, so that a viewer shows them at once."""

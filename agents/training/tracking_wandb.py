@@ -9,6 +9,7 @@ from typing import Any
 import wandb
 
 from wwwserve import former_names
+from wwwserve.agents.training.resume import AUTO
 from wwwserve.agents.training.settings import Wandb
 from wwwserve.agents.training.tracker import Row, Run
 from wwwserve.wandb_mode import choose_mode as choose_mode  # noqa: PLC0414 - programs import it from here
@@ -38,9 +39,9 @@ class WandbTracker:
             sys.stderr.write(f"W&B: offline; to upload this run later: wandb login && wandb sync {self.where}\n")
         elif run.history is not None:  # after a kill, the server may be behind the checkpoint or ahead of it
             self._uploaded_step = self._run.summary.get(STEP, -1)
-            for values, step in run.history:
-                if step > self._uploaded_step:
-                    self.log(values, step)
+        for values, step in run.history or ():  # offline, all of it: a signal may have truncated the files of earlier starts
+            if step > self._uploaded_step:
+                self.log(values, step)
 
     def log(self, values: Mapping[str, float], step: int) -> None:
         if "train/wall_s" in values and step <= self._uploaded_step:
@@ -67,16 +68,21 @@ class WandbTracker:
         if self._finished:
             return
         self._finished = True
-        finish_run(self._run, int(failed))
-        self._environment.restore()
+        try:
+            finish_run(self._run, int(failed))
+        finally:
+            self._environment.restore()
 
 
 def _start(settings: Wandb, folder: Path, run: Run) -> Any:
     theirs = resolved()
     tags = (*run.tags, *settings.tags, *(theirs.run_tags or ()))
+    options: dict[str, Any] = {} if "WANDB_CONSOLE" in os.environ else {"console": "off"}  # the progress bar would fill the log
+    if run.config.get("resume") == AUTO:
+        options["finish_timeout"] = 20.0  # Slurm and Kubernetes kill a job 30 s after SIGTERM
     return start_run(
         settings.mode,
-        {} if "WANDB_CONSOLE" in os.environ else {"console": "off"},  # the progress bar would fill the log
+        options,
         project=settings.project or theirs.project or "wwwserve",
         entity=settings.entity,
         group=settings.group or theirs.run_group or run.group,

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 from omegaconf import OmegaConf
 
 from wwwserve.agents.jobs import digest, resumable
+from wwwserve.agents.training.inputs import Inputs
 from wwwserve.agents.training.resume import resume_path, with_stored_settings
 from wwwserve.agents.training.run import RunConfig, train
 from wwwserve.agents.training.run_config import announce_market
@@ -208,7 +209,9 @@ def tune(search: Search, overrides: Sequence[str], folder: Path | None = None) -
 
     folder = folder or _folder_of(search)
     print(f"search: {folder}, with sweep_metric={search.scored_metric}")
-    folder.mkdir(parents=True, exist_ok=True)
+    inputs = Inputs(search)
+    inputs.refuse_changes(folder, "undo the change, or start a new search with another folder=")
+    inputs.write(folder)
 
     def run(trial: optuna.Trial) -> float:
         """Train with drawn settings; returns the score on the validation seeds."""

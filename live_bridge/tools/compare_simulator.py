@@ -47,6 +47,7 @@ from wwwserve.conf import ConfigError
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.former_names import grown_from
 from wwwserve.packages import version
+from wwwserve.plotting import optional_figure
 
 FORMAT = 1
 LATE_MS = 50.0
@@ -182,17 +183,16 @@ def conclude(
     content = report_content(stage, episode, found, plays) | {"behaviour": flagged}
     (folder / "compare.json").write_text(json.dumps(content, allow_nan=False) + "\n", encoding="utf-8")
     report.draw(episode, live, found, folder / "compare.png")
-    for file in ("compare.json", "compare.png", *(["behaviour.png"] if flagged else [])):
-        console.print(f"wrote {folder / file}", soft_wrap=True)
+    files = [folder / name for name in ("compare.json", "compare.png", *(["behaviour.png"] if flagged else []))]
+    for file in filter(Path.is_file, files):
+        console.print(f"wrote {file}", soft_wrap=True)
     if log:
-        console.print(report.log_to_wandb(content, folder), soft_wrap=True)
+        console.print(report.log_to_wandb(content, folder), markup=False, soft_wrap=True)
     return 1 if content["verdict"] == "missed" else 0
 
 
 def _report_behaviour(observed: Mapping[str, Observations], folder: Path, console: Console) -> dict[str, list[dict[str, Any]]]:
     """Write behaviour.png. Show and return the entries that differ, by policy."""
-    from live_bridge.tools import behaviour_plot  # loads matplotlib
-
     episodes = {name: [one] for name, one in observed.items() if one.is_observed}
     flagged = {name: behaviour.differences(one) for name, one in episodes.items()}
     for name, entries in flagged.items():
@@ -200,8 +200,15 @@ def _report_behaviour(observed: Mapping[str, Observations], folder: Path, consol
         if entries:
             console.print(report.observed_entries(entries))
     if episodes:
-        behaviour_plot.draw(episodes).savefig(folder / "behaviour.png", metadata={"Software": None})
+        _draw_behaviour(episodes, folder / "behaviour.png")
     return {name: [*map(asdict, entries)] for name, entries in flagged.items()}
+
+
+@optional_figure("behaviour.png")
+def _draw_behaviour(episodes: Mapping[str, Sequence[Observations]], path: Path) -> None:
+    from live_bridge.tools import behaviour_plot  # loads matplotlib
+
+    behaviour_plot.draw(episodes).savefig(path, metadata={"Software": None})
 
 
 def _play_at_host_speed(

@@ -5,9 +5,10 @@ matplotlib and wandb are imported only where they are used: they take seconds.
 
 import importlib.util
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import wraps
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, ParamSpec
 
 import numpy as np
 from numpy.typing import NDArray
@@ -22,10 +23,12 @@ from live_bridge.tools.metric_diff import BOUNDS, CACHE, EASY, ELASTIC_BOUNDS, H
 from live_bridge.tools.scenario import FINISHED, Episode, RunResult
 from wwwserve.agents.evaluation.metrics import METRICS
 from wwwserve.conf import ConfigError
+from wwwserve.plotting import optional_figure
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
+P = ParamSpec("P")
 VERDICT_COLOURS = {"within": "green", "noise": "yellow", "missed": "bold red", "shown": "dim"}
 SAID = {"within": "within", "noise": "noise?", "missed": "MISSED", "shown": "-"}
 REASONS_MOST, REASON_LONG = 3, 160
@@ -173,6 +176,7 @@ def bounds_text() -> str:
     return "\n".join(lines)
 
 
+@optional_figure("compare.png")
 def draw(episode: Episode, live: Plays, found: Sequence[Comparison], path: Path) -> None:
     """Write the plot as a PNG file.
 
@@ -294,6 +298,22 @@ def _differences(axes: "Axes", found: Sequence[Comparison], colours: Mapping[str
     axes.set_ylim(len(names) - 0.5, -0.5)
 
 
+def optional_upload(upload: Callable[P, str]) -> Callable[P, str]:
+    """Return a failure of W&B as the line to print, so that it does not change a command's exit status."""
+
+    @wraps(upload)
+    def guarded(*args: P.args, **kwargs: P.kwargs) -> str:
+        try:
+            return upload(*args, **kwargs)
+        except ConfigError:
+            raise
+        except Exception as error:  # noqa: BLE001 - the results are already on disk
+            return f"W&B: cannot log this report ({type(error).__name__}: {error})"
+
+    return guarded
+
+
+@optional_upload
 def log_to_wandb(content: Mapping[str, Any], folder: Path) -> str:
     """Log one report as a new run; return its location.
 
@@ -308,12 +328,12 @@ def log_to_wandb(content: Mapping[str, Any], folder: Path) -> str:
     run = start_wandb("compare", content["scenario"], config, folder)
     columns = ["policy", "load", *next(iter(content["policies"].values()))["lines"][0]]
     table = [[name, found["load"], *line.values()] for name, found in content["policies"].items() for line in found["lines"]]
-    run.log(
-        {"comparison": wandb.Table(columns=columns, data=table), "comparison_picture": wandb.Image(str(folder / "compare.png"))}
-    )
+    picture = folder / "compare.png"
+    images = {"comparison_picture": wandb.Image(str(picture))} if picture.is_file() else {}
+    run.log({"comparison": wandb.Table(columns=columns, data=table), **images})
     for name, found in content["policies"].items():
         run.summary.update({f"{name}/{line['metric']}_difference": line["difference"] for line in found["lines"]})
-    if content.get("behaviour"):
+    if content.get("behaviour") and (folder / "behaviour.png").is_file():
         run.log({"behaviour": wandb.Image(str(folder / "behaviour.png"))})
     run.summary["verdict"] = content["verdict"]
     return finish_wandb(run, int(content["verdict"] == "missed"))

@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from matplotlib import rc_context, rcParams
 from stand_ins import SmallMarket
 
 from wwwserve.agents.evaluation import plots
@@ -56,6 +57,20 @@ def test_curves_are_drawn_of_every_metric_that_changes(tmp_path: Path) -> None:
     metrics.write_text("agent_steps,reward,clip,eval\n100,1.5,0.2,\n200,2.5,0.2,\n200,,0.2,0.9\n")
     draw_curves(metrics, picture)
     assert picture.read_bytes().startswith(b"\x89PNG")
+
+
+def test_figures_ignore_and_preserve_the_users_settings(tmp_path: Path) -> None:
+    metrics = tmp_path / "metrics.csv"
+    metrics.write_text("agent_steps,reward\n100,1.5\n200,2.5\n")
+    with rc_context({"text.usetex": True, "savefig.dpi": 20, "axes.facecolor": "black"}):
+        styled = draw_curves(metrics, tmp_path / "styled.png")
+        assert rcParams["text.usetex"]
+    assert styled.read_bytes() == draw_curves(metrics, tmp_path / "plain.png").read_bytes()
+
+
+def test_a_failing_figure_only_warns(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    assert draw_curves(tmp_path, tmp_path / "curves.png") is None
+    assert "cannot draw curves.png" in caplog.text
 
 
 def test_every_policy_has_a_look_of_its_own() -> None:

@@ -120,7 +120,7 @@ def test_a_repeat_without_resume_keeps_the_former_checkpoint():
     kill_at(96, f"{PLAIN} seed=1")
     (backup,) = JOB.glob("replaced/*")
     assert kill_at_export(f"resume={backup} hydra.run.dir=rest").seeds["train"] == 0
-    assert updates(Path("rest")) == UPDATES[1:]
+    assert updates(Path("rest")) == UPDATES
 
 
 def test_a_damaged_checkpoint_gives_way_to_the_one_before(capsys):
@@ -150,6 +150,38 @@ def test_a_run_continues_without_its_files_and_warm_start(deleted):
     kill_at(288, line)
     kill_at_export(line)
     assert updates() == UPDATES
+
+
+@pytest.mark.parametrize("seeds", ["seed=0,1", "hydra.sweep.dir=sweep"])
+def test_an_extended_sweep_runs_only_the_new_values(open_tracker, seeds):
+    line = f"-m env=tiny agents=local_only eval_seeds=2 resume=auto {seeds}"
+    cli.main(line.split())
+    cli.main([*line.removesuffix("seed=0,1").split(), "seed=2,1,0"])
+    assert sorted(call.args[2].config["seed"] for call in open_tracker.call_args_list) == [0, 1, 2]
+    assert len(list(open_tracker.call_args.args[1].parent.iterdir())) == 3
+
+
+def test_a_finished_run_accepts_a_moved_file_and_refuses_a_changed_one(capsys):
+    def start(file, tokens):
+        Path(file).write_text(f"arrival_s,prompt_tokens,output_tokens\n1,{tokens},10\n2,100,10\n")
+        cli.main(
+            f"env=trace-azure env.providers.0.demand.trace={file} agents=paper eval_seeds=2 resume=auto hydra.run.dir=job".split()
+        )
+
+    start("a.csv", 100)
+    start("b.csv", 100)
+    assert "has finished" in capsys.readouterr().out
+    with pytest.raises(SystemExit):
+        start("a.csv", 200)
+    assert "trace=a.csv has changed" in capsys.readouterr().err
+
+
+def test_a_run_with_a_broken_tracker_exports_its_policy(open_tracker, capsys):
+    for method in ("log", "table", "picture", "artifact", "finish"):
+        getattr(open_tracker.return_value, method).side_effect = ConnectionResetError
+    cli.main(AUTO.split())
+    assert updates() == UPDATES and read_yaml(JOB / "ppo_tiny" / "card.yaml")["scores"]
+    assert capsys.readouterr().err.count("ConnectionResetError") == 1
 
 
 @pytest.mark.parametrize("number", STOP_SIGNALS)

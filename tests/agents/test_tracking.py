@@ -6,6 +6,7 @@ import subprocess
 import sys
 import tempfile
 import textwrap
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -97,6 +98,16 @@ def test_tensorboard_can_be_read_back(tmp_path: Path) -> None:
     assert found == [(100, 0.5), (200, 0.75)]
     assert events.Images("eval/report")[0].width == 6
     assert "duel_rate" in events.Tensors("config/text_summary")[0].tensor_proto.string_val[0].decode()
+
+
+def test_tensorboard_shows_each_step_of_a_resumed_run_once(tmp_path: Path) -> None:
+    from tensorboard.backend.event_processing.event_accumulator import EventAccumulator
+
+    for value in (2.0, 3.0):
+        tracker = open_tracker(LocalTracking("tensorboard"), tmp_path, replace(RUN, history=[({"a": 1.0}, 100)]))
+        tracker.log({"a": value}, 200)
+        tracker.finish()
+    assert [event.value for event in EventAccumulator(str(tmp_path / "tensorboard")).Reload().Scalars("a")] == [1.0, 3.0]
 
 
 def test_no_tracking_writes_nothing(tmp_path: Path) -> None:

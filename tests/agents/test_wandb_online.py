@@ -13,7 +13,7 @@ from live_bridge.tools.report import finish_wandb, start_wandb
 from wwwserve import ConfigError, RunConfig, configure, train
 from wwwserve.agents.git_info import Source
 from wwwserve.agents.training.tracker import Run
-from wwwserve.agents.training.tracking import open_tracker
+from wwwserve.agents.training.tracking import GuardedTracker, MetricsFile, open_tracker
 from wwwserve.wandb_mode import choose_mode
 
 pytestmark = pytest.mark.e2e
@@ -86,3 +86,23 @@ def test_a_repeated_job_uploads_each_update_once(server, tmp_path, uploaded, sen
         tracker.log(row, 4)
         tracker.finish()
     assert [call.args[0]["global_step"] for call in log.call_args_list] == sent
+
+
+def test_an_offline_restart_records_the_whole_history_after_wandbs_process_was_killed(server, tmp_path):
+    settings = configure(RunConfig, ["tracking.mode=offline"]).tracking
+    metrics = MetricsFile(tmp_path / "metrics.csv")
+
+    def start():
+        return open_tracker(settings, tmp_path, Run("a", "b", "train", (), {}, Source(None, dirty=False), "job", metrics.history()))
+
+    first = GuardedTracker(start, metrics)
+    process = wandb.setup().assert_service()._proc._process
+    process.kill()
+    process.wait()
+    first.log({"earlier_metric": 1.0}, 1)
+    first.finish(failed=True)
+    for file in Path(first.where).glob("*.wandb"):
+        file.unlink()  # a start within the same second has the same folder
+    second = start()
+    second.finish()
+    assert b"earlier_metric" in Path(second.where, "run-job.wandb").read_bytes()

@@ -85,7 +85,10 @@ def test_a_run_continues_without_its_scenario_file_log_and_warm_start(source, st
     run = configure(RunConfig, resumed([f"resume={source}", "agents.steps=960"]))
     assert run.env.workloads == scenario("lengths_run/kept/card.yaml").workloads
     assert train(run, tmp_path / "more").agent_steps == 960
-    assert Path("more/metrics.csv").read_text().splitlines()[1].startswith(f"{step + 192},")
+    earlier, rows = (csv.DictReader(Path(folder, "metrics.csv").read_text().splitlines()) for folder in (source, "more"))
+    updates = [row["train/wall_s"] for row in rows if row["train/wall_s"]]
+    kept = [row["train/wall_s"] for row in earlier if row["train/wall_s"]]
+    assert updates[: -(960 - step) // 192] == kept
 
 
 def test_resume_auto_finds_a_killed_run_and_logs_each_update_once():

@@ -13,6 +13,7 @@ from wwwserve.plan import candidates, summary
 from wwwserve.plan.history import rates
 from wwwserve.plan.planner import Plan
 from wwwserve.plan.twin import INTERVAL_S
+from wwwserve.plotting import optional_figure
 
 _POINTS = 400
 _STYLES = {
@@ -60,6 +61,7 @@ def _svg(figure: Figure, label: str) -> str:
     return f'<svg role="img" aria-label="{label}"{text.getvalue().partition("<svg")[2]}'
 
 
+@optional_figure("demand over time")
 def _over_time(plan: Plan) -> str:
     figure = Figure(figsize=(10, 4.8), layout="constrained")
     demand, engines = figure.subplots(2, sharex=True)
@@ -82,6 +84,7 @@ def _over_time(plan: Plan) -> str:
     return _svg(figure, "Demand and running engines over time")
 
 
+@optional_figure("attainment over cost")
 def _attainment_over_cost(plan: Plan) -> str:
     figure = Figure(figsize=(10, 3.6), layout="constrained")
     axes = figure.subplots()
@@ -119,9 +122,9 @@ def write(path: Path, plan: Plan, instructions: list[str]) -> None:
 </table></div>
 <p>{escape(summary.caption(plan))}</p>
 <h2>Demand and running engines</h2>
-{_over_time(plan)}
+{_over_time(plan) or ""}
 <h2>Attainment over cost</h2>
-{_attainment_over_cost(plan)}
+{_attainment_over_cost(plan) or ""}
 {how_to_apply}
 <h2>History and fleet</h2>
 <dl>{facts}</dl>

@@ -18,6 +18,7 @@ from wwwserve.agents.evaluation.plots import BLUE, INK, ORANGE, RED, WELFARE_CUR
 from wwwserve.agents.evaluation.report.behaviour import Behaviour
 from wwwserve.agents.evaluation.report.labels import label_points
 from wwwserve.agents.evaluation.report.summary import Comparison
+from wwwserve.plotting import optional_figure
 
 GREY, PALE = "#6b7078", "#d9dde3"
 MAX_LEGEND_LEVELS = 7
@@ -57,9 +58,10 @@ HEAD_TITLES = {
 }
 
 
+@optional_figure("report.png")
 def draw_report(
     path: Path, title: str, sentences: Sequence[str], curves: Curves, comparison: Comparison, behaviour: Behaviour
-) -> None:
+) -> Path:
     """Write a PNG file. Panels have fixed positions, because labels are placed by pixel."""
     with rc_context(STYLE):
         figure = Figure(figsize=(15, 11), dpi=110)
@@ -75,6 +77,7 @@ def draw_report(
         _episode(figure, behaviour, ", not as served" if comparison.is_served else "")
         _heads(figure, behaviour)
         save(figure, path)
+    return path
 
 
 def _colour(comparison: Comparison, policy: str) -> str:

@@ -14,7 +14,8 @@ from live_bridge.tools.check import sizing
 from live_bridge.tools.check.power import interval
 from live_bridge.tools.check.steps import MAX_DRIFT, REPLAYS
 from live_bridge.tools.check.summary import METRICS, WORLDS, Summary
-from live_bridge.tools.report import finish_wandb, start_wandb
+from live_bridge.tools.report import finish_wandb, optional_upload, start_wandb
+from wwwserve.plotting import optional_figure
 
 IS_DUE_TO_POLICY, IS_PREDICTED = "Is that due to the policy?", "Did the simulator predict it?"
 WHO_DECIDED = "What decided the starts and releases?"
@@ -71,7 +72,7 @@ def html(summary: Summary, observed: Mapping[str, Sequence[behaviour.Observation
 <h2>Results</h2>
 <ul>{_each("li", [*summary.findings(), *summary.control_notes()])}</ul>
 {_table(summary.table())}
-{_figure(summary)}
+{_figure(summary) or ""}
 <ul>{_each("li", summary.prediction_errors())}</ul>
 {_behaviour(summary, observed) if observed else ""}
 <h2>{WHO_DECIDED}</h2>
@@ -91,7 +92,7 @@ def html(summary: Summary, observed: Mapping[str, Sequence[behaviour.Observation
 
 def _behaviour(summary: Summary, observed: Mapping[str, Sequence[behaviour.Observations]]) -> str:
     label = summary.label("real")
-    parts = [f"<h2>Behaviour, simulated beside {label}</h2>", _svg(behaviour_plot.draw(observed, label), "Behaviour over time")]
+    parts = [f"<h2>Behaviour, simulated beside {label}</h2>", _behaviour_figure(observed, label) or ""]
     for role, flagged in summary.behaviour.items():
         parts.append(_each("p", [behaviour.verdict(summary.name(role), flagged)]))
         if flagged:
@@ -131,6 +132,12 @@ def _engines(summary: Summary) -> list[list[str]]:
     return rows
 
 
+@optional_figure("behaviour over time")
+def _behaviour_figure(observed: Mapping[str, Sequence[behaviour.Observations]], label: str) -> str:
+    return _svg(behaviour_plot.draw(observed, label), "Behaviour over time")
+
+
+@optional_figure("metrics by episode")
 def _figure(summary: Summary) -> str:
     """Plot each metric by episode. The figure holds no text of the user."""
     figure = Figure(figsize=(11, 3.2), layout="constrained")
@@ -162,6 +169,7 @@ def _each(tag: str, texts: Iterable[str]) -> str:
     return "".join(f"<{tag}>{escape(text)}</{tag}>" for text in texts)
 
 
+@optional_upload
 def log_to_wandb(summary: Summary, page: str, folder: Path) -> str:
     """Log the episodes as steps, and the report; return a line with the run's location."""
     import wandb

@@ -1,0 +1,80 @@
+"""Records the content of the files that a run's settings name, so that a restart notices when one has changed."""
+
+import json
+from collections.abc import Iterator
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any
+
+from wwwserve.agents.atomic_io import write_results
+from wwwserve.agents.fingerprint import named_contents
+from wwwserve.agents.jobs import digest
+from wwwserve.agents.training.run_config import RunConfig
+from wwwserve.agents.training.run_state import INPUTS_FILE
+from wwwserve.conf import ConfigError
+from wwwserve.conf.validation import warn_once
+
+_NOT_INPUTS = {"name", "output", "resume", "tracking", "split", "eval_split"}
+
+
+class Inputs:
+    """The data files, policies and Python modules of a run as they are now, by the dotted key of their setting."""
+
+    def __init__(self, run: RunConfig) -> None:
+        self._title = run.title
+        self._values = dict(_flatten(asdict(run)))
+        digests = {key: _content_digest(value, key) for key, value in self._values.items()}
+        self._digests = {key: content for key, content in digests.items() if content}
+        paths = {key: Path(self._values[key]).expanduser() for key in self._digests}
+        self._files = {key: path for key, path in paths.items() if path.is_file()}
+
+    def write(self, folder: Path) -> None:
+        write_results(folder / INPUTS_FILE, self._digests)
+
+    def unchanged_files(self, folder: Path) -> list[str]:
+        """Return the keys whose file has the recorded content, even if its path differs."""
+        stored = _read(folder)
+        return [key for key in self._files if stored.get(key) == self._digests[key]]
+
+    def describe_changes(self, folder: Path) -> str | None:
+        """Name the inputs whose content differs from the record in `folder`. A missing file is not a change."""
+        stored = _read(folder)
+        own_policy = _content_digest(str(folder / self._title))  # `output` may have replaced the warm start with it
+        changed = [key for key, content in self._digests.items() if key in stored and content not in {stored[key], own_policy}]
+        settings = ", ".join(f"{key}={self._values[key]}" for key in changed)
+        return f"the content of {settings} has changed since {folder} was started" if changed else None
+
+    def refuse_changes(self, folder: Path, way_out: str) -> None:
+        changes = self.describe_changes(folder)
+        if changes:
+            raise ConfigError(f"resume: {changes}; {way_out}")
+        config = folder / "config.yaml"
+        if config.exists() and not (folder / INPUTS_FILE).exists():  # up to 0.10.0
+            for key, file in self._files.items():
+                if file.stat().st_mtime > config.stat().st_mtime:
+                    warn_once(f"resume: {key}={file} is newer than the run in {folder}; if its content has changed, {way_out}")
+
+
+def _flatten(value: Any, key: str = "") -> Iterator[tuple[str, str]]:
+    if isinstance(value, list | tuple):
+        value = dict(enumerate(value))
+    if isinstance(value, dict):
+        for name, part in value.items():
+            if name not in _NOT_INPUTS:
+                yield from _flatten(part, f"{key}.{name}".lstrip("."))
+    elif isinstance(value, str | Path):
+        yield key, str(value)
+
+
+def _content_digest(value: str, key: str = "") -> str | None:
+    setting = key.rstrip(".0123456789").rpartition(".")[2]  # without the index in a list
+    contents = list(named_contents(value, setting))
+    return digest(contents, ()) if contents else None
+
+
+def _read(folder: Path) -> dict[str, str]:
+    file = folder / INPUTS_FILE
+    try:
+        return dict(json.loads(file.read_bytes())) if file.exists() else {}
+    except (ValueError, TypeError) as error:
+        raise ConfigError(f"{file}: is damaged ({error}); delete it to continue without checking the run's files") from None
