@@ -19,6 +19,8 @@ import numpy as np
 from wwwserve.agents.progress import progress_bar
 from wwwserve.conf import ConfigError
 from wwwserve.envs.demand import load_generators, trace_dates, trace_json, trace_sessions, traces
+from wwwserve.envs.demand.trace_requests import RequestRows
+from wwwserve.envs.demand.trace_usage import CACHE_READ, letters
 from wwwserve.envs.demand.traces import Row, TraceFormat
 from wwwserve.plan import log_numbers
 from wwwserve.plan.history import MAX_TOKENS, MINUTE_S, REQUEST, History, Requests, choose_model, in_order
@@ -32,8 +34,7 @@ _FAILED = re.compile(r"fail.*|error|[45]\d\d", re.IGNORECASE)
 _FAILURES, _UNCOUNTED = "that failed", "without prompt or output tokens"
 _WARNED_SHARE, _MAX_UNCOUNTED_SHARE = 0.01, 0.05
 _GATEWAY_PREFIX = re.compile(r"^(hosted_vllm|vllm|openai)/")
-_CACHED_COLUMNS = ("cached_tokens", "cache_read_input_tokens")
-_CACHED_IN_JSON = re.compile(rf"""(?:{"|".join(_CACHED_COLUMNS)})["']: ?([1-9]\d*)""")
+_CACHED_IN_JSON = re.compile(r"""(?:cached_tokens|cache_read_input_tokens)["']: ?([1-9]\d*)""")
 _ISO_IN_UTC = re.compile(r"^(\d{4}-\d\d-\d\d[T ][\d:.]{5,18})(?:Z|\+00|\+00:00)?$", re.MULTILINE)
 _UNIT_S = {"s": 1.0, "ms": 1e-3, "us": 1e-6, "ns": 1e-9, "days": 86_400.0}
 _MOMENTS = {"latency_s": ("endTime", "end_time", "ended_at"), "ttft_s": ("completionStartTime", "completion_start_time")}
@@ -48,11 +49,6 @@ _NO_VALUE = re.compile(r"(0+([.,]0+)?|-1?|null|none|nan?|nat|#?n/a|\\n)?", re.IG
 _MAX_LATENCY_S = 36_000.0
 _MAX_SILENCE_S = 600.0
 """An engine that answers nothing for longer, while the others have plenty to do, counts as stopped."""
-
-
-def _letters(column: str) -> str:
-    """What durationMs, duration_ms and Duration (ms) have in common."""
-    return traces.plain_name(column).replace("_", "")
 
 
 class _Log:
@@ -83,8 +79,8 @@ class _Log:
 
     def column(self, *names: str | None) -> int | None:
         """The index of the first of these columns that exists. The header of a JSON file grows while it is read."""
-        known = [*map(_letters, self._header)]
-        return next((known.index(plain) for name in names if name and (plain := _letters(name)) in known), None)
+        known = [*map(letters, self._header)]
+        return next((known.index(plain) for name in names if name and (plain := letters(name)) in known), None)
 
     def _cells(self, rows: list[Row], index: int | None) -> list[str]:
         return [""] * len(rows) if index is None else [row[index].strip() if index < len(row) else "" for _, row in rows]
@@ -162,8 +158,8 @@ class _Log:
     def _cached_tokens(self, rows: list[Row]) -> np.ndarray:
         """Read them from columns at any depth, or from LiteLLM's metadata; -1 = not stated."""
         tokens = np.full(len(rows), -1.0)
-        for index, name in enumerate(map(_letters, self._header)):
-            if name.endswith(tuple(map(_letters, ("shared_tokens", *_CACHED_COLUMNS)))):
+        for index, name in enumerate(map(letters, self._header)):
+            if name.endswith("sharedtokens") or re.fullmatch(CACHE_READ, name):
                 counts = log_numbers.counts(self._cells(rows, index))
                 self._note_unread(rows, index, np.isnan(counts))
                 tokens = np.fmax(tokens, counts)
@@ -331,11 +327,12 @@ def _share_prompts(requests: Requests) -> None:
 
 def _read_table(path: str, text: TextIO, form: TraceFormat, model: str | None) -> History:
     header, rows, separator = traces.find_table(text, trace_json.is_json(text), form)
+    request_rows = RequestRows(header, rows, traces.find_columns(header, form))
     log, blocks = _Log(header, separator, form, model), [np.zeros(0, REQUEST)]
     raw = getattr(getattr(text, "buffer", None), "fileobj", getattr(text, "buffer", text))  # a gzipped file's own position
     with progress_bar("reading", Path(path).stat().st_size if Path(path).exists() else 1) as advance:
         position = 0
-        for block in _blocks(log, rows):
+        for block in _blocks(log, iter(request_rows)):
             blocks.append(block)
             advance(raw.tell() - position)
             position = raw.tell()
@@ -359,7 +356,7 @@ def _read_table(path: str, text: TextIO, form: TraceFormat, model: str | None) -
     notes.insert(0, f"Arrivals are read from {header[log.arrival_column]}, as {log.time_unit}.")
     warnings, defects = _missing_load(log.left_out, len(requests))
     unread_warnings, unread_defects = log.unread_cells(len(requests))
-    notes += log.notes
+    notes += [f"{note}." for note in request_rows.notes()] + log.notes
     warnings += unread_warnings
     defects += unread_defects
     served_names = {_GATEWAY_PREFIX.sub("", name) for name in log.served_names}

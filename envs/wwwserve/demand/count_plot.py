@@ -7,11 +7,13 @@ import numpy as np
 
 from wwwserve.envs.demand import recorded
 from wwwserve.envs.demand.count_table import DAY_S, KEY
+from wwwserve.plotting import optional_figure
 
 _MAX_POINTS = 1500
 _MAX_SERIES = 6
 
 
+@optional_figure("demand.png")
 def plot_demand(demand: recorded.RecordedDemand | None, folder: Path, key: str = KEY) -> Path | None:
     """Write demand.png, with the series that play, the bins that were filled in, and the test days; None without a user's file."""
     table = recorded.own_table(demand.source, demand.format, key) if demand else None

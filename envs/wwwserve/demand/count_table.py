@@ -75,6 +75,7 @@ def _read(path: Path, stated: CountFormat, key: str) -> CountTable:
     assumed = defaultdict(list)  # the series of each assumption and its setting
     if stated.columns is None:
         chosen = _without_total(_without_gauges(chosen, names, metrics, counts, key), names, counts)
+        chosen = _without_subsets(chosen, sheet.names * len(series))
         assumed["left out {} as totals or other quantities", "columns"] = np.delete(names, chosen).tolist()
         assumed["read {} as requests", "columns"] = [names[column] for column in chosen if column not in named]
 
@@ -148,6 +149,14 @@ def _without_total(columns: list[int], names: list[str], counts: np.ndarray) -> 
         if np.isclose(np.nan_to_num(counts[:, total]), half, rtol=0.01).mean() > 0.9:
             return [column for column in columns if column != total]
     return columns
+
+
+def _without_subsets(columns: list[int], headers: list[str]) -> list[int]:
+    """A usage export counts its successful requests a second time, beside all requests."""
+    words = {column: count_kinds.words(headers[column]) for column in columns}
+    if not any(re.fullmatch(r"((api|total|num|model) )*requests|request count", name) for name in words.values()):
+        return columns
+    return [column for column in columns if not re.fullmatch(r"(total )?(success(ful)?|cached) requests", words[column])]
 
 
 def _without_gauges(columns: list[int], names: list[str], metrics: list[str], counts: np.ndarray, key: str) -> list[int]:

@@ -1,5 +1,6 @@
 """Reads the requests of a JSON or JSON Lines file as rows of a table."""
 
+import ast
 import itertools
 import json
 import re
@@ -33,7 +34,10 @@ def rows(text: TextIO, has_columns: Callable[[list[str]], bool]) -> Iterator[tup
 
     has_columns   whether an object with these keys is a request
     """
-    numbered = records(text, has_columns)
+    return _as_table(records(text, has_columns))
+
+
+def _as_table(numbered: Iterator[tuple[int, Any]]) -> Iterator[tuple[int, list[str]]]:
     first = list(itertools.islice(numbered, _HEAD))
     keys = list(dict.fromkeys(key for _, record in first if isinstance(record, dict) for key in _cells(record)))
     yield 0, keys
@@ -72,9 +76,35 @@ def _requests_in(document: Any, has_columns: Callable[[list[str]], bool]) -> lis
     if isinstance(document, list):
         return document
     for part in document.values() if isinstance(document, dict) else ():
-        if isinstance(part, list) and part and isinstance(part[0], dict) and has_columns(list(_cells(part[0]))):
-            return part
+        if isinstance(part, list) and part and isinstance(part[0], dict):
+            requests = [request for entry in part for request in _results_of(entry)]
+            if any(isinstance(request, dict) and has_columns(list(_cells(request))) for request in requests[:_HEAD]):
+                return requests
     return [document]
+
+
+def _results_of(entry: Any) -> list[Any]:
+    """Unpack a time bucket of OpenAI's or Anthropic's usage API."""
+    if (
+        isinstance(entry, dict)
+        and (entry.get("object") == "bucket" or "ending_at" in entry)
+        and isinstance(entry.get("results"), list)
+    ):
+        return [entry | {"results": None} | result for result in entry["results"] if isinstance(result, dict)]
+    return [entry]
+
+
+def with_nested_columns(header: list[str], table: Iterator[tuple[int, list[str]]]) -> Iterator[tuple[int, list[str]]]:
+    """As `rows`, for a table whose cells hold objects as text."""
+    return _as_table((number, dict(zip(header, map(_object_or_text, row), strict=False))) for number, row in table)
+
+
+def _object_or_text(cell: str) -> Any:
+    if cell.startswith("{"):
+        for parse in (json.loads, ast.literal_eval):  # pandas and ClickHouse write single quotes
+            with suppress(ValueError, SyntaxError, TypeError, RecursionError, MemoryError):
+                return parse(cell)
+    return cell
 
 
 def _cells(record: dict[str, Any], prefix: str = "") -> dict[str, str]:

@@ -3,6 +3,8 @@
 import csv
 import gc
 import itertools
+import json
+import logging
 import os
 import sys
 import zlib
@@ -16,6 +18,8 @@ from typing import TextIO, cast
 import numpy as np
 
 from wwwserve.envs.demand import load_generators, trace_json, trace_sessions, traces
+from wwwserve.envs.demand.trace_requests import RELEVANT, RequestRows
+from wwwserve.envs.demand.trace_usage import columns_like
 from wwwserve.envs.demand.traces import Row, TraceFormat
 
 _TAIL = (0.92, 0.93, 0.94, 0.945, 0.95, 0.955, 0.96, 0.97, 0.98, 0.99, 0.995, 0.999, 0.9999, 1.0)
@@ -29,8 +33,10 @@ MAX_RECORD_BYTES = 64_000_000
 _BLOCK = 16_384
 _COLUMNS = traces.COLUMNS[1:]
 _NAME_COLUMNS = "name the file's columns with lengths: {log: FILE, prompt_column: NAME, output_column: NAME}"
-_Table = tuple[list[str], Iterator[Row], str]
-"""The names of the two token columns, their cells, and the file's separator."""
+_LOG = logging.getLogger(__name__)
+_Table = tuple[list[str], dict[str, int], Iterator[Row], str]
+"""The header, the columns that were found in it, the rows, and the file's separator."""
+_ONLY_TOKENS = {name: index for index, name in enumerate(_COLUMNS)}
 Summary = tuple[tuple[str, str], int, int, tuple[float, ...], tuple[float, ...]]
 """The names of the columns, the number of requests and of rows left out, and the quantiles of prompts and answers."""
 
@@ -91,38 +97,46 @@ def summarize(path: Path, prompt_column: str | None, output_column: str | None) 
 
 @lru_cache(maxsize=64)
 def _summarize(path: Path, form: TraceFormat, _version: object) -> Summary:
-    histograms = np.zeros((2, MAX_TOKENS + 1), np.uint32)
-    requests = total = 0
+    histograms = np.zeros((2, MAX_TOKENS + 1), np.int64)
+    requests = answered = total = 0
     with ExitStack() as files:
-        labels, rows, separator = _open(path, form, files)
+        header, found, table, separator = _open(path, form, files)
+        columns = {name: found[name] for name in _COLUMNS}
+        labels = [header[index].strip() for index in columns.values()]
+        log = RequestRows(header, table, found, allows_sums=True)
+        rows = ((number, traces.pick_cells(number, row, len(header), columns)) for number, row in log)
         if gc.isenabled():
             files.callback(gc.enable)
             gc.disable()  # rows form no cycles, and looking for some would double the time
         while block := list(itertools.islice(rows, _BLOCK)):
-            tokens = _answered(block, labels, separator)
+            numbers, tokens = _answered(block, labels, separator)
+            sizes = np.array([log.sizes.pop(number, 1) for number in numbers], np.int64)
             for histogram, column in zip(histograms, tokens.T, strict=True):
-                np.add.at(histogram, column, np.uint32(1))
-            requests += len(tokens)
+                np.add.at(histogram, column, sizes)
+            requests += int(sizes.sum())
+            answered += len(tokens)
             total += len(block)
             if total % (128 * _BLOCK) == 0:
                 sys.stderr.write(f"{path}: read {total:,} rows so far\n")
+    for note in log.notes():
+        _LOG.warning("%s: %s", path, note)
     if not requests:
         raise ValueError(f"holds no request with {' and '.join(labels)} above 0 in its {total} rows; export the token counts, too")
-    return (labels[0], labels[1]), requests, total - requests, _quantiles(histograms[0]), _quantiles(histograms[1])
+    return (labels[0], labels[1]), requests, total - answered, _quantiles(histograms[0]), _quantiles(histograms[1])
 
 
-def _answered(rows: list[Row], labels: list[str], separator: str) -> np.ndarray:
-    """Return the (requests, 2) tokens of the rows that have both counts."""
+def _answered(rows: list[Row], labels: list[str], separator: str) -> tuple[list[int], np.ndarray]:
+    """Return the numbers and the (rows, 2) tokens of the rows that have both counts."""
     texts = {cell for _, cells in rows for cell in cells if cell.startswith("0") or not cell.isdecimal()}
     absent = {text for text in texts if traces.ZERO.fullmatch(text) or not trace_sessions.identifier(text)}
     timed = [(number, ["0", *cells]) for number, cells in rows if absent.isdisjoint(cells)]
     if not timed:
-        return np.zeros((0, 2), int)
+        return [], np.zeros((0, 2), int)
     tokens = traces.parse_values(timed, ["", *labels], separator)[:, 1:]
     for row, column in np.argwhere(tokens > MAX_TOKENS)[:1]:
         rule = f"must be at most {MAX_TOKENS:,}, got {tokens[row, column]:.0f}"
         raise ValueError(f"row {timed[row][0]}: {labels[column]} {rule}; correct the row or leave it out")
-    return tokens.round().astype(int)
+    return [number for number, _ in timed], tokens.round().astype(int)
 
 
 def _quantiles(histogram: np.ndarray) -> tuple[float, ...]:
@@ -146,10 +160,10 @@ def _open(path: Path, form: TraceFormat, files: ExitStack) -> _Table:
                 return _parquet_table(path, form, files)
     if path.suffix == traces.ARRAY_SUFFIX:
         rows = ([str(prompt), str(output)] for prompt, output in traces.map_array(path)[:, 1:3])
-        return list(_COLUMNS), enumerate(rows, 1), ","
+        return list(_COLUMNS), _ONLY_TOKENS, enumerate(rows, 1), ","
     text = _LimitedText(traces.open_text(path, files))
-    labels, cells, separator = _text_table(cast("TextIO", text), form)
-    return labels, text.limit_each(cells), separator
+    header, found, cells, separator = _text_table(cast("TextIO", text), form)
+    return header, found, text.limit_each(cells), separator
 
 
 def _text_table(text: TextIO, form: TraceFormat) -> _Table:
@@ -160,11 +174,16 @@ def _text_table(text: TextIO, form: TraceFormat) -> _Table:
         text.seek(0)
         if not is_json or form.columns or not load_generators.MARKS.search(text.read(1 << 20)):
             raise
-        requests = load_generators.token_counts(document for _, document in trace_json.records(text, lambda _: False))
-        return ["the load generator's prompts", "its answers"], enumerate(([*map(str, one)] for one in requests), 1), ","
-    columns = _token_columns(header, form)
-    cells = ((number, traces.pick_cells(number, row, len(header), columns)) for number, row in rows)
-    return [header[index].strip() for index in columns.values()], cells, separator
+        return ["the load generator's prompts", "its answers"], _ONLY_TOKENS, _load_generator_rows(text), ","
+    return header, traces.find_columns(header, form), rows, separator
+
+
+def _load_generator_rows(text: TextIO) -> Iterator[Row]:
+    requests = load_generators.token_counts(document for _, document in trace_json.records(text, lambda _: False))
+    try:
+        yield from enumerate(([*map(str, one)] for one in requests), 1)
+    except ValueError as error:
+        raise ValueError(f"{error}. If no load generator wrote the file, {_NAME_COLUMNS}") from None
 
 
 def _parquet_table(path: Path, form: TraceFormat, files: ExitStack) -> _Table:
@@ -173,15 +192,21 @@ def _parquet_table(path: Path, form: TraceFormat, files: ExitStack) -> _Table:
     except ImportError as error:
         raise ValueError(f"a parquet file needs pyarrow (pip install pyarrow), or save it as CSV: {error}") from None
     _check_size(16 * file.metadata.num_rows)
-    header = file.schema_arrow.names
-    labels = [header[index] for index in _token_columns(header, form).values()]
-    records = (record for batch in file.iter_batches(_BLOCK, columns=labels) for record in batch.to_pylist())
-    return labels, enumerate(([str(record[label]) for label in labels] for record in records), 1), ","
-
-
-def _token_columns(header: list[str], form: TraceFormat) -> dict[str, int]:
-    columns = traces.find_columns(header, form)
+    names = file.schema_arrow.names
+    found = traces.find_columns(names, form)
+    is_flat = found.keys() >= set(_COLUMNS)
+    header = [names[index] for index in sorted({*found.values(), *columns_like(names, RELEVANT)})] if is_flat else names
+    records = (record for batch in file.iter_batches(1024, columns=header) for record in batch.to_pylist())
+    rows: Iterator[Row] = enumerate(([_as_text(record[name]) for name in header] for record in records), 1)
+    if not is_flat:
+        rows = trace_json.with_nested_columns(header, rows)
+        _, header = next(rows)
+    found = traces.find_columns(header, form)
     for name in _COLUMNS:
-        if name not in columns:
+        if name not in found:
             raise ValueError(f"needs the column {form.columns.get(name, name)}; {_NAME_COLUMNS}")
-    return {name: columns[name] for name in _COLUMNS}
+    return header, found, rows, ","
+
+
+def _as_text(value: object) -> str:
+    return json.dumps(value, default=str) if isinstance(value, dict) else str(value)

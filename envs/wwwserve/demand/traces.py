@@ -23,6 +23,9 @@ import numpy as np
 
 from wwwserve.conf.moved_files import follow_move
 from wwwserve.envs.demand import load_generators, trace_dates, trace_json, trace_sessions
+from wwwserve.envs.demand.trace_requests import RequestRows
+from wwwserve.envs.demand.trace_requests import Row as Row  # noqa: PLC0414 - programs import it from here
+from wwwserve.envs.demand.trace_usage import columns_like
 from wwwserve.market.market_config import Range
 
 COLUMNS = ("arrival_s", "prompt_tokens", "output_tokens")
@@ -66,13 +69,24 @@ NAMES = {
     PROVIDER: (PROVIDER,),
 }
 """What public traces and the APIs of engines call the columns, in small letters with _ for spaces; the first one found counts."""
+_EXPORT_NAMES = {
+    "arrival_s": ("createtime|(request)?createdat|starttimeunixnano",),
+    "prompt_tokens": (
+        "usagedetails(input|prompttokens|inputtokens)",
+        "(.*usage(metadata)?|input)?(prompt|input)token(s|count)|.*llmtokencountprompt|usageinput|inputusage",
+        "uncachedinputtokens|usageinputtokensnocache",
+    ),
+    "output_tokens": (
+        "usagedetails(output|completiontokens|outputtokens)",
+        "(.*usage(metadata)?|output)?(completion|output|candidates)token(s|count)|.*llmtokencountcompletion|usageoutput|outputusage",
+    ),
+}
+"""Patterns for the letters of the columns of cloud APIs and tracing tools, where a file has none of NAMES."""
 SPREADSHEET_ERROR = re.compile(r"#([^\W\d_]/[^\W\d_]|NV|[^a-z\s,;]+[!?])[,;\t]")
 """#N/A, #REF!, #NAME? and their translations, at the beginning of a row; any other line that begins with # is a comment."""
 DATE = re.compile(r"\d{4}-")
 ZERO = re.compile(r"0+([.,]0+)?([eE][+-]?0+)?")
 """The token count of a failed request."""
-Row = tuple[int, list[str]]
-"""Number of a row in its file, and its cells."""
 _BLOCK = 16_384
 """Rows that are always read; then the number doubles until they cover an episode."""
 ARRAY_SUFFIX = ".npy"
@@ -278,7 +292,8 @@ def _turns(path: str, form: TraceFormat, trace: _Trace) -> list[trace_sessions.T
             header, table, _ = find_table(text, trace_json.is_json(text), form)
         except ValueError:  # `_read` has accepted the file
             raise ValueError(f"{path}: sessions are not read from a load generator's results; set sessions: false") from None
-        rows = list(itertools.islice((row for row in table if row[0] not in trace.failed_rows), len(trace.order)))
+        requests = RequestRows(header, table, find_columns(header, form))
+        rows = list(itertools.islice((row for row in requests if row[0] not in trace.failed_rows), len(trace.order)))
     columns = [plain_name(name) for name in header]
     return [
         (rows[i][0], dict(zip(columns, map(str.strip, rows[i][1]), strict=False)), int(prompt))
@@ -325,14 +340,17 @@ def _read(path: str | Path, form: TraceFormat, enough: Callable[[_Trace], bool] 
             text = open_text(path, files)
             is_json = trace_json.is_json(text)
             try:
-                table = find_table(text, is_json, form)
+                header, rows, separator = find_table(text, is_json, form)
             except ValueError as error:
                 if not is_json or not any(map(load_generators.MARKS.search, _lines(text))):
                     raise
                 if form != TraceFormat():
                     raise ValueError(f"{error}. For a load generator's results, remove trace_format") from None
             else:
-                trace = _parse(*table, form, enough, skips_failed=True)
+                requests = RequestRows(header, rows, find_columns(header, form))
+                trace = _parse(header, iter(requests), separator, form, enough, skips_failed=True)
+                for note in requests.notes():
+                    _LOG.warning("%s: %s", source, note)
                 _warn_of_failed(source, len(trace.failed_rows), len(trace.values))
                 return trace
             documents = list(trace_json.documents(text))
@@ -467,22 +485,37 @@ def find_table(
     text: TextIO, is_json: bool, form: TraceFormat, columns: tuple[str, ...] = COLUMNS
 ) -> tuple[list[str], Iterator[Row], str]:
     """Find the row that names the columns, below a title if there is one; returns it, the rows below, and the separator."""
-    if is_json:
-        tables = [(",", trace_json.rows(text, lambda keys: find_columns(keys, form).keys() >= set(columns)))]
-    else:
-        tables = [(separator, csv_rows(_lines(text), separator)) for separator in ",;\t"]
     needed = dict(zip(columns, columns, strict=True)) | form.columns
     best: dict[str, int] = {}
-    for separator, rows in tables:
-        for _, header in itertools.islice(rows, 100):
-            found = find_columns(header, form)
-            if found.keys() >= needed.keys():
-                return header, rows, separator
-            best = max(best, found, key=len)
+    for header, rows, separator in _possible_tables(text, is_json, lambda keys: find_columns(keys, form).keys() >= set(columns)):
+        found = find_columns(header, form)
+        if found.keys() >= needed.keys():
+            return header, rows, separator
+        best = max(best, found, key=len)
     missing = ", ".join(name for column, name in needed.items() if column not in best)
     raise MissingColumnsError(
         f"needs the columns {', '.join(needed.values())}; {missing} missing; name the file's columns in trace_format"
     )
+
+
+def _possible_tables(
+    text: TextIO, is_json: bool, has_columns: Callable[[list[str]], bool]
+) -> Iterator[tuple[list[str], Iterator[Row], str]]:
+    """Try each of the first rows as the header, and then the keys of the objects in the cells."""
+
+    def read(separator: str) -> Iterator[Row]:
+        return trace_json.rows(text, has_columns) if is_json else csv_rows(_lines(text), separator)
+
+    separators = "," if is_json else ",;\t"
+    for separator in separators:
+        rows = read(separator)
+        for _, header in itertools.islice(rows, 100):
+            yield header, rows, separator
+    for separator in separators:
+        rows = read(separator)
+        for _, header in itertools.islice(rows, 1):
+            nested = trace_json.with_nested_columns(header, rows)
+            yield next(nested)[1], nested, separator
 
 
 def csv_rows(lines: Iterable[str], separator: str) -> Iterator[Row]:
@@ -514,6 +547,8 @@ def find_columns(header: list[str], form: TraceFormat) -> dict[str, int]:
     found = {}
     for column, known in aliases.items():
         matches = [columns[name] for columns in (index, nested) for name in known if name in columns]
+        if not matches and column not in given:
+            matches = columns_like(header, *_EXPORT_NAMES.get(column, ()))
         if matches and not (column == PROVIDER and form.round_robin):
             found[column] = matches[0]
     return found

@@ -1,0 +1,127 @@
+"""Every reader of logs counts a row only if it is a request, and with all its tokens."""
+
+import csv
+import json
+
+import numpy as np
+import pytest
+
+from wwwserve.envs.demand import lengths, traces
+from wwwserve.envs.demand.count_table import read_counts
+from wwwserve.plan import request_log
+
+TOKENS = {"prompt_tokens": 1500, "completion_tokens": 200}
+CACHE = {"cache_read_input_tokens": 400, "cache_creation_input_tokens": 100}
+USAGES = {
+    "anthropic": {
+        "usage": {"input_tokens": 1000, "output_tokens": 200, "cache_creation": {"ephemeral_5m_input_tokens": 100}} | CACHE
+    },
+    "all cached": {"input_tokens": 0, "cache_read_input_tokens": "1,500", "output_tokens": 200},
+    "openai": {"usage": {"input_tokens": 1500, "input_tokens_details": {"cached_tokens": 900}, "output_tokens": 200}},
+    "litellm": TOKENS | CACHE,
+    "included in the total": {"input_tokens": 1500, "output_tokens": 200, "total_tokens": 1700} | CACHE,
+    "bedrock": {"usage": {"inputTokens": 1000, "cacheReadInputTokens": 400, "cacheWriteInputTokens": 100, "outputTokens": 200}},
+    "bedrock log": {"input": {"inputTokenCount": 1000, "cacheReadInputTokenCount": 500}, "output": {"outputTokenCount": 200}},
+    "gemini": {
+        "usageMetadata": {
+            "promptTokenCount": 1500,
+            "cachedContentTokenCount": 900,
+            "candidatesTokenCount": 150,
+            "thoughtsTokenCount": 50,
+        }
+    },
+    "reasoning included": TOKENS | {"reasoning_tokens": 50},
+    "reasoning beside": TOKENS | {"completion_tokens": 150, "reasoning_tokens": 50, "total_tokens": 1700},
+    "langfuse": {
+        "usage_details": {"input": 1000, "input_cached_tokens": 500, "output": 150, "output_reasoning_tokens": 50},
+        "cost_details": {"input": 0.1, "input_cached_tokens": 0.01},
+    },
+    "opentelemetry": {
+        "gen_ai.usage.input_tokens": 1500,
+        "gen_ai.usage.cache_read.input_tokens": 900,
+        "gen_ai.usage.output_tokens": 200,
+    },
+    "helicone": TOKENS | {"prompt_tokens": 4, "prompt_cache_read_tokens": 1400, "prompt_cache_write_tokens": 96},
+}
+
+
+def write(file, rows):
+    with file.open("w", newline="") as text:
+        if file.suffix == ".csv":
+            cells = ([json.dumps(cell) if isinstance(cell, dict) else cell for cell in row.values()] for row in rows)
+            csv.writer(text).writerows([rows[0], *cells])
+        else:
+            text.writelines(f"{json.dumps(row)}\n" for row in rows)
+    return str(file)
+
+
+def assert_requests(file, count):
+    stored = lengths.resolve(file).stored
+    assert (stored.requests, {*stored.prompt_quantiles}, {*stored.output_quantiles}) == (count, {1500}, {200})
+    assert traces.load(file)[:, 1:].tolist() == [[1500, 200]] * count
+    planned = request_log.read(file, None, traces.TraceFormat()).requests
+    assert planned[["prompt_tokens", "output_tokens"]].tolist() == [(1500, 200)] * count
+
+
+@pytest.mark.parametrize("name", ["log.csv", "log.jsonl"])
+@pytest.mark.parametrize("source", USAGES)
+def test_cached_and_reasoning_tokens_count_once(tmp_path, name, source):
+    assert_requests(write(tmp_path / name, [{"arrival_s": second} | USAGES[source] for second in range(3)]), 3)
+
+
+def test_cache_fields_may_first_appear_late(tmp_path):
+    plain = {"arrival_s": 0, "usage": {"input_tokens": 1500, "output_tokens": 200}}
+    assert_requests(write(tmp_path / "log.jsonl", [plain] * 2100 + [plain | USAGES["anthropic"]]), 2101)
+
+
+def test_each_model_of_a_gateway_has_its_own_convention(tmp_path):
+    usages = [("claude", 1000, 500), ("claude", 100, 1400), ("gpt", 1500, 500)]
+    rows = [TOKENS | {"model": model, "prompt_tokens": prompt, "cache_read_tokens": read} for model, prompt, read in usages]
+    assert {*lengths.resolve(write(tmp_path / "log.csv", rows)).stored.prompt_quantiles} == {1500}
+
+
+GROUPS = {
+    "langsmith": (1, lambda _: [{"run_type": "chain", "prompt_tokens": 3000}, {"run_type": "llm"}]),
+    "langfuse": (1, lambda _: [{"type": "SPAN", "prompt_tokens": None}, {"type": "GENERATION"}]),
+    "workloads": (2, lambda _: [{"type": "agent"}, {"type": "chat"}]),
+    "parent": (1, lambda i: [{"span_id": f"child{i}", "parent_span_id": i}, {"span_id": i}]),
+    "stream": (1, lambda i: [{"request_id": i, "completion_tokens": 3}, {"request_id": i, "arrival_s": i + 0.5}]),
+    "content blocks": (1, lambda i: [{"id": f"msg_{i}"}, {"id": f"msg_{i}", "arrival_s": i + 0.5}]),
+    "retry": (2, lambda i: [{"request_id": i}, {"request_id": i, "arrival_s": i + 0.5}]),
+    "serial number": (1, lambda i: [{"request_count": i}]),
+    "subtotal": (1, lambda _: [{}, {"arrival_s": "Total"}]),
+}
+
+
+@pytest.mark.parametrize("kind", GROUPS)
+def test_only_requests_count(tmp_path, kind):
+    requests, group = GROUPS[kind]
+    rows = [{"arrival_s": i} | TOKENS | row for i in range(40) for row in group(i)]
+    assert_requests(write(tmp_path / "log.jsonl", rows), 40 * requests)
+
+
+def test_sums_are_weighted_means_as_lengths_and_cannot_be_replayed(tmp_path, caplog):
+    sums = [{"num_model_requests": size, "input_tokens": size * mean, "output_tokens": size} for size, mean in ((9, 100), (1, 700))]
+    buckets = [{"object": "bucket", "start_time": 1_770_000_000, "results": results} for results in ([], sums)]
+    file = write(tmp_path / "usage.json", [{"data": buckets}])
+    stored = lengths.resolve(file).stored
+    assert (stored.requests, stored.left_out, lengths.median_and_p95(stored.prompt_quantiles)[0]) == (10, 0, 100)
+    assert "num_model_requests" in caplog.text
+    for read in (traces.load, lambda file: request_log.read(file, None, traces.TraceFormat())):
+        with pytest.raises(ValueError, match="num_model_requests must be 1"):
+            read(file)
+
+
+def test_sums_without_a_number_of_requests_are_refused(tmp_path):
+    rows = [{"usage_date_utc": "2026-03-02", "usage_input_tokens_no_cache": 90_000, "usage_output_tokens": 7000}]
+    with pytest.raises(ValueError, match="got sums by usage_date_utc"):
+        lengths.resolve(write(tmp_path / "usage.csv", rows))
+
+
+@pytest.mark.parametrize(
+    "requests", [{"num_model_requests": 10}, {"api_requests": 10, "successful_requests": 9, "failed_requests": 1}]
+)
+def test_a_usage_export_counts_each_request_once_as_recorded_demand(tmp_path, requests):
+    rows = [{"start_time": 1_770_000_000 + 60 * i, "model": model} | requests | TOKENS | CACHE for i in range(9) for model in "ab"]
+    write(tmp_path / "usage.csv", rows)
+    assert np.all(read_counts(tmp_path / "usage.csv").counts.sum(axis=1) == 20)
