@@ -14,7 +14,6 @@ from numpy.typing import NDArray
 from wwwserve.agents.policies.price_head import with_assumed_prices
 from wwwserve.agents.policies.rules import specialist_with_quotes, unsquash, within_mask
 from wwwserve.market.action import ALL_TIERS, COMMIT, FORWARD, PRICE_LEVELS
-from wwwserve.market.jit import to_array
 from wwwserve.market.market_config import OPEN_VERSION
 from wwwserve.market.observation import AT, OBSERVATION_SIZE
 from wwwserve.market.power import RELEASE, START
@@ -56,7 +55,7 @@ class Autoscaler:
     def _runs_by_model(self, observation: Array) -> Array:
         if not hasattr(self, "_market") or isinstance(self, MeritOrder) or not self._market.scenario.model_names:
             return self.runs(observation).ravel()
-        models = to_array(self._market.records.node, PROVIDER)["model"]
+        models = self._market.as_array(self._market.records.node, PROVIDER)["model"]
         runs = np.zeros(len(models), bool)
         for model in np.unique(models).tolist():
             self._model = model
@@ -78,7 +77,7 @@ class Autoscaler:
             raise ValueError(
                 f"{type(self).__name__} is central: call install(batch) of the loaded policy, or use wwwserve.evaluate"
             )
-        engines = to_array(self._market.records.node, PROVIDER).reshape(self._market.networks, -1)
+        engines = self._market.as_array(self._market.records.node, PROVIDER).reshape(self._market.networks, -1)
         for name in ("online", "queued", "tier_running"):
             engines[name][engines["model"] != self._model] = 0
         engines["tier_rate"][engines["named_model"] != self._model] = 0.0

@@ -7,7 +7,7 @@ import inspect
 import warnings
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import replace
 from functools import partial
 from itertools import pairwise, product
@@ -46,6 +46,7 @@ COUNTERS = ("offers_made", "offers_accepted", "offers_received", "offers_decline
 PART_NAMES = ("attained", "missed", "wealth", "energy")
 _READ_ONLY = frozenset(("scenario", "terms", "networks", "providers", "steps_per_episode", "autoreset", "latency_weight"))
 """Attributes of a batch from which its tables were built."""
+_UNTIMED = nullcontext()
 _SHARES_PER_THREAD = 4
 """Networks differ in load, so a thread that finishes early takes another share."""
 
@@ -160,26 +161,40 @@ class BatchedMarket:
         self._end_warm_up()
         return self.records
 
+    def _timing(self) -> AbstractContextManager[None]:
+        """Count work on plain tables towards compiling."""
+        return WARM_UP.timing() if self._is_warming_up else _UNTIMED
+
+    def as_array(self, table: Any, dtype: np.dtype) -> NDArray[Any]:
+        """Copy a table of `records`, or a slice of one, into a structured array."""
+        with self._timing():
+            return to_array(table, dtype)
+
     def _use_rules(self, compiled: bool | None) -> None:
         """Make empty tables for compiled or plain rules; None is plain until the warm-up ends."""
         self._is_compiled = bool(compiled)
         self._is_warming_up = compiled is None
-        self._allocate(self.scenario)
+        with self._timing():
+            self._allocate(self.scenario)
         rules: list[Any] = [step_networks, first_illegal_action, replace_masked]
         self._step_networks, self._first_illegal_action, self._replace_masked = map(compile_rule, rules) if compiled else rules
         self._sizer = ReserveSizer(self.networks * self.providers, is_compiled=self._is_compiled) if self._reserve else None
+
+    def _compile_if_due(self) -> None:
+        if self._is_warming_up and WARM_UP.is_over(at_reset=True):
+            self._end_warm_up()
 
     def _end_warm_up(self) -> None:
         """Continue the episodes with compiled rules."""
         if not self._is_warming_up:
             return
-        announce_compilation()
+        WARM_UP.end()
         state, plain = self.save(), self.records
         self._use_rules(compiled=True)
         self.restore(state)
         for name in ("quoter", "reward_terms", "step_trade"):  # which a saved state leaves out
             table = getattr(self.records, name)
-            copy_into(table, to_array(getattr(plain, name), table.dtype))
+            copy_into(table, self.as_array(getattr(plain, name), table.dtype))
 
     def _allocate(self, scenario: Scenario) -> None:
         profiles, record, dispatch = (self._made_of[key] for key in ("profiles", "record", "dispatch"))
@@ -273,14 +288,14 @@ class BatchedMarket:
                 stacklevel=2,
             )
         self.needs_seed = False
-        if self._is_warming_up and WARM_UP.is_over(at_reset=True):
-            self._end_warm_up()
+        self._compile_if_due()
         if seed is not None:
             first = self._made_of["first_network"] + skip_networks
             for n in range(self.networks):
                 put(self.records.net[n], "base_key", derive_key(seed, (first + n) // self.copies))
                 put(self.records.net[n], "episode", 0)
-        self._step_share(0, self.networks, np.zeros((1, 1), np.int64), reset=True)
+        with self._timing():
+            self._step_share(0, self.networks, np.zeros((1, 1), np.int64), reset=True)
         if self.stagger and seed is not None:
             for n in range(self.networks):
                 turn = (n // self.copies + 1) * self.copies
@@ -363,9 +378,10 @@ class BatchedMarket:
             raise ValueError(self._say_wrong(wrong, flat[wrong]))
         presence = self._presence() if self._reward_function else {}  # before the step, which may start new episodes
         traded = self.trade() if self._reward_function else {}
-        self._step_all(flat)
-        if self._sizer and self._reserve:
-            self._sizer.size(self.records, self._reserve)
+        with self._timing():
+            self._step_all(flat)
+            if self._sizer and self._reserve:
+                self._sizer.size(self.records, self._reserve)
         self._warn_of_full_tables()
         if self._watches_caches:
             self._warn_of_full_caches()
@@ -396,7 +412,7 @@ class BatchedMarket:
 
     def _trade_since(self, before: dict[str, NDArray[Any]]) -> dict[str, NDArray[Any]]:
         """The trade of the last step, given `trade()` before it."""
-        after = to_array(self.records.step_trade, STEP_TRADE).reshape(self.networks, self.providers)
+        after = self.as_array(self.records.step_trade, STEP_TRADE).reshape(self.networks, self.providers)
         sales = (after["sales"] - before["sales"]).astype(np.float64)
         revenue = after["revenue_micro"] / MICRO - before["revenue"]
         return {"sales": sales, "revenue": revenue, "price": revenue / np.maximum(sales, 1.0), "markup": after["markup"]}
@@ -411,10 +427,7 @@ class BatchedMarket:
         self.rewards[:] = found + self.scenario.reward.team_share * (found.mean(axis=1, keepdims=True) - found)
 
     def _step_all(self, flat: NDArray[np.int64]) -> None:
-        if self._is_warming_up:
-            with WARM_UP.timing():
-                self._step_share(0, self.networks, flat)
-        elif self._pool is None:
+        if self._is_warming_up or self._pool is None:
             self._step_share(0, self.networks, flat)
         else:
             for done in [self._pool.submit(self._step_share, first, last, flat) for first, last in self._shares]:
@@ -442,7 +455,7 @@ class BatchedMarket:
         if log == 0:
             raise ValueError("outcomes are not recorded; make the BatchedMarket with record=True")
         rows = len(self.records.log) // self.networks
-        net = to_array(self.records.net, NETWORK_SIM)
+        net = self.as_array(self.records.net, NETWORK_SIM)
         used = net["logged"]
         if (net["arrived"] > used).any():
             most = int(net["arrived"].max())
@@ -450,11 +463,11 @@ class BatchedMarket:
         if not copy and self.networks == 1 and isinstance(self.records.log, np.ndarray):
             return self.records.log[: used[0]]
         parts = (self.records.log[n * rows : n * rows + used[n]] for n in range(self.networks))
-        return np.concatenate([part if isinstance(part, np.ndarray) else to_array(part, REQUEST_LOG) for part in parts])
+        return np.concatenate([part if isinstance(part, np.ndarray) else self.as_array(part, REQUEST_LOG) for part in parts])
 
     def _per_provider(self, table: str, name: str) -> NDArray[Any]:
         records = getattr(self.records, table)
-        array = records if isinstance(records, np.ndarray) else to_array(records, STATE[table])
+        array = records if isinstance(records, np.ndarray) else self.as_array(records, STATE[table])
         return np.array(array[name]).reshape(self.networks, self.providers)
 
     def accounts(self) -> dict[str, NDArray[np.float64]]:
@@ -489,20 +502,20 @@ class BatchedMarket:
     @property
     def reward_terms(self) -> NDArray[Any]:
         """The last step's RewardTerms, (networks, providers)."""
-        return to_array(self.records.reward_terms, REWARD_TERMS).reshape(self.networks, self.providers)
+        return self.as_array(self.records.reward_terms, REWARD_TERMS).reshape(self.networks, self.providers)
 
     def present(self) -> NDArray[np.int64]:
         """Number of providers that take part in each network's episode, (networks,); those with higher indices stay offline."""
-        return np.array(to_array(self.records.net, NETWORK_SIM)["present"], np.int64)
+        return np.array(self.as_array(self.records.net, NETWORK_SIM)["present"], np.int64)
 
     def totals(self) -> dict[str, NDArray[np.int64]]:
         """Requests of users since each network's last reset, (networks,): arrived, answered, failed."""
-        net = to_array(self.records.net, NETWORK_SIM)
+        net = self.as_array(self.records.net, NETWORK_SIM)
         return {name: net[name] for name in ("arrived", "answered", "failed")}
 
     def save(self) -> dict[str, NDArray[Any]]:
         """Copy the whole state, also within an episode, as arrays by name for np.savez."""
-        state = {name: to_array(getattr(self.records, name), dtype) for name, dtype in STATE.items()}
+        state = {name: self.as_array(getattr(self.records, name), dtype) for name, dtype in STATE.items()}
         state["wake"] = np.array(self.records.wake, np.float64)
         for name in ("observations", "final", "masks", "rewards", "parts"):
             state[name] = getattr(self, f"_{name}").copy()
@@ -513,6 +526,7 @@ class BatchedMarket:
 
         errors   ValueError naming the first array that does not fit
         """
+        self._compile_if_due()
         slots = [len(state.get(name, ())) // self.networks for name in ("request", "duel")]
         sized = len(self.records.request) + len(self.records.duel) > self.networks * sum(slots)
         if sized and slots == [self.scenario.max_requests, self.scenario.max_duels] and len(state["node"]) == self._rewards.size:
@@ -524,8 +538,9 @@ class BatchedMarket:
                 raise ValueError(
                     f"saved state: {name} must be {array.dtype} of shape {array.shape}; it is of another scenario, size or version"
                 )
-        for name in STATE:
-            copy_into(getattr(self.records, name), state[name])
+        with self._timing():
+            for name in STATE:
+                copy_into(getattr(self.records, name), state[name])
         self.records.wake[:] = state["wake"] if hasattr(self.records.wake, "dtype") else state["wake"].tolist()
         for name in ("observations", "final", "masks", "rewards", "parts"):
             getattr(self, f"_{name}")[:] = state[name]
@@ -533,6 +548,7 @@ class BatchedMarket:
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Copy and pickle the arguments and the state, because tables cannot be copied (wwwserve.market.tables.World)."""
+        self._compile_if_due()
         return _revive, (self._made_of, self.save(), self._quotes)
 
     def close(self) -> None:

@@ -3,6 +3,7 @@
 Compiling takes as long as about ten episodes in plain Python, so a short program never waits for it, and a long one loses little.
 """
 
+import math
 import sys
 import time
 from collections.abc import Iterator
@@ -14,7 +15,7 @@ from wwwserve.market.jit import COMPILED, MODE
 from wwwserve.rule_cache import is_cached
 
 BETWEEN_EPISODES_S, WITHIN_EPISODE_S = 15.0, 40.0
-"""CPU seconds of plain rules in this process, after which an environment compiles at its next reset, or at its next step."""
+"""CPU seconds spent on plain tables in this process, after which the next reset, restore or copy compiles, or the next step."""
 
 
 class WarmUp:
@@ -23,7 +24,10 @@ class WarmUp:
 
     def initial_form(self) -> bool | None:
         """Return whether a new environment uses compiled rules for good, or None if it starts with plain ones."""
-        if MODE or self.is_over(at_reset=True):
+        if MODE:
+            return COMPILED
+        if self.is_over(at_reset=True):
+            self.end()
             return COMPILED
         _say_once(
             "wwwserve: the simulator starts in plain Python. If you play more than a few episodes, it pauses once to compile, "
@@ -35,6 +39,11 @@ class WarmUp:
         if at_reset:
             return self._plain_s >= BETWEEN_EPISODES_S or is_cached(step_networks)
         return self._plain_s >= WITHIN_EPISODE_S
+
+    def end(self) -> None:
+        """Note that one environment compiles, so that the others switch at their next step."""
+        announce_compilation()
+        self._plain_s = math.inf
 
     @contextmanager
     def timing(self) -> Iterator[None]:

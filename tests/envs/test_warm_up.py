@@ -22,6 +22,11 @@ def nothing_cached(monkeypatch):
     monkeypatch.setattr(warm_up.WARM_UP, "_plain_s", 0.0)
 
 
+def leave_no_time(monkeypatch):
+    monkeypatch.setattr(warm_up.WARM_UP, "_plain_s", 0.0)
+    monkeypatch.setattr(warm_up, "BETWEEN_EPISODES_S", 1e-9)
+
+
 def is_compiled(env):
     return isinstance(env.batch.records.node, np.ndarray)
 
@@ -43,15 +48,35 @@ def test_a_switch_within_an_episode_changes_no_result(monkeypatch, policy):
 
 
 def test_plain_steps_of_all_environments_lead_to_compiled_rules_at_the_next_reset(monkeypatch):
-    monkeypatch.setattr(warm_up, "BETWEEN_EPISODES_S", 1e-9)
     env = market_v4.parallel_env(**SMALL)
     env.reset(seed=0)
     copy = pickle.loads(pickle.dumps(env))
+    leave_no_time(monkeypatch)
     while env.agents:
         env.step(dict.fromkeys(env.agents, (4, 1, 4, 2)))
     assert not is_compiled(env) and not is_compiled(copy)
     copy.reset(seed=1)
     assert is_compiled(copy)
+
+
+WORK = {
+    "pickle": lambda env, _: pickle.dumps(env),
+    "restore": lambda env, state: env.restore(state),
+    "reset": lambda env, _: env.reset(seed=0),
+    "new environment": lambda *_: market_v4.parallel_env(**SMALL),
+}
+
+
+@pytest.mark.parametrize("work", WORK)
+def test_work_without_steps_leads_to_compiled_rules_for_all_environments(monkeypatch, work):
+    env = market_v4.parallel_env(**SMALL)
+    env.reset(seed=0)
+    state = env.save()
+    leave_no_time(monkeypatch)
+    for _ in range(2):
+        WORK[work](env, state)
+    env.step(dict.fromkeys(env.agents, (4, 1, 4, 2)))
+    assert is_compiled(env)
 
 
 def test_programs_that_read_the_world_get_arrays():

@@ -11,7 +11,6 @@ from wwwserve.envs.render.snapshot import Earnings, Snapshot
 from wwwserve.envs.render.terminal import table, text
 from wwwserve.envs.sim.state import NETWORK_SIM, REQUEST_SIM, STATE
 from wwwserve.market.engine_model import ENGINE
-from wwwserve.market.jit import to_array
 from wwwserve.market.observation import AT
 from wwwserve.market.provider import PROVIDER
 from wwwserve.market.queues import REMOTE, RUNNING
@@ -139,7 +138,7 @@ class Renderer:
         return due
 
     def _rows(self, table: str, dtype: np.dtype, count: int) -> NDArray[Any]:
-        return to_array(getattr(self.batch.records, table)[:count], dtype)
+        return self.batch.as_array(getattr(self.batch.records, table)[:count], dtype)
 
     def _flows(self) -> NDArray[np.int64]:
         jobs = self._rows("request", REQUEST_SIM, len(self.batch.records.request) // self.batch.networks)
