@@ -19,8 +19,9 @@ from live_bridge.training_terms import DEFAULT_RATE, training_of
 from wwwserve.agents.policies.registry import CLASS, TARGET_POLICY, sets_prices, split_quote
 from wwwserve.agents.policies.registry import OPEN_POLICY as OPEN_POLICY  # noqa: PLC0414 - programs import these from here
 from wwwserve.agents.policies.registry import PROVIDER_POLICY as PROVIDER_POLICY  # noqa: PLC0414
-from wwwserve.conf import COMMAND_LINE, FOLDER, ConfigError, Layers, flatten, load, read_yaml, validate
+from wwwserve.conf import COMMAND_LINE, FOLDER, ConfigError, Layers, flatten, load_checked, read_yaml, validate
 from wwwserve.conf import parse_value as parse_value  # noqa: PLC0414 - programs import it from here
+from wwwserve.conf.files import source_of
 from wwwserve.conf.market_choice import MarketChoice, choose_market, kind_of_market
 from wwwserve.conf.validation import warn_once
 from wwwserve.market.action import PRICE_LEVELS, TIER_NAMES
@@ -608,7 +609,7 @@ def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettin
     settings = merged_settings(file, overrides)
     chosen = given_keys(file, overrides)
     settings = replace(settings, market=node_market(settings, chosen).name)
-    terms = validate(MarketConfig, *load("market", settings.market))
+    terms = load_checked(MarketConfig, "market", settings.market)
     settings = replace(settings, capacity=_capacity_of(settings, terms, chosen))
     if settings.capacity.reserve:
         settings.capacity.load_reserve()  # refuse a wrong folder before an engine starts, or a reload takes effect
@@ -709,8 +710,8 @@ SAFE = {"dispatch_interval_s": 0.0, "escrow": 1, "duellists_judge": 0, "min_judg
 
 def load_terms(name: str) -> MarketConfig:
     """Load market terms by their name in conf/market, or from a YAML file."""
-    values, source = load("market", name)
-    terms = validate(MarketConfig, values, source)
+    terms = load_checked(MarketConfig, "market", name)
+    source = source_of("market", name)
     unsafe = [(key, safe, getattr(terms, key)) for key, safe in SAFE.items() if getattr(terms, key) != safe]
     if unsafe:
         rule = "{}: {} must be {:g} on a node, got {:g}: only the simulator supports others"
@@ -731,7 +732,7 @@ def is_pool(terms: MarketConfig) -> bool:
 
 def load_profile(name: str) -> EngineProfile:
     """Load an engine profile by its name in conf/serving, or from a YAML file, with its corrections."""
-    return validate(EngineProfile, *load("serving", name)).for_engine_model(2)
+    return load_checked(EngineProfile, "serving", name).for_engine_model(2)
 
 
 def engine_profile(settings: EngineSettings) -> EngineProfile:

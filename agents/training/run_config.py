@@ -111,6 +111,9 @@ class RunConfig(Simulation):
             _ = self.training_env
         except ValueError as error:
             raise ValueError(f"agents.decision_interval_s does not fit the scenario: {error}") from None
+        self._check_mixture()
+
+    def _check_mixture(self) -> None:
         if self.mixture and isinstance(self.agents, MappoLearner):
             raise ValueError(f"mixture needs a critic of single providers, got agents={self.agents.name}; use agents=ppo")
         for name in (*self.mixture, *((self.quote_search and self.quote_search.mixture) or ())):
@@ -131,10 +134,10 @@ class RunConfig(Simulation):
     def _check_title(self) -> None:
         if re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]*", self.title):
             return
-        rule = "must be letters, digits, '.', '_' and '-' in ASCII, since it names a folder"
+        rule = "must be letters, digits, '.', '_' and '-', since it names a folder"
         for key, part in (("env.name", self.env.name), ("agents.name", self.agents.name)):
             if part in self.title and re.search(r"[^A-Za-z0-9._-]", part):
-                raise ValueError(f"{key} {rule}; got {part}. Change it, or name the run with name=NAME")
+                raise ValueError(f"{key} {rule}; got {part}. Write it in ASCII, or name the run with name=NAME")
         raise ValueError(f"name {rule}; got {self.title}")
 
     def _check_scenario(self) -> None:

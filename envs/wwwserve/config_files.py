@@ -5,9 +5,10 @@ from dataclasses import asdict, dataclass, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from wwwserve.conf import COMMAND_LINE, YAML, ConfigError, load, names, validate, with_value
+from wwwserve.conf import COMMAND_LINE, YAML, ConfigError, load_checked, names, validate, with_value
 from wwwserve.conf.roofline import is_description
 from wwwserve.conf.unused import Unused
+from wwwserve.conf.validation import names_its_file
 from wwwserve.envs.scenario import Scenario, check
 from wwwserve.envs.unused_settings import unused_settings
 from wwwserve.market.market_config import MarketConfig
@@ -28,6 +29,8 @@ class Simulation:
         try:
             check(self.env, self.profiles)
         except ValueError as error:
+            if names_its_file(error):
+                raise
             raise ValueError(f"env.{error}") from None
 
     @cached_property
@@ -76,12 +79,12 @@ def with_overrides(env: Scenario, market: MarketConfig, overrides: Mapping[str, 
 
 def scenario(name: str) -> Scenario:
     """Read a scenario by its name in conf/env, or from a YAML file."""
-    return validate(Scenario, *load("env", name))
+    return load_checked(Scenario, "env", name)
 
 
 def terms(name: str = "wwwserve") -> MarketConfig:
     """Read the terms of a market by their name in conf/market, or from a YAML file."""
-    return validate(MarketConfig, *load("market", name))
+    return load_checked(MarketConfig, "market", name)
 
 
 def profiles(wanted: set[str] | None = None) -> dict[str, EngineProfile]:
@@ -92,4 +95,4 @@ def profiles(wanted: set[str] | None = None) -> dict[str, EngineProfile]:
         if wanted is None
         else [name for name in sorted(wanted) if name in known or name.lower().endswith(YAML) or is_description(name)]
     )
-    return {name: validate(EngineProfile, *load("serving", name)) for name in chosen}
+    return {name: load_checked(EngineProfile, "serving", name) for name in chosen}

@@ -3,7 +3,7 @@
 A serving node imports this module, so it loads no Hydra; `wwwserve.conf.compose` connects the programs that do.
 """
 
-from wwwserve.conf.files import FOLDER, YAML, load, merge, names, read_yaml
+from wwwserve.conf.files import FOLDER, YAML, load, load_checked, merge, names, read_yaml
 from wwwserve.conf.layers import COMMAND_LINE, Layers, flatten, parse_value, with_value
 from wwwserve.conf.validation import RENAMED, ConfigError, T, concerns, import_named, suggest, validate
 
@@ -19,6 +19,7 @@ __all__ = [
     "flatten",
     "import_named",
     "load",
+    "load_checked",
     "merge",
     "names",
     "parse_value",

@@ -17,10 +17,10 @@ from hydra.version import VersionBase
 from omegaconf import DictConfig, OmegaConf
 from omegaconf.errors import OmegaConfBaseException
 
-from wwwserve.conf import COMMAND_LINE, FOLDER, YAML, ConfigError, Layers, load, suggest
+from wwwserve.conf import COMMAND_LINE, FOLDER, YAML, ConfigError, Layers, load, suggest, validate
 from wwwserve.conf.command_line import market_of
 from wwwserve.conf.command_line import parser as parser  # noqa: PLC0414 - programs import it from here
-from wwwserve.conf.files import find_file, parse_yaml, scenario_for, source_of
+from wwwserve.conf.files import find_file, locate, parse_yaml, scenario_for
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.search_path import register_subfolders
 from wwwserve.conf.stored_lengths import restore_lengths
@@ -75,7 +75,7 @@ def resolve_setting(key: str, overrides: Sequence[str], config: str) -> Any:
         value = composed.get(key)
         return OmegaConf.to_container(value, resolve=True) if OmegaConf.is_config(value) else value
     except OmegaConfBaseException as error:
-        raise ConfigError(f"command line: {' '.join(str(error).split())}") from None
+        raise _unresolved(error, _layers(composed, composed.hydra, config)) from None
 
 
 def configure_as_given(kind: type[T], overrides: Sequence[str], config: str = "config") -> T:
@@ -134,18 +134,37 @@ def checked(kind: type[T], values: DictConfig, hydra_config: Any, config: str = 
             return settings
         plain = OmegaConf.to_container(values, resolve=True)
     except OmegaConfBaseException as error:
-        raise ConfigError(f"command line: {' '.join(str(error).split())}") from None
+        raise _unresolved(error, _layers(values, hydra_config, config)) from None
     restore_lengths(plain, _resumed_folder(values, hydra_config))
-    layers = Layers(plain, f"conf/{config}.yaml")
-    for group, choice in hydra_config.runtime.choices.items():
-        layers.note_source(group, source_of(group, str(choice)), f"{group}.")
-    for override in overrides:
-        if override.startswith("++"):
-            layers.note_source(override[2:].partition("=")[0], COMMAND_LINE)
-    settings = layers.check(kind)
+    settings = validate(kind, plain, _layers(values, hydra_config, config).locate)
     if hasattr(settings, "unused_settings"):
         warn_of_unused(values_of(overrides), settings.unused_settings())
     return settings
+
+
+def _layers(values: DictConfig, hydra_config: Any, config: str) -> Layers:
+    """Return the settings as they were written, with their sources."""
+    layers = Layers(OmegaConf.to_container(values), f"conf/{config}.yaml")
+    for group, choice in hydra_config.runtime.choices.items():
+        if choice is not None:
+            layers.note_option(group, str(choice))
+    for override in hydra_config.overrides.task:
+        if override.startswith("++"):
+            layers.note_source(override[2:].partition("=")[0], COMMAND_LINE)
+    return layers
+
+
+def _unresolved(error: OmegaConfBaseException, layers: Layers) -> ConfigError:
+    text = layers.with_source(_explain_reference(error))
+    is_in_file = error.full_key and not text.startswith(COMMAND_LINE)
+    return ConfigError(text if is_in_file else f"{COMMAND_LINE}: {' '.join(str(error).split())}")
+
+
+def _explain_reference(error: OmegaConfBaseException) -> str:
+    key = re.sub(r"\[(\d+)\]", r".\1", str(error.full_key))
+    return (
+        f"{key} cannot be resolved: {str(error).splitlines()[0]}; write a plain value, or ${{KEY}} with the full key of a setting"
+    )
 
 
 def _resumed_folder(values: DictConfig, hydra_config: Any) -> Path | None:
@@ -162,7 +181,10 @@ def _store_file(group: str, path: str) -> None:
     if not path.lower().endswith(YAML) or not (FOLDER / group).is_dir():
         return
     folder, _, name = f"{group}/{_unshadowed(group, path).lstrip('/')}".rpartition("/")
-    ConfigStore.instance().store(name, load(group, path)[0], folder)
+    try:
+        ConfigStore.instance().store(name, load(group, path)[0], folder)
+    except OmegaConfBaseException as error:
+        raise ConfigError(locate(group, path, _explain_reference(error))) from None
 
 
 def _unshadowed(group: str, option: str) -> str:

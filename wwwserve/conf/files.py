@@ -3,7 +3,7 @@
 import os
 from collections.abc import Iterator, Mapping
 from copy import deepcopy
-from functools import lru_cache
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any
 
@@ -12,7 +12,7 @@ import yaml
 from wwwserve.conf.moved_files import follow_move
 from wwwserve.conf.paths import resolve_paths
 from wwwserve.conf.roofline import advice_for_unknown, derive_profile, is_description
-from wwwserve.conf.validation import ConfigError, suggest
+from wwwserve.conf.validation import ConfigError, T, key_in, suggest, validate
 
 FOLDER = Path(__file__).parents[1] / "configs"
 """The shipped YAML files: conf/ of the repository."""
@@ -81,11 +81,50 @@ def _with_parents(group: str, path: Path) -> dict[str, Any]:
         if parent == "_self_":
             values = merge(values, resolve_paths(own, path))
             continue
-        file = follow_move(path.parent / parent) if parent.lower().endswith(YAML) else find_file(group, parent)
+        file = _file_of(group, parent, path.parent)
         if not file.is_file():
             raise ConfigError(f"{path}: defaults names {parent}, which does not exist; {suggest(parent, names(group))}")
         values = merge(values, _with_parents(group, file))
     return values
+
+
+def _file_of(group: str, name: str, folder: Path) -> Path:
+    return follow_move(folder / name) if name.lower().endswith(YAML) else find_file(group, name)
+
+
+def file_that_sets(group: str, name: str, key: str, folder: Path = Path()) -> Path | None:
+    """Return the file from which an option has the value of a key: its own, or one that it extends."""
+    path = _file_of(group, name, folder)
+    own = read_yaml(path) if os.path.isfile(path) else {}  # noqa: PTH113 - never raises
+    parents = [parent for parent in own.pop("defaults", []) if isinstance(parent, str)]
+    for parent in reversed(parents if "_self_" in parents else [*parents, "_self_"]):
+        if parent == "_self_":
+            if _sets(own, key.split(".")):
+                return path
+        elif file := file_that_sets(group, parent, key, path.parent):
+            return file
+    return None
+
+
+def _sets(values: Any, path: list[str]) -> bool:
+    """A list is replaced as a whole, so it sets every key below it."""
+    return not path or not isinstance(values, dict) or (path[0] in values and _sets(values[path[0]], path[1:]))
+
+
+def locate(group: str, name: str, error: str) -> str:
+    """Put the file to correct before an error that begins with a key of an option. A shipped parent is only mentioned."""
+    source = name if group == "serving" and is_description(name) else source_of(group, name)
+    file = file_that_sets(group, name, key_in(error))
+    if file is None or file == _file_of(group, name, Path()):
+        return f"{source}: {error}"
+    if file.is_relative_to(FOLDER):
+        return f"{source}: {error} (inherited from conf/{file.relative_to(FOLDER).as_posix()})"
+    return f"{file}: {error}"
+
+
+def load_checked(kind: type[T], group: str, name: str) -> T:
+    """Read an option as `load` does, and return it as the dataclass `kind`, or raise a ConfigError."""
+    return validate(kind, load(group, name)[0], partial(locate, group, name))
 
 
 def stored_scenario(values: Mapping[str, Any]) -> dict[str, Any] | None:

@@ -1,14 +1,15 @@
 """Combines settings from files and the command line, and tracks the source of each value."""
 
+import re
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
 import yaml
 
-from wwwserve.conf.files import load, merge, parse_yaml, read_yaml
+from wwwserve.conf.files import file_that_sets, load, locate, merge, parse_yaml, read_yaml
 from wwwserve.conf.paths import resolve_paths
-from wwwserve.conf.validation import ConfigError, T, concerns, validate
+from wwwserve.conf.validation import ConfigError, T, concerns, key_in, validate
 
 COMMAND_LINE = "command line"
 
@@ -19,11 +20,16 @@ class Layers:
     def __init__(self, values: Any, source: str) -> None:
         self._values, self._base = values, source
         self._sources: list[tuple[str, str, str]] = []  # key, source, and the beginning of keys that the source leaves out
+        self._options: dict[str, str] = {}  # by group
 
     def add_group(self, group: str, name: str) -> None:
         """Take the setting `group` from a file of conf/GROUP, or from any YAML file."""
-        self._values[group], source = load(group, name)
-        self.note_source(group, source, f"{group}.")
+        self._values[group], _ = load(group, name)
+        self.note_option(group, name)
+
+    def note_option(self, group: str, name: str) -> None:
+        """Record the file of a group. Every other source overrides it."""
+        self._options[group] = name
 
     def add_file(self, path: Path) -> None:
         values = resolve_paths(read_yaml(path), path)
@@ -48,12 +54,27 @@ class Layers:
 
     def check(self, kind: type[T]) -> T:
         """Return the settings as the dataclass `kind`, or raise a ConfigError."""
-        return validate(kind, self._values, self._locate)
+        return validate(kind, self._values, self.locate)
 
-    def _locate(self, error: str) -> str:
+    def locate(self, error: str) -> str:
+        """Put the source before an error that begins with a key, and add the sources of the settings that its value refers to."""
+        written = self._values
+        for part in key_in(error).split("."):
+            entries = {str(index): entry for index, entry in enumerate(written)} if isinstance(written, list) else written
+            written = entries.get(part) if isinstance(entries, dict) else written
+        references = re.findall(r"\$\{(\w[\w.]*)\}", written) if isinstance(written, str) else []
+        return self.with_source(error) + "".join(f" (taken from {self.with_source(key)})" for key in references)
+
+    def with_source(self, error: str) -> str:
         for key, source, prefix in reversed(self._sources):
             if concerns(error, key):
                 return f"{source}: {error.removeprefix(prefix)}"
+        preset = self._options.get("preset")  # sets keys of any group
+        if preset and file_that_sets("preset", preset, key_in(error)):
+            return locate("preset", preset, error)
+        for group, name in self._options.items():
+            if concerns(error, group):
+                return locate(group, name, error.removeprefix(f"{group}."))
         return f"{self._base}: {error}"
 
 

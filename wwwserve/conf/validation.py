@@ -48,8 +48,17 @@ def validate(kind: type[T], values: Any, place: str | Callable[[str], str]) -> T
         written = _write_out(kind, values, error)
         if written is not None:
             return validate(kind, written, place)
-        raise ConfigError("\n".join(locate(_explain(kind, one)) for one in error.errors(include_url=False))) from None
+        lines = []
+        for one in error.errors(include_url=False):
+            cause = one.get("ctx", {}).get("error")
+            lines.append(str(cause) if names_its_file(cause) else locate(_explain(kind, one)))
+        raise ConfigError("\n".join(lines)) from None
     return found[0]
+
+
+def names_its_file(error: object) -> bool:
+    """Whether this is an error in a YAML file that a setting names, such as a profile."""
+    return isinstance(error, ConfigError) and bool(re.match(r"(.:)?[^:]*\.ya?ml: (?!cannot be read)", str(error)))
 
 
 def _with_nulls(kind: Any, values: Any) -> Any:
@@ -146,9 +155,14 @@ def _dataclasses(kind: Any) -> Iterator[Any]:
         yield from _dataclasses(part)
 
 
+def key_in(error: str) -> str:
+    """Return the key with which an error begins."""
+    return re.split(r"[ =:,]", error, maxsplit=1)[0]
+
+
 def concerns(error: str, key: str) -> bool:
     """Whether an error, which begins with its key, is about the setting `key`, a part of it, or what it is part of."""
-    wrong, key = f"{error.partition(' ')[0]}.", f"{key}."
+    wrong, key = f"{key_in(error)}.", f"{key}."
     return wrong.startswith(key) or key.startswith(wrong)
 
 

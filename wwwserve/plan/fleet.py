@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from live_bridge.engine.speed import COSTS
-from wwwserve.conf import ConfigError, load, merge, names, read_yaml, roofline, validate
+from wwwserve.conf import ConfigError, load_checked, merge, names, read_yaml, roofline, validate
 from wwwserve.envs.scenario import FrontDoor
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.engine_model import BLOCK_TOKENS
@@ -164,7 +164,7 @@ def profile_of(values: dict[str, Any], place: str) -> EngineProfile:
 
 
 def read_profile(name: str) -> EngineProfile:
-    return validate(EngineProfile, *load("serving", name)).for_engine_model(2)
+    return load_checked(EngineProfile, "serving", name).for_engine_model(2)
 
 
 def placeholder_url(number: int) -> str:
