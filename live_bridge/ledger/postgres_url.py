@@ -106,7 +106,10 @@ def parse_url(dsn: str) -> PostgresUrl:
 
 
 def _split(dsn: str) -> dict[str, str]:
-    """Return the parts of a URL under their libpq keywords. The query overrides the other parts."""
+    """Return the parts of a URL under their libpq keywords.
+
+    Unlike in libpq, the query overrides no other part, and its + is a space: URLs of release 0.10.0 must reach the same database.
+    """
     url = _URL.fullmatch(dsn.strip())
     if url is None:
         raise ValueError("the address must be a URL such as postgresql://USER@HOST/NAME?OPTION=VALUE")
@@ -117,6 +120,7 @@ def _split(dsn: str) -> dict[str, str]:
     names, ports = zip(*map(_split_address, parts["hosts"].split(",")), strict=True)
     options["host"] = unquote(",".join(names))
     options["port"] = ",".join(ports) if any(ports) else ""
+    given = {key: value for key, value in options.items() if value}
     for pair in filter(None, parts["query"].split("&")):
         key, equals, value = pair.partition("=")
         if not equals or "@" in key:
@@ -125,8 +129,12 @@ def _split(dsn: str) -> dict[str, str]:
         if pair == "ssl=true":
             options["sslmode"] = "require"
         else:
-            options[unquote(key)] = unquote(value) if key.endswith("password") else unquote_plus(value)
-    return {key: value for key, value in options.items() if value}
+            options[unquote(key)] = unquote_plus(value)
+        if key.endswith("password") and "+" in value:
+            _LOG.warning("ledger.dsn: + in the option %s is read as a space; write a plus sign as %%2B", key)
+        if key in given and options[key] != given[key]:
+            _LOG.warning("ledger.dsn: the option %s is ignored, since the URL has that part before its ?; remove one", key)
+    return {key: value for key, value in options.items() if value} | given
 
 
 def _split_address(address: str) -> tuple[str, str]:

@@ -83,7 +83,7 @@ def test_the_url_overrides_the_service_file_which_overrides_the_environment(tmp_
     (tmp_path / "services").write_text("[ledger]\nhost=a,b\nconnect_timeout=9\n")
     for name, value in {"PGSERVICEFILE": str(tmp_path / "services"), "PGHOST": "c", "PGPORT": "7"}.items():
         monkeypatch.setenv(name, value)
-    url = parse_url("postgresql://?service=ledger&connect_timeout=3&password=a+b%26")
+    url = parse_url("postgresql://?service=ledger&connect_timeout=3&password=a%2Bb%26")
     assert (url.hosts, url.connect_timeout_s, url.driver_options) == ([("a", 7), ("b", 7)], 3, {"password": "a+b&"})
 
 
@@ -105,7 +105,7 @@ async def test_libpq_options_reach_the_socket_and_the_server(server):
 @pytest.mark.parametrize(
     "option",
     [
-        *("connect_timeout=soon", "conect_timeout=5", "keepalives", "keepalives_count=9999", "port=1,2", "service=none"),
+        *("connect_timeout=soon", "conect_timeout=5", "keepalives", "keepalives_count=9999", "service=none"),
         *("channel_binding=require", "require_auth=md5", "sslmode=require", "sslmode=on", "sslcert=/none"),
         *("target_session_attrs=standby", "load_balance_hosts=yes", "options=-x"),
     ],
@@ -124,8 +124,17 @@ def test_a_badly_encoded_password_is_not_quoted(rest):
     assert "s3cr3t" not in str(error.value)
 
 
+def test_more_ports_than_hosts_are_refused():
+    with pytest.raises(ValueError, match="port must be one number, or one for each host"):
+        parse_url("postgresql://a/db?port=1,2")
+
+
 async def test_an_absent_server_is_distinguished_from_a_wrong_url(postgres, tmp_path):
-    for url, is_temporary in [(url_of(tmp_path), True), (f"{postgres}&typo=1", False), (f"{postgres}&user=nobody", False)]:
+    for url, is_temporary in [
+        (url_of(tmp_path), True),
+        (f"{postgres}&typo=1", False),
+        (postgres.replace("//postgres", "//nobody"), False),
+    ]:
         with pytest.raises(StoreError) as error:
             await PostgresStore.connect(url)
         assert isinstance(error.value.__cause__, OSError) == is_temporary
@@ -240,3 +249,9 @@ async def test_two_ledgers_share_a_pgbouncer_and_leave_no_session_state(server, 
 async def test_a_refusal_by_pgbouncer_names_its_setting(server, option, advice):
     with pgbouncer(server, "pool_mode=statement") as pooler, pytest.raises(StoreError, match=advice):
         await PostgresStore.connect(url_of(pooler) + option)
+
+
+def test_a_url_that_libpq_reads_differently_keeps_its_released_meaning_with_a_warning(caplog):
+    options = parse_url("postgresql://host/first?dbname=second&password=a+b").driver_options
+    assert options == {"dbname": "first", "password": "a b"}
+    assert "dbname is ignored" in caplog.text and "%2B" in caplog.text
