@@ -188,7 +188,7 @@ async def test_no_engine_is_launched_where_one_answers(tmp_path: Path) -> None:
         response.send(200, [], b"")
 
     async with serving(healthy) as (client, url):
-        settings = node_settings(None, {"engine.url": url, "engine.launch_model": "m"})
+        settings = node_settings(None, {"engine.url": url, "engine.launch_model": "m", "engine.python": sys.executable})
         with pytest.raises(UserError, match=rf"an engine answers at {url} already"), pytest.deprecated_call():
             await factory.launched(settings, client, tmp_path)
 
