@@ -38,6 +38,7 @@ def test_a_high_markup_is_rewarded_only_among_peers_who_ask_more(peers_markup, b
     assert markups[overcharge(markups, np.array(peers_markup), 1.2) == 1.0].max() == best
 
 
+@pytest.mark.long
 def test_episodes_of_env_have_limits_and_count_money_at_face_value():
     batch = run_of("drawn_markets.env_share=1", "drawn_markets.synthetic_share=0").training_batch(0, 1)
     [episode] = batch._episodes

@@ -174,6 +174,7 @@ def test_the_reward_that_is_logged_is_the_learners_own(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["pricing_rule", "merit_order", "tuned_autoscaler"])
+@pytest.mark.long
 def test_an_autoscaler_can_be_opponent_teacher_and_rival(name: str) -> None:
     batch = Simulation(env=scenario("tiny"), market=terms("open")).batch(networks=2)
     actor, alone = Actor((4,), inputs=batch.observation_size), load(name)

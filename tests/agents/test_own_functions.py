@@ -69,6 +69,7 @@ def test_a_reward_of_ones_own_is_what_agents_get() -> None:
 
 
 @pytest.mark.parametrize("market", ["elastic", "quotes"])
+@pytest.mark.long
 def test_the_unshaped_welfare_is_reported_beside_that_of_a_reward_function(market: str, capsys: pytest.CaptureFixture[str]) -> None:
     metrics = []
     for function in ("null", f"{__name__}:attained"):

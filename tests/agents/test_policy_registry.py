@@ -29,6 +29,7 @@ except ConfigError:
 """
 
 
+@pytest.mark.long
 def test_a_league_is_refused_without_loading_what_reads_policies(write_folder: Callable[..., Path]) -> None:
     done = subprocess.run([sys.executable, "-c", LOADS, write_folder()], cwd=ROOT, capture_output=True, text=True, check=True)
     assert done.stdout == "\n"

@@ -1,5 +1,6 @@
 """What training adds in a market with quotes: a cloned start, a mixture of scenarios, a learned quote function."""
 
+import pytest
 import torch
 
 from wwwserve.agents.policies.policy import load
@@ -32,6 +33,7 @@ def test_the_search_repairs_a_quote_function_that_keeps_too_much():
     assert reward(learned) > reward(start)
 
 
+@pytest.mark.long
 def test_a_clone_follows_the_better_teacher_in_each_scenario_of_a_mixture():
     words = ["env=mix-chat", "market=quotes", "mixture=[mix-reasoning]", "agents.networks=1"]
     mixture = configure(RunConfig, words).training_batch(0, 1)

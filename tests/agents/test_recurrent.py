@@ -75,6 +75,7 @@ def test_minibatches_reproduce_the_rollout_across_the_ends_of_episodes(tmp_path:
     assert {row["learner/clip_fraction"] for _, row in notes.rows} == {0.0}
 
 
+@pytest.mark.long
 def test_what_cannot_keep_a_memory_refuses_it(folder: Path, tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="is recurrent"):
         configure(RunConfig, ["agents=league", f"agents.league.pool=[{folder}]"])

@@ -9,6 +9,7 @@ from benchmarks.fleets import __main__ as fleets
 from benchmarks.fleets import report
 
 
+@pytest.mark.long
 def test_a_folder_of_scenarios_is_played_and_written(tmp_path, capsys):
     scenario = yaml.safe_load((fleets.SCENARIOS / "09-reasoning-4-container.yaml").read_text())
     (tmp_path / "mine.yaml").write_text(yaml.safe_dump(scenario))

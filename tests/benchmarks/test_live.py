@@ -1,10 +1,13 @@
 """`make gpu-proof` is a call of `live_bridge check`."""
 
+import pytest
+
 from benchmarks.live import __main__ as command
 from benchmarks.live import engines
 from tests.live_bridge.tools import gpu_host
 
 
+@pytest.mark.long
 def test_the_released_options_reach_the_check_and_existing_models_are_reused(tmp_path, monkeypatch, capsys):
     for hidden, layers in engines.SIZES["gpu"]:
         (tmp_path / f"llama-{hidden}x{layers}").mkdir()

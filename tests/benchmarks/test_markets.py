@@ -7,6 +7,7 @@ import pytest
 from benchmarks.markets.__main__ import main
 
 
+@pytest.mark.long
 def test_any_folder_is_scored_against_the_retuned_rule(tmp_path, capsys):
     (tmp_path / "mine.yaml").write_text("defaults: [tiny]\n")
     main([str(tmp_path), "--episodes=3", "--trials=2", "--policies=pricing_rule", f"--output={tmp_path / 'out'}"])

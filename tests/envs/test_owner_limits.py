@@ -53,6 +53,7 @@ def test_somebody_always_sells_and_no_start_is_aborted():
     assert np.any(sellers, axis=2).all()
 
 
+@pytest.mark.long
 def test_misses_enlarge_the_reserve_of_providers_that_overrate_their_engines():
     slow = {"env.engine_slowdown": 1.6, "env.limits.learn_profile": False}
     assert means(market("10-chat", **slow), EAGER)["gpu_cost"] > means(market("10-chat"), EAGER)["gpu_cost"] + 0.03
@@ -91,6 +92,7 @@ def test_a_provider_learns_the_speed_of_its_engine():
     assert batch.world.profile["token_s"] == pytest.approx(1.3 * believed, rel=0.03)
 
 
+@pytest.mark.long
 def test_high_prices_cost_only_buyers_without_a_target_their_attainment():
     one_cheap_seller = mix_policies(load("constant:4-2-4-4"), {0: load("constant:4-2-4-0")}, providers=3)
 

@@ -106,6 +106,7 @@ def plan_for(folder, requests, own=None, **known):
     return make_plan(folder, history, Fitter(folder, history).fit(own or four_engines()), divide("log", history))
 
 
+@pytest.mark.long
 def test_a_recommendation_holds_at_an_early_peak_with_more_load(tmp_path):
     own = four_engines().with_terms(None, 300.0)
     row = plan_for(tmp_path, requests_at(0.2, 0.2, 4.5, 0.2, 0.2, 0.2, span_s=400.0), own).recommended

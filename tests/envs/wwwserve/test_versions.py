@@ -215,6 +215,7 @@ DIGESTS_OF_0_9_0 = [
 
 
 @pytest.mark.parametrize(("file", "changes", "seed", "policy", "digest", "sums"), DIGESTS_OF_0_9_0)
+@pytest.mark.long
 def test_exported_counts_and_the_fallback_are_as_in_0_9_0(file, changes, seed, policy, digest, sums, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     with tarfile.open(ROOT / "tests/released/e63a4f7/data.tar.gz") as archive:

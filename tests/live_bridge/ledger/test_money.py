@@ -120,6 +120,7 @@ def test_a_duel_of_the_ledger_is_a_duel_of_the_market(stakes, leaving, verdicts,
     asyncio.run(run())
 
 
+@pytest.mark.long
 async def test_many_duels_leave_no_open_hold_and_lose_no_credit() -> None:
     """What is set aside for duels, and for judges who never come, is back when its time is over."""
     wall = FakeWallClock()

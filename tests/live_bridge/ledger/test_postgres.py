@@ -232,6 +232,7 @@ async def test_the_ledger_follows_a_promotion_and_never_returns_to_the_old_prima
 @pytest.mark.parametrize(
     "settings", ["", "pool_mode=transaction\ndefault_pool_size=2\nserver_round_robin=1"], ids=["session", "transaction"]
 )
+@pytest.mark.long
 async def test_two_ledgers_share_a_pgbouncer_and_leave_no_session_state(server, schema, settings):
     async def trade(url, schema):
         async with ledger_on(await PostgresStore.connect(url, schema)) as ledger:

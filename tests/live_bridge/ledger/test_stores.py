@@ -188,6 +188,7 @@ class BusyEngines(Engines):
             self.wall.s += chance.uniform(0.0, 30.0)
 
 
+@pytest.mark.long
 async def test_how_transactions_are_grouped_changes_nothing() -> None:
     """All in one transaction, or each in its own, at the same moments: the same journal, and an audit that agrees."""
     wall = FakeWallClock()

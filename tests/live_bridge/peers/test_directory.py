@@ -278,6 +278,7 @@ def test_a_hundred_thousand_dead_peers_fill_no_more_than_the_table() -> None:
 
 
 @pytest.mark.promise("P7")
+@pytest.mark.long
 def test_a_thousand_real_dead_peers_are_out_after_one_period_of_silence_and_stay_out() -> None:
     carol = Watched()
     haunt = [entry(dead_peer(k), age_s=0.0) for k in range(1, 1001)]
@@ -299,6 +300,7 @@ def test_one_exchange_costs_a_bounded_number_of_checks_and_the_rest_comes_with_t
     assert haunted(carol, haunt) == 3 and len(carol) == carol.checked == 200
 
 
+@pytest.mark.long
 def test_members_that_announce_forbidden_addresses_cost_no_search_of_the_directory_each() -> None:
     asked: list[str] = []
     members = {dead_peer(k).id for k in range(1001, 2001)}

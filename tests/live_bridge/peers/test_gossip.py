@@ -234,6 +234,7 @@ async def test_a_heartbeat_without_new_content_is_one_character_of_the_event_log
     assert (replayed.observe(a.now_s)[0] == a.runner.scheduler.observe(a.now_s)[0]).all()
 
 
+@pytest.mark.long
 async def test_a_node_that_no_peer_reaches_says_so_once() -> None:
     *others, hidden = all_of = await network(4)
     hidden.silent = True

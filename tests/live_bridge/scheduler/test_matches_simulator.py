@@ -336,7 +336,7 @@ class LiveMarket:
 
 
 @pytest.mark.promise("V1")
-@pytest.mark.parametrize(("quote_peers", "give_ups"), [(0, 10), (3, 0)])
+@pytest.mark.parametrize(("quote_peers", "give_ups"), [(0, 10), pytest.param(3, 0, marks=pytest.mark.long)])
 def test_live_providers_decide_as_simulated_ones(monkeypatch: pytest.MonkeyPatch, quote_peers: int, give_ups: int) -> None:
     """With two tiers, refusals, duels, a provider that crashes with work of others, late answers and work that is given up."""
     groups = [replace(who(rate, leave_s=LEAVES.get(p)), workloads=list(KINDS)) for p, rate in enumerate(RATES)]

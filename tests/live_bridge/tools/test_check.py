@@ -208,6 +208,7 @@ async def test_only_steps_with_changed_inputs_run_again(tmp_path, changes, count
     assert len(taken) == count
 
 
+@pytest.mark.long
 async def test_an_interrupted_check_resumes_its_plan_and_more_episodes_extend_it(tmp_path):
     def interrupt_the_third_run():
         yield from (0.0, 0.0)
@@ -222,6 +223,7 @@ async def test_an_interrupted_check_resumes_its_plan_and_more_episodes_extend_it
     assert (len(taken), results["episode_s"]) == (14, 600)
 
 
+@pytest.mark.long
 async def test_a_declined_check_runs_no_episode_and_keeps_its_calibration(tmp_path):
     with pytest.raises(sizing.DeclinedError):
         await steps_taken(experiment(tmp_path, episodes=None, episode_s=None, max_hours=0.5))
@@ -294,6 +296,7 @@ def test_the_report_has_the_paired_interval_and_the_break_even_price():
     assert "vanishes at $1.50" in page and "<b>" not in page
 
 
+@pytest.mark.long
 def test_the_report_sums_the_decisions_and_separates_the_held_out_errors():
     summary = summary_of([10, 11], starts_by={"learned reserve": 2})
     summary.calibration["errors"] = [{"latency": 0.01, "first_token": -0.2, "capacity": 0.03}]

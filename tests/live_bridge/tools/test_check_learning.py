@@ -50,11 +50,13 @@ async def design_for(folder, gain, control_gain, episodes=None):
     return sizing.choose(plan, await sizing.candidates(plan, 60.0, sample))
 
 
+@pytest.mark.long
 async def test_the_harder_comparison_sets_the_size(tmp_path):
     easy, *hard = [await design_for(tmp_path, *gains) for gains in ((9, 9), (9, 2), (2, 9))]
     assert easy.episodes == 3 < min(design.episodes for design in hard)
 
 
+@pytest.mark.long
 async def test_the_baseline_gets_only_the_episodes_that_it_needs(tmp_path):
     design = await design_for(tmp_path, 9, 2)
     fixed = await design_for(tmp_path, 9, 2, episodes=design.episodes)
@@ -72,6 +74,7 @@ async def test_policy_and_control_alternate_after_the_last_episode_of_the_baseli
     assert [run["role"] for run in results["runs"] if run["episode"] > 2] == ["control", "policy", "policy", "control"]
 
 
+@pytest.mark.long
 def test_the_verdict_uses_only_the_episodes_that_the_baseline_ran():
     summary = summary_of([10, 11, -500])
     summary.runs.pop()

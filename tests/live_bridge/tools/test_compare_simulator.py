@@ -382,6 +382,7 @@ def test_paced_engines_get_the_slowdown_and_the_conversations_of_the_scenario(tm
 
 
 @pytest.mark.parametrize("streams", [True, False])
+@pytest.mark.long
 def test_a_late_first_token_is_a_miss_where_clients_can_see_it(streams, caplog):
     drawn = simulate(["env=conversations", "providers=2", "env.horizon_s=60", "policies=[]"], streams=streams)
     request = drawn.demand[0]

@@ -21,7 +21,11 @@ STEPS = 45
 @pytest.mark.promise("V1")
 @pytest.mark.parametrize(
     ("game", "seed", "steps", "covered"),
-    [("admission", 1, 12, (*COMPARED, "deferred")), ("unreleasable", 2, 4, ("bills",)), ("no target", 3, 8, ("bills", "releases"))],
+    [
+        ("admission", 1, 12, (*COMPARED, "deferred")),
+        pytest.param("unreleasable", 2, 4, ("bills",), marks=pytest.mark.long),
+        pytest.param("no target", 3, 8, ("bills", "releases"), marks=pytest.mark.long),
+    ],
 )
 def test_nodes_match_the_simulator_in_the_first_minutes(game, seed, steps, covered):
     counts = compare(game, seed, steps)
@@ -46,6 +50,7 @@ def test_nodes_match_the_simulator_among_expensive_peers():
     assert compare("reserve", 0, STEPS, has_expensive_peers=True)["forced to run"]
 
 
+@pytest.mark.long
 def test_an_error_in_the_markup_of_nodes_is_found(monkeypatch):
     @wrap(monkeypatch, Autoscaler, "apply")
     def apply(original, autoscaler, actions, now):
