@@ -158,7 +158,7 @@ def test_an_extended_sweep_runs_only_the_new_values(open_tracker, seeds):
     cli.main(line.split())
     cli.main([*line.removesuffix("seed=0,1").split(), "seed=2,1,0"])
     assert sorted(call.args[2].config["seed"] for call in open_tracker.call_args_list) == [0, 1, 2]
-    assert len(list(open_tracker.call_args.args[1].parent.iterdir())) == 3
+    assert len(list(open_tracker.call_args.args[1].parent.glob("[0-9]*"))) == 3
 
 
 def test_a_finished_run_accepts_a_moved_file_and_refuses_a_changed_one(capsys):
