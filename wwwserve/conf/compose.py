@@ -148,7 +148,7 @@ def _layers(values: DictConfig, hydra_config: Any, config: str) -> Layers:
     for group, choice in hydra_config.runtime.choices.items():
         if choice is not None:
             layers.note_option(group, str(choice))
-    for override in hydra_config.overrides.task:
+    for override in map(str, OmegaConf.to_container(hydra_config.overrides.task) or ()):  # without resolving ${...}
         if override.startswith("++"):
             layers.note_source(override[2:].partition("=")[0], COMMAND_LINE)
     return layers
