@@ -11,9 +11,8 @@ from wwwserve.envs.memory import cgroup_folders
 def available_cpus(root: Path = Path("/")) -> int:
     """Return the least of the CPU affinity, the cgroup quotas, and Slurm's allocation, which a cluster need not enforce."""
     limits = [len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1]
-    for name in ("SLURM_CPUS_PER_TASK", "SLURM_CPUS_ON_NODE"):
-        if os.environ.get(name, "").isdecimal():
-            limits.append(int(os.environ[name]))
+    allocated = [os.environ.get(name, "") for name in ("SLURM_CPUS_PER_TASK", "SLURM_CPUS_ON_NODE")]
+    limits += [int(count) for count in allocated if count.isdecimal()]
     for folder in cgroup_folders("cpu", root):
         for names in (["cpu.max"], ["cpu.cfs_quota_us", "cpu.cfs_period_us"]):  # cgroup v2 and v1
             with suppress(OSError, ValueError):  # no quota at this level

@@ -5,7 +5,8 @@ import io
 import os
 import pickle
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +21,24 @@ settings.load_profile("same")
 gc.set_threshold(50_000, 10, 10)
 
 IS_LINUX = sys.platform == "linux" and hasattr(os, "sched_getaffinity") and Path("/proc/self").exists()
+MISSING_MODULES = {name for name in ("fcntl", "resource", "uvloop") if not find_spec(name)}  # on Windows
+collect_ignore = ["live_bridge"] if MISSING_MODULES else []
+
+
+class PortableModule(pytest.Module):
+    """Skips a test module that imports what Windows lacks."""
+
+    def collect(self) -> Iterable[pytest.Item | pytest.Collector]:
+        try:
+            return super().collect()
+        except self.CollectError as error:
+            if getattr(error.__cause__, "name", None) in MISSING_MODULES:
+                pytest.skip("nodes do not run on Windows; use WSL")
+            raise
+
+
+def pytest_pycollect_makemodule(module_path: Path, parent: pytest.Collector) -> pytest.Module | None:
+    return PortableModule.from_parent(parent, path=module_path) if MISSING_MODULES else None
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:

@@ -20,12 +20,15 @@ EXAMPLES = {str(example): example for example in LONG if NOTE.search(example.not
 ENDS = {"rllib": r"runners: 2 loss: -?\d", "tensordict": r"agent-steps: 768 loss: -?\d", "benchmarl": r"frames: 64$"}
 """A word of each example, and its last line when it has learnt."""
 CLUSTER = """
-import subprocess, sys
+import os, subprocess, sys
 import ray
 from ray.cluster_utils import Cluster
+os.mkdir("elsewhere")
+os.chdir("elsewhere")  # workers inherit the folder in which Ray was started
 cluster = Cluster(initialize_head=True, head_node_args={"num_cpus": 1})
 cluster.add_node(num_cpus=1)
 cluster.wait_for_nodes()
+os.chdir("..")
 try:
     ray.init(address=cluster.address)
     assert [node["Resources"]["CPU"] for node in ray.nodes()] == [1.0, 1.0]
@@ -94,10 +97,11 @@ def test_the_market_refuses_an_action_that_ignores_the_masks(tmp_path: Path) -> 
 @pytest.mark.adapters
 def test_jobs_of_a_multirun_run_on_two_nodes_of_ray(tmp_path: Path) -> None:
     (tmp_path / "cluster.py").write_text(CLUSTER)
-    words = ["-m", "env=tiny,join", "seed=1", "agents=local_only", "eval_seeds=2", "tracking=none"]
+    (tmp_path / "own.yaml").write_bytes((ROOT / "examples" / "own_scenario.yaml").read_bytes())
+    words = ["-m", "env=tiny,own.yaml", "seed=1", "agents=local_only", "eval_seeds=2", "tracking=none"]
     done = run(".venv-ray", tmp_path, "cluster.py", str(ROOT / "train.py"), *words)
     assert done.returncode == 0, done.stderr
     (sweep,) = (tmp_path / "runs" / "sweeps").iterdir()
     jobs = sorted(path.name for path in sweep.iterdir() if path.is_dir())
-    assert jobs == ["0_tiny_local_only_s1", "1_join_local_only_s1"]
+    assert jobs == ["0_env=tiny", "1_env=own.yaml"] and not any((tmp_path / "elsewhere").iterdir())
     assert all((sweep / job / "evaluation.json").exists() for job in jobs)
