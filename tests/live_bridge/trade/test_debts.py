@@ -55,7 +55,7 @@ def test_later_payments_hide_no_debt_of_a_period(paid_later, traded_later, owed)
     assert owed_for_period(at_end, paid_later, traded_later) == owed
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(4, 20))])
 async def test_all_members_list_the_same_payments_and_paying_them_leaves_nothing_due(seed):
     async def due(since, until):
         """Each member may get the accounts in another order."""
