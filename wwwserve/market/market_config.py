@@ -168,6 +168,8 @@ class Terms(MarketConfig):
 
     initial_credit_micro: int
     min_stake_micro: int
+    collateral_micro: int
+    stake_rate_micro: int
     miss_price_micro: int
     judge_fee_micro: int
     suspect_s: float

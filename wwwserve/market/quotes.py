@@ -67,6 +67,8 @@ _SURVEY_DRIFT = 0.05
 """Sums over the running requests are reused for _SURVEY_S, unless the time per token has changed by this share."""
 _AFFINITY = 0.5
 """Discount of the host of a conversation: a move also evicts other conversations from the next cache."""
+_LATER_TURNS = 10.0
+"""An overpaying origin spreads the harm of taking a conversation back over this many turns, whose bills it saves."""
 _WARM_QUEUE = 4.0
 """A host goes on with its conversations until its queue is this many times as long as that at which it refuses new work."""
 _COMMIT_MARKUP = 0.5
@@ -507,7 +509,8 @@ def own_bid(world: Tables, origin: int, request: Request, now: float) -> float:
     features = features_of(world, origin, request, now)
     if world.node[origin].overpays == 1:  # it pays only to avoid misses, and for a likely one as much as ever
         likely_miss = max(features.miss_chance - _TOLERATED, 0.0) / max(price_weight(world.node[origin]), 0.01)
-        return features.miss_chance + features.other_misses + likely_miss
+        comes_home = warm_host(request) not in (NONE, origin) and world.node[origin].caution == 0.0
+        return likely_miss + (features.miss_chance + features.other_misses) / (_LATER_TURNS if comes_home else 1.0)
     surcharge = ask_for(world, origin, request, features)[1]
     return _own_cost_for(world, origin, request, features) + price_weight(world.node[origin]) * surcharge
 

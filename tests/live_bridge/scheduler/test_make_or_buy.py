@@ -55,6 +55,13 @@ def test_the_engine_runs_while_bills_would_exceed_its_rent():
     assert not buyer.runs_after_trading(180, 0.1 * RENT)
 
 
+def test_a_lull_does_not_release_an_engine_that_starts_slowly():
+    buyer = Buyer()
+    assert buyer.runs_after_trading(1800, 2 * RENT)
+    assert buyer.runs_after(900)
+    assert not buyer.runs_after(900)
+
+
 def test_a_high_price_for_little_work_starts_no_engine():
     assert not Buyer().runs_after_trading(1800, 0.8 * RENT, tokens=1)
 

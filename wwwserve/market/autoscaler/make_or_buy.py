@@ -17,6 +17,8 @@ from wwwserve.market.provider import RELEASED, Provider
 from wwwserve.market.queues import NONE, Request
 
 _LOAD_WINDOW_S = 600.0
+_PEAK_STARTS = 12.0
+"""Cold starts over which a peak of the load fades. During each start, the owner pays both rent and bills."""
 _PRICE_WINDOW_S = 90.0
 """Plus two cold starts, so that a slow engine does not follow each swing of the price."""
 _MAX_LOAD = 0.8
@@ -120,14 +122,16 @@ def price(node: Provider) -> float:
 
 @jit
 def expected_bills(node: Provider) -> float:
-    """What peers would charge for the work that the own engine can do, over its rent."""
-    return price(node) * min(node.own_load, _MAX_LOAD)
+    """What peers would charge for the work that the own engine can do, over its rent. A lull releases no engine."""
+    load = node.peak_own_load if node.must_make == 1 else node.own_load
+    return price(node) * min(load, _MAX_LOAD)
 
 
 @jit
 def update(node: Provider, span_s: float) -> None:
     """Advance the averages, and write `overpays` and `must_make`."""
     node.own_load *= math.exp(-span_s / _LOAD_WINDOW_S)
+    node.peak_own_load = max(node.own_load, node.peak_own_load * math.exp(-span_s / (_PEAK_STARTS * node.start_s + 1.0)))
     fade = math.exp(-span_s / (_PRICE_WINDOW_S + 2.0 * node.start_s))
     node.recent_prices_s *= fade
     node.recent_work_s *= fade

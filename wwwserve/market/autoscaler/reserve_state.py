@@ -36,6 +36,7 @@ class Bills:
 
     make_or_buy: int  # 1: the limit is on
     own_load: float  # share of the engine that the requests of local users would take
+    peak_own_load: float
     recent_prices_s: float  # fading sum of bills and asks
     recent_work_s: float  # and of the work for which they were made
     loss_s: float  # purchases that the engine could have made, minus sales and saved rent
