@@ -9,7 +9,7 @@ from live_bridge.engine.limits import limits_for
 from live_bridge.scheduler import events as on
 from tests.live_bridge.scheduler.test_reserve import Node
 from tests.live_bridge.schedulers import PATIENT
-from wwwserve.market import pricing
+from wwwserve.market import pricing, quotes
 from wwwserve.market.market_config import MICRO
 
 COST_PER_S = 0.001
@@ -85,6 +85,17 @@ def test_an_overpaying_node_still_buys_what_its_engine_would_serve_late():
     bought = [buyer.buys(1.9, tokens=2000, name=str(index)) for index in range(400)]
     assert not any(bought[:10])
     assert bought[-1]
+
+
+def test_an_overpaying_node_risks_more_to_take_a_conversation_back_unless_its_users_miss():
+    buyer = Buyer()
+    assert buyer.runs_after_trading(300, 5 * RENT)
+    scheduler = buyer.scheduler
+    buyer.tell(on.RequestArrived("turn", PATIENT, 5000, 1000, session=1, warm_host="ann", shared_tokens=4000))
+    request = scheduler.world.request[scheduler.slots["turn"]]
+    without_misses = quotes.own_bid(scheduler.world, 0, request, buyer.now)
+    scheduler.node.caution = 0.1
+    assert quotes.own_bid(scheduler.world, 0, request, buyer.now) > 5 * without_misses
 
 
 def test_gossiped_markups_do_not_move_the_limit():
