@@ -340,6 +340,11 @@ class Membership:
             body = pack(body, self._ledger) + attachment
         response.send(200, self._signer.reply(message, 200, body), body)
 
+    def forget_models(self, peer: str) -> None:
+        """Kept for released programs. A node remembers a removed peer's models, to say why they are gone."""
+        if record := self._directory.get(peer):
+            self._models.forget(record.models)
+
     def _merge(self, payload: bytes) -> GossipUpdate:
         runner = self._runner
         update = self._directory.merge(payload, runner.clock.now())

@@ -69,6 +69,11 @@ class ModelCatalog:
                 if peer and peer not in sellers and len(sellers) < _MAX_SELLERS:
                     self._known_sellers[name] = [*sellers, peer]
 
+    def forget(self, names: Iterable[str]) -> None:
+        """Drop the models of a peer that will not return; those that others announce come back by gossip."""
+        for name in names:
+            self._announced.pop(name, None)
+
     def load(self, data_dir: Path) -> None:
         with suppress(OSError):
             if isinstance(saved := parse_json_or_none((data_dir / _FILE).read_bytes()), dict):
