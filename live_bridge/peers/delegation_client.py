@@ -61,7 +61,7 @@ from live_bridge.trade.bounds import bounds_of
 from live_bridge.trade.buyer import Buyer
 from live_bridge.trade.counts import TokenMeter
 from live_bridge.trade.payment_monitor import CHECK_S, PaymentMonitor
-from live_bridge.trade.purchase import Order, Purchase
+from live_bridge.trade.purchase import Order, Purchase, PurchaseState
 from live_bridge.trade.sale import MAX_OWED
 from live_bridge.trade.settler import RECONCILE_S
 from live_bridge.trade.tokenizer import Tokenizers
@@ -405,6 +405,10 @@ class DelegationClient:
         except (PeerUnavailableError, HttpError) as error:  # only silence counts against a peer
             self._runner.dispatch(PeerUnresponsive(peer))
             await response.lose(error)
+        except asyncio.CancelledError:
+            if response.deadline is None:  # the work may not have arrived
+                self._spawn(self._withdraw(job.id, peer))
+            raise
         finally:
             del self._away[job.id]
             if job.keep is kept:  # otherwise a duel keeps the answer
@@ -422,8 +426,11 @@ class DelegationClient:
         return attempt
 
     def forget(self, job_id: str) -> None:
-        """Release the escrow of a request whose work was not sent."""
+        """Release the escrow and the reservation of a request whose work was not sent."""
         if order := self._orders.pop(job_id, None):
+            for purchase in order.purchases.values():
+                if purchase.state is PurchaseState.HELD:
+                    self._spawn(self._withdraw(job_id, purchase.seller))
             order.close()
 
 

@@ -227,6 +227,22 @@ async def test_a_reservation_for_a_request_that_has_ended_is_withdrawn_and_its_p
     assert origin.settled == [(0, 0)]
 
 
+@pytest.mark.promise("R2")
+@pytest.mark.parametrize("is_sending", [False, True])
+async def test_a_reservation_is_withdrawn_if_the_client_leaves_before_the_work_arrives(monkeypatch, is_sending: bool) -> None:
+    origin = Origin(granted)
+    await origin.offer()
+    if is_sending:
+        monkeypatch.setattr(delegation_client, "encode_work", lambda *_: b"")
+        origin.peer_client.reply = Mock(side_effect=asyncio.CancelledError)
+        with pytest.raises(asyncio.CancelledError):
+            await origin.delegation_client.attempt(origin.job, RecordingWriter(), PEER.id)
+    origin.delegation_client.forget(origin.job.id)
+    await asyncio.gather(*origin.tasks)
+    assert origin.paths == [OFFER, CANCEL]
+    assert origin.settled == [(0, 0)]
+
+
 async def test_a_reservation_that_is_paid_for_is_kept() -> None:
     origin = Origin(granted)
     await origin.offer()
