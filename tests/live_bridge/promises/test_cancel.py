@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import yaml
 
 from live_bridge.http.client import HttpClient
 from live_bridge.peers.delegation_server import RESERVATION_S
@@ -19,20 +18,11 @@ from live_bridge.scheduler.replay import replay
 from tests.live_bridge.promises.test_streams import holds
 from tests.live_bridge.real_nodes import ALWAYS, NEVER, PATIENCE_S, Engine, RunningNodes, running_nodes, silent, steady, stream
 
-ROOT = Path(__file__).parents[3]
 EACH = 5
 """Cancels of one kind and distance."""
 HOP_S = 0.1
 OPEN = 0
 CANCELS = 1000
-
-
-def one_at_a_time(folder: Path) -> str:
-    """Write the profile of an engine that runs one request at a time."""
-    values = yaml.safe_load((ROOT / "conf" / "serving" / "l4_qwen3_8b.yaml").read_text(encoding="utf-8"))
-    path = folder / "profile.yaml"
-    path.write_text(yaml.safe_dump(values | {"max_num_seqs": 1}), encoding="utf-8")
-    return str(path)
 
 
 def asking(nodes: RunningNodes, at: int, client: HttpClient | None = None) -> asyncio.Task[Any]:
@@ -142,10 +132,11 @@ def test_users_leave_in_the_queue_before_the_first_token_and_in_mid_stream_over_
 
     async def scene() -> RunningNodes:
         terms = steady(paper_accept=1, stake_rate=0)  # the paper's rules let work of others wait for a full engine
+        terms["engine"]["max_num_seqs"] = 1
         async with (
             Engine() as mine,
             Engine() as theirs,
-            running_nodes(tmp_path, [mine, theirs], policy=[ALWAYS, "paper"], profile=one_at_a_time(tmp_path), **terms) as nodes,
+            running_nodes(tmp_path, [mine, theirs], policy=[ALWAYS, "paper"], **terms) as nodes,
         ):
             theirs.metrics = lambda: (
                 f"vllm:num_requests_running {min(theirs.running, 1)}\nvllm:num_requests_waiting {max(theirs.running - 1, 0)}\n"

@@ -10,7 +10,7 @@ import pytest
 
 from live_bridge.http.server import Response
 from live_bridge.http.types import Request
-from tests.live_bridge.promises.test_cancel import asking, one_at_a_time, queued
+from tests.live_bridge.promises.test_cancel import asking, queued
 from tests.live_bridge.real_nodes import EVENTS, Engine, RunningNodes, running_nodes, silent, stream
 
 AGE = "wwwserve_engine_metrics_age_seconds"
@@ -127,7 +127,7 @@ async def test_a_node_whose_engine_tells_nothing_goes_by_its_own_count(tmp_path:
     metrics: dict[str, Any] = {"metrics_interval_s": 0.1, "metrics_max_age_s": STALE_S}
     async with Engine(silent) as engine:
         engine.metrics_status = 404
-        async with running_nodes(tmp_path, [engine], profile=one_at_a_time(tmp_path), engine=metrics) as nodes:
+        async with running_nodes(tmp_path, [engine], engine=metrics | {"max_num_seqs": 1}) as nodes:
             assert math.isinf(await nodes.metric(AGE))  # there never was a reading
             tasks = [asking(nodes, 0) for _ in range(4)]
             await nodes.until(lambda: queued(nodes, 0, 2))
