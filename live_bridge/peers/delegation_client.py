@@ -396,8 +396,6 @@ class DelegationClient:
                 reply = await self._peer_client.stream(peer, EXECUTE, encode_work(job, purchase, body), *self._limits)
                 del body  # a copy, which limits.max_queue_mb does not count
                 with reply:
-                    if response.meter and reply.status == 200:
-                        await response.meter.count_prompt(job.body)
                     await response.read(reply)
         except TimeoutError:
             attempt.is_alive = False
@@ -481,6 +479,8 @@ class PeerResponse:
                 self._job.replies[self._attempt.peer] = RESTRICTED
             self._attempt.fail(Failure.UNREACHABLE, f"peer: status {reply.status}: {answer[:200]!r}")
             return
+        if self.meter:
+            await self.meter.count_prompt(self._job.body)
         try:
             self.deadline = self._decoder.deadline(reply.header(DEADLINE), self._latest_us, self._job.facts.forecast)
             async for chunk in reply:
