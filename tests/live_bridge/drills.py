@@ -193,6 +193,18 @@ async def empty_credit(network: Network) -> AsyncIterator[None]:
     await pay(KEEPER, BUYER, 40_000)
 
 
+@asynccontextmanager
+async def taken_port(network: Network) -> AsyncIterator[None]:
+    """Restart the seller while another program has its public port. The keeper relays for it."""
+    nodes = network.nodes
+    settings = yaml.safe_load(Path(nodes.members[SELLER].words[-1]).read_text())
+    await nodes.tell(SELLER, signal.SIGTERM)
+    async with await asyncio.start_server(lambda _, writer: writer.close(), *settings["members"]["address"].split(":")):
+        await nodes.revive(SELLER)
+        await nodes.until(network.trades)
+        yield
+
+
 class Drill(NamedTuple):
     fault: Callable[[Network], AbstractAsyncContextManager[None]]
     alert: str  # that must fire
@@ -219,6 +231,7 @@ DRILLS = {
     "seller's disk full": Drill(
         partial(full_disk, SELLER), "DiskUnwritable at seller", {BUYER: "users .*seller", SELLER: "disk .*make room"}
     ),
+    "taken port": Drill(taken_port, "NetworkProblem at seller", {SELLER: "peers .*free it"}, stops_trade=False),
     "wrong clock": Drill(wrong_clock, "ClockSkew at buyer", {BUYER: r"clock .*differs by \+3\d\d s"}),
     "empty credit": Drill(empty_credit, "CreditNearlyExhausted at buyer", {BUYER: "credit .*exhausted"}),
 }

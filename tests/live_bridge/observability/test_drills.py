@@ -23,5 +23,6 @@ async def test_a_fault_is_counted_alerted_and_diagnosed(tmp_path: Path, fault: s
         assert {drill.alert, "RequestsFail at buyer", "TargetMissed at buyer"} <= result.alerts
     else:
         assert result.answers == {"200": REQUESTS}
-        assert {drill.alert, "LedgerUnavailable at buyer"} <= result.alerts
+        assert drill.alert in result.alerts
+        assert ("LedgerUnavailable at buyer" in result.alerts) == ("keeper" in fault)
     assert len(result.diagnoses) == len(drill.diagnoses)
