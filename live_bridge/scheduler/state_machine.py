@@ -360,7 +360,9 @@ class Scheduler:
     def _record_cost(self, r: int, event: on.RequestFinished, now: float) -> None:
         """Tell the make-or-buy limit who has made the answer to a local user, and at which price."""
         record = self.world.request[r]
-        tokens = min(event.tokens, record.max_tokens or event.tokens) or record.forecast_tokens
+        tokens = min(event.tokens, record.max_tokens or event.tokens)
+        if event.answered and not tokens:
+            tokens = record.forecast_tokens
         if record.state == RUNNING and event.answered:
             self.placement.engine_of(r).record_answer(record, tokens, NONE)
         elif record.state == REMOTE and event.billed_micro:

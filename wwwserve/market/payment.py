@@ -122,12 +122,20 @@ def total_of(tokens: Tokens, each: Tokens) -> float:
 
 
 @hot
+def batch_of(profile: EngineProfile, request: Request, cached: float) -> float:
+    """The largest batch of such requests that meets their objectives."""
+    prompt = float(request.prompt_tokens)
+    stall_s = prefill_s(profile, cached, max(prompt - cached, 1.0))
+    return capacity.largest_batch(profile, prompt, stall_s, max(float(request.forecast_tokens), 1.0), capacity.budget_of(request))
+
+
+@hot
 def job_of(terms: Terms, node: provider.Provider, profile: EngineProfile, request: Request, cached: float) -> Job:
-    """Cost a request by its share of the largest batch of its like that meets its objectives."""
+    """Cost a request by its share of a full batch."""
     prompt = float(request.prompt_tokens)
     tokens = Tokens(max(prompt - cached, 1.0), cached, max(float(request.forecast_tokens), 1.0))
     own_prefill_s = prefill_s(profile, cached, tokens.uncached)
-    batch = capacity.largest_batch(profile, prompt, own_prefill_s, tokens.output, capacity.budget_of(request))
+    batch = batch_of(profile, request, cached)
     credits_per_s = node.cost_per_s * miss_price(terms)
     prompt_cost = credits_per_s * own_prefill_s / tokens.uncached
     output_cost = credits_per_s * decode_s(profile, batch, batch * (prompt + 0.5 * tokens.output)) / batch

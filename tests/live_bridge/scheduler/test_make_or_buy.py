@@ -1,6 +1,6 @@
 """A buyer whose policy always wants to release, beside one seller whose gossip always shows a fair markup."""
 
-from dataclasses import replace
+from dataclasses import asdict, replace
 
 import pytest
 
@@ -8,8 +8,9 @@ from live_bridge.config import node_settings
 from live_bridge.engine.limits import limits_for
 from live_bridge.scheduler import events as on
 from tests.live_bridge.scheduler.test_reserve import Node
-from tests.live_bridge.schedulers import PATIENT
+from tests.live_bridge.schedulers import PATIENT, PROFILE
 from wwwserve.market import pricing, quotes
+from wwwserve.market.autoscaler import make_or_buy
 from wwwserve.market.market_config import MICRO
 
 COST_PER_S = 0.001
@@ -96,6 +97,40 @@ def test_an_overpaying_node_risks_more_to_take_a_conversation_back_unless_its_us
     without_misses = quotes.own_bid(scheduler.world, 0, request, buyer.now)
     scheduler.node.caution = 0.1
     assert quotes.own_bid(scheduler.world, 0, request, buyer.now) > 5 * without_misses
+
+
+def test_an_overpaying_node_keeps_room_only_once_the_high_price_has_outlasted_a_peak():
+    def sales_after(seconds):
+        buyer = Buyer()
+        assert buyer.runs_after_trading(seconds, 5 * RENT)
+        for count in range(1000):
+            offer = on.OfferReceived(str(count), "ann", PATIENT, 4000, 100, 300.0, is_vote=False)
+            if on.Accept(offer.request) not in buyer.scheduler.handle(offer, buyer.now):
+                break
+        return count
+
+    assert 0 < sales_after(1900) < sales_after(300)
+
+
+def test_a_cancelled_purchase_counts_only_the_tokens_that_were_delivered():
+    def price_after(tokens):
+        buyer = Buyer()
+        assert buyer.buys(RENT)
+        buyer.tell(on.OfferAnswered("r", "ann", "accepted"))
+        buyer.tell(on.RequestFinished("r", False, 1.0, tokens, billed_micro=1000))
+        return make_or_buy.price(buyer.scheduler.node)
+
+    assert price_after(0) > price_after(1)
+
+
+def test_only_the_cheaper_of_two_engines_starts_if_it_can_do_all_the_work():
+    buyer = Buyer()
+    buyer.tell(on.EngineAdded(1, asdict(PROFILE)))
+    buyer.tell(on.EngineConfigured(1, 2 * COST_PER_S, True, 100.0, ["m"], market_cost_per_s=2 * COST_PER_S))
+    buyer.runs_after(600)
+    assert [engine.node.withdrawn for engine in buyer.scheduler.engines] == [1, 1]
+    buyer.runs_after_trading(900, 5 * RENT)
+    assert [engine.node.withdrawn for engine in buyer.scheduler.engines] == [0, 1]
 
 
 def test_gossiped_markups_do_not_move_the_limit():

@@ -28,7 +28,8 @@ class Node:
             row = news("ann", 10 + int(self.now), wait_s=wait_s, hosts=hosts)
             row[4], row[-1] = usage, (0.0, 0.0, demand + growth * elapsed)
             self.tell(on.PeersUpdated([[*row, 0, cost, (1000.0,) * 3, 2.0, OWN_MODEL, OWN_MODEL]]))
-            for event in (on.GossipRound(), on.Tick(5.0, {}), on.PolicyQueried(0, OPEN_VERSION), on.PolicyDecided(4, 2, 0, (), 2)):
+            release = on.PolicyDecided(4, 2, 0, [(4, 2, 0, 2)] * (len(self.scheduler.engines) - 1), 2)
+            for event in (on.GossipRound(), on.Tick(5.0, {}), on.PolicyQueried(0, OPEN_VERSION), release):
                 self.tell(event)
         return not self.scheduler.node.withdrawn
 

@@ -6,10 +6,9 @@ and work in seconds of the engine at full goodput, so a price of 1 is what the w
 
 import math
 
-from wwwserve.market import capacity, payment
+from wwwserve.market import payment
 from wwwserve.market.autoscaler.routing import is_cautious
 from wwwserve.market.decoding import Engine
-from wwwserve.market.engine_model import prefill_s
 from wwwserve.market.jit import jit
 from wwwserve.market.market_config import MICRO, Terms
 from wwwserve.market.profile import EngineProfile
@@ -154,10 +153,8 @@ def update(node: Provider, span_s: float) -> None:
 
 @jit
 def has_room_to_sell(node: Provider, engine: Engine, profile: EngineProfile, request: Request) -> bool:
-    """At a high price, a provider keeps room for local users, whom it could not afford to send away."""
-    if node.overpays == 0 or node.delegated_in == 0 or price(node) <= _HIGH_PRICE:
+    """At a lasting high price, a provider keeps room for local users. In a peak, the market needs that room."""
+    if node.overpays == 0 or node.delegated_in == 0 or node.high_price_s <= _FLOODING_S:
         return True
-    prompt = float(request.prompt_tokens)
-    stall_s = prefill_s(profile, float(request.shared_tokens), max(prompt - request.shared_tokens, 1.0))
-    batch = capacity.largest_batch(profile, prompt, stall_s, max(float(request.forecast_tokens), 1.0), capacity.budget_of(request))
+    batch = payment.batch_of(profile, request, float(request.shared_tokens))
     return engine.running + engine.waiting + node.queued <= _SOLD_SHARE * batch
