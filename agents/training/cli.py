@@ -7,6 +7,7 @@ import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import asdict
+from itertools import product
 from pathlib import Path
 from unittest.mock import patch
 
@@ -84,8 +85,7 @@ def _with_auto_folder(overrides: list[str], *, is_sweep: bool) -> list[str]:
         settings = {name: override for name, override in by_key.items() if not name.startswith("hydra")}
         folder = auto_folder(settings)
         if is_sweep and not folder.exists():  # up to 0.10.0, the swept values were part of the digest
-            swept = [name for name, values in options_of(overrides).items() if len(values) > 1]
-            folder = auto_folder(settings | dict.fromkeys(swept))
+            folder = _auto_sweep_folder(settings)
         overrides = [*overrides, f"{key}={folder.as_posix()}"]
     if not is_sweep and (folder / "config.yaml").exists():
         try:
@@ -93,6 +93,13 @@ def _with_auto_folder(overrides: list[str], *, is_sweep: bool) -> list[str]:
         except ConfigError:  # a file that the first start read may be gone; any other error is raised again
             return with_stored_settings(RunConfig, folder, overrides)
     return overrides
+
+
+def _auto_sweep_folder(settings: dict[str, str]) -> Path:
+    """Name a sweep without its lists of values. It continues an earlier sweep in which such a list had a single value."""
+    swept = {key: [None, *values] for key, values in options_of([*settings.values()]).items() if len(values) > 1}
+    folders = [auto_folder(settings | dict(zip(swept, values, strict=True))) for values in product(*swept.values())]
+    return next((folder for folder in folders if (folder / "multirun.yaml").exists()), folders[0])
 
 
 def _sweep(overrides: Sequence[str]) -> list[str]:

@@ -152,11 +152,11 @@ def test_a_run_continues_without_its_files_and_warm_start(deleted):
     assert updates() == UPDATES
 
 
-@pytest.mark.parametrize("seeds", ["seed=0,1", "hydra.sweep.dir=sweep"])
+@pytest.mark.parametrize("seeds", ["seed=0,1", "seed=1", "hydra.sweep.dir=sweep"])
 def test_an_extended_sweep_runs_only_the_new_values(open_tracker, seeds):
     line = f"-m env=tiny agents=local_only eval_seeds=2 resume=auto {seeds}"
     cli.main(line.split())
-    cli.main([*line.removesuffix("seed=0,1").split(), "seed=2,1,0"])
+    cli.main([*line.partition(" seed=")[0].split(), "seed=2,1,0"])
     assert sorted(call.args[2].config["seed"] for call in open_tracker.call_args_list) == [0, 1, 2]
     assert len(list(open_tracker.call_args.args[1].parent.glob("[0-9]*"))) == 3
 
