@@ -40,8 +40,8 @@ def cost_of_limits(results: Found) -> str:
         np.mean(_episodes(results, "learned", key) - _episodes(results, "as trained", key)) for key in ("attainment", "welfare")
     )
     return (
-        "When you [serve the policy](docs/leaderboard.md#the-default-training-as-served), a node's default reserve "
-        f"changes its attainment by {100 * attainment:+.1f} points, and its welfare by {welfare:+,.0f}."
+        "When you [serve the policy](docs/leaderboard.md#the-default-training-as-served), a node's default safety limits "
+        f"change its attainment by {100 * attainment:+.1f} points, and its welfare by {welfare:+,.0f}."
     )
 
 
