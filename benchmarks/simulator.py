@@ -20,6 +20,7 @@ from wwwserve.envs.env import env, parallel_env
 from wwwserve.envs.scenario import Scenario
 from wwwserve.envs.spaces import noop_where_masked
 from wwwserve.market.jit import COMPILED
+from wwwserve.packages import explained
 
 TYPICAL, BUSY = np.array((4, 1, 4, 2)), np.array((4, 4, 3, 2))
 """Levels of accept, forward, commit and price, where the mask allows them."""
@@ -129,4 +130,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    with explained("benchmarks.simulator"):
+        main()
