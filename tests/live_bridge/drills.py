@@ -159,7 +159,7 @@ async def ledger_outage(
         return all([(await network.nodes.get("/status", at))["ledger"]["is_away"] for at in (BUYER, SELLER)])
 
     async with fault(KEEPER, network):
-        await network.buy()
+        assert await network.trades()
         await network.nodes.until(is_noticed)
         yield
 
@@ -253,13 +253,14 @@ async def run_drill(drill: Drill, folder: Path) -> Result:
 
         scrapes = [await network.scrape()]
         async with drill.fault(network):
+            before = await network.scrape()  # requests can fail while a node restarts
             answers = Counter(await asyncio.gather(*(network.buy() for _ in range(REQUESTS))))
             diagnoses = []
             for at, pattern in (drill.diagnoses or dict.fromkeys(range(len(NAMES)), "")).items():
                 diagnoses += [f"{NAMES[at]}: {line}" for line in await network.diagnose(at) if re.match(pattern, line)]
             scrapes += [await network.scrape() for _ in range(SCRAPES)]
         await network.nodes.until(has_recovered)
-    missed = sum(float(value) - float(scrapes[0][name]) for name, value in scrapes[-1].items() if 'result="missed"' in name)
+    missed = sum(float(value) - float(before[name]) for name, value in scrapes[-1].items() if 'result="missed"' in name)
     return Result(answers, missed, fired_alerts(scrapes, folder), diagnoses)
 
 
