@@ -25,7 +25,11 @@ _REQUEST_COUNTS = (
         r"((requests|reqs|calls|invocations)(total|sum)?|(request|req|call|invocation|generation|observation)s?count)"
     ),
 )
-_POSSIBLE_COUNTS = r"n|cnt|count(count|star|observations)?"
+_POSSIBLE_COUNTS = r"n|cnt|count(count|star|observations)?|numturns"
+_POSSIBLE_SUMS = r"inputwo?cachewrite|(total|sum)(input|prompt)tokens"
+"""Prompt columns of Cursor, whose rows cover all calls of an agent's turn, and of spend reports."""
+_RUNNING_TOTAL = r".*totaltokenusagetotaltokens"
+"""Codex repeats its last usage without an id; only a new request changes this column."""
 _TIME_BUCKETS = r"usagedateutc|endingat|bucket(start|end|width)\w*"
 _TOTALS = {"total", "totals", "total:", "subtotal", "grand total"}
 _CALLS = {"generation", "llm", "chat", "text_completion", "generate_content"}
@@ -148,7 +152,7 @@ class RequestRows:
 
     def _id_column(self) -> int | None:
         """Find the id of a request. One that many different prompts share names something else, such as a client."""
-        column = self._column(r"(message|.*response|completion)id", r"requestid", r"(context)?spanid", r"id")
+        column = self._column(r"(message|.*response|completion)id", r"requestid", r"(context)?spanid", r"id", r"generationid")
         if column is None:
             return None
         prompts = {(row[column], row[self._prompt]) for row in self._sample if row[column] and whole_number(row[self._prompt])}
@@ -168,12 +172,15 @@ class RequestRows:
 
     def _without_repeats(self, rows: Iterator[Row]) -> Iterator[Row]:
         """Merge the chunks of a stream and the rows of overlapping exports. A retry has a new time and a new response id."""
-        column = self._id_column()
+        total = self._column(_RUNNING_TOTAL)
+        column = self._id_column() if total is None else total
         if column is None:
             yield from rows
             return
         name = self._header[column]
-        is_response = letters(name).endswith(("messageid", "responseid", "completionid")) or self._has_streams(column)
+        is_response = (
+            column == total or letters(name).endswith(("messageid", "responseid", "completionid")) or self._has_streams(column)
+        )
         held = OrderedDict[int, list[str]]()
         seen: dict[tuple[str, str], tuple[int, str]] = {}  # row and time of recent requests, by id and prompt tokens
         for number, row in rows:
@@ -209,7 +216,12 @@ class RequestRows:
             if (bucket := self._column(_TIME_BUCKETS)) is not None and self._column(r"(request)?id") is None:
                 rule = f"must have one row per request, got sums by {self._header[bucket]} without a number of requests"
                 raise ValueError(f"{rule}; export single requests, or remove that column if each row is one")
-            yield from rows
+            prompt = self._header[self._prompt]
+            may_be_sums = re.fullmatch(_POSSIBLE_SUMS, letters(prompt))
+            for number, row in rows:
+                if may_be_sums:
+                    self._notes[f"count as one request each, but {prompt} may sum several; if so, export single requests"] += 1
+                yield number, row
             return
         name = self._header[column]
         sums = [

@@ -6,16 +6,21 @@ from functools import lru_cache
 
 from wwwserve.envs.demand.trace_sessions import identifier
 
-CACHE_READ = r"(?!.*(cost|price|(un|non)cached)).*(cached(input|prompt|content)?token(s|count)|cacheread((input)?token(s|count))?)"
+CACHE_READ = (
+    r"(?!.*(cost|price|(un|non)cached))"
+    r".*(cached(input|prompt|content)?token(s|count)|cacheread((input)?token(s|count))?|detailsinputcached)"
+)
 _CACHE_WRITE = r".*(cache(creation|write)((input)?token(s|count))?|tooluseprompttokencount)"
 _CACHE_WRITE_BY_TTL = r".*cache(creation|write).*(5m|1h)(input)?(tokens)?"
-_REASONING = r".*((reasoning|thinking|thoughts?)(output)?token(s|count)|outputreasoning)"
+_REASONING = r".*((reasoning|thinking|thoughts?)(output)?token(s|count)|outputreasoning|tokensthoughts)"
+_OTHER_KINDS = r"(audio|image|video|(accepted|rejected)prediction)(tokens)?"
+"""Langfuse subtracts these from its input and output, too."""
 _NO_USAGE = re.compile(r"cost|price|max|budget")
 _SEPARATE = re.compile(
     r"(?!.*(genai|total))\w*inputtoken(s|count) \w*cache(read|creation|write)\w*inputtoken\w+"  # Anthropic, Bedrock
     r"|\w*(uncached|nocache)\w* \w+"
     r"|\w*usagedetails(input|output) \w+"  # Langfuse
-    r"|\w*tokencount \w*(thoughts|tooluse)\w+"  # Gemini
+    r"|\w*(tokencount|tokensoutput) \w*(thoughts|tooluse)\w*"  # Gemini
 )
 """Matches the name of a count, a space, and the name of a count that it does not include."""
 _MAX_GLITCH_SHARE = 0.1
@@ -53,12 +58,15 @@ class TokenCount:
         self.column = column
         self._header = header
         parent = "".join(header[column].rpartition(".")[:2])
+        if header[column].endswith("input.inputTokenCount"):  # Bedrock may state cached tokens only in the response body
+            parent = parent.removesuffix("input.")
         nearby = [name if name.startswith(parent) and not _NO_USAGE.search(letters(name)) else "" for name in header]
         nearby[column] = ""
         self._main_parts = columns_like(nearby, CACHE_READ if is_prompt else _REASONING)
         self._writes = columns_like(nearby, _CACHE_WRITE) if is_prompt else []
         self._writes_by_ttl = columns_like(nearby, _CACHE_WRITE_BY_TTL) if is_prompt else []
-        self.parts = self._main_parts + self._writes + self._writes_by_ttl
+        self._other_kinds = columns_like(nearby, f"(?=usagedetails){letters(header[column])}{_OTHER_KINDS}")
+        self.parts = self._main_parts + self._writes + self._writes_by_ttl + self._other_kinds
         self.totals = columns_like(nearby, r".*(totaltoken(s|count)|(usage|details|tokencount)total)")[:1]
         self._separate = {part for part in self.parts if _SEPARATE.fullmatch(f"{letters(header[column])} {letters(header[part])}")}
         self._models = columns_like(header, r".*model(id|name)?|.*provider")
@@ -84,9 +92,10 @@ class TokenCount:
                 raise ValueError(f"row {number}: {self._header[index]} {rule}; correct the row or leave it out")
 
     def split(self, row: list[str]) -> tuple[int, int]:
-        """Return the tokens of cache reads or of reasoning, and those of cache writes."""
+        """Return the tokens of cache reads or of reasoning, and those of cache writes and other kinds."""
         by_ttl = sum(whole_number(row[index]) or 0 for index in self._writes_by_ttl)
-        return self._largest(row, self._main_parts), self._largest(row, self._writes) or by_ttl
+        others = sum(whole_number(row[index]) or 0 for index in self._other_kinds)
+        return self._largest(row, self._main_parts), (self._largest(row, self._writes) or by_ttl) + others
 
     def missing(self, row: list[str], other: "TokenCount") -> int:
         """Return the tokens that the count lacks. A row's numbers decide if they can, and otherwise the names of its columns."""

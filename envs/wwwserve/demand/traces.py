@@ -82,6 +82,17 @@ _EXPORT_NAMES = {
     ),
 }
 """Patterns for the letters of the columns of cloud APIs and tracing tools, where a file has none of NAMES."""
+_OTHER_USAGE = re.compile(r"tooluseresult|total_token_usage")
+"""Claude Code's result of a subagent, and Codex's running total."""
+_EXPORTER_COUNTS = {
+    "usagedetails_input": "prompt_tokens",
+    "usage_details_input": "prompt_tokens",
+    "input_inputtokencount": "prompt_tokens",
+    "usagedetails_output": "output_tokens",
+    "usage_details_output": "output_tokens",
+    "output_outputtokencount": "output_tokens",
+}
+"""Langfuse and Bedrock fill these for every request, while only some rows have a `usage` in their response or metadata."""
 SPREADSHEET_ERROR = re.compile(r"#([^\W\d_]/[^\W\d_]|NV|[^a-z\s,;]+[!?])[,;\t]")
 """#N/A, #REF!, #NAME? and their translations, at the beginning of a row; any other line that begins with # is a comment."""
 DATE = re.compile(r"\d{4}-")
@@ -510,6 +521,10 @@ def _possible_tables(
     for separator in separators:
         rows = read(separator)
         for _, header in itertools.islice(rows, 100):
+            if not is_json and "usageDetails" in header:  # Langfuse's flat inputUsage omits cache_read_input_tokens
+                nested = trace_json.with_nested_columns(header, rows)
+                yield next(nested)[1], nested, separator
+                break
             yield header, rows, separator
     for separator in separators:
         rows = read(separator)
@@ -542,13 +557,15 @@ def find_columns(header: list[str], form: TraceFormat) -> dict[str, int]:
     if not {*COLUMNS, *given.values()} <= set(header):
         header, given = [plain_name(name) for name in header], {column: plain_name(name) for column, name in given.items()}
     index = {name: i for i, name in enumerate(header)}
-    nested = {name.rpartition("usage_")[2]: i for name, i in index.items() if "usage_" in name}  # usage.prompt_tokens
+    own = ["" if _OTHER_USAGE.search(name) else name for name in header]
+    nested = {name.rpartition("usage_")[2]: i for i, name in enumerate(own) if "usage_" in name}  # usage.prompt_tokens
+    nested |= {column: index[name] for name, column in _EXPORTER_COUNTS.items() if name in index and column not in given}
     aliases = NAMES | {column: (name,) for column, name in given.items()}
     found = {}
     for column, known in aliases.items():
         matches = [columns[name] for columns in (index, nested) for name in known if name in columns]
         if not matches and column not in given:
-            matches = columns_like(header, *_EXPORT_NAMES.get(column, ()))
+            matches = columns_like(own, *_EXPORT_NAMES.get(column, ()))
         if matches and not (column == PROVIDER and form.round_robin):
             found[column] = matches[0]
     return found

@@ -6,7 +6,7 @@ import json
 import numpy as np
 import pytest
 
-from wwwserve.envs.demand import lengths, traces
+from wwwserve.envs.demand import lengths, trace_lengths, traces
 from wwwserve.envs.demand.count_table import read_counts
 from wwwserve.plan import request_log
 
@@ -22,6 +22,10 @@ USAGES = {
     "included in the total": {"input_tokens": 1500, "output_tokens": 200, "total_tokens": 1700} | CACHE,
     "bedrock": {"usage": {"inputTokens": 1000, "cacheReadInputTokens": 400, "cacheWriteInputTokens": 100, "outputTokens": 200}},
     "bedrock log": {"input": {"inputTokenCount": 1000, "cacheReadInputTokenCount": 500}, "output": {"outputTokenCount": 200}},
+    "bedrock log with the cache in its body": {
+        "input": {"inputTokenCount": 1000},
+        "output": {"outputBodyJson": {"usage": {"input_tokens": 1000, "output_tokens": 200} | CACHE}, "outputTokenCount": 200},
+    },
     "gemini": {
         "usageMetadata": {
             "promptTokenCount": 1500,
@@ -35,6 +39,13 @@ USAGES = {
     "langfuse": {
         "usage_details": {"input": 1000, "input_cached_tokens": 500, "output": 150, "output_reasoning_tokens": 50},
         "cost_details": {"input": 0.1, "input_cached_tokens": 0.01},
+    },
+    "langfuse input_cached": {"usageDetails": {"input": 1000, "input_cached": 500, "output": 200}},
+    "langfuse ui": {"usageDetails": {"input": 1000, "output": 200} | CACHE, "inputUsage": 1000, "outputUsage": 200},
+    "langfuse audio": {
+        "usageDetails": {"input": 1000, "input_audio_tokens": 500, "output": 150, "output_audio_tokens": 50},
+        "inputUsage": 1500,
+        "outputUsage": 200,
     },
     "opentelemetry": {
         "gen_ai.usage.input_tokens": 1500,
@@ -87,6 +98,7 @@ GROUPS = {
     "parent": (1, lambda i: [{"span_id": f"child{i}", "parent_span_id": i}, {"span_id": i}]),
     "stream": (1, lambda i: [{"request_id": i, "completion_tokens": 3}, {"request_id": i, "arrival_s": i + 0.5}]),
     "content blocks": (1, lambda i: [{"id": f"msg_{i}"}, {"id": f"msg_{i}", "arrival_s": i + 0.5}]),
+    "overlapping openrouter exports": (1, lambda i: [{"generation_id": f"gen-{i}"}] * 2),
     "retry": (2, lambda i: [{"request_id": i}, {"request_id": i, "arrival_s": i + 0.5}]),
     "serial number": (1, lambda i: [{"request_count": i}]),
     "subtotal": (1, lambda _: [{}, {"arrival_s": "Total"}]),
@@ -98,6 +110,54 @@ def test_only_requests_count(tmp_path, kind):
     requests, group = GROUPS[kind]
     rows = [{"arrival_s": i} | TOKENS | row for i in range(40) for row in group(i)]
     assert_requests(write(tmp_path / "log.jsonl", rows), 40 * requests)
+
+
+def test_bedrock_requests_count_whether_or_not_their_body_has_usage(tmp_path):
+    bodies = [{"usage": TOKENS}, [{"type": "message_start"}], None]
+    outputs = [{"outputBodyJson": body, "outputTokenCount": 200} for body in bodies]
+    rows = [{"arrival_s": 0, "input": {"inputTokenCount": 1500}, "output": output} for output in outputs]
+    assert_requests(write(tmp_path / "log.jsonl", rows), 3)
+
+
+def test_langfuse_generations_count_whether_or_not_their_metadata_has_usage(tmp_path):
+    rows = [{"arrival_s": 0, "metadata": metadata} | USAGES["langfuse"] for metadata in (USAGES["opentelemetry"], {})]
+    assert_requests(write(tmp_path / "log.jsonl", rows), 2)
+
+
+@pytest.mark.parametrize("count", [2, 120])
+def test_a_subagent_result_does_not_replace_the_requests_of_claude_code(tmp_path, count):
+    rows = [{"arrival_s": i, "type": "assistant", "message": USAGES["anthropic"]} for i in range(count)]
+    rows.append({"arrival_s": count, "type": "user", "toolUseResult": {"usage": {"input_tokens": 7, "output_tokens": 9}}})
+    file = write(tmp_path / "log.jsonl", rows)
+    assert lengths.resolve(file).stored.requests == count
+    assert request_log.read(file, None, traces.TraceFormat()).requests["prompt_tokens"].tolist() == [1500] * count
+
+
+@pytest.mark.parametrize("turns", [[1, 1], [1, 1, 2, 3, 3]])
+def test_codex_events_are_requests_only_if_the_running_total_changes(tmp_path, turns):
+    def usage(requests):
+        return {"input_tokens": 1500 * requests, "output_tokens": 200 * requests, "total_tokens": 1700 * requests}
+
+    infos = [{"last_token_usage": usage(1), "total_token_usage": usage(turn)} for turn in turns]
+    rows = [{"arrival_s": i, "payload": {"info": info}} for i, info in enumerate(infos)]
+    assert_requests(write(tmp_path / "log.jsonl", rows), max(turns))
+
+
+def test_thoughts_of_gemini_cli_are_output_tokens(tmp_path):
+    file = tmp_path / "session.json"
+    write(file, [{"messages": [{"tokens": {"input": 1500, "output": 150, "cached": 900, "thoughts": 50}}]}])
+    *_, prompts, outputs = trace_lengths.summarize(file, "tokens.input", "tokens.output")
+    assert ({*prompts}, {*outputs}) == ({1500}, {200})
+
+
+@pytest.mark.parametrize(
+    ("prompt", "others"), [("Input (w/o Cache Write)", {}), ("total_input_tokens", {}), ("input_tokens", {"num_turns": 4})]
+)
+def test_likely_sums_are_read_with_a_warning(tmp_path, caplog, prompt, others):
+    file = tmp_path / "log.csv"
+    write(file, [{prompt: 90_000, "output_tokens": 7000} | others])
+    trace_lengths.summarize(file, prompt, None)
+    assert "count as one request each" in caplog.text
 
 
 def test_sums_are_weighted_means_as_lengths_and_cannot_be_replayed(tmp_path, caplog):
