@@ -15,6 +15,7 @@ from wwwserve.agents.benchmark.scores import TaskResult
 from wwwserve.agents.evaluation.plots import BLUE, GREEN, INK, ORANGE, PURPLE, RED
 from wwwserve.agents.evaluation.results import BEST_RULE, SCALE
 from wwwserve.agents.evaluation.statistics import Estimate, cell, crossed, estimate, mean, on_scale
+from wwwserve.agents.policies.registry import TUNED_OPEN_RULES
 
 Results = Mapping[str, TaskResult]
 COLOURS = (RED, BLUE, GREEN, ORANGE, PURPLE)
@@ -166,11 +167,17 @@ def _gain(result: TaskResult, name: str, reference: str) -> Estimate:
     return crossed(gains, mean) if len(gains) > 1 else estimate(gains[0], mean)
 
 
+def _reference(result: TaskResult) -> str:
+    """The policy of the task's other providers, or else the best of the tuned rules that have played."""
+    rules = result.task.population[:1] or [name for name in (BEST_RULE, *TUNED_OPEN_RULES) if name in result.entries]
+    return max(rules, key=lambda name: result.column(name).mean())
+
+
 def plain_leaderboard(results: Results) -> str:
     """For each task, the means of everybody, the highest welfare first; intervals resample trainings and episodes."""
     tables = []
     for task, result in results.items():
-        rule = next(iter(result.task.population), BEST_RULE)
+        rule = _reference(result)
         rows = []
         for name in sorted(result.entries, key=lambda name: -result.column(name).mean()):
             gains = result.column(name) - result.column(rule)

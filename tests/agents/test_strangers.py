@@ -59,6 +59,13 @@ def test_an_entrant_is_compared_with_the_best_rule_of_its_population():
     assert "5 | 30 `always_on` | 20 (-10 [-10, -10])" in table
 
 
+def test_a_leaderboard_compares_with_the_best_tuned_rule():
+    rewards = {"tuned_autoscaler": 10, "pricing_autoscaler": 30, "mine": 20}
+    played = {name: [{"welfare": [reward - 4, reward + 4], "attainment": [1], "gpu_cost": [1]}] for name, reward in rewards.items()}
+    table = reports.plain_leaderboard({"default": TaskResult(entries.Task("?", [], 2), played)})
+    assert "minus `pricing_autoscaler`" in table and "-10 [-10, -10]" in table
+
+
 def test_a_constant_that_beats_the_rules_is_the_baseline():
     rewards = dict.fromkeys(entries.PROVIDER_RULES, 10) | {"local_only": 5, "constant:4-1-4-4": 30, "mine": 20}
     played = {name: [{"welfare": [reward - 4, reward + 4]}] for name, reward in rewards.items()}
