@@ -1,5 +1,6 @@
 """Schedulers for tests: a provider `me` that knows a few peers."""
 
+import atexit
 from collections.abc import Callable, Sequence
 from dataclasses import fields, replace
 from types import SimpleNamespace
@@ -15,6 +16,7 @@ from live_bridge.observability.metrics import NodeMetrics
 from live_bridge.scheduler.events import BalancesUpdated, Command, Event, PeersUpdated, PolicyDecided
 from live_bridge.scheduler.runner import SchedulerRunner
 from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
+from live_bridge.trade.books import Books
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.profile import EngineProfile
 
@@ -71,6 +73,13 @@ def runner_of(
     for kind in set(get_args(Command)) - set(built._handlers):
         built.register(kind, lambda _: None)
     return built
+
+
+def memory_books(**options: Any) -> Books:
+    """Books for a buyer or seller without a node, which would close them."""
+    books = Books(**options)
+    atexit.register(books.close)
+    return books
 
 
 def context(overrides: dict[str, Any] | None = None, **parts: Any) -> NodeContext:

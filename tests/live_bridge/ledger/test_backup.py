@@ -5,6 +5,7 @@ import random
 import shutil
 import sqlite3
 import time
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -62,7 +63,7 @@ async def test_a_plain_copy_of_a_file_in_use_is_no_ledger(tmp_path: Path, capsys
     ledger = await ledger_in(tmp_path / "node")
     ann, bob = await opened(ledger, 2)
     if checkpointed:
-        with sqlite3.connect(tmp_path / "node" / FILE) as file:
+        with closing(sqlite3.connect(tmp_path / "node" / FILE)) as file:
             file.execute("PRAGMA wal_checkpoint(PASSIVE)")
         await accepted(ledger, ann, Pay(bob.identity.id, 1))
     copy = tmp_path / "copy"
@@ -132,7 +133,7 @@ async def test_old_transactions_move_to_an_archive_that_audits_read(
         assert [path.name for path in sorted((tmp_path / "ledger-archive").iterdir())] == [
             f"{first:012}.jsonl.gz" for first in (1, 21, 41)
         ]
-        with sqlite3.connect(tmp_path / FILE) as file:
+        with closing(sqlite3.connect(tmp_path / FILE)) as file:
             assert file.execute("SELECT count(*) FROM journal WHERE body = x''").fetchone()[0] == 60
         assert await store.journal(0, 1000) == before == await other.journal(0, 1000)
         places = random.Random(1).sample(range(len(before)), 40)
@@ -154,7 +155,7 @@ async def test_sqlite_before_3_37_has_tables_without_types(tmp_path: Path, monke
     async with ledger_on(SqliteStore(tmp_path / FILE)) as ledger:
         await opened(ledger, 2)
         await audit_store(ledger.store)
-    with sqlite3.connect(tmp_path / FILE) as file:
+    with closing(sqlite3.connect(tmp_path / FILE)) as file:
         assert not file.execute("SELECT name FROM sqlite_master WHERE sql LIKE '%STRICT%'").fetchall()
 
 
@@ -163,7 +164,7 @@ async def test_an_archive_makes_room_in_the_file(tmp_path: Path, monkeypatch: py
     monkeypatch.setattr(sqlite, "LATEST", 100)
 
     def pages_in_use() -> int:
-        with sqlite3.connect(tmp_path / FILE) as file:
+        with closing(sqlite3.connect(tmp_path / FILE)) as file:
             return file.execute("PRAGMA page_count").fetchone()[0] - file.execute("PRAGMA freelist_count").fetchone()[0]
 
     async with ledger_on(SqliteStore(tmp_path / FILE)) as ledger:

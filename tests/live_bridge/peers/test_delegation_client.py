@@ -22,7 +22,7 @@ from live_bridge.peers.delegation_client import CANCEL, OFFER, DelegationClient,
 from live_bridge.peers.delegation_server import DelegationServer, FrameWriter, Offer
 from live_bridge.peers.framing import DEADLINE, Decoder, Delivery, Encoder, ErrorFrame
 from live_bridge.scheduler.events import OfferAnswered
-from tests.live_bridge.schedulers import ALWAYS, PATIENT, SLO_S, TERMS, context, runner_of, scheduler
+from tests.live_bridge.schedulers import ALWAYS, PATIENT, SLO_S, TERMS, context, memory_books, runner_of, scheduler
 
 PEER = Identity(b"p" * 32)
 NASTY: Headers = [
@@ -178,7 +178,7 @@ class Origin:
         wallet.ledger = SimpleNamespace(now_us=lambda: round(clock.now() * 1e6))
         directory = SimpleNamespace(get=lambda _: PEER, models_of=lambda _: ())
         node = context(runner=self.runner, directory=directory, spawn=self._spawn)
-        self.delegation_client = DelegationClient(node, self.peer_client, Mock(result=lambda: wallet))
+        self.delegation_client = DelegationClient(node, self.peer_client, Mock(result=lambda: wallet), books=memory_books())
         self.delegation_client.buyer.settler = Mock(settle=settle)
 
     def _spawn(self, work: Awaitable[Any]) -> None:
@@ -373,7 +373,8 @@ async def test_an_executor_signs_for_no_answer_that_only_its_reader_has_made_lat
 
 async def test_both_sides_allow_for_the_upload_of_a_large_body() -> None:
     node, job = context(runner=runner_of(scheduler(policy=ALWAYS))), a_job()
-    server, client = DelegationServer(node, Mock(), Mock(), Mock(own={})), DelegationClient(node, Mock(), Mock())
+    server = DelegationServer(node, Mock(), Mock(), Mock(own={}), books=memory_books())
+    client = DelegationClient(node, Mock(), Mock(), books=memory_books())
     job.body, job.is_patient = bytes(20_000_000), True
     assert server.reserve("ann", Offer("ann.1", PATIENT, 8, 8, 100.0, 8, len(job.body)), "work")
     assert server._sales._reserved["ann.1"][1].when() - asyncio.get_running_loop().time() == pytest.approx(30.0, abs=2.0)

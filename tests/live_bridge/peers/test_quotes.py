@@ -22,7 +22,7 @@ from live_bridge.scheduler.user_quote import register
 from tests.live_bridge.fake_peers import BODY
 from tests.live_bridge.peers.test_delegation_client import PEER
 from tests.live_bridge.real_nodes import Engine, market_file, running_nodes, steady
-from tests.live_bridge.schedulers import ALWAYS, PATIENT, context, engine_client_with, runner_of, scheduler
+from tests.live_bridge.schedulers import ALWAYS, PATIENT, context, engine_client_with, memory_books, runner_of, scheduler
 from wwwserve.market.forecast import forecast_output
 from wwwserve.market.quote_function import QuoteFunction
 from wwwserve.market.quotes import CANNOT_QUOTE
@@ -123,7 +123,7 @@ async def test_an_origin_that_understates_beyond_noise_is_planned_with_its_real_
 
     node = context({"market": "pool"}, runner=runner_of(scheduler(terms=load_terms("pool"))), identity=PEER)
     ledger = Mock(now_us=lambda: 0, genesis=Mock(domain=Mock(ledger="test")))
-    server = DelegationServer(node, engine_client_with(answer), Mock(ledger=ledger), Mock(own={}))
+    server = DelegationServer(node, engine_client_with(answer), Mock(ledger=ledger), Mock(own={}), books=memory_books())
     offer = Offer("ann.1", PATIENT, 8, 10, 200.0, 1000, 0)
     assert server.reserve("ann", offer, "work")
     head = orjson.dumps({"id": offer.id, "path": "/v1/completions", "headers": [], "proof": {}})
@@ -147,7 +147,7 @@ def test_turns_are_linked_by_their_messages_whatever_else_a_client_changes():
 
 
 def test_only_executors_learn_of_a_conversation():
-    client = DelegationClient(context(runner=runner_of(scheduler(terms=TERMS))), Mock(), Mock())
+    client = DelegationClient(context(runner=runner_of(scheduler(terms=TERMS))), Mock(), Mock(), books=memory_books())
     job = Mock(body=b"secret", facts=Mock(tier=PATIENT), restricted=frozenset(), turn=conversations.Turn(7, 6, 64, "ann"))
     assert [(one["session"], one["shared_tokens"]) for one in (client.describe(job, "ann"), client.describe(job, "ben"))] == [
         (7, 64),

@@ -19,14 +19,14 @@ from live_bridge.scheduler.user_quote import load_payment_rule
 from live_bridge.trade.accountant import unused_limits
 from live_bridge.trade.asks import Ask, Coverage, Usage, read_ask
 from live_bridge.trade.billing import CANCELLED, Progress, bill
-from live_bridge.trade.books import Books, OpenEscrow
+from live_bridge.trade.books import OpenEscrow
 from live_bridge.trade.bounds import bounds_of
 from live_bridge.trade.buyer import Buyer
 from live_bridge.trade.counts import Overcounts, TokenMeter
 from live_bridge.trade.seller import ASK_S, Seller
 from tests.live_bridge.ledger.helpers import person
 from tests.live_bridge.real_nodes import market_file
-from tests.live_bridge.schedulers import PATIENT, URGENT, news, runner_of, scheduler
+from tests.live_bridge.schedulers import PATIENT, URGENT, memory_books, news, runner_of, scheduler
 from wwwserve.conf import ConfigError
 from wwwserve.market.payment import Rates
 
@@ -39,7 +39,7 @@ FACTS = RequestInfo(100, 50, True, "m", 200, PATIENT, states_length=True)
 
 def seller_with(**limits):
     clock = SimpleNamespace(now=lambda: 0.0, time_scale=1.0)
-    return Seller(TradeSettings(**limits), runner_of(scheduler(terms=OPEN), clock), person(1), Books()), clock
+    return Seller(TradeSettings(**limits), runner_of(scheduler(terms=OPEN), clock), person(1), memory_books()), clock
 
 
 def ask_of(seller, *, is_per_token=False):
@@ -101,7 +101,7 @@ def test_a_long_request_without_a_deadline_earns_its_rates(has_deadline, rate, p
     ask = seller_with()[0].ask(
         "ann", offer, Coverage(is_per_token=False), {"m": 4096}, on.Price(offer.id, [0.01, rate, 0.0, 1e-3], 0)
     )
-    buyer = Buyer(TradeSettings(), OPEN, Books(), Mock())
+    buyer = Buyer(TradeSettings(), OPEN, memory_books(), Mock())
     assert ask.expected_price(100_000, 50) == price and not buyer.rejection_reason("m", ask, has_deadline=has_deadline)
     assert buyer.rejection_reason("m", Ask(RATES._replace(fixed=3.0), 3_000_000), has_deadline=has_deadline) == ABOVE_MISS_PRICE
 
@@ -109,13 +109,13 @@ def test_a_long_request_without_a_deadline_earns_its_rates(has_deadline, rate, p
 @pytest.mark.parametrize(("forecast", "price"), [(100, 0.021), (1000, 0.111), (100_000, 2.0)])
 def test_a_buyer_compares_asks_for_the_whole_forecast_even_beyond_max_tokens(forecast, price):
     request = FACTS._replace(forecast=forecast)
-    assert Buyer(TradeSettings(), OPEN, Books(), Mock()).expected_price(ASK, request) == price
+    assert Buyer(TradeSettings(), OPEN, memory_books(), Mock()).expected_price(ASK, request) == price
 
 
 def test_a_fixed_part_spread_over_tokens_does_not_grow_beyond_max_tokens():
     offer = OFFER._replace(forecast_tokens=1000, max_tokens=10)
     ask = seller_with()[0].ask("ann", offer, Coverage(is_per_token=True), {"m": 4096}, on.Price(offer.id, [*RATES], 0))
-    buyer = Buyer(TradeSettings(max_price=[TokenPrice(prompt=1e3, output=1e3)]), OPEN, Books(), Mock())
+    buyer = Buyer(TradeSettings(max_price=[TokenPrice(prompt=1e3, output=1e3)]), OPEN, memory_books(), Mock())
     request = FACTS._replace(forecast=1000, most=10)
     assert buyer.expected_price(ask, request) == ask.max_micro / 1e6
 
@@ -153,12 +153,12 @@ def test_an_ask_per_token_has_the_same_expected_price_and_no_fixed_part():
     ],
 )
 def test_a_buyer_refuses_what_exceeds_a_limit(limits, model, ask, objection):
-    assert Buyer(TradeSettings(**limits), OPEN, Books(), Mock()).rejection_reason(model, ask) == objection
+    assert Buyer(TradeSettings(**limits), OPEN, memory_books(), Mock()).rejection_reason(model, ask) == objection
 
 
 def test_an_escrow_uses_the_budget_of_the_day_on_which_it_began():
     clock = Mock(return_value=86_399.0)
-    books = Books(unix_s=clock)
+    books = memory_books(unix_s=clock)
     books.open_purchase(OpenEscrow("h", "ann", books.today, 500))
     assert books.spent_today_micro() == 500
     clock.return_value += 2.0
@@ -167,7 +167,7 @@ def test_an_escrow_uses_the_budget_of_the_day_on_which_it_began():
 
 
 def test_a_node_with_a_budget_buys_nothing_that_it_cannot_record():
-    books, wallet = Books(), Mock(new_hold_id=lambda: "h")
+    books, wallet = memory_books(), Mock(new_hold_id=lambda: "h")
     books._db.execute("PRAGMA query_only = ON")
     buyer = Buyer(TradeSettings(budget_per_day=9), OPEN, books, lambda: wallet)
     assert asyncio.run(buyer.hold("ann", 1, "work", "r")) == "books_unwritable"
@@ -221,7 +221,7 @@ def test_a_long_answer_without_a_deadline_earns_the_policys_rates():
 
 @pytest.mark.parametrize("limits", [{}, {"max_price": [TokenPrice(1, 2)]}, {"budget_per_day": 1}])
 def test_a_refusal_names_the_ask(limits):
-    buyer, ask = Buyer(TradeSettings(**limits), OPEN, Books(), Mock()), Ask(Rates(0.0, 123e-6, 0.0, 456e-6), 7_890_000)
+    buyer, ask = Buyer(TradeSettings(**limits), OPEN, memory_books(), Mock()), Ask(Rates(0.0, 123e-6, 0.0, 456e-6), 7_890_000)
     text = buyer.explain(buyer.rejection_reason("m", ask, has_deadline=not limits), "m", ask)
     assert all(number in text for number in ("123", "456", "7.89")) and "00:00" not in text
 

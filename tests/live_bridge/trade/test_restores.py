@@ -7,15 +7,15 @@ import pytest
 
 from live_bridge.ledger.vouchers import FEE, Series
 from live_bridge.trade import spending
-from live_bridge.trade.books import Books
 from tests.live_bridge.ledger.test_vouchers import CAS, DAY
+from tests.live_bridge.schedulers import memory_books
 from tests.live_bridge.trade.test_vouchers import BILL, MAXIMUM, buy
 from tests.live_bridge.trade.traders import BUYER, SELLER, traders
 
 
 def lose_buyers_books(pair):
     pair.books.close()
-    pair.books = Books(unix_s=pair.wall)
+    pair.books = memory_books(unix_s=pair.wall)
 
 
 @pytest.mark.parametrize("loses_books", [False, True])

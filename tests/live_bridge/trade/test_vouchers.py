@@ -9,12 +9,12 @@ from live_bridge.ledger.transactions import Clear, TransactionError
 from live_bridge.ledger.vouchers import PresentedVoucher
 from live_bridge.network.approvals import VoucherApprovals
 from live_bridge.peers.vouchers import VoucherExchange
-from live_bridge.trade.books import Books
 from live_bridge.trade.debts import read_debts
 from live_bridge.trade.statement import LAST_DAY, Journal, Statement
 from live_bridge.trade.tabs import Allowance
 from tests.live_bridge.ledger.helpers import accepted, opened
 from tests.live_bridge.ledger.test_vouchers import CAS, DAY, voucher
+from tests.live_bridge.schedulers import memory_books
 from tests.live_bridge.trade.test_endings import SETTLEMENTS, offer
 from tests.live_bridge.trade.traders import BUYER, SELLER, traders
 
@@ -110,7 +110,7 @@ async def test_a_buyer_without_its_books_adopts_its_debt_before_it_adds_to_it():
     async with traders(has_vouchers=True) as pair:
         await buy(pair)
         pair.books.close()
-        pair.books = Books(unix_s=pair.wall)
+        pair.books = memory_books(unix_s=pair.wall)
         pair.start_buyer()
         await pair.clearings[BUYER].read_accounts()
         await buy(pair)

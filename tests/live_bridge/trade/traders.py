@@ -18,12 +18,11 @@ from live_bridge.ledger.store import MemoryStore
 from live_bridge.ledger.wallet import Wallet
 from live_bridge.peers.delegation_client import OFFER, DelegationClient
 from live_bridge.peers.delegation_server import DelegationServer
-from live_bridge.trade.books import Books
 from live_bridge.trade.cashier import Cashier
 from live_bridge.trade.clearing import Clearing
 from tests.live_bridge.ledger.helpers import FakeWallClock, ledger_on, person
 from tests.live_bridge.peers.test_delegation_client import RecordingWriter
-from tests.live_bridge.schedulers import ALWAYS, PATIENT, context, engine_client_with, runner_of, scheduler
+from tests.live_bridge.schedulers import ALWAYS, PATIENT, context, engine_client_with, memory_books, runner_of, scheduler
 
 OPEN = load_terms("open")
 BUYER, SELLER = person(0), person(1)
@@ -93,7 +92,7 @@ class Traders:
         self._has_vouchers = has_vouchers
         self.cashiers, self.clearings = {}, {}  # by identity
         self.ledger, self.wall, self._buyer_settings = ledger, wall, buyer_settings
-        self.books, self.sellers_books = Books(unix_s=wall), Books(unix_s=wall)
+        self.books, self.sellers_books = memory_books(unix_s=wall), memory_books(unix_s=wall)
         self.wallets = [Wallet(ledger, owner, 900.0, lambda *_: None, self.spawn) for owner in (BUYER, SELLER)]
         self.tasks, self.messages, self._numbers = [], [], itertools.count()
         self.is_buyer_dead = False
