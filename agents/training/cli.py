@@ -159,8 +159,7 @@ def _folder_in_sweep(run: RunConfig, assigned: Path) -> Path:
         return assigned
     config = HydraConfig.get()
     fixed = config.job.config.override_dirname.exclude_keys
-    swept = [override for override in config.overrides.task if key_of(override) not in fixed]
-    earlier = find_in_sweep(assigned.parent, asdict(run), swept)
+    earlier = find_in_sweep(assigned.parent, asdict(run), config.overrides.task, fixed)
     if earlier:
         with suppress(OSError):  # a launcher may keep its logs there
             assigned.rmdir()

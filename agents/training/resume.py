@@ -128,14 +128,18 @@ def changed_settings(folder: Path, settings: Mapping[str, Any], skip: Collection
     return dict(_differences(stored, json.loads(json.dumps(settings, default=str)), {"resume", *skip}))
 
 
-def find_in_sweep(sweep: Path, settings: Mapping[str, Any], swept: Sequence[str]) -> Path | None:
-    """Find the run with these settings at any position of a sweep. `swept` are the overrides that set it apart from the others."""
+def find_in_sweep(sweep: Path, settings: Mapping[str, Any], overrides: Sequence[str], fixed: Collection[str]) -> Path | None:
+    """Find the run with these overrides or settings at any position of a sweep. The `fixed` keys are not swept."""
+    swept = {override for override in overrides if key_of(override) not in fixed}
     keys = set(map(key_of, swept))
     for file in sorted(sweep.glob("*/.hydra/overrides.yaml")):
         folder = file.parents[1]
-        stored = {override for override in yaml.safe_load(file.read_bytes()) if key_of(override) in keys}
-        skip = NOT_LEARNED_FROM if stored == set(swept) else ()  # otherwise it used the default of a key that is now swept
-        if stored <= set(swept) and (folder / "config.yaml").exists() and not changed_settings(folder, settings, skip):
+        command = set(yaml.safe_load(file.read_bytes()))
+        if command == set(overrides):  # even if a file has changed, which the run then reports
+            return folder
+        stored = {override for override in command if key_of(override) in keys}
+        skip = NOT_LEARNED_FROM if stored == swept else ()  # otherwise it used the default of a key that is now swept
+        if stored <= swept and (folder / "config.yaml").exists() and not changed_settings(folder, settings, skip):
             return folder
     return None
 

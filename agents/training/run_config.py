@@ -1,7 +1,7 @@
 """The settings of a training run, the markets that they describe, and the checks before it starts."""
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -37,6 +37,7 @@ from wwwserve.conf.market_choice import kind_of_market
 from wwwserve.conf.unused import Unused
 from wwwserve.conf.validation import names_its_file, warn_once
 from wwwserve.envs.config_files import Simulation, scenario
+from wwwserve.envs.demand import lengths
 from wwwserve.envs.selection import Selection
 from wwwserve.market.market_config import Range
 from wwwserve.market.observation import FLEET_VERSION, SIZE_BY_VERSION
@@ -84,6 +85,14 @@ class RunConfig(Simulation):
         if path is None or not path.exists():
             return overrides
         return with_stored_settings(RunConfig, run_folder_of(path), overrides, needs_files=False)
+
+    @staticmethod
+    def log_has_changed(given: str | Mapping[str, object], stored: Mapping[str, object]) -> bool:
+        """Let `configure` warn if a request log no longer gives the lengths that a resumed run has stored."""
+        try:
+            return lengths.resolve(given) != lengths.resolve(stored)
+        except ValueError:  # a log that has just been rotated is empty
+            return True
 
     def __post_init__(self) -> None:
         super().__post_init__()

@@ -17,7 +17,7 @@ from omegaconf import OmegaConf
 
 from wwwserve.agents.jobs import digest, resumable
 from wwwserve.agents.training.inputs import Inputs
-from wwwserve.agents.training.resume import resume_path, with_stored_settings
+from wwwserve.agents.training.resume import changed_settings, resume_path, with_stored_settings
 from wwwserve.agents.training.run import RunConfig, train
 from wwwserve.agents.training.run_config import announce_market
 from wwwserve.agents.training.settings import Learner, ReserveLearner
@@ -194,6 +194,19 @@ def _with_settings_of(folder: Path, overrides: Sequence[str]) -> list[str]:
     ]
 
 
+def _check_inputs(search: Search, folder: Path) -> None:
+    """Record the files of a search, and refuse to continue it if one has changed."""
+    way_out = "undo the change, or start a new search with another folder= and without resume="
+    trial = _first_trial(folder)
+    for key in changed_settings(trial, asdict(search), search.space) if trial else ():
+        if key.endswith((".stored.prompt_quantiles", ".stored.output_quantiles")):
+            setting = key.rpartition(".stored.")[0]
+            raise ConfigError(f"resume: the log of {setting} has changed since {folder} was started; {way_out}")
+    inputs = Inputs(search)
+    inputs.refuse_changes(folder, way_out)
+    inputs.write(folder)
+
+
 def tune(search: Search, overrides: Sequence[str], folder: Path | None = None) -> "Study":
     """Run trials until the requested number has finished.
 
@@ -209,9 +222,7 @@ def tune(search: Search, overrides: Sequence[str], folder: Path | None = None) -
 
     folder = folder or _folder_of(search)
     print(f"search: {folder}, with sweep_metric={search.scored_metric}")
-    inputs = Inputs(search)
-    inputs.refuse_changes(folder, "undo the change, or start a new search with another folder=")
-    inputs.write(folder)
+    _check_inputs(search, folder)
 
     def run(trial: optuna.Trial) -> float:
         """Train with drawn settings; returns the score on the validation seeds."""

@@ -161,6 +161,17 @@ def test_an_extended_sweep_runs_only_the_new_values(open_tracker, seeds):
     assert len(list(open_tracker.call_args.args[1].parent.glob("[0-9]*"))) == 3
 
 
+def test_a_reordered_sweep_refuses_a_changed_scenario(open_tracker, capsys):
+    def start(credit, seeds):
+        Path("mine.yaml").write_text(f"defaults: [tiny]\nname: mine\nreward:\n  credit: {credit}\n")
+        cli.main(f"-m env=mine.yaml agents=local_only eval_seeds=2 resume=auto seed={seeds}".split())
+
+    start(1, "0,1")
+    with pytest.raises(SystemExit):
+        start(2, "1,0")
+    assert "env.reward.credit=1" in capsys.readouterr().err and open_tracker.call_count == 2
+
+
 def test_a_finished_run_accepts_a_moved_file_and_refuses_a_changed_one(capsys):
     def start(file, tokens):
         Path(file).write_text(f"arrival_s,prompt_tokens,output_tokens\n1,{tokens},10\n2,100,10\n")

@@ -3,11 +3,13 @@
 import shlex
 import tarfile
 from collections.abc import Callable, Mapping
+from dataclasses import asdict
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
+import yaml
 
 from wwwserve.agents.training import tune
 from wwwserve.agents.training.run import RunConfig
@@ -130,3 +132,21 @@ def test_the_shipped_space_fits_the_learners_that_it_is_made_for() -> None:
     assert (
         configure(tune.Search, ["agents=ppo"], "tune").space.keys() == configure(tune.Search, ["agents=mappo"], "tune").space.keys()
     )
+
+
+def test_a_search_refuses_to_continue_with_a_changed_log(monkeypatch, tmp_path, capsys):
+    def store_settings(run, folder, watch):
+        folder.mkdir(exist_ok=True)
+        (folder / "config.yaml").write_text(yaml.safe_dump(asdict(run)))
+        return SimpleNamespace(score=0.0)
+
+    def start(tokens, *overrides):
+        log = tmp_path / "log.csv"
+        log.write_text(f"prompt_tokens,output_tokens\n{tokens},10\n")
+        return search(monkeypatch, tmp_path, store_settings, f"env.workloads.reasoning.lengths={log}", "trials=1", *overrides)
+
+    start(100)
+    (study,) = tmp_path.glob(f"*/{tune.STUDY_FILE}")
+    assert start(100, f"resume={study.parent}") == 0
+    assert start(2000, f"resume={study.parent}") == 2
+    assert "lengths has changed" in capsys.readouterr().err

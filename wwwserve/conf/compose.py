@@ -135,7 +135,7 @@ def checked(kind: type[T], values: DictConfig, hydra_config: Any, config: str = 
         plain = OmegaConf.to_container(values, resolve=True)
     except OmegaConfBaseException as error:
         raise _unresolved(error, _layers(values, hydra_config, config)) from None
-    restore_lengths(plain, _resumed_folder(values, hydra_config))
+    restore_lengths(plain, _resumed_folder(values, hydra_config), getattr(kind, "log_has_changed", lambda *_: False))
     settings = validate(kind, plain, _layers(values, hydra_config, config).locate)
     if hasattr(settings, "unused_settings"):
         warn_of_unused(values_of(overrides), settings.unused_settings())

@@ -154,6 +154,19 @@ def test_a_resumed_run_keeps_its_lengths_unless_another_log_is_named(mine, tmp_p
     assert [run.env.workloads["batch"].lengths.stored.requests for run in runs] == [100, 1]
 
 
+@pytest.mark.parametrize(("rows", "has_changed"), [("5,5\n", False), (None, False), ("5,6\n", True), ("", True)])
+def test_a_resumed_run_warns_if_its_log_has_changed(mine, tmp_path, caplog, rows, has_changed):
+    log = tmp_path / "log.csv"
+    log.write_text(HEAD + "5,5\n")
+    env = scenario(mine)
+    (tmp_path / "config.yaml").write_text(yaml.safe_dump({"env": asdict(env), "market": {}}))
+    log.rename(tmp_path / "rotated.csv")
+    if rows is not None:
+        log.write_text(HEAD + rows)
+    assert configure(RunConfig, [f"env={mine}", "resume=auto", f"hydra.run.dir={tmp_path}"]).env == env
+    assert ("log.csv have changed" in caplog.text) == has_changed
+
+
 def test_the_fingerprint_follows_what_was_read(mine, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     env = scenario(mine)
