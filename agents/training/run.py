@@ -75,7 +75,8 @@ def finished_score(run: RunConfig, folder: Path) -> float | None:
 
 
 def _refuse_other_run(run: RunConfig, inputs: Inputs, folder: Path) -> None:
-    way_out = f"undo the change, start a new run in another hydra.run.dir, or continue with the change by resume={folder}"
+    start_again = "start a new run in another hydra.run.dir (hydra.sweep.dir for a sweep)"
+    way_out = f"undo the change, {start_again}, or continue with the change by resume={folder}"
     refuse_changes(folder, asdict(run), (*NOT_LEARNED_FROM, *inputs.unchanged_files(folder)), way_out)
     inputs.refuse_changes(folder, way_out)
 
