@@ -21,6 +21,7 @@ def parent(tmp_path, monkeypatch):
     [
         ("defaults: [tiny]\nname: zürich", "env=mine.yaml", "mine.yaml: name must be .* got zürich"),
         ("defaults: [waves]\nname: zürich", "env=mine.yaml preset=finetune", "mine.yaml: name must be"),
+        ("defaults: [ppo]\nname: ppo2", "agents=mine.yaml", "mine.yaml: name must be .* got ppo2; did you mean ppo"),
         (CHILD + "reward: {credit: 1}", "env=mine.yaml", "parent.yaml: reward.team_share must"),
         (CHILD + "reward: {team_share: 8}", "env=mine.yaml", "mine.yaml: reward.team_share must"),
         (CHILD, "mixture=[mine.yaml]", "parent.yaml: reward.team_share must"),

@@ -144,9 +144,8 @@ class RunConfig(Simulation):
         if re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]*", self.title):
             return
         rule = "must be letters, digits, '.', '_' and '-', since it names a folder"
-        for key, part in (("env.name", self.env.name), ("agents.name", self.agents.name)):
-            if part in self.title and re.search(r"[^A-Za-z0-9._-]", part):
-                raise ValueError(f"{key} {rule}; got {part}. Write it in ASCII, or name the run with name=NAME")
+        if self.env.name in self.title and re.search(r"[^A-Za-z0-9._-]", self.env.name):
+            raise ValueError(f"env.name {rule}; got {self.env.name}. Write it in ASCII, or name the run with name=NAME")
         raise ValueError(f"name {rule}; got {self.title}")
 
     def _check_scenario(self) -> None:

@@ -120,6 +120,9 @@ def _explain(kind: Any, error: Mapping[str, Any]) -> str:
             return f"{key} is missing"
         case "tuple_type" if isinstance(value := error["input"], int | float) and not path[-1].isdecimal():
             return f"{key} must be a list, got {value}; if it is a range, write [{value}, {value}]"
+        case "union_tag_invalid":
+            given, kinds = error["ctx"]["tag"], re.findall(r"'(.+?)'", error["ctx"]["expected_tags"])
+            return f"{key}.name must be a built-in name, got {given}; {suggest(given, kinds)}"
         case "unexpected_keyword_argument":
             renamed = RENAMED.get(path[-1], "")
             is_here = renamed.partition(".")[0] in known
