@@ -14,7 +14,7 @@ import sqlite3
 import zlib
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from itertools import chain, pairwise
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -222,14 +222,16 @@ class SqliteStore:
         self._writer = ThreadPoolExecutor(1, "ledger-write")
         self._reader = ThreadPoolExecutor(1, "ledger-read")
         try:
-            self._db = _connect(path)
-            self._view = _connect(path)
-            if make:
-                self._make(has_log)
-            elif not self._fetch("SELECT 1 FROM sqlite_master WHERE name = 'journal'"):
-                raise StoreError(f"{path}: is a database, but not a ledger: it has no journal")
+            with ExitStack() as on_failure:
+                on_failure.callback(os.close, self._turn)
+                self._db = _connect(path, on_failure)
+                self._view = _connect(path, on_failure)
+                if make:
+                    self._make(has_log)
+                elif not self._fetch("SELECT 1 FROM sqlite_master WHERE name = 'journal'"):
+                    raise StoreError(f"{path}: is a database, but not a ledger: it has no journal")
+                on_failure.pop_all()
         except sqlite3.Error as error:
-            os.close(self._turn)
             if "STRICT" in str(error):
                 raise StoreError(
                     f"{path}: needs SQLite 3.37 or later, which has written it; here is {sqlite3.sqlite_version}"
@@ -440,8 +442,9 @@ def _stripped(entry: ChainEntry) -> ChainEntry:
     return entry if entry.body.startswith(_KEPT_BODIES) else entry._replace(body=b"")
 
 
-def _connect(path: Path) -> sqlite3.Connection:
+def _connect(path: Path, cleanup: ExitStack) -> sqlite3.Connection:
     db = sqlite3.connect(path, timeout=BUSY_S, isolation_level=None, check_same_thread=False)
+    cleanup.callback(db.close)
     mode = db.execute("PRAGMA journal_mode = WAL").fetchone()[0]
     if mode != "wal":
         raise StoreError(

@@ -103,6 +103,7 @@ async def test_a_node_shows_its_parts_and_they_take_their_former_arguments(tmp_p
         "peers.delegation_client:DelegationClient", core, peers, wallet, {"a": b"k"}.get, list, metrics, status, id, 1, 1
     )
     assert client._directory.get("a").public == b"k" and client._directory.get("b") is None
+    client.buyer.books.close()
     duels = built("duels.coordinator:DuelCoordinator", core, trade, peers, wallet, metrics, node.history, node.spawn)
     assert duels._wallet.domain == node.wallet.domain
     assert built("duels.judge_server:JudgeServer", core, node.delegation_server, relay, node.identity, str).willing
@@ -114,6 +115,7 @@ async def test_a_node_shows_its_parts_and_they_take_their_former_arguments(tmp_p
     server = built("peers.delegation_server:DelegationServer", *parts)
     assert server.ledger == node.wallet.domain.ledger
     assert abs(server._wallet.ledger.now_us() - node.wallet.ledger.now_us()) < 60e6
+    server.seller.books.close()
     directory = Mock(evict_silent=Mock(return_value=[]), outranked=0)
     members = built("peers.gossip:Membership", runner, node.identity, directory, Mock(), peers, metrics, node.history, Mock())
     members.name, members.models = "ann", lambda: {"m": 8}

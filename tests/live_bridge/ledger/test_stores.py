@@ -375,8 +375,9 @@ def test_what_is_no_ledger_is_named(tmp_path: Path) -> None:
     db.execute("CREATE TABLE songs (name TEXT)")
     db.commit()
     db.close()
-    with pytest.raises(StoreError, match="has no journal"):
+    with pytest.raises(StoreError, match="has no journal") as refusal:  # its traceback keeps the store alive
         SqliteStore(tmp_path / "other", make=False)
+    assert not (tmp_path / "other-wal").exists(), f"the file is still open after {refusal}"
 
 
 def test_a_server_that_is_not_there_is_named(tmp_path: Path) -> None:
