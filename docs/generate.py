@@ -17,6 +17,7 @@ from wwwserve import conf
 from wwwserve.agents.evaluation.metrics import METRICS, TRAINING_METRICS
 from wwwserve.cli import COMMANDS
 from wwwserve.envs.config_files import terms
+from wwwserve.envs.demand.trace_formats import FORMATS
 from wwwserve.envs.generate_docs import page as environment_page
 from wwwserve.market.market_config import MarketConfig
 
@@ -62,6 +63,18 @@ def metrics_table() -> str:
     return table(("name", "unit", "better", "meaning"), rows)
 
 
+def _signature(text: str) -> str:
+    return " + ".join(" or ".join(f"`{mark}`" for mark in marks.split("|")) for marks in text.split())
+
+
+def formats_table() -> str:
+    rows = []
+    for name, known in FORMATS.items():
+        rules = ", ".join(str(rule.name).lower() for rule in known.rules)
+        rows.append((f"`{name}`", known.writers, rules or "none", "<br>".join(map(_signature, known.signatures))))
+    return table(("format", "written by", "rules", "signatures"), rows)
+
+
 def terms_table() -> str:
     market = terms("open")
     text = (conf.FOLDER / "market" / "_base.yaml").read_text("utf-8")
@@ -80,6 +93,7 @@ def terms_table() -> str:
 TABLES: dict[str, Mapping[str, Callable[[], str]]] = {
     "commands.md": {program: partial(commands_table, program) for program in ("wwwserve", "live_bridge")},
     "scenario_reference.md": {"keys": scenario_tables, "terms": terms_table},
+    "scenarios.md": {"formats": formats_table},
     "metrics.md": {"metrics": metrics_table},
     "node_reference.md": NODE_TABLES,
 }

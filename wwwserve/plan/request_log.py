@@ -19,6 +19,7 @@ import numpy as np
 from wwwserve.agents.progress import progress_bar
 from wwwserve.conf import ConfigError
 from wwwserve.envs.demand import load_generators, trace_dates, trace_json, trace_sessions, traces
+from wwwserve.envs.demand.trace_formats import Rule
 from wwwserve.envs.demand.trace_requests import RequestRows
 from wwwserve.envs.demand.trace_usage import CACHE_READ, letters
 from wwwserve.envs.demand.traces import Row, TraceFormat
@@ -107,7 +108,8 @@ class _Log:
             if self._model:
                 rows = [row for row, one in zip(rows, names, strict=True) if self._model in one]
                 self.left_out["for other models"] += len(names) - len(rows)
-        rows = self._without(rows, self.column("cache_hit"), "from the gateway's cache", lambda cell: cell.lower() in _TRUE)
+        if self._form.format != "plain":
+            rows = self._without(rows, self.column("cache_hit"), "from the gateway's cache", lambda cell: cell.lower() in _TRUE)
         status = self.column("status", "status_code", "response_code")
         found = traces.find_columns(self._header, self._form)
         failed = self._count_failed(rows, status)
@@ -327,7 +329,7 @@ def _share_prompts(requests: Requests) -> None:
 
 def _read_table(path: str, text: TextIO, form: TraceFormat, model: str | None) -> History:
     header, rows, separator = traces.find_table(text, trace_json.is_json(text), form)
-    request_rows = RequestRows(header, rows, traces.find_columns(header, form))
+    request_rows = RequestRows(header, rows, traces.find_columns(header, form), form.format)
     log, blocks = _Log(header, separator, form, model), [np.zeros(0, REQUEST)]
     raw = getattr(getattr(text, "buffer", None), "fileobj", getattr(text, "buffer", text))  # a gzipped file's own position
     with progress_bar("reading", Path(path).stat().st_size if Path(path).exists() else 1) as advance:
@@ -342,7 +344,7 @@ def _read_table(path: str, text: TextIO, form: TraceFormat, model: str | None) -
     is_linked = len(log.turns) == len(requests) > 0
     if is_linked:
         requests["session"], requests["shared_tokens"] = trace_sessions.link(path, log.turns, None, form.block_tokens)[0].T
-    if sum(map(len, log.identities)) == len(requests) > 0:
+    if request_rows.rules & (Rule.OVERLAPS | Rule.STREAMS) and sum(map(len, log.identities)) == len(requests) > 0:
         firsts = np.unique(np.concatenate(log.identities), return_index=True)[1]
         log.left_out["that repeat the id and time of another"] = len(requests) - len(firsts)
         requests = requests[np.sort(firsts)]
@@ -356,7 +358,7 @@ def _read_table(path: str, text: TextIO, form: TraceFormat, model: str | None) -
     notes.insert(0, f"Arrivals are read from {header[log.arrival_column]}, as {log.time_unit}.")
     warnings, defects = _missing_load(log.left_out, len(requests))
     unread_warnings, unread_defects = log.unread_cells(len(requests))
-    notes += [f"{note}." for note in request_rows.notes()] + log.notes
+    notes += [f"{note}.".replace("trace_format.", "--trace-format ") for note in request_rows.notes()] + log.notes
     warnings += unread_warnings
     defects += unread_defects
     served_names = {_GATEWAY_PREFIX.sub("", name) for name in log.served_names}

@@ -14,6 +14,7 @@ import numpy as np
 from wwwserve.conf import suggest, validate
 from wwwserve.conf.moved_files import follow_move
 from wwwserve.envs.demand import trace_lengths, traces
+from wwwserve.envs.demand.trace_formats import FormatName
 from wwwserve.envs.demand.trace_lengths import MAX_TOKENS, SHARES
 from wwwserve.market.market_config import Range
 
@@ -52,6 +53,7 @@ class Lengths:
     prompt_column: str | None = None  # the log's column of prompt tokens; null = found by its name
     output_column: str | None = None  # the log's column of output tokens; null = found by its name
     stored: StoredLog | None = None
+    format: FormatName | None = None  # whose rules apply to the log's rows; null = found by its signature
 
     def __post_init__(self) -> None:
         stated = [key for key in _NUMBERS if getattr(self, key) is not None]
@@ -59,8 +61,8 @@ class Lengths:
             if stated:
                 raise ValueError(f"log must be null where {stated[0]} is set, got {self.log}; set the log or the numbers to null")
             return
-        if self.prompt_column or self.output_column:
-            raise ValueError("log is missing; name the file that has prompt_column and output_column")
+        if self.prompt_column or self.output_column or self.format:
+            raise ValueError("log is missing; name the file that prompt_column, output_column and format describe")
         if self.stored and not stated:
             return
         for key in _NUMBERS:
@@ -98,7 +100,7 @@ def resolve(given: str | Path | Mapping[str, object] | Lengths) -> str | Lengths
             raise ValueError(f"lengths names no file: {given.log}; {advice}")
         raise ValueError(f"lengths names no length table: {given.log}; {suggest(given.log, names())}")
     try:
-        summary = trace_lengths.summarize(path, given.prompt_column, given.output_column)
+        summary = trace_lengths.summarize(path, given.prompt_column, given.output_column, given.format)
     except ValueError as error:
         raise ValueError(f"lengths cannot be used: {error}") from None
     return Lengths(stored=StoredLog(path.name, *summary))

@@ -18,6 +18,7 @@ from typing import TextIO, cast
 import numpy as np
 
 from wwwserve.envs.demand import load_generators, trace_json, trace_sessions, traces
+from wwwserve.envs.demand.trace_formats import FormatName
 from wwwserve.envs.demand.trace_requests import RELEVANT, RequestRows
 from wwwserve.envs.demand.trace_usage import columns_like
 from wwwserve.envs.demand.traces import Row, TraceFormat
@@ -78,13 +79,13 @@ def _check_size(size: int, more_advice: str = "") -> None:
         )
 
 
-def summarize(path: Path, prompt_column: str | None, output_column: str | None) -> Summary:
+def summarize(path: Path, prompt_column: str | None, output_column: str | None, format_name: FormatName | None = None) -> Summary:
     """Read a file or a shipped trace, once for each version of it.
 
     errors   ValueError naming file and row
     """
     status = path.stat() if path.is_file() else None
-    form = TraceFormat(prompt_column=prompt_column, output_column=output_column)
+    form = TraceFormat(prompt_column=prompt_column, output_column=output_column, format=format_name)
     try:
         return _summarize(path, form, status and (status.st_ino, status.st_ctime_ns, status.st_size))
     except (OSError, EOFError, zlib.error) as error:
@@ -103,7 +104,7 @@ def _summarize(path: Path, form: TraceFormat, _version: object) -> Summary:
         header, found, table, separator = _open(path, form, files)
         columns = {name: found[name] for name in _COLUMNS}
         labels = [header[index].strip() for index in columns.values()]
-        log = RequestRows(header, table, found, allows_sums=True)
+        log = RequestRows(header, table, found, form.format, is_lengths=True)
         rows = ((number, traces.pick_cells(number, row, len(header), columns)) for number, row in log)
         if gc.isenabled():
             files.callback(gc.enable)

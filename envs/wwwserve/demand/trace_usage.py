@@ -97,6 +97,11 @@ class TokenCount:
         others = sum(whole_number(row[index]) or 0 for index in self._other_kinds)
         return self._largest(row, self._main_parts), (self._largest(row, self._writes) or by_ttl) + others
 
+    def is_completed_by_total(self, row: list[str], other: "TokenCount") -> bool:
+        """Whether the row's total is both counts and their parts."""
+        surplus = self._largest(row, self.totals) - self.stated(row) - other.stated(row)
+        return surplus > 0 and surplus - sum(self.split(row)) in {0, sum(other.split(row))}
+
     def missing(self, row: list[str], other: "TokenCount") -> int:
         """Return the tokens that the count lacks. A row's numbers decide if they can, and otherwise the names of its columns."""
         main, written = self.split(row)
@@ -105,10 +110,8 @@ class TokenCount:
             return 0
         if main > stated or (self._separate_models and self._model(row) in self._separate_models):
             return main + written
-        total = self._largest(row, self.totals)
-        surplus = total - stated - other.stated(row)
-        if surplus > 0 and surplus - main - written in {0, sum(other.split(row))}:
+        if self.is_completed_by_total(row, other):
             return main + written
-        if surplus and self._separate:
+        if self._separate and self._largest(row, self.totals) != stated + other.stated(row):
             return written if self._separate.isdisjoint(self._main_parts) else main + written
         return written if main + written > stated else 0

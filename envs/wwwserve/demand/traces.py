@@ -23,6 +23,7 @@ import numpy as np
 
 from wwwserve.conf.moved_files import follow_move
 from wwwserve.envs.demand import load_generators, trace_dates, trace_json, trace_sessions
+from wwwserve.envs.demand.trace_formats import FormatName
 from wwwserve.envs.demand.trace_requests import RequestRows
 from wwwserve.envs.demand.trace_requests import Row as Row  # noqa: PLC0414 - programs import it from here
 from wwwserve.envs.demand.trace_usage import columns_like
@@ -131,6 +132,7 @@ class TraceFormat:
     block_tokens: Annotated[int, Range(1, 1_000_000, "tokens")] | None = None  # that one of hash_ids stands for
     date_order: trace_dates.DateOrder | None = None  # of dates such as 05/10/2024
     round_robin: bool = False  # deal the requests in turn, even if the file has a provider column
+    format: FormatName | None = None  # whose rules apply to the rows; plain changes none
 
     def __post_init__(self) -> None:
         if self.round_robin and self.provider_column:
@@ -303,7 +305,7 @@ def _turns(path: str, form: TraceFormat, trace: _Trace) -> list[trace_sessions.T
             header, table, _ = find_table(text, trace_json.is_json(text), form)
         except ValueError:  # `_read` has accepted the file
             raise ValueError(f"{path}: sessions are not read from a load generator's results; set sessions: false") from None
-        requests = RequestRows(header, table, find_columns(header, form))
+        requests = RequestRows(header, table, find_columns(header, form), form.format)
         rows = list(itertools.islice((row for row in requests if row[0] not in trace.failed_rows), len(trace.order)))
     columns = [plain_name(name) for name in header]
     return [
@@ -355,10 +357,10 @@ def _read(path: str | Path, form: TraceFormat, enough: Callable[[_Trace], bool] 
             except ValueError as error:
                 if not is_json or not any(map(load_generators.MARKS.search, _lines(text))):
                     raise
-                if form != TraceFormat():
+                if replace(form, format=None) != TraceFormat():
                     raise ValueError(f"{error}. For a load generator's results, remove trace_format") from None
             else:
-                requests = RequestRows(header, rows, find_columns(header, form))
+                requests = RequestRows(header, rows, find_columns(header, form), form.format)
                 trace = _parse(header, iter(requests), separator, form, enough, skips_failed=True)
                 for note in requests.notes():
                     _LOG.warning("%s: %s", source, note)

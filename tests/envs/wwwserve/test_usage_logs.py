@@ -2,11 +2,14 @@
 
 import csv
 import json
+import random
+import re
+from pathlib import Path
 
 import numpy as np
 import pytest
 
-from wwwserve.envs.demand import lengths, trace_lengths, traces
+from wwwserve.envs.demand import lengths, trace_formats, trace_lengths, traces
 from wwwserve.envs.demand.count_table import read_counts
 from wwwserve.plan import request_log
 
@@ -66,11 +69,12 @@ def write(file, rows):
     return str(file)
 
 
-def assert_requests(file, count):
-    stored = lengths.resolve(file).stored
+def assert_requests(file, count, stated=None):
+    form = traces.TraceFormat(format=stated)
+    stored = lengths.resolve({"log": file, "format": stated}).stored
     assert (stored.requests, {*stored.prompt_quantiles}, {*stored.output_quantiles}) == (count, {1500}, {200})
-    assert traces.load(file)[:, 1:].tolist() == [[1500, 200]] * count
-    planned = request_log.read(file, None, traces.TraceFormat()).requests
+    assert traces.played_rows(file, 1, 1e9, form=form)[0][:, 1:].tolist() == [[1500, 200]] * count
+    planned = request_log.read(file, None, form).requests
     assert planned[["prompt_tokens", "output_tokens"]].tolist() == [(1500, 200)] * count
 
 
@@ -92,11 +96,11 @@ def test_each_model_of_a_gateway_has_its_own_convention(tmp_path):
 
 
 GROUPS = {
-    "langsmith": (1, lambda _: [{"run_type": "chain", "prompt_tokens": 3000}, {"run_type": "llm"}]),
-    "langfuse": (1, lambda _: [{"type": "SPAN", "prompt_tokens": None}, {"type": "GENERATION"}]),
+    "langsmith": (1, lambda i: [{"run_type": "chain", "prompt_tokens": 3000}, {"run_type": "llm", "trace_id": i}]),
+    "langfuse": (1, lambda i: [{"type": "SPAN", "prompt_tokens": None}, {"type": "GENERATION", "traceId": i}]),
     "workloads": (2, lambda _: [{"type": "agent"}, {"type": "chat"}]),
     "parent": (1, lambda i: [{"span_id": f"child{i}", "parent_span_id": i}, {"span_id": i}]),
-    "stream": (1, lambda i: [{"request_id": i, "completion_tokens": 3}, {"request_id": i, "arrival_s": i + 0.5}]),
+    "stream": (1, lambda i: [{"id": f"chatcmpl-{i}", "completion_tokens": 3}, {"id": f"chatcmpl-{i}", "arrival_s": i + 0.5}]),
     "content blocks": (1, lambda i: [{"id": f"msg_{i}"}, {"id": f"msg_{i}", "arrival_s": i + 0.5}]),
     "overlapping openrouter exports": (1, lambda i: [{"generation_id": f"gen-{i}"}] * 2),
     "retry": (2, lambda i: [{"request_id": i}, {"request_id": i, "arrival_s": i + 0.5}]),
@@ -110,6 +114,68 @@ def test_only_requests_count(tmp_path, kind):
     requests, group = GROUPS[kind]
     rows = [{"arrival_s": i} | TOKENS | row for i in range(40) for row in group(i)]
     assert_requests(write(tmp_path / "log.jsonl", rows), 40 * requests)
+
+
+@pytest.mark.parametrize(
+    ("name", "stated", "group"),
+    [
+        ("request_id", "openai", lambda i: [{"request_id": i}, {"request_id": i, "arrival_s": i + 0.5}]),
+        ("run_type", "spans", lambda _: [{"run_type": "chain"}, {"run_type": "llm"}]),
+    ],
+)
+def test_an_odd_log_warns_and_changes_only_under_a_stated_format(tmp_path, caplog, name, stated, group):
+    file = write(tmp_path / "log.csv", [{"arrival_s": i} | TOKENS | row for i in range(40) for row in group(i)])
+    assert_requests(file, 40, stated)
+    assert_requests(file, 80)
+    assert re.search(rf"{name}.* trace_format.format={stated}", caplog.text)
+
+
+def test_the_plain_format_overrides_a_signature(tmp_path, caplog):
+    rows = [
+        {"arrival_s": i, "id": f"chatcmpl-{i % 9}", "cache_hit": True, "cache_read_input_tokens": 9000} | TOKENS for i in range(40)
+    ]
+    assert_requests(write(tmp_path / "log.csv", rows), 40, "plain")
+    assert not caplog.text
+
+
+def test_a_total_needs_no_time_column_to_be_left_out(tmp_path):
+    rows = [{"model": "total"} | TOKENS] * 3 + [{"model": "Total", "prompt_tokens": 4500, "completion_tokens": 600}]
+    assert lengths.resolve(write(tmp_path / "log.csv", [{"model": "a"} | TOKENS] * 3 + rows[3:])).stored.requests == 3
+    assert lengths.resolve(write(tmp_path / "labels.csv", rows[:3])).stored.requests == 3
+
+
+COMMON_COLUMNS = """n count requests num_requests request_count total_requests calls num_turns bucket_start bucket_width message_id
+response_id completion_id generation_id kind span_type observation_type cached_tokens cache_tokens total_tokens reasoning_tokens
+thinking_tokens cache_write_tokens max_tokens total_input_tokens usage status user category"""
+SIGNATURE_COLUMNS = re.findall(
+    r"(?<![=\w])[a-zA-Z][\w.]+", " ".join(one for known in trace_formats.FORMATS.values() for one in known.signatures)
+)
+VALUES = [
+    lambda draw, _: draw.randint(0, 9000),
+    lambda _, index: 5000 + index,
+    lambda _, index: index % 5,
+    lambda _, index: f"msg{index // 4}",
+    lambda draw, _: draw.choice(["llm", "LLM", "chain", "agent", "tool", "GENERATION", "SPAN", "total", ""]),
+]
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in (1, 2))])
+def test_one_more_column_changes_nothing_unless_the_manual_lists_it_as_an_input(tmp_path, seed):
+    draw = random.Random(seed)
+    manual = Path(__file__).parents[3].joinpath("docs/scenarios.md").read_text("utf-8")
+    inputs = manual.partition("## Request traces")[2].partition("###")[0]
+    tokens = [(draw.choice([512, 900]), draw.randint(1, 300)) for _ in range(10)]
+    names = draw.choice([traces.COLUMNS, ("arrival_s", "input_tokens", "output_tokens"), ("arrival_s", *TOKENS)])
+    plain = [dict(zip(names, (index // 2, *tokens[index // 4]), strict=True)) for index in range(40)]
+    expected = [list(row.values()) for row in plain]
+    summary = trace_lengths.summarize(Path(write(tmp_path / "plain.csv", plain)), None, None)
+    for name in sorted({*COMMON_COLUMNS.split(), *SIGNATURE_COLUMNS}):
+        for value in VALUES if f"`{name}`" not in inputs and name not in names else ():
+            rows = [{name: value(draw, index)} | row for index, row in enumerate(plain)]
+            file = write(tmp_path / draw.choice(["log.csv", "log.jsonl"]), rows)
+            assert traces.load(file).tolist() == expected, name
+            if draw.random() < 0.02:  # it shares the rules, and is slower
+                assert trace_lengths.summarize(Path(file), None, None)[1:] == summary[1:], name
 
 
 def test_bedrock_requests_count_whether_or_not_their_body_has_usage(tmp_path):
