@@ -33,13 +33,17 @@ MODELS = {"keeper": "l4_qwen3_4b", "heir": "a100_qwen3_32b", "hidden": "a100_qwe
 OWED = {"keeper": -0.2578, "heir": 501.5722, "hidden": -501.3144}
 
 
-@pytest.fixture(autouse=True)
-def _unpack(tmp_path, monkeypatch):
+def unpack(commit, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    with tarfile.open(ROOT / "tests/released/d4c3fc5/data.tar.gz") as archive:
+    with tarfile.open(ROOT / f"tests/released/{commit}/data.tar.gz") as archive:
         archive.extractall(filter="data")
     for file in tmp_path.glob("*/control"):  # its port may be somebody else's
         file.unlink()
+
+
+@pytest.fixture(autouse=True)
+def _unpack(tmp_path, monkeypatch):
+    unpack("d4c3fc5", tmp_path, monkeypatch)
 
 
 @pytest.fixture

@@ -259,6 +259,29 @@ def test_stored_scenarios_and_stated_counts_are_as_in_0_10_0(file, overrides, se
     assert digest_and_sums(Episode(arguments=arguments, seed=seed, policy=policy)) == (digest, pytest.approx(sums, abs=0.05))
 
 
+MAKE_OR_BUY = {"env.limits.target_attainment": 0.99, "env.limits.make_or_buy": True}
+RELEASING = "constant:4-1-0-4"
+DIGESTS_OF_0_11_0 = [
+    ("waves.yaml", MAKE_OR_BUY, 0, None, "e61a9e187f42e29d", [2969.74, 1539.15, 26114.88]),
+    ("waves.yaml", MAKE_OR_BUY, 1, RELEASING, "0869f62ea86002f8", [1862.69, 895.39, 26032.92]),
+    ("waves.yaml", MAKE_OR_BUY | {"env.limits.reserve": "learned"}, 2, RELEASING, "771be8b101592f59", [1773.67, 891.27, 25756.22]),
+    ("runs/auto/9e3db2a7993e/config.yaml", {}, 3, RELEASING, "f277ff8a59505c40", [707.0, 358.49, 1194.15]),
+    ("waves.yaml", {}, 4, "pricing_autoscaler", "bc16c72886a6f2a8", [6027.52, 3073.94, 25668.86]),
+    ("waves.yaml", {}, 5, "tuned_pricing_rule", "1ef276723d1355ea", [3418.06, 1845.51, 23090.24]),
+]
+
+
+@pytest.mark.parametrize(("file", "overrides", "seed", "policy", "digest", "sums"), DIGESTS_OF_0_11_0)
+@pytest.mark.long
+def test_make_or_buy_and_the_tuned_rules_are_as_in_0_11_0(file, overrides, seed, policy, digest, sums, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path)  # for the run's reward
+    with tarfile.open(ROOT / "tests/released/5c0e631/data.tar.gz") as archive:
+        archive.extractall(filter="data")
+    arguments = {"scenario": file, "market": "terms.yaml", "overrides": overrides}
+    assert digest_and_sums(Episode(arguments=arguments, seed=seed, policy=policy)) == (digest, pytest.approx(sums, abs=0.05))
+
+
 def test_every_id_is_pinned() -> None:
     ids = {*gymnasium.registry, *pettingzoo.parallel_registry, *pettingzoo.aec_registry}
     assert {name for name in ids if name.startswith("wwwserve/")} == {name for name, *_ in PINNED} | {"wwwserve/fleet-v0"}

@@ -121,7 +121,11 @@ async def sees_model(nodes, at, name):
 
 
 async def assert_sale(nodes, engine, buyer, seller, price):
-    """Buy a whole answer and a stream by escrow, at `price` micro-credits each."""
+    """Buy a whole answer and a stream at `price` micro-credits each."""
+
+    async def is_paid():
+        return (await owned(nodes))[accounts[seller]] != before[accounts[seller]] and await at_rest(nodes)
+
     await nodes.until(lambda: sees_model(nodes, buyer, engine.model))
     accounts = await ids(nodes)
     whole = {"choices": [{"text": " abc" * 5}], "usage": {"prompt_tokens": 40, "completion_tokens": 5}}
@@ -133,7 +137,7 @@ async def assert_sale(nodes, engine, buyer, seller, price):
             assert answer.count(b'"text"') == 5
         else:
             assert answer["choices"] == whole["choices"]
-        await nodes.until(lambda: at_rest(nodes))
+        await nodes.until(is_paid)
         after = await owned(nodes)
         assert [after[account] - before[account] for account in (accounts[buyer], accounts[seller])] == [-price, price]
 
@@ -141,7 +145,7 @@ async def assert_sale(nodes, engine, buyer, seller, price):
 @pytest.mark.parametrize("keeper", ["today", "released"])
 @pytest.mark.parametrize(
     "command",
-    [*(pytest.param(version, marks=pytest.mark.slow) for version in ("0.6.0", "0.7.0", "0.8.0", "0.9.0")), LAST_RELEASE],
+    [*(pytest.param(version, marks=pytest.mark.slow) for version in ("0.6.0", "0.7.0", "0.8.0", "0.9.0")), "0.10.0", LAST_RELEASE],
     indirect=True,
 )
 async def test_either_version_invites_the_other_and_both_buy_and_sell_in_the_open_market(tmp_path, command, keeper):
