@@ -35,13 +35,23 @@ def test_a_counter_plays_its_increases(tmp_path, name, minutes):
     assert table.counts[:-1, 0].tolist() == TRAFFIC[1:minutes].tolist()
 
 
-@pytest.mark.parametrize(
-    "ramp",
-    [np.random.default_rng(0).poisson(500 * np.arange(1, 60)), np.rint(900 - 800 * np.cos(np.linspace(0, 3, 90)))],
-    ids=["measured", "curved"],
-)
-def test_a_ramp_plays_its_values(tmp_path, ramp):
-    assert read_counts(csv_file(tmp_path, requests=ramp)).counts[:, 0].tolist() == ramp.tolist()
+RAMPS = {
+    "measured": np.random.default_rng(0).poisson(500 * np.arange(1, 60)),
+    "curved": np.rint(900 - 800 * np.cos(np.linspace(0, 3, 90))),
+    "straight": 30 + np.arange(300),
+    "from a high level": 5000 + np.arange(100),
+    "slowing": np.interp(np.arange(601), [0, 300, 600], [10, 3010, 3610]),
+    "with jitter": 20 * np.arange(1, 400) + np.random.default_rng(0).integers(-8, 9, 399),
+    "repeated": np.arange(600) % 100 * 5,
+}
+
+
+@pytest.mark.parametrize("name", ["requests", "total_requests"])
+@pytest.mark.parametrize("shape", RAMPS)
+def test_a_ramp_plays_its_values_and_the_summary_names_the_setting(tmp_path, shape, name):
+    table = read_counts(csv_file(tmp_path, **{name: RAMPS[shape]}))
+    assert table.counts[:, 0].tolist() == RAMPS[shape].tolist()
+    assert "env.recorded.values=counters" in table.summary
 
 
 @pytest.mark.parametrize(
@@ -49,10 +59,9 @@ def test_a_ramp_plays_its_values(tmp_path, ramp):
     [TRAFFIC.reshape(-1, 20).cumsum(axis=1).ravel(), 90_000 + TRAFFIC[:10].cumsum(), 50 * np.arange(600)],
     ids=["frequent restarts", "short", "straight"],
 )
-def test_an_ambiguous_rise_needs_the_setting(tmp_path, values):
+def test_a_counter_that_looks_like_a_ramp_needs_the_setting(tmp_path, values):
     path = csv_file(tmp_path, requests=values)
-    with pytest.raises(ValueError, match=r"env.recorded.values=counters"):
-        read_counts(path)
+    assert "env.recorded.values=counters" in read_counts(path).summary
     assert read_counts(path, CountFormat(values="counters")).counts.mean() == pytest.approx(50, rel=0.1)
 
 
@@ -61,15 +70,10 @@ def test_a_nameless_sum_with_restarts_is_refused(tmp_path):
         read_counts(nameless_answer(tmp_path, np.arange(60) % 6 * 200))
 
 
-def test_a_nameless_rate_needs_a_unit_only_to_play_at_its_true_size(tmp_path):
-    source = str(nameless_answer(tmp_path, TRAFFIC[:100] / 285))
-    assert recorded.factors(recorded.RecordedDemand(source), 1, 600).any()
-    with pytest.raises(ValueError, match=r"env.recorded.values=rates"):
-        recorded.factors(recorded.RecordedDemand(source, normalize=False), 1, 600)
-
-
-def test_an_extrapolated_increase_needs_no_unit(tmp_path):
-    assert not read_counts(nameless_answer(tmp_path, TRAFFIC[:100] * 300 / 285)).unit_error
+def test_nameless_fractions_are_counts_and_warn_at_their_true_size(tmp_path, caplog):
+    source = str(nameless_answer(tmp_path, [1.5] * 10))
+    assert recorded.factors(recorded.RecordedDemand(source, normalize=False), 1, 600) == pytest.approx(1.5 / 300)
+    assert "env.recorded.values=rates" in caplog.text
 
 
 def test_gauges_beside_services_are_left_out(tmp_path):
@@ -79,9 +83,10 @@ def test_gauges_beside_services_are_left_out(tmp_path):
     assert read_counts(path).columns == services
 
 
-def test_a_dominant_column_that_may_be_a_gauge_is_refused(tmp_path):
-    with pytest.raises(ValueError, match=r"memory_arena .* env.recorded.columns="):
-        read_counts(csv_file(tmp_path, chat=TRAFFIC, memory_arena=100 * TRAFFIC))
+@pytest.mark.parametrize("columns", [{"chat": TRAFFIC, "price_lookup": 100 * TRAFFIC}, {"connections": TRAFFIC}])
+def test_a_dominant_or_only_column_that_may_be_a_gauge_plays(tmp_path, columns):
+    table = read_counts(csv_file(tmp_path, **columns))
+    assert table.columns == tuple(columns) and "env.recorded.columns" in table.summary
 
 
 @pytest.mark.parametrize("zero_gaps", [False, True])

@@ -30,16 +30,17 @@ _QUALIFIER = re.compile(
 _BARE_QUANTITY = re.compile(rf"( {_QUANTITY_WORD.pattern})++|.*(?<!long) (running|waiting)")
 _SERVICE = re.compile(r"\b(service|svc|api|app|bot|agent|assistant|teams?|queue)$")
 _REQUESTS = re.compile(r"\b(requests?|invocations|hits|calls|[rq]ps)\b")
+_COUNTS_REQUESTS = re.compile(r"(seconds|request_\w+_tokens)_count\b|(?i:^(token|price|memory|bucket|queue)[\W_]*requests$)")
+"""The count of a histogram, or the requests to a service that is named like a quantity."""
 _PER_S = re.compile(r"\b(i?rate|[rq]ps|(per|reqs?|requests) (s|sec|second))\b")
 _PER_MINUTE = re.compile(r"\b([rq]pm|(per|reqs?|requests) (m|min|minute))\b|\bi?rate\b.* 60$|^60 .*rate\b")
 _PER_BIN = re.compile(r"\b(increase|delta|per bin|as count)\b")
 _COUNTER = re.compile(r"\w total\b|(seconds|tokens) count\b|cumul|counter")
-_COUNTER_HINT = re.compile(r"\b(total|lifetime|cum|so far|to date|since)\b")
-_SCRAPE_INTERVALS_S = (5, 10, 15, 20, 30, 60)
+_COUNTER_HINT = re.compile(rf"{_COUNTER.pattern}|\b(lifetime|cum|so far|to date|since)\b")
 _MAX_RAMP_S = 3 * HOUR_S
-_MAX_RAMP_RISES = 240
+_MANY_RISES = 240
 SEVERALFOLD = 3.0
-"""An ambiguous file is refused if its two readings differ by this factor."""
+"""A file looks odd if its two readings differ by this factor."""
 
 
 def words(metric: str) -> str:
@@ -58,14 +59,15 @@ def mentions_quantity(metric: str) -> bool:
 
 def counts_requests(metric: str, is_beside_requests: bool) -> bool:
     """In a query, or beside a column of requests, any word of a name can identify another quantity."""
-    if re.search(r"(seconds|request_\w+_tokens)_count\b", metric):  # of a histogram
-        return True
     name = words(metric)
     is_metric = re.search(r"\w[:(]\w", metric) or (is_beside_requests and "requests" not in name)
-    if re.fullmatch(r"(token|price|memory|bucket|queue) requests", name):  # to a service of that name
-        return True
-    unqualified = _QUALIFIER.sub("", " " + re.sub(rf"\b({_GAUGE})\b", "queue", name))
-    return not ((_QUANTITY_WORD if is_metric else _QUANTITY).search(name) or _BARE_QUANTITY.fullmatch(unqualified))
+    return bool(_COUNTS_REQUESTS.search(metric)) or not (_QUANTITY_WORD if is_metric else _QUANTITY).search(name)
+
+
+def is_gauge(metric: str) -> bool:
+    """Tell a bare quantity, such as `running` or `gpu_memory`, from the name of a service."""
+    unqualified = _QUALIFIER.sub("", " " + re.sub(rf"\b({_GAUGE})\b", "queue", words(metric)))
+    return bool(_BARE_QUANTITY.fullmatch(unqualified)) and not _COUNTS_REQUESTS.search(metric)
 
 
 def may_be_gauge(metric: str) -> bool:
@@ -83,12 +85,13 @@ def period_s(metric: str, step_s: float) -> float | None:
 
 
 def may_be_rate(metric: str, column: np.ndarray, step_s: float) -> bool:
-    """Prometheus drops the name in both rate() and increase(). The latter extrapolates whole numbers by one scrape interval."""
-    values = column[column > 0.0]
-    if words(metric) not in {"", "value"} or step_s < SEVERALFOLD or not len(values):
-        return False
-    observed = [values * (1.0 - scrape_s / step_s) for scrape_s in (0, *_SCRAPE_INTERVALS_S) if scrape_s < step_s]
-    return not any((np.abs(counts - np.rint(counts).clip(min=1.0)) < 0.05).mean() > 0.9 for counts in observed)
+    """Prometheus drops the name in both rate() and increase()."""
+    return words(metric) in {"", "value"} and step_s >= SEVERALFOLD and bool((column % 1.0 > 0.0).any())
+
+
+def names_counter(sheet: Sheet, metric: str) -> bool:
+    """Whether the name or the format says that rising values are a counter."""
+    return (sheet.is_json and not sheet.omits_zeros) or bool(_COUNTER_HINT.search(words(metric)))
 
 
 def kind_of(sheet: Sheet, metric: str, column: np.ndarray, step_s: float) -> Kind:
@@ -97,50 +100,29 @@ def kind_of(sheet: Sheet, metric: str, column: np.ndarray, step_s: float) -> Kin
     changes = np.diff(values)
     rises = changes[changes > 0.0]
     falls = np.flatnonzero(changes < 0.0)
-    name = words(metric)
-    if _COUNTER.search(name) and len(rises) >= 2 + 5 * len(falls):
+    if _COUNTER.search(words(metric)) and len(rises) >= 2 + 5 * len(falls):
         return "counters"
     if len(rises) < 4 + 2 * len(falls) or "count(*)" in metric.lower():
         return "counts"
-
-    is_monitoring_answer = sheet.is_json and not sheet.omits_zeros
-    has_hint = is_monitoring_answer or bool(_COUNTER_HINT.search(name) or _COUNTER.search(name))
     if len(rises) >= 24 + 30 * len(falls):
-        span_s = len(column) * step_s
-        has_many_rises = len(rises) > _MAX_RAMP_RISES and span_s > _MAX_RAMP_S
-        is_long = span_s > (DAY_S if mentions_requests(metric) else _MAX_RAMP_S) and not sheet.omits_zeros
+        is_long = len(column) * step_s > (DAY_S if mentions_requests(metric) else _MAX_RAMP_S) and not sheet.omits_zeros
         slows = (np.diff(rises) < -1.0).any()
-        starts_high = values[0] > 1000.0 * rises.mean()
-        if is_monitoring_answer or starts_high or ((is_long or has_many_rises) and (slows or has_hint)):
+        is_irregular = np.ptp(rises) > 0.0 and (np.diff(changes) < -1.0).any()
+        has_hint = values[0] > 1000.0 * rises.mean() or (is_long and "total" in words(metric))
+        is_noisy = _is_uneven(rises) and _keeps_outliers(values)
+        if names_counter(sheet, metric) or (is_long and slows) or (is_irregular and has_hint) or is_noisy:
             return "counters"
-        if _is_uneven(rises):
-            return _kind_by_noise(values, "counters" if has_hint else "ambiguous")
-        if has_many_rises and not len(falls):
-            return "ambiguous"
-    is_suspect = _may_have_restarts(values, has_hint) if len(falls) else has_hint or _may_be_short_counter(values)
+    is_suspect = not len(falls) or _may_have_restarts(values, rises, falls)
     return "ambiguous" if is_suspect and values.sum() >= SEVERALFOLD * rises.sum() else "counts"
 
 
-def _may_have_restarts(values: np.ndarray, has_hint: bool) -> bool:
+def _may_have_restarts(values: np.ndarray, rises: np.ndarray, falls: np.ndarray) -> bool:
     """A restart is one steep fall after many rises. A sum over replicas does not fall to 0."""
-    changes = np.diff(values)
-    rises = changes[changes > 0.0]
-    falls = np.flatnonzero(changes < 0.0)
-    depth = np.median(-changes[falls]) / np.median(rises)
+    depth = np.median(values[falls] - values[falls + 1]) / np.median(rises)
     if depth <= 2.0 or (np.diff(falls) == 1).sum() > len(falls) // 5:
         return False
     are_rare = len(rises) >= 10 * len(falls)
-    if np.median(values[falls + 1]) <= np.median(rises) and (has_hint or (are_rare and len(falls) > 1)):
-        return True
-    return bool(((are_rare and depth > 4.0) or depth > 100.0) and (has_hint or _is_uneven(rises)))
-
-
-def _may_be_short_counter(values: np.ndarray) -> bool:
-    """Tell whether values that never fall are too steady for measured counts, and too uneven for a planned ramp."""
-    changes = np.diff(values)
-    if values[0] > 100.0 * changes.max() and (np.ptp(changes) > 1.0 or values[0] > 1000.0 * changes.max()):
-        return True
-    return len(changes) >= 16 and _is_uneven(changes[changes > 0.0]) and _kind_by_noise(values, "ambiguous") != "counts"
+    return bool(np.median(values[falls + 1]) <= np.median(rises) or (are_rare and depth > 4.0) or depth > 100.0)
 
 
 def _is_uneven(rises: np.ndarray) -> bool:
@@ -149,16 +131,14 @@ def _is_uneven(rises: np.ndarray) -> bool:
     return bool(np.count_nonzero(np.diff(np.sign(bends[np.abs(bends) > 1.0]))) >= 4)
 
 
-def _kind_by_noise(values: np.ndarray, undecided: Kind) -> Kind:
+def _keeps_outliers(values: np.ndarray) -> bool:
     """Counts scatter by their square root, and the next bin undoes an outlier. A counter scatters less, and keeps it."""
     changes = np.diff(values)
     changes = changes[changes > -np.median(changes)]  # without restarts
     bends = np.diff(changes)
+    ratio = bends.var() / changes.var()  # 3 for counts, and at most 2 for a counter
+    if len(changes) > _MANY_RISES or ratio > max(2.5, 2.0 + 6.0 / np.sqrt(len(changes))):  # 3 standard errors
+        return bool(ratio <= 2.5)
     scatter = np.sqrt((bends**2).mean() / (6.0 * values.mean()))  # 1 for Poisson counts
-    reverts = bends.var() > 2.5 * changes.var()  # the ratio is 3 for counts, and at most 2 for a counter
-    if reverts and 0.6 < scatter < 1.4:
-        return "counts"
-    if len(changes) > _MAX_RAMP_RISES or bends.var() < changes.var():
-        return "counters"
-    may_be_jitter = reverts and np.median(np.abs(bends)) <= 4.0 and values[0] < 100.0 * changes.mean()
-    return undecided if may_be_jitter or (scatter > 0.5 and bends.var() > 2.2 * changes.var()) else "counters"
+    may_be_jitter = ratio > 2.5 and np.median(np.abs(bends)) <= 4.0 and values[0] < 100.0 * changes.mean()
+    return not (may_be_jitter or (scatter > 0.5 and ratio > 2.2))

@@ -14,7 +14,7 @@ from wwwserve.conf.count_format import CountFormat
 from wwwserve.envs.demand import count_kinds, traces
 from wwwserve.envs.demand.count_bins import DAY_S as DAY_S  # noqa: PLC0414 - programs import it from here
 from wwwserve.envs.demand.count_bins import HOUR_S, assign_bins
-from wwwserve.envs.demand.count_kinds import SEVERALFOLD, UNITS_S
+from wwwserve.envs.demand.count_kinds import UNITS_S
 from wwwserve.envs.demand.count_layout import MAX_CELLS, MISSING, SMALLER, TOTAL, Sheet, read_sheet
 
 KEY = "env.recorded"
@@ -33,7 +33,7 @@ class CountTable(NamedTuple):
     counts: np.ndarray  # (bins, columns), in order of time
     is_filled: np.ndarray  # (bins, columns); the file has no value there
     summary: str  # what was read, and the setting that changes each assumption
-    unit_error: str = ""  # set if only the shape of the demand is known, and not its size
+    unit_error: str = ""  # a warning if only the shape of the demand is certain, and not its size
 
 
 def read_counts(path: Path, stated: CountFormat | None = None, key: str = KEY) -> CountTable:
@@ -64,6 +64,7 @@ def _read(path: Path, stated: CountFormat, key: str) -> CountTable:
     counts = _empty_table(length, len(names))
     named = {column for column, metric in enumerate(metrics) if count_kinds.mentions_requests(metric)}
     requests = [column for column, metric in enumerate(metrics) if count_kinds.counts_requests(metric, bool(named))]
+    requests = [column for column in requests if not count_kinds.is_gauge(metrics[column])] or requests
     chosen = requests if stated.columns is None else _stated_columns(stated.columns, names, sheet.names * len(series))
     if not chosen:
         raise ValueError(
@@ -74,7 +75,7 @@ def _read(path: Path, stated: CountFormat, key: str) -> CountTable:
         block[bins[rows]] = values[rows]
     assumed = defaultdict(list)  # the series of each assumption and its setting
     if stated.columns is None:
-        chosen = _without_total(_without_gauges(chosen, names, metrics, counts, key), names, counts)
+        chosen = _without_total(_without_gauges(chosen, metrics, counts), names, counts)
         chosen = _without_subsets(chosen, sheet.names * len(series))
         assumed["left out {} as totals or other quantities", "columns"] = np.delete(names, chosen).tolist()
         assumed["read {} as requests", "columns"] = [names[column] for column in chosen if column not in named]
@@ -96,12 +97,15 @@ def _read(path: Path, stated: CountFormat, key: str) -> CountTable:
         else:
             period_s = step_s if has_unit[index % len(has_unit)] else count_kinds.period_s(metrics[index], step_s)
             is_idle_counter = has_counters and not (np.diff(column[~np.isnan(column)]) < 0.0).any()
-            is_counter = not period_s and (is_idle_counter or kinds[index] != "counts")
-            if is_counter and kinds[index] == "ambiguous" and not has_counters:
-                raise _ambiguous_counter(names[index], column, key)
+            is_ambiguous = not period_s and kinds[index] == "ambiguous"
+            is_counter = not period_s and (is_idle_counter or kinds[index] == "counters" or (is_ambiguous and has_counters))
+            if is_ambiguous and not is_counter:
+                _refuse_named_counter(sheet, metrics[index], names[index], column, key)
+                assumed["took the rise of {} for growing demand, not for a counter", "values=counters"].append(names[index])
             if not (period_s or is_counter) and count_kinds.may_be_rate(metrics[index], column, step_s):
-                readings = f"requests per s or per bin of {step_s:g} s"
-                unit_error = f"{names[index]} has fractions and no unit, so it can be {readings}; set {key}.values=rates or counts"
+                unit_error = (
+                    f"{names[index]} has fractions and no unit, and plays as counts; if it is a rate, set {key}.values=rates"
+                )
             reading = "cumulative counters" if is_counter else f"counts per {period_s or step_s:g} s"
             assumed[f"read {{}} as {reading}", "values to counts, counters or rates"].append(names[index])
         column *= step_s / (period_s or step_s)
@@ -159,26 +163,20 @@ def _without_subsets(columns: list[int], headers: list[str]) -> list[int]:
     return [column for column in columns if not re.fullmatch(r"(total )?(success(ful)?|cached) requests", words[column])]
 
 
-def _without_gauges(columns: list[int], names: list[str], metrics: list[str], counts: np.ndarray, key: str) -> list[int]:
-    """Judge by their values the columns whose name fits both a gauge and a service."""
+def _without_gauges(columns: list[int], metrics: list[str], counts: np.ndarray) -> list[int]:
+    """A column whose name fits both a gauge and a service is a gauge if it has fractions, and the services have none."""
     certain = [column for column in columns if not count_kinds.may_be_gauge(metrics[column])]
-    has_fractions = counts % 1.0 > 0.0
-    if not certain:
-        return columns
-    if not has_fractions[:, certain].any():
-        columns = [column for column in columns if not has_fractions[:, column].any()]
-    if np.nansum(counts[:, columns]) > SEVERALFOLD * np.nansum(counts[:, certain]):
-        unclear = _listed([names[column] for column in columns if column not in certain])
-        advice = f"set {key}.columns=[NAME,...] to the series that count requests"
-        raise ValueError(f"{unclear} can be requests or another quantity, and would be most of the demand; {advice}")
-    return columns
+    has_fractions = (counts % 1.0 > 0.0).any(axis=0)
+    return [column for column in columns if not has_fractions[column]] if certain and not has_fractions[certain].any() else columns
 
 
-def _ambiguous_counter(name: str, column: np.ndarray, key: str) -> ValueError:
-    increases = column.copy()
-    _to_increases(increases)
-    readings = f"a cumulative counter of {np.nansum(increases):,.0f} requests, or counts per bin of {np.nansum(column):,.0f}"
-    return ValueError(f"{name} can be {readings}; set {key}.values=counters, counts or rates")
+def _refuse_named_counter(sheet: Sheet, metric: str, name: str, column: np.ndarray, key: str) -> None:
+    """Refuse a series whose name or format says counter, but whose values rise too briefly to confirm it."""
+    if count_kinds.names_counter(sheet, metric):
+        increases = column.copy()
+        _to_increases(increases)
+        readings = f"a cumulative counter of {np.nansum(increases):,.0f} requests, or counts per bin of {np.nansum(column):,.0f}"
+        raise ValueError(f"{name} can be {readings}; set {key}.values=counters, counts or rates")
 
 
 def _gap_lengths(is_known: np.ndarray) -> np.ndarray:

@@ -105,7 +105,7 @@ def factors(demand: RecordedDemand, providers: int, until_s: float) -> np.ndarra
     for recording in _recordings(demand.source, split):
         table = _table(recording, demand.format)
         if table.unit_error and not demand.normalize:
-            raise ValueError(f"{recording}: {table.unit_error}")
+            warn_once(f"{recording}: {table.unit_error}")
         available = _days_of(recording, table, split)
         indices = [table.columns.index(name) if demand.columns else index for index, name in enumerate(table.columns)]
         shares = _shares(len(table.columns), indices, providers)
