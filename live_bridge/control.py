@@ -60,7 +60,14 @@ def add_node_arguments(parser: argparse.ArgumentParser) -> None:
 
 def print_answer(args: argparse.Namespace, *words: object) -> int:
     data_dir = data_folder(args.config, args.data_dir)
-    sys.stdout.write(asyncio.run(command(data_dir, *words)) + "\n")
+    return print_lines(asyncio.run(command(data_dir, *words)))
+
+
+def print_lines(answer: str) -> int:
+    """What the balances in an answer lack goes to standard error, since programs read the rest."""
+    for line in answer.split("\n"):
+        stream = sys.stderr if line.startswith("not included: ") else sys.stdout
+        stream.write(f"{line}\n")
     return 0
 
 

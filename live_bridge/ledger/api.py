@@ -3,6 +3,7 @@
 POST transactions   {"transactions": [...]} or one transaction  ->  {"receipts": [...]}, in the same order, with rejections
 GET  accounts       balances of all accounts, signed, with the head of the journal that they follow from
                     ?since=CURSOR: only those that have changed since the answer with this `cursor`; 0 = all
+                    without it, a member's node first has vouchers cleared, and lists the rest in `lacks`; see network/gate.py
 GET  head           the genesis (network, key, terms) and the last entry
 GET  entries        ?from=HEIGHT&limit=N: entries of the journal
                     ?signer=ID&sequence=FIRST&limit=N: instead those of one signer, by sequence number

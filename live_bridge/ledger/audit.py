@@ -14,7 +14,7 @@ import orjson
 from live_bridge.http.client import HttpClient
 from live_bridge.ledger.audit_tables import AuditTables
 from live_bridge.ledger.chain import ChainEntry, ChainError, Genesis, from_json, genesis_entry, hash_chained, read_genesis
-from live_bridge.ledger.client import PREFIX, read_json, read_view
+from live_bridge.ledger.client import PREFIX, read_accounts, read_json
 from live_bridge.ledger.credit import CreditLines
 from live_bridge.ledger.local import with_unbonded_stake
 from live_bridge.ledger.rules import LedgerRules
@@ -195,9 +195,12 @@ async def audit_store(store: Store, totals: Totals | None = None) -> AuditReport
     return auditor.verdict()
 
 
-async def audit_url(client: HttpClient, url: str, totals: Totals | None = None) -> AuditReport:
+async def audit_url(
+    client: HttpClient, url: str, totals: Totals | None = None, on_lack: Callable[[str], None] = lambda _: None
+) -> AuditReport:
     """Verify the journal of a remote ledger; needs no special access.
 
+    on_lack  see read_accounts
     errors   AuditFailure, HttpError
     """
 
@@ -207,7 +210,7 @@ async def audit_url(client: HttpClient, url: str, totals: Totals | None = None) 
 
     try:
         auditor = Auditor((await pages(0, 1))[0], totals)
-        view = read_view(await read_json(client, "GET", f"{url}{PREFIX}accounts", b""), auditor.genesis)
+        view = await read_accounts(client, url, auditor.genesis, on_lack)
         await _replay(auditor, pages, view.head)
     except (ChainError, KeyError, IndexError, TypeError) as error:
         raise AuditFailure(None, f"{url}: does not answer as a ledger: {error!r}") from None

@@ -7,6 +7,7 @@ import re
 import signal
 import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -23,17 +24,20 @@ from live_bridge.ledger import rate
 from live_bridge.ledger.api import LedgerApi
 from live_bridge.ledger.audit import AuditFailure, AuditReport, Totals, audit_store, audit_url
 from live_bridge.ledger.chain import Balances, ChainError, Genesis, read_genesis
-from live_bridge.ledger.client import PREFIX, LedgerClient, read_json, read_view
+from live_bridge.ledger.client import PREFIX, LedgerClient, read_accounts, read_json
 from live_bridge.ledger.copies import SECOND_FILE, describe_age, sync_file
 from live_bridge.ledger.local import FILE, KEY, open_ledger, with_unbonded_stake
 from live_bridge.ledger.rules import REASONS
 from live_bridge.ledger.sqlite import SqliteStore, archive_files, archive_of, backup, copy_file
 from live_bridge.ledger.store import Store, StoreError
 from live_bridge.ledger.transactions import Pay, TransactionSigner
+from live_bridge.ledger.vouchers import NOT_COLLECTED
 from live_bridge.network import releases
+from live_bridge.network.roster import Roster
 from live_bridge.peers.gossip import INFO
 from live_bridge.redaction import WITHHELD, without_secrets
 from live_bridge.stored_settings import DESCRIPTION_FILE, command_settings, joined_url
+from live_bridge.tables import printable
 from live_bridge.tools.doctor import node_url
 from live_bridge.trade import books, credit_cli
 from live_bridge.trade.statement import ledger_file
@@ -137,8 +141,24 @@ async def _store(where: str) -> Store:
     if "://" in where or "password=" in where:  # a malformed address must not be shown as the name of a file
         from live_bridge.ledger.postgres import PostgresStore
 
-        return await PostgresStore.connect(where, make=False)
+        store = await PostgresStore.connect(where, make=False)
+        _warn(f"{NOT_COLLECTED}, in an invite-only network; name a node's URL to include them")
+        return store
+    await _update_ledger(_file(where).parent, is_forced=False)
     return SqliteStore(_file(where), make=False)
+
+
+async def _update_ledger(data_dir: Path, *, is_forced: bool) -> None:
+    """Have the folder's node bring its ledger or copy up to date, and say what that still lacks."""
+    with suppress(UserError):  # a damaged roster must not prevent an audit or a backup
+        if not ((data_dir / NETWORK_FILE).exists() and Roster.load(data_dir).vouchers):
+            return
+    try:
+        lacks = await control.command(data_dir, "update_ledger", is_forced)
+    except UserError:
+        lacks = f"{NOT_COLLECTED}, since no node on {data_dir} collects them"
+    for line in lacks.splitlines():
+        _warn(line)
 
 
 def _file(where: str) -> Path:
@@ -173,7 +193,7 @@ async def _audit(args: argparse.Namespace) -> int:
 async def _proved(where: str, totals: Totals) -> AuditReport:
     if where.startswith(("http://", "https://")):
         async with HttpClient() as client:
-            return await audit_url(client, where.rstrip("/"), totals)
+            return await audit_url(client, where.rstrip("/"), totals, _warn)
     store = await _store(where)
     try:
         if isinstance(store, SqliteStore):
@@ -198,9 +218,9 @@ async def _accounts(args: argparse.Namespace) -> int:
 async def _balances(where: str) -> dict[str, Balances]:
     if where.startswith(("http://", "https://")):
         async with HttpClient() as client:
-            url = f"{where.rstrip('/')}{PREFIX}"
-            genesis = read_genesis((await read_json(client, "GET", f"{url}head", b""))["genesis"].encode())
-            return read_view(await read_json(client, "GET", f"{url}accounts", b""), genesis).accounts
+            url = where.rstrip("/")
+            genesis = read_genesis((await read_json(client, "GET", f"{url}{PREFIX}head", b""))["genesis"].encode())
+            return (await read_accounts(client, url, genesis, _warn)).accounts
     store = await _store(where)
     try:
         await store.head()
@@ -227,6 +247,7 @@ async def _backup(args: argparse.Namespace) -> int:
     for target in (to, args.to / SECOND_FILE, args.to / books.FILE):
         if target.exists():
             raise UserError(f"{target}: already exists; name a new folder")
+    await _update_ledger(file.parent, is_forced=True)
     names = [KEY, "node.key", "members", "invited", "left", releases.FILE, rate.FILE, rate.OWN_FILE]
     names += [NETWORK_FILE, TERMS_FILE, QUOTES_MARK, DESCRIPTION_FILE, STATE_FILE]
     keys = {file.parent / name: args.to / name for name in names if (file.parent / name).is_file()}
@@ -247,6 +268,7 @@ async def _backup(args: argparse.Namespace) -> int:
         store = SqliteStore(target, make=False)
         try:
             _say(f"{target}: {(await store.head()).place + 1} entries; `live_bridge ledger audit {target}` verifies them")
+            await _report_age(str(target), store, read_genesis((await store.journal(0, 1))[0].body))
         finally:
             await store.close()
     return 0
@@ -269,6 +291,7 @@ async def _pay(args: argparse.Namespace) -> int:
         url, network = info["ledger"], info["network"]
         if info.get("invite_only") and info["id"] != load(key).id:
             raise UserError(f"{url}: is another member, and pays only from its own account; name the paying node by --url")
+    await _update_ledger(key.parent, is_forced=True)
     async with client_for(settings, url) as client:
         ledger = await LedgerClient.connect(client, url, network=network, patience_s=DRAIN_S)
         try:
@@ -302,6 +325,10 @@ async def _address_of(data_dir: Path, settings: NodeSettings) -> str:
         if (data_dir / NETWORK_FILE).exists():
             raise
     return joined_url(data_dir) or node_url(settings)
+
+
+def _warn(line: str) -> None:
+    sys.stderr.write(f"{printable(line)}\n")
 
 
 def _say(line: str) -> None:

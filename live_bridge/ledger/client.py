@@ -258,6 +258,16 @@ async def read_json(client: HttpClient, method: str, url: str, body: bytes) -> A
         raise ChainError(f"{url}: the response is not JSON: {error}") from None
 
 
+async def read_accounts(client: HttpClient, url: str, genesis: Genesis, on_lack: Callable[[str], None]) -> View:
+    """Read all accounts. `on_lack` gets each line in which the node names trade that they do not include."""
+    value = await read_json(client, "GET", f"{url}{PREFIX}accounts", b"")
+    view = read_view(value, genesis)
+    if isinstance(value.get("lacks"), list):
+        for line in value["lacks"]:
+            on_lack(str(line))
+    return view
+
+
 async def read_signed_by(client: HttpClient, url: str, signer: str, sequence: int, limit: int) -> list[ChainEntry]:
     """See Store.signed_by. A ledger up to release 0.7.0 ignores `signer`, so `from` makes it return nothing."""
     query = f"signer={signer}&sequence={sequence}&limit={limit}&from={2**62}"

@@ -10,6 +10,7 @@ VOUCHER = "wwwserve/1/voucher"
 WORK, FEE = "work", "fee"
 """A buyer's credit pays for work, and a seller's stake pays its late fees."""
 CLEARED, NOTHING_TO_CLEAR = "cleared", "nothing_to_clear"
+NOT_COLLECTED = "not included: any vouchers that members have not cleared yet"
 
 
 class Series(NamedTuple):

@@ -12,6 +12,7 @@ from live_bridge.errors import UserError
 from live_bridge.former_names import NEWER_TERMS
 from live_bridge.ledger.chain import LEDGER_TERMS
 from live_bridge.ledger.credit import format_credits
+from live_bridge.ledger.vouchers import NOT_COLLECTED
 from live_bridge.network.client import KEEPER, MemberClient, url_of
 from live_bridge.network.custody import Custody
 from live_bridge.network.joining import allows_vouchers, roster_terms
@@ -22,6 +23,8 @@ from wwwserve.market.market_config import MarketConfig
 
 _LOG = logging.getLogger(__name__)
 _PROBE_S, _COPY_S = 3.0, 20.0
+_UPDATE_S = 7.0
+"""Less than a client waits for the ledger's accounts."""
 AMENDABLE = "/members/v1/amendable"
 """Members that can follow an amendment answer here; those of releases up to 0.5.0 do not."""
 
@@ -100,6 +103,20 @@ class Admin:
             return ""
         return ", ".join(map(roster.label, await self.exchange.collect([one for one in roster.members if one != without])))
 
+    async def update_ledger(self, *, is_forced: bool) -> list[str]:
+        """See VoucherExchange.update_ledger; return a line for each thing that the ledger still lacks."""
+        roster = self._mesh.roster
+        if not roster.vouchers:
+            return []
+        if self.exchange:
+            with suppress(OSError):  # which includes the timeout
+                rests, unknown = await asyncio.wait_for(self.exchange.update_ledger(roster.members, is_forced=is_forced), _UPDATE_S)
+                return [
+                    f"not included: {format_credits(micro)} uncleared credits that {roster.label(payer)} owes {roster.label(payee)}"
+                    for (payer, payee), micro in sorted(rests.items())
+                ] + [f"not included: any uncleared vouchers that only {roster.label(member)} holds" for member in sorted(unknown)]
+        return [f"{NOT_COLLECTED}, since the keeper does not answer"]
+
     async def _review_removed(self, name: str, *, is_forced: bool) -> str:
         """List or approve the vouchers of a member that is removed already; empty if `name` is no such member."""
         roster, custody = self._mesh.roster, self._custody
@@ -130,12 +147,13 @@ class Admin:
             _ = self._mesh.spawn(remove())
 
     async def _remove(self, member: str) -> str:
-        await self._collect(without=member)  # its partners hold the same vouchers, and it gets no warning
+        absent = await self._collect(without=member)  # its partners hold the same vouchers, and it gets no warning
         self._require_keeper()  # a successor may have taken over meanwhile
         roster = self._mesh.roster
         others = {key: entry for key, entry in roster.members.items() if key != member}
         self._mesh.amend(members=others, successor="" if member == roster.successor else None)
-        removed = f"removed {roster.label(member)}"
+        removed = f"not included: any uncleared vouchers of {absent}\n" if absent else ""
+        removed += f"removed {roster.label(member)}"
         owed_micro = await self._custody.owed_micro(member) if self._custody and self._custody.ledger else 0
         if owed_micro > 0:
             return (

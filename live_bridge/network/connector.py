@@ -347,7 +347,11 @@ class NetworkConnector:
             case ["line" | "confirm" | "payout" | "rate", *_] if self.network:
                 if self.network.credit is None:
                     raise UserError("market: work in a pool is free, so it has no credit to limit or settle")
-                return await self.network.credit.execute(command)
+                credit = self.network.credit
+                lacks = await self.network.admin.update_ledger(is_forced=True)
+                return "\n".join([await credit.execute(command), *lacks])
+            case ["update_ledger", bool(is_forced)] if self.network:
+                return "\n".join(await self.network.update_ledger(is_forced=is_forced))
         if self.network is None:
             raise UserError(control.no_node(self._data_dir, is_invite_only=True))
         return await self.network.admin.execute(command)

@@ -151,9 +151,14 @@ class Gate:
         path = request.path
         if path.startswith(PREFIX) and self._custody:  # for `live_bridge ledger` and `live_bridge doctor`
             url = f"{KEEPER}{path}?{request.query}"
+            is_report = (request.method, path) == ("GET", f"{PREFIX}accounts") and "since=" not in request.query
+            lacks = await self._admin.update_ledger(is_forced=False) if is_report else []
             try:
                 with await self._client.request(request.method, url, JSON, request.body, first_byte_timeout_s=ANSWER_S) as reply:
-                    response.send(reply.status, JSON, await reply.body(MOST_BYTES))
+                    body = await reply.body(MOST_BYTES)
+                if lacks and isinstance(view := parse_json_or_none(body), dict):
+                    body = orjson.dumps(view | {"lacks": lacks})
+                response.send(reply.status, JSON, body)
             except HttpError as error:
                 advice = "; `live_bridge ledger audit DATA_DIR` reads this node's copy" if self._custody.current_copy() else ""
                 send_error(response, 503, f"{error}{advice}", "ledger_unavailable")

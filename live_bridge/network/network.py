@@ -19,6 +19,7 @@ from live_bridge.ledger import rate
 from live_bridge.ledger.chain import ChainError
 from live_bridge.ledger.client import PREFIX, LedgerClient, read_json
 from live_bridge.ledger.local import with_unbonded_stake
+from live_bridge.ledger.vouchers import NOT_COLLECTED
 from live_bridge.ledger.wallet import Wallet
 from live_bridge.network.admin import Admin, changes
 from live_bridge.network.client import KEEPER, MemberAddresses, MemberClient, url_of
@@ -158,6 +159,14 @@ class Network:
     async def update_copy(self) -> None:
         if self._custody and self.is_keeper_linked:
             await self._custody.update_copy()
+
+    async def update_ledger(self, *, is_forced: bool) -> list[str]:
+        """Bring the ledger and this node's copy up to date; return a line for each thing that the ledger lacks."""
+        if await self.must_use_copy():
+            return [f"{NOT_COLLECTED}, since the keeper does not answer"]
+        lacks = await self.admin.update_ledger(is_forced=is_forced)
+        await self.update_copy()
+        return lacks
 
     async def must_use_copy(self) -> bool:
         """Return whether there is a copy, and the keeper does not answer promptly. A command can ask several times in a row."""

@@ -2,14 +2,16 @@
 
 import asyncio
 import time
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection
+from contextlib import suppress
 
 from live_bridge.context import NodeContext
 from live_bridge.encoding import parse_json_or_none
 from live_bridge.http.server import Response
+from live_bridge.ledger.store import StoreError
 from live_bridge.ledger.transactions import TransactionError
-from live_bridge.ledger.vouchers import Series
+from live_bridge.ledger.vouchers import Series, Voucher
 from live_bridge.peers.client import PeerClient, PeerUnavailableError
 from live_bridge.peers.delegation_server import DelegationServer
 from live_bridge.peers.signing import SignedRequest
@@ -20,6 +22,9 @@ VOUCHERS, CLEAR = "/peer/v1/vouchers", "/peer/v1/clear"
 TABS = "/peer/v1/tabs"
 _SPACING_S, _RETRY_S, _PATIENCE_S = 0.25, 2.0, 8.0
 """Wall-clock seconds between two vouchers of a series, after a failure, and for a reply."""
+_REPORT_S = 2.5
+"""Wall-clock seconds that a report waits for a member, in each of its two steps."""
+_POLL = {"is_poll": True}
 
 
 class VoucherExchange:
@@ -32,6 +37,7 @@ class VoucherExchange:
         self._sending: set[Series] = set()
         self._asked: set[str] = set()
         self._clearings: defaultdict[str, Allowance] = defaultdict(Allowance)  # by the member that asks
+        self._reports: defaultdict[str, Allowance] = defaultdict(lambda: Allowance(3, 120.0))  # by the member that is asked
         self._cashier.on_debt = self._send_soon
         for series, tab in self._cashier.tabs.uncleared.items():
             if series.payer == node.identity.id:
@@ -67,13 +73,55 @@ class VoucherExchange:
             self._server.reply(message, response, 200, {})
 
     async def clear(self, message: SignedRequest, response: Response) -> None:
-        if self._cashier.tabs.uncleared and not self._clearings[message.sender].take(time.monotonic()):
+        is_poll = parse_json_or_none(message.body) == _POLL  # these share one allowance, whichever nodes are polled
+        allowance = self._reports[self._node.identity.id] if is_poll else self._clearings[message.sender]
+        if self._cashier.tabs.uncleared and not allowance.take(time.monotonic()):
             self._server.reply(message, response, 429, {})
         else:
             self._server.reply(message, response, 200 if await self._clearing.clear_all() else 503, {})
 
     async def show_tabs(self, message: SignedRequest, response: Response) -> None:
-        self._server.reply(message, response, 200, {"vouchers": self._cashier.vouchers_with(message.sender)})
+        shared = self._cashier.vouchers_with(message.sender)
+        self._server.reply(message, response, 200, {"vouchers": shared, "uncleared": self._uncleared()})
+
+    def _uncleared(self) -> list[Voucher]:
+        tabs = self._cashier.tabs
+        return [tabs.signed(tab) for tab in tabs.uncleared.values()]
+
+    async def _uncleared_at(self, member: str) -> list[Voucher] | None:
+        """Return None if the member does not tell, as in release 0.11.0."""
+        if member == self._node.identity.id:
+            return self._uncleared()
+        try:
+            _, answer = await self._peer_client.call(member, TABS, {}, _REPORT_S)
+        except PeerUnavailableError as error:
+            if getattr(error, "status", 0) == 404:  # an earlier release has none
+                return []
+            raise
+        return self._clearing.verified(member, answer.get("uncleared") if isinstance(answer, dict) else None)
+
+    async def update_ledger(self, members: Collection[str], *, is_forced: bool) -> tuple[Counter[tuple[str, str]], set[str]]:
+        """Have what is signed by now cleared. Return what stays unpaid by payer and payee, and the members whose part is unknown.
+
+        is_forced   ask both parties. Otherwise one is asked, and rarely, so that polling does not lengthen the journal
+        errors      StoreError
+        """
+        if self._cashier.is_ledger_away:
+            raise StoreError("the ledger does not answer")
+        held: dict[str, list[Voucher] | None] = {}
+
+        async def ask(member: str) -> None:
+            with suppress(PeerUnavailableError, TimeoutError):
+                held[member] = await asyncio.wait_for(self._uncleared_at(member), _REPORT_S)
+
+        await asyncio.gather(*map(ask, members))
+        untold = {member for member, vouchers in held.items() if vouchers is None}
+        due = set(untold)
+        for payer, payee in await self._clearing.unpaid(held):
+            due |= {payer, payee} if is_forced else {payer if payer in held else payee}  # the payer has the latest total
+        asked = [member for member in sorted(due & held.keys()) if is_forced or self._reports[member].take(time.monotonic())]
+        cleared = set(asked) - set(await self.collect(asked, _REPORT_S, None if is_forced else _POLL))
+        return await self._clearing.unpaid(held), (set(members) - held.keys()) | (untold - cleared)
 
     async def recover(self) -> None:
         """Ask each member once in a run for the vouchers that it shares with this node: the ledger lacks uncleared ones."""
@@ -91,14 +139,14 @@ class VoucherExchange:
             self._cashier.recover(peer, answer.get("vouchers") if isinstance(answer, dict) else None)
         self._asked.add(peer)
 
-    async def collect(self, members: Collection[str]) -> list[str]:
+    async def collect(self, members: Collection[str], patience_s: float = _PATIENCE_S, message: object = None) -> list[str]:
         """Have members clear their vouchers now; return those that could not."""
 
         async def has_cleared(member: str) -> bool:
             if member == self._node.identity.id:
                 return await self._clearing.clear_all()
             try:
-                return (await self._peer_client.call(member, CLEAR, {}, _PATIENCE_S))[0] == 200
+                return (await self._peer_client.call(member, CLEAR, message or {}, patience_s))[0] == 200
             except PeerUnavailableError as error:
                 return getattr(error, "status", 0) == 404  # an earlier release has none
 

@@ -4,15 +4,16 @@ import asyncio
 import logging
 import math
 import time
-from collections.abc import Iterable
+from collections import Counter
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
 from live_bridge.ledger.chain import NOTHING
 from live_bridge.ledger.client import LedgerClient
 from live_bridge.ledger.rules import REASONS
 from live_bridge.ledger.store import StoreError
-from live_bridge.ledger.transactions import TransactionError
-from live_bridge.ledger.vouchers import CLEARED, NOTHING_TO_CLEAR, ClearingResult, PresentedVoucher, Series
+from live_bridge.ledger.transactions import TransactionError, check_voucher, decode_voucher
+from live_bridge.ledger.vouchers import CLEARED, NOTHING_TO_CLEAR, ClearingResult, PresentedVoucher, Series, Voucher
 from live_bridge.ledger.wallet import Wallet
 from live_bridge.trade.cashier import KEPT_DAYS, Cashier
 from live_bridge.trade.tabs import Tab
@@ -21,6 +22,8 @@ _LOG = logging.getLogger(__name__)
 _REFRESH_S = 60.0
 _ON_DEMAND_S = 5.0
 """Wall-clock seconds that a command waits for the ledger."""
+_MAX_SHOWN = 1000
+"""Uncleared vouchers that are read from one member."""
 
 
 class Clearing:
@@ -73,6 +76,35 @@ class Clearing:
                 cashier.record_clearing(tab, *figures.get(series, (0, 0)))
             if series.day < first_day and not tab.uncleared_micro:
                 del cashier.tabs.all[series]
+
+    def verified(self, member: str, content: object) -> list[Voucher] | None:
+        """Return the vouchers that a member shows as its own; None if they are not all valid."""
+        if not isinstance(content, list) or len(content) > _MAX_SHOWN:
+            return None
+        try:
+            vouchers = [decode_voucher(one) for one in content]
+            for voucher in vouchers:
+                check_voucher(voucher, self._ledger.genesis.domain)
+        except TransactionError:
+            return None
+        return vouchers if all(member in voucher.series[:2] for voucher in vouchers) else None
+
+    async def unpaid(self, held: Mapping[str, list[Voucher] | None]) -> Counter[tuple[str, str]]:
+        """Return what the ledger has not paid on the vouchers of each member, in micro-credits by payer and payee.
+
+        errors   StoreError
+        """
+        totals: dict[Series, int] = {}
+        paid: dict[Series, int] = {}
+        for member, vouchers in held.items():
+            if vouchers:
+                totals |= {one.series: max(one.total_micro, totals.get(one.series, 0)) for one in vouchers}
+                presented = await self._ledger.vouchers(member, min(one.day for one in vouchers))
+                paid |= {one.voucher.series: one.paid_micro for one in presented}
+        rests: Counter[tuple[str, str]] = Counter()
+        for series, total_micro in totals.items():
+            rests[series.payer, series.payee] += max(total_micro - paid.get(series, 0), 0)
+        return +rests
 
     async def clear_due(self) -> None:
         cashier, now_s = self.cashier, time.monotonic()

@@ -68,8 +68,7 @@ def _member_folder(args: argparse.Namespace) -> Path:
 
 
 async def _send(args: argparse.Namespace, *command: object) -> int:
-    sys.stdout.write(await control.command(_member_folder(args), *command) + "\n")
-    return 0
+    return control.print_lines(await control.command(_member_folder(args), *command))
 
 
 async def line(args: argparse.Namespace) -> int:

@@ -367,7 +367,7 @@ async def open_journal(settings: NodeSettings, data_dir: Path) -> AsyncIterator[
             return [from_json(entry) for entry in page["entries"]]
 
         genesis = read_genesis((await pages(0, 1))[0].body)
-        view = read_view(await read_json(client, "GET", f"{url}{PREFIX}accounts", b""), genesis)
+        view = read_view(await read_json(client, "GET", f"{url}{PREFIX}accounts?since=0", b""), genesis, "0")  # clears nothing
         yield Journal(
             genesis,
             view,

@@ -69,7 +69,7 @@ async def test_a_capped_seller_sells_again_after_an_upgrade_and_a_settlement(tmp
         assert "only the keeper" in await run(ANN, "ledger", "line", "ann", "900", status=2)
         await nodes.tell(ANN, signal.SIGKILL)
         assert "to 900 credits" in await run(KEEPER, "ledger", "line", "ann", "900")
-        assert (await run(KEEPER, *confirm)).endswith("now owes 0\n")
+        assert "now owes 0\nnot included: any uncleared vouchers that only ann" in await run(KEEPER, *confirm)
         await nodes.tell(KEEPER, signal.SIGKILL)
         await nodes.revive(KEEPER)
         assert "already confirmed" in await run(KEEPER, *confirm)

@@ -102,6 +102,26 @@ async def test_members_restart_and_trade_while_the_keeper_is_frozen(tmp_path, ca
         await nodes.until(nodes.is_paid)
 
 
+async def test_reports_and_backups_include_the_last_purchase_or_say_what_they_lack(tmp_path, capsys):
+    async def earned_micro(where):
+        output = await run(capsys, "ledger", "accounts", where)
+        [row] = [line.split()[1:] for line in output.splitlines() if line.startswith(nodes.identity(SELLER).id)]
+        return round(1e6 * sum(map(float, row))) - nodes.genesis.endowment_micro
+
+    async with network(tmp_path, capsys) as nodes:
+        backups = {tmp_path / f"backup-{at}": nodes.data_dirs[at] for at in (KEEPER, SELLER)}
+        for count, where in enumerate([nodes.urls[KEEPER], nodes.data_dirs[BUYER], *backups], 1):
+            await nodes.until(nodes.buys)
+            if where in backups:
+                assert "not included" not in await run(capsys, "ledger", "backup", backups[where], where)
+            assert await earned_micro(where) == count * PRICE_MICRO
+
+        await nodes.tell(BUYER, signal.SIGKILL)
+        for args in ("accounts", nodes.urls[SELLER]), ("audit", nodes.urls[KEEPER]), ("backup", nodes.data_dirs[KEEPER], tmp_path):
+            assert "vouchers that only buyer" in await run(capsys, "ledger", *args)
+        assert "not included" in await run(capsys, "ledger", "accounts", nodes.data_dirs[BUYER])
+
+
 async def test_members_accept_a_restored_keeper_and_clear_again(tmp_path, capsys):
     async def has_kept_its_copy():
         return any(nodes.data_dirs[BUYER].glob("ledger-diverged-*/ledger.sqlite"))

@@ -1,7 +1,7 @@
 """Purchases by voucher between a buyer and a seller in one process, honest or not."""
 
 from dataclasses import asdict, replace
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -217,7 +217,30 @@ async def test_requests_to_clear_tiny_vouchers_add_few_entries_to_the_journal():
         before = (await pair.ledger.store.head()).place
         for total_micro in range(1, 20):
             pair.cashiers[SELLER].receive(BUYER.id, asdict(voucher(total_micro)))
-            await exchange.clear(Mock(sender=BUYER.id), Mock())
+            await exchange.clear(Mock(sender=BUYER.id, body=b"{}"), Mock())
         assert (await pair.ledger.store.head()).place - before == Allowance.burst
-        await exchange.clear(Mock(sender=CAS.id), Mock())
+        await exchange.clear(Mock(sender=CAS.id, body=b"{}"), Mock())
         assert not pair.cashiers[SELLER].tabs.uncleared
+
+
+async def test_polled_reports_add_few_entries_and_name_the_rest_but_a_backup_includes_it():
+    async with traders(has_vouchers=True) as pair:
+        exchange = VoucherExchange(Mock(identity=SELLER), Mock(), Mock(), pair.clearings[SELLER])
+        before = (await pair.ledger.store.head()).place
+        for total_micro in range(1, 20):
+            pair.cashiers[SELLER].receive(BUYER.id, asdict(voucher(total_micro)))
+            lacks = await exchange.update_ledger([SELLER.id], is_forced=False)
+        await exchange.clear(Mock(sender=CAS.id, body=b'{"is_poll": true}'), Mock())
+        assert (await pair.ledger.store.head()).place - before == 3
+        assert lacks == ({(BUYER.id, SELLER.id): 19 - 3}, set())
+        assert await exchange.update_ledger([SELLER.id], is_forced=True) == ({}, set())
+
+
+@pytest.mark.parametrize(
+    "answer", [[], {}, *({"uncleared": [one]} for one in (1, asdict(voucher(5)), asdict(voucher(5)) | {"payee": CAS.id}))]
+)
+async def test_a_report_names_a_member_that_neither_shows_valid_vouchers_of_its_own_nor_clears(answer):
+    async with traders(has_vouchers=True) as pair:
+        peers = Mock(call=AsyncMock(side_effect=[(200, answer), (503, {})]))
+        exchange = VoucherExchange(Mock(), peers, Mock(), pair.clearings[SELLER])
+        assert await exchange.update_ledger([CAS.id], is_forced=False) == ({}, {CAS.id})

@@ -122,7 +122,10 @@ class Traders:
         cashier = self.cashiers[me] = Cashier(node, books, self.ledger, lambda: True)
         cashier.on_debt = lambda tab: self.cashiers[partner].receive(me.id, asdict(cashier.tabs.signed(tab)))
         self.clearings[me] = Clearing(
-            me.id, cashier, wallet, Mock(accounts=self.ledger.accounts, vouchers=self.ledger.store.vouchers)
+            me.id,
+            cashier,
+            wallet,
+            Mock(accounts=self.ledger.accounts, vouchers=self.ledger.store.vouchers, genesis=self.ledger.genesis),
         )
         return cashier
 
