@@ -292,7 +292,7 @@ _UNUSED: dict[str, tuple[object, ...]] = {
     "masked": (False,),
     "reserve": ("formula",),
     "make_or_buy": (None,),
-    **dict.fromkeys(("values", "gaps", "time_column", "label_columns", "demand_format"), (None,)),
+    **dict.fromkeys(("values", "gaps", "time_column", "label_columns", "demand_format", "format"), (None,)),
 }
 UNUSED_IN_0_8 = _UNUSED | {"any_hour": (False,), "zero_gaps": (False,)}
 """The digests of 0.9.0 include these two defaults, and those of 0.8.0 do not."""

@@ -19,7 +19,15 @@ from hydra.types import RunMode
 from omegaconf import DictConfig, OmegaConf
 
 from wwwserve.agents.signals import exit_status
-from wwwserve.agents.training.resume import AUTO, command_of, find_in_sweep, resume_path, run_folder_of, with_stored_settings
+from wwwserve.agents.training.resume import (
+    AUTO,
+    command_of,
+    find_by_command,
+    find_in_sweep,
+    resume_path,
+    run_folder_of,
+    with_stored_settings,
+)
 from wwwserve.agents.training.run import finished_score, train_in
 from wwwserve.agents.training.run_config import RunConfig, announce_market, check_fits
 from wwwserve.agents.training.run_state import CHECKPOINT_FILE, auto_folder, locked
@@ -27,6 +35,7 @@ from wwwserve.conf import FOLDER, ConfigError
 from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import checked, configure, configure_each, force, key_of, options_of, quoted, text_of
 from wwwserve.conf.run_folder import new_folder
+from wwwserve.conf.stored_lengths import continuing
 
 STOPPED = 130
 """Exit code of a run that was stopped from the keyboard."""
@@ -51,7 +60,7 @@ def main(arguments: Sequence[str] | None = None, command: str = "wwwserve train"
     given = line.parse_intermixed_args(arguments)
     try:
         overrides = _with_auto_folder(resumed(given.overrides), is_sweep=given.multirun)
-        runs = list(configure_each(RunConfig, overrides)) if given.multirun else [configure(RunConfig, overrides)]
+        runs = _configure_sweep(overrides) if given.multirun else [configure(RunConfig, overrides)]
         for run in () if given.cfg else runs:
             check_fits(run)
     except ConfigError as error:
@@ -95,6 +104,19 @@ def _with_auto_folder(overrides: list[str], *, is_sweep: bool) -> list[str]:
     return overrides
 
 
+def _configure_sweep(overrides: Sequence[str]) -> list[RunConfig]:
+    """Check the settings of a sweep. If it continues, its logs need not be readable any more."""
+    try:
+        return list(configure_each(RunConfig, overrides))
+    except ConfigError:
+        by_key = {key_of(override): override for override in overrides}
+        if "resume" in by_key and text_of(by_key["resume"]) == AUTO:
+            for config in sorted(Path(text_of(by_key["hydra.sweep.dir"])).glob("*/config.yaml"))[:1]:
+                with continuing(config.parent):
+                    return list(configure_each(RunConfig, overrides))
+        raise
+
+
 def _auto_sweep_folder(settings: dict[str, str]) -> Path:
     """Name a sweep without its lists of values. It continues an earlier sweep in which such a list had a single value."""
     swept = {key: [None, *values] for key, values in options_of([*settings.values()]).items() if len(values) > 1}
@@ -133,9 +155,12 @@ def job(config: DictConfig) -> float:
     if launch_folder.is_dir() and not HydraConfig.get().job.chdir:
         os.chdir(launch_folder)  # Ray's workers start elsewhere, and settings may hold relative paths
     try:
-        run = checked(RunConfig, config, HydraConfig.get())
+        continues_sweep = config.get("resume") == AUTO and HydraConfig.get().mode == RunMode.MULTIRUN
+        has_moved = continues_sweep and not (folder / "config.yaml").exists()
+        with continuing(find_by_command(folder.parent, HydraConfig.get().overrides.task) if has_moved else None):
+            run = checked(RunConfig, config, HydraConfig.get())
         check_fits(run)
-        if run.resume == AUTO and HydraConfig.get().mode == RunMode.MULTIRUN:
+        if continues_sweep:
             folder = _folder_in_sweep(run, folder)
         with locked(folder):
             score = finished_score(run, folder)

@@ -1,19 +1,19 @@
 """Records the content of the files that a run's settings name, so that a restart notices when one has changed."""
 
-import json
 from collections.abc import Iterator
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from wwwserve.agents.atomic_io import write_results
 from wwwserve.agents.fingerprint import named_contents
 from wwwserve.agents.jobs import digest
 from wwwserve.agents.training.run_config import RunConfig
-from wwwserve.agents.training.run_state import INPUTS_FILE
-from wwwserve.conf import ConfigError
+from wwwserve.conf import ConfigError, read_yaml
+from wwwserve.conf.stored_lengths import INPUTS_FILE, is_newer, log_record, read_digests
 from wwwserve.conf.validation import warn_once
 
+Run = TypeVar("Run", bound=RunConfig)
 _NOT_INPUTS = {"name", "output", "resume", "tracking", "split", "eval_split"}
 
 
@@ -27,18 +27,22 @@ class Inputs:
         self._digests = {key: content for key, content in digests.items() if content}
         paths = {key: Path(self._values[key]).expanduser() for key in self._digests}
         self._files = {key: path for key, path in paths.items() if path.is_file()}
+        self._logs = {key: value for name in run.env.workloads for key, value in _log_record(run, name).items()}
 
-    def write(self, folder: Path) -> None:
-        write_results(folder / INPUTS_FILE, self._digests)
+    def write(self, folder: Path, earlier: Path | None = None) -> None:
+        """Record the digests. Those of logs that were not read again are taken from the `earlier` folder."""
+        stored = read_digests(earlier) if earlier else {}
+        logs = {key: value for key, value in stored.items() if key.endswith((".lengths.log", ".lengths.format"))}
+        write_results(folder / INPUTS_FILE, self._digests | logs | self._logs)
 
     def unchanged_files(self, folder: Path) -> list[str]:
         """Return the keys whose file has the recorded content, even if its path differs."""
-        stored = _read(folder)
+        stored = read_digests(folder)
         return [key for key in self._files if stored.get(key) == self._digests[key]]
 
     def describe_changes(self, folder: Path) -> str | None:
         """Name the inputs whose content differs from the record in `folder`. A missing file is not a change."""
-        stored = _read(folder)
+        stored = read_digests(folder)
         own_policy = _content_digest(str(folder / self._title))  # `output` may have replaced the warm start with it
         changed = [key for key, content in self._digests.items() if key in stored and content not in {stored[key], own_policy}]
         settings = ", ".join(f"{key}={self._values[key]}" for key in changed)
@@ -53,6 +57,32 @@ class Inputs:
             for key, file in self._files.items():
                 if file.stat().st_mtime > config.stat().st_mtime:
                     warn_once(f"resume: {key}={file} is newer than the run in {folder}; if its content has changed, {way_out}")
+
+
+def with_stored_lengths(run: Run, folder: Path, search: Path | None = None) -> Run:
+    """Give a run the lengths that the one in `folder` has read from the same, unchanged logs. A `search` holds their digests."""
+    stored = read_yaml(folder / "config.yaml").get("env", {}).get("workloads", {})
+    workloads = dict(run.env.workloads)
+    for name, workload in run.env.workloads.items():
+        record = _log_record(run, name)
+        former = stored.get(name, {}).get("lengths")
+        if not record or not isinstance(former, dict) or not former.get("stored"):
+            continue
+        today = asdict(workload)["lengths"]["stored"]
+        recorded = read_digests(search or folder)
+        if record.keys() <= recorded.keys():
+            is_same = record.items() <= recorded.items()
+        else:  # up to 0.11.0
+            has_format = record[f"env.workloads.{name}.lengths.format"]
+            is_same = today["name"] == former["stored"]["name"] and not has_format and not is_newer(workload.given_log, folder)
+        if is_same and list(today["columns"]) == former["stored"]["columns"]:
+            workloads[name] = replace(workload, lengths=stored[name]["lengths"])
+    return run if workloads == run.env.workloads else replace(run, env=replace(run.env, workloads=workloads))
+
+
+def _log_record(run: RunConfig, workload: str) -> dict[str, str]:
+    record = log_record(run.env.workloads[workload].given_log)
+    return {f"env.workloads.{workload}.lengths.{key}": value for key, value in record.items()}
 
 
 def _flatten(value: Any, key: str = "") -> Iterator[tuple[str, str]]:
@@ -70,11 +100,3 @@ def _content_digest(value: str, key: str = "") -> str | None:
     setting = key.rstrip(".0123456789").rpartition(".")[2]  # without the index in a list
     contents = list(named_contents(value, setting))
     return digest(contents, ()) if contents else None
-
-
-def _read(folder: Path) -> dict[str, str]:
-    file = folder / INPUTS_FILE
-    try:
-        return dict(json.loads(file.read_bytes())) if file.exists() else {}
-    except (ValueError, TypeError) as error:
-        raise ConfigError(f"{file}: is damaged ({error}); delete it to continue without checking the run's files") from None

@@ -1,6 +1,5 @@
 """Restores the settings of a stored run, so that it continues as it began, whatever the defaults are today."""
 
-import json
 import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import asdict
@@ -16,6 +15,7 @@ from wwwserve.conf import YAML, ConfigError, names, read_yaml
 from wwwserve.conf.compose import configure_as_given, key_of, quoted, text_of, values_of
 from wwwserve.conf.files import merge
 from wwwserve.conf.market_choice import kind_of_market
+from wwwserve.conf.stored_lengths import as_stored_in
 from wwwserve.conf.validation import NONE, warn_once
 from wwwserve.former_names import BEFORE
 
@@ -104,14 +104,14 @@ def with_stored_settings(
         lines = [line for line in lines if key_of(line) != "agents.warm_start"]
         lines.append(f"agents.warm_start={quoted(str(folder / WARM_START_COPY))}")
         named.add("agents.warm_start")
-    return _with_differences(kind, stored, lines, named)
+    return _with_differences(kind, folder, stored, lines, named)
 
 
-def _with_differences(kind: type[Any], stored: Mapping[str, Any], lines: list[str], named: set[str]) -> list[str]:
+def _with_differences(kind: type[Any], folder: Path, stored: Mapping[str, Any], lines: list[str], named: set[str]) -> list[str]:
     """Prepend an override for each stored setting that `lines` would not give, unless it is `named`."""
     while True:  # a restored setting can change the defaults of others
         run = configure_as_given(kind, lines)
-        today = json.loads(json.dumps(asdict(run)))
+        today = as_stored_in(folder, asdict(run))
         named.update(group for group in GROUPS if stored.get(group, {}).get("name") != today[group].get("name"))
         changed = dict(_differences(stored, today, named))
         if not changed:
@@ -125,19 +125,24 @@ def changed_settings(folder: Path, settings: Mapping[str, Any], skip: Collection
     stored = _stored_settings(folder) if (folder / "config.yaml").exists() else {}
     if any(str(one.get("agents", {}).get("warm_start")).endswith(WARM_START_COPY) for one in (stored, settings)):
         skip = {*skip, "agents.warm_start"}
-    return dict(_differences(stored, json.loads(json.dumps(settings, default=str)), {"resume", *skip}))
+    return dict(_differences(stored, as_stored_in(folder, settings), {"resume", *skip}))
+
+
+def find_by_command(sweep: Path, overrides: Sequence[str]) -> Path | None:
+    """Find the run of a sweep that had these overrides, even if a file has changed since."""
+    files = sorted(sweep.glob("*/.hydra/overrides.yaml"))
+    return next((file.parents[1] for file in files if set(yaml.safe_load(file.read_bytes())) == set(overrides)), None)
 
 
 def find_in_sweep(sweep: Path, settings: Mapping[str, Any], overrides: Sequence[str], fixed: Collection[str]) -> Path | None:
     """Find the run with these overrides or settings at any position of a sweep. The `fixed` keys are not swept."""
+    if same := find_by_command(sweep, overrides):
+        return same
     swept = {override for override in overrides if key_of(override) not in fixed}
     keys = set(map(key_of, swept))
     for file in sorted(sweep.glob("*/.hydra/overrides.yaml")):
         folder = file.parents[1]
-        command = set(yaml.safe_load(file.read_bytes()))
-        if command == set(overrides):  # even if a file has changed, which the run then reports
-            return folder
-        stored = {override for override in command if key_of(override) in keys}
+        stored = {override for override in yaml.safe_load(file.read_bytes()) if key_of(override) in keys}
         skip = NOT_LEARNED_FROM if stored == swept else ()  # otherwise it used the default of a key that is now swept
         if stored <= swept and (folder / "config.yaml").exists() and not changed_settings(folder, settings, skip):
             return folder

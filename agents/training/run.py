@@ -9,7 +9,7 @@ import secrets
 import shutil
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import asdict, replace
 from pathlib import Path
 from pkgutil import resolve_name
@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.git_info import source
 from wwwserve.agents.signals import interrupt_on_sigterm
-from wwwserve.agents.training.inputs import Inputs
+from wwwserve.agents.training.inputs import Inputs, with_stored_lengths
 from wwwserve.agents.training.result import METRICS, Result
 from wwwserve.agents.training.resume import (
     AUTO,
@@ -35,9 +35,11 @@ from wwwserve.agents.training.run_state import RunState, auto_folder, back_up_ch
 from wwwserve.agents.training.settings import Learner, ReserveLearner
 from wwwserve.agents.training.tracker import Run, Tracker
 from wwwserve.agents.training.tracking import GuardedTracker, MetricsFile, WatchedTracker, open_tracker
+from wwwserve.conf import ConfigError, read_yaml
 from wwwserve.conf.run_folder import new_folder
+from wwwserve.conf.stored_lengths import as_stored_in
 from wwwserve.conf.validation import warn_once
-from wwwserve.former_names import restore
+from wwwserve.former_names import restore, without_unused
 
 if TYPE_CHECKING:
     from wwwserve.agents.training.loop import Checkpoint
@@ -58,9 +60,23 @@ def train(
     """
     check_fits(run)
     if folder is None:
-        folder = auto_folder(asdict(run)) if run.resume == AUTO else new_folder(f"runs/{run.title}", f"_s{run.seed}")
+        folder = _auto_folder(run) if run.resume == AUTO else new_folder(f"runs/{run.title}", f"_s{run.seed}")
+    if run.resume == AUTO and (folder / "config.yaml").exists():
+        run = with_stored_lengths(run, folder)
     with locked(folder):
         return train_in(run, folder, watch, command, {})
+
+
+def _auto_folder(run: RunConfig) -> Path:
+    """Name the folder by the settings. An earlier release may have begun the run with fewer, or read its logs differently."""
+    named = auto_folder(asdict(run))
+    for config in () if named.exists() else sorted(named.parent.glob("*/config.yaml")):
+        folder = config.parent
+        with suppress(ConfigError):  # of a damaged run
+            today = as_stored_in(folder, asdict(with_stored_lengths(keep_shipped_policy(run), folder)))
+            if not (folder / ".hydra").exists() and without_unused(today) == without_unused(read_yaml(config)):
+                return folder
+    return named
 
 
 def finished_score(run: RunConfig, folder: Path) -> float | None:
@@ -136,7 +152,7 @@ def _prepare_folder(run: RunConfig, folder: Path) -> "tuple[Checkpoint | None, R
         (folder / METRICS).unlink(missing_ok=True)
     if resumed:
         _continue_metrics(run, earlier, folder, resumed.steps)
-    inputs.write(folder)
+    inputs.write(folder, earlier if run.resume else None)
     return resumed, state
 
 

@@ -14,11 +14,11 @@ from typing import Self
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.conf import ConfigError
 from wwwserve.conf.run_folder import new_folder
+from wwwserve.conf.stored_lengths import INPUTS_FILE as INPUTS_FILE  # noqa: PLC0414 - programs import it from here
 from wwwserve.conf.validation import warn_once
 
 CHECKPOINT_FILE = "checkpoint.pt"
 STATE_FILE = ".state.json"
-INPUTS_FILE = ".inputs.json"
 SEE_CONFIG = "  # with the config below"
 """Ends the command of a run from Python, which names only its main settings."""
 

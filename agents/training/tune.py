@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 from omegaconf import OmegaConf
 
 from wwwserve.agents.jobs import digest, resumable
-from wwwserve.agents.training.inputs import Inputs
+from wwwserve.agents.training.inputs import Inputs, with_stored_lengths
 from wwwserve.agents.training.resume import changed_settings, resume_path, with_stored_settings
 from wwwserve.agents.training.run import RunConfig, train
 from wwwserve.agents.training.run_config import announce_market
@@ -24,6 +24,7 @@ from wwwserve.agents.training.settings import Learner, ReserveLearner
 from wwwserve.conf import ConfigError, read_yaml
 from wwwserve.conf.command_line import parser
 from wwwserve.conf.compose import configure, key_of
+from wwwserve.conf.stored_lengths import continuing
 from wwwserve.market.market_config import Range
 from wwwserve.packages import install_command
 
@@ -98,13 +99,14 @@ def main(arguments: Sequence[str]) -> int:
         overrides = [override for override in overrides if key_of(override) != "resume"]
     else:
         folder = _earlier_search(overrides)
-    if folder:
-        overrides = _with_settings_of(folder, overrides)
-    search = configure(Search, overrides, "tune")
-    of_train = [override for override in overrides if not _is_of_search(override)]
-    for end in (0, -1):
-        ends = {key: json.dumps((span.choices or [span.low, span.high])[end]) for key, span in search.space.items()}
-        configure(RunConfig, [*of_train, *(f"{key}={value}" for key, value in ends.items())])
+    with continuing(folder and _first_trial(folder), folder):
+        if folder:
+            overrides = _with_settings_of(folder, overrides)
+        search = configure(Search, overrides, "tune")
+        of_train = [override for override in overrides if not _is_of_search(override)]
+        for end in (0, -1):
+            ends = {key: json.dumps((span.choices or [span.low, span.high])[end]) for key, span in search.space.items()}
+            configure(RunConfig, [*of_train, *(f"{key}={value}" for key, value in ends.items())])
     announce_market(search, given, is_resumed=folder is not None)
     study = tune(search, of_train, folder)
     try:
@@ -143,20 +145,26 @@ def _with_keys_of(known: Any, values: Any) -> Any:
 
 
 def _earlier_search(overrides: Sequence[str]) -> Path | None:
-    """Find the search that this command began in a release with fewer settings."""
+    """Find the search that this command began in a release with fewer settings, or with another reader of logs."""
     search = configure(Search, overrides, "tune")
     if _folder_of(search).exists():
         return None
     named = [key_of(override) for override in overrides if not _is_of_search(override)]
     others = sorted(study.parent for study in Path(search.folder).glob(f"{search.title}.*/{STUDY_FILE}"))
+    read_otherwise = []
     for trial in filter(None, map(_first_trial, others)):
         stored = read_yaml(trial / "config.yaml")
         if any(OmegaConf.select(OmegaConf.create(stored), key, default=...) is ... for key in named):
             continue
         defaults = [override for override in _former_defaults(stored) if key_of(override) not in named]
         with suppress(ConfigError):  # they may not suit this command
-            if _folder_of(configure(Search, [*defaults, *overrides], "tune") if defaults else search, stored) == trial.parent:
+            former = configure(Search, [*defaults, *overrides], "tune") if defaults else search
+            if _folder_of(former, stored) == trial.parent:
                 return trial.parent
+            if _folder_of(with_stored_lengths(former, trial, trial.parent), stored) == trial.parent:
+                read_otherwise.append(trial.parent)
+    if read_otherwise:
+        return read_otherwise[0]
     if others:
         choices = "".join(f"\n  {shlex.quote(f'resume={other}')}" for other in others)
         print(f"starting a new search; to continue an earlier one with its own settings, add one of:{choices}", file=sys.stderr)
@@ -198,13 +206,13 @@ def _check_inputs(search: Search, folder: Path) -> None:
     """Record the files of a search, and refuse to continue it if one has changed."""
     way_out = "undo the change, or start a new search with another folder= and without resume="
     trial = _first_trial(folder)
-    for key in changed_settings(trial, asdict(search), search.space) if trial else ():
+    for key in changed_settings(trial, asdict(with_stored_lengths(search, trial, folder)), search.space) if trial else ():
         if key.endswith((".stored.prompt_quantiles", ".stored.output_quantiles")):
             setting = key.rpartition(".stored.")[0]
             raise ConfigError(f"resume: the log of {setting} has changed since {folder} was started; {way_out}")
     inputs = Inputs(search)
     inputs.refuse_changes(folder, way_out)
-    inputs.write(folder)
+    inputs.write(folder, folder)
 
 
 def tune(search: Search, overrides: Sequence[str], folder: Path | None = None) -> "Study":
@@ -223,13 +231,15 @@ def tune(search: Search, overrides: Sequence[str], folder: Path | None = None) -
     folder = folder or _folder_of(search)
     print(f"search: {folder}, with sweep_metric={search.scored_metric}")
     _check_inputs(search, folder)
+    first_trial = _first_trial(folder)
 
     def run(trial: optuna.Trial) -> float:
         """Train with drawn settings; returns the score on the validation seeds."""
         drawn = [f"{key}={span.draw(trial, key)}" for key, span in search.space.items()]
         trial.set_user_attr("drawn", drawn)
         judged = [f"eval_first_seed={search.validation_first_seed}", f"eval_seeds={search.validation_seeds}"]
-        run = configure(RunConfig, [*overrides, *drawn, *judged])
+        with continuing(first_trial):
+            run = configure(RunConfig, [*overrides, *drawn, *judged])
         run = replace(run, env=run.env.for_training())  # a search must not see the test days
         if isinstance(run.agents, ReserveLearner):
             run = replace(run, agents=replace(run.agents, eval_split="train"))

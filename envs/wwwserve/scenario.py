@@ -91,7 +91,16 @@ class WorkloadClass:
     weight: Annotated[float, Range(0.0, 1000.0, "ratio")] = 1.0  # in the mix of workloads; 0: its tier exists without demand
 
     def __post_init__(self) -> None:
+        object.__setattr__(self, "_given", self.lengths)
         object.__setattr__(self, "lengths", lengths.resolve(self.lengths))
+
+    @property
+    def given_log(self) -> object:
+        """The setting `lengths` as it named a log, in plain values; None if no log was read for this object."""
+        given = vars(self).get("_given")
+        if isinstance(self.lengths, str) or not self.lengths.stored:
+            return None
+        return vars(given) if isinstance(given, lengths.Lengths) else given
 
 
 @dataclass(frozen=True)

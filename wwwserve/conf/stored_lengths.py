@@ -1,34 +1,118 @@
-"""Replaces the request logs of a scenario by what a run or a policy's card has stored of them."""
+"""Lets a run continue with what it has read from request logs, however they are read today. A policy's card stores that, too."""
 
+import hashlib
+import json
 import os
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from pathlib import Path
 from typing import Any
 
 from wwwserve.conf.files import read_yaml, stored_scenario
-from wwwserve.conf.validation import warn_once
+from wwwserve.conf.validation import ConfigError, warn_once
+
+INPUTS_FILE = ".inputs.json"
+"""The digests of a run's files. Runs up to 0.10.0 lack it, and in those of 0.11.0 it lacks the logs of lengths."""
+_PLAIN = {"format": "plain"}
+_CONTINUED = ContextVar[tuple[Path | None, Path | None]]("continued", default=(None, None))
+
+
+@contextmanager
+def continuing(run: Path | None, search: Path | None = None) -> Iterator[None]:
+    """Let settings take what the run in this folder has read, without `resume`. If it is part of `search`, refuse a changed log."""
+    token = _CONTINUED.set((run, search))
+    try:
+        yield
+    finally:
+        _CONTINUED.reset(token)
+
+
+def read_digests(folder: Path) -> dict[str, str]:
+    file = folder / INPUTS_FILE
+    try:
+        return dict(json.loads(file.read_bytes())) if file.exists() else {}
+    except (ValueError, TypeError) as error:
+        raise ConfigError(f"{file}: is damaged ({error}); replace its content by {{}} to continue without this check") from None
+
+
+def log_record(lengths: Any) -> dict[str, str]:
+    """Identify the bytes of the log that the setting `lengths` names, and its stated format. Without such a file, return {}."""
+    log = _log_of(lengths)
+    if log and _exists(log):
+        with suppress(OSError), Path(log).expanduser().open("rb") as content:
+            return {"log": hashlib.file_digest(content, "sha256").hexdigest(), "format": _entry(lengths, "format") or ""}
+    return {}
+
+
+def is_newer(lengths: Any, run: Path) -> bool:
+    """Whether the log of the setting `lengths` was written after the settings of a run."""
+    return Path(_log_of(lengths)).expanduser().stat().st_mtime >= (run / "config.yaml").stat().st_mtime
 
 
 def restore_lengths(settings: Any, resumed: Path | None, log_has_changed: Callable[[Any, Any], bool]) -> None:
     """Change unchecked settings in place. A resumed run keeps its lengths; a named policy supplies those of a missing log.
 
-    log_has_changed   takes the setting `lengths` as it is given, and as it was stored
+    log_has_changed   takes the setting `lengths` as it is given, and as it was stored; asked if the run has no digest of the log
     """
+    continued, search = _CONTINUED.get()
+    resumed = continued or resumed
+    if resumed and (resumed / "config.yaml").is_file():
+        _restore_plain_traces(settings, resumed)
     workloads = _entry(settings, "env", "workloads")
     for name, workload in workloads.items() if isinstance(workloads, dict) else ():
-        log = _entry(workload, "lengths", "log") or _entry(workload, "lengths")
-        if not isinstance(log, str):
-            continue
-        for file in filter(os.path.isfile, _stores(settings, resumed, log)):
+        given = _entry(workload, "lengths")
+        log = _log_of(given)
+        key = f"env.workloads.{name}.lengths"
+        for file in filter(os.path.isfile, _stores(settings, resumed, log)) if log else ():
             lengths = _entry(stored_scenario(read_yaml(file)), "workloads", name, "lengths")
-            if _entry(lengths, "stored", "name") == Path(log).name:
-                key = f"env.workloads.{name}.lengths"
-                warn_once(f"{key}: using what {file} has stored of {Path(log).name}, not the log itself")
-                if _exists(log) and log_has_changed(workload["lengths"], lengths):
-                    way_out = "to use the new ones, start a new run in another hydra.run.dir or hydra.sweep.dir"
-                    warn_once(f"{key}: the lengths in {log} have changed since this run was started; {way_out}")
-                workload["lengths"] = lengths
-                break
+            digest = log_record(given).get("log")
+            recorded = digest and read_digests(search or file.parent).get(f"{key}.log")
+            is_same = bool(recorded) and recorded == digest
+            if not _entry(lengths, "stored") or not (is_same or _entry(lengths, "stored", "name") == Path(log).name):
+                continue
+            if recorded and not is_same and search:
+                way_out = "undo the change, or start a new search with another folder= and without resume="
+                raise ConfigError(f"resume: the log of {key} has changed since {search} was started; {way_out}")
+            warn_once(f"{key}: using what {file} has stored of {Path(log).name}, not the log itself")
+            way_out = "to use the new ones, start again in another hydra.run.dir, hydra.sweep.dir or folder"
+            if recorded and not is_same:
+                warn_once(f"{key}: the lengths in {log} have changed since this run was started; {way_out}")
+            elif digest and not recorded and is_newer(given, file.parent) and log_has_changed(given, lengths):
+                warn_once(f"{key}: the log is newer than this run, so check whether the lengths in {log} have changed; {way_out}")
+            workload["lengths"] = lengths
+            break
+
+
+def _restore_plain_traces(settings: Any, run: Path) -> None:
+    """Up to 0.10.0, every trace was read as plain. Such a run keeps that format, and stores it when it continues."""
+    stored = _demands({"env": stored_scenario(read_yaml(run / "config.yaml"))})
+    for demand, former in zip(_demands(settings), stored, strict=False):
+        trace, form = _entry(demand, "trace"), _entry(demand, "trace_format") or {}
+        was_plain = _entry(former, "trace_format", "format") == "plain" or not (run / INPUTS_FILE).exists()
+        is_same_file = isinstance(trace, str) and _exists(trace) and Path(trace).name == Path(_entry(former, "trace") or "").name
+        if was_plain and is_same_file and isinstance(form, dict) and not form.get("format"):
+            warn_once(f"{trace}: continuing with trace_format.format=plain, as the run in {run} has read it")
+            demand["trace_format"] = form | _PLAIN
+
+
+def as_stored_in(run: Path, settings: Any) -> Any:
+    """Copy settings as plain values, without the format that a run of 0.10.0 or earlier gets when it continues."""
+    settings = json.loads(json.dumps(settings, default=str))
+    for demand in () if (run / INPUTS_FILE).exists() else _demands(settings):
+        if {key: value for key, value in (_entry(demand, "trace_format") or {}).items() if value} == _PLAIN:
+            demand["trace_format"] = None
+    return settings
+
+
+def _demands(settings: Any) -> list[Any]:
+    groups = _entry(settings, "env", "providers")
+    return [_entry(group, "demand") for group in groups] if isinstance(groups, list) else []
+
+
+def _log_of(lengths: Any) -> str:
+    log = _entry(lengths, "log") or lengths
+    return str(log) if isinstance(log, str | Path) else ""
 
 
 def _stores(settings: dict[str, Any], resumed: Path | None, log: str) -> Iterator[Path]:
@@ -41,7 +125,7 @@ def _stores(settings: dict[str, Any], resumed: Path | None, log: str) -> Iterato
 
 
 def _exists(log: str) -> bool:
-    return os.path.exists(os.path.expanduser(log))  # noqa: PTH110, PTH111 - never raise
+    return os.path.isfile(os.path.expanduser(log))  # noqa: PTH113, PTH111 - never raise
 
 
 def _entry(values: Any, *path: str) -> Any:

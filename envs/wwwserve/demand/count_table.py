@@ -166,7 +166,7 @@ def _without_subsets(columns: list[int], headers: list[str]) -> list[int]:
 def _without_gauges(columns: list[int], metrics: list[str], counts: np.ndarray) -> list[int]:
     """A column whose name fits both a gauge and a service is a gauge if it has fractions, and the services have none."""
     certain = [column for column in columns if not count_kinds.may_be_gauge(metrics[column])]
-    has_fractions = (counts % 1.0 > 0.0).any(axis=0)
+    has_fractions = np.count_nonzero(counts % 1.0 > 0.0, axis=0)
     return [column for column in columns if not has_fractions[column]] if certain and not has_fractions[certain].any() else columns
 
 

@@ -1,0 +1,118 @@
+"""A stored run, sweep or search continues with what it has read from a log, however the same bytes are read today."""
+
+import os
+import sys
+from dataclasses import asdict
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+import yaml
+
+from wwwserve.agents.training import cli, stages, tune
+from wwwserve.agents.training.run import RunConfig, train
+from wwwserve.conf import read_yaml
+from wwwserve.conf.compose import configure
+from wwwserve.conf.validation import warn_once
+from wwwserve.envs.demand import trace_lengths
+from wwwserve.former_names import without_unused
+
+pytestmark = pytest.mark.e2e
+
+LOG = "arrival_s,prompt_tokens,output_tokens\n1,100,10\n"
+LINE = "env=tiny env.workloads.reasoning.lengths=log.csv tracking=none"
+
+
+@pytest.fixture(autouse=True)
+def runs(tmp_path, monkeypatch):
+    """Replace training by storing the settings, and list the runs."""
+    started = []
+
+    def store_settings(run, folder, *_):
+        started.append(run)
+        (folder / "config.yaml").write_text(yaml.safe_dump(asdict(run)))
+        return SimpleNamespace(score=0.0)
+
+    warn_once.cache_clear()
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "argv", ["train.py"])
+    monkeypatch.setattr(stages, "learn_export_evaluate", store_settings)
+    Path("log.csv").write_text(LOG)
+    os.utime("log.csv", (0, 0))
+    return started
+
+
+def change_reader(monkeypatch, *, refuses):
+    summarize = trace_lengths.summarize
+
+    def read_otherwise(_, *settings):
+        Path("other.csv").write_text("" if refuses else LOG.replace("100", "900"))
+        return summarize(Path("other.csv"), *settings)
+
+    monkeypatch.setattr(trace_lengths, "summarize", read_otherwise)
+
+
+def prompts(runs):
+    return [run.env.workloads["reasoning"].lengths.stored.prompt_quantiles[0] for run in runs]
+
+
+@pytest.mark.parametrize(("has_digest", "refuses"), [(True, False), (False, False), (False, True)])
+def test_a_search_continues_with_its_lengths(runs, monkeypatch, has_digest, refuses):
+    pytest.importorskip("optuna")
+    line = [*LINE.split(), "agents=ppo", "space={agents.gamma:{low:0.9,high:0.99}}"]
+    assert tune.main([*line, "trials=1"]) == 0
+    [folder] = Path("runs/tune").iterdir()
+    if not has_digest:
+        (folder / ".inputs.json").write_text("{}")
+    change_reader(monkeypatch, refuses=refuses)
+    assert tune.main([*line, "trials=2", *[f"resume={folder}"] * refuses]) == 0
+    assert prompts(runs) == [100, 100]
+
+
+def test_a_reordered_sweep_continues_with_a_log_that_is_now_refused(runs, monkeypatch):
+    line = f"-m {LINE} agents=local_only resume=auto seed="
+    cli.main(f"{line}0,1".split())
+    change_reader(monkeypatch, refuses=True)
+    cli.main(f"{line}1,0".split())
+    assert len(runs) == 2
+
+
+def test_a_run_from_python_finds_its_folder_despite_a_new_setting_and_another_reader(runs, monkeypatch):
+    line = [*LINE.split(), "agents=local_only", "resume=auto"]
+    train(configure(RunConfig, line))
+    [folder] = Path("runs/auto").iterdir()
+    config = folder.rename("runs/auto/earlier") / "config.yaml"
+    config.write_text(config.read_text().replace("        format: null\n", ""))
+    change_reader(monkeypatch, refuses=False)
+    train(configure(RunConfig, line))
+    assert prompts(runs) == [100, 100] and len(list(Path("runs/auto").iterdir())) == 1
+
+
+def test_only_changed_bytes_are_reported_as_a_change_after_any_number_of_starts(monkeypatch, caplog):
+    line = f"{LINE} agents=local_only resume=auto hydra.run.dir=job".split()
+    cli.main(line)
+    change_reader(monkeypatch, refuses=False)
+    Path("log.csv").touch()
+    cli.main([*line, "eval_seeds=3"])
+    configure(RunConfig, line)
+    assert "have changed" not in caplog.text
+    Path("log.csv").write_text(f"{LOG}\n")
+    warnings = []
+    monkeypatch.setattr("wwwserve.conf.stored_lengths.warn_once", warnings.append)
+    configure(RunConfig, line)
+    assert "log.csv have changed since" in warnings[-1]
+
+
+def test_a_run_of_0_10_0_keeps_reading_its_trace_as_plain(runs):
+    line = "env=trace-azure env.providers.0.demand.trace=log.csv tracking=none agents=paper resume=auto hydra.run.dir=job".split()
+    cli.main(line)
+    Path("job/.inputs.json").unlink()
+    for seeds in 3, 4:
+        cli.main([*line, f"eval_seeds={seeds}"])
+    assert (
+        len(runs) == 3 and read_yaml(Path("job/config.yaml"))["env"]["providers"][0]["demand"]["trace_format"]["format"] == "plain"
+    )
+
+
+def test_an_unset_format_changes_no_digest_of_a_benchmark_entry():
+    assert without_unused({"lengths": {"log": None, "format": None}}) == {"lengths": {"log": None}}
