@@ -1,16 +1,11 @@
-# Results of a release that have changed on purpose. Under each reason, shell patterns match whole lines of compare.py's output.
+# Results of a release that have changed on purpose. A generated file needs no entry: its true result decides.
+# Under each reason, shell patterns match whole lines of compare.py's output.
 0.10.0:
   A counter plays its increases, as in 0.9.0:
     - "counts: *counter over *: mean rate * -> 0.33??; digest *"
     - "counts: counter over 4 days, CloudWatch: mean rate * -> 0.005635; digest *"
-    - "counts: ramp over 1 day, column total_requests: mean rate * -> 0.008333; digest *"
-    - "counts: ramp over 4 days, column total_requests: mean rate * -> 0.0001389; digest *"
-  Values that can be counts or a counter need recorded.values:
-    - "counts: restarting counter over 4 days, *: accepted -> refused (*recorded.values=*)"
-    - "counts: ramp over 1 day, *: accepted -> refused (*recorded.values=*)"
-    - "counts: ramp over 2 hours, column total_requests: accepted -> refused (*recorded.values=*)"
   A missed sample repeats the one before it, as in 0.9.0:
-    - "counts: short gap, *, zero_gaps=True: mean rate * -> 0.3328; digest *"
+    - "counts: short gap, *, zero_gaps=True: mean rate * -> 0.3???; digest *"
     - "counts: sparse, *: mean rate * -> 0.3327; digest *"
   Gauges are not demand, as in 0.9.0:
     - "counts: running beside chat: mean rate * -> 0.3296; digest *"

@@ -5,12 +5,17 @@ Modules are imported by their oldest names, and only when a case needs them, so 
 
 import hashlib
 import json
+import logging
+import shutil
 import sys
+import tempfile
 from dataclasses import asdict, fields
 from importlib import import_module
 from pathlib import Path
+from types import SimpleNamespace
 
 import numpy as np
+import yaml
 
 import wwwserve
 
@@ -36,25 +41,67 @@ def configure(*overrides):
 
 def played_counts(demand):
     rates = import_module("wwwserve.envs.recorded").factors(demand, 2, 86_400)
-    return {"mean rate": f"{rates.mean():.4g}", "digest": digest(rates)}
+    return {"mean rate": float(f"{rates.mean():.4g}"), "digest": digest(rates)}
 
 
-def counts(file, settings):
+def read_counts(file, settings):
     kind = import_module("wwwserve.envs.recorded").RecordedDemand
     if settings.keys() - {field.name for field in fields(kind)}:
         return UNSUPPORTED
     return played_counts(kind(file, **{"split": "all", "normalize": False} | settings))
 
 
-def requests(file, settings):
+def totals(prompts, outputs):
+    return {"requests": len(prompts), "prompt tokens": int(prompts.sum()), "output tokens": int(outputs.sum())}
+
+
+def read_requests(file, settings):
     traces = import_module("wwwserve.envs.traces")
-    dealt = traces.played_rows(file, 2, 600, None, traces.TraceFormat(**settings))
-    return {"requests": [len(rows) for rows in dealt], "digest": digest(np.concatenate(dealt))}
+    rows = np.concatenate(traces.played_rows(file, 2, 600, None, traces.TraceFormat(**settings)))
+    return totals(rows[:, 1], rows[:, 2]) | {"digest": digest(rows)}
 
 
-def logged_lengths(file):
+def read_lengths(file, _settings):
     module = import_module("wwwserve.envs.lengths")
-    return {"digest": digest(module.load(module.resolve(file)))} if hasattr(module, "resolve") else UNSUPPORTED
+    if not hasattr(module, "resolve"):
+        return UNSUPPORTED
+    module.trace_lengths.MAX_TOKENS = 50_000  # the size of a histogram, which would take 0.1 s for each file
+    resolved = module.resolve(file)
+    shares, prompts, outputs = module.load(resolved).T
+    sizes = {"median prompt": np.interp(0.5, shares, prompts), "longest answer": outputs[-1]}
+    return {"requests": resolved.stored.requests, **sizes, "digest": digest([prompts, outputs])}
+
+
+def read_plan(file, _settings):
+    form = import_module("wwwserve.envs.traces").TraceFormat()
+    rows = import_module("wwwserve.plan.request_log").read(file, None, form).requests
+    return totals(rows["prompt_tokens"], rows["output_tokens"]) | {"digest": digest(rows["arrival_s"])}
+
+
+def search(log, folder, trials=1, *overrides):
+    """Run a search whose trials only store their settings."""
+
+    def store_settings(run, trial, _watch):
+        (trial / "config.yaml").write_text(yaml.safe_dump(asdict(run)))
+        return SimpleNamespace(score=0.0)
+
+    tune = import_module("wwwserve.agents.training.tune")
+    tune.train = store_settings
+    scenario = Path(log).with_suffix(".yaml")
+    if not scenario.exists():
+        scenario.write_text(f"defaults: [tiny]\nworkloads: {{reasoning: {{lengths: '{log}'}}}}")
+    line = [f"env={scenario}", "agents=ppo", "tracking=none", "space={agents.gamma:{low:0.9,high:0.99}}", f"folder={folder}"]
+    return {"exit status": tune.main([*line, f"trials={trials}", *overrides])}
+
+
+def continued_search(log, folder):
+    if not any(Path(folder).glob("*/trial_000/config.yaml")):
+        return UNSUPPORTED
+    with tempfile.TemporaryDirectory() as copy:
+        [stored] = Path(shutil.copytree(folder, copy, dirs_exist_ok=True)).iterdir()
+        result = search(log, copy, 2, f"resume={stored}")
+        workloads = [yaml.safe_load(file.read_bytes())["env"]["workloads"] for file in stored.glob("trial_*/config.yaml")]
+    return result | {"trials": len(workloads), "readings": len({str(one["reasoning"]["lengths"]["stored"]) for one in workloads})}
 
 
 def recording(name):
@@ -111,5 +158,6 @@ def run(function, arguments):
 
 if __name__ == "__main__":
     assert Path(wwwserve.__file__).parents[1].samefile("."), f"imported another revision: {wwwserve.__file__}"
+    logging.disable()
     cases = json.loads(Path(sys.argv[1]).read_text())
     Path(sys.argv[2]).write_text(json.dumps({name: run(*call) for name, call in cases.items()}))

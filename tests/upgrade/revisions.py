@@ -18,8 +18,11 @@ RELEASES = {
     "0.8.0": "9f4d8fe",
     "0.9.0": "e63a4f7",
     "0.10.0": "d4c3fc5",
+    "0.11.0": "5c0e631",
 }
 LAST_RELEASE = list(RELEASES)[-1]
+KEPT_FOR_FILES = ("0.10.0",)
+"""Earlier releases that also read the generated files, when the last one is compared."""
 
 
 class UnknownRevisionError(ValueError):
