@@ -204,7 +204,7 @@ FORMER: dict[str, dict[str, Any]] = {
         "CURVE_BASELINES": "wwwserve.agents.training.learning:CURVE_BASELINES",
         "learn_export_evaluate": "wwwserve.agents.training.stages:learn_export_evaluate",
         "learner_of": "wwwserve.agents.training.learners:learner_of",
-        "ELASTIC_BASELINES": "wwwserve.agents.training.run_config:ELASTIC_BASELINES",
+        "ELASTIC_BASELINES": "wwwserve.agents.training.recipes:ELASTIC_BASELINES",
         **{name: f"wwwserve.agents.training.cli:{name}" for name in ("ABOUT", "EXAMPLES", "STOPPED", "job", "resumed")},
     },
     "wwwserve.agents.training.tracking_wandb": {"has_key": has_wandb_key, "choose_mode": _choose_mode},

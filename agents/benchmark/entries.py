@@ -24,7 +24,6 @@ from wwwserve.agents.fingerprint import SOURCES, TRAINING_SOURCES, fingerprint, 
 from wwwserve.agents.git_info import source
 from wwwserve.agents.jobs import digest
 from wwwserve.agents.training.run_config import RunConfig
-from wwwserve.agents.training.settings import Learner
 from wwwserve.conf import ConfigError
 from wwwserve.conf.compose import configure
 from wwwserve.conf.validation import warn_once
@@ -256,17 +255,19 @@ def _learn(run: RunConfig, threads: int, points: int) -> "tuple[list[Trained], Q
     """Learn as `wwwserve train` does; returns the policy after each of some equal parts of the training, and its quotes."""
     from wwwserve.agents.policies.lineup import copy_actors
     from wwwserve.agents.training.learning import learn
+    from wwwserve.agents.training.recipes import PolicyRecipe, recipe_of
     from wwwserve.agents.training.tracking import NoTracker
 
-    assert isinstance(run.agents, Learner), "the plan refuses others"
-    settings = replace(run.agents, checkpoint_every=max(1, run.agents.steps // points))
+    recipe = recipe_of(run)
+    assert isinstance(recipe, PolicyRecipe), "the plan refuses others"
     stages: list[Trained] = []
 
     def keep(stage: "Trained") -> None:
         stages.append(replace(stage, policy=copy_actors(stage.policy, run.title)))
 
     with tempfile.TemporaryDirectory() as folder, redirect_stderr(io.StringIO()):  # the progress of many trainings is one bar
-        batch = run.training_batch(run.seed, threads)
+        batch = recipe.batch(run.seed, threads)
+        settings = replace(recipe.learner_settings(batch), checkpoint_every=max(1, recipe.agents.steps // points))
         run = replace(run, curve_seeds=0)
         trained, quote = learn(run, settings, batch, NoTracker(), seed=run.seed, folder=Path(folder), on_save=keep)
     return [*stages[:-1], replace(stages[-1], wall_s=trained.wall_s)], quote

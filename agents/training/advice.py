@@ -1,7 +1,7 @@
 """How a trained provider does on nodes, and whether its market should run it. Test days never affect the advice."""
 
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -22,7 +22,8 @@ from wwwserve.agents.evaluation.statistics import cell, estimate, margin_of_erro
 from wwwserve.agents.policies.registry import THIS_POLICY
 from wwwserve.agents.progress import progress_bar
 from wwwserve.agents.training.batches import windows_of
-from wwwserve.agents.training.run_config import RunConfig
+from wwwserve.agents.training.commands import advised_commands, next_commands
+from wwwserve.agents.training.run_settings import RunSettings
 from wwwserve.agents.training.settings import FineTuning
 from wwwserve.agents.training.tracker import Tracker
 from wwwserve.envs.config_files import Simulation
@@ -35,26 +36,46 @@ _SLOW_TOLERANCE = 0.01
 """Attainment that a candidate may lose to the shipped provider on slower engines, below the target."""
 
 
-def report_served(run: RunConfig, policy: Path, tracker: Tracker, steps: int) -> tuple[dict[str, Any], Comparison | None]:
-    """Print and log the policy as served, and the advice of a fine-tuning.
+@dataclass(frozen=True)
+class Advice:
+    """What a run has found out about serving its policy."""
 
-    returns  both as entries of its card, and for a fine-tuning the comparison that its report shows
-    """
+    card_entries: dict[str, Any] = field(default_factory=dict)
+    comparison: Comparison | None = None  # for the report, in place of that with the baselines
+
+    def commands(self, run: RunSettings, policy: Path, folder: Path) -> str:
+        advised = self.card_entries.get("advice")
+        return advised_commands(run, policy, folder, advised) if advised else next_commands(run, policy, folder)
+
+
+def score_as_served(run: RunSettings, policy: Path, tracker: Tracker, steps: int) -> Advice:
+    if not run.trains_provider:
+        return Advice()
+    candidate = Deployment(THIS_POLICY, str(policy.resolve()), run.served_reserve)
+    return Advice(_score(run, [candidate], max(run.eval_seeds // 2, 2), tracker, steps)[1])
+
+
+def advise_fine_tuning(run: RunSettings, settings: FineTuning, policy: Path, tracker: Tracker, steps: int) -> Advice:
     shipped = shipped_provider(run.market)
-    reserves = (FALLBACK, LEARNED) if run.finetune else (run.served_reserve,)
-    candidates = [Deployment(THIS_POLICY, str(policy.resolve()), reserve) for reserve in reserves]
-    advised, reason = _advise(run, run.finetune, candidates, shipped) if run.finetune else (None, "")
-    deployments = [*candidates, *(replace(other, reserve=reserves[-1]) for other in (shipped, control(run.market)))]
-    episodes = run.eval_seeds if run.finetune else max(run.eval_seeds // 2, 2)
+    candidates = [Deployment(THIS_POLICY, str(policy.resolve()), reserve) for reserve in (FALLBACK, LEARNED)]
+    advised, reason = _advise(run, settings, candidates, shipped)
+    results, entries = _score(run, candidates, run.eval_seeds, tracker, steps)
+    by_deployment = {result.deployment: result for result in results}
+    entries["advice"] = _explain(run, by_deployment[advised], by_deployment[shipped], reason)
+    return Advice(entries, Comparison.as_served(results, advised if advised in candidates else candidates[-1], shipped))
+
+
+def _score(
+    run: RunSettings, candidates: Sequence[Deployment], episodes: int, tracker: Tracker, steps: int
+) -> tuple[list[ServedResult], dict[str, Any]]:
+    """Print and log the candidates beside the shipped provider and the control. Also returns the entry of the card."""
+    others = [replace(other, reserve=candidates[-1].reserve) for other in (shipped_provider(run.market), control(run.market))]
     days = f", on {run.env.recorded.split or 'test'} days" if run.env.recorded else ""
-    results = _compare(run, deployments, episodes, run.eval_first_seed, f"as served{days}, at a target of {target_of(run):g}")
+    title = f"as served{days}, at a target of {target_of(run):g}"
+    results = _compare(run, [*candidates, *others], episodes, run.eval_first_seed, title)
     rows = served_rows(results)
     tracker.table("eval/served", COLUMNS, rows, steps)
-    entries: dict[str, Any] = {"served": [dict(zip(COLUMNS, row, strict=True)) for row in rows]}
-    if not advised:
-        return entries, None
-    entries["advice"] = _explain(run, results[deployments.index(advised)], results[deployments.index(shipped)], reason)
-    return entries, Comparison.as_served(results, advised if advised in candidates else candidates[-1], shipped)
+    return results, {"served": [dict(zip(COLUMNS, row, strict=True)) for row in rows]}
 
 
 def _compare(simulation: Simulation, deployments: Sequence[Deployment], episodes: int, seed: int, title: str) -> list[ServedResult]:
@@ -78,7 +99,9 @@ def rejection_reason(candidate: ServedResult, shipped: ServedResult, target: flo
     return ""
 
 
-def _advise(run: RunConfig, settings: FineTuning, candidates: Sequence[Deployment], shipped: Deployment) -> tuple[Deployment, str]:
+def _advise(
+    run: RunSettings, settings: FineTuning, candidates: Sequence[Deployment], shipped: Deployment
+) -> tuple[Deployment, str]:
     """Choose the best candidate that passes validation, also on slower engines, or else the shipped provider."""
     env = windows_of(run.env.for_training(), settings.validation_s)
     usual = Simulation(env=env, market=run.market)
@@ -99,7 +122,7 @@ def _advise(run: RunConfig, settings: FineTuning, candidates: Sequence[Deploymen
     return shipped, f"{THIS_POLICY} {', and '.join(reasons)}"
 
 
-def _explain(run: RunConfig, advised: ServedResult, shipped: ServedResult, reason: str) -> dict[str, Any]:
+def _explain(run: RunSettings, advised: ServedResult, shipped: ServedResult, reason: str) -> dict[str, Any]:
     deployment, target = advised.deployment, target_of(run)
     advice = {"policy": deployment.label, "reserve": deployment.reserve, "target_attainment": target, "reason": reason}
     print(f"advice: serve {deployment.label} under reserve={deployment.reserve}. In validation, {reason}.")

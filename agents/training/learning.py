@@ -26,7 +26,7 @@ from wwwserve.agents.training.loop import LoopOptions, Trained
 from wwwserve.agents.training.result import METRICS
 from wwwserve.agents.training.resume import AUTO, default_command, run_folder_of
 from wwwserve.agents.training.run_config import RunConfig
-from wwwserve.agents.training.settings import Learner, SB3Learner
+from wwwserve.agents.training.settings import Learner
 from wwwserve.agents.training.tracker import Tracker, wandb_run
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.config_files import Simulation
@@ -51,10 +51,6 @@ def learn(
     """Learn the levels, then the quote function, and draw the curves; `on_save` gets the policy at each checkpoint."""
     threads = torch.get_num_threads()
     folder = options["folder"]
-    if run.finetune and isinstance(settings, SB3Learner):
-        dollars_per_s = markets_of(batch)[0].world.driver["dollars_per_s"]
-        rent = run.env.reward.gpu_cost * run.training_env.decision_interval_s * dollars_per_s.sum()
-        settings = replace(settings, reward_scale=settings.reward_scale * (np.count_nonzero(dollars_per_s) / rent if rent else 1.0))
     if on_save:
         options["on_checkpoint"] = on_save
     if run.curve_seeds:

@@ -14,10 +14,11 @@ from numpy.typing import NDArray
 from wwwserve.agents.policies.export import ActorPolicy, actor_of
 from wwwserve.agents.policies.policy import Policy
 from wwwserve.agents.progress import progress_bar
+from wwwserve.agents.training.batches import simulations
 from wwwserve.agents.training.loop import Trained
+from wwwserve.agents.training.run_settings import RunSettings
 from wwwserve.agents.training.settings import QuoteSearch
 from wwwserve.envs.batch import BatchedMarket
-from wwwserve.envs.config_files import Simulation
 from wwwserve.market.action import head_sizes
 from wwwserve.market.quote_function import QuoteFunction
 
@@ -25,14 +26,16 @@ _DECAY = 0.02
 """Pull towards 0, relative to a step, so that weights that do not matter do not drift."""
 
 
-def learn_quote(
-    given: Sequence[Simulation], trained: Trained, start: QuoteFunction, settings: QuoteSearch, seed: int, threads: int
-) -> QuoteFunction:
+def learn_quote(run: RunSettings, trained: Trained, threads: int) -> QuoteFunction:
+    settings, start = run.quote_search, run.first_quote()
+    if settings is None or not settings.share or not run.market.quote_peers:
+        return start
+    given = simulations(run.training_env, run.market, run.mixture if settings.mixture is None else settings.mixture)
     markets = [
-        one.batch(networks=2 * settings.pairs, seed=2**32 + seed, copies=2, autoreset=False, threads=threads) for one in given
+        one.batch(networks=2 * settings.pairs, seed=2**32 + run.seed, copies=2, autoreset=False, threads=threads) for one in given
     ]
-    levels = ActorPolicy(actor_of(trained.policy, "quote_search"), seed)
-    return search(markets, levels, start, settings, int((settings.share or 0.0) * trained.steps), seed)
+    levels = ActorPolicy(actor_of(trained.policy, "quote_search"), run.seed)
+    return search(markets, levels, start, settings, int(settings.share * trained.steps), run.seed)
 
 
 def search(

@@ -11,7 +11,8 @@ from live_bridge.config import node_settings
 from wwwserve import ConfigError, RunConfig, configure, train
 from wwwserve.agents.evaluation.served import Deployment, ServedResult, control, play_served
 from wwwserve.agents.policies.registry import OPEN_POLICY
-from wwwserve.agents.training.advice import THIS_POLICY, rejection_reason, report_served
+from wwwserve.agents.training.advice import THIS_POLICY, rejection_reason
+from wwwserve.agents.training.recipes import recipe_of
 from wwwserve.conf import parse_value, read_yaml
 
 
@@ -41,7 +42,7 @@ def test_the_advice_needs_a_clear_gain_and_the_target_in_validation(
         return ServedResult(deployment, np.full(2, attained), np.ones(2), sign * share * np.array([gains]).T, np.ones((2, 1)))
 
     monkeypatch.setattr("wwwserve.agents.training.advice.play_served", play)
-    given = report_served(fine_tuning("env=recorded"), tmp_path, Mock(), 0)[0]["advice"]
+    given = recipe_of(fine_tuning("env=recorded")).advise(tmp_path, Mock(), 0).card_entries["advice"]
     assert (given["policy"], given["reserve"]) == advice
 
 

@@ -12,6 +12,7 @@ import pytest
 from wwwserve.agents.policies.registry import folder_of
 from wwwserve.agents.signals import STOP_SIGNALS, exit_status, interrupt_on_sigterm
 from wwwserve.agents.training import cli
+from wwwserve.agents.training.advice import Advice
 from wwwserve.agents.training.loop import read_checkpoint
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.run_state import locked
@@ -37,7 +38,7 @@ def open_tracker(tmp_path, monkeypatch):
     monkeypatch.setattr(sys, "argv", ["train.py"])
     monkeypatch.setattr("wwwserve.agents.evaluation.report.figure.draw_report", Mock())
     monkeypatch.setattr("wwwserve.agents.training.learning.draw_curves", Mock())
-    monkeypatch.setattr("wwwserve.agents.training.stages.report_served", Mock(return_value=({}, None)))
+    monkeypatch.setattr("wwwserve.agents.training.advice.score_as_served", Mock(return_value=Advice()))
     monkeypatch.setattr(RunConfig, "baselines", [])
     with patch("wwwserve.agents.training.run.open_tracker", return_value=Mock(id=None, where=None)) as opener:
         yield opener

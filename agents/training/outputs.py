@@ -1,0 +1,109 @@
+"""What a run prints, writes and logs once its policy is evaluated."""
+
+from dataclasses import asdict, replace
+from itertools import islice
+from pathlib import Path
+
+from wwwserve.agents.atomic_io import write_whole
+from wwwserve.agents.evaluation.episode_tables import MAX_LOGGED_ROWS, record_tables, row_count, rows_of, write_tables
+from wwwserve.agents.evaluation.evaluate import write_json
+from wwwserve.agents.evaluation.report.behaviour import Behaviour
+from wwwserve.agents.evaluation.report.summary import Comparison, describe_learning, describe_result
+from wwwserve.agents.evaluation.results import ResultsTable, show
+from wwwserve.agents.git_info import source
+from wwwserve.agents.policies.policy import LoadedPolicy
+from wwwserve.agents.policies.registry import folder_of, policy_files
+from wwwserve.agents.training.advice import Advice
+from wwwserve.agents.training.commands import shipped_market
+from wwwserve.agents.training.result import METRICS, Result
+from wwwserve.agents.training.run_config import RunConfig
+from wwwserve.agents.training.settings import Wandb
+from wwwserve.agents.training.tracker import Tracker
+from wwwserve.conf.run_folder import new_folder
+from wwwserve.conf.validation import warn_once
+from wwwserve.envs.demand.count_plot import plot_demand
+
+
+def report_scores(run: RunConfig, subject: LoadedPolicy, result: Result, tracker: Tracker) -> None:
+    """Show the comparison in the terminal, write it to the run's folder, and log it."""
+    evaluation, folder, steps = result.evaluation, result.folder, result.agent_steps
+    show(ResultsTable(evaluation, result.subject))
+    write_json(evaluation, folder, config=asdict(run), source=source()._asdict())
+    points = {f"eval/{name}": estimate.point for name, estimate in evaluation.summary(result.subject).items() if estimate}
+    tracker.log(points | {"eval/sweep_score": result.score}, steps)
+    tracker.table("eval/scores", *evaluation.rows(), steps)
+    if "price" in evaluation.played[result.subject].metrics:
+        tracker.table("eval/providers", *evaluation.provider_rows(result.subject), steps)
+    if picture := plot_demand(run.env.recorded, folder):
+        tracker.picture("eval/demand", picture, steps)
+    if run.table_episodes:
+        _report_tables(run, subject, result, tracker)
+
+
+def _report_tables(run: RunConfig, subject: LoadedPolicy, result: Result, tracker: Tracker) -> None:
+    tables = record_tables(run, [subject], run.table_episodes, run.eval_first_seed)
+    write_tables(tables, result.folder)
+    if not isinstance(run.tracking, Wandb):
+        return
+    for name, table in tables.items():
+        tracker.table(f"eval/{name}", list(table), list(islice(rows_of(table), MAX_LOGGED_ROWS)), result.agent_steps)
+        if row_count(table) > MAX_LOGGED_ROWS:
+            print(f"W&B: eval/{name} has the first {MAX_LOGGED_ROWS:,} of the {row_count(table):,} rows of {name}.csv")
+
+
+def publish(run: RunConfig, policy: Path, result: Result, advice: Advice, tracker: Tracker, resumed_steps: int | None) -> Path:
+    """Complete the card, copy the policy to `output`, and log it. Returns its folder."""
+    from wwwserve.agents.policies.export import add_scores  # loads torch
+
+    steps, scores = result.agent_steps, result.evaluation.card_scores()
+    add_scores(policy, scores, **advice.card_entries)
+    if run.output:
+        policy = _copy_policy(policy, Path(run.output, run.title))
+    metadata = {"env": run.env.name, "agent_steps": steps, "scores": scores}
+    tracker.artifact(policy, result.artifact_name("policy", resumed_steps), metadata, steps)
+    print(f"policy: {policy}")
+    if (other := folder_of(run.title)) and other.resolve() != policy.resolve():
+        print(f"select it by this path: the name {run.title} alone means {other}")
+    return policy
+
+
+def _copy_policy(policy: Path, target: Path) -> Path:
+    """Copy a policy out of its run's folder, which also keeps the policy that this replaces."""
+    if target.resolve() == policy.resolve():
+        return target
+    former = policy_files(target)
+    if former:
+        backup = new_folder(str(policy.parent / "replaced")) / target.name
+        _copy_policy(target, backup)
+        print(f"output: replacing {target}; the former policy is now in {backup}")
+    copies = {target / file.relative_to(policy): file for file in policy_files(policy)}
+    for copy, file in copies.items():
+        write_whole(copy, file.read_bytes())
+    for file in former - copies.keys():
+        file.unlink()
+    return target
+
+
+def report(run: RunConfig, subject: LoadedPolicy, result: Result, behaviour: Behaviour, advice: Advice, tracker: Tracker) -> None:
+    """Draw and log report.png, and print its sentences."""
+    from wwwserve.agents.evaluation.plots import WELFARE_CURVE, read_curves  # loads matplotlib
+    from wwwserve.agents.evaluation.report.figure import draw_report
+
+    comparison = advice.comparison or Comparison.with_baselines(result.evaluation, subject.name)
+    if subject.dispatch == "front_door" and not run.env.front_door:
+        warn_once(f"{subject.name} has a fleet's reward, so its welfare is not comparable with the baselines'; use env=fleets")
+        comparison = replace(comparison, reference=None)
+    curves = read_curves(result.folder / METRICS)
+    sentences = describe_result(comparison)
+    if advised := advice.card_entries.get("advice"):
+        sentences.append(f"Validation on other episodes advises serving {advised['policy']} under reserve={advised['reserve']}.")
+    else:
+        sentences = describe_learning(curves.get(WELFARE_CURVE, [])) + sentences
+    path = result.folder / "report.png"
+    title = f"{result.subject}, simulated in env={run.env.name}"
+    if market := shipped_market(run):
+        title += f" market={market}"
+    if draw_report(path, title, sentences, curves, comparison, behaviour):
+        tracker.picture("eval/report", path, result.agent_steps)
+        print(f"report: {path}, and evaluation.json beside it")
+    print("", *sentences, "", sep="\n")

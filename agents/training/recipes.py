@@ -1,0 +1,274 @@
+"""The five kinds of run. Each has its own checks, and those that train a policy have their own batch and advice.
+
+Settings are checked before anything slow is loaded, so batches and advice are imported when they are needed.
+"""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from wwwserve.agents.policies.registry import (
+    ELASTIC_KINDS,
+    FLEET_KINDS,
+    KINDS,
+    OPEN_KINDS,
+    TUNED_OPEN_RULES,
+    check_markups,
+    folder_of,
+    read_card,
+)
+from wwwserve.agents.reserve.checks import check_drawn_markets, check_training
+from wwwserve.agents.training.resume import AUTO
+from wwwserve.agents.training.run_settings import RunSettings
+from wwwserve.agents.training.settings import DrawnMarkets, FineTuning, Learner, ReserveLearner, SB3Learner
+from wwwserve.agents.training.tracker import Tracker
+from wwwserve.conf.unused import Unused
+from wwwserve.envs.config_files import Simulation, scenario
+
+if TYPE_CHECKING:
+    from wwwserve.agents.training.advice import Advice
+    from wwwserve.envs.mixture import TrainingBatch
+
+ELASTIC_BASELINES = ("least_requests", "constant:4-1-4", "paper", "random")
+"""What a run in an elastic market is compared with beside the autoscalers; the constant is the best in the default scenario."""
+RECORDED_BASELINES = ["tuned_autoscaler", "hpa", "always_on", "constant:4-1-4"]
+"""Fewer, since each episode lasts a day."""
+FLEET_BASELINES = ("tuned_autoscaler", "always_on", "random")
+"""Behind a front door with a target, beside its own rules. A load balancer would replace the front door, and its reward."""
+_NO_DRAWN_MARKETS = "does not work beside drawn_markets; remove it, or set drawn_markets=null"
+_NO_FINE_TUNING = "does not work with preset=finetune, which adapts a trading node's policy; remove one"
+_LIFTED_LIMITS = (
+    "target_attainment",
+    "headroom",
+    "min_*",
+    "all_on_s",
+    "max_starts_per_hour",
+    "learn_profile",
+    "reserve",
+    "make_or_buy",
+)
+
+
+@dataclass(frozen=True)
+class Recipe:
+    run: RunSettings
+
+    def check(self) -> None:
+        """Raise ValueError for settings that do not work in this kind of run."""
+
+    def unused_settings(self) -> Iterator[Unused]:
+        yield from ()
+
+    def baselines(self) -> list[str]:
+        run = self.run
+        if run.env.front_door and run.env.front_door.target:
+            return [*FLEET_KINDS, *FLEET_BASELINES]
+        if run.env.buyers:  # they choose for themselves, so no load balancer has a say
+            count = len(run.market.markups)
+            levels = sorted({round(quarter * (count - 1) / 4) for quarter in range(5)})
+            return [*OPEN_KINDS, *(f"constant:4-1-4-{level}" for level in levels), "random"]
+        for_sessions = ("cache_aware", "sticky")  # without sessions both equal least_requests
+        names = [*ELASTIC_KINDS, *ELASTIC_BASELINES, "cache_aware"] if run.market.elastic else KINDS
+        names = RECORDED_BASELINES if run.env.recorded and run.market.elastic else names
+        names = [*OPEN_KINDS, *names] if run.market.payment else names
+        if run.market.payment and not run.env.recorded:  # recorded days are slow to play
+            names = [*names, *TUNED_OPEN_RULES]
+        return [name for name in names if run.env.has_sessions or name not in for_sessions]
+
+
+class BaselineRecipe(Recipe):
+    """Evaluates a rule, which has nothing to learn."""
+
+    def unused_settings(self) -> Iterator[Unused]:
+        reason = f"with agents={self.run.agents.name}, which does not learn; use agents=ppo"
+        yield ("mixture", "output", "quote_search"), reason
+        if self.run.resume != AUTO:
+            yield ("resume",), reason
+
+
+@dataclass(frozen=True)
+class ReserveRecipe(Recipe):
+    """Trains the size of a market's reserve."""
+
+    agents: ReserveLearner
+
+    def check(self) -> None:
+        check_training(self.run.env, self.agents)
+
+    def unused_settings(self) -> Iterator[Unused]:
+        drawn = "env.horizon_s", "env.arrivals_until_s", "env.mix_s", "env.wave", "env.limits.reserve"
+        yield ("mixture", "quote_search", "curve_seeds", "table_episodes", *drawn), "on the training of a reserve; remove it"
+        yield ("env.reward",), "on the objective of a reserve; set agents.miss_weight or agents.start_weight"
+
+
+@dataclass(frozen=True)
+class PolicyRecipe(Recipe):
+    """The default: trains a policy in `env` and the scenarios of `mixture`."""
+
+    agents: Learner
+
+    def check(self) -> None:
+        if self.run.env.recorded:
+            Simulation(env=self.run.env.for_training(), market=self.run.market)  # checks the training days
+
+    def unused_settings(self) -> Iterator[Unused]:
+        run, agents = self.run, self.agents
+        if run.market.quote_peers and agents.most_losses:
+            yield ("agents.most_losses",), "in a market with quotes; set market.most_losses"
+        if run.quote_search and not run.quote_search.share:
+            search = tuple(f"quote_search.{name}" for name in ("pairs", "sigma", "learning_rate", "mixture"))
+            yield search, "while the quote function is not learned; set quote_search.share above 0"
+        elif not run.market.quote_peers:
+            yield ("quote_search",), "without quotes; use market=quotes or market=open"
+        imitation = getattr(agents, "imitation", None)
+        if imitation and agents.warm_start:
+            yield ("agents.imitation",), "beside agents.warm_start; remove one of the two"
+        elif imitation and not imitation.applies_in(run.market):
+            cloning = tuple(f"agents.imitation.{name}" for name in ("teachers", "episodes", "epochs", "noise"))
+            yield cloning, "while imitation is off; set agents.imitation.enabled=true"
+        if getattr(agents, "balance_scenarios", False) and not run.mixture:
+            yield ("agents.balance_scenarios",), "with one scenario; name others in mixture"
+        league = getattr(agents, "league", None)
+        if league and not league.snapshots:
+            yield (
+                ("agents.league.self_play_prob", "agents.league.snapshot_every"),
+                "without past selves; raise agents.league.snapshots",
+            )
+
+    def simulations(self) -> list[Simulation]:
+        from wwwserve.agents.training.batches import simulations
+
+        return simulations(self.run.training_env, self.run.training_market, self.run.mixture)
+
+    def batch(self, seed: int, threads: int) -> "TrainingBatch":
+        from wwwserve.envs.batch import announce_compilation
+
+        if self.agents.warm_start and (folder := folder_of(self.agents.warm_start)):
+            check_markups(f"agents.warm_start: {folder.name}", read_card(folder), self.run.market)
+        announce_compilation()
+        return self._batch(seed, threads)
+
+    def _batch(self, seed: int, threads: int) -> "TrainingBatch":
+        from wwwserve.agents.training.batches import fixed_batch
+
+        return fixed_batch(self.simulations(), self.agents, self.run.first_quote(), seed, threads)
+
+    def learner_settings(self, batch: "TrainingBatch") -> Learner:
+        return self.agents
+
+    def advise(self, policy: Path, tracker: Tracker, steps: int) -> "Advice":
+        """Score the exported policy as nodes would serve it."""
+        from wwwserve.agents.training.advice import score_as_served
+
+        return score_as_served(self.run, policy, tracker, steps)
+
+
+@dataclass(frozen=True)
+class DrawnRecipe(PolicyRecipe):
+    """Trains a policy in markets that are drawn under recorded days."""
+
+    drawn: DrawnMarkets
+
+    def check(self) -> None:
+        super().check()
+        run, agents = self.run, self.agents
+        imitation = agents.imitation if isinstance(agents, SB3Learner) and not agents.warm_start else None
+        conflicts = {
+            "agents.imitation.enabled": imitation and imitation.applies_in(run.market),
+            "mixture": run.mixture,
+            "agents.independent": run.is_independent,
+            f"agents={agents.name}": agents.name not in {"ppo", "maskable_ppo", "recurrent_ppo"},
+            "env.reward.function": run.env.reward.function,
+            "env.reward.team_share": run.env.reward.team_share,
+            "env.reward.latency": run.env.reward.latency,
+            "env.reward.token_cost": run.env.reward.token_cost,
+            "market.payment=null": not run.market.payment,
+        }
+        refuse_conflicts(conflicts, _NO_DRAWN_MARKETS)
+        check_drawn_markets(scenario(self.drawn.scenario), self.drawn)
+
+    def unused_settings(self) -> Iterator[Unused]:
+        only_scored = "on a training in drawn_markets, only on its evaluation"
+        yield ("env.limits",), f"{only_scored}; set limits in a file, and name it in drawn_markets.scenario"
+        yield ("quote_search.start",), "on the levels learned in drawn_markets, which use the default quote function"
+        yield ("market.initial_credit",), "on drawn_markets, which draw their credit; it applies to episodes of env"
+        if not self.drawn.env_share:
+            drawn = "env.providers", "env.workloads", "env.wave", "env.recorded", "env.horizon_s", "env.reward.gpu_cost*"
+            yield drawn, f"{only_scored}; raise drawn_markets.env_share"
+        yield from super().unused_settings()
+
+    def _batch(self, seed: int, threads: int) -> "TrainingBatch":
+        from wwwserve.agents.training.batches import drawn_batch
+
+        return drawn_batch(self.run.training_env, self.run.market, self.agents, self.drawn, seed)
+
+
+@dataclass(frozen=True)
+class FineTuningRecipe(PolicyRecipe):
+    """Adapts a trained provider to `env`, and advises whether to serve it."""
+
+    settings: FineTuning
+
+    def check(self) -> None:
+        super().check()
+        run = self.run
+        conflicts = {
+            "drawn_markets": run.drawn_markets,
+            "agents.independent": run.is_independent,
+            f"agents={run.agents.name}": run.agents.name not in {"ppo", "maskable_ppo"},
+            "env.front_door": run.env.front_door,
+            "env.buyers": run.env.buyers,
+            "env.reward.gpu_cost=0": not run.env.reward.gpu_cost,
+            "market.payment=null": not run.market.payment,
+        }
+        refuse_conflicts(conflicts, _NO_FINE_TUNING)
+
+    def unused_settings(self) -> Iterator[Unused]:
+        only_evaluated = "on the weights of a fine-tuning, only on its evaluation"
+        yield ("market.initial_credit",), only_evaluated
+        if not self.settings.keep_limits:
+            yield tuple(map("env.limits.{}".format, _LIFTED_LIMITS)), f"{only_evaluated}; set finetune.keep_limits=true"
+        yield from super().unused_settings()
+
+    def baselines(self) -> list[str]:
+        """None, since the policy is compared as served."""
+        return []
+
+    def simulations(self) -> list[Simulation]:
+        from wwwserve.agents.training.batches import for_fine_tuning
+
+        return [for_fine_tuning(one, self.settings) for one in super().simulations()]
+
+    def learner_settings(self, batch: "TrainingBatch") -> Learner:
+        """Count rewards in the cost of running an average GPU for one decision."""
+        from wwwserve.envs.mixture import markets_of
+
+        assert isinstance(self.agents, SB3Learner)
+        dollars_per_s = markets_of(batch)[0].world.driver["dollars_per_s"]
+        rent = self.run.env.reward.gpu_cost * self.run.training_env.decision_interval_s * dollars_per_s.sum()
+        scale = (dollars_per_s != 0.0).sum() / rent if rent else 1.0
+        return replace(self.agents, reward_scale=self.agents.reward_scale * scale)
+
+    def advise(self, policy: Path, tracker: Tracker, steps: int) -> "Advice":
+        from wwwserve.agents.training.advice import advise_fine_tuning
+
+        return advise_fine_tuning(self.run, self.settings, policy, tracker, steps)
+
+
+def recipe_of(run: RunSettings) -> Recipe:
+    agents = run.agents
+    if isinstance(agents, Learner):
+        if run.finetune:
+            return FineTuningRecipe(run, agents, run.finetune)
+        return DrawnRecipe(run, agents, run.drawn_markets) if run.drawn_markets else PolicyRecipe(run, agents)
+    refuse_conflicts({f"agents={agents.name}": run.finetune}, _NO_FINE_TUNING)
+    refuse_conflicts({f"agents={agents.name}": run.drawn_markets}, _NO_DRAWN_MARKETS)
+    return ReserveRecipe(run, agents) if isinstance(agents, ReserveLearner) else BaselineRecipe(run)
+
+
+def refuse_conflicts(conflicts: Mapping[str, object], rule: str) -> None:
+    """Raise ValueError for the first setting whose value is true."""
+    for key, value in conflicts.items():
+        if value:
+            raise ValueError(f"{key} {rule}")

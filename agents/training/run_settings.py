@@ -1,0 +1,75 @@
+"""The settings of a training run, and what follows from them alone. run_config.py adds the checks."""
+
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Annotated
+
+from wwwserve.agents.training.settings import Agents, DrawnMarkets, FineTuning, Learner, QuoteSearch, Tracking
+from wwwserve.envs.config_files import Simulation
+from wwwserve.market.market_config import MarketConfig, Range
+from wwwserve.market.quote_function import QuoteFunction
+from wwwserve.reserve_model import LEARNED
+
+if TYPE_CHECKING:
+    from wwwserve.envs.scenario import Scenario
+
+
+@dataclass(frozen=True, kw_only=True)
+class RunSettings(Simulation):
+    seed: Annotated[int, Range(0, 2**31 - 1, "")]
+    name: str | None
+    resume: str | None
+    output: str | None
+    eval_seeds: Annotated[int, Range(2, 100_000, "seeds")]
+    eval_first_seed: Annotated[int, Range(0, 2**31 - 1, "")]
+    agents: Agents
+    tracking: Tracking
+    mixture: tuple[str, ...] = ()
+    quote_search: QuoteSearch | None = None
+    curve_seeds: Annotated[int, Range(0, 100_000, "seeds")] = 0
+    sweep_metric: str | None = None
+    table_episodes: Annotated[int, Range(0, 100_000, "episodes")] = 0
+    drawn_markets: DrawnMarkets | None = None
+    finetune: FineTuning | None = None
+
+    @property
+    def is_independent(self) -> bool:
+        return getattr(self.agents, "independent", False)
+
+    @property
+    def scored_metric(self) -> str:
+        """The metric that sweeps optimise. Where GPUs cost money, attainment alone would favour never releasing one."""
+        return self.sweep_metric or ("welfare" if self.market.elastic else "slo_attainment")
+
+    @property
+    def title(self) -> str:
+        """Name of the run and of its policy."""
+        return self.name or f"{self.agents.name}_{self.env.name}"
+
+    @property
+    def trains_provider(self) -> bool:
+        """Whether a node that trades can serve the run's policy in such a market. Nodes have no paying users."""
+        return isinstance(self.agents, Learner) and bool(self.market.elastic) and not (self.env.front_door or self.env.buyers)
+
+    @property
+    def served_reserve(self) -> str:
+        """That of a node, unless the scenario has its own limits."""
+        return self.env.limits.reserve if self.env.limits.target_attainment else LEARNED
+
+    @property
+    def training_env(self) -> "Scenario":
+        """The scenario with the learner's decision interval."""
+        asked_s = self.agents.decision_interval_s if isinstance(self.agents, Learner) else None
+        return self.env if asked_s is None else replace(self.env, decision_interval_s=asked_s)
+
+    @property
+    def training_market(self) -> MarketConfig:
+        """The terms with the learner's limit on what work may cost, which only markets without quotes take."""
+        most = self.agents.most_losses if isinstance(self.agents, Learner) else None
+        return self.market if most is None or self.market.quote_peers else replace(self.market, most_losses=most)
+
+    def first_quote(self) -> QuoteFunction:
+        from wwwserve.agents.policies.policy import load
+
+        start = self.agents.warm_start if isinstance(self.agents, Learner) else None
+        start = (self.quote_search and self.quote_search.start) or start
+        return QuoteFunction(load(start).quote.weights) if start else QuoteFunction()
