@@ -120,6 +120,7 @@ Some levels are not always allowed:
 * It can release its engine only if peers offer every model and tier that its users need, and it can pay them.
 * It must start its engine for its users if it has no credit, or if no peer's engine runs.
 * A provider that has crashed, or takes no part in the episode, remains an agent. Its only allowed action is (0, 0, 0, 2).
+  Its info has `online: False`. That is 42% of the rows in the default scenario, and a learner should skip them.
 
 `infos[agent]["action_mask"]` holds 1 for each allowed level and 0 for the others. It has 20 entries in the order of the heads, or
 625 for flat actions. Pass it to `env.action_space(agent).sample(mask)`. `env.action_masks()` returns the masks of all agents.
@@ -288,7 +289,7 @@ from wwwserve.envs.demand.recorded import warn_of_test_days
 from wwwserve.envs.render import FRAMES_PER_S, MODES, Renderer
 from wwwserve.envs.scenario import FrontDoor, RewardFunction, Scenario
 from wwwserve.envs.selection import Names, Selection
-from wwwserve.envs.spaces import FlatLevels, Levels, flat_levels, flat_masks, observation_box
+from wwwserve.envs.spaces import FlatLevels, Levels, flat_levels, flat_masks, is_online, observation_box, with_training_terms
 from wwwserve.envs.unused_settings import unused_settings
 from wwwserve.market.action import LEVELS, head_sizes, mask_index
 from wwwserve.market.market_config import MarketConfig
@@ -428,6 +429,7 @@ class MarketView:
             self.action_spaces[agent] = FlatLevels(len(self._flat_levels)) if self._flat else Levels(self._heads, self._sizes[-1])
             if self.selection and (self._heads == 1 or not self._flat):
                 self.action_spaces[agent] = self.selection.action_space()
+            with_training_terms(self.action_spaces[agent], self.batch.scenario.decision_interval_s, self.batch.terms.markups)
         self.state_space = Box(0.0, 1.0, (self.batch.observations.size,), np.float32)
 
     def observation_space(self, agent: str) -> Space[Any]:
@@ -536,12 +538,14 @@ class MarketView:
         return {agent: {"observation": row, "action_mask": mask} for agent, row, mask in pairs}
 
     def _parts(self) -> dict[str, dict[str, Any]]:
-        """Say of each agent the parts of its reward, whether its action was invalid, and its mask if no observation holds it."""
+        """Return the info of each agent; it has the mask if no observation holds that."""
         rows = zip(self.possible_agents, self.batch.reward_parts[0].tolist(), self._invalid, strict=True)
         infos: dict[str, dict[str, Any]] = {
             agent: {"attained": attained, "missed": missed, "wealth": wealth, "energy": energy, "invalid_action": invalid}
             for agent, (attained, missed, wealth, energy), invalid in rows
         }
+        for info, online in zip(infos.values(), is_online(self.batch.observations[0]).tolist(), strict=True):
+            info["online"] = online
         if self.batch.latency_weight:
             for info, latency in zip(infos.values(), self.batch.latencies[0].tolist(), strict=True):
                 info["latency"] = latency

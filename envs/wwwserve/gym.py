@@ -14,7 +14,7 @@ from wwwserve.envs.demand.recorded import warn_of_test_days
 from wwwserve.envs.mixture import markets_of
 from wwwserve.envs.render import FRAMES_PER_S, MODES, Renderer
 from wwwserve.envs.selection import Names, Selection
-from wwwserve.envs.spaces import Levels, noop_where_masked, observation_box
+from wwwserve.envs.spaces import Levels, is_online, noop_where_masked, observation_box, states_by_slot
 from wwwserve.market.action import head_sizes
 
 INVALID_ACTION = ("noop", "raise")
@@ -28,7 +28,7 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
     render_mode      None, "ansi", "human" or "rgb_array"; images show the first network
     heads, fixed_levels, entries   the parts of actions and observations that agents have, as in docs/environment.md
 
-    infos hold `action_mask`, the parts of the reward by name (n,), and `invalid_action` (n,): whether a level was masked.
+    infos hold `action_mask`, `online`, the parts of the reward by name (n,), and `invalid_action` (n,): whether a level was masked.
     Episodes end by truncation only.
 
     Gymnasium's wrappers for vectors take it, but for NormalizeObservation, which wants the autoreset mode NEXT_STEP; observations
@@ -120,6 +120,8 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
         infos: dict[str, Any] = {
             "action_mask": self._masks[:, self._mask_entries].copy(),
             "_action_mask": np.ones(self.num_envs, bool),
+            "online": is_online(self.batch.observations).ravel(),
+            "_online": np.ones(self.num_envs, bool),
         }
         found = {name: part.reshape(-1) for name, part in self.batch.named_parts().items()} | {"invalid_action": invalid}
         for name, values in found.items():
@@ -133,6 +135,10 @@ class MarketVectorEnv(VectorEnv[NDArray[np.float32], NDArray[np.int64], NDArray[
             final |= {f"_{name}": ended.copy() for name in found}
             infos |= {"final_obs": last, "_final_obs": ended.copy(), "final_info": final, "_final_info": ended.copy()}
         return infos
+
+    def state(self) -> NDArray[np.float32]:
+        """The input of a centralised critic: row i is what all providers in the network of sub-environment i see."""
+        return states_by_slot(self.batch.observations)
 
     def action_masks(self) -> NDArray[np.bool_]:
         """Masks of all sub-environments now, (n, levels of all heads): True = possible."""

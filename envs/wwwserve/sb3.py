@@ -17,7 +17,7 @@ from wwwserve.envs.demand.recorded import warn_of_test_days
 from wwwserve.envs.mixture import TrainingBatch, markets_of
 from wwwserve.envs.render import Renderer
 from wwwserve.envs.selection import Names, Selection
-from wwwserve.envs.spaces import noop_where_masked, observation_box
+from wwwserve.envs.spaces import is_online, noop_where_masked, observation_box, states_by_slot, with_training_terms
 from wwwserve.market.action import head_sizes
 
 METHODS = ("action_masks", "render")
@@ -64,6 +64,8 @@ class MarketVecEnv(VecEnv):
             super().__init__(slots, self._selection.observation_space(), self._selection.action_space())
         else:
             super().__init__(slots, observation_box(batch.observations.shape[-1]), MultiDiscrete(list(sizes)))
+        for market in markets_of(batch)[:1]:
+            with_training_terms(self.action_space, market.scenario.decision_interval_s, market.terms.markups)
         self._seed: int | None = None
         self._fresh = True
         self._whole_lengths = {market.steps_per_episode for market in markets_of(batch) if market.stagger}
@@ -124,6 +126,14 @@ class MarketVecEnv(VecEnv):
                 infos[slot]["episode"] = {"r": float(self._returns[slot]), "l": int(self._lengths[slot])}
         self._returns[dones] = 0.0
         self._lengths[dones] = 0
+
+    def state(self) -> NDArray[np.float32]:
+        """The input of a centralised critic: row i is what all providers in the network of slot i see, one after another."""
+        return states_by_slot(self.batch.observations)
+
+    def online(self) -> NDArray[np.bool_]:
+        """Whether each slot's provider is online now. Its info does not say so, since an empty one means that no episode ends."""
+        return is_online(self.batch.observations).ravel()
 
     def action_masks(self) -> NDArray[np.bool_]:
         """Masks of all slots now, (slots, levels of all heads): True = possible."""

@@ -2,17 +2,18 @@
 
 import functools
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, TypeVar
 
 import numpy as np
-from gymnasium.spaces import Box, Discrete, MultiDiscrete
+from gymnasium.spaces import Box, Discrete, MultiDiscrete, Space
 from numpy.typing import NDArray
 
 from wwwserve.market.action import ACTION_NVEC, LEVELS, by_head, head_sizes, mask_indices, split_heads
-from wwwserve.market.observation import OBSERVATION_SIZE
+from wwwserve.market.observation import AT, OBSERVATION_SIZE
 
 HEADS = len(ACTION_NVEC)
 FLAT_SIZE = LEVELS**HEADS
+ActionSpace = TypeVar("ActionSpace", bound=Space[Any])
 
 
 def _sizes(heads: int, last: int) -> tuple[int, ...]:
@@ -31,6 +32,22 @@ FLAT_LEVELS = flat_levels(HEADS)
 def observation_box(size: int = OBSERVATION_SIZE) -> Box:
     """Make the space of one provider's observation."""
     return Box(0.0, 1.0, (size,), np.float32)
+
+
+def is_online(observations: NDArray[np.float32]) -> NDArray[np.bool_]:
+    return observations[..., AT.online] > 0.0
+
+
+def states_by_slot(observations: NDArray[np.float32]) -> NDArray[np.float32]:
+    """Give each provider the observations of its whole network: (networks, providers, entries) -> (slots, providers * entries)."""
+    networks, providers, _ = observations.shape
+    return observations.reshape(networks, -1).repeat(providers, axis=0)
+
+
+def with_training_terms(space: ActionSpace, decision_interval_s: float, markups: Sequence[float]) -> ActionSpace:
+    """Attach what `export` needs to know. A space passes through wrappers and processes, and is saved with a model."""
+    vars(space)["training_terms"] = {"decision_interval_s": decision_interval_s, "price_levels": tuple(markups)}
+    return space
 
 
 class Levels(MultiDiscrete[np.int64]):

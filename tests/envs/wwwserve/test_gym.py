@@ -9,6 +9,7 @@ from gymnasium.vector import AutoresetMode, VectorEnv
 from gymnasium.wrappers.vector import ClipReward, DictInfoToList, RecordEpisodeStatistics
 
 from tests.envs.wwwserve.play import draw_legal, make
+from wwwserve import MarketParallelEnv, MarketVecEnv, Simulation, scenario, terms
 from wwwserve.envs.batch import PART_NAMES
 from wwwserve.envs.gym import MarketVectorEnv
 
@@ -139,3 +140,16 @@ def test_render_gives_a_picture_of_the_first_network() -> None:
     assert [picture.shape for picture in pictures] == [(640, 960, 3)] * 6, "as RecordVideo expects"
     market.close()
     assert market.closed and view().render() is None
+
+
+def test_all_interfaces_agree_on_who_is_online_and_on_the_state() -> None:
+    single = MarketParallelEnv("waves", market="open")
+    online = [info["online"] for info in single.reset(seed=3)[1].values()]
+    assert online == [provider < single.batch.present()[0] for provider in range(12)] and not all(online)
+    gym, sb3 = (
+        kind(Simulation(env=scenario("waves"), market=terms("open")).batch(networks=2)) for kind in (MarketVectorEnv, MarketVecEnv)
+    )
+    sb3.seed(3)
+    sb3.reset()
+    assert gym.reset(seed=3)[1]["online"][:12].tolist() == sb3.online()[:12].tolist() == online
+    assert (gym.state() == sb3.state()).all() and (gym.state()[:12] == single.state()).all() and len(gym.state()) == 24
