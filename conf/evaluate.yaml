@@ -10,3 +10,4 @@ first_seed: 4_000_000                                       # of the episodes; t
 output: null                                                # folder for evaluation.json, marl_eval.json and report.png; null = runs/ENV/evaluate/TIME
 gif: null                                                   # FILE.gif, for pictures of the first episode under the first policy
 table_episodes: 0                                           # episodes of each policy to write as steps.csv and requests.csv
+deterministic: false                                        # true: trained policies take their most probable levels instead of sampling

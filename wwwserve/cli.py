@@ -20,7 +20,9 @@ COMMANDS = {
     "crossplay": Command("wwwserve.agents.evaluation.crossplay", "play different policies in one market"),
     "benchmark": Command("wwwserve.agents.benchmark.run", "score learners and policies on a benchmark's tasks"),
     "policies": Command("wwwserve.agents.policies.list_policies", "list the shipped policies, or verify them"),
-    "record": Command("wwwserve.agents.evaluation.record_episode", "write all decisions of an episode to a file"),
+    "record": Command(
+        "wwwserve.agents.evaluation.record_episode", "write an episode's requests and simulated results, for `compare`"
+    ),
     "tune": Command("wwwserve.agents.training.tune", "search a learner's hyperparameters"),
 }
 USAGE = """usage: wwwserve COMMAND [...]; `wwwserve COMMAND --help` shows examples and all settings

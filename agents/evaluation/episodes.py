@@ -51,6 +51,7 @@ class Settings(Simulation):
     output: str | None
     gif: str | None
     table_episodes: Annotated[int, Range(0, 100_000, "episodes")] = 0
+    deterministic: bool = False
 
     def __post_init__(self) -> None:
         super().__post_init__()

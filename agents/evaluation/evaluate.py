@@ -158,13 +158,21 @@ def main(arguments: Sequence[str]) -> int:
     return 0
 
 
+def _load(name: str, settings: Settings) -> "LoadedPolicy":
+    from wwwserve.agents.policies.policy import load
+
+    policy = load(name, seed=settings.first_seed)
+    if settings.deterministic:
+        policy.take_most_probable()
+    return policy
+
+
 def _run(settings: Settings) -> None:
     """Load and evaluate the policies, print the table, and write the results and the GIF."""
     from wwwserve.agents.evaluation.drift_check import DriftCheck
     from wwwserve.agents.git_info import source
-    from wwwserve.agents.policies.policy import load
 
-    policies = [load(name, seed=settings.first_seed) for name in settings.policy_names]
+    policies = [_load(name, settings) for name in settings.policy_names]
     if settings.env.front_door is None and any(policy.dispatch == "front_door" for policy in policies):
         print("a policy needs a target, so all but load balancers play behind one front door, with its rewards", file=sys.stderr)
         settings = replace(settings, env=replace(settings.env, front_door=FrontDoor()))
@@ -180,7 +188,7 @@ def _run(settings: Settings) -> None:
     if settings.table_episodes:
         write_tables(recorder.tables(), folder)
     if settings.gif:
-        record_gif(settings, load(settings.policy_names[0], seed=settings.first_seed), settings.first_seed, Path(settings.gif))
+        record_gif(settings, _load(settings.policy_names[0], settings), settings.first_seed, Path(settings.gif))
         print(f"wrote {settings.gif}")
 
 

@@ -1,6 +1,5 @@
 """Plays a policy in a loop over the PettingZoo environment, with the same episodes, draws and metrics as `wwwserve evaluate`."""
 
-import copy
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -55,9 +54,9 @@ def play(policy: str | Path | LoadedPolicy, env: Any, *, seed: int = 0, episode:
 
     The market has the policy's quotes, controller and dispatch until its next reset.
 
-    policy    a name or folder as in `load`, or a loaded policy: a copy of it plays, with the seed that it was loaded with
+    policy    a name or folder as in `load`, or a loaded policy: a copy of it plays
     env       a parallel environment of the market, with or without wrappers; the policy sees the unwrapped observations
-    seed      `first_seed` of an evaluation
+    seed      `first_seed` of an evaluation, which also seeds the draws of the policy
     episode   index of one of its `seeds`, from 0
     errors    TypeError for another kind of environment; ValueError for a negative seed or episode; PolicyError
     """
@@ -66,7 +65,7 @@ def play(policy: str | Path | LoadedPolicy, env: Any, *, seed: int = 0, episode:
         raise TypeError(f"play: env must be a parallel environment, got {type(market or env).__name__}; use parallel_env()")
     if episode < 0:
         raise ValueError(f"play: episode must be >= 0, got {episode}")
-    loaded = copy.deepcopy(policy) if isinstance(policy, LoadedPolicy) else load(policy, seed=seed)
+    loaded = policy.with_draws_of(seed) if isinstance(policy, LoadedPolicy) else load(policy, seed=seed)
     simulation = Simulation(env=market.own_batch.scenario.for_policy(loaded.name), market=market.own_batch.terms)
     batch = simulation.batch(
         seed=seed, first_network=episode, dispatch=loaded.dispatch, record=True, autoreset=False, compiled=None

@@ -52,8 +52,11 @@ class Sampling:
 
     def with_seed(self, seed: int) -> Self:
         twin = copy.deepcopy(self)
-        twin._seed = seed  # noqa: SLF001 - of this class
+        twin.set_seed(seed)
         return twin
+
+    def set_seed(self, seed: int | None) -> None:
+        self._seed = seed
 
 
 def check_price_level(name: str, levels: Sequence[int], count: int) -> None:

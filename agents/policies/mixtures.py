@@ -1,5 +1,6 @@
 """Assigns policies to a market's providers: one for all, one for each, or a default with overrides."""
 
+import copy
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -117,6 +118,23 @@ class LoadedPolicy:
         for party in self._parties():
             if isinstance(party, OnnxPolicy | UniformPolicy):
                 party.seek(networks, decisions)
+
+    def with_draws_of(self, seed: int) -> "LoadedPolicy":
+        """Return a copy whose draws differ for each `seed`. A policy that was loaded with 0 or `seed` draws as if with `seed`."""
+        twin = copy.deepcopy(self)
+        seeds = {party: party.sample_seed for party in twin._parties() if isinstance(party, Sampling)}  # noqa: SLF001 - of this class
+        seeds = {party: own for party, own in seeds.items() if own is not None}
+        first = next(iter(seeds.values()), 0)
+        shift = seed - first if first in {0, seed} else (seed + 1) << 64  # the same for all, so that their draws stay distinct
+        for party, own in seeds.items():
+            party.set_seed(own + shift)
+        return twin
+
+    def take_most_probable(self) -> None:
+        """Stop the sampling of trained policies."""
+        for party in self._parties():
+            if isinstance(party, OnnxPolicy):
+                party.set_seed(None)
 
     def adapt(self, terms: MarketConfig) -> None:
         """Tell the policy in which market it plays: `specialist` has another tuning where there are quotes.

@@ -8,14 +8,16 @@ from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import numpy as np
 import pytest
 from stand_ins import SmallMarket
 
-from wwwserve.agents.evaluation import episodes
+from wwwserve.agents.evaluation import episodes, plots
 from wwwserve.agents.evaluation.evaluate import evaluate, evaluate_in, main, run_episodes, write
 from wwwserve.agents.evaluation.results import Evaluation
+from wwwserve.agents.policies.inference import choose_levels
 from wwwserve.agents.policies.policy import ConstantPolicy, LoadedPolicy, load
 from wwwserve.conf import ConfigError
 from wwwserve.envs.config_files import Simulation, scenario, terms
@@ -192,3 +194,13 @@ def test_absent_providers_do_not_count_in_the_gini_of_wealth(monkeypatch: pytest
     assert play("paper").played["paper"].metrics["gini_wealth"].all()
     monkeypatch.setattr(SmallMarket, "present", lambda market: np.ones(market.networks, int), raising=False)
     assert not play("paper").played["paper"].metrics["gini_wealth"].any()
+
+
+def test_deterministic_policies_take_their_most_probable_levels(tmp_path: Path) -> None:
+    words = ["env=tiny", "market=open", "policies=[ppo_provider,random]", "seeds=2", "deterministic=true", f"output={tmp_path}"]
+    with (
+        patch("wwwserve.agents.policies.inference.choose_levels", wraps=choose_levels) as choose,
+        patch.object(plots, "draw", return_value=None),
+    ):
+        assert main(words) == 0
+    assert {call.args[2] for call in choose.call_args_list} == {None}  # the seed of the draws

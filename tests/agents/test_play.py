@@ -48,8 +48,19 @@ def test_an_episode_of_a_later_chunk_has_its_draws_also_with_flat_actions(name: 
 
 
 def test_a_mix_of_policies_plays_as_in_its_evaluation_and_stays_unchanged(env: Any) -> None:
-    mixed = wwwserve.mix_policies(wwwserve.load("random"), {1: wwwserve.load("ppo_general")}, SCENARIO.population)
+    default, other = (wwwserve.load(name, seed=SEED) for name in ("random", "ppo_general"))
+    mixed = wwwserve.mix_policies(default, {1: other}, SCENARIO.population)
     np.testing.assert_equal(played(mixed, env, 1), evaluated(mixed, env, 1))
+
+
+def test_another_seed_gives_a_loaded_policy_other_draws() -> None:
+    env = market_v2.parallel_env("tiny")
+
+    def first_actions(policy, seed):
+        return str(next(iter(wwwserve.play(policy, env, seed=seed))))
+
+    assert len({first_actions(wwwserve.load("random", seed=7), seed) for seed in (0, 1, 7)}) == 3
+    assert first_actions(wwwserve.load("random"), 2) == first_actions("random", 2)
 
 
 def test_reset_reaches_an_evaluated_episode_and_ends_a_policys_dispatch(env: Any) -> None:
