@@ -68,10 +68,10 @@ class Learned:
     def __init__(self) -> None:
         self.agent = Agent()
         self.agent.load_state_dict(torch.load(FOLDER / "agent.pt", weights_only=True))
+        torch.manual_seed(0)
 
     def reset(self, decision_interval_s: float) -> None:
-        """Begin an episode, with the same draws each time."""
-        torch.manual_seed(0)
+        """Begin an episode; the draws go on."""
 
     def act(self, observation: np.ndarray, mask: np.ndarray) -> np.ndarray:
         """Draw an action for each row, also in a market with a flat price."""
@@ -123,9 +123,11 @@ def main() -> None:
             steps.append((observation, mask, action, log_prob, value, REWARD_SCALE * torch.tensor(rewards, dtype=torch.float32)))
         observations, masks, actions, log_probs, values, scaled = map(torch.stack, zip(*steps, strict=True))
 
-        # advantages, backwards from the end of the episode, after which nothing is gained
+        # advantages, backwards from the end of the episode. That is a truncation, so the critic estimates what would have followed
         advantages = torch.zeros_like(scaled)
-        advantage = next_value = torch.zeros(scaled.shape[1])
+        advantage = torch.zeros(scaled.shape[1])
+        with torch.no_grad():
+            next_value = agent.critic(torch.tensor(np.stack(seen))).squeeze(-1)
         for t in reversed(range(len(scaled))):
             advantage = scaled[t] + GAMMA * next_value - values[t] + GAMMA * GAE_LAMBDA * advantage
             advantages[t], next_value = advantage, values[t]
@@ -136,11 +138,11 @@ def main() -> None:
         data = [column[rows] for column in (observations, masks, actions, log_probs, advantages, returns)]
         optimizer.param_groups[0]["lr"] = LEARNING_RATE * (1 - agent_steps / args.steps)
         for _ in range(EPOCHS):
-            for batch in torch.randperm(len(data[0])).split(MINIBATCH):
+            for batch in torch.randperm(len(data[0])).tensor_split(max(1, len(data[0]) // MINIBATCH)):  # of equal size
                 observation, mask, action, old_log_prob, gain, target = (column[batch] for column in data)
                 _, log_prob, entropy, value = agent(observation, mask, action)
                 ratio = (log_prob - old_log_prob).exp()
-                gain = (gain - gain.mean()) / (gain.std() + 1e-8)
+                gain = (gain - gain.mean()) / (gain.std(correction=0) + 1e-8)
                 policy_loss = -torch.min(gain * ratio, gain * ratio.clamp(1 - CLIP, 1 + CLIP)).mean()
                 value_loss = 0.5 * (value - target).square().mean()
                 loss = policy_loss + VALUE_WEIGHT * value_loss - ENTROPY_WEIGHT * entropy.mean()

@@ -49,6 +49,7 @@ def test_the_ppo_in_one_file_learns_and_what_it_learns_is_evaluated(tmp_path: Pa
     monkeypatch.chdir(tmp_path)
     words = ["env=tiny", "policies=[examples.cleanrl_ppo:Learned,random]", "seeds=2", "output=evaluation"]
     assert evaluate.main(words) == 2, "nothing is learned yet"
+    monkeypatch.setattr(cleanrl_ppo, "MINIBATCH", 17)  # of 18 rows
     monkeypatch.setattr(sys, "argv", ["cleanrl_ppo.py", "--scenario=tiny", "--markets=2", "--steps=1"])
     cleanrl_ppo.main()
     assert (cleanrl_ppo.FOLDER / "curve.png").read_bytes().startswith(b"\x89PNG")
