@@ -5,6 +5,7 @@ The folder is written and checked before it gets its name. `put_start` loads an 
 
 import copy
 import hashlib
+import io
 import logging
 import math
 import os
@@ -12,7 +13,7 @@ import tempfile
 import warnings
 from collections import OrderedDict
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from contextlib import redirect_stderr, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -29,6 +30,7 @@ from stable_baselines3.common.policies import ActorCriticPolicy
 from stable_baselines3.common.torch_layers import MlpExtractor
 from stable_baselines3.common.vec_env import VecNormalize
 
+from wwwserve import former_names
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.git_info import Source
 from wwwserve.agents.policies.export_check import log_prob_gap, next_logits, real_observations
@@ -71,7 +73,7 @@ TOLERANCE = 1e-5
 """Largest difference between a logit of torch and of ONNX, relative to the largest logit if that exceeds 1."""
 LOG_PROB_TOLERANCE = 1e-4
 """The same for the log-probability of an action, which sums the errors of all heads."""
-CHECKED_ROWS = 10_000
+DEFAULT_INTERVAL_S = 20.0
 _SERVABLE = 'train in an environment with mask="info" and actions="levels", and without wrappers that change observations'
 
 Scores = Mapping[str, Mapping[str, Mapping[str, Sequence[float] | None]]]
@@ -206,13 +208,19 @@ class ActorPolicy(Sampling):
 
 def version_of(actor: torch.nn.Module) -> int:
     """Find the observation version that an actor reads: by its attribute `observation_size`, or by trying the oldest first."""
-    for version, size in SIZE_BY_VERSION.items():
-        with suppress(RuntimeError, IndexError), torch.no_grad():
-            if not hasattr(actor, "observation_size"):
-                actor(*(torch.zeros(2, width) for width in (size, getattr(actor, "memory_size", 0)) if width))
-            if getattr(actor, "observation_size", size) == size:
-                return version
-    return 2  # exporting it says what fails
+    versions = [version for version, size in SIZE_BY_VERSION.items() if getattr(actor, "observation_size", size) == size]
+    if not hasattr(actor, "observation_size"):
+        widths = {version: width for version in versions if (width := _logit_count(actor, version))}
+        versions = sorted(widths, key=lambda version: (widths[version] > MASK_SIZE) != (version == OPEN_VERSION))
+    return versions[0] if versions else 2  # exporting it says what fails
+
+
+def _logit_count(actor: torch.nn.Module, version: int) -> int:
+    """Return 0 if the actor cannot read that version. One that picks some entries reads several."""
+    with suppress(Exception), torch.no_grad():
+        out = actor(*(torch.zeros(2, width) for width in (SIZE_BY_VERSION[version], getattr(actor, "memory_size", 0)) if width))
+        return int((out[0] if isinstance(out, tuple) else out).shape[-1])
+    return 0
 
 
 def export(
@@ -220,7 +228,7 @@ def export(
     folder: str | Path,
     origin: Origin | None = None,
     *,
-    decision_interval_s: float = 20.0,
+    decision_interval_s: float | None = None,
     vec_normalize: VecNormalize | None = None,
     price_levels: Sequence[float] | None = None,
 ) -> Path:
@@ -230,22 +238,28 @@ def export(
              (n, 106), to logits (n, 20): 5 each of accept, forward, commit and price;
              in older markets, (n, 95) or (n, 73) to (n, 15). It is left as it is.
              A recurrent actor has the attribute `memory_size`, and maps (observation, memory) to (logits, next memory).
-             A model of an environment with `heads` or `entries` brings these along, and its price levels
+             A model or policy brings along the interval, price levels, `heads` and `entries` of its environment
     folder   policies_trained/NAME; its last part becomes the policy's name; a former policy there is replaced
     origin   the record of a run of train.py; other trainers leave it out
-    decision_interval_s  of the training, without an origin; a node that asks more often then releases no more GPUs
+    decision_interval_s  of the training, without an origin; a node that asks more often then releases no more GPUs.
+             None = the environment's, or else 20
     vec_normalize  of the training, whose statistics of observations become part of the network; None = the model's, if it has one
-    price_levels   `market.price_levels` of the training, each with a logit; None = the origin's, or else the default five
+    price_levels   `market.price_levels` of the training, each with a logit; None = the environment's, the origin's, or five
     returns  folder
     errors   PolicyError for a policy of another layout, weights that are not finite, or an ONNX file that acts differently
              on observations from the simulator
     """
     target = Path(folder)
+    trained = policy.policy if isinstance(policy, BaseAlgorithm) else policy
+    terms = _training_terms(policy)
+    if decision_interval_s is None:
+        decision_interval_s = terms.get("decision_interval_s", DEFAULT_INTERVAL_S)
+    if price_levels is None:
+        price_levels = terms.get("price_levels")
     if not 0.0 < decision_interval_s < math.inf:
         raise PolicyError(f"{target.name}: decision_interval_s must be above 0 and finite, got {decision_interval_s}")
     steps = policy.num_timesteps if isinstance(policy, BaseAlgorithm) else 0
     origin = origin or Origin({"decision_interval_s": decision_interval_s}, {}, Source(None, dirty=False), steps, 0.0, None, "", {})
-    trained = policy.policy if isinstance(policy, BaseAlgorithm) else policy
     actor = actor_of(trained, target.name)
     selection = selection_of(trained)
     if selection and price_levels is None:
@@ -255,6 +269,7 @@ def export(
     vec_normalize = vec_normalize or _vec_normalize_of(policy, target.name)
     if vec_normalize is not None and vec_normalize.norm_obs:
         actor = _NormalizedActor(actor, vec_normalize, target.name, selection.entry_indices if selection else None).eval()
+    _check_decisions(actor, target.name)
     try:
         content = to_onnx(actor)
     except torch.onnx.OnnxExporterError as error:
@@ -277,6 +292,19 @@ def export(
     return target
 
 
+def check_exportable(policy: torch.nn.Module, name: str, price_levels: Sequence[float] | None) -> None:
+    """Raise the PolicyError of an export before the training is paid for. torch's random numbers stay as they are."""
+    with tempfile.TemporaryDirectory() as scratch, torch.random.fork_rng(devices=[]):
+        export(policy, Path(scratch, name), price_levels=price_levels)
+
+
+def _training_terms(policy: torch.nn.Module | BaseAlgorithm) -> Mapping[str, Any]:
+    """A model that was loaded into another environment has gone on learning there."""
+    env = policy.get_env() if isinstance(policy, BaseAlgorithm) else None
+    spaces = (getattr(owner, "action_space", None) for owner in (env, policy))
+    return next(filter(None, (getattr(space, "training_terms", None) for space in spaces)), {})
+
+
 def _markups(name: str, price_levels: Sequence[float] | None, origin: Origin) -> list[float]:
     market = origin.config.get("market")
     if price_levels is None and isinstance(market, Mapping):
@@ -286,13 +314,37 @@ def _markups(name: str, price_levels: Sequence[float] | None, origin: Origin) ->
     return markups
 
 
+def _check_decisions(actor: torch.nn.Module, name: str) -> None:
+    """A node asks for one provider at a time, so a row's logits must follow from that row and its memory alone."""
+    rows = real_observations(version_of(actor)).reshape(-1, SIZE_BY_VERSION[version_of(actor)])
+    player = ActorPolicy(actor, 0)
+
+    def first_step(part: np.ndarray) -> np.ndarray:
+        player.reset(math.inf)
+        return player.step(part.copy())
+
+    logits, again, alone = map(first_step, (rows, rows, rows[-1:]))
+    if not np.isfinite(logits).all():
+        rule = f"the logits must be finite on observations from the simulator, got {logits[~np.isfinite(logits)][0]}"
+        raise PolicyError(f"{name}: {rule}; entries are often 0, so add a small constant before a logarithm or a division")
+    tolerance = TOLERANCE * max(1.0, np.abs(logits).max())
+    if np.abs(again - logits).max() > tolerance:
+        raise PolicyError(
+            f"{name}: the same observation must give the same logits; turn noise off in eval mode. A recurrent actor needs the "
+            "attribute memory_size, and forward(observation, memory) -> (logits, memory)"
+        )
+    if not np.abs(alone[0] - logits[-1]).max() <= tolerance:
+        advice = "use LayerNorm or running statistics in place of statistics of the batch"
+        raise PolicyError(f"{name}: a provider's logits must not depend on the other rows, since a node has only its own; {advice}")
+
+
 def _check_agreement(
     exported: OnnxPolicy, actor: torch.nn.Module, trained: torch.nn.Module, statistics: VecNormalize | None
 ) -> None:
-    for error in gap(exported, actor), _logit_gap(exported, actor, real_observations(exported.observation_version)):
-        if not error <= TOLERANCE:
-            advice = "the network must be deterministic, and finite for all entries in [0, 1]"
-            raise PolicyError(f"{exported.name}: ONNX and torch must agree to {TOLERANCE:g}, got {error:g}; {advice}")
+    error = gap(exported, actor)
+    if not error <= TOLERANCE:
+        advice = "avoid operations that enlarge rounding errors, such as a division by nearly 0"
+        raise PolicyError(f"{exported.name}: ONNX and torch must agree to {TOLERANCE:g}, got {error:g}; {advice}")
     error = log_prob_gap(exported, trained, statistics) if isinstance(trained, SB3Policy) else 0.0
     if not error <= LOG_PROB_TOLERANCE:
         raise PolicyError(
@@ -337,7 +389,7 @@ def to_onnx(actor: torch.nn.Module) -> bytes:
     level = logger.level
     logger.setLevel(logging.ERROR)  # it warns that torchvision is not there
     try:
-        with warnings.catch_warnings():
+        with warnings.catch_warnings(), redirect_stderr(io.StringIO()):  # on a failure, torch prints its graph
             warnings.simplefilter("ignore", FutureWarning)  # of torch about itself
             warnings.filterwarnings("ignore", ".*The axis name")  # both inputs have n rows
             program = torch.onnx.export(
@@ -375,16 +427,11 @@ def actor_of(policy: torch.nn.Module, name: str) -> torch.nn.Module:
     if isinstance(policy, ActorCriticPolicy | MaskableActorCriticPolicy):
         _check_layout(policy, name)
         policy = _RecurrentActor(policy) if isinstance(policy, RecurrentActorCriticPolicy) else Actor(policy)
-    if not hasattr(policy, "memory_size") and any(
-        isinstance(one, torch.nn.RNNBase | torch.nn.RNNCellBase) for one in policy.modules()
-    ):
-        raise PolicyError(
-            f"{name}: a recurrent actor needs the attribute memory_size, and forward(observation, memory) -> (logits, memory); "
-            "set memory_size = 0 if it keeps no state between decisions"
-        )
-    actor = copy.deepcopy(policy).to("cpu", torch.float32)
+    outputs = (value for layer in policy.modules() for value in vars(layer).values() if isinstance(value, torch.Tensor))
+    detached = {id(value): value.detach().clone() for value in outputs}  # torch refuses to copy a result that a layer has kept
+    actor = copy.deepcopy(policy, detached).to("cpu", torch.float32)
     for key, weight in actor.state_dict().items():
-        if not torch.isfinite(weight).all():
+        if isinstance(weight, torch.Tensor) and not torch.isfinite(weight).all():
             bad = weight[~torch.isfinite(weight)][0].item()
             raise PolicyError(f"{name}: weights must be finite, got {bad} in {key}; train again with a lower learning rate")
     if selection:
@@ -416,8 +463,9 @@ def _check_logits(actor: torch.nn.Module, name: str, prices: int) -> None:
     )
     try:
         logits = ActorPolicy(actor, 0).step(np.zeros((2, SIZE_BY_VERSION[version_of(actor)]), np.float32))
-    except (RuntimeError, IndexError, TypeError, AttributeError) as error:
-        raise PolicyError(f"{rule}, got {error!r}; {_SERVABLE}") from error
+    except Exception as error:
+        recurrent = "A recurrent actor needs the attribute memory_size, and forward(observation, memory) -> (logits, memory)"
+        raise PolicyError(f"{rule}, got {error!r}; {_SERVABLE}. {recurrent}") from error
     if logits.shape != (2, mask_size(SIZE_BY_VERSION[version_of(actor)], prices)):
         raise PolicyError(f"{rule}, got {logits.shape} for n = 2; {_SERVABLE}")
 
@@ -463,12 +511,8 @@ def _dump(card: Mapping[str, Any]) -> str:
 
 
 def gap(policy: OnnxPolicy, actor: torch.nn.Module) -> float:
-    """Find the largest difference of a logit from torch's, on random observations, as TOLERANCE measures it."""
-    rows = np.random.default_rng(0).random((CHECKED_ROWS, SIZE_BY_VERSION[policy.observation_version])).astype(np.float32)
-    return _logit_gap(policy, actor, np.array(np.split(rows, 4)))
-
-
-def _logit_gap(policy: OnnxPolicy, actor: torch.nn.Module, steps: np.ndarray) -> float:
+    """Find the largest difference of a logit from torch's, on observations from the simulator, as TOLERANCE measures it."""
+    steps = real_observations(policy.observation_version)
     expected, largest = ActorPolicy(actor, 0), []
     policy.reset(math.inf)
     for step in steps:  # in sequence, so that a memory counts
@@ -533,3 +577,6 @@ def _strip(model: onnx.ModelProto) -> None:
     for part in (model, graph, *graph.node, *graph.input, *graph.output, *graph.initializer, *graph.value_info):
         part.ClearField("metadata_props")
         part.ClearField("doc_string")
+
+
+former_names.restore(__name__)

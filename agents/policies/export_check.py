@@ -14,7 +14,6 @@ from wwwserve.agents.policies.policy import OnnxPolicy, UniformPolicy
 from wwwserve.agents.policies.selection_layers import selection_of
 from wwwserve.envs.config_files import Simulation, scenario, terms
 from wwwserve.market.action import head_sizes
-from wwwserve.market.observation import AT
 
 _SIMULATIONS = {2: ("wwwserve", "quotes"), 3: ("waves", "elastic"), 4: ("fleets", "elastic"), 5: ("waves", "open")}
 """Scenario and market by observation version."""
@@ -23,15 +22,14 @@ _STEPS = 32
 
 @cache
 def real_observations(version: int) -> np.ndarray:
-    """Return (steps, providers, entries) of the providers that stay online under random actions."""
+    """Return (steps, providers, entries) under random actions, of providers that are online and of others."""
     env, market = _SIMULATIONS[version]
     batch = Simulation(env=scenario(env), market=terms(market)).batch(networks=2)
     player, steps = UniformPolicy(0), []
     for _ in range(_STEPS):
         steps.append(np.concatenate(batch.observations))
         batch.step(player.act(steps[-1], np.concatenate(batch.masks)))
-    observations = np.array(steps)
-    return np.ascontiguousarray(observations[:, observations[..., AT.online].all(axis=0)])
+    return np.array(steps)
 
 
 def next_logits(policy: OnnxPolicy, observations: np.ndarray) -> np.ndarray:

@@ -9,7 +9,7 @@ import onnx
 from wwwserve.agents.policies.policy import OnnxPolicy
 from wwwserve.agents.policies.registry import POLICY_FILE, PolicyError
 
-WARM_START_RULE = "a warm start needs one chain of Linear layers with Tanh between them"
+WARM_START_RULE = "a warm start needs one chain of Linear layers with agents.activation between them"
 
 
 def linear_layers(folder: Path) -> list[tuple[np.ndarray, np.ndarray]]:

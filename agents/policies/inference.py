@@ -3,6 +3,7 @@
 import hashlib
 import os
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -105,9 +106,15 @@ class OnnxPolicy(Sampling):
         self.memory = Memory(memory["size"], memory["interval_s"]) if memory else None
         self._model = _read_model(self.folder / POLICY_FILE, self.card)
         self._session = _open(self.folder / POLICY_FILE, self.card, self._model)
-        corners = [np.full(self._size, value) for value in (0.0, 1.0, -1.0, 0.5)]
-        slopes = [np.linspace(-1, 1, self._size), np.linspace(1, -1, self._size)]
-        self.logits(np.stack([*corners, *slopes]))  # a weight that is not a number shows here
+        self._check_weights()
+
+    def _check_weights(self) -> None:
+        """A weight that is not a number spoils every row. A sound network may fail on some, which no market shows."""
+        for row in np.full(self._size, 0.5), np.zeros(self._size), np.linspace(0, 1, self._size):
+            with suppress(PolicyError):
+                self.logits(row[None])
+                return
+        self.logits(np.linspace(1, 0, self._size)[None])
 
     def __getstate__(self) -> dict[str, Any]:
         """A pickle holds the network, so that a worker does not need the folder."""

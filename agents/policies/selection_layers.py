@@ -47,7 +47,22 @@ class PartlyFixedHeads(torch.nn.Linear):
 def with_fixed_heads(layer: Any, batch: Any, heads: Names, fixed_levels: Mapping[str, int] | None) -> Any:
     """Return the last layer of an actor that learns only some heads in a batch of markets."""
     selection = Selection.of(batch, heads, fixed_levels, None)
-    return PartlyFixedHeads(layer, selection.fixed) if selection else layer
+    if not selection:
+        return layer
+    if _is_linear(layer):
+        return PartlyFixedHeads(layer, selection.fixed)
+    return torch.nn.Sequential(layer, PartlyFixedHeads(_identity(sum(selection.all_sizes)), selection.fixed))
+
+
+def _is_linear(layer: torch.nn.Module) -> bool:
+    return type(layer) is torch.nn.Linear and isinstance(layer.weight, torch.nn.Parameter) and layer.bias is not None
+
+
+def _identity(size: int) -> torch.nn.Linear:
+    layer = torch.nn.Linear(size, size, device="meta")
+    layer.weight = torch.nn.Parameter(torch.eye(size), requires_grad=False)
+    layer.bias = torch.nn.Parameter(torch.zeros(size), requires_grad=False)
+    return layer
 
 
 def selection_of(policy: torch.nn.Module) -> Selection | None:
@@ -62,11 +77,13 @@ def widen(actor: Any, selection: Selection) -> None:
         actor.features = torch.nn.Sequential(Entries(selection.entries), actor.features)
     if selection.fixed:
         placement = torch.eye(sum(selection.all_sizes))[:, selection.mask_indices]
-        layer = actor.heads
+        own = actor.heads
+        layer = own if _is_linear(own) else _identity(sum(selection.sizes))
         layer.weight = torch.nn.Parameter(placement @ layer.weight)
         layer.bias = torch.nn.Parameter(placement @ layer.bias)
         layer.out_features = len(placement)
-        actor.heads = PartlyFixedHeads(layer, selection.fixed)
+        heads = PartlyFixedHeads(layer, selection.fixed)
+        actor.heads = heads if layer is own else torch.nn.Sequential(own, heads)
 
 
 def card_entries(actor: torch.nn.Module) -> tuple[dict[str, Any], dict[str, Any]]:

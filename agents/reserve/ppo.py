@@ -16,7 +16,7 @@ from wwwserve.agents.reserve.episode import Episode, play_minute
 from wwwserve.agents.reserve.objective import Cost, draw_market
 from wwwserve.agents.training.advantages import above_copies
 from wwwserve.agents.training.loop import LoopOptions, Trained
-from wwwserve.agents.training.ppo import LoopCallback, fit, learner_figures
+from wwwserve.agents.training.ppo import LoopCallback, fit, learner_figures, linear_schedule
 from wwwserve.agents.training.settings import COPIES, ReserveLearner
 from wwwserve.agents.training.tracker import Tracker
 from wwwserve.envs.market_sampler import MarketSampler
@@ -138,7 +138,7 @@ def learn(
         n_epochs=settings.epochs,
         gamma=settings.gamma,
         gae_lambda=settings.gae_lambda,
-        learning_rate=lambda left: settings.learning_rate * max(left, 0.0),
+        learning_rate=linear_schedule(settings.learning_rate, env.num_envs * settings.rollout / settings.steps),
         policy_kwargs={"net_arch": [*settings.hidden]},
         seed=seed,
         device="cpu",

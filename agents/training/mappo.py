@@ -22,9 +22,9 @@ from wwwserve.agents.training.league import League
 from wwwserve.agents.training.levels import chosen, masked_log_probs, sample_action
 from wwwserve.agents.training.loop import LoopOptions, Part, Trained, TrainingLoop, minibatch_rows
 from wwwserve.agents.training.settings import MappoLearner
-from wwwserve.agents.training.tanh import Tanh
+from wwwserve.agents.training.tanh import ACTIVATIONS
 from wwwserve.agents.training.tracker import Tracker
-from wwwserve.agents.training.view import View
+from wwwserve.agents.training.view import View, check_own_network
 from wwwserve.agents.training.whitening import whitened
 from wwwserve.envs.mixture import TrainingBatch, copies_of
 from wwwserve.market.observation import AT, OBSERVATION_SIZE, mask_size
@@ -33,11 +33,11 @@ SLOWEST = 0.05
 """Least weight of an iteration's returns in the running scale of values."""
 
 
-def layers(sizes: Sequence[int]) -> nn.Sequential:
-    """Make linear layers, each before a tanh."""
+def layers(sizes: Sequence[int], activation: str = "tanh") -> nn.Sequential:
+    """Make linear layers, each before an activation."""
     parts: list[nn.Module] = []
     for inputs, outputs in pairwise(sizes):
-        parts += [nn.Linear(inputs, outputs), Tanh()]
+        parts += [nn.Linear(inputs, outputs), ACTIVATIONS[activation]()]
     return nn.Sequential(*parts)
 
 
@@ -50,12 +50,13 @@ class Actor(nn.Module):
         view: str | tuple[str, ...] | None = None,
         inputs: int = OBSERVATION_SIZE,
         logits: int | None = None,
+        activation: str = "tanh",
     ) -> None:
         super().__init__()
         self.observation_size = inputs
         self.view = View(view, inputs) if view else nn.Identity()
         sizes = [self.view.size if isinstance(self.view, View) else inputs, *hidden]
-        self.hidden = layers(sizes)
+        self.hidden = layers(sizes, activation)
         self.heads = nn.Linear(sizes[-1], logits or mask_size(inputs))
 
     def forward(self, observations: Tensor) -> Tensor:
@@ -82,14 +83,14 @@ class Critic(nn.Module):
     square: Tensor  # mean square of returns, running
     updates: Tensor
 
-    def __init__(self, hidden: Sequence[int], inputs: int = OBSERVATION_SIZE) -> None:
+    def __init__(self, hidden: Sequence[int], inputs: int = OBSERVATION_SIZE, activation: str = "tanh") -> None:
         super().__init__()
         embedded, *above = hidden
         above = above or [embedded]
-        self.embed = layers([inputs, embedded])
+        self.embed = layers([inputs, embedded], activation)
         self.own = nn.Linear(embedded, above[0])
         self.others = nn.Linear(2 * embedded, above[0], bias=False)
-        self.above = nn.Sequential(Tanh(), *layers(above))
+        self.above = nn.Sequential(ACTIVATIONS[activation](), *layers(above, activation))
         self.value = nn.Linear(above[-1], 1)
         for name, start in (("mean", 0.0), ("square", 1.0), ("updates", 0.0)):
             self.register_buffer(name, torch.tensor(start))
@@ -165,6 +166,7 @@ class Batches(NamedTuple):
 def learn(market: TrainingBatch, settings: MappoLearner, tracker: Tracker, *, seed: int, **options: Unpack[LoopOptions]) -> Trained:
     """Train in a market that has not been stepped; the rest, and the errors, as wwwserve.agents.training.ppo.learn."""
     learner = MappoAlgorithm(market, settings, seed)
+    check_own_network(learner.actor, settings, market)
     if settings.warm_start and not options.get("resumed"):
         put_start(settings, learner.actor.hidden, learner.actor.heads, learner.actor.view)
     iterations = TrainingLoop.of(learner.actor, learner.parts, settings, tracker, **options)
@@ -193,9 +195,10 @@ class MappoAlgorithm:
         self.market, self.settings = market, settings
         self.random = torch.Generator().manual_seed(seed)
         inputs = market.observations.shape[-1]
-        self.actor = Actor(settings.hidden, settings.entries or settings.observation, inputs, market.masks.shape[-1])
+        view = settings.entries or settings.observation
+        self.actor = Actor(settings.hidden, view, inputs, market.masks.shape[-1], settings.activation)
         self.actor.heads = with_fixed_heads(self.actor.heads, market, settings.heads, settings.fixed_levels)
-        self.critic = Critic(settings.critic_hidden, inputs)
+        self.critic = Critic(settings.critic_hidden, inputs, settings.activation)
         start_small(self.actor, self.actor.heads, 0.01, self.random)
         start_small(self.critic, self.critic.value, 1.0, self.random)
         self.actor_adam = torch.optim.Adam(self.actor.parameters(), eps=1e-5)
@@ -263,12 +266,14 @@ class MappoAlgorithm:
     def _learn(self, batches: Batches) -> dict[str, float]:
         """Take the gradient steps of an iteration; returns the means of their figures."""
         groups = minibatch_rows(len(batches.own), -(-self.settings.minibatch // self.market.providers))
+        orders = (torch.randperm(len(batches.own), generator=self.random) for _ in range(self.settings.epochs))
         found = []
-        for _ in range(self.settings.epochs):
-            for part in torch.split(torch.randperm(len(batches.own), generator=self.random), groups):
-                batch = Batches(*(column[part] for column in batches))
-                if batch.own.any():  # else nobody is there to learn from
-                    found.append(self._step(batch))
+        for part in (part for order in orders for part in torch.split(order, groups)):
+            batch = Batches(*(column[part] for column in batches))
+            if batch.own.any():  # else nobody is there to learn from
+                found.append(self._step(batch))
+                if self.settings.target_kl and found[-1]["approx_kl"] > 1.5 * self.settings.target_kl:  # as in SB3
+                    break
         return {name: float(torch.stack([figures[name] for figures in found]).mean()) for name in found[0]}
 
     def _step(self, batch: Batches) -> dict[str, Tensor]:

@@ -1,11 +1,9 @@
 """Trains one policy for all providers with Stable-Baselines3's PPO or sb3-contrib's MaskablePPO and RecurrentPPO."""
 
 import sys
-import tempfile
 from collections.abc import Callable, Generator
 from functools import partial
-from pathlib import Path
-from typing import Any, Unpack
+from typing import Any, Unpack, cast
 
 import numpy as np
 import torch
@@ -25,16 +23,16 @@ from stable_baselines3.common.torch_layers import BaseFeaturesExtractor
 from stable_baselines3.common.utils import explained_variance
 from stable_baselines3.common.vec_env import VecEnv, VecEnvWrapper
 
-from wwwserve.agents.policies.export import Actor, export, put_start
+from wwwserve.agents.policies.export import Actor, put_start
 from wwwserve.agents.policies.selection_layers import with_fixed_heads
 from wwwserve.agents.training.advantages import refined
 from wwwserve.agents.training.imitation import imitate
 from wwwserve.agents.training.levels import LevelsDistribution
 from wwwserve.agents.training.loop import LoopOptions, Trained, TrainingLoop, minibatch_rows
 from wwwserve.agents.training.settings import RecurrentLearner, ReserveLearner, SB3Learner
-from wwwserve.agents.training.tanh import Tanh
+from wwwserve.agents.training.tanh import ACTIVATIONS
 from wwwserve.agents.training.tracker import Tracker
-from wwwserve.agents.training.view import View
+from wwwserve.agents.training.view import View, check_own_network
 from wwwserve.agents.training.whitening import whitened
 from wwwserve.conf import ConfigError, import_named
 from wwwserve.envs.mixture import Mixture, TrainingBatch, copies_of, markets_of
@@ -82,9 +80,8 @@ def _batch_of(vec_env: VecEnv) -> TrainingBatch | None:
 
 
 def check_exportable(model: Model, settings: SB3Learner) -> None:
-    if settings.policy_class:
-        with tempfile.TemporaryDirectory() as scratch:  # refuse a class that cannot be exported before it is trained
-            export(model.policy, Path(scratch, "agents.policy_class"))
+    assert model.env is not None
+    check_own_network(model.policy, settings, _batch_of(model.env))
 
 
 def start_actor(model: Model, vec_env: VecEnv, settings: SB3Learner, seed: int) -> bool:
@@ -115,6 +112,7 @@ def build(vec_env: VecEnv, settings: SB3Learner, seed: int) -> Model:
     """Make an untrained learner on the processor: for nets of this size a GPU is slower."""
     torch.set_num_threads(settings.torch_threads)
     start = settings.learning_rate
+    rollout_share = vec_env.unwrapped.num_envs * settings.rollout / settings.steps
     masked = settings.name in {"maskable_ppo", "ppo_fleet"}
     batch = _batch_of(vec_env)
     refine = partial(
@@ -125,7 +123,11 @@ def build(vec_env: VecEnv, settings: SB3Learner, seed: int) -> Model:
         bounds=batch.bounds if isinstance(batch, Mixture) else (),
     )
     layout: dict[str, Any] = {"networks": batch.networks if batch else 1, "copies": copies_of(batch), "refine": refine}
-    network = {"net_arch": list(settings.hidden), "activation_fn": Tanh, **_features(settings.entries or settings.observation)}
+    network = {
+        "net_arch": list(settings.hidden),
+        "activation_fn": ACTIVATIONS[settings.activation],
+        **_features(settings.entries or settings.observation),
+    }
     kind: Any
     if isinstance(settings, RecurrentLearner):
         kind, network["lstm_hidden_size"] = partial(RecurrentPPO, _policy_class(RecurrentPPO, settings)), settings.lstm_size
@@ -135,13 +137,14 @@ def build(vec_env: VecEnv, settings: SB3Learner, seed: int) -> Model:
     rewards = ScaledRewards(vec_env, settings.reward_scale, settings.gamma)
     model: Model = kind(
         rewards,
-        learning_rate=start if settings.schedule == "constant" else lambda left: max(0.0, left) * start,
+        learning_rate=start if settings.schedule == "constant" else linear_schedule(start, rollout_share),
         n_steps=settings.rollout,
         batch_size=minibatch_rows(vec_env.num_envs * settings.rollout, settings.minibatch),
         n_epochs=settings.epochs,
         gamma=settings.gamma,
         gae_lambda=settings.gae_lambda,
         clip_range=settings.clip,
+        target_kl=settings.target_kl,
         ent_coef=settings.ent_coef,
         vf_coef=settings.vf_coef,
         max_grad_norm=settings.max_grad_norm,
@@ -150,7 +153,8 @@ def build(vec_env: VecEnv, settings: SB3Learner, seed: int) -> Model:
         device="cpu",
     )
     if isinstance(settings, RecurrentLearner):  # RecurrentPPO takes no buffer class
-        spaces, states = (model.observation_space, model.action_space), (settings.rollout, 1, model.n_envs, settings.lstm_size)
+        spaces = model.observation_space, model.action_space
+        states = cast("RecurrentRolloutBuffer", model.rollout_buffer).hidden_state_shape
         model.rollout_buffer = _PresentSequences(
             settings.rollout, *spaces, states, "cpu", settings.gae_lambda, settings.gamma, model.n_envs, **layout
         )
@@ -161,6 +165,11 @@ def build(vec_env: VecEnv, settings: SB3Learner, seed: int) -> Model:
     model.policy.action_net = with_fixed_heads(model.policy.action_net, batch, settings.heads, settings.fixed_levels)
     model.set_logger(Logger(folder=None, output_formats=[]))  # SB3's own would make a folder in the temporary directory
     return model
+
+
+def linear_schedule(start: float, rollout_share: float) -> Callable[[float], float]:
+    """Let a rollout learn at the rate of its first step. SB3 asks after its last, where nothing is left of the last rollout's."""
+    return lambda left: start * min(left + rollout_share, 1.0)
 
 
 def _policy_class(algorithm: type[Model], settings: SB3Learner) -> Any:

@@ -62,6 +62,8 @@ class Learner:
     peer_weight: Share = field(default=0.0, kw_only=True)
     balance: bool = field(default=False, kw_only=True)
     most_losses: Annotated[float, Range(0.0, 1000.0, "deadlines")] | None = field(default=0.0, kw_only=True)  # null = the market's
+    activation: Literal["tanh", "relu", "leaky_relu", "elu", "gelu", "silu"] = field(default="tanh", kw_only=True)
+    target_kl: Annotated[float, Range(1e-9, math.inf, "nats")] | None = field(default=None, kw_only=True)
 
     @property
     def same_demand(self) -> int:

@@ -1,4 +1,4 @@
-"""The activation of all learners: torch's tanh takes a third of an update's time, and the logistic function half as long."""
+"""The activations of all learners. Torch's tanh takes a third of an update's time, and the logistic function half as long."""
 
 from typing import Any
 
@@ -28,3 +28,13 @@ class Tanh(nn.Tanh):
     def forward(self, inputs: Tensor) -> Tensor:
         out: Tensor = inputs.tanh() if torch.compiler.is_compiling() else _FastTanh.apply(inputs)  # type: ignore[no-untyped-call]
         return out
+
+
+ACTIVATIONS: dict[str, type[nn.Module]] = {
+    "tanh": Tanh,
+    "relu": nn.ReLU,
+    "leaky_relu": nn.LeakyReLU,
+    "elu": nn.ELU,
+    "gelu": nn.GELU,
+    "silu": nn.SiLU,
+}

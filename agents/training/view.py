@@ -2,11 +2,20 @@
 
 import torch
 
+from wwwserve.agents.policies.export import check_exportable
 from wwwserve.agents.policies.selection_layers import Entries
+from wwwserve.agents.training.settings import Learner
 from wwwserve.conf import ConfigError, import_named
+from wwwserve.envs.mixture import TrainingBatch
 from wwwserve.market.observation import OBSERVATION_SIZE, SIZE_BY_VERSION
 
 _SETTING_BY_VERSION = {3: "market=elastic", 2: "market=quotes", 5: "market=open", 4: "env=fleets"}
+
+
+def check_own_network(policy: torch.nn.Module, settings: Learner, batch: TrainingBatch | None) -> None:
+    """Refuse a network with a user's code before its training, if it cannot be exported."""
+    if keys := [f"agents.{key}" for key in ("policy_class", "observation") if getattr(settings, key, None)]:
+        check_exportable(policy, " and ".join(keys), batch.terms.markups if batch else None)
 
 
 class View(torch.nn.Module):

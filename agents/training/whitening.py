@@ -11,6 +11,8 @@ from contextlib import ExitStack, contextmanager, suppress
 import torch
 from torch import Tensor, nn
 
+from wwwserve.agents.policies.selection_layers import PartlyFixedHeads
+
 INPUT_SPREAD, HIDDEN_SPREAD = 0.06, 0.3
 """An entry of the observation, or a hidden unit, that varies by less is not enlarged; the weights of a constant one stay."""
 DAMPING = 3.0
@@ -33,10 +35,10 @@ class _Whitening:
         self.before = weight.detach().clone()
 
     def observe(self, _layer: nn.Module, arguments: tuple[Tensor, ...]) -> None:
-        inputs = arguments[0]
-        if not torch.is_grad_enabled() or self.steps % EVERY or not inputs.isfinite().all():
+        inputs = next(iter(arguments), None)
+        if not torch.is_grad_enabled() or self.steps % EVERY or not isinstance(inputs, Tensor) or not inputs.isfinite().all():
             return
-        rows = inputs.detach().flatten(0, -2)
+        rows = inputs.detach().reshape(-1, inputs.shape[-1])
         weight = max(SLOWEST, 1 / (1 + self.steps / EVERY))
         self.mean.lerp_(rows.mean(0), weight)
         self.square.lerp_(rows.T @ rows / len(rows), weight)
@@ -70,14 +72,23 @@ def _eigh(matrix: Tensor) -> list[Tensor]:
     return [part.float() for part in torch.linalg.eigh(matrix.double().round(decimals=9))]
 
 
+def _input_parameters(layer: nn.Module) -> list[Tensor]:
+    """Return the weight and bias that a layer applies to its input; none if they are frozen, missing or computed."""
+    if type(layer) not in {nn.Linear, nn.LSTM, PartlyFixedHeads}:
+        return []
+    own = dict(layer.named_parameters(recurse=False))
+    names = ("weight_ih_l0", "bias_ih_l0") if isinstance(layer, nn.LSTM) else ("weight", "bias")
+    is_plain = all(name in own and own[name].requires_grad and own[name].dtype == torch.float32 for name in names)
+    return [own[name] for name in names] if is_plain else []
+
+
 @contextmanager
 def whitened(network: nn.Module, optimizer: torch.optim.Optimizer, *, enabled: bool = True) -> Iterator[None]:
-    """Whiten the steps that `optimizer` takes for the linear layers and LSTM inputs of `network`."""
+    """Whiten the steps that `optimizer` takes for the linear layers and LSTM inputs of `network`; other layers keep theirs."""
     with ExitStack() as hooks:
         for layer in network.modules():
-            if enabled and isinstance(layer, nn.Linear | nn.LSTM) and layer.bias is not None:
-                names = ("weight", "bias") if isinstance(layer, nn.Linear) else ("weight_ih_l0", "bias_ih_l0")
-                one = _Whitening(*map(layer.get_parameter, names))
+            if enabled and (parameters := _input_parameters(layer)):
+                one = _Whitening(*parameters)
                 hooks.enter_context(layer.register_forward_pre_hook(one.observe))
                 hooks.enter_context(optimizer.register_step_pre_hook(one.before_step))
                 hooks.enter_context(optimizer.register_step_post_hook(one.after_step))

@@ -21,11 +21,13 @@ warmup: 0                    # agent-steps at the start in which only the critic
 gamma: ${goal:{selfish:0.965, cooperative:0.94, legacy:0.94}}  # discount per decision of 20 s: it looks 6 to 10 minutes ahead, past a request's deadline
 gae_lambda: ${goal:{selfish:0.88, cooperative:0.5, legacy:0.8}}  # source: Schulman et al. 2016 (arXiv 1506.02438) for what it is
 clip: 0.2                    # of the probability ratio; source: Yu et al. 2022 (arXiv 2103.01955) for what it is
+target_kl: null              # an update ends early once its KL divergence exceeds 1.5 times this; null = never
 ent_coef: ${goal:{selfish:0.003, cooperative:0.002, legacy:0.001}}  # weight of the entropy bonus  as agents=ppo
 max_grad_norm: 0.5           # norm that the gradients of actor and critic are cut to, each on its own
 hidden: [64, 64]             # units of each hidden layer of the actor
 critic_hidden: [64, 64]      # units of the critic's layer a provider, and of the layers above what they are pooled to
 league: null                 # opponents in the training: see agents=league
+activation: tanh             # after each hidden layer: tanh, relu, leaky_relu, elu, gelu or silu
 torch_threads: 1             # more threads are slower on a busy machine
 checkpoint_every: 1_000_000  # agent-steps between checkpoints
 heads: null                  # those that learn, such as [price]; null = all that fixed_levels does not name

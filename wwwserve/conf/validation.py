@@ -18,6 +18,11 @@ RENAMED = {
     "launch": "launch_model", "profile": "engine.profile", "retries": "max_retries", "seed": "fake_seed", "speed": "time_scale",
 }  # fmt: skip
 """Names that settings had before the first release, and that a user may still guess."""
+_SB3_NAMES = {
+    "n_steps": "rollout", "batch_size": "minibatch", "n_epochs": "epochs", "clip_range": "clip", "total_timesteps": "steps",
+    "n_timesteps": "steps", "n_envs": "networks", "net_arch": "hidden", "activation_fn": "activation", "policy": "policy_class",
+    "policy_kwargs": "policy_class", "lstm_hidden_size": "lstm_size", "lr_schedule": "schedule",
+}  # fmt: skip
 NONE = "None"
 """Null as Python writes it, for example in the arguments of a sweep agent."""
 TEXT, MAPPING = Tag("<text>"), Tag("<mapping>")
@@ -124,6 +129,8 @@ def _explain(kind: Any, error: Mapping[str, Any]) -> str:
             given, kinds = error["ctx"]["tag"], re.findall(r"'(.+?)'", error["ctx"]["expected_tags"])
             return f"{key}.name must be a built-in name, got {given}; {suggest(given, kinds)}"
         case "unexpected_keyword_argument":
+            if path[0] == "agents" and _SB3_NAMES.get(path[-1]) in known:
+                return f"{key} is Stable-Baselines3's name; set agents.{_SB3_NAMES[path[-1]]} instead"
             renamed = RENAMED.get(path[-1], "")
             is_here = renamed.partition(".")[0] in known
             return f"{key} is not a setting; {f'it is called {renamed} now' if is_here else suggest(path[-1], known)}"
