@@ -316,7 +316,11 @@ def upgrade_state(saved: dict[str, Any], current: dict[str, Any]) -> dict[str, A
     state = {name: np.zeros_like(current[name]) for name in ("reputation", "session", "fleet")} | saved
     for name in state.keys() & current.keys():
         old, table = state[name], np.zeros(state[name].shape, current[name].dtype)
-        if old.dtype.names and set(old.dtype.names) < set(table.dtype.names or ()):
-            table[list(old.dtype.names)] = old
+        if old.dtype.names and old.dtype != table.dtype and set(old.dtype.names) <= set(table.dtype.names or ()):
+            for field in old.dtype.names:
+                if field == "weights":  # a quote has gained some
+                    table[field][:, : old[field].shape[1]] = old[field]
+                else:
+                    table[field] = old[field]
             state[name] = table
     return state

@@ -67,7 +67,7 @@ from wwwserve.agents.training.settings import Learner
 from wwwserve.market.action import ACTION_NVEC, ACTION_VERSION, MASK_SIZE, PRICE, PRICE_LEVELS, mask_width
 from wwwserve.market.market_config import OPEN_VERSION
 from wwwserve.market.observation import FLEET_VERSION, NAMES_BY_VERSION, OBSERVATION_SIZE, SIZE_BY_VERSION, action_names, mask_size
-from wwwserve.market.quotes import WEIGHT_NAMES
+from wwwserve.market.quote_weights import ALL_WEIGHT_NAMES
 
 TOLERANCE = 1e-5
 """Largest difference between a logit of torch and of ONNX, relative to the largest logit if that exceeds 1."""
@@ -95,7 +95,7 @@ class Origin:
     wandb: str | None  # address or id of the W&B run
     command: str  # command that reproduces this policy
     scores: Scores
-    quote_weights: Sequence[float] = ()  # learned for the quote function, in the order of WEIGHT_NAMES
+    quote_weights: Sequence[float] = ()  # learned for the quote function, in the order of ALL_WEIGHT_NAMES
     ranges: Ranges | None = None  # of the observed entries
     run: str | None = None  # name of the run's folder
 
@@ -477,6 +477,7 @@ def _card(name: str, origin: Origin, digest: str, actor: torch.nn.Module, markup
     normalized = {"normalized": True} if isinstance(actor, _NormalizedActor) else {}
     ranges = {"ranges": plain(origin.ranges)} if origin.ranges else {}
     entries, heads = card_entries(actor)
+    quote_weights = dict(zip(ALL_WEIGHT_NAMES, origin.quote_weights, strict=False))
     return _dump(
         {
             "format": CARD_VERSION,
@@ -494,7 +495,7 @@ def _card(name: str, origin: Origin, digest: str, actor: torch.nn.Module, markup
             "action": {"version": ACTION_VERSION, "levels": plain(action_levels(version, markups)), **interval, **heads},
             **({"ceiling": vars(CEILING)} if version == FLEET_VERSION else {}),
             **({"memory": {"size": memory_size, "interval_s": _interval_s(origin.config)}} if memory_size else {}),
-            **({"quote_weights": dict(zip(WEIGHT_NAMES, origin.quote_weights, strict=True))} if any(origin.quote_weights) else {}),
+            **({"quote_weights": quote_weights} if any(origin.quote_weights) else {}),
             "config": plain(origin.config),
         }
     )

@@ -31,7 +31,7 @@ from wwwserve.conf import ConfigError, import_named
 from wwwserve.market.action import NOOP
 from wwwserve.market.observation import FLEET_VERSION
 from wwwserve.market.quote_function import QuoteFunction
-from wwwserve.market.quotes import WEIGHT_NAMES
+from wwwserve.market.quote_weights import ALL_WEIGHT_NAMES, WEIGHT_NAMES
 
 _NEUTRAL = (4, 2, 4)
 """Levels that leave routing to the quotes: host everything, and slightly prefer the own engine."""
@@ -122,7 +122,8 @@ def _dispatch_of(policy: Policy, usual: Dispatch) -> Dispatch:
 
 def _quote_of(policy: Policy) -> QuoteFunction:
     weights = policy.card.get("quote_weights", {}) if isinstance(policy, OnnxPolicy) else {}
-    return QuoteFunction(tuple(float(weights.get(name, 0.0)) for name in WEIGHT_NAMES))
+    names = WEIGHT_NAMES if weights.keys() <= set(WEIGHT_NAMES) else ALL_WEIGHT_NAMES
+    return QuoteFunction(tuple(float(weights.get(name, 0.0)) for name in names))
 
 
 def _import(text: str) -> Any:

@@ -122,8 +122,8 @@ class LoadedPolicy:
     def with_draws_of(self, seed: int) -> "LoadedPolicy":
         """Return a copy whose draws differ for each `seed`. A policy that was loaded with 0 or `seed` draws as if with `seed`."""
         twin = copy.deepcopy(self)
-        seeds = {party: party.sample_seed for party in twin._parties() if isinstance(party, Sampling)}  # noqa: SLF001 - of this class
-        seeds = {party: own for party, own in seeds.items() if own is not None}
+        sampling = [party for party in twin._parties() if isinstance(party, Sampling)]  # noqa: SLF001 - of this class
+        seeds = {party: party.sample_seed for party in sampling if party.sample_seed is not None}
         first = next(iter(seeds.values()), 0)
         shift = seed - first if first in {0, seed} else (seed + 1) << 64  # the same for all, so that their draws stay distinct
         for party, own in seeds.items():

@@ -26,7 +26,7 @@ from wwwserve.market.action import (
 )
 from wwwserve.market.market_config import DISPATCHES, OPEN_VERSION, Dispatch, MarketConfig, check_price_levels
 from wwwserve.market.observation import NAMES_BY_VERSION
-from wwwserve.market.quotes import WEIGHT_NAMES
+from wwwserve.market.quote_weights import ALL_WEIGHT_NAMES
 
 FOLDER = "policies_trained"
 """Of the shipped policies, in ROOT."""
@@ -265,8 +265,8 @@ def read_card(folder: Path) -> dict[str, Any]:
             raise PolicyError(f"{path}: memory needs a size in [1, 65536] and interval_s >= 0, got {card['memory']}; {way_out}")
     weights = card.get("quote_weights", {})
     for name, weight in weights.items() if isinstance(weights, dict) else [("", weights)]:
-        if name not in WEIGHT_NAMES or not isinstance(weight, int | float) or not -20 <= weight <= 20:
-            raise PolicyError(f"{path}: quote_weights must map WEIGHT_NAMES to [-20, 20], got {name}: {weight}; {way_out}")
+        if name not in ALL_WEIGHT_NAMES or not isinstance(weight, int | float) or not -20 <= weight <= 20:
+            raise PolicyError(f"{path}: quote_weights must map known names to [-20, 20], got {name}: {weight}; {way_out}")
     _check_ranges(path, card["observation"].get("ranges", {}))
     return dict(card)
 

@@ -329,7 +329,7 @@ class BatchedMarket:
         ):
             index = n * self.providers + p
             self._quotes[index] = quote
-            put(self.records.quoter[index], "weights", list(quote.weights))
+            put(self.records.quoter[index], "weights", quote.all_weights)
             put(self.records.quoter[index], "function", function)
 
     def _raise_user_failure(self) -> None:

@@ -72,6 +72,7 @@ class Scheduler:
         }
         empty = {"request": [], "event": [], "duel": [], "delay": [0.0]}
         self.world = w = World(setting=limits, terms=terms, net=network, account=allocate_records(ACCOUNT, 1), **own, **empty)
+        w.quoter[SELF].weights = [0.0] * len(quotes.WEIGHT_NAMES)
         self.node = w.node[SELF]
         self.engine = EngineLoadEstimate(w)
         self.own_engines = self.providers = OwnEngines(w, self.engine)  # `providers` and `guard` are the released names

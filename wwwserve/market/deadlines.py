@@ -19,20 +19,30 @@ LEAST_LEFT = 0.25
 
 
 @jit
-def chance_in_time(needed_s, left_s):
+def chance_in_time(needed_s: float, left_s: float) -> float:
+    return chance_on_curve(needed_s, left_s, SHARPNESS, MARGIN)
+
+
+@jit
+def chance_on_curve(needed_s: float, left_s: float, sharpness: float, margin: float) -> float:
     """Chance to be in time: the logistic function, cut off where it is 0 or 1."""
-    late = SHARPNESS * (MARGIN * needed_s / left_s - 1.0)
+    late = sharpness * (margin * needed_s / left_s - 1.0)
     return 1.0 / (1.0 + math.exp(min(max(late, -30.0), 30.0)))
 
 
 @jit
-def chance_lost(needed_s, later_s, left_s):
+def chance_lost(needed_s: float, later_s: float, left_s: float) -> float:
+    return chance_lost_on_curve(needed_s, later_s, left_s, SHARPNESS, MARGIN)
+
+
+@jit
+def chance_lost_on_curve(needed_s: float, later_s: float, left_s: float, sharpness: float, margin: float) -> float:
     """By how much the chance to be in time falls where a little of the time needed is new: `later_s`."""
-    late = SHARPNESS * (MARGIN * needed_s / left_s - 1.0)
+    late = sharpness * (margin * needed_s / left_s - 1.0)
     if abs(late) > FAR:
         return 0.0
     chance = 1.0 / (1.0 + math.exp(late))
-    return chance * (1.0 - chance) * SHARPNESS * MARGIN * later_s / left_s
+    return chance * (1.0 - chance) * sharpness * margin * later_s / left_s
 
 
 @jit

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from wwwserve.market.payment import Sale
-from wwwserve.market.quotes import WEIGHT_NAMES, QuoteFeatures
+from wwwserve.market.quote_weights import ALL_WEIGHT_NAMES, WEIGHT_NAMES, QuoteFeatures
 
 
 class Offer(NamedTuple):
@@ -46,8 +46,12 @@ class QuoteError(ValueError):
 class QuoteFunction:
     """How a provider prices requests."""
 
-    weights: tuple[float, ...] = (0.0,) * len(WEIGHT_NAMES)  # of the built-in function
+    weights: tuple[float, ...] = (0.0,) * len(WEIGHT_NAMES)  # of the built-in function: WEIGHT_NAMES or ALL_WEIGHT_NAMES
     function: UserQuote | None = None  # replaces the built-in function
+
+    @property
+    def all_weights(self) -> list[float]:
+        return [*self.weights, *[0.0] * (len(ALL_WEIGHT_NAMES) - len(self.weights))]
 
 
 def _place(function: UserFunction, argument: type, line: int | str | None = None) -> str:
