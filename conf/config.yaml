@@ -1,5 +1,6 @@
 # python train.py GROUP=OPTION KEY=VALUE ...
 # ${recorded:A,B} is A under recorded demand, whose episodes last a day, and B otherwise
+# ${learns_quote:A,B} is A for ppo and maskable_ppo in the open market, without paying users, fleets, drawn markets or independent learners
 defaults:
   - env: wwwserve
   - market: open
@@ -23,7 +24,7 @@ mixture: []                 # further scenarios to train on beside env, by name 
 drawn_markets: null         # train on markets drawn under recorded days instead of env; preset=provider_v4 sets it
 finetune: null              # adapt a provider to env, and advise whether to serve it; preset=finetune sets it
 quote_search:               # in a market with quotes, evolution strategies then learn the quote function
-  share: null               # their agent-steps over those of the learner; 0 = keep the quote function; null = 0.5, and 0 in an elastic market
+  share: ${learns_quote:1,null}  # their agent-steps over those of the learner; 0 = keep the quote function; null = 0.5, and 0 in an elastic market
   pairs: 12                 # of episodes in a generation
   sigma: 0.3                # of the perturbations
   learning_rate: 0.3        # at the start; it falls to 0

@@ -52,7 +52,10 @@ PROGRAMS = {
     "wwwserve.agents.training.provider_env": {"envs"},
     "wwwserve.agents.training.quote_search": {"envs"},
     "wwwserve.agents.training.run_config": {"envs"},
-    **{f"wwwserve.agents.training.{name}": {"envs"} for name in ("commands", "outputs", "recipes", "run_settings", "view")},
+    **{
+        f"wwwserve.agents.training.{name}": {"envs"}
+        for name in ("commands", "outputs", "quote_stage", "recipes", "run_settings", "view")
+    },
     "wwwserve.agents.training.tune": {"train"},
 }
 """Modules that are programs or run markets themselves, and the further packages that they put together."""

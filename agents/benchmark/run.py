@@ -41,6 +41,7 @@ from wwwserve.agents.evaluation.results import BEST_RULE, SCALE
 from wwwserve.agents.evaluation.suite import Entrant, file_digests, has_class, with_market
 from wwwserve.agents.fingerprint import named_contents
 from wwwserve.agents.jobs import Job, resumable, run_jobs
+from wwwserve.agents.training.former_defaults import FORMER_DEFAULTS
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import Learner
 from wwwserve.conf import ConfigError, suggest
@@ -197,7 +198,15 @@ def training_jobs(settings: Settings, threads: int) -> Iterator[Job]:
         run = configure(RunConfig, overrides)
         if not isinstance(run.agents, Learner):
             raise ConfigError(f"benchmark.learners.{learner}: agents={run.agents.name} learns nothing; name it under policies")
-        stored = (settings.folder / task_name).glob(f"{_file_name(learner)}.seed_*.json")
+        stored = list((settings.folder / task_name).glob(f"{_file_name(learner)}.seed_*.json"))
+        is_other = run.market.payment and stored and not _was_trained_with(overrides, task, stored)
+        if is_other and _was_trained_with([*FORMER_DEFAULTS, *overrides], task, stored):
+            way_out = "for today's defaults, set output=FOLDER"
+            warn_once(
+                f"{settings.folder / task_name}: {learner} continues with {' '.join(FORMER_DEFAULTS)}, as it began; {way_out}"
+            )
+            overrides = (*FORMER_DEFAULTS, *overrides)
+            run = configure(RunConfig, overrides)
         if has_paper_lengths(run) and _was_trained_with([*overrides, FORMER_LENGTHS], task, stored):
             warn_of_former_lengths(settings.folder / task_name)
             overrides = (*overrides, FORMER_LENGTHS)

@@ -278,6 +278,12 @@ def play_episodes(
     return trajectory
 
 
+def welfare_by_episode(simulation: Simulation, policy: "LoadedPolicy", seed: int, episodes: int) -> NDArray[np.float64]:
+    """Play the episodes of `run_seeds`, without recording their requests."""
+    markets = (make_batch(simulation, policy, seed, chunk, record=False) for chunk in seed_chunks(simulation, episodes))
+    return np.concatenate([play_episodes(market, policy).rewards.sum(axis=1) for market in markets])
+
+
 @dataclass(frozen=True)
 class Score:
     """Attainment counts the requests that the rewards count, unlike `slo_attainment` (docs/metrics.md)."""

@@ -22,7 +22,6 @@ from wwwserve.agents.evaluation.statistics import cell, estimate, margin_of_erro
 from wwwserve.agents.policies.registry import THIS_POLICY
 from wwwserve.agents.progress import progress_bar
 from wwwserve.agents.training.batches import windows_of
-from wwwserve.agents.training.commands import advised_commands, next_commands
 from wwwserve.agents.training.run_settings import RunSettings
 from wwwserve.agents.training.settings import FineTuning
 from wwwserve.agents.training.tracker import Tracker
@@ -30,6 +29,7 @@ from wwwserve.envs.config_files import Simulation
 from wwwserve.reserve_model import FALLBACK, LEARNED
 
 VALIDATION_SEED = 3_500_000
+_VALIDATION_S = 28_800.0
 _TARGET_CONFIDENCE = 0.84
 """That a candidate meets the target. With many episodes, this is a margin of one standard error."""
 _SLOW_TOLERANCE = 0.01
@@ -43,16 +43,27 @@ class Advice:
     card_entries: dict[str, Any] = field(default_factory=dict)
     comparison: Comparison | None = None  # for the report, in place of that with the baselines
 
-    def commands(self, run: RunSettings, policy: Path, folder: Path) -> str:
-        advised = self.card_entries.get("advice")
-        return advised_commands(run, policy, folder, advised) if advised else next_commands(run, policy, folder)
 
-
-def score_as_served(run: RunSettings, policy: Path, tracker: Tracker, steps: int) -> Advice:
+def advise_reserve(run: RunSettings, policy: Path, tracker: Tracker, steps: int) -> Advice:
+    """Choose the reserve with the higher welfare in validation, unless only the other one meets the target."""
     if not run.trains_provider:
         return Advice()
-    candidate = Deployment(THIS_POLICY, str(policy.resolve()), run.served_reserve)
-    return Advice(_score(run, [candidate], max(run.eval_seeds // 2, 2), tracker, steps)[1])
+    episodes, target = max(run.eval_seeds // 2, 2), target_of(run)
+    reserves = dict.fromkeys([FALLBACK, run.served_reserve] if run.market.payment else [run.served_reserve])
+    candidates = [Deployment(THIS_POLICY, str(policy.resolve()), reserve) for reserve in reserves]
+    entries = _score(run, candidates, episodes, tracker, steps)[1]
+    if run.market.payment:
+        usual = Simulation(env=windows_of(run.env.for_training(), _VALIDATION_S), market=run.market)
+        results = _compare(usual, candidates, episodes, VALIDATION_SEED, "validation")
+        best = max(reversed(results), key=lambda result: (result.attainment.mean() >= target, result.rewards.sum()))
+        reason = "it has the highest welfare" + (" that meets the target" if best.attainment.mean() >= target else "")
+        entries["advice"] = {
+            "policy": THIS_POLICY,
+            "reserve": best.deployment.reserve,
+            "target_attainment": target,
+            "reason": reason,
+        }
+    return Advice(entries)
 
 
 def advise_fine_tuning(run: RunSettings, settings: FineTuning, policy: Path, tracker: Tracker, steps: int) -> Advice:

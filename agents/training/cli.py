@@ -19,6 +19,7 @@ from hydra.types import RunMode
 from omegaconf import DictConfig, OmegaConf
 
 from wwwserve.agents.signals import exit_status
+from wwwserve.agents.training.former_defaults import as_begun
 from wwwserve.agents.training.resume import (
     AUTO,
     command_of,
@@ -162,6 +163,8 @@ def job(config: DictConfig) -> float:
         check_fits(run)
         if continues_sweep:
             folder = _folder_in_sweep(run, folder)
+        if run.resume == AUTO:
+            run = as_begun(run, folder)
         with locked(folder):
             score = finished_score(run, folder)
             if score is not None:

@@ -19,7 +19,7 @@ from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
 from wwwserve.reserve_model import LEARNED
 
 
-def next_commands(run: RunSettings, policy: Path, folder: Path) -> str:
+def next_commands(run: RunSettings, policy: Path, folder: Path, reserve: str | None) -> str:
     """Return the commands that check a policy against the simulator, and that serve it on the terms of its training."""
     path = _as_argument(policy)
     data_dir = _as_argument(folder / "node")  # the ledger in the default one may have other terms
@@ -29,8 +29,8 @@ def next_commands(run: RunSettings, policy: Path, folder: Path) -> str:
         goal = f"miss_worth_s={door.miss_worth_s:g}" if door.miss_worth_s else f"target_attainment={door.target:g}"
         return f"{serve} --engine fake engine.release=sleep capacity.{goal} market={_market_argument(run, folder)}"
     release = " engine.release=sleep" if run.market.elastic and not run.market.payment else ""
-    if run.trains_provider and run.market.payment and run.served_reserve != LEARNED:
-        serve += f" {shlex.quote(f'capacity.reserve={run.served_reserve}')}"
+    if reserve and reserve != LEARNED:
+        serve += f" {shlex.quote(f'capacity.reserve={reserve}')}"
     return (
         f"watch it: live_bridge up --policy {path}\n"
         f"check it: live_bridge compare --policies {path},{'always_on' if run.market.elastic else 'paper'}\n"

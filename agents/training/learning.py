@@ -23,13 +23,14 @@ from wwwserve.agents.training import curve
 from wwwserve.agents.training.drawn_markets import DrawnBatch
 from wwwserve.agents.training.learners import learner_of
 from wwwserve.agents.training.loop import LoopOptions, Trained
+from wwwserve.agents.training.quote_stage import learn_quote
+from wwwserve.agents.training.recipes import PolicyRecipe
 from wwwserve.agents.training.result import METRICS
 from wwwserve.agents.training.resume import AUTO, default_command, run_folder_of
-from wwwserve.agents.training.run_config import RunConfig
+from wwwserve.agents.training.run_settings import RunSettings
 from wwwserve.agents.training.settings import Learner
 from wwwserve.agents.training.tracker import Tracker, wandb_run
 from wwwserve.conf.validation import warn_once
-from wwwserve.envs.config_files import Simulation
 from wwwserve.envs.mixture import TrainingBatch, markets_of
 from wwwserve.market.observation import AT
 from wwwserve.market.quote_function import QuoteFunction
@@ -39,7 +40,7 @@ FREE_GPU_BASELINES = ("specialist", "paper", "local_only")
 
 
 def learn(
-    run: RunConfig,
+    recipe: PolicyRecipe,
     settings: Learner,
     batch: TrainingBatch,
     tracker: Tracker,
@@ -49,20 +50,20 @@ def learn(
     **options: Unpack[LoopOptions],
 ) -> tuple[Trained, QuoteFunction]:
     """Learn the levels, then the quote function, and draw the curves; `on_save` gets the policy at each checkpoint."""
-    threads = torch.get_num_threads()
+    run, threads = recipe.run, torch.get_num_threads()
     folder = options["folder"]
     if on_save:
         options["on_checkpoint"] = on_save
     if run.curve_seeds:
         interval_s = run.training_env.decision_interval_s
+        compared = recipe.baselines()
         baselines = list(CURVE_BASELINES if run.market.elastic else FREE_GPU_BASELINES)
-        baselines = run.baselines[:2] if run.env.front_door or run.env.buyers else baselines
+        baselines = compared[:2] if run.env.front_door or run.env.buyers else baselines
         baselines = baselines[:1] if run.env.recorded else baselines
-        baselines += [name for name in TUNED_OPEN_RULES[:1] if name in run.baselines]
+        baselines += [name for name in TUNED_OPEN_RULES[:1] if name in compared]
         points = curve.RECORDED_POINTS if run.env.recorded else None
-        simulation = Simulation(env=run.env.for_training(), market=run.market)
         options["on_update"] = curve.LearningCurve(
-            simulation, run.curve_seeds, baselines, interval_s, tracker, settings.steps, run.first_quote(), points
+            run.curve_simulation, run.curve_seeds, baselines, interval_s, tracker, settings.steps, run.first_quote(), points
         )
     recorder = RangeRecorder(batch.observations.shape[-1])
     resumed = options.get("resumed")
@@ -75,7 +76,7 @@ def learn(
         if resumed and run.curve_seeds and trained.steps not in dict(read_curves(folder / METRICS).get(WELFARE_CURVE, [])):
             options["on_update"](trained)  # the earlier start was stopped while it measured the last point
         began_s = time.perf_counter()
-        quote = run.learn_quote(trained, available_cpus())
+        quote = learn_quote(recipe, trained, tracker, available_cpus(), folder, resumed)
     finally:  # a run that is stopped has its curves, too
         torch.set_num_threads(threads)
         is_preempted = run.resume == AUTO and isinstance(sys.exception(), Terminated)  # its grace time is short
@@ -86,7 +87,7 @@ def learn(
     return replace(trained, wall_s=trained.wall_s + time.perf_counter() - began_s, ranges=ranges), quote
 
 
-def _exported_ranges(run: RunConfig, folder: Path) -> Ranges:
+def _exported_ranges(run: RunSettings, folder: Path) -> Ranges:
     """Checkpoints of older releases have no input ranges, but the policy that their run exported may."""
     earlier = run_folder_of(Path(run.resume)) if run.resume and run.resume != AUTO else folder
     for card in sorted(earlier.glob(f"[!.]*/{CARD_FILE}")):
@@ -96,12 +97,12 @@ def _exported_ranges(run: RunConfig, folder: Path) -> Ranges:
     return {}
 
 
-def _probe(run: RunConfig, batch: TrainingBatch, recorder: RangeRecorder) -> dict[str, float]:
+def _probe(run: RunSettings, batch: TrainingBatch, recorder: RangeRecorder) -> dict[str, float]:
     recorder.record(batch.observations)
     return batch.metrics() if isinstance(batch, DrawnBatch) else _reward_parts(run, batch)
 
 
-def _reward_parts(run: RunConfig, batch: TrainingBatch) -> dict[str, float]:
+def _reward_parts(run: RunSettings, batch: TrainingBatch) -> dict[str, float]:
     """Return the terms of the mean reward of the last step, and the state of trade in the open market."""
     terms = np.hstack([market.reward_terms for market in markets_of(batch)])
     parts = {f"reward_{name}": float(terms[name].mean()) for name in terms.dtype.names or () if name != "gpu" or run.market.elastic}
@@ -123,7 +124,7 @@ def _trade(batch: TrainingBatch) -> dict[str, float]:
 
 
 def export_policy(
-    run: RunConfig, trained: Trained, quote: QuoteFunction, tracker: Tracker, *, folder: Path, command: str | None
+    run: RunSettings, trained: Trained, quote: QuoteFunction, tracker: Tracker, *, folder: Path, command: str | None
 ) -> Path:
     """Write the policy into the run's folder, with a card that says where it came from."""
     origin = Origin(

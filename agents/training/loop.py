@@ -29,7 +29,8 @@ from wwwserve.conf.validation import warn_once
 Probe = Callable[[], Mapping[str, float]]
 """Returns metrics after every step of the environment; they are logged as means over an iteration."""
 _RECORDER = "input_ranges"
-"""The entry of a checkpoint's states that belongs to no part of the learner."""
+QUOTE_SEARCH = "quote_search"
+"""The entries of a checkpoint's states that belong to no part of the learner."""
 
 
 class LearningError(RuntimeError):
@@ -118,7 +119,7 @@ def restore(checkpoint: Checkpoint, parts: Mapping[str, Part]) -> None:
 
     errors   CheckpointError when they are of another learner, or of networks of another size
     """
-    stored = [name for name in checkpoint.states if name != _RECORDER]
+    stored = [name for name in checkpoint.states if name not in {_RECORDER, QUOTE_SEARCH}]
     if set(stored) != parts.keys():
         found, wanted = (", ".join(names) for names in (stored, parts))
         raise CheckpointError(f"resume: the checkpoint holds {found}, and this learner needs {wanted}; give agents= of that run")

@@ -6,12 +6,14 @@ from pathlib import Path
 
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.evaluation.episode_tables import MAX_LOGGED_ROWS, record_tables, row_count, rows_of, write_tables
+from wwwserve.agents.evaluation.episodes import welfare_by_episode
 from wwwserve.agents.evaluation.evaluate import write_json
 from wwwserve.agents.evaluation.report.behaviour import Behaviour
 from wwwserve.agents.evaluation.report.summary import Comparison, describe_learning, describe_result
 from wwwserve.agents.evaluation.results import ResultsTable, show
+from wwwserve.agents.evaluation.statistics import mean, paired_difference
 from wwwserve.agents.git_info import source
-from wwwserve.agents.policies.policy import LoadedPolicy
+from wwwserve.agents.policies.policy import LoadedPolicy, load_trained
 from wwwserve.agents.policies.registry import folder_of, policy_files
 from wwwserve.agents.training.advice import Advice
 from wwwserve.agents.training.commands import shipped_market
@@ -22,6 +24,7 @@ from wwwserve.agents.training.tracker import Tracker
 from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.demand.count_plot import plot_demand
+from wwwserve.market.quote_function import QuoteFunction
 
 
 def report_scores(run: RunConfig, subject: LoadedPolicy, result: Result, tracker: Tracker) -> None:
@@ -95,10 +98,12 @@ def report(run: RunConfig, subject: LoadedPolicy, result: Result, behaviour: Beh
         comparison = replace(comparison, reference=None)
     curves = read_curves(result.folder / METRICS)
     sentences = describe_result(comparison)
+    if not comparison.is_served:
+        sentences = describe_learning(curves.get(WELFARE_CURVE, [])) + sentences
+    if "quote/reward_mean" in curves:
+        sentences.append(_describe_quote(run, subject, result, tracker))
     if advised := advice.card_entries.get("advice"):
         sentences.append(f"Validation on other episodes advises serving {advised['policy']} under reserve={advised['reserve']}.")
-    else:
-        sentences = describe_learning(curves.get(WELFARE_CURVE, [])) + sentences
     path = result.folder / "report.png"
     title = f"{result.subject}, simulated in env={run.env.name}"
     if market := shipped_market(run):
@@ -107,3 +112,15 @@ def report(run: RunConfig, subject: LoadedPolicy, result: Result, behaviour: Beh
         tracker.picture("eval/report", path, result.agent_steps)
         print(f"report: {path}, and evaluation.json beside it")
     print("", *sentences, "", sep="\n")
+
+
+def _describe_quote(run: RunConfig, subject: LoadedPolicy, result: Result, tracker: Tracker) -> str:
+    """Play the evaluation's episodes again with the formula, and log what the learned quote adds."""
+    if result.policy is None or not any(subject.quote.weights):
+        return "Validation did not favour a learned quote, so the policy keeps the formula."
+    plain = replace(load_trained(result.policy, sample_seed=run.eval_first_seed), quote=QuoteFunction())
+    welfare = result.evaluation.played[subject.name].metrics["welfare"]
+    gain = paired_difference(welfare, welfare_by_episode(run, plain, run.eval_first_seed, run.eval_seeds), mean)
+    tracker.log({"eval/quote_gain": gain.point}, result.agent_steps)
+    interval = f"95% interval {gain.low:+,.0f} to {gain.high:+,.0f}"
+    return f"Compared with the formula, its learned quote adds {gain.point:+,.0f} ({interval})."

@@ -5,73 +5,87 @@ source   Salimans et al. 2017 (arXiv 1703.03864): mirrored perturbations; here b
 """
 
 import copy
-import itertools
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 import numpy as np
 from numpy.typing import NDArray
 
-from wwwserve.agents.policies.export import ActorPolicy, actor_of
-from wwwserve.agents.policies.policy import Policy
-from wwwserve.agents.progress import progress_bar
-from wwwserve.agents.training.batches import simulations
-from wwwserve.agents.training.loop import Trained
-from wwwserve.agents.training.run_settings import RunSettings
+from wwwserve.agents.policies.policy import Policy, Sampling
 from wwwserve.agents.training.settings import QuoteSearch
 from wwwserve.envs.batch import BatchedMarket
-from wwwserve.market.action import head_sizes
+from wwwserve.envs.config_files import Simulation
+from wwwserve.market.action import TIER_NAMES, head_sizes
 from wwwserve.market.quote_function import QuoteFunction
+from wwwserve.market.quote_weights import WEIGHT_NAMES, TierWeights
 
 _DECAY = 0.02
 """Pull towards 0, relative to a step, so that weights that do not matter do not drift."""
 
 
-def learn_quote(run: RunSettings, trained: Trained, threads: int) -> QuoteFunction:
-    settings, start = run.quote_search, run.first_quote()
-    if settings is None or not settings.share or not run.market.quote_peers:
-        return start
-    given = simulations(run.training_env, run.market, run.mixture if settings.mixture is None else settings.mixture)
-    markets = [
-        one.batch(networks=2 * settings.pairs, seed=2**32 + run.seed, copies=2, autoreset=False, threads=threads) for one in given
-    ]
-    levels = ActorPolicy(actor_of(trained.policy, "quote_search"), run.seed)
-    return search(markets, levels, start, settings, int(settings.share * trained.steps), run.seed)
+def paired_markets(given: Sequence[Simulation], pairs: int, threads: int) -> list[BatchedMarket]:
+    return [one.batch(networks=2 * pairs, copies=2, autoreset=False, threads=threads) for one in given]
+
+
+def generation_count(markets: Sequence[BatchedMarket], steps: int) -> int:
+    """Return how many generations fit into `steps` agent-steps."""
+    return steps * len(markets) // sum(market.rewards.size * market.steps_per_episode for market in markets)
 
 
 def search(
     markets: Sequence[BatchedMarket], levels: Policy, start: QuoteFunction, settings: QuoteSearch, steps: int, seed: int
 ) -> QuoteFunction:
-    """Improve the weights of `start` for about `steps` agent-steps.
+    """Improve the weights of `start` for about `steps` agent-steps."""
+    results = list(generations(markets, levels, start, settings, range(generation_count(markets, steps)), seed))
+    return results[-1][0] if results else start
 
-    markets   one for each scenario, with 2 x `settings.pairs` networks in copies of 2; generations take them in turn
+
+def generations(
+    markets: Sequence[BatchedMarket], levels: Policy, start: QuoteFunction, settings: QuoteSearch, numbers: range, seed: int
+) -> Iterator[tuple[QuoteFunction, float]]:
+    """Yield the quote after each generation, and the mean reward of a step in it. A search can continue from any of them.
+
+    markets   from `paired_markets`; generations take them in turn
+    numbers   of the generations that are left
     """
-    random, weights = np.random.default_rng(seed), np.array(start.weights)
-    generations = steps * len(markets) // sum(market.rewards.size * market.steps_per_episode for market in markets)
-    with progress_bar("quote search", generations) as advance:
-        for generation, market in zip(range(generations), itertools.cycle(markets)):
-            noise = random.normal(size=(settings.pairs, len(weights)))
-            for network, direction in enumerate(np.stack([noise, -noise], axis=1).reshape(-1, len(weights))):
-                market.set_quote(QuoteFunction(tuple(weights + settings.sigma * direction)), networks=[network])
-            returns = _returns(market, levels)
-            gains = returns[::2] - returns[1::2]
-            gains = np.sign(gains) * np.sqrt(np.abs(gains))  # so that one large network does not decide alone
-            gradient = gains @ noise / (settings.pairs * np.sqrt(np.mean(gains**2)) + 1e-9)
-            weights += settings.learning_rate * (1.0 - generation / generations) * (gradient - _DECAY * weights)
-            advance()
-    return QuoteFunction(tuple(weights.round(4).tolist()))
+    is_searched = _searched_weights(markets, start)
+    weights = np.array(start.all_weights[: len(is_searched)])
+    for number in numbers:
+        market, own_seed = markets[number % len(markets)], 2**32 + (seed << 20) + number
+        noise = np.random.default_rng(own_seed).normal(size=(settings.pairs, len(weights))) * is_searched
+        for network, direction in enumerate(np.stack([noise, -noise], axis=1).reshape(-1, len(weights))):
+            market.set_quote(QuoteFunction(tuple(weights + settings.sigma * direction)), networks=[network])
+        returns = _returns(market, levels.with_seed(own_seed) if isinstance(levels, Sampling) else levels, own_seed)
+        gains = returns[::2] - returns[1::2]
+        gains = np.sign(gains) * np.sqrt(np.abs(gains))  # so that one large network does not decide alone
+        gradient = gains @ noise / (settings.pairs * np.sqrt(np.mean(gains**2)) + 1e-9)
+        step = settings.learning_rate * (1.0 - number / numbers.stop) * (gradient - _DECAY * weights * is_searched)
+        weights = (weights + step).round(4)
+        yield QuoteFunction(tuple(weights.tolist())), float(returns.mean()) / (market.providers * market.steps_per_episode)
 
 
-def _returns(market: BatchedMarket, levels: Policy) -> NDArray[np.float64]:
-    """Play the next episode; returns the total reward of each network. Both of a pair draw their levels with the same noise."""
-    market.reset()
+def _searched_weights(markets: Sequence[BatchedMarket], start: QuoteFunction) -> NDArray[np.bool_]:
+    """Mark the shared weights, and in the open market those of each tier that has demand. The others stay as they are."""
+    shared = np.ones(len(WEIGHT_NAMES), bool)
+    if not markets[0].terms.payment:
+        return np.pad(shared, (0, len(start.weights) - len(shared)))
+    envs = [market.scenario for market in markets]
+    tiers = {env.workloads[name].service_tier for env in envs for group in env.providers for name in group.workloads}
+    return np.concatenate([shared, np.repeat([tier in tiers for tier in TIER_NAMES], len(TierWeights._fields))])
+
+
+def _returns(market: BatchedMarket, levels: Policy, seed: int | None = None) -> NDArray[np.float64]:
+    """Play an episode; returns the total reward of each network. Both of a pair draw their levels with the same noise."""
+    market.reset(seed)
     levels.reset(market.scenario.decision_interval_s)
-    total, rows, twins = np.zeros(market.networks), market.rewards.size // 2, (levels, copy.deepcopy(levels))
-    heads = len(head_sizes(market.masks.shape[-1]))
+    players = [(slice(None), levels)]  # a central rule reads the whole batch
+    if isinstance(levels, Sampling):
+        players = [(slice(0, None, 2), levels), (slice(1, None, 2), copy.deepcopy(levels))]
+    total, heads = np.zeros(market.networks), len(head_sizes(market.masks.shape[-1]))
     actions = np.zeros((*market.rewards.shape, heads), np.int64)
     for _ in range(market.steps_per_episode):
-        for side, twin in enumerate(twins):
-            chosen = twin.act(market.observations[side::2].reshape(rows, -1), market.masks[side::2].reshape(rows, -1))
-            actions[side::2] = chosen.reshape(-1, market.providers, heads)
+        for side, player in players:
+            chosen = player.act(np.concatenate(market.observations[side]), np.concatenate(market.masks[side]))
+            actions[side] = chosen.reshape(-1, market.providers, heads)
         market.step(actions)
         total += market.rewards.sum(axis=1)
     return total

@@ -3,7 +3,7 @@
 Settings are checked before anything slow is loaded, so batches and advice are imported when they are needed.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -21,10 +21,11 @@ from wwwserve.agents.policies.registry import (
 from wwwserve.agents.reserve.checks import check_drawn_markets, check_training
 from wwwserve.agents.training.resume import AUTO
 from wwwserve.agents.training.run_settings import RunSettings
-from wwwserve.agents.training.settings import DrawnMarkets, FineTuning, Learner, ReserveLearner, SB3Learner
+from wwwserve.agents.training.settings import DrawnMarkets, FineTuning, Learner, QuoteSearch, ReserveLearner, SB3Learner
 from wwwserve.agents.training.tracker import Tracker
 from wwwserve.conf.unused import Unused
 from wwwserve.envs.config_files import Simulation, scenario
+from wwwserve.market.market_config import MarketConfig
 
 if TYPE_CHECKING:
     from wwwserve.agents.training.advice import Advice
@@ -36,6 +37,7 @@ RECORDED_BASELINES = ["tuned_autoscaler", "hpa", "always_on", "constant:4-1-4"]
 """Fewer, since each episode lasts a day."""
 FLEET_BASELINES = ("tuned_autoscaler", "always_on", "random")
 """Behind a front door with a target, beside its own rules. A load balancer would replace the front door, and its reward."""
+_QUOTE_WINDOW_S = 2400.0
 _NO_DRAWN_MARKETS = "does not work beside drawn_markets; remove it, or set drawn_markets=null"
 _NO_FINE_TUNING = "does not work with preset=finetune, which adapts a trading node's policy; remove one"
 _LIFTED_LIMITS = (
@@ -136,10 +138,17 @@ class PolicyRecipe(Recipe):
                 "without past selves; raise agents.league.snapshots",
             )
 
-    def simulations(self) -> list[Simulation]:
+    def simulations(self, market: MarketConfig, mixture: Sequence[str]) -> list[Simulation]:
         from wwwserve.agents.training.batches import simulations
 
-        return simulations(self.run.training_env, self.run.training_market, self.run.mixture)
+        return simulations(self.run.training_env, market, mixture)
+
+    def quote_simulations(self, settings: QuoteSearch) -> list[Simulation]:
+        """Recorded days are cut into windows, since a search needs many episodes."""
+        from wwwserve.agents.training.batches import windows_of
+
+        given = self.simulations(self.run.market, self.run.mixture if settings.mixture is None else settings.mixture)
+        return [replace(one, env=windows_of(one.env, _QUOTE_WINDOW_S)) for one in given]
 
     def batch(self, seed: int, threads: int) -> "TrainingBatch":
         from wwwserve.envs.batch import announce_compilation
@@ -152,16 +161,22 @@ class PolicyRecipe(Recipe):
     def _batch(self, seed: int, threads: int) -> "TrainingBatch":
         from wwwserve.agents.training.batches import fixed_batch
 
-        return fixed_batch(self.simulations(), self.agents, self.run.first_quote(), seed, threads)
+        given = self.simulations(self.run.training_market, self.run.mixture)
+        return fixed_batch(given, self.agents, self.run.first_quote(), seed, threads)
 
     def learner_settings(self, batch: "TrainingBatch") -> Learner:
         return self.agents
 
     def advise(self, policy: Path, tracker: Tracker, steps: int) -> "Advice":
-        """Score the exported policy as nodes would serve it."""
-        from wwwserve.agents.training.advice import score_as_served
+        """Find out how nodes should serve the exported policy, and score it that way."""
+        from wwwserve.agents.training.advice import advise_reserve
 
-        return score_as_served(self.run, policy, tracker, steps)
+        return advise_reserve(self.run, policy, tracker, steps)
+
+    def commands(self, policy: Path, folder: Path, advice: "Advice") -> str:
+        from wwwserve.agents.training.commands import next_commands
+
+        return next_commands(self.run, policy, folder, advice.card_entries.get("advice", {}).get("reserve"))
 
 
 @dataclass(frozen=True)
@@ -235,10 +250,10 @@ class FineTuningRecipe(PolicyRecipe):
         """None, since the policy is compared as served."""
         return []
 
-    def simulations(self) -> list[Simulation]:
+    def simulations(self, market: MarketConfig, mixture: Sequence[str]) -> list[Simulation]:
         from wwwserve.agents.training.batches import for_fine_tuning
 
-        return [for_fine_tuning(one, self.settings) for one in super().simulations()]
+        return [for_fine_tuning(one, self.settings) for one in super().simulations(market, mixture)]
 
     def learner_settings(self, batch: "TrainingBatch") -> Learner:
         """Count rewards in the cost of running an average GPU for one decision."""
@@ -254,6 +269,11 @@ class FineTuningRecipe(PolicyRecipe):
         from wwwserve.agents.training.advice import advise_fine_tuning
 
         return advise_fine_tuning(self.run, self.settings, policy, tracker, steps)
+
+    def commands(self, policy: Path, folder: Path, advice: "Advice") -> str:
+        from wwwserve.agents.training.commands import advised_commands
+
+        return advised_commands(self.run, policy, folder, advice.card_entries["advice"])
 
 
 def recipe_of(run: RunSettings) -> Recipe:

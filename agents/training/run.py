@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 from wwwserve.agents.atomic_io import write_whole
 from wwwserve.agents.git_info import source
 from wwwserve.agents.signals import interrupt_on_sigterm
+from wwwserve.agents.training.former_defaults import as_begun, is_of_earlier_release, with_former_defaults
 from wwwserve.agents.training.inputs import Inputs, with_stored_lengths
 from wwwserve.agents.training.result import METRICS, Result
 from wwwserve.agents.training.resume import (
@@ -62,7 +63,7 @@ def train(
     if folder is None:
         folder = _auto_folder(run) if run.resume == AUTO else new_folder(f"runs/{run.title}", f"_s{run.seed}")
     if run.resume == AUTO and (folder / "config.yaml").exists():
-        run = with_stored_lengths(run, folder)
+        run = as_begun(with_stored_lengths(run, folder), folder)
     with locked(folder):
         return train_in(run, folder, watch, command, {})
 
@@ -73,8 +74,11 @@ def _auto_folder(run: RunConfig) -> Path:
     for config in () if named.exists() else sorted(named.parent.glob("*/config.yaml")):
         folder = config.parent
         with suppress(ConfigError):  # of a damaged run
-            today = as_stored_in(folder, asdict(with_stored_lengths(keep_shipped_policy(run), folder)))
-            if not (folder / ".hydra").exists() and without_unused(today) == without_unused(read_yaml(config)):
+            stored, former = read_yaml(config), keep_shipped_policy(run)
+            if is_of_earlier_release(stored) or folder != auto_folder(stored):  # a run stores today's keys when it continues
+                former = with_former_defaults(former, folder)
+            today = as_stored_in(folder, asdict(with_stored_lengths(former, folder)))
+            if not (folder / ".hydra").exists() and without_unused(today) == without_unused(stored):
                 return folder
     return named
 

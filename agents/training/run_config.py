@@ -140,15 +140,20 @@ class RunConfig(RunSettings):
 
     def training_batch(self, seed: int, threads: int) -> "TrainingBatch":
         """Make the networks in which the learner learns."""
-        recipe = recipe_of(self)
-        assert isinstance(recipe, PolicyRecipe)
-        return recipe.batch(seed, threads)
+        return self._policy_recipe.batch(seed, threads)
 
     def learn_quote(self, trained: "Trained", threads: int) -> QuoteFunction:
         """Learn the quote function that goes with trained levels, if the market has quotes."""
-        from wwwserve.agents.training.quote_search import learn_quote
+        from wwwserve.agents.training.quote_stage import learn_quote
+        from wwwserve.agents.training.tracking import NoTracker
 
-        return learn_quote(self, trained, threads)
+        return learn_quote(self._policy_recipe, trained, NoTracker(), threads, None, None)
+
+    @property
+    def _policy_recipe(self) -> PolicyRecipe:
+        recipe = recipe_of(self)
+        assert isinstance(recipe, PolicyRecipe)
+        return recipe
 
 
 def announce_test_days(run: RunConfig) -> None:

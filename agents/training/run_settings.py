@@ -67,6 +67,10 @@ class RunSettings(Simulation):
         most = self.agents.most_losses if isinstance(self.agents, Learner) else None
         return self.market if most is None or self.market.quote_peers else replace(self.market, most_losses=most)
 
+    @property
+    def curve_simulation(self) -> Simulation:
+        return Simulation(env=self.env.for_training(), market=self.market)
+
     def first_quote(self) -> QuoteFunction:
         from wwwserve.agents.policies.policy import load
 

@@ -71,7 +71,7 @@ def learn_export_evaluate(
 
 
 def train_policy(recipe: PolicyRecipe, start: Start, tracker: Tracker) -> Result:
-    """Learn, export, evaluate, and say how to serve the policy."""
+    """Learn the levels and the quote, export, evaluate, and say how to serve the policy."""
     from wwwserve.agents.training.learning import export_policy, learn  # only a learner needs torch
 
     run, folder = start.run, start.folder
@@ -80,7 +80,7 @@ def train_policy(recipe: PolicyRecipe, start: Start, tracker: Tracker) -> Result
     settings = start.with_time_left(recipe.learner_settings(batch))
 
     with evaluating_baselines(run) as evaluate:
-        trained, quote = learn(run, settings, batch, tracker, seed=start.seed, **start.options)
+        trained, quote = learn(recipe, settings, batch, tracker, seed=start.seed, **start.options)
         policy = export_policy(run, trained, quote, tracker, folder=folder, command=start.command)
         subject = load_trained(policy, sample_seed=run.eval_first_seed)  # as `wwwserve evaluate` draws
         evaluation, behaviour = evaluate(subject)
@@ -90,7 +90,7 @@ def train_policy(recipe: PolicyRecipe, start: Start, tracker: Tracker) -> Result
     advice = recipe.advise(policy, tracker, trained.steps)
     policy = publish(run, policy, result, advice, tracker, start.steps_of_other_run)
     report(run, subject, result, behaviour, advice, tracker)
-    print(advice.commands(run, policy, folder))
+    print(recipe.commands(policy, folder, advice))
     return replace(result, policy=policy)
 
 

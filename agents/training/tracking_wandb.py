@@ -44,7 +44,7 @@ class WandbTracker:
                 self.log(values, step)
 
     def log(self, values: Mapping[str, float], step: int) -> None:
-        if "train/wall_s" in values and step <= self._uploaded_step:
+        if not values.keys().isdisjoint({"train/wall_s", "quote/reward_mean"}) and step <= self._uploaded_step:
             return
         if "curve/welfare" in values and step < self._uploaded_step:
             return

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 from omegaconf import OmegaConf
 
 from wwwserve.agents.jobs import digest, resumable
+from wwwserve.agents.training.former_defaults import former_overrides, is_of_earlier_release
 from wwwserve.agents.training.inputs import Inputs, with_stored_lengths
 from wwwserve.agents.training.resume import changed_settings, resume_path, with_stored_settings
 from wwwserve.agents.training.run import RunConfig, train
@@ -174,7 +175,7 @@ def _earlier_search(overrides: Sequence[str]) -> Path | None:
 def _former_defaults(stored: Mapping[str, Any]) -> list[str]:
     """Return the defaults of the release that stored these settings, where they differ from today's."""
     if "sweep_metric" in stored:  # since 0.6.0
-        return []
+        return former_overrides(stored) if is_of_earlier_release(stored) else []
     market = stored["market"]
     if "elastic" not in market:  # up to 0.3.0
         return ["market=quotes" if "quote_peers" in market else "market=wwwserve"]

@@ -85,7 +85,7 @@ def main() -> None:
         others = [*(Deployment(name, name, "") for name in RULES), SHIPPED, CONTROL]
         file.update(("others",), [code, simulation.env], partial(play, simulation, others, 128))
         for seed in range(3)[:limit]:
-            run = configure(RunConfig, [f"seed={seed}", "tracking=none", "curve_seeds=0", "eval_seeds=2"])
+            run = configure(RunConfig, [f"seed={seed}", "quote_search.share=0", "tracking=none", "curve_seeds=0", "eval_seeds=2"])
             file.update(("seeds", str(seed)), [code, run], partial(default_training, run))
     elif args.study == "providers":
         for market in MARKETS[:limit]:

@@ -30,7 +30,8 @@ league: null                 # opponents in the training: see agents=league
 activation: tanh             # after each hidden layer: tanh, relu, leaky_relu, elu, gelu or silu
 torch_threads: 1             # more threads are slower on a busy machine
 checkpoint_every: 1_000_000  # agent-steps between checkpoints
-heads: null                  # those that learn, such as [price]; null = all that fixed_levels does not name
+heads: ${learned_heads:}     # those that learn, such as [price]; null = all that fixed_levels does not name. By default null,
+                             # but without price if providers that trade cooperate, since they would learn a cartel
 fixed_levels: null           # of the other heads, such as {forward: 0}; null = accept 4, forward 1, commit 4 and the middle price
 entries: null                # names of the observed entries, such as [markup, peers_markup]; null = all
 observation: null            # my_module:view, what the network sees of an observation; docs/training.md

@@ -1,9 +1,9 @@
-# The leaderboard of market-v4: the default training from five seeds
+# The leaderboard of market-v4: PPO with the formula from five seeds; python -m benchmarks.quote adds the learned quote
 name: open
 report: elastic
 seeds: 5
 learners:
-  ppo: [agents=ppo]
+  ppo: [agents=ppo, quote_search.share=0]
 policies: [ppo_provider, ppo_provider_v4, pricing_autoscaler, tuned_pricing_rule, pricing_rule, always_on, hpa, least_requests, paper, random, "constant:4-1-4"]  # the last is the best at the flat price
 tasks:
   default:

@@ -9,6 +9,8 @@ mixture: [drawn-short, drawn-short-limits, drawn-long, drawn-long-limits, drawn-
           markets-chat, markets-reasoning, markets-agents, markets-models, markets-large]
 curve_seeds: 0
 eval_seeds: 16
+quote_search:
+  share: 0
 agents:
   imitation:
     enabled: true

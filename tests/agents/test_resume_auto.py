@@ -38,7 +38,7 @@ def open_tracker(tmp_path, monkeypatch):
     monkeypatch.setattr(sys, "argv", ["train.py"])
     monkeypatch.setattr("wwwserve.agents.evaluation.report.figure.draw_report", Mock())
     monkeypatch.setattr("wwwserve.agents.training.learning.draw_curves", Mock())
-    monkeypatch.setattr("wwwserve.agents.training.advice.score_as_served", Mock(return_value=Advice()))
+    monkeypatch.setattr("wwwserve.agents.training.advice.advise_reserve", Mock(return_value=Advice()))
     monkeypatch.setattr(RunConfig, "baselines", [])
     with patch("wwwserve.agents.training.run.open_tracker", return_value=Mock(id=None, where=None)) as opener:
         yield opener

@@ -25,7 +25,7 @@ from wwwserve.conf.run_folder import new_folder
 from wwwserve.conf.search_path import register_subfolders
 from wwwserve.conf.stored_lengths import restore_lengths
 from wwwserve.conf.unused import warn_of_unused
-from wwwserve.conf.validation import warn_once
+from wwwserve.conf.validation import NONE, warn_once
 
 T = TypeVar("T")
 register_subfolders()
@@ -43,14 +43,36 @@ def _is_elastic(values: DictConfig) -> bool:
     return OmegaConf.select(values, "market.elastic") in {1, "1"}
 
 
+def _providers_trade(values: DictConfig) -> bool:
+    """Whether one shared policy learns in `env` to trade with its peers at its own prices."""
+    others = "env.buyers", "env.front_door", "drawn_markets", "agents.independent"
+    return bool(OmegaConf.select(values, "market.payment")) and not any(OmegaConf.select(values, key) for key in others)
+
+
+def _is_zero(values: DictConfig, key: str) -> bool:
+    return OmegaConf.select(values, key) in (0, "0", "0.0", None, NONE)
+
+
 def _select_by_goal(*values: Any, _root_: DictConfig) -> Any:
     """Resolve ${goal:{selfish:A, cooperative:B, legacy:C}}, or its short form ${goal:A,B,C}."""
     by_goal = values[0] if len(values) == 1 else dict(zip(("selfish", "cooperative", "legacy"), values, strict=False))
     if not _is_elastic(_root_):
         return by_goal["legacy"]
-    return by_goal["selfish" if OmegaConf.select(_root_, "agents.peer_weight") in (0, "0", "0.0") else "cooperative"]
+    return by_goal["selfish" if _is_zero(_root_, "agents.peer_weight") else "cooperative"]
 
 
+def _learns_quote(values: DictConfig) -> bool:
+    return _is_elastic(values) and _providers_trade(values) and OmegaConf.select(values, "agents.name") in {"ppo", "maskable_ppo"}
+
+
+def _select_heads(*, _root_: DictConfig) -> list[str] | None:
+    """Resolve ${learned_heads:}. Cooperating sellers that set their prices form a cartel."""
+    cooperates = _providers_trade(_root_) and not _is_zero(_root_, "agents.peer_weight")
+    return ["accept", "forward", "commit"] if cooperates and not OmegaConf.select(_root_, "agents.fixed_levels") else None
+
+
+OmegaConf.register_new_resolver("learned_heads", _select_heads, replace=True)
+OmegaConf.register_new_resolver("learns_quote", lambda yes, no, *, _root_: yes if _learns_quote(_root_) else no, replace=True)
 OmegaConf.register_new_resolver("goal", _select_by_goal, replace=True)
 
 

@@ -14,13 +14,14 @@ from matplotlib.figure import Figure
 from matplotlib.ticker import EngFormatter, PercentFormatter
 
 from wwwserve.agents.evaluation.metrics import Array
-from wwwserve.agents.evaluation.plots import BLUE, INK, ORANGE, RED, WELFARE_CURVE, Curves, save
+from wwwserve.agents.evaluation.plots import BLUE, GREEN, INK, ORANGE, RED, WELFARE_CURVE, Curves, save
 from wwwserve.agents.evaluation.report.behaviour import Behaviour
 from wwwserve.agents.evaluation.report.labels import label_points
 from wwwserve.agents.evaluation.report.summary import Comparison
 from wwwserve.plotting import optional_figure
 
 GREY, PALE = "#6b7078", "#d9dde3"
+QUOTE_CURVE = "quote/welfare"
 MAX_LEGEND_LEVELS = 7
 STYLE: dict[Any, Any] = {
     "font.size": 10.5,
@@ -67,7 +68,7 @@ def draw_report(
         figure = Figure(figsize=(15, 11), dpi=110)
         FigureCanvasAgg(figure)
         figure.text(0.02, 0.962, title, fontsize=19, fontweight="bold")
-        summary = figure.text(0.02, 0.944, "\n".join(sentences), fontsize=12, va="top", linespacing=1.5)
+        summary = figure.text(0.02, 0.944, _in_lines(sentences), fontsize=12, va="top", linespacing=1.5)
         summary.set_fontsize(12 * min(1.0, 0.93 * figure.bbox.width / summary.get_window_extent().width))
         for x, y, question in ((0.02, 0.84, "Did it learn?"), (0.34, 0.84, "Is it good?"), (0.02, 0.435, "What does it do?")):
             figure.text(x, y, question, fontsize=15, fontweight="bold")
@@ -89,10 +90,19 @@ def _note(axes: Axes, text: str) -> None:
     axes.text(0.5, 0.5, text, color=GREY, ha="center", va="center", transform=axes.transAxes)
 
 
+def _in_lines(sentences: Sequence[str]) -> str:
+    """Four lines fit above the panels."""
+    return "\n".join([*sentences[:3], " ".join(sentences[3:])])
+
+
 def _learning(axes: Axes, curves: Curves, comparison: Comparison) -> None:
     if WELFARE_CURVE in curves:
         axes.set_title("Welfare (sum of rewards) on fixed episodes")
         axes.plot(*np.transpose(curves[WELFARE_CURVE]), "o-", color=BLUE, linewidth=2.2, markersize=4, label="this run", zorder=3)
+        if QUOTE_CURVE in curves:
+            points = [curves[WELFARE_CURVE][-1], *curves[QUOTE_CURVE]]
+            axes.plot(*np.transpose(points), "o-", color=GREEN, linewidth=2.2, markersize=4, zorder=2.9)
+            axes.annotate("quote search", points[len(points) // 2], (0, -22), textcoords="offset points", color=GREEN, ha="center")
         baselines = [name for name in curves if name.startswith("curve/") and name != WELFARE_CURVE]
         baselines.sort(key=lambda name: -curves[name][-1][1])
         for name, dashes in zip(baselines, ("--", "-.", ":"), strict=False):
@@ -109,7 +119,14 @@ def _learning(axes: Axes, curves: Curves, comparison: Comparison) -> None:
     else:
         _note(axes, "This run did not train.")
         return
-    axes.legend(loc="upper left", bbox_to_anchor=(-0.14, -0.145), ncols=4, handlelength=1.8, columnspacing=1, handletextpad=0.4)
+    axes.legend(
+        loc="upper left",
+        bbox_to_anchor=(-0.14, -0.145),
+        ncols=4,
+        handlelength=1.8,
+        columnspacing=1,
+        handletextpad=0.4,
+    )
     axes.locator_params(nbins=6)
     axes.xaxis.set_major_formatter(EngFormatter(sep=""))
     axes.set_xlabel("agent-steps")

@@ -1,0 +1,47 @@
+"""Lets a run of 0.11.0 or earlier continue by its own command, although the defaults of the open market have changed."""
+
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, TypeVar
+
+from wwwserve.agents.training.run_config import RunConfig
+from wwwserve.agents.training.settings import Learner
+from wwwserve.conf import read_yaml
+from wwwserve.conf.validation import warn_once
+
+Run = TypeVar("Run", bound=RunConfig)
+FORMER_DEFAULTS = ("quote_search.share=0", "agents.heads=null")
+
+
+def is_of_earlier_release(stored: Mapping[str, Any]) -> bool:
+    return "activation" not in stored.get("agents", {})
+
+
+def former_overrides(stored: Mapping[str, Any]) -> list[str]:
+    """Return those of FORMER_DEFAULTS that a run's stored settings have."""
+    if not stored["market"].get("payment") or "networks" not in stored["agents"]:
+        return []
+    applies = not (stored.get("quote_search") or {}).get("share"), not stored["agents"].get("heads")
+    return [override for override, is_stored in zip(FORMER_DEFAULTS, applies, strict=True) if is_stored]
+
+
+def with_former_defaults(run: Run, folder: Path) -> Run:
+    """Replace each of these defaults by the value with which the run in `folder` began."""
+    stored = read_yaml(folder / "config.yaml") if (folder / "config.yaml").exists() else {}
+    if stored.get("agents", {}).get("name") != run.agents.name or not former_overrides(stored):
+        return run
+    former = former_overrides(stored)
+    if run.quote_search and run.quote_search.share and FORMER_DEFAULTS[0] in former:
+        run = replace(run, quote_search=replace(run.quote_search, share=0.0))
+    if isinstance(run.agents, Learner) and run.agents.peer_weight and run.agents.heads and FORMER_DEFAULTS[1] in former:
+        run = replace(run, agents=replace(run.agents, heads=None))
+    return run
+
+
+def as_begun(run: Run, folder: Path) -> Run:
+    """As `with_former_defaults`, with a warning."""
+    former = with_former_defaults(run, folder)
+    if former != run:
+        warn_once(f"resume: the run in {folder} continues with its own defaults; for today's, start it in another hydra.run.dir")
+    return former
