@@ -1,0 +1,1 @@
+"""What the learned quote adds, beside its controls."""

@@ -1,0 +1,141 @@
+"""Scores the default training, the shipped router and their controls on the same episodes. Rows are cached in runs/quote."""
+
+from collections.abc import Callable, Iterator
+from concurrent.futures import ProcessPoolExecutor
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from time import process_time
+from typing import Any
+
+import numpy as np
+
+from benchmarks.measure import command_line
+from benchmarks.quote import report
+from benchmarks.quote.report import CENTRAL_RULE, CONSTANT, NODE_RULE, ROUTER
+from benchmarks.study import cached
+from wwwserve import LoadedPolicy, RunConfig, Simulation, configure, load, mix_policies, scenario, terms, train
+from wwwserve.agents.atomic_io import write_results
+from wwwserve.agents.cpus import available_cpus
+from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, score_episodes, seed_chunks
+from wwwserve.agents.evaluation.metrics import FIRST_SEED
+from wwwserve.agents.evaluation.served import Deployment, play_served
+from wwwserve.agents.git_info import source
+from wwwserve.agents.policies.registry import folder_of
+from wwwserve.agents.training import quote_search
+from wwwserve.agents.training.advice import advise_reserve
+from wwwserve.agents.training.settings import Learner
+from wwwserve.agents.training.tracking import NoTracker
+from wwwserve.market.quote_function import QuoteFunction
+from wwwserve.reserve_model import FALLBACK, LEARNED
+
+FOLDER = Path("runs/quote")
+EPISODES, FEW_EPISODES = 512, 256
+SEEDS = 5
+Row = dict[str, Any]
+
+
+def default_market(slowdown: float = 1.0) -> Simulation:
+    return Simulation(env=replace(scenario("waves"), engine_slowdown=slowdown), market=terms("open"))
+
+
+def play(policy: LoadedPolicy, episodes: int, slowdown: float = 1.0) -> Row:
+    simulation, parts = default_market(slowdown), []
+    for chunk in seed_chunks(simulation, episodes):
+        market = make_batch(simulation, policy, FIRST_SEED, chunk, record=False)
+        trajectory = play_episodes(market, policy)
+        score = score_episodes(market, trajectory)
+        parts.append([score.attainment, score.gpu_cost, trajectory.rewards.sum(axis=1), trajectory.rewards[:, 0]])
+    return dict(zip(("attainment", "gpu_cost", "welfare", "first"), np.hstack(parts).round(4).tolist(), strict=True))
+
+
+def served(name: str, reserve: str, episodes: int) -> Row:
+    result = play_served(default_market(), Deployment(name, name, reserve), episodes, FIRST_SEED)
+    columns = result.attainment, result.gpu_cost, result.rewards.sum(axis=1)
+    return dict(zip(("attainment", "gpu_cost", "welfare"), np.round(columns, 4).tolist(), strict=True))
+
+
+def loaded(name: str, quote: QuoteFunction | None = None) -> LoadedPolicy:
+    policy = load(name, seed=FIRST_SEED)
+    return replace(policy, quote=quote or policy.quote)
+
+
+def both_quotes(name: str, episodes: int, slowdown: float = 1.0) -> Row:
+    return {"learned": play(loaded(name), episodes, slowdown), "formula": play(loaded(name, QuoteFunction()), episodes, slowdown)}
+
+
+def training(episodes: int, *overrides: str) -> Row:
+    """Train with a short report, and then choose the reserve as the whole run does."""
+    run = configure(RunConfig, [*overrides, "tracking=none"])
+    began_s = process_time()
+    policy = train(replace(run, curve_seeds=0, eval_seeds=2), FOLDER / "-".join(overrides)).policy
+    assert policy is not None
+    row = {"cpu_s": round(process_time() - began_s), **both_quotes(str(policy), episodes)}
+    reserve = advise_reserve(run, policy, NoTracker(), 0).card_entries["advice"]["reserve"]
+    return row | {"reserve": reserve, "served": served(str(policy), reserve, min(episodes, FEW_EPISODES))}
+
+
+def central_rule(episodes: int, *overrides: str) -> Row:
+    """Search a quote for the rule, with the settings and the budget of the default training."""
+    run = configure(RunConfig, overrides)
+    assert run.quote_search and run.quote_search.share and isinstance(run.agents, Learner)
+    [market] = quote_search.paired_markets([default_market()], run.quote_search.pairs, available_cpus())
+    rule = load(CENTRAL_RULE)
+    rule.install(market)
+    steps = int(run.quote_search.share * run.agents.steps)
+    quote = quote_search.search([market], rule.policy, QuoteFunction(), run.quote_search, steps, run.seed)
+    return {"learned": play(loaded(CENTRAL_RULE, quote), episodes), "formula": play(loaded(CENTRAL_RULE), episodes)}
+
+
+def one_owner(episodes: int) -> Row:
+    """All providers have the router's levels, and only the first may have its quote."""
+    rows = {}
+    for key, quote in ("learned", None), ("formula", QuoteFunction()):
+        mixed = mix_policies(loaded(ROUTER, QuoteFunction()), {0: loaded(ROUTER, quote)}, default_market().env.population)
+        rows[key] = play(mixed, episodes)
+    return rows
+
+
+def formula_only(name: str, episodes: int) -> Row:
+    return {"formula": play(loaded(name), episodes)}
+
+
+def under_reserves(name: str, episodes: int) -> Row:
+    return {reserve: served(name, reserve, episodes) for reserve in (FALLBACK, LEARNED)}
+
+
+def rows(*, is_quick: bool) -> Iterator[tuple[str, "partial[Row]"]]:
+    episodes, few = (2, 2) if is_quick else (EPISODES, FEW_EPISODES)
+    short = ["agents.steps=24_000"] if is_quick else []
+    for seed in range(1 if is_quick else SEEDS):
+        yield f"ppo {seed}", partial(training, episodes, f"seed={seed}", *short)
+    yield "cooperative", partial(training, episodes, "agents.peer_weight=0.6", *short)
+    yield CENTRAL_RULE, partial(central_rule, episodes, *short)
+    for name in report.OTHER_RULES:
+        yield name, partial(formula_only, name, episodes)
+    for name in NODE_RULE, CONSTANT:
+        yield f"served {name}", partial(under_reserves, name, few)
+    if folder_of(ROUTER):
+        yield ROUTER, partial(both_quotes, ROUTER, episodes)
+        yield f"served {ROUTER}", partial(under_reserves, ROUTER, few)
+        yield "slow engines", partial(both_quotes, ROUTER, few, 1.3)
+        yield "one owner", partial(one_owner, few)
+
+
+def cached_row(name: str, compute: Callable[[], Row]) -> Row:
+    row: Row = cached(FOLDER / name.replace(" ", "_"), [repr(getattr(compute, "args", ()))], lambda: source()._asdict() | compute())
+    return row
+
+
+def main() -> None:
+    args = command_line("quote", __doc__, "short trainings and two episodes").parse_args()
+    jobs = dict(rows(is_quick=args.quick))
+    with ProcessPoolExecutor(available_cpus()) as pool:
+        results = dict(zip(jobs, pool.map(cached_row, jobs, jobs.values()), strict=True))
+    if args.json:
+        write_results(args.json, results)
+    print(*(table(results) for table in report.TABLES.values()), sep="\n\n")
+
+
+if __name__ == "__main__":
+    main()
