@@ -8,8 +8,8 @@ from typing import Literal, NamedTuple
 from wwwserve.envs.demand.trace_usage import letters
 
 FormatName = Literal["plain", "openai", "anthropic", "gemini", "codex", "langfuse", "spans", "sums"]
-RESPONSE_ID = re.compile(r"(chat)?cmpl-|resp_|gen-|msg_\w{16}")
-"""A short `msg_3` may be a data set's."""
+RESPONSE_ID = re.compile(r"(chat)?cmpl-|(msg_|resp_|gen-)[\w-]{16}")
+"""A short `msg_3` may be a data set's, so it marks only adjacent rows as one response."""
 
 
 class Rule(Flag):
@@ -33,14 +33,15 @@ FORMATS: dict[FormatName, Format] = {
     "openai": Format(
         "responses of OpenAI, Anthropic, vLLM and OpenRouter, and Claude Code's sessions",
         Rule.TOKENS | Rule.STREAMS,
-        ("*id=RESPONSE_ID|id=msg_*", "*message.id *message.usage.input_tokens"),
+        ("*id=RESPONSE_ID|id=msg_*|id=resp_*|generation_id=gen-*", "*message.id *message.usage.input_tokens"),
     ),
     "anthropic": Format(
         "usage as Anthropic, Bedrock, LiteLLM and Helicone state it",
         Rule.TOKENS | Rule.OVERLAPS,
         (
             "*input_token*|*prompt_tokens *cache_read_input_token*|*cache_creation_input_tokens|*cache_write_input_token*",
-            "*cache_read_tokens|cache_read *cache_write*|*cache_creation*|model",
+            "*cache_read_tokens|cache_read *cache_write*|*cache_creation*",
+            "*cache_read_tokens model",
             "*usage*input_token*|*usage*prompt_tokens *tokens_details*",
             "*input.inputTokenCount *output.outputTokenCount",
             "request_id model_group|call_type",
@@ -55,7 +56,11 @@ FORMATS: dict[FormatName, Format] = {
     "langfuse": Format(
         "Langfuse",
         Rule.TOKENS | Rule.OVERLAPS | Rule.SPANS,
-        ("usageDetails.input* usageDetails.output*", "type=GENERATION|parentObservationId traceId|startTime|inputUsage"),
+        (
+            "usageDetails.input* usageDetails.output*",
+            "type=GENERATION|parentObservationId traceId|inputUsage",
+            "type=GENERATION id|name startTime",
+        ),
     ),
     "spans": Format(
         "OpenTelemetry, Phoenix and LangSmith",
@@ -65,7 +70,9 @@ FORMATS: dict[FormatName, Format] = {
             "*trace_id *span_id parent_id",
             "*gen_ai.usage.input_tokens|*llm.token_count.prompt *gen_ai.usage.output_tokens|*llm.token_count.completion",
             "*gen_ai.operation.name|*openinference.span.kind *span_id|*trace_id",
-            "run_type=llm|parent_run_id id|run_id|name|trace_id|start_time",
+            "parent_run_id id|run_id|run_type",
+            "run_type=llm trace_id|dotted_order",
+            "run_type=llm id|name start_time",
         ),
     ),
     "sums": Format(

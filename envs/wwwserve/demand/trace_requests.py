@@ -213,7 +213,8 @@ class RequestRows:
             time = "" if self._time is None else row[self._time]
             if key in seen and identifier(request):
                 first = seen[key][0]
-                is_stream = Rule.STREAMS in self.rules and bool(names_responses or RESPONSE_ID.match(request) or "msg_" in request)
+                is_next_block = first == next(reversed(held)) and request.startswith(("msg_", "resp_"))
+                is_stream = Rule.STREAMS in self.rules and bool(names_responses or RESPONSE_ID.match(request) or is_next_block)
                 is_copy = seen[key][1:] == (time, output) and bool(time or not request.isdecimal())  # a number may be a data set's
                 applies = is_stream or (is_copy and bool(self.rules & (Rule.OVERLAPS | Rule.STREAMS)))
                 if self._note(finding, "are merged with it", "openai", applies=applies):

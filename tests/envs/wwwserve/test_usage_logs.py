@@ -155,6 +155,7 @@ VALUES = [
     lambda _, index: 5000 + index,
     lambda _, index: index % 5,
     lambda _, index: f"msg{index // 4}",
+    lambda draw, index: f"{draw.choice(['msg_', 'resp_'])}{index % 3}",
     lambda draw, _: draw.choice(["llm", "LLM", "chain", "agent", "tool", "GENERATION", "SPAN", "total", ""]),
 ]
 
