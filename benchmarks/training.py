@@ -11,7 +11,7 @@ from wwwserve.conf.compose import configure
 
 def main() -> None:
     args = command_line("training", __doc__, "a shorter run").parse_args()
-    overrides = [f"agents.steps={20_000 if args.quick else 200_000}", "eval_seeds=2", "tracking=none"]
+    overrides = [f"agents.steps={20_000 if args.quick else 200_000}", "quote_search.share=0", "eval_seeds=2", "tracking=none"]
     print(f"benchmarks.training is deprecated; running `wwwserve train {' '.join(overrides)}`", file=sys.stderr)
     with tempfile.TemporaryDirectory() as folder:
         result = train(configure(RunConfig, overrides), Path(folder))

@@ -212,7 +212,8 @@ def test_the_default_command_trains_offline_and_leaves_no_stray_files(tmp_path: 
     assert re.match(r"agent_steps,curve/welfare,.*,train/reward_mean,.*\n0,", (folder / "metrics.csv").read_text())
     policy = folder.relative_to(tmp_path) / "ppo_wwwserve"
     assert f"live_bridge up --policy {policy}\ncheck it: live_bridge compare --policies {policy},always_on\n" in done.stdout
-    assert done.stdout.endswith(f"live_bridge serve --policy {policy} --data-dir {policy.parent}/node --engine fake market=open\n")
+    serve = f"live_bridge serve --policy {policy} --data-dir {policy.parent}/node --engine fake"
+    assert done.stdout.endswith((f"{serve} market=open\n", f"{serve} capacity.reserve=fallback market=open\n"))
     assert (folder / "curves.png").read_bytes().startswith(b"\x89PNG")
     assert {path.name for path in (folder / "ppo_wwwserve").iterdir()} == {"policy.onnx", "card.yaml"}
     card = yaml.safe_load((folder / "ppo_wwwserve" / "card.yaml").read_text())

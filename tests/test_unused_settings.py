@@ -19,10 +19,11 @@ def reported(caplog: pytest.LogCaptureFixture):
     ("settings", "unused_with", "used_with"),
     [
         (
-            "market.price_flex=2 market.judges=1 env.length_forecast_sigma=1 quote_search.pairs=2 agents.imitation.epochs=1",
+            "market.price_flex=2 market.judges=1 env.length_forecast_sigma=1 agents.imitation.epochs=1",
             "market=open",
             "market=quotes market.duel_rate=0.1",
         ),
+        ("quote_search.pairs=2", "market=elastic", "market=open"),
         (
             "market.miss_price=3 market.quote_timeout_s=1 env.reward.gpu_cost=9 env.providers.0.releasable=0",
             "market=wwwserve",

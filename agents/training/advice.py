@@ -29,7 +29,6 @@ from wwwserve.envs.config_files import Simulation
 from wwwserve.reserve_model import FALLBACK, LEARNED
 
 VALIDATION_SEED = 3_500_000
-_VALIDATION_S = 28_800.0
 _TARGET_CONFIDENCE = 0.84
 """That a candidate meets the target. With many episodes, this is a margin of one standard error."""
 _SLOW_TOLERANCE = 0.01
@@ -53,7 +52,7 @@ def advise_reserve(run: RunSettings, policy: Path, tracker: Tracker, steps: int)
     candidates = [Deployment(THIS_POLICY, str(policy.resolve()), reserve) for reserve in reserves]
     entries = _score(run, candidates, episodes, tracker, steps)[1]
     if run.market.payment:
-        usual = Simulation(env=windows_of(run.env.for_training(), _VALIDATION_S), market=run.market)
+        usual = Simulation(env=run.env.for_training(), market=run.market)
         results = _compare(usual, candidates, episodes, VALIDATION_SEED, "validation")
         best = max(reversed(results), key=lambda result: (result.attainment.mean() >= target, result.rewards.sum()))
         reason = "it has the highest welfare" + (" that meets the target" if best.attainment.mean() >= target else "")

@@ -164,7 +164,7 @@ def job(config: DictConfig) -> float:
         if continues_sweep:
             folder = _folder_in_sweep(run, folder)
         if run.resume == AUTO:
-            run = as_begun(run, folder)
+            run = as_begun(run, folder, [*map(key_of, HydraConfig.get().overrides.task)])
         with locked(folder):
             score = finished_score(run, folder)
             if score is not None:

@@ -1,6 +1,6 @@
 """Lets a run of 0.11.0 or earlier continue by its own command, although the defaults of the open market have changed."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 from wwwserve.agents.training.run_config import RunConfig
 from wwwserve.agents.training.settings import Learner
 from wwwserve.conf import read_yaml
+from wwwserve.conf.compose import key_of
 from wwwserve.conf.validation import warn_once
 
 Run = TypeVar("Run", bound=RunConfig)
@@ -26,22 +27,22 @@ def former_overrides(stored: Mapping[str, Any]) -> list[str]:
     return [override for override, is_stored in zip(FORMER_DEFAULTS, applies, strict=True) if is_stored]
 
 
-def with_former_defaults(run: Run, folder: Path) -> Run:
-    """Replace each of these defaults by the value with which the run in `folder` began."""
+def with_former_defaults(run: Run, folder: Path, given: Collection[str] = ()) -> Run:
+    """Undo these defaults if the run in `folder` began without them. The keys that the user has `given` stay."""
     stored = read_yaml(folder / "config.yaml") if (folder / "config.yaml").exists() else {}
-    if stored.get("agents", {}).get("name") != run.agents.name or not former_overrides(stored):
+    if stored.get("agents", {}).get("name") != run.agents.name:
         return run
-    former = former_overrides(stored)
-    if run.quote_search and run.quote_search.share and FORMER_DEFAULTS[0] in former:
+    former = {key_of(override) for override in former_overrides(stored)} - set(given)
+    if run.quote_search and run.quote_search.share == 1 and "quote_search.share" in former:
         run = replace(run, quote_search=replace(run.quote_search, share=0.0))
-    if isinstance(run.agents, Learner) and run.agents.peer_weight and run.agents.heads and FORMER_DEFAULTS[1] in former:
-        run = replace(run, agents=replace(run.agents, heads=None))
+    if isinstance(run.agents, Learner) and run.agents.peer_weight and run.agents.heads and "agents.heads" in former:
+        run = run if "price" in run.agents.heads else replace(run, agents=replace(run.agents, heads=None))
     return run
 
 
-def as_begun(run: Run, folder: Path) -> Run:
+def as_begun(run: Run, folder: Path, given: Collection[str] = ()) -> Run:
     """As `with_former_defaults`, with a warning."""
-    former = with_former_defaults(run, folder)
+    former = with_former_defaults(run, folder, given)
     if former != run:
         warn_once(f"resume: the run in {folder} continues with its own defaults; for today's, start it in another hydra.run.dir")
     return former

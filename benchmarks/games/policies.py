@@ -1,4 +1,4 @@
-"""Trains the study's policies with the defaults of `train.py`."""
+"""Trains the study's policies with the defaults of `train.py`, but with the formula for quotes."""
 
 from pathlib import Path
 from typing import Any
@@ -18,7 +18,8 @@ def policy_folder(game: str, seed: int) -> Path:
 def run_config(game: str, seed: int = 0) -> RunConfig:
     output = f"output={FOLDER}", f"name={policy_folder(game, seed).name}"
     short_report = "tracking=none", "curve_seeds=0", "eval_seeds=2"
-    return configure(RunConfig, [f"market={MARKETS[game]}", f"seed={seed}", *output, *short_report])
+    formula = ["quote_search.share=0"] if game == "open" else []
+    return configure(RunConfig, [f"market={MARKETS[game]}", f"seed={seed}", *formula, *output, *short_report])
 
 
 def train_policy(game: str, seed: int) -> dict[str, Any]:

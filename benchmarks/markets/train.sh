@@ -5,7 +5,7 @@
 set -euo pipefail
 command="bash benchmarks/markets/train.sh $1 $2"
 small=markets-models,markets-traffic,markets-reasoning,markets-agents
-train=(python train.py env=markets "market.payment=$2" output=runs tracking=none curve_seeds=0 eval_seeds=2
+train=(python train.py env=markets "market.payment=$2" output=runs tracking=none curve_seeds=0 eval_seeds=2 quote_search.share=0
     agents.balance_scenarios=true agents.networks=32 "agents.hidden=[96,96]" agents.minibatch=4096)
 last=(seed=14 "mixture=[$small,markets-chat,markets-medium]" agents.learning_rate=0.0012 agents.ent_coef=0.001)
 if [ $# = 3 ]; then

@@ -44,4 +44,4 @@ fixed_levels: null           # of the other heads, such as {forward: 0}; null = 
 entries: null                # names of the observed entries, such as [markup, peers_markup]; null = all
 observation: null            # my_module:view, what the network sees of an observation; docs/training.md
 policy_class: null           # my_module:MyPolicy, a subclass of the algorithm's policy; null = its MlpPolicy
-time_limit_s: null           # stop after this many seconds of learning; null = no limit
+time_limit_s: null           # stop PPO after this many seconds, and size the quote search by its steps; null = no limit

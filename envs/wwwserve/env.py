@@ -544,8 +544,6 @@ class MarketView:
             agent: {"attained": attained, "missed": missed, "wealth": wealth, "energy": energy, "invalid_action": invalid}
             for agent, (attained, missed, wealth, energy), invalid in rows
         }
-        for info, online in zip(infos.values(), is_online(self.batch.observations[0]).tolist(), strict=True):
-            info["online"] = online
         if self.batch.latency_weight:
             for info, latency in zip(infos.values(), self.batch.latencies[0].tolist(), strict=True):
                 info["latency"] = latency
@@ -555,6 +553,8 @@ class MarketView:
         if not self._dict:
             for info, mask in zip(infos.values(), self._masks(), strict=False):
                 info["action_mask"] = mask
+        for info, online in zip(infos.values(), is_online(self.batch.observations[0]).tolist(), strict=True):
+            info["online"] = online
         return infos
 
     def _levels(self, actions: list[Any]) -> NDArray[np.int64]:

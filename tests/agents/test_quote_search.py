@@ -107,7 +107,13 @@ def test_the_formula_stays_unless_validation_favours_the_learned_quote(validatio
 
 @pytest.mark.parametrize(
     ("overrides", "heads"),
-    [([], ("accept", "forward", "commit")), (["agents.heads=null"], None), (["env=buyers"], None), (["market=elastic"], None)],
+    [
+        ([], ("accept", "forward", "commit")),
+        (["agents.heads=null"], None),
+        (["agents.fixed_levels={forward:0}"], ("accept", "commit")),
+        (["env=buyers"], None),
+        (["market=elastic"], None),
+    ],
 )
 def test_cooperating_traders_do_not_set_prices_unless_asked_to(overrides, heads):
     assert configure(RunConfig, ["agents.peer_weight=0.6", *overrides]).agents.heads == heads

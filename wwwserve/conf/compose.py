@@ -68,7 +68,10 @@ def _learns_quote(values: DictConfig) -> bool:
 def _select_heads(*, _root_: DictConfig) -> list[str] | None:
     """Resolve ${learned_heads:}. Cooperating sellers that set their prices form a cartel."""
     cooperates = _providers_trade(_root_) and not _is_zero(_root_, "agents.peer_weight")
-    return ["accept", "forward", "commit"] if cooperates and not OmegaConf.select(_root_, "agents.fixed_levels") else None
+    fixed = OmegaConf.select(_root_, "agents.fixed_levels") or ()
+    if not cooperates or "price" in fixed:
+        return None
+    return [head for head in ("accept", "forward", "commit") if head not in fixed] or None
 
 
 OmegaConf.register_new_resolver("learned_heads", _select_heads, replace=True)

@@ -96,7 +96,7 @@ async def write_twin(experiment: Experiment, profiles: Sequence[str], folder: Pa
     settings |= {f"agents.{key}": value for key, value in LEARNER.items()}
     # A check measures the welfare of all providers, so they learn to cooperate. Many peers at full weight add too much noise.
     settings["agents.peer_weight"] = 1.0 if len(profiles) <= 4 else 0.7
-    settings["agents.steps"] = steps
+    settings |= {"agents.steps": steps, "agents.heads": "null", "quote_search.share": 0}  # as in the published check
     settings |= {"eval_seeds": 2, "finetune.validation_episodes": 2}  # the check evaluates it
     settings |= dict(setting.partition("=")[::2] for setting in experiment.fine_tuning.settings)
     return [f"{key}={value}" for key, value in settings.items()]

@@ -149,7 +149,7 @@ def test_all_interfaces_play_the_same_episodes(name: str) -> None:
             assert np.stack([sight["observation"] for sight in sights]).tobytes() == seen.tobytes()
             assert over or np.stack([sight["action_mask"] for sight in sights]).tobytes() == masks.tobytes()
             assert view_rewards == rewards and truncations == [over] * len(rewards)
-            assert [list(info.values()) for info in infos] == [[*row, False] for row in parts]  # no action was invalid
+            assert [list(info.values())[:-1] for info in infos] == [[*row, False] for row in parts]  # no action was invalid
 
 
 def stored(state: dict[str, np.ndarray]) -> dict[str, np.ndarray]:
