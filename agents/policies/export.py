@@ -5,6 +5,7 @@ The folder is written and checked before it gets its name. `put_start` loads an 
 
 import copy
 import hashlib
+import inspect
 import io
 import logging
 import math
@@ -74,6 +75,7 @@ TOLERANCE = 1e-5
 LOG_PROB_TOLERANCE = 1e-4
 """The same for the log-probability of an action, which sums the errors of all heads."""
 DEFAULT_INTERVAL_S = 20.0
+_RECURRENT_RULE = "A recurrent actor needs the attribute memory_size, and forward(observation, memory) -> (logits, memory)"
 _SERVABLE = 'train in an environment with mask="info" and actions="levels", and without wrappers that change observations'
 
 Scores = Mapping[str, Mapping[str, Mapping[str, Sequence[float] | None]]]
@@ -329,10 +331,7 @@ def _check_decisions(actor: torch.nn.Module, name: str) -> None:
         raise PolicyError(f"{name}: {rule}; entries are often 0, so add a small constant before a logarithm or a division")
     tolerance = TOLERANCE * max(1.0, np.abs(logits).max())
     if np.abs(again - logits).max() > tolerance:
-        raise PolicyError(
-            f"{name}: the same observation must give the same logits; turn noise off in eval mode. A recurrent actor needs the "
-            "attribute memory_size, and forward(observation, memory) -> (logits, memory)"
-        )
+        raise PolicyError(f"{name}: the same observation must give the same logits; turn noise off in eval mode. {_RECURRENT_RULE}")
     if not np.abs(alone[0] - logits[-1]).max() <= tolerance:
         advice = "use LayerNorm or running statistics in place of statistics of the batch"
         raise PolicyError(f"{name}: a provider's logits must not depend on the other rows, since a node has only its own; {advice}")
@@ -427,6 +426,9 @@ def actor_of(policy: torch.nn.Module, name: str) -> torch.nn.Module:
     if isinstance(policy, ActorCriticPolicy | MaskableActorCriticPolicy):
         _check_layout(policy, name)
         policy = _RecurrentActor(policy) if isinstance(policy, RecurrentActorCriticPolicy) else Actor(policy)
+    has_rnn = any(isinstance(layer, torch.nn.RNNBase | torch.nn.RNNCellBase) for layer in policy.modules())
+    if has_rnn and len(inspect.signature(policy.forward).parameters) > 1 and not hasattr(policy, "memory_size"):
+        raise PolicyError(f"{name}: its forward takes a state. {_RECURRENT_RULE}; set memory_size = 0 if it keeps none")
     outputs = (value for layer in policy.modules() for value in vars(layer).values() if isinstance(value, torch.Tensor))
     detached = {id(value): value.detach().clone() for value in outputs}  # torch refuses to copy a result that a layer has kept
     actor = copy.deepcopy(policy, detached).to("cpu", torch.float32)
@@ -464,8 +466,7 @@ def _check_logits(actor: torch.nn.Module, name: str, prices: int) -> None:
     try:
         logits = ActorPolicy(actor, 0).step(np.zeros((2, SIZE_BY_VERSION[version_of(actor)]), np.float32))
     except Exception as error:
-        recurrent = "A recurrent actor needs the attribute memory_size, and forward(observation, memory) -> (logits, memory)"
-        raise PolicyError(f"{rule}, got {error!r}; {_SERVABLE}. {recurrent}") from error
+        raise PolicyError(f"{rule}, got {error!r}; {_SERVABLE}. {_RECURRENT_RULE}") from error
     if logits.shape != (2, mask_size(SIZE_BY_VERSION[version_of(actor)], prices)):
         raise PolicyError(f"{rule}, got {logits.shape} for n = 2; {_SERVABLE}")
 

@@ -87,8 +87,10 @@ def _copy_policy(policy: Path, target: Path) -> Path:
     return target
 
 
-def report(run: RunConfig, subject: LoadedPolicy, result: Result, behaviour: Behaviour, advice: Advice, tracker: Tracker) -> None:
-    """Draw and log report.png, and print its sentences."""
+def report(
+    run: RunConfig, subject: LoadedPolicy, result: Result, behaviour: Behaviour, advice: Advice, tracker: Tracker, *notes: str
+) -> None:
+    """Draw and log report.png, and print its sentences, `notes` among them."""
     from wwwserve.agents.evaluation.plots import WELFARE_CURVE, read_curves  # loads matplotlib
     from wwwserve.agents.evaluation.report.figure import draw_report
 
@@ -100,8 +102,7 @@ def report(run: RunConfig, subject: LoadedPolicy, result: Result, behaviour: Beh
     sentences = describe_result(comparison)
     if not comparison.is_served:
         sentences = describe_learning(curves.get(WELFARE_CURVE, [])) + sentences
-    if "quote/reward_mean" in curves:
-        sentences.append(_describe_quote(run, subject, result, tracker))
+    sentences += notes
     if advised := advice.card_entries.get("advice"):
         sentences.append(f"Validation on other episodes advises serving {advised['policy']} under reserve={advised['reserve']}.")
     path = result.folder / "report.png"
@@ -114,13 +115,17 @@ def report(run: RunConfig, subject: LoadedPolicy, result: Result, behaviour: Beh
     print("", *sentences, "", sep="\n")
 
 
-def _describe_quote(run: RunConfig, subject: LoadedPolicy, result: Result, tracker: Tracker) -> str:
-    """Play the evaluation's episodes again with the formula, and log what the learned quote adds."""
+def score_quote(run: RunConfig, subject: LoadedPolicy, result: Result, tracker: Tracker) -> list[str]:
+    """Play the evaluation's episodes again with the formula, and log and describe what a learned quote adds."""
+    from wwwserve.agents.evaluation.plots import read_curves  # loads matplotlib
+
+    if "quote/reward_mean" not in read_curves(result.folder / METRICS):
+        return []
     if result.policy is None or not any(subject.quote.weights):
-        return "Validation did not favour a learned quote, so the policy keeps the formula."
+        return ["Validation did not favour a learned quote, so the policy keeps the formula."]
     plain = replace(load_trained(result.policy, sample_seed=run.eval_first_seed), quote=QuoteFunction())
     welfare = result.evaluation.played[subject.name].metrics["welfare"]
     gain = paired_difference(welfare, welfare_by_episode(run, plain, run.eval_first_seed, run.eval_seeds), mean)
     tracker.log({"eval/quote_gain": gain.point}, result.agent_steps)
     interval = f"95% interval {gain.low:+,.0f} to {gain.high:+,.0f}"
-    return f"Compared with the formula, its learned quote adds {gain.point:+,.0f} ({interval})."
+    return [f"Compared with the formula, its learned quote adds {gain.point:+,.0f} ({interval})."]

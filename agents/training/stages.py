@@ -12,7 +12,7 @@ from wwwserve.agents.policies.policy import load, load_trained
 from wwwserve.agents.policies.registry import policy_files
 from wwwserve.agents.training.advice import Advice
 from wwwserve.agents.training.baselines import evaluating_baselines
-from wwwserve.agents.training.outputs import publish, report, report_scores
+from wwwserve.agents.training.outputs import publish, report, report_scores, score_quote
 from wwwserve.agents.training.recipes import PolicyRecipe, ReserveRecipe, recipe_of
 from wwwserve.agents.training.result import Result
 from wwwserve.agents.training.resume import AUTO, WARM_START_COPY
@@ -86,10 +86,11 @@ def train_policy(recipe: PolicyRecipe, start: Start, tracker: Tracker) -> Result
         evaluation, behaviour = evaluate(subject)
 
     result = Result(run.title, folder, policy, trained.steps, trained.wall_s, subject.name, evaluation, run.scored_metric)
+    notes = score_quote(run, subject, result, tracker)
     report_scores(run, subject, result, tracker)
     advice = recipe.advise(policy, tracker, trained.steps)
     policy = publish(run, policy, result, advice, tracker, start.steps_of_other_run)
-    report(run, subject, result, behaviour, advice, tracker)
+    report(run, subject, result, behaviour, advice, tracker, *notes)
     print(recipe.commands(policy, folder, advice))
     return replace(result, policy=policy)
 
