@@ -27,6 +27,7 @@ PURPOSES = {
     "ppo_provider_v3": "such a node, with a learned markup",
     "ppo_provider_v2": "a node that trades without a target attainment",
     "ppo_provider": "a market of providers that compete and set prices",
+    "ppo_router": "the default scenario, with a learned quote",
     "ppo_fleet_v2": "one operator's fleet, whose engines can be released",
     "ppo_general": "engines that always run",
     "ppo_wwwserve": "the dispatch game, market=wwwserve",

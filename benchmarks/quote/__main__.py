@@ -21,11 +21,11 @@ from wwwserve.agents.evaluation.episodes import make_batch, play_episodes, score
 from wwwserve.agents.evaluation.metrics import FIRST_SEED
 from wwwserve.agents.evaluation.served import Deployment, play_served
 from wwwserve.agents.git_info import source
-from wwwserve.agents.policies.registry import folder_of
 from wwwserve.agents.training import quote_search
 from wwwserve.agents.training.advice import advise_reserve
 from wwwserve.agents.training.settings import Learner
 from wwwserve.agents.training.tracking import NoTracker
+from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.quote_function import QuoteFunction
 from wwwserve.reserve_model import FALLBACK, LEARNED
 
@@ -96,6 +96,28 @@ def one_owner(episodes: int) -> Row:
     return rows
 
 
+def behaviour(episodes: int) -> Row:
+    """Describe where the router's requests go, with each quote."""
+    rows = {}
+    for key, quote in ("learned", None), ("formula", QuoteFunction()):
+        policy = loaded(ROUTER, quote)
+        market = make_batch(default_market(), policy, FIRST_SEED, range(episodes), record=True)
+        play_episodes(market, policy)
+        requests = market.outcomes()
+        requests = requests[requests["executor"] >= 0]
+        step_s = market.world.profile["weight_read_s"].reshape(episodes, -1)
+        is_present = np.arange(market.providers) < market.present()[:, None]
+        is_fast = step_s < np.nanmedian(np.where(is_present, step_s, np.nan), axis=1, keepdims=True)
+        priority, flex = (requests[requests["tier"] == TIER_NAMES.index(tier)] for tier in ("priority", "flex"))
+        rows[key] = {
+            "priority_on_fast": float(is_fast[priority["network"], priority["executor"]].mean()),
+            "flex_at_home": float(np.mean(flex["origin"] == flex["executor"])),
+            "flex_latency_s": float(np.median(flex["latency_s"])),
+            "starts": float(market.engines()["starts"].sum() / episodes),
+        }
+    return rows
+
+
 def formula_only(name: str, episodes: int) -> Row:
     return {"formula": play(loaded(name), episodes)}
 
@@ -109,17 +131,16 @@ def rows(*, is_quick: bool) -> Iterator[tuple[str, "partial[Row]"]]:
     short = ["agents.steps=24_000"] if is_quick else []
     for seed in range(1 if is_quick else SEEDS):
         yield f"ppo {seed}", partial(training, episodes, f"seed={seed}", *short)
-    yield "cooperative", partial(training, episodes, "agents.peer_weight=0.6", *short)
     yield CENTRAL_RULE, partial(central_rule, episodes, *short)
     for name in report.OTHER_RULES:
         yield name, partial(formula_only, name, episodes)
     for name in NODE_RULE, CONSTANT:
         yield f"served {name}", partial(under_reserves, name, few)
-    if folder_of(ROUTER):
-        yield ROUTER, partial(both_quotes, ROUTER, episodes)
-        yield f"served {ROUTER}", partial(under_reserves, ROUTER, few)
-        yield "slow engines", partial(both_quotes, ROUTER, few, 1.3)
-        yield "one owner", partial(one_owner, few)
+    yield ROUTER, partial(both_quotes, ROUTER, episodes)
+    yield f"served {ROUTER}", partial(under_reserves, ROUTER, few)
+    yield "slow engines", partial(both_quotes, ROUTER, few, 1.3)
+    yield "one owner", partial(one_owner, few)
+    yield "behaviour", partial(behaviour, min(few, 64))
 
 
 def cached_row(name: str, compute: Callable[[], Row]) -> Row:

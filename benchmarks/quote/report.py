@@ -3,12 +3,14 @@
 from collections.abc import Mapping, Sequence
 
 import numpy as np
+from matplotlib.figure import Figure
 
 from benchmarks.baselines.report import CENTRAL_RULE as CENTRAL_RULE  # noqa: PLC0414 - the study shares these names
 from benchmarks.baselines.report import FORMATS, format_means, lead
 from benchmarks.baselines.report import NODE_RULE as NODE_RULE  # noqa: PLC0414 - likewise
 from benchmarks.published import Found
 from wwwserve.agents.benchmark.reports import markdown
+from wwwserve.agents.evaluation.plots import BLUE
 from wwwserve.agents.evaluation.statistics import Array, cell
 
 ROUTER = "ppo_router"
@@ -23,7 +25,7 @@ Metrics = Mapping[str, Array]
 """Each is (training runs, episodes)."""
 
 
-def _metrics(results: Found, name: str, part: str) -> Metrics:
+def metrics_of(results: Found, name: str, part: str) -> Metrics:
     """`ppo` stands for all its seeds."""
     runs: Sequence[Found] = [row[part] for key, row in results.items() if name in {key, key.partition(" ")[0]}]
     return {key: np.array([run[key] for run in runs]) for key in runs[0]}
@@ -34,7 +36,7 @@ def _lead(own: Metrics, other: Metrics) -> str:
 
 
 def headline(results: Found) -> str:
-    rule = _metrics(results, CENTRAL_RULE, "formula")
+    rule = metrics_of(results, CENTRAL_RULE, "formula")
     pairs = {
         ROUTER: f"**shipped `{ROUTER}`**",
         "ppo": "**PPO** (`make train`)",
@@ -44,37 +46,37 @@ def headline(results: Found) -> str:
     entries += [(name, label, "formula") for name, label in OTHER_RULES.items()]
     rows = []
     for name, label, quote in entries:
-        own = _metrics(results, name, quote)
+        own = metrics_of(results, name, quote)
         gain = "" if (name, quote) == (CENTRAL_RULE, "formula") else _lead(own, rule)
         rows.append([label if quote == "learned" or name not in pairs else "the same", quote, *format_means(own), gain])
     return markdown(["policy", "quote", "attainment", "GPU cost", "welfare", "lead over the central rule"], rows)
 
 
 def gains(results: Found) -> str:
-    searched = _metrics(results, CENTRAL_RULE, "learned")
-    labels = {ROUTER: f"`{ROUTER}`", "ppo": "`python train.py`", "cooperative": "`agents.peer_weight=0.6`, one run"}
+    searched = metrics_of(results, CENTRAL_RULE, "learned")
+    labels = {ROUTER: f"`{ROUTER}`", "ppo": "`python train.py`"}
     rows = []
     for name, label in labels.items():
-        own = _metrics(results, name, "learned")
-        rows.append([label, f"{own['welfare'].mean():,.0f}", _lead(own, _metrics(results, name, "formula")), _lead(own, searched)])
+        own = metrics_of(results, name, "learned")
+        rows.append(
+            [label, f"{own['welfare'].mean():,.0f}", _lead(own, metrics_of(results, name, "formula")), _lead(own, searched)]
+        )
     table = markdown(["policy", "welfare", "added by its quote", "lead over the central rule with a learned quote"], rows)
-    selfish = _metrics(results, "ppo", "learned")
-    by_seed = " / ".join(f"{welfare:,.0f}" for welfare in selfish["welfare"].mean(axis=1))
-    cooperation = _lead(_metrics(results, "cooperative", "learned"), selfish)
-    return f"{table}\n\nThe welfare of `python train.py` by seed is {by_seed}. The cooperative run leads these by {cooperation}."
+    by_seed = " / ".join(f"{welfare:,.0f}" for welfare in metrics_of(results, "ppo", "learned")["welfare"].mean(axis=1))
+    return f"{table}\n\nThe welfare of `python train.py` by seed is {by_seed}."
 
 
 def as_served(results: Found) -> str:
-    own = _metrics(results, "ppo", "served")
+    own = metrics_of(results, "ppo", "served")
     reserves = sorted({row["reserve"] for name, row in results.items() if name.startswith("ppo ")})
-    free = {key: values[:, : own[key].shape[1]] for key, values in _metrics(results, "ppo", "learned").items() if key in FORMATS}
+    free = {key: values[:, : own[key].shape[1]] for key, values in metrics_of(results, "ppo", "learned").items() if key in FORMATS}
     rows = [
         ["**`python train.py`, as it advises**", " or ".join(reserves), *format_means(own), ""],
         ["the same, without limits", "none", *format_means(free), _lead(own, free)],
     ]
     for name in ROUTER, NODE_RULE, CONSTANT:
         for reserve in "fallback", "learned":
-            other = _metrics(results, f"served {name}", reserve)
+            other = metrics_of(results, f"served {name}", reserve)
             rows.append([f"`{name}`", reserve, *format_means(other), _lead(own, other)])
     return markdown(["as served", "reserve", "attainment", "GPU cost", "welfare", "lead of the first row"], rows)
 
@@ -87,9 +89,24 @@ def harm(results: Found) -> str:
     }
     rows = []
     for label, (name, key) in cases.items():
-        learned, formula = ({"welfare": _metrics(results, name, quote)[key]} for quote in ("learned", "formula"))
+        learned, formula = ({"welfare": metrics_of(results, name, quote)[key]} for quote in ("learned", "formula"))
         rows.append([label, f"{formula['welfare'].mean():,.0f}", _lead(learned, formula)])
     return markdown([f"the quote of `{ROUTER}`", "welfare with the formula", "added by the quote"], rows)
 
 
+def draw(results: Found, figure: Figure) -> None:
+    panels = {
+        "priority_on_fast": ("Priority requests on the\nfaster half of the engines", "{:.0%}"),
+        "flex_at_home": ("Flex requests that\nstay at their origin", "{:.0%}"),
+        "flex_latency_s": ("Median latency\nof flex requests", "{:.0f} s"),
+        "starts": ("Engine starts\nper episode", "{:.1f}"),
+    }
+    quotes = "formula", "learned"
+    for axes, (key, (title, form)) in zip(figure.subplots(1, len(panels)), panels.items(), strict=True):
+        bars = axes.bar(quotes, [results["behaviour"][quote][key] for quote in quotes], color=["#9aa0a8", BLUE], width=0.6)
+        axes.bar_label(bars, fmt=form, padding=2)
+        axes.set(title=title, yticks=[], ymargin=0.15)
+
+
+SIZE = (9, 2.8)
 TABLES = {"headline": headline, "quote_gains": gains, "quote_served": as_served, "quote_harm": harm}
