@@ -11,6 +11,7 @@ from matplotlib.figure import Figure
 from benchmarks import published
 from benchmarks.collusion import report as collusion
 from benchmarks.markets import report as markets
+from benchmarks.quote import report as quote
 from benchmarks.reserve import report as reserve
 from benchmarks.scale import report as scale
 from wwwserve.agents.benchmark.reports import REPORTS
@@ -102,6 +103,7 @@ DRAWINGS: dict[str, tuple[Callable[[Figure], None], tuple[float, float]]] = {
     "collusion": (lambda figure: collusion.draw(published.kept("simulator/collusion"), figure), collusion.SIZE),
     "reserve_day": (lambda figure: reserve.draw_day(published.kept("simulator/reserve"), figure), reserve.DAY_SIZE),
     "reserve": (lambda figure: reserve.draw_frontier(published.kept("simulator/reserve"), figure), reserve.FRONTIER_SIZE),
+    "quote": (lambda figure: quote.draw(published.kept("simulator/quote"), figure), quote.SIZE),
     "scale": (lambda figure: scale.draw(figure, published.kept("live/scale")), scale.SIZE),
 }
 UNPUBLISHED = ("learners", "speed", "elastic", "prices", "populations")

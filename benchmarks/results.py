@@ -21,6 +21,7 @@ from benchmarks.outage import report as outage
 from benchmarks.owners import report as owners
 from benchmarks.paper import report as paper
 from benchmarks.published import LEARNED, SETTINGS, TUNED, Found, benchmark, kept, settings_of
+from benchmarks.quote import report as quote
 from benchmarks.reserve import report as reserve
 from benchmarks.scale import report as scale
 from benchmarks.served import report as served
@@ -125,7 +126,6 @@ def excerpt(text: str, rows: str, without: Collection[str]) -> str:
 
 
 WRITERS: dict[str, Callable[[], str]] = {
-    "headline": baselines.headline_table,
     "open_market": baselines.leaderboard_table,
     "gains": paper.gains,
     "live_fleets": live_fleets,
@@ -135,6 +135,7 @@ WRITERS: dict[str, Callable[[], str]] = {
     "limits": summaries.limits,
 }
 TABLES: dict[str, Callable[[Found], str]] = {
+    **quote.TABLES,
     "scale": scale.table,
     "routing": routing.table,
     "paper_latencies": paper.latencies,
@@ -167,7 +168,6 @@ TABLES: dict[str, Callable[[Found], str]] = {
     "dispatch_live": games.live_table,
     "heads": games.heads_tables,
     "served": served.default_table,
-    "cost_of_limits": served.cost_of_limits,
     "providers": served.providers_table,
     "finetune": served.finetune_table,
     "fallback_stress": served.stress_table,

@@ -11,15 +11,6 @@ from wwwserve.agents.policies.registry import TUNED_OPEN_RULES
 
 CENTRAL_RULE, NODE_RULE = TUNED_OPEN_RULES
 FORMATS = {"attainment": ".1%", "gpu_cost": ".0%", "welfare": ",.0f"}
-HEADLINE = {
-    "ppo": "**PPO** (`make train`)",
-    CENTRAL_RULE: f"best central rule, `{CENTRAL_RULE}`",
-    NODE_RULE: f"best rule that a node can run, `{NODE_RULE}`",
-    "always_on": "shared GPUs, always on",
-    "hpa": "Kubernetes' HPA",
-    TUNED: "the paper's rules, tuned",
-    "paper": "the paper's rules, as published",
-}
 Scores = Mapping[str, Mapping[str, Array]]
 """Policy -> metric -> (training runs, episodes)."""
 
@@ -47,15 +38,6 @@ def lead(scores: Scores, name: str, other: str) -> Estimate:
 
 def format_means(metrics: Mapping[str, Array]) -> list[str]:
     return [format(metrics[key].mean(), form) for key, form in FORMATS.items()]
-
-
-def headline_table() -> str:
-    scores = open_scores()
-    rows = [
-        [label, *format_means(scores[name]), "" if name == "ppo" else cell(lead(scores, "ppo", name), "+,.0f")]
-        for name, label in HEADLINE.items()
-    ]
-    return markdown(["policy", "attainment", "GPU cost", "welfare", "PPO's lead"], rows)
 
 
 def leaderboard_table() -> str:

@@ -48,7 +48,8 @@ def headline(results: Found) -> str:
     for name, label, quote in entries:
         own = metrics_of(results, name, quote)
         gain = "" if (name, quote) == (CENTRAL_RULE, "formula") else _lead(own, rule)
-        rows.append([label if quote == "learned" or name not in pairs else "the same", quote, *format_means(own), gain])
+        policy = label if quote == "learned" or name not in pairs else "the same"
+        rows.append([policy, "none" if name in {"hpa", "paper"} else quote, *format_means(own), gain])
     return markdown(["policy", "quote", "attainment", "GPU cost", "welfare", "lead over the central rule"], rows)
 
 

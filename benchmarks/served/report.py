@@ -11,9 +11,9 @@ from wwwserve.agents.policies.registry import OPEN_POLICY
 
 CONTROL = "constant"
 _HEADLINE = {
-    "as trained": ("**`python train.py`**, as trained", "none"),
-    "fallback": ("`python train.py`, served", "fallback"),
-    "learned": ("**`python train.py`, served by default**", "learned"),
+    "as trained": ("PPO with the formula, as trained", "none"),
+    "fallback": ("PPO with the formula", "fallback"),
+    "learned": ("PPO with the formula", "learned"),
     OPEN_POLICY: ("shipped provider", "learned"),
     CONTROL: ("constant that releases whenever it may", "learned"),
     "always_on": ("shared GPUs, always on", "none"),
@@ -33,16 +33,6 @@ def default_table(results: Found) -> str:
         for name, label in _HEADLINE.items()
     ]
     return markdown(["default scenario", "reserve", "attainment", "GPU cost", "welfare", "over the constant"], rows)
-
-
-def cost_of_limits(results: Found) -> str:
-    attainment, welfare = (
-        np.mean(_episodes(results, "learned", key) - _episodes(results, "as trained", key)) for key in ("attainment", "welfare")
-    )
-    return (
-        "When you [serve the policy](docs/leaderboard.md#the-default-training-as-served), a node's default safety limits "
-        f"change its attainment by {100 * attainment:+.1f} points, and its welfare by {welfare:+,.0f}."
-    )
 
 
 def providers_table(results: Found) -> str:

@@ -55,7 +55,7 @@ def test_default_run_is_compared_with_the_tuned_rules_and_the_released_ones():
     assert {CENTRAL_RULE, NODE_RULE, "tuned_autoscaler", "pricing_rule"} <= set(configure(RunConfig, []).baselines)
 
 
-def test_stored_results_support_the_headline():
+def test_with_the_formula_ppo_is_level_with_the_tuned_rules():
     scores = open_scores()
     for rule in (CENTRAL_RULE, NODE_RULE):
         gain = lead(scores, "ppo", rule)

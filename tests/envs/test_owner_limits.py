@@ -67,12 +67,14 @@ def test_unequal_engines_that_are_slower_than_believed_attain_about_as_much_as_a
 
 
 @pytest.mark.long
-def test_the_cheapest_seller_keeps_room_for_its_users_when_expensive_peers_buy_from_it():
+@pytest.mark.parametrize("quote_of", ["always_on", "ppo_router"])
+def test_the_cheapest_seller_keeps_room_for_its_users_when_expensive_peers_buy_from_it(quote_of):
     hours = dict.fromkeys(("env.horizon_s", "env.arrivals_until_s"), 7200)
     day = scenario(str(DAYS[6]))
     demand = {"env.wave": None, "env.providers.0.demand.schedule": [[7200, 0.7, 0.7]]}
     simulation = simulation_of(day, hours | demand | {"env.limits.reserve": "learned"})
-    lineup = mix_policies(load("constant:4-1-4-4"), {0: load("constant:4-1-4-1")}, simulation.env.population)
+    peers, cheapest = (replace(load(f"constant:4-1-4-{price}"), quote=load(quote_of).quote) for price in (4, 1))
+    lineup = mix_policies(peers, {0: cheapest}, simulation.env.population)
 
     def misses(make_or_buy):
         batch = make_batch(simulation, lineup, FIRST_SEED, range(1), record=False)
@@ -113,9 +115,14 @@ def test_limits_that_cannot_apply_are_refused():
         replace(market("10-chat"), market=terms("quotes")).batch()
 
 
-@pytest.mark.parametrize("name", ["chats", "summaries", "changing lengths"])
+@pytest.mark.parametrize(
+    ("name", "quote_of"),
+    [("chats", "always_on"), ("summaries", "always_on"), ("changing lengths", "always_on"), ("summaries", "ppo_router")],
+)
 @pytest.mark.long
-def test_admission_control_beats_a_cap_in_an_overload_and_recovers(name):
+def test_admission_control_beats_a_cap_in_an_overload_and_recovers(name, quote_of, monkeypatch):
+    monkeypatch.setattr(overload, "load", lambda policy: replace(load(policy), quote=load(quote_of).quote))
+
     def play(policy, settings):
         return overload.play(overload.TRAFFIC[name], 2.0, policy, settings, seed=7, episodes=2)
 

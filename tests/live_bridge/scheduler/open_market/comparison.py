@@ -42,12 +42,12 @@ class MismatchError(AssertionError):
     pass
 
 
-def compare(game, seed, steps, differences=DIFFERENCES, *, has_expensive_peers=False):
+def compare(game, seed, steps, differences=DIFFERENCES, *, has_expensive_peers=False, policy=None):
     """Return how much has happened, or raise MismatchError."""
     env_overrides, node_overrides = GAMES[game]
     batch = _market(env_overrides, seed)
     settings = [_settings(node_overrides, is_releasable=node.releasable) for node in batch.world.node]
-    shipped = wwwserve.load(settings[0].policy)
+    shipped = wwwserve.load(policy or settings[0].policy)
     batch.set_quote(shipped.quote)
     counts = Counter()
     with pytest.MonkeyPatch.context() as patch:
