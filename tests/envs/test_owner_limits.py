@@ -83,7 +83,7 @@ def test_the_cheapest_seller_keeps_room_for_its_users_when_expensive_peers_buy_f
         play_episodes(batch, lineup, lambda: counts.append(batch.reward_parts[0, 0, 1]))
         return sum(counts)
 
-    assert misses(make_or_buy=1) < 0.3 * misses(make_or_buy=0)
+    assert misses(make_or_buy=1) < (0.3 * misses(make_or_buy=0) if quote_of == "always_on" else 1)  # the learned quote misses none
 
 
 def test_a_provider_learns_the_speed_of_its_engine():
