@@ -22,3 +22,9 @@
     - "reload: a class that imports only once: revoked key 200 -> 403; *; log not reloaded -> reloaded; *"
   Every member keeps a copy of the ledger:
     - "shipped: live *: ledger.follow False -> True"
+0.11.0:
+  Cooperating providers no longer learn a cartel by default:
+    - "shipped: agents *: heads None -> ${learned_heads:}"
+  Runs in the open market learn the quote, and the published benchmark keeps the formula:
+    - "shipped: preset=finetune: quote_search.share 0.0 -> 1.0"
+    - "shipped: benchmark *open*: learners.ppo * -> *quote_search.share=0*"
