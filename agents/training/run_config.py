@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from wwwserve.agents.evaluation.episodes import check_tables
 from wwwserve.agents.evaluation.metrics import BUYER_METRICS, METRICS, RELATIVE
 from wwwserve.agents.training.recipes import ELASTIC_BASELINES as ELASTIC_BASELINES  # noqa: PLC0414 - programs import it from here
+from wwwserve.agents.training.recipes import FLEET_BASELINES as FLEET_BASELINES  # noqa: PLC0414 - likewise
 from wwwserve.agents.training.recipes import PolicyRecipe, recipe_of, refuse_conflicts
 from wwwserve.agents.training.resume import resume_path, run_folder_of, with_stored_settings
 from wwwserve.agents.training.run_settings import RunSettings
