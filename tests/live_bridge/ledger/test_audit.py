@@ -280,13 +280,15 @@ async def test_an_audits_memory_does_not_grow_with_the_journal(engine, monkeypat
         for numbers in (range(1, 41), range(41, 401)):
             trades = [(hold(bob, f"h{number}", 5), paid(bob, f"h{number}", 5), Clear(voucher(number))) for number in numbers]
             await accepted(ledger, ann, *(terms for trade in trades for terms in trade))
-            totals = Totals()
-            await audit_store(ledger.store)  # fills caches and Python's free lists
-            tracemalloc.start()
-            try:
-                await audit_store(ledger.store, totals)
-                peaks.append(tracemalloc.get_traced_memory()[1])
-            finally:
-                tracemalloc.stop()
+            samples = []
+            for _ in range(3):  # the first fills caches, and tracemalloc also counts other threads
+                totals = Totals()
+                tracemalloc.start()
+                try:
+                    await audit_store(ledger.store, totals)
+                    samples.append(tracemalloc.get_traced_memory()[1])
+                finally:
+                    tracemalloc.stop()
+            peaks.append(min(samples))
     assert peaks[1] < 1.5 * peaks[0]
     assert (totals.counts["settle"], totals.micro["settle"]) == (800, 400 * 6), "clearings count as trades"
