@@ -1,0 +1,118 @@
+"""Plays the shipped router with and without its quote on real nodes in virtual time. Rows are cached in runs/quote/nodes."""
+
+import argparse
+import json
+import shutil
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import yaml
+
+from benchmarks import virtual_nodes
+from benchmarks.measure import ROOT, command_line
+from benchmarks.published import Found
+from benchmarks.quote.report import ROUTER
+from live_bridge.tools import cluster_config
+from live_bridge.tools.metric_diff import numbers
+from live_bridge.tools.scenario import FINISHED, Episode, RunResult
+from wwwserve.agents.atomic_io import write_results
+from wwwserve.agents.benchmark.reports import markdown
+from wwwserve.agents.evaluation.metrics import FIRST_SEED
+from wwwserve.agents.evaluation.statistics import Array, cell, margin_of_error
+from wwwserve.agents.git_info import source
+from wwwserve.conf import read_yaml
+from wwwserve.market.action import TIER_NAMES
+
+FOLDER = Path("runs/quote/nodes")
+EPISODES, REPLAYS = 4, 8
+QUOTES = "learned", "formula"
+METRICS = {
+    "welfare": ("welfare", 1, ",.0f"),
+    "slo_attainment": ("attainment, %", 100, ".1f"),
+    "gpu_cost": ("GPU cost, %", 100, ".1f"),
+    "flex_at_home": ("flex requests at their origin, %", 100, ".1f"),
+    "flex_latency_s": ("median latency of flex requests, s", 1, ".1f"),
+}
+"""Label, scale and format."""
+
+
+def write_router_without_quote() -> Path:
+    folder = FOLDER / f"{ROUTER}_formula"
+    shutil.copytree(ROOT / "policies_trained" / ROUTER, folder, dirs_exist_ok=True)
+    card = read_yaml(folder / "card.yaml") | {"name": folder.name}
+    del card["quote_weights"]
+    (folder / "card.yaml").write_text(yaml.safe_dump(card, sort_keys=False), encoding="utf-8")
+    return folder.resolve()
+
+
+def score(episode: Episode, results: list[RunResult]) -> dict[str, float]:
+    """Average METRICS over runs of one episode."""
+    is_flex = np.array([request.tier == TIER_NAMES.index("flex") for request in episode.demand])
+    scores = []
+    for result in results:
+        flex = result.rows[is_flex & (result.rows["status"] == FINISHED)]
+        behaviour = {"flex_at_home": 1.0 - flex["delegated"].mean(), "flex_latency_s": np.median(flex["latency_s"])}
+        scores.append(numbers(result, episode) | behaviour)
+    return {key: round(float(np.mean([one[key] for one in scores])), 4) for key in METRICS}
+
+
+def play(seed: int, policies: list[str], *settings: str) -> dict[str, Any]:
+    """Take the market and the limits of `live_bridge compare`. Both quotes run at once, so the host's load affects them alike."""
+    parser = argparse.ArgumentParser()
+    cluster_config.add_arguments(parser)
+    config = cluster_config.read(parser.parse_args(["--scenario=waves", "--time-scale=1", f"--seed={seed}", *settings]), policies)
+    episode = config.simulate(policies, REPLAYS)
+    with ThreadPoolExecutor() as pool:
+        runs = list(pool.map(partial(virtual_nodes.play, config, episode), policies))
+    row: dict[str, Any] = {"seed": seed, "requests": len(episode.demand)}
+    for quote, run, replays in zip(QUOTES, runs, episode.played.values(), strict=True):
+        row[quote] = {"nodes": score(episode, [run.result]), "simulator": score(episode, replays), "cpu_s": round(run.cpu_s, 2)}
+    return row
+
+
+def _interval(values: Array, form: str) -> str:
+    if len(values) == 1:
+        return format(values[0], form)
+    return cell(values.mean() + margin_of_error(values) * np.array([0, -1, 1]), form)
+
+
+def table(results: Found) -> str:
+    episodes, rows = results["episodes"], []
+    for key, (label, scale, form) in METRICS.items():
+        cells = [label]
+        for world in "nodes", "simulator":
+            learned, formula = (scale * np.array([row[quote][world][key] for row in episodes]) for quote in QUOTES)
+            cells += [format(formula.mean(), form), _interval(learned - formula, f"+{form}")]
+        rows.append(cells)
+    columns = [f"{len(episodes)} episodes", "nodes, formula", "added by the quote", "simulator, formula", "added by the quote"]
+    ratios = np.array([row["learned"]["cpu_s"] / row["formula"]["cpu_s"] for row in episodes])
+    cpu_time = f"With the quote, CPU time per request is {_interval(ratios, '.3f')} times that with the formula."
+    return f"{markdown(columns, rows)}\n\n{cpu_time}"
+
+
+def main() -> None:
+    parser = command_line("quote.nodes", __doc__, "one episode of a minute, which is not cached")
+    parser.add_argument("--episodes", type=int, default=EPISODES, metavar="N", help="default: %(default)s")
+    args = parser.parse_args()
+    if args.episodes < 1:
+        parser.error(f"--episodes must be >= 1, got {args.episodes}")
+    policies = [ROUTER, str(write_router_without_quote())]
+    origin = source()._asdict()
+    episodes = [origin | play(FIRST_SEED, policies, "env.horizon_s=60")] if args.quick else []
+    for seed in range(FIRST_SEED, FIRST_SEED + (0 if args.quick else args.episodes)):
+        file = FOLDER / f"{seed}.json"
+        if not file.exists():
+            write_results(file, origin | play(seed, policies))
+            print(f"done: {file}", file=sys.stderr)
+        episodes.append(json.loads(file.read_bytes()))
+    if args.json:
+        write_results(args.json, {"episodes": episodes})
+    print(table({"episodes": episodes}))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,135 @@
+"""Plays an episode on real nodes with fake engines, all in one process and in virtual time. Linux only.
+
+`play` starts that process, whose clocks are replaced for good. Messages cross the loopback interface and take no virtual time.
+"""
+
+import asyncio
+import gc
+import os
+import pickle
+import resource
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from functools import lru_cache, partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from benchmarks.virtual_loop import VirtualLoop
+
+if TYPE_CHECKING:
+    from live_bridge.tools.cluster_config import ClusterConfig
+    from live_bridge.tools.scenario import Episode, RunResult
+
+
+class Run(NamedTuple):
+    result: "RunResult"
+    cpu_s: float  # of nodes, engines and clients, from the first request to the horizon
+
+
+def play(config: "ClusterConfig", episode: "Episode", policy: str) -> Run:
+    from benchmarks.measure import child
+
+    with tempfile.TemporaryDirectory() as folder:
+        file = Path(folder, "run.pickle")
+        file.write_bytes(pickle.dumps((config, episode, policy)))
+        child([sys.executable, "-m", "benchmarks.virtual_nodes", str(file)], OMP_NUM_THREADS="1")
+        return Run(*pickle.loads(file.read_bytes()))  # noqa: S301 - written by the child
+
+
+class _Loop(VirtualLoop):
+    """Without threads, during whose work the time would jump."""
+
+    def run_in_executor(self, executor: Any, func: Callable[..., Any], *args: Any) -> "asyncio.Task[Any]":  # type: ignore[override]
+        async def call() -> Any:
+            return func(*args)
+
+        return self.create_task(call())
+
+    def lag(self) -> float:
+        return 0.001  # as with epoll
+
+    def read_clock(self) -> float:
+        self.now_s += 1e-9  # nodes divide by the time between two readings
+        return self.now_s
+
+
+def _patch(loop: _Loop) -> None:
+    """Replace clocks and threads before live_bridge binds them, and save work that decides nothing."""
+    time.monotonic = time.perf_counter = loop.read_clock
+    time.time = lambda: 1.8e9 + loop.read_clock()
+    time.time_ns = lambda: round(1e9 * time.time())
+    os.fsync = lambda _: None
+
+    from live_bridge import identity
+    from live_bridge.engine import prometheus
+    from live_bridge.http import client
+    from live_bridge.observability.status import NodeStatus
+    from live_bridge.scheduler import policy_runner
+    from live_bridge.tools import load_generator
+
+    class InlineInference(policy_runner.InferenceThread):
+        def __init__(self) -> None:
+            self.close = lambda: None
+
+        def ask(self, policy: Any, seen: Any) -> Any:
+            return loop.run_in_executor(None, policy_runner.ask, policy, *seen)
+
+    policy_runner.InferenceThread = InlineInference
+    client.SWEEP_S = load_generator.PROBE_S = 1.0
+    identity.crypto_sign = lambda *_: bytes(identity.SIGNATURE_BYTES)
+    identity.crypto_sign_open = lambda *_: None
+    parse = prometheus.samples
+    prometheus.samples = lru_cache(4096)(lambda *args: list(parse(*args)))
+    NodeStatus.sample = lambda _: asyncio.sleep(0)  # the dashboard's curves
+
+
+async def _play(config: "ClusterConfig", episode: "Episode", policy: str, folder: Path) -> Run:
+    from live_bridge.clock import Clock
+    from live_bridge.config import node_settings
+    from live_bridge.http.client import HttpClient
+    from live_bridge.node import Node
+    from live_bridge.tools.cluster_config import write_node_configs
+    from live_bridge.tools.compare_simulator import run_result, targets_of
+    from live_bridge.tools.load_generator import LoadGenerator
+    from live_bridge.tools.local_cluster import LocalCluster, states_of, wealth_of
+
+    members = write_node_configs(
+        config._replace(overrides={"limits.max_waiting": None} | config.overrides), episode, policy, folder
+    )
+    urls = [member.url for member in members]
+    running = []
+    for member in members:
+        read_settings = partial(node_settings, Path(member.words[-1]), {})
+        node = Node(read_settings(), read_settings)
+        running.append(asyncio.create_task(node.run()))
+        while not node.ready:
+            if running[-1].done():
+                running[-1].result()
+            await asyncio.sleep(0.1)
+    async with HttpClient() as client:
+        await LocalCluster(client, ready_s=config.ready_s, stop_s=0.0).until_acquainted(urls)
+        targets = await targets_of(client, urls, episode.places)
+        clock = Clock(config.time_scale)
+        await clock.sleep(episode.decision_interval_s - clock.phase_s(episode.decision_interval_s))
+        before = await states_of(client, urls)
+        gc.freeze()
+        gc.set_threshold(20_000, 20, 20)
+        clock = Clock(config.time_scale)
+        began_s = time.process_time()
+        outcomes = await LoadGenerator(targets, client, clock, stream=False).play(episode.demand, episode.horizon_s)
+        await clock.sleep(episode.horizon_s - clock.now())
+        cpu_s = time.process_time() - began_s
+        result = run_result(episode, outcomes, before, await states_of(client, urls), await wealth_of(client, urls[0]))
+    return Run(result, cpu_s)
+
+
+if __name__ == "__main__":
+    file = Path(sys.argv[1])
+    loop = _Loop()
+    _patch(loop)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    run = loop.run_until_complete(_play(*pickle.loads(file.read_bytes()), file.parent))  # noqa: S301 - written by `play`
+    file.write_bytes(pickle.dumps(tuple(run)))
+    os._exit(0)  # the nodes need not drain
