@@ -87,13 +87,13 @@ class InviteOnlyNetwork(RunningNodes):
         super().__init__([], [], cluster, client)
         self.folder = folder
 
-    async def add(self, command, engine, output_price, is_public=False):
+    async def add(self, command, engine, output_price, is_public=False, policy=NEVER):
         """Start a node that is named after its model. The first one is the keeper."""
         port, public = reserve_ports(2)
         settings = {
             "engine": {"url": engine.url} | steady()["engine"],
             "trade": {"price": [{"prompt": 10, "output": output_price}]},
-            "policy": NEVER,
+            "policy": policy,
         }
         if is_public:
             settings["members"] = {"address": f"127.0.0.1:{public}"}
@@ -157,6 +157,15 @@ async def test_either_version_invites_the_other_and_both_buy_and_sell_in_the_ope
         await assert_sale(network, small, buyer=1, seller=0, price=40 * 10 + 5 * 100)
         audit = await run(commands[1], "ledger", "audit", network.urls[0])
         assert "2 accounts" in audit, "the member's version accepts the keeper's ledger"
+
+
+@pytest.mark.parametrize("command", ["0.11.0"], indirect=True)
+async def test_a_release_without_learned_quotes_trades_with_a_node_that_has_one(tmp_path, command):
+    async with invite_only(tmp_path) as network, Engine(model="new") as new, Engine(model="old") as old:
+        await network.add(COMMAND, new, output_price=100, is_public=True, policy="ppo_router")
+        await network.add(command, old, output_price=300)
+        await assert_sale(network, old, buyer=0, seller=1, price=40 * 10 + 5 * 300)
+        await assert_sale(network, new, buyer=1, seller=0, price=40 * 10 + 5 * 100)
 
 
 @pytest.mark.parametrize("command", ["0.10.0"], indirect=True)
