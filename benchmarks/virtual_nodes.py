@@ -1,7 +1,9 @@
 """Plays an episode on real nodes with fake engines, all in one process and in virtual time. Linux only.
 
 `play` starts that process, whose clocks are replaced for good. Messages cross the loopback interface and take no virtual time.
+To save CPU time, nodes neither compute nor check signatures.
 """
+# mypy: disable-error-code="assignment, method-assign, misc"
 
 import asyncio
 import gc
@@ -130,6 +132,7 @@ if __name__ == "__main__":
     loop = _Loop()
     _patch(loop)
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    run = loop.run_until_complete(_play(*pickle.loads(file.read_bytes()), file.parent))  # noqa: S301 - written by `play`
+    config, episode, policy = pickle.loads(file.read_bytes())  # noqa: S301 - written by `play`
+    run = loop.run_until_complete(_play(config, episode, policy, file.parent))
     file.write_bytes(pickle.dumps(tuple(run)))
     os._exit(0)  # the nodes need not drain
