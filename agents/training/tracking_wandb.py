@@ -17,6 +17,8 @@ from wwwserve.wandb_mode import finish_run, resolved, start_run
 
 STEP = "global_step"
 """The x axis of every chart: agent-steps."""
+_LEARNER_STEP = "learner_step"
+"""The step of the learner's last update. The quote search counts on from there, so STEP can be higher."""
 
 
 class WandbTracker:
@@ -30,23 +32,31 @@ class WandbTracker:
             self._environment.restore()
             raise
         self._run.define_metric(STEP)
+        self._run.define_metric(_LEARNER_STEP, hidden=True)
         self._run.define_metric("*", step_metric=STEP)
         self.id: str | None = self._run.id
         self.where: str | None = str(Path(self._run.dir).parent) if self._run.offline else self._run.url
         self._finished = False
         self._uploaded_step = -1  # by earlier starts of this run
+        self._uploaded_learner_step = -1
         if self._run.offline:
             sys.stderr.write(f"W&B: offline; to upload this run later: wandb login && wandb sync {self.where}\n")
         elif run.history is not None:  # after a kill, the server may be behind the checkpoint or ahead of it
             self._uploaded_step = self._run.summary.get(STEP, -1)
+            self._uploaded_learner_step = self._run.summary.get(_LEARNER_STEP, self._uploaded_step)
         for values, step in run.history or ():  # offline, all of it: a signal may have truncated the files of earlier starts
             if step > self._uploaded_step:
                 self.log(values, step)
 
     def log(self, values: Mapping[str, float], step: int) -> None:
-        if not values.keys().isdisjoint({"train/wall_s", "quote/reward_mean"}) and step <= self._uploaded_step:
+        if "train/wall_s" in values:
+            if step <= self._uploaded_learner_step:
+                return
+            self._uploaded_step = min(self._uploaded_step, step)  # new levels get a new quote search
+            values = {**values, _LEARNER_STEP: step}
+        if "quote/reward_mean" in values and step <= self._uploaded_step:
             return
-        if "curve/welfare" in values and step < self._uploaded_step:
+        if "curve/welfare" in values and step < self._uploaded_learner_step:
             return
         self._run.log({**values, STEP: step})
 

@@ -75,17 +75,30 @@ def test_online_mode_overrides_that_of_wandb(server, mode):
     assert (choose_mode("auto"), choose_mode("online")) == (mode, "online")
 
 
-@pytest.mark.parametrize(("uploaded", "sent"), [(1, [2, 3, 4]), (3, [4])])
+@pytest.mark.parametrize(
+    ("uploaded", "sent"),
+    [
+        ({"global_step": 1}, [2, 2, 3, 4, 5, 6]),
+        ({"global_step": 3}, [4, 5, 6]),
+        pytest.param({"global_step": 5, "learner_step": 4}, [6], id="stopped in the quote search"),
+        pytest.param({"global_step": 5, "learner_step": 2}, [3, 4, 5, 6], id="and continued with more steps"),
+    ],
+)
 def test_a_repeated_job_uploads_each_update_once(server, tmp_path, uploaded, sent):
-    server.summaries["job"] = {"global_step": uploaded}
+    server.summaries["job"] = uploaded
     row = {"train/wall_s": 1.0}
-    about = Run("name", "group", "train", (), {}, Source(None, dirty=False), "job", [(row, 1), (row, 2)])
+    about = Run(
+        "name", "group", "train", (), {}, Source(None, dirty=False), "job", [(row, 1), (row, 2), ({"curve/welfare": 1.0}, 2)]
+    )
     with patch.object(wandb.Run, "log") as log:
         tracker = open_tracker(configure(RunConfig).tracking, tmp_path, about)
         tracker.log(row, 3)
         tracker.log(row, 4)
+        tracker.log({"quote/reward_mean": 1.0}, 5)
+        tracker.log({"quote/reward_mean": 1.0}, 6)
         tracker.finish()
     assert [call.args[0]["global_step"] for call in log.call_args_list] == sent
+    assert {call.args[0].get("learner_step") for call in log.call_args_list} == {None, *sent} - {5, 6}
 
 
 def test_an_offline_restart_records_the_whole_history_after_wandbs_process_was_killed(server, tmp_path):
