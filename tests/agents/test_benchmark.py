@@ -89,6 +89,17 @@ def test_a_fine_tuning_of_0_9_0_keeps_its_entry_unless_it_now_keeps_limits(done,
         planned("finetune.keep_limits=true")
 
 
+def test_a_training_of_0_11_0_gets_more_seeds_without_the_quote_search(done):
+    tasks = {"tiny": TINY | {"set": ["env=tiny", "market=open"]}}
+    Path("mine.yaml").write_text(yaml.safe_dump(MINE | {"tasks": tasks, "learners": {"ppo": ["agents=ppo"]}}))
+    entry = {"name": "ppo", "seed": 0, "welfare": [], "settings": "8a9fa19f5874d38f19ff", "fingerprint": "665a9682d9a4dbed4ec0"}
+    Path("mine/tiny").mkdir(parents=True)
+    Path("mine/tiny/ppo.seed_0.json").write_text(json.dumps(entry))
+    [job] = run.training_jobs(configure(run.Settings, ["benchmark=mine.yaml", "output=."], "benchmark"), 1)
+    training = configure(RunConfig, job.work.args[0])
+    assert (training.seed, training.quote_search.share) == (1, 0)
+
+
 def test_a_benchmark_goes_on_after_a_full_disk_and_its_entries_can_be_trained_again(done, tmp_path, monkeypatch, capsys):
     write = entries.write_results
 

@@ -104,12 +104,16 @@ def test_a_sweep_skips_its_finished_runs(open_tracker):
 
 
 def test_refused_runs_leave_the_folder_unchanged(capsys):
-    kill_at(192, AUTO)
+    kill_at(192, f"{AUTO} quote_search.share=0")
     before = contents()
     with locked(JOB), pytest.raises(SystemExit):
         cli.main(AUTO.split())
     assert "another run" in capsys.readouterr().err
-    for line, reason in (f"{AUTO} seed=1", "seed=0"), ("resume=job agents.steps=96 env.reward.credit=7", "no steps are left"):
+    for line, reason in (
+        (f"{AUTO} seed=1", "seed=0"),
+        (f"{AUTO} quote_search.share=1", "quote_search.share=0"),  # today's default, but asked for
+        ("resume=job agents.steps=96 env.reward.credit=7", "no steps are left"),
+    ):
         with pytest.raises(SystemExit):
             cli.main(line.split())
         assert reason in capsys.readouterr().err

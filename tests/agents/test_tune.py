@@ -93,6 +93,7 @@ def test_the_default_search_of_a_release_continues(tmp_path, monkeypatch, capsys
     monkeypatch.setattr(tune, "train", runs)
     assert tune.main(["trials=2"]) == 0
     assert [(run.market.payment, run.agents.peer_weight) for run in runs.asked] == [(payment, peer_weight)]
+    assert not runs.asked[0].quote_search.share, "its earlier trials did not learn the quote"
     assert tune.main(["trials=1", "seed=1"]) == 0
     assert f"resume={folder}" in capsys.readouterr().err, "a search with other settings names the earlier one"
 
