@@ -31,7 +31,7 @@ from wwwserve.reserve_model import FALLBACK, LEARNED
 
 FOLDER = Path("runs/quote")
 EPISODES, FEW_EPISODES = 512, 256
-SEEDS = 5
+SEEDS, COOPERATIVE_SEEDS = 5, 1
 Row = dict[str, Any]
 
 
@@ -131,6 +131,8 @@ def rows(*, is_quick: bool) -> Iterator[tuple[str, "partial[Row]"]]:
     short = ["agents.steps=24_000"] if is_quick else []
     for seed in range(1 if is_quick else SEEDS):
         yield f"ppo {seed}", partial(training, episodes, f"seed={seed}", *short)
+    for seed in range(1 if is_quick else COOPERATIVE_SEEDS):
+        yield f"cooperative {seed}", partial(training, episodes, f"seed={seed}", "agents.peer_weight=0.6", *short)
     yield CENTRAL_RULE, partial(central_rule, episodes, *short)
     for name in report.OTHER_RULES:
         yield name, partial(formula_only, name, episodes)

@@ -55,7 +55,7 @@ def headline(results: Found) -> str:
 
 def gains(results: Found) -> str:
     searched = metrics_of(results, CENTRAL_RULE, "learned")
-    labels = {ROUTER: f"`{ROUTER}`", "ppo": "`python train.py`"}
+    labels = {ROUTER: f"`{ROUTER}`", "ppo": "`python train.py`", "cooperative": "with `agents.peer_weight=0.6`"}
     rows = []
     for name, label in labels.items():
         own = metrics_of(results, name, "learned")

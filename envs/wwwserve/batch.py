@@ -330,6 +330,7 @@ class BatchedMarket:
             index = n * self.providers + p
             self._quotes[index] = quote
             put(self.records.quoter[index], "weights", quote.all_weights)
+            put(self.records.quoter[index], "is_learned", int(quote.is_learned))
             put(self.records.quoter[index], "function", function)
 
     def _raise_user_failure(self) -> None:

@@ -345,7 +345,7 @@ class DelegationClient:
             details = Details(max(config.slo_s[tier] - self._remaining_s(job), 0.0), config.ttft_s[tier], config.tpot_s[tier])
             if turn and (is_offer or turn.host == peer):
                 details = details._replace(session=turn.session, shared_tokens=turn.shared_tokens if turn.host == peer else 0)
-            message |= details._asdict()
+            message |= details._replace(wants_learned_quote=int(self._runner.view.wants_learned_quote(job.id)))._asdict()
         return message
 
     def _remaining_s(self, job: InFlightRequest) -> float:

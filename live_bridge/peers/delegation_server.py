@@ -292,7 +292,7 @@ class DelegationServer:
             event.needs_price = callable(ask)
         else:
             event = OfferReceived(offer.id, origin, offer.tier, offer.prompt_tokens, offer.forecast_tokens, offer.remaining_s, True)
-        event.details, event.has_deadline = list(offer.details), offer.has_deadline
+        event.details, event.has_deadline = offer.details.as_logged(), offer.has_deadline
         answer = runner.dispatch(event)
         if Accept(offer.id) not in answer:
             return False

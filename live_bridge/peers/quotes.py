@@ -18,7 +18,7 @@ from live_bridge.peers.client import PeerClient, PeerUnavailableError
 from live_bridge.peers.delegation_client import DelegationClient
 from live_bridge.peers.delegation_server import DelegationServer, other_terms
 from live_bridge.peers.signing import SignedRequest
-from live_bridge.scheduler.events import AskQuotes, Price, Quote, QuoteRequested, QuotesReceived
+from live_bridge.scheduler.events import AskQuotes, PeerQuoteKnown, Price, Quote, QuoteRequested, QuotesReceived
 from live_bridge.token_bucket import TokenBucket
 from live_bridge.trade.asks import read_ask
 from wwwserve.market.quotes import CANNOT_QUOTE
@@ -97,6 +97,8 @@ class QuoteExchange:
         result, cost = _read(status, answer)
         self._node.metrics.quote(result)
         self._client.note_reply(job, peer, answer, "cheaper_here" if result == "quoted" else "declined")
+        if result == "quoted" and isinstance(answer, dict):
+            self._note_quote_function(peer, is_learned=answer.get("has_learned_quote") is True)
         if result == "late":
             known.late_s = time.monotonic()
         elif result == "unsupported":
@@ -104,6 +106,10 @@ class QuoteExchange:
         elif result == "quoted" and self._node.runner.terms.payment_rule and isinstance(answer, dict):
             return cost if self._client.note_ask(job, peer, read_ask(answer.get("ask"))) else None
         return cost
+
+    def _note_quote_function(self, peer: str, *, is_learned: bool) -> None:
+        if self._node.runner.view.is_news_of_quote(peer, is_learned=is_learned):
+            self._node.runner.dispatch(PeerQuoteKnown(peer, is_learned))
 
     async def answer(self, message: SignedRequest, response: Response) -> None:
         runner, server = self._node.runner, self._server
@@ -117,7 +123,8 @@ class QuoteExchange:
             origin, cost = message.sender, None
             reply = other_terms(message, runner.terms) or server.refusal(origin, offer)
             if not reply:
-                asked = QuoteRequested(offer.id, offer.tier, *server.size_of(origin, offer), offer.remaining_s, list(offer.details))
+                details = offer.details.as_logged()
+                asked = QuoteRequested(offer.id, offer.tier, *server.size_of(origin, offer), offer.remaining_s, details)
                 asked.is_only_here, asked.has_deadline = server.is_only_here(origin, offer), offer.has_deadline
                 asked.engines = server.engines_for(offer)
                 for command in runner.dispatch(asked):
@@ -125,6 +132,8 @@ class QuoteExchange:
                         cost = command.cost
                     elif isinstance(command, Price):
                         reply = {"ask": server.ask_for(message, offer, command).to_json()}
+            if runner.view.has_learned_quote():
+                reply = reply | {"has_learned_quote": True}
             server.reply(message, response, 200, {"cost": cost and cost * (1.0 - self._discount())} | reply)
 
     def _discount(self) -> float:

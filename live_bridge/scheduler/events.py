@@ -63,6 +63,11 @@ class Details(NamedTuple):
     tpot_slo_s: float = 0.0
     session: int = 0
     shared_tokens: int = 0  # only for the host of the turn before
+    wants_learned_quote: int = 0  # otherwise it compares quotes by the formula
+
+    def as_logged(self) -> list[float]:
+        """Without learned quotes, a log stays as release 0.11.0 writes it."""
+        return list(self if self.wants_learned_quote else self[:-1])
 
 
 @dataclass(slots=True)
@@ -87,6 +92,14 @@ class QuotesReceived:
     request: str
     costs: list[float | None]  # in the order of the peers; None = no quote; CANNOT_QUOTE as in market/quotes.py
     asks: Sequence[float] = ()  # in the open market, their prices in credits, which `costs` leave out
+
+
+@dataclass(slots=True)
+class PeerQuoteKnown:
+    """A peer's answer has shown whether it has a learned quote."""
+
+    peer: str
+    is_learned: bool
 
 
 @dataclass(slots=True)
@@ -486,7 +499,7 @@ Event = (
     | EngineLoad | EngineSize | EngineMeasured | MetricsStale | EngineDown | EngineUp | Tick
     | EngineFailed | EngineAdded | EngineConfigured | EngineStarting | EngineStarted | EnginePaused | LimitsConfigured
     | EngineStopped | EngineOverdue | PaymentRuleLoaded | PurchaseBlocked | EngineBusy | AdmissionDue | EngineProgress
-    | PaymentBlocked
+    | PaymentBlocked | PeerQuoteKnown
     | PolicyQueried | PolicyDecided | FallbackActive | QuoteRequested | QuotesReceived | QuoteFunctionLoaded | PolicyLoaded
     | GossipRound | PeersUpdated | PeersHeard | PeerUnresponsive | PeerLeaving | PeerEvicted
     | BalancesUpdated | VoteReceived | DuelFinished | ReserveSized | ReserveRestored | EngineRefused | EngineAvoided | Message

@@ -24,6 +24,7 @@ class Hosting:
         record = self.world.request[r]
         record.ttft_slo_s, record.tpot_slo_s = details.ttft_slo_s, details.tpot_slo_s
         record.session, record.shared_tokens, record.warm_host = details.session, details.shared_tokens, SELF
+        record.wants_formula = int(not details.wants_learned_quote)
         if self.autoscaler.limits.counts_request_age:
             record.offered_s = record.arrival_s  # that is now; quotes forecast the prefill backlog for this time
 

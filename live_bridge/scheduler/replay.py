@@ -25,7 +25,7 @@ from live_bridge.scheduler.policy_runner import ask, load_policy, player_of
 from live_bridge.scheduler.requests import RequestTable, SchedulerConfig
 from live_bridge.scheduler.routing import MarketRouter, PeerOnlyRouter
 from live_bridge.scheduler.state_machine import Scheduler
-from live_bridge.scheduler.tables import EngineLoadEstimate, FairQueue, PeerTable
+from live_bridge.scheduler.tables import SELF, EngineLoadEstimate, FairQueue, PeerTable
 from live_bridge.scheduler.user_quote import NamedQuote, load_payment_rule, register
 from wwwserve.agents.policies.policy import LoadedPolicy
 from wwwserve.market.autoscaler.reserve_state import Bills
@@ -70,7 +70,15 @@ def _add_make_or_buy(scheduler: Scheduler) -> None:
         clear_fields(engine.node, dtype_of(Bills))
 
 
-MIGRATIONS = {1: upgrade_scheduler, 2: _move_into_parts, 3: _add_make_or_buy}
+def _add_learned_quotes(scheduler: Scheduler) -> None:
+    scheduler.world.quoter[SELF].is_learned = 0
+    for request in scheduler.world.request:
+        request.wants_formula = 0
+    for reputation in scheduler.world.reputation:
+        reputation.uses_formula = 0
+
+
+MIGRATIONS = {1: upgrade_scheduler, 2: _move_into_parts, 3: _add_make_or_buy, 4: _add_learned_quotes}
 """The step that leads to each state revision; a header without one has revision 0. Add a step when an attribute changes."""
 STATE_REVISION = max(MIGRATIONS)
 

@@ -266,6 +266,7 @@ class PeerOnlyRouter:
         record.state, record.asked, record.bidders = OFFERED, 0, len(bidders)
         record.bidder[: len(bidders)] = bidders
         record.bidder_offers[: len(bidders)] = [w.reputation[index].offers for index in bidders]
+        protocol.choose_quote_function(w, SELF, record)
         return [on.AskQuotes(self.requests.ids[r], [self.peers.ids[index] for index in bidders])]
 
     def _take_cheapest(self, r: int, candidates: list[int], now: float) -> int:

@@ -41,6 +41,7 @@ from wwwserve.market.profile import EngineProfile
 from wwwserve.market.profile import to_record as profile_record
 from wwwserve.market.provider import PROVIDER
 from wwwserve.market.queues import JUDGE, LIMITS, NETWORK, NONE, OFFERED, REMOTE, RUNNING, USER, pop_message
+from wwwserve.market.quote_function import QuoteFunction
 from wwwserve.market.tables import World
 
 __all__ = ["RESERVE", "SET_BACK", "Scheduler", "SchedulerConfig"]
@@ -118,6 +119,8 @@ class Scheduler:
                 out += self.hosting.quote(event, now)
             case on.QuotesReceived():
                 out += self._compare_quotes(event, now)
+            case on.PeerQuoteKnown(peer, is_learned):
+                self.world.reputation[self.peers.index_of(peer)].uses_formula = int(not is_learned)
             case on.PaymentRuleLoaded(function):
                 self.world.quoter[SELF].payment_function = NamedQuote(function)
             case on.PaymentBlocked(hold_s):
@@ -128,6 +131,7 @@ class Scheduler:
             case on.QuoteFunctionLoaded(weights, function):
                 quoter = self.world.quoter[SELF]
                 quoter.weights, quoter.function = weights, NamedQuote(function) if function else 0
+                quoter.is_learned = int(QuoteFunction(tuple(weights)).is_learned)
             case on.OfferReceived():
                 out += self.hosting.consider(event, now)
             case on.WorkReceived():

@@ -60,6 +60,20 @@ class SchedulerView:
         protocol.observe(self._scheduler.world, SELF, now, values, [0] * MASK_SIZE)
         return values
 
+    def has_learned_quote(self) -> bool:
+        return bool(self._scheduler.world.quoter[SELF].is_learned)
+
+    def wants_learned_quote(self, request: str) -> bool:
+        slot = self._scheduler.slots.get(request)
+        return slot is not None and self.has_learned_quote() and not self._scheduler.world.request[slot].wants_formula
+
+    def is_news_of_quote(self, peer: str, *, is_learned: bool) -> bool:
+        """Whether it matters, and differs from what is known, that a peer has or lacks a learned quote."""
+        index = self._scheduler.peers.index.get(peer)
+        if index is None or not self.has_learned_quote():
+            return False
+        return bool(self._scheduler.world.reputation[index].uses_formula) == is_learned
+
     def is_dry_run(self) -> bool:
         return self._scheduler.autoscaler.limits.is_dry_run
 

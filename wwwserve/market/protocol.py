@@ -260,6 +260,7 @@ def _start_offers(w: quotes.Tables, g: int, r: int, now: float) -> None:
         request.excluded_count = 2
         if _uses_quotes(w, g):
             _draw_bidders(w, g, request)
+            choose_quote_function(w, g, request)
     if request.bidders > 0:
         send(w, w.node[g].network, now, ASK_QUOTES, r, g)
     else:
@@ -293,6 +294,14 @@ def _draw_bidders(world: quotes.Tables, origin: int, request: Request) -> None:
         request.quote[slot] = quotes.NO_QUOTE
         request.ask[slot] = 0.0
         request.bidders += 1
+
+
+@jit
+def choose_quote_function(world: quotes.Tables, origin: int, request: Request) -> None:
+    """Compare learned quotes only if the origin and all bidders have one: they are cautious, and would lose to the formula."""
+    request.wants_formula = 1 - world.quoter[origin].is_learned
+    for slot in range(request.bidders):
+        request.wants_formula |= world.reputation[peer_row(world, origin, request.bidder[slot])].uses_formula
 
 
 @jit

@@ -111,6 +111,7 @@ class Request(EngineRequest):
     agreed: float  # ask of the peer that got the last offer
     surplus: float  # credits by which that peer is cheaper than the next best choice
     max_tokens: Int32  # of its answer
+    wants_formula: Int8  # 1: its origin or a bidder has no learned quote
     # only under admission control
     set_back: Int8  # 1: it can no longer be in time
     start_by_s: float  # when it is set back; after that, when it stops yielding
@@ -174,7 +175,7 @@ def alloc_request(w: Any, n: int, keep: int) -> int:
         w.request[r].tier = 0
         w.request[r].waited = w.request[r].set_back = w.request[r].first_batch = w.request[r].key_requests = 0
         w.request[r].stall_s = 0.0
-        w.request[r].bidders = 0
+        w.request[r].bidders = w.request[r].wants_formula = 0
         w.request[r].extra_sequences = w.request[r].extra_samples = 0
         w.request[r].session = w.request[r].shared_tokens = 0
         w.request[r].ttft_slo_s = w.request[r].tpot_slo_s = 0.0

@@ -50,6 +50,11 @@ class QuoteFunction:
     function: UserQuote | None = None  # replaces the built-in function
 
     @property
+    def is_learned(self) -> bool:
+        """Whether it has weights by service tier, which the open market's search gives it."""
+        return len(self.weights) > len(WEIGHT_NAMES)
+
+    @property
     def all_weights(self) -> list[float]:
         return [*self.weights, *[0.0] * (len(ALL_WEIGHT_NAMES) - len(self.weights))]
 

@@ -97,8 +97,8 @@ _MISS, _OTHER_MISSES, _DELAY, _CONTEXT = map(WEIGHT_NAMES.index, ("miss_chance",
 
 
 @hot
-def weights_of_tier(weights: Sequence[float], tier: int) -> TierWeights:
-    if len(weights) == _WEIGHTS:
+def weights_of_tier(weights: Sequence[float], tier: int, apply: bool) -> TierWeights:
+    if not apply:
         return TierWeights(0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0)
     at = _WEIGHTS + _PER_TIER * tier
     return TierWeights(
@@ -176,6 +176,13 @@ def _latency_scale(features: QuoteFeatures, weights: Sequence[float]) -> float:
 @jit
 def factor(weight: float) -> float:
     return math.exp(weight) if weight else 1.0
+
+
+@hot
+def formula_cost(features: QuoteFeatures) -> float:
+    """`weighted_cost` at weights of 0."""
+    latency_s = features.completion_s + features.added_delay_s
+    return (features.miss_chance + features.other_misses + features.cost_per_s * latency_s) * (1.0 - AFFINITY * features.is_warm)
 
 
 @hot

@@ -3,7 +3,7 @@
 import asyncio
 from dataclasses import replace
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import orjson
 import pytest
@@ -25,6 +25,7 @@ from tests.live_bridge.real_nodes import Engine, market_file, running_nodes, ste
 from tests.live_bridge.schedulers import ALWAYS, PATIENT, context, engine_client_with, memory_books, runner_of, scheduler
 from wwwserve.market.forecast import forecast_output
 from wwwserve.market.quote_function import QuoteFunction
+from wwwserve.market.quote_weights import ALL_WEIGHT_NAMES
 from wwwserve.market.quotes import CANNOT_QUOTE
 
 TERMS = load_terms("quotes")
@@ -219,6 +220,29 @@ async def test_an_idle_engine_quotes_low_until_its_speed_is_measured():
 def test_invalid_details_make_an_offer_malformed(detail):
     offer = {"id": "ann.1", "service_tier": "flex", "prompt_tokens": 1, "forecast_tokens": 1, "remaining_s": 1}
     assert [offer_of(Mock(sender="ann", body=orjson.dumps(one))) is None for one in (offer, offer | detail)] == [False, True]
+
+
+def with_learned_quote(node):
+    node.handle(on.QuoteFunctionLoaded([0.3] * len(ALL_WEIGHT_NAMES), ""), 0.0)
+    return node
+
+
+async def test_a_seller_quotes_by_the_formula_unless_the_buyer_wants_its_learned_quote():
+    node, server = with_learned_quote(scheduler(terms=TERMS)), willing_server()
+    assert cost_of(scheduler(terms=TERMS)) == cost_of(node) < cost_of(node, wants_learned_quote=1)
+    await quotes.QuoteExchange(context(runner=runner_of(node)), Mock(), Mock(), server, []).answer(Mock(sender="ann"), Mock())
+    assert server.reply.call_args.args[3]["has_learned_quote"]
+
+
+async def test_a_buyer_wants_learned_quotes_only_while_all_its_bidders_have_one():
+    node = with_learned_quote(scheduler(terms=TERMS, policy=ALWAYS))
+    runner, answer = runner_of(node), {"cost": 0.5}
+    exchange = quotes.QuoteExchange(context(runner=runner), Mock(call=AsyncMock(return_value=(200, answer))), Mock(), Mock(), [])
+    for name, is_learned in ("a", False), ("b", True):
+        answer["has_learned_quote"] = is_learned
+        await exchange._ask(Mock(), "ann", 0.0)
+        assert "ann" in node.handle(on.RequestArrived(name, PATIENT, 100, 500), 0.0)[0].peers
+        assert runner.view.wants_learned_quote(name) == is_learned
 
 
 def test_the_built_in_function_stands_in_for_one_that_fails(monkeypatch):

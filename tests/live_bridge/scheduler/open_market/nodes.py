@@ -198,7 +198,7 @@ class Node:
             "prompt_tokens": record.prompt_tokens,
             "forecast_tokens": record.forecast_tokens,
             "remaining_s": record.deadline_s - now,
-            "details": [now - record.arrival_s, record.ttft_slo_s, record.tpot_slo_s],
+            "details": [now - record.arrival_s, record.ttft_slo_s, record.tpot_slo_s, 0, 0, 1 - record.wants_formula],
         }
 
     def _collect_quotes(self, request, sellers):
