@@ -10,10 +10,12 @@ from typing import Any
 from benchmarks.measure import command_line
 from benchmarks.served import report
 from benchmarks.study import HERE, TARGET, ResultFile, simulation_of
-from wwwserve import RunConfig, Simulation, configure, scenario, terms, train
+from wwwserve import RunConfig, Simulation, configure, load, scenario, terms, train
+from wwwserve.agents.evaluation.episodes import welfare_by_episode
 from wwwserve.agents.evaluation.served import Deployment, control, play_served, shipped_provider
 from wwwserve.agents.fingerprint import TRAINING_SOURCES, fingerprint
 from wwwserve.conf import read_yaml
+from wwwserve.market.quote_function import QuoteFunction
 from wwwserve.reserve_model import FALLBACK, LEARNED
 
 MARKETS = sorted(HERE.glob("served/markets/*.yaml"))
@@ -56,11 +58,16 @@ def default_training(run: RunConfig) -> dict[str, Any]:
 
 def fine_tuning(run: RunConfig) -> dict[str, Any]:
     began_s = process_time()
-    policy = train(run).policy
+    result = train(run)
+    policy = result.policy
     assert policy is not None
     card = read_yaml(policy / "card.yaml")
     row = {"cpu_s": round(process_time() - began_s), "served": card["served"], "advice": card["advice"]}
-    return row | {"stress": stress(run, policy)} if (run.env.name, run.seed) == (STRESSED, 0) else row
+    if "quote_weights" in card:
+        plain = replace(load(str(policy), seed=run.eval_first_seed), quote=QuoteFunction())
+        row["formula"] = welfare_by_episode(run, plain, run.eval_first_seed, run.eval_seeds).round().tolist()
+        row["learned"] = result.evaluation.played[card["name"]].metrics["welfare"].round().tolist()
+    return row | {"stress": stress(run, policy)} if run.env.name == STRESSED else row
 
 
 def stress(run: RunConfig, policy: Path) -> dict[str, Any]:
@@ -92,10 +99,9 @@ def main() -> None:
             simulation = simulation_of(scenario(str(market)), {"market.initial_credit": 100_000_000})
             file.update(("markets", market.stem), [code, simulation.env], partial(play, simulation, PROVIDERS, 4))
     else:
-        for seed in range(2)[:limit]:
-            for market in MARKETS[:limit]:
-                run = configure(RunConfig, ["preset=finetune", f"env={market}", f"seed={seed}", "tracking=none"])
-                file.update(("markets", market.stem, str(seed)), [code, run], partial(fine_tuning, run))
+        for market in MARKETS[:limit]:
+            run = configure(RunConfig, ["preset=finetune", f"env={market}", "tracking=none"])
+            file.update(("markets", market.stem, str(run.seed)), [code, run], partial(fine_tuning, run))
     print(report.TABLES[args.study](file.current))
 
 

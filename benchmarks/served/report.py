@@ -51,20 +51,24 @@ def _advised(run: Found) -> Found:
     return next(dict(row) for row in run["served"] if all(row[key] == run["advice"][key] for key in ("policy", "reserve")))
 
 
+def _quote_gain(run: Found) -> str:
+    if "learned" not in run:
+        return "keeps the formula"
+    gains = np.subtract(run["learned"], run["formula"]) / abs(np.mean(run["formula"]))
+    return f"{gains.mean():+.1%} ±{standard_error(gains):.1%}"
+
+
 def finetune_table(results: Found) -> str:
-    """Each cell lists the training seeds."""
     rows, gains = [], []
     for market, runs in results["markets"].items():
-        gains.append(np.mean([_advised(run)["gain"] for run in runs.values()]))
-        cells = []
-        for run in runs.values():
-            row = _advised(run)
-            advice = "shipped" if row["policy"] == OPEN_POLICY else row["reserve"]
-            gain = f"{row['gain']:+.3f} ±{row['gain_error']:.3f}"
-            cells.append([advice, gain, f"{row['attainment']:.1%}", f"{run['served'][0]['gain']:+.2f}", str(run["cpu_s"])])
-        rows.append([market, *map(", ".join, zip(*cells, strict=True))])
-    rows.append(["mean", "", f"{np.mean(gains):+.3f}", "", "", ""])
-    return markdown(["market", "advice", "its gain", "its attainment", "gain under fallback", "CPU s"], rows)
+        run = runs["0"]
+        row = _advised(run)
+        gains.append(row["gain"])
+        advice = "shipped" if row["policy"] == OPEN_POLICY else row["reserve"]
+        cells = f"{row['gain']:+.3f} ±{row['gain_error']:.3f}", f"{row['attainment']:.1%}", f"{run['served'][0]['gain']:+.2f}"
+        rows.append([market, advice, *cells, _quote_gain(run), str(run["cpu_s"])])
+    rows.append(["mean", "", f"{np.mean(gains):+.3f}", "", "", "", ""])
+    return markdown(["market", "advice", "its gain", "its attainment", "gain under fallback", "added by its quote", "CPU s"], rows)
 
 
 def stress_table(results: Found) -> str:
