@@ -29,6 +29,8 @@ from wwwserve.market.action import TIER_NAMES
 
 FOLDER = Path("runs/quote/nodes")
 EPISODES, REPLAYS = 4, 8
+NODES = 4
+"""The scenario's smallest market: each further node raises the CPU time of every request."""
 QUOTES = "learned", "formula"
 METRICS = {
     "welfare": ("welfare", 1, ",.0f"),
@@ -64,11 +66,12 @@ def play(seed: int, policies: list[str], *settings: str) -> dict[str, Any]:
     """Take the market and the limits of `live_bridge compare`. Both quotes run at once, so the host's load affects them alike."""
     parser = argparse.ArgumentParser()
     cluster_config.add_arguments(parser)
-    config = cluster_config.read(parser.parse_args(["--scenario=waves", "--time-scale=1", f"--seed={seed}", *settings]), policies)
+    args = parser.parse_args(["--scenario=waves", f"--nodes={NODES}", "--time-scale=1", f"--seed={seed}", *settings])
+    config = cluster_config.read(args, policies)
     episode = config.simulate(policies, REPLAYS)
     with ThreadPoolExecutor() as pool:
         runs = list(pool.map(partial(virtual_nodes.play, config, episode), policies))
-    row: dict[str, Any] = {"seed": seed, "requests": len(episode.demand)}
+    row: dict[str, Any] = {"seed": seed, "nodes": NODES, "requests": len(episode.demand)}
     for quote, run, replays in zip(QUOTES, runs, episode.played.values(), strict=True):
         row[quote] = {"nodes": score(episode, [run.result]), "simulator": score(episode, replays), "cpu_s": round(run.cpu_s, 2)}
     return row
@@ -104,7 +107,7 @@ def main() -> None:
     origin = source()._asdict()
     episodes = [origin | play(FIRST_SEED, policies, "env.horizon_s=60")] if args.quick else []
     for seed in range(FIRST_SEED, FIRST_SEED + (0 if args.quick else args.episodes)):
-        file = FOLDER / f"{seed}.json"
+        file = FOLDER / f"{NODES}-{seed}.json"
         if not file.exists():
             write_results(file, origin | play(seed, policies))
             print(f"done: {file}", file=sys.stderr)
