@@ -28,9 +28,8 @@ from wwwserve.conf import read_yaml
 from wwwserve.market.action import TIER_NAMES
 
 FOLDER = Path("runs/quote/nodes")
-EPISODES, REPLAYS = 4, 8
-NODES = 4
-"""The scenario's smallest market: each further node raises the CPU time of every request."""
+REPLAYS = 8
+"""Of each episode in the simulator."""
 QUOTES = "learned", "formula"
 METRICS = {
     "welfare": ("welfare", 1, ",.0f"),
@@ -62,16 +61,18 @@ def score(episode: Episode, results: list[RunResult]) -> dict[str, float]:
     return {key: round(float(np.mean([one[key] for one in scores])), 4) for key in METRICS}
 
 
-def play(seed: int, policies: list[str], *settings: str) -> dict[str, Any]:
+def play(nodes: int, horizon_s: int, seed: int, policies: list[str]) -> dict[str, Any]:
     """Take the market and the limits of `live_bridge compare`. Both quotes run at once, so the host's load affects them alike."""
     parser = argparse.ArgumentParser()
     cluster_config.add_arguments(parser)
-    args = parser.parse_args(["--scenario=waves", f"--nodes={NODES}", "--time-scale=1", f"--seed={seed}", *settings])
+    args = parser.parse_args(
+        ["--scenario=waves", f"--nodes={nodes}", "--time-scale=1", f"--seed={seed}", f"env.horizon_s={horizon_s}"]
+    )
     config = cluster_config.read(args, policies)
     episode = config.simulate(policies, REPLAYS)
     with ThreadPoolExecutor() as pool:
         runs = list(pool.map(partial(virtual_nodes.play, config, episode), policies))
-    row: dict[str, Any] = {"seed": seed, "nodes": NODES, "requests": len(episode.demand)}
+    row: dict[str, Any] = {"seed": seed, "nodes": nodes, "horizon_s": horizon_s, "requests": len(episode.demand)}
     for quote, run, replays in zip(QUOTES, runs, episode.played.values(), strict=True):
         row[quote] = {"nodes": score(episode, [run.result]), "simulator": score(episode, replays), "cpu_s": round(run.cpu_s, 2)}
     return row
@@ -91,25 +92,29 @@ def table(results: Found) -> str:
             learned, formula = (scale * np.array([row[quote][world][key] for row in episodes]) for quote in QUOTES)
             cells += [format(formula.mean(), form), _interval(learned - formula, f"+{form}")]
         rows.append(cells)
-    columns = [f"{len(episodes)} episodes", "nodes, formula", "added by the quote", "simulator, formula", "added by the quote"]
+    title = f"{len(episodes)} episodes of {episodes[0]['horizon_s']:,} s, {episodes[0]['nodes']} providers"
+    columns = [title, "nodes, formula", "added by the quote", "simulator, formula", "added by the quote"]
     ratios = np.array([row["learned"]["cpu_s"] / row["formula"]["cpu_s"] for row in episodes])
     cpu_time = f"With the quote, CPU time per request is {_interval(ratios, '.3f')} times that with the formula."
     return f"{markdown(columns, rows)}\n\n{cpu_time}"
 
 
 def main() -> None:
-    parser = command_line("quote.nodes", __doc__, "one episode of a minute, which is not cached")
-    parser.add_argument("--episodes", type=int, default=EPISODES, metavar="N", help="default: %(default)s")
+    parser = command_line("quote.nodes", __doc__, "one episode of a minute")
+    parser.add_argument("--episodes", type=int, default=4, metavar="N", help="default: %(default)s")
+    parser.add_argument("--nodes", type=int, default=4, choices=range(4, 13), metavar="N", help="4 to 12 (default: %(default)s)")
+    parser.add_argument("--horizon-s", type=int, default=2400, metavar="S", help="of an episode (default: %(default)s)")
     args = parser.parse_args()
     if args.episodes < 1:
         parser.error(f"--episodes must be >= 1, got {args.episodes}")
+    count, horizon_s = (1, 60) if args.quick else (args.episodes, args.horizon_s)
     policies = [ROUTER, str(write_router_without_quote())]
     origin = source()._asdict()
-    episodes = [origin | play(FIRST_SEED, policies, "env.horizon_s=60")] if args.quick else []
-    for seed in range(FIRST_SEED, FIRST_SEED + (0 if args.quick else args.episodes)):
-        file = FOLDER / f"{NODES}-{seed}.json"
+    episodes = []
+    for seed in range(FIRST_SEED, FIRST_SEED + count):
+        file = FOLDER / f"{args.nodes}-{horizon_s}-{seed}.json"
         if not file.exists():
-            write_results(file, origin | play(seed, policies))
+            write_results(file, origin | play(args.nodes, horizon_s, seed, policies))
             print(f"done: {file}", file=sys.stderr)
         episodes.append(json.loads(file.read_bytes()))
     if args.json:
