@@ -1,7 +1,6 @@
 """Plays an episode on real nodes with fake engines, all in one process and in virtual time. Linux only.
 
 `play` starts that process, whose clocks are replaced for good. Messages cross the loopback interface and take no virtual time.
-To save CPU time, nodes neither compute nor check signatures.
 """
 # mypy: disable-error-code="assignment, method-assign, misc"
 
@@ -64,7 +63,6 @@ def _patch(loop: _Loop) -> None:
     time.time_ns = lambda: round(1e9 * time.time())
     os.fsync = lambda _: None
 
-    from live_bridge import identity
     from live_bridge.engine import prometheus
     from live_bridge.http import client
     from live_bridge.observability.status import NodeStatus
@@ -80,8 +78,6 @@ def _patch(loop: _Loop) -> None:
 
     policy_runner.InferenceThread = InlineInference
     client.SWEEP_S = load_generator.PROBE_S = 1.0
-    identity.crypto_sign = lambda *_: bytes(identity.SIGNATURE_BYTES)
-    identity.crypto_sign_open = lambda *_: None
     parse = prometheus.samples
     prometheus.samples = lru_cache(4096)(lambda *args: list(parse(*args)))
     NodeStatus.sample = lambda _: asyncio.sleep(0)  # the dashboard's curves
