@@ -21,6 +21,7 @@ from benchmarks.outage import report as outage
 from benchmarks.owners import report as owners
 from benchmarks.paper import report as paper
 from benchmarks.published import LEARNED, SETTINGS, TUNED, Found, benchmark, kept, settings_of
+from benchmarks.quote import nodes as quote_nodes
 from benchmarks.quote import report as quote
 from benchmarks.reserve import report as reserve
 from benchmarks.scale import report as scale
@@ -136,6 +137,7 @@ WRITERS: dict[str, Callable[[], str]] = {
 }
 TABLES: dict[str, Callable[[Found], str]] = {
     **quote.TABLES,
+    "quote_nodes": quote_nodes.table,
     "scale": scale.table,
     "routing": routing.table,
     "paper_latencies": paper.latencies,
