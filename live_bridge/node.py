@@ -222,7 +222,7 @@ class Node:
             settings.network,
             Bounds(settings.peers.max_peers, terms.suspect_s + terms.gone_s, self.gossip_s / 4),
             self.address_policy.check,
-            self.runner.scheduler.peers.is_member,
+            self.runner.view.is_member,
             self.metrics.refused,
         )
         self.node_status = NodeStatus(

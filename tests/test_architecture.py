@@ -126,7 +126,7 @@ def test_a_package_of_the_node_imports_only_those_below_it() -> None:
 
 def test_only_the_scheduler_accesses_its_tables() -> None:
     """Other packages ask `runner.view`."""
-    closed = {"world", "placement", "slots", "guard", "autoscaler", "market_router", "peer_router", "hosting"}
+    closed = {"scheduler", "world", "placement", "slots", "guard", "autoscaler", "market_router", "peer_router", "hosting"}
     package = ROOT / "live_bridge"
     paths = {*package.rglob("*.py")} - {*package.glob("scheduler/*.py"), package / "former_names.py"}
     accesses = {

@@ -4,7 +4,6 @@ import asyncio
 import logging
 import math
 import time
-from functools import partial
 
 from live_bridge.api.auth import ApiKey, retry_after
 from live_bridge.api.client_writer import ClientWriter
@@ -15,8 +14,9 @@ from live_bridge.api.resume import ResumableWriter
 from live_bridge.context import NodeContext
 from live_bridge.engine.client import EngineClient
 from live_bridge.engine.failover import Failover, describe_faults
+from live_bridge.execution.assignment import Failed, Rejected
 from live_bridge.execution.attempt import CANCELLED, INTERRUPTED, SUCCESS, Attempt
-from live_bridge.execution.job import FAIL, REJECT, InFlightRequest
+from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import ALL_USAGE, PATHS, TOKENIZING, BadRequestError, RequestInfo, ask_usage, parse_request
 from live_bridge.execution.retry import RETRY_SAVED as RETRY_SAVED  # noqa: PLC0414
 from live_bridge.execution.retry import RETRY_SHARE as RETRY_SHARE  # noqa: PLC0414
@@ -31,10 +31,8 @@ from live_bridge.peers.delegation_client import DelegationClient
 from live_bridge.peers.models import ModelCatalog
 from live_bridge.scheduler.events import RequestFinished
 from live_bridge.token_bucket import TokenBucket
-from wwwserve.market import provider
 from wwwserve.market.action import TIER_NAMES
 from wwwserve.market.deadlines import meets_token_objectives
-from wwwserve.market.forecast import forecast_output
 
 LOG = logging.getLogger(__name__)
 _TEMPLATE_TOKENS = 4096
@@ -77,10 +75,10 @@ class CompletionsHandler:
         self.default_max_tokens = node.settings.api.default_max_tokens
         self._default_tier = TIER_NAMES.index(node.settings.service_tier)
         self._resumes = node.settings.api.resume_streams
-        self._forecast = partial(forecast_output, node.runner.scheduler.node)
+        self._forecast = node.runner.view.forecast_tokens
         self._market = Market(node, engine_client, delegation_client, models, self.failover)
         self._errors = ErrorResponses(node, delegation_client, models)
-        self._has_token_objectives = any(node.runner.scheduler.config.ttft_s + node.runner.scheduler.config.tpot_s)
+        self._has_token_objectives = any(node.runner.config.ttft_s + node.runner.config.tpot_s)
         self._settings = node.settings
 
     def refuse_if_draining(self, response: Response) -> bool:
@@ -100,7 +98,7 @@ class CompletionsHandler:
 
     def needs_scheduler(self, path: str, model: str) -> bool:
         """Return whether a request of another route than completions is for a peer, one of several engines, or a released one."""
-        if self._runner.scheduler.providers.is_plain or self.is_of_peers(model):
+        if self._runner.view.has_one_fixed_engine() or self.is_of_peers(model):
             return self.is_of_peers(model)
         engines = self.engine_client.engines
         is_unlisted = bool(model) and len(engines.listed) > 1 and not engines.lists(model)
@@ -148,7 +146,7 @@ class CompletionsHandler:
         is_pinned = facts.needs_store or (facts.store and not peers and await self.engine_client.stores_responses(facts.model))
         job = InFlightRequest.of(self._runner.next_id(), request, facts, self._runner.clock.now())
         job.only_at, job.own_context, job.is_pinned = peers, self._models.context(facts.model), is_pinned
-        if not self._runner.scheduler.providers.is_plain:
+        if not self._runner.view.has_one_fixed_engine():
             holder = await self.engine_client.holder(facts.continues) if facts.continues else None
             job.engines = (holder.index,) if holder else self.engine_client.engines.able(facts.model, facts.context_tokens)
             job.is_pinned = is_pinned or (job.path not in PATHS and not peers)
@@ -157,16 +155,12 @@ class CompletionsHandler:
         return job
 
     def _may_wait_for_start(self, job: InFlightRequest) -> bool:
-        providers = self._runner.scheduler.providers
-        if providers.is_plain or job.only_at or not self._settings.limits.wait_for_start:
-            return False
-        return any(one.gpu or (one.node.power >= provider.RELEASED and not one.is_paused) for one in providers.able(job.engines))
+        return bool(self._settings.limits.wait_for_start) and not job.only_at and self._runner.view.may_start(job.engines)
 
     def _parse(self, request: Request, user: ApiKey | None) -> RequestInfo:
-        scheduler = self._runner.scheduler
         tier = self._default_tier if user is None or user.tier is None else user.tier
         facts = parse_request(request, self.default_max_tokens, tier, self._forecast)
-        if scheduler.config.slo_s[facts.tier] == 0.0:  # not offered: as at OpenAI, the response says which tier it had
+        if self._runner.config.slo_s[facts.tier] == 0.0:  # not offered: as at OpenAI, the response says which tier it had
             each = self._forecast(tier, math.ceil(facts.most / facts.choices))
             forecast = facts.forecast if facts.states_length else min(each * facts.choices, facts.most)
             facts = facts._replace(tier=tier, names_tier=False, forecast=forecast)
@@ -215,9 +209,8 @@ class CompletionsHandler:
                 stream.restore()
         if job.attempt.outcome in (SUCCESS, INTERRUPTED):
             return job.attempt.outcome
-        kind, *rest = loop.assignment
-        if kind in (FAIL, REJECT) and not loop.was_refused:
-            return self._errors.send_no_executor(job, response, kind, rest)
+        if isinstance(loop.assignment, Failed | Rejected) and not loop.was_refused:
+            return self._errors.send_no_executor(job, response, loop.assignment)
         if job.duplicate is not None and not job.attempt.is_refusal:  # it may still answer the client
             await asyncio.wait((job.duplicate,))
         return job.attempt.outcome if job.answerer else await self._errors.send_best_error(job, sink)
@@ -296,13 +289,13 @@ class CompletionsHandler:
         self._status.ended(outcome, latency_s, facts.tier, job.executor, name, job.tokens, is_slow=is_slow)
         prompt_tokens = _counted_prompt(job) if was_executed and job.path not in TOKENIZING else 0
         used = Usage(user.name if user else "", name, prompt_tokens, job.tokens, job.executor not in ("", runner.me))
-        slo_s = 0.0 if is_slow else runner.scheduler.config.slo_s[facts.tier]
+        slo_s = 0.0 if is_slow else runner.config.slo_s[facts.tier]
         self._metrics.request(outcome, latency_s, ttft_s, slo_s, TIER_NAMES[facts.tier], used)
 
     def _why_kept(self, job: InFlightRequest) -> str:
         if job.is_pinned and job.path in PATHS:
             return "stored_response"
-        if not self._runner.scheduler.peers_alive:
+        if not self._runner.view.peers_alive():
             return "no_peer"
         if self._errors.lacks_credit(job):
             return "no_credit"
@@ -310,7 +303,7 @@ class CompletionsHandler:
 
     def _is_slow(self, job: InFlightRequest, ttft_s: float | None, latency_s: float) -> bool:
         """Return whether a stream has missed its TTFT or TPOT objective; other answers have no first token to time."""
-        config, tier = self._runner.scheduler.config, job.facts.tier
+        config, tier = self._runner.config, job.facts.tier
         if ttft_s is None or not job.facts.stream:
             return False
         tokens = math.ceil(job.tokens / job.facts.choices)

@@ -1,13 +1,13 @@
 """Tells a client and the operator why a request has failed."""
 
 from dataclasses import replace
-from typing import Any
 
 from live_bridge.api.auth import retry_after
 from live_bridge.context import NodeContext
+from live_bridge.execution.assignment import Failed, Rejected
 from live_bridge.execution.attempt import NO_RETRY, REJECTED, UNAVAILABLE
 from live_bridge.execution.fields import WEB_SEARCH
-from live_bridge.execution.job import FAIL, NO_CREDIT, OTHER_TERMS, REJECT, RESTRICTED, TOO_LARGE, TOO_SLOW, InFlightRequest
+from live_bridge.execution.job import NO_CREDIT, OTHER_TERMS, RESTRICTED, TOO_LARGE, TOO_SLOW, InFlightRequest
 from live_bridge.execution.request import BadRequestError, RequestInfo
 from live_bridge.execution.retry import best_error, final_response
 from live_bridge.execution.writers import ResponseWriter
@@ -103,7 +103,7 @@ class ErrorResponses:
 
     def _seller_faults(self, job: InFlightRequest) -> str:
         """Name the sellers that are out of service, as the end of an error message."""
-        alive = self._runner.scheduler.peers.with_status(membership.ALIVE)
+        alive = self._runner.view.peers_with_status(membership.ALIVE)
         text = ""
         for peer in job.only_at[:LISTED]:
             fault = SELLER_FAULTS.get(job.replies.get(peer, ""))
@@ -136,34 +136,35 @@ class ErrorResponses:
         self.record_cause(job.facts, cause)
         return OVERLOADED if error.status == 429 else "failed"
 
-    def send_no_executor(self, job: InFlightRequest, response: Response, kind: str, rest: list[Any]) -> str:
+    def send_no_executor(self, job: InFlightRequest, response: Response, assignment: Failed | Rejected) -> str:
         """Tell the client why nobody executes its request, and which setting says so; return the outcome."""
-        scheduler, tier = self._runner.scheduler, job.facts.tier
-        text = reason = str(rest[0])
+        config, tier = self._runner.config, job.facts.tier
+        text = reason = assignment.reason
         refusals = {job.replies.get(peer) for peer in job.only_at}
         if refusals and refusals <= {RESTRICTED, TOO_LARGE}:
             refuse(job, response, 400, *_permanent_refusal(job))
             return REJECTED
-        if kind == FAIL and (outcome := self._refuse_for_price(job, response)):
+        if isinstance(assignment, Failed) and (outcome := self._refuse_for_price(job, response)):
             return outcome
         text += "".join(f"; {advice}" for refusal, advice in _ADVICE.items() if refusal in refusals)
         if refusals and refusals <= {RESTRICTED, TOO_LARGE, TOO_SLOW}:
             text = "the peers that serve this model would answer after the deadline, or after their own slo_s, even when idle"
             reason = TOO_LATE
         if reason == QUEUE_FULL:
-            text += f" (limits.max_waiting is {scheduler.config.max_waiting})"
+            text += f" (limits.max_waiting is {config.max_waiting})"
         elif reason in (EXPECTED_LATE, TOO_LATE):
-            text += f" (slo_s.{TIER_NAMES[tier]} is {scheduler.config.slo_s[tier]:g})"
+            text += f" (slo_s.{TIER_NAMES[tier]} is {config.slo_s[tier]:g})"
         if self._lacks_ledger():
             text += f"; {_NO_LEDGER}" if job.only_at else ""
         elif self.lacks_credit(job):
             text += f"; {self._status.lack_of_credit()}"
         text += self._seller_faults(job) + self._other_terms(job)
-        if not job.only_at and all(engine.is_paused for engine in scheduler.providers.able(job.engines)):
+        if not job.only_at and self._runner.view.is_paused(job.engines):
             text += "; the node's operator ends the pause with `live_bridge resume`"
         self.record_cause(job.facts, text)
-        if kind == REJECT:
-            refuse(job, response, 429, f"{text}; {AGAIN}", OVERLOADED, retry_after(self._runner.clock.to_wall_seconds(rest[1])))
+        if isinstance(assignment, Rejected):
+            retry_s = self._runner.clock.to_wall_seconds(assignment.retry_s)
+            refuse(job, response, 429, f"{text}; {AGAIN}", OVERLOADED, retry_after(retry_s))
             return OVERLOADED
         if reason == TOO_LATE:  # an automatic retry by the client would add load to an overloaded node
             refuse(job, response, 504, text, "too_late", [NO_RETRY])
@@ -189,5 +190,5 @@ class ErrorResponses:
         return "failed"
 
     def lacks_credit(self, job: InFlightRequest) -> bool:
-        scheduler = self._runner.scheduler
-        return bool((scheduler.peers_alive or job.only_at) and self._runner.view.balance().free_micro < self._price(job.facts))
+        view = self._runner.view
+        return bool((view.peers_alive() or job.only_at) and view.balance().free_micro < self._price(job.facts))

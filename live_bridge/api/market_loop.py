@@ -5,16 +5,16 @@ import time
 from collections.abc import Awaitable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from typing import Any
 
 from live_bridge.api.resume import ResumableWriter
 from live_bridge.context import NodeContext
 from live_bridge.engine.client import EngineClient
 from live_bridge.engine.failover import Failover
 from live_bridge.engine.scheduled_loop import ScheduledLoop
+from live_bridge.execution.assignment import Assignment, Failed, Local, Peer, Recourse, Rejected, Untried, after_no_executor
 from live_bridge.execution.attempt import Attempt
 from live_bridge.execution.conversations import Conversations
-from live_bridge.execution.job import FAIL, LOCAL, OWNERS_LIMITS, PEER, REJECT, InFlightRequest
+from live_bridge.execution.job import OWNERS_LIMITS, InFlightRequest
 from live_bridge.execution.request import PATHS
 from live_bridge.execution.retry import Action, Candidates, Step
 from live_bridge.execution.writers import ResponseWriter
@@ -22,7 +22,6 @@ from live_bridge.peers.delegation_client import DelegationClient
 from live_bridge.peers.models import ModelCatalog
 from live_bridge.peers.refusals import Search
 from live_bridge.scheduler.events import ExecutorFailed, PurchaseBlocked, RequestArrived, RequestFinished
-from live_bridge.scheduler.state_machine import TOO_LATE
 from wwwserve.market import membership
 
 BUDGET_WAIT_S = 30.0
@@ -55,8 +54,8 @@ class MarketLoop(ScheduledLoop):
         self.runner.dispatch(self._arrival(job))
 
     def execute(self) -> Awaitable[Attempt]:
-        if self.assignment[0] == PEER:
-            return self._delegation_client.attempt(self.job, self.sink, self.assignment[1])
+        if isinstance(self.assignment, Peer):
+            return self._delegation_client.attempt(self.job, self.sink, self.assignment.id)
         return self._send()
 
     def can_continue(self) -> bool:
@@ -106,7 +105,7 @@ class MarketLoop(ScheduledLoop):
         return self._delegation_client.refusals.search(self.job)
 
     def _alive(self) -> list[str]:
-        return self.runner.scheduler.peers.with_status(membership.ALIVE)
+        return self.runner.view.peers_with_status(membership.ALIVE)
 
     def _peers_to_ask(self) -> list[str]:
         search, peers = self._search, [*self.job.only_at]
@@ -123,67 +122,82 @@ class MarketLoop(ScheduledLoop):
         event.names_model = bool(facts.model)
         event.is_counted = self._is_counted
         self._is_counted = self._is_counted or not peers
-        has_peers = runner.scheduler.peers_alive or job.only_at
-        has_choice = len(runner.scheduler.engines) > 1 or (event.asks_quotes and has_peers)
-        if (has_choice or runner.scheduler.node.admission) and job.path in PATHS:
+        has_peers = runner.view.peers_alive() or job.only_at
+        has_choice = runner.view.engine_count() > 1 or (event.asks_quotes and has_peers)
+        if (has_choice or runner.view.controls_admission()) and job.path in PATHS:
             job.turn = job.turn or self._market.conversations.turn_of(job.body, facts.prompt)
         if job.turn:
             event.session, event.shared_tokens, event.warm_host = job.turn.session, job.turn.shared_tokens, job.turn.host
         return event
 
-    async def _peer_assignment(self, job: InFlightRequest) -> tuple[Any, ...]:
-        """Wait for one of the peers that must serve a request. Those that have refused similar ones are the last resort."""
-        search = self._search
-        since_s = time.monotonic()
-        try:
-            async with asyncio.timeout(search.patience_s if search.seems_invalid else None):
-                assignment = await job.wait_for_assignment()
-        except TimeoutError:
-            return REJECT, "no other peer has accepted it", 0.0
-        if search.seems_invalid:
-            search.patience_s -= time.monotonic() - since_s
-        has_unasked = any(peer in job.only_at and peer not in job.replies for peer in search.avoided)
-        if assignment[0] == FAIL and assignment[1] != TOO_LATE and has_unasked and not search.is_last_resort:
-            search.is_last_resort = True
+    async def next_assignment(self) -> Assignment:
+        """Wait for an executor, and do what `after_no_executor` decides while there is none."""
+        job = self.job
+        assignment, may_wait = await self._wait_for_executor(), True
+        while isinstance(assignment, Failed | Rejected):
+            match after_no_executor(assignment, self._untried(may_wait=may_wait)):
+                case Recourse.NONE:
+                    break
+                case Recourse.ASK_AVOIDED_SELLERS:
+                    self._search.is_last_resort = True
+                case Recourse.TRY_OWN_ENGINE:
+                    job.only_at = ()
+                case Recourse.WAIT_FOR_BUDGET:
+                    assignment, may_wait = await self._wait_for_budget(assignment), False
+                    continue
             self._resubmit(job)
-            return await self._peer_assignment(job)
+            assignment = await self._wait_for_executor()
+        self._record(assignment)
         return assignment
 
-    async def next_assignment(self) -> tuple[Any, ...]:
-        """Wait for an executor. If no peer takes what seems too long for the own engine, that engine judges it."""
+    def _untried(self, *, may_wait: bool) -> Untried:
         job = self.job
-        assignment = await (self._peer_assignment(job) if job.only_at else job.wait_for_assignment())
-        if assignment[0] == FAIL and not job.has_deadline and self._delegation_client.blocked_by_escrows(job):
-            assignment = await self._wait_for_budget(job, assignment)
-        if assignment[0] == FAIL and job.only_at and job.own_context and not self.was_refused:
-            job.only_at = ()
-            assignment = await self._arrive_again(job)
-        is_blocked = assignment[0] != PEER and job.replies and not set(OWNERS_LIMITS).isdisjoint(job.replies.values())
-        if is_blocked and not job.only_at and self.runner.scheduler.own_engines.is_provider:
-            self.runner.dispatch(PurchaseBlocked())
-        if job.turn and assignment[0] in (LOCAL, PEER):
-            job.cached_tokens = 0 if job.turn.host else job.turn.shared_tokens
-            job.turn.host = assignment[1] if assignment[0] == PEER else ""
+        avoided = self._search.avoided if job.only_at and not self._search.is_last_resort else ()
+        return Untried(
+            avoided_sellers=any(peer in job.only_at and peer not in job.replies for peer in avoided),
+            freed_budget=may_wait and not job.has_deadline and bool(self._delegation_client.blocked_by_escrows(job)),
+            own_engine=bool(job.only_at and job.own_context) and not self.was_refused,
+        )
+
+    async def _wait_for_executor(self) -> Assignment:
+        """A request that seems invalid waits only briefly for a second opinion."""
+        if not self.job.only_at:
+            return await self.job.next_assignment()
+        search, since_s = self._search, time.monotonic()
+        try:
+            async with asyncio.timeout(search.patience_s if search.seems_invalid else None):
+                assignment = await self.job.next_assignment()
+        except TimeoutError:
+            return Rejected("no other peer has accepted it", 0.0)
+        if search.seems_invalid:
+            search.patience_s -= time.monotonic() - since_s
         return assignment
+
+    def _record(self, assignment: Assignment) -> None:
+        job = self.job
+        is_blocked = not isinstance(assignment, Peer) and not set(OWNERS_LIMITS).isdisjoint(job.replies.values())
+        if is_blocked and not job.only_at and self.runner.view.is_provider():
+            self.runner.dispatch(PurchaseBlocked())
+        if job.turn and isinstance(assignment, Local | Peer):
+            job.cached_tokens = 0 if job.turn.host else job.turn.shared_tokens
+            job.turn.host = assignment.id if isinstance(assignment, Peer) else ""
 
     def _resubmit(self, job: InFlightRequest) -> None:
         self.runner.dispatch(RequestFinished(job.id, answered=False, latency_s=0.0, arrives_again=True))
         self.runner.dispatch(self._arrival(job))
 
-    async def _arrive_again(self, job: InFlightRequest) -> tuple[Any, ...]:
-        self._resubmit(job)
-        return await job.wait_for_assignment()
-
-    async def _wait_for_budget(self, job: InFlightRequest, assignment: tuple[Any, ...]) -> tuple[Any, ...]:
+    async def _wait_for_budget(self, assignment: Assignment) -> Assignment:
         """Ask the peers again when the budget has room. Waiting requests take turns, so that they do not all ask at once."""
+        job = self.job
         with suppress(TimeoutError):
             async with asyncio.timeout(BUDGET_WAIT_S) as limit, self._market.budget_queue:
                 until_s = limit.when()
-                while assignment[0] == FAIL and (ask := self._delegation_client.blocked_by_escrows(job)):
+                while isinstance(assignment, Failed) and (ask := self._delegation_client.blocked_by_escrows(job)):
                     limit.reschedule(until_s)
                     await asyncio.sleep(0)  # lets the time limit strike
                     await self._delegation_client.buyer.wait_for_budget(ask)
                     limit.reschedule(None)  # an assignment must not get lost
                     job.replies.clear()
-                    assignment = await self._arrive_again(job)
+                    self._resubmit(job)
+                    assignment = await job.next_assignment()
         return assignment

@@ -227,14 +227,14 @@ class Router:
         parts = []
         for engine in engines:
             name = f"engine {engine.label}" if len(engines) > 1 else "the engine"
-            if self._node.runner.scheduler.engines[engine.index].is_paused:
+            if self._node.runner.view.is_paused([engine.index]):
                 parts.append(f"{name} is paused; run `live_bridge resume`")
             else:
                 parts.append(f"{name} does not answer: {engine.error or 'see `live_bridge doctor`'}")
         return "; ".join(parts)
 
     def _can_wait(self, engine: int) -> bool:
-        return not self._node.runner.scheduler.engines[engine].load.is_down
+        return not self._node.runner.view.is_down([engine])
 
     async def _metrics(self, request: Request, response: Response) -> None:
         self._node.metrics.faults(self._node.status.present_faults())
@@ -246,7 +246,7 @@ class Router:
     async def _info(self, address: str, ledger_url: str, request: Request, response: Response) -> None:
         identity, network = self._node.identity, self._node.settings.network
         info = {"id": identity.id, "public": identity.public.hex(), "network": network, "address": address, "ledger": ledger_url}
-        settings = shared_settings(self._node.settings, self._node.runner.scheduler.config.terms)
+        settings = shared_settings(self._node.settings, self._node.runner.config.terms)
         response.send(200, JSON, orjson.dumps(info | {"settings": settings} | ({"invite_only": True} if self._intercept else {})))
 
 

@@ -6,9 +6,10 @@ from typing import Any, NamedTuple
 
 from live_bridge.context import NodeContext
 from live_bridge.encoding import parse_json_or_none
+from live_bridge.execution.assignment import Peer
 from live_bridge.execution.attempt import SUCCESS
 from live_bridge.execution.framing import Delivery
-from live_bridge.execution.job import PEER, InFlightRequest
+from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import read_object
 from live_bridge.execution.writers import ResponseWriter
 from live_bridge.former_names import former_arguments, restore_former_names
@@ -83,10 +84,10 @@ class DuelCoordinator:
 
     async def _run(self, copy: InFlightRequest, sink: ResponseWriter) -> str:
         """Execute a duplicate; return its outcome."""
-        kind, *rest = await copy.wait_for_assignment()
-        if kind != PEER:
+        assignment = await copy.next_assignment()
+        if not isinstance(assignment, Peer):
             return "failed"
-        return await self._delegation_client.execute(copy, sink, tuple(rest))
+        return await self._delegation_client.execute(copy, sink, (assignment.id,))
 
     def _ended(self, copy: InFlightRequest, run: "asyncio.Task[str]") -> None:
         """Handle the end of a duplicate, which may have been cancelled before it started."""

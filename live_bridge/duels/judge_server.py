@@ -14,8 +14,9 @@ from live_bridge.config import DuelSettings
 from live_bridge.context import NodeContext
 from live_bridge.encoding import canonical_bytes, parse_json_or_none
 from live_bridge.engine.client import EngineClient
+from live_bridge.execution.assignment import Local
 from live_bridge.execution.framing import Delivery
-from live_bridge.execution.job import LOCAL, InFlightRequest
+from live_bridge.execution.job import InFlightRequest
 from live_bridge.execution.request import BYTES_PER_TOKEN, RequestInfo
 from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response
@@ -110,8 +111,7 @@ class JudgeServer:
         runner.dispatch(WorkReceived(job.id))
         done = False
         try:
-            kind, *_ = await job.wait_for_assignment()
-            if kind != LOCAL:
+            if await job.next_assignment() != Local():
                 return "abstain"
             verdict = await judge(self._ask, asked.question, asked.a, asked.b)
             done = True

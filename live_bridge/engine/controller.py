@@ -33,7 +33,7 @@ class EngineController:
     """The only writer of an engine's observed state. Times are market seconds."""
 
     def __init__(self, runner: SchedulerRunner, monitor: EngineMonitor, driver: EngineDriver, bill: Bill, tell: Tell) -> None:
-        self.monitor, self.driver, self.provider = monitor, driver, runner.scheduler.engines[monitor.index]
+        self.monitor, self.driver, self.provider = monitor, driver, runner.view.engine(monitor.index)
         self._runner, self._clock, self._tell = runner, runner.clock, tell
         self.settings = driver.settings.engine  # the latest
         self.observed = UNKNOWN

@@ -160,7 +160,7 @@ class EngineManager:
         limits = limits_for(settings, at_start=self._node.settings)
         self._reserve.model = capacity.reserve_model if limits.reserve_target else None
         if capacity.reserve not in {None, FORMULA} and not limits.reserve_target:
-            terms = self._runner.scheduler.config.terms
+            terms = self._runner.config.terms
             way_out = f"use the policy {advised_policy(settings, terms)}" if terms.payment else "set market=open"
             self._tell(
                 f"capacity.reserve has no effect: only a provider that trades has one; remove it, or {way_out}", logging.WARNING
@@ -266,13 +266,13 @@ class EngineManager:
     @property
     def miss_cost(self) -> float:
         """What the market's `miss_price` is worth in the currency of `cost_per_hour`."""
-        return default_miss_cost(self._runner.scheduler.config.terms, self.credits_per_unit)
+        return default_miss_cost(self._runner.config.terms, self.credits_per_unit)
 
     @property
     def _own_miss_cost(self) -> float | None:
         """What a miss costs the owner. Where providers set prices, that follows the network's rate unless the owner sets it."""
         capacity = self._capacity
-        if isinstance(capacity, DerivedCapacity) and self._runner.scheduler.config.terms.payment:
+        if isinstance(capacity, DerivedCapacity) and self._runner.config.terms.payment:
             return self.miss_cost
         return capacity.miss_cost
 
@@ -340,7 +340,7 @@ class EngineManager:
         self._target_note = note
 
     def _check_objectives(self) -> None:
-        config = self._runner.scheduler.config
+        config = self._runner.config
         for engine in self.engines:
             label = engine.settings.label
             for key, objective_s, least_s in engine.provider.unattainable_objectives(config.ttft_s, config.tpot_s):

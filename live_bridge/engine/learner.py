@@ -69,7 +69,7 @@ class ProfileLearner:
         if not ended or ended[-1].end_s <= self._fitted_s or (len(ended) >= SETTLED and is_recent):
             return
         self._fitted_s = now
-        scale = prompt_scale(self._runner.scheduler.engines[engine.index].node) if engine.executions else 1.0
+        scale = prompt_scale(self._runner.view.engine(engine.index).node) if engine.executions else 1.0
         running: list[Served] = []
         for job, one in engine.executions.items():
             size = round(scale * job.facts.prompt), engine.progress.tokens(job)

@@ -24,7 +24,7 @@ class LoadReporter:
     def __init__(self, runner: SchedulerRunner, monitor: EngineMonitor, settings: NodeSettings) -> None:
         """Take the node's settings with this engine as `engine`."""
         self.monitor, self._runner, self._index = monitor, runner, monitor.index
-        self._provider = runner.scheduler.engines[monitor.index]
+        self._provider = runner.view.engine(monitor.index)
         self._learns, self._has_limit = learns(settings), settings.engine.max_num_seqs is not None
         self._is_guess = settings.engine.profile == defaults()["engine"]["profile"]
         self._kv_blocks = self._provider.load.profile.kv_blocks

@@ -14,10 +14,8 @@ from live_bridge.scheduler.events import EngineDown, EngineUp, FallbackActive, P
 from live_bridge.scheduler.policy_runner import PolicyDecision, Seen
 from live_bridge.scheduler.runner import SchedulerRunner
 from wwwserve.market import saturation
-from wwwserve.market.action import NO_LIMIT
 from wwwserve.market.autoscaler.demand import NO_DEMAND_TPS
 from wwwserve.market.market_config import OPEN_VERSION
-from wwwserve.market.membership import ALIVE
 from wwwserve.market.observation import FLEET_VERSION
 from wwwserve.market.provider import STARTING
 
@@ -103,16 +101,16 @@ class PeriodicTasks:
             for job in monitor.executions:
                 if job.id in counted:
                     generated[job.id] = monitor.progress.tokens(job)
-                if runner.scheduler.node.admission and job.facts.stream and not job.first_s:
+                if runner.view.controls_admission() and job.facts.stream and not job.first_s:
                     generated[job.id] = 0
                 if job.id in generated and job.may_hide_tokens:
-                    generated[job.id] = max(generated[job.id], runner.scheduler.decoded(job.id))
+                    generated[job.id] = max(generated[job.id], runner.view.decoded(job.id))
         runner.dispatch(Tick(span_s, generated))
 
     def _sample_progress(self) -> None:
         runner = self._runner
         now = runner.clock.now()
-        for monitor, engine in zip(self._engines.monitors, runner.scheduler.engines, strict=False):
+        for monitor, engine in zip(self._engines.monitors, runner.view.engines(), strict=False):
             if not engine.node.needs_evidence or not (monitor.executions or engine.node.lag_s):
                 continue
             sampler = self._samplers.get(monitor.index)
@@ -129,7 +127,7 @@ class PeriodicTasks:
 
         talking   the engines that have just sent tokens, or whether all have
         """
-        scheduler = self._runner.scheduler
+        view = self._runner.view
         for monitor in self._engines.monitors:
             if talking if isinstance(talking, bool) else monitor.index in talking:
                 monitor.heard()
@@ -139,13 +137,12 @@ class PeriodicTasks:
             if reporter is None or reporter.monitor is not monitor:
                 reporter = self._reporters[monitor.index] = LoadReporter(self._runner, monitor, monitor.settings or self._settings)
             reporter.report()
-        delegates = min(scheduler.node.forward_above) < NO_LIMIT and bool(scheduler.peers.with_status(ALIVE))
-        is_down = scheduler.is_down
-        self._engines.rescue(elsewhere=delegates if is_down else any(one.node.power == STARTING for one in scheduler.engines))
+        is_down = view.is_down()
+        self._engines.rescue(elsewhere=view.delegates() if is_down else any(one.node.power == STARTING for one in view.engines()))
         self._metrics.engine(not is_down, self._engines.age_s)
 
     def _report_monitors(self) -> None:
-        for monitor, engine in zip(self._engines.monitors, self._runner.scheduler.engines, strict=False):
+        for monitor, engine in zip(self._engines.monitors, self._runner.view.engines(), strict=False):
             if monitor.alive != engine.answers:
                 self._runner.dispatch(EngineUp(engine.index) if monitor.alive else EngineDown(engine.index))
 
@@ -155,10 +152,10 @@ class PeriodicTasks:
         An idle market keeps a decision for longer: a policy draws its levels, and each draw would move stake in the ledger, and be
         news to every peer.
         """
-        scheduler, now = self._runner.scheduler, self._runner.clock.now()
-        node, situation = scheduler.node, (self._policy_runner.loads, scheduler.node.peers_alive, scheduler.is_down)
-        view = self._runner.view
-        has_work = view.open_requests() or scheduler.engine.record.running or sum(node.market_demand) > NO_DEMAND_TPS
+        view, now = self._runner.view, self._runner.clock.now()
+        first = view.engine(0)
+        node, situation = first.node, (self._policy_runner.loads, first.node.peers_alive, view.is_down())
+        has_work = view.open_requests() or first.load.record.running or sum(node.market_demand) > NO_DEMAND_TPS
         if has_work or view.may_release_an_engine(now) or node.paper_rules or situation != self._situation:
             self._situation, self._stirred_s = situation, now
         if now - self._stirred_s < CALM_S or now - self._decided_s >= IDLE_DECISION_S:
@@ -169,15 +166,16 @@ class PeriodicTasks:
 
     def _observe(self) -> Seen:
         """Return the current observation as an event, so that a replay queries its policy at the same point."""
-        scheduler, version = self._runner.scheduler, self._policy_runner.baseline.observation_version
-        if scheduler.config.terms.payment and scheduler.providers.is_provider and version != FLEET_VERSION:
+        view, terms = self._runner.view, self._runner.config.terms
+        version = self._policy_runner.baseline.observation_version
+        if terms.payment and view.is_provider() and version != FLEET_VERSION:
             version = OPEN_VERSION
-        elif version == OPEN_VERSION and not scheduler.config.terms.payment:
+        elif version == OPEN_VERSION and not terms.payment:
             version = 3
-        elif any(engine.node.releasable for engine in scheduler.engines):
+        elif any(engine.node.releasable for engine in view.engines()):
             version = max(version, 3)
         self._runner.dispatch(PolicyQueried(self._policy_runner.loads, version))
-        return self._runner.scheduler.seen
+        return view.seen()
 
     def _follow(self, verdict: PolicyDecision) -> None:
         if verdict.action is None:
@@ -187,7 +185,7 @@ class PeriodicTasks:
             self._runner.dispatch(PolicyDecided(accept, forward, commit, verdict.others, *price))
         self._metrics.decision("policy" if verdict.action else "paper", verdict.failure)
         self._status.decided(verdict)
-        self._status.policy_watch.record(self._policy_runner.baseline, verdict, self._runner.scheduler, self._runner.clock.now())
+        self._status.policy_watch.record(self._policy_runner.baseline, verdict, self._runner.view, self._runner.clock.now())
 
 
 restore_former_names(__name__)

@@ -2,13 +2,13 @@
 
 from collections.abc import Awaitable
 from functools import partial
-from typing import Any
 
 from live_bridge.engine.attempt_loop import AttemptLoop
 from live_bridge.engine.client import EngineClient
 from live_bridge.engine.failover import Failover, is_avoided
+from live_bridge.execution.assignment import Assignment, Failed, Local, Rejected
 from live_bridge.execution.attempt import Attempt, Failure
-from live_bridge.execution.job import FAIL, LOCAL, PEER, REJECT, InFlightRequest
+from live_bridge.execution.job import LOCAL, PEER, InFlightRequest
 from live_bridge.execution.retry import Action, Candidates, Step
 from live_bridge.execution.writers import ResponseWriter
 from live_bridge.scheduler.events import EngineAvoided, EngineBusy, EngineRefused
@@ -20,17 +20,16 @@ class ScheduledLoop(AttemptLoop):
         self.runner = failover.runner
         super().__init__(job, client.engines, failover.budget, partial(client.attempt, job, sink, self.runner.clock.now))
         self.sink = sink
-        self.assignment: tuple[Any, ...] = ()
-        """The latest one; see `InFlightRequest.assign`."""
+        self.assignment: Assignment | None = None  # the latest one
         self._client = client
         self._failover = failover
 
     async def attempt(self) -> Attempt | None:
         job = self.job
         self.assignment = await self.next_assignment()
-        while self.assignment[0] == LOCAL and self.pool.monitors[job.engine].faults and self._steer_away():
+        while self.assignment == Local() and self.pool.monitors[job.engine].faults and self._steer_away():
             self.assignment = await self.next_assignment()
-        if self.assignment[0] in (FAIL, REJECT):
+        if isinstance(self.assignment, Failed | Rejected):
             return None
         try:
             return await self.execute()
@@ -38,8 +37,8 @@ class ScheduledLoop(AttemptLoop):
             if len(job.attempts) > 1 or self.pool.monitors[job.engine].faults:
                 self._failover.record(job, self.pool)
 
-    def next_assignment(self) -> Awaitable[tuple[Any, ...]]:
-        return self.job.wait_for_assignment()
+    def next_assignment(self) -> Awaitable[Assignment]:
+        return self.job.next_assignment()
 
     def execute(self) -> Awaitable[Attempt]:
         return self._send()
@@ -57,8 +56,7 @@ class ScheduledLoop(AttemptLoop):
         return [index for index in candidates.running if not is_avoided(self.job, self.pool.monitors[index])]
 
     def candidates(self) -> Candidates:
-        able = self.runner.scheduler.own_engines.able(self.job.engines)
-        readiness = {engine.index: engine.readiness(self.runner.clock.now()) for engine in able}
+        readiness = self.runner.view.readiness(self.job.engines, self.runner.clock.now)
         usable = [one.index for one in self.untried() if readiness.get(one.index, IS_DOWN) < IS_DOWN]
         running = [index for index in usable if readiness[index] < IS_STARTING]
         return Candidates(running, [index for index in usable if index not in running], healthy=self.healthy(usable))
@@ -74,7 +72,7 @@ class ScheduledLoop(AttemptLoop):
             case Action.WAIT:
                 self.runner.dispatch(EngineBusy(job.id))
             case Action.REPEAT:
-                job.assign(LOCAL)
+                job.set_assignment(Local())
             case Action.TRY_REPLICA:  # released ones remain an option, in case these are overloaded or go down
                 if not last.status:
                     self.runner.dispatch(EngineAvoided(job.engine, self.pool.engine_of(job).stale_s))

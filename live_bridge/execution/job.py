@@ -4,9 +4,11 @@ import asyncio
 import re
 import time
 from collections.abc import Callable, Sequence
+from dataclasses import astuple
 from operator import attrgetter
 from typing import Any, Protocol
 
+from live_bridge.execution.assignment import Assignment, Failed, Local, Peer, Rejected
 from live_bridge.execution.attempt import Attempt, Executor, WholeResponse
 from live_bridge.execution.conversations import Turn
 from live_bridge.execution.request import RequestInfo, engine_headers, samples_per_prompt
@@ -14,7 +16,7 @@ from live_bridge.former_names import restore_former_names
 from live_bridge.http.types import Headers, Request
 
 LOCAL, PEER, FAIL, REJECT = "local", "peer", "fail", "reject"
-"""What the scheduler can assign a request to."""
+_KINDS: dict[type[Assignment], str] = {Local: LOCAL, Peer: PEER, Failed: FAIL, Rejected: REJECT}
 RESTRICTED, TOO_LARGE, TOO_SLOW = "restricted_field", "too_large", "too_slow"
 """Permanent refusals of a peer: it does not allow a field, cannot hold the request, or would miss the deadline even when idle."""
 NO_ENGINE = "no_engine"
@@ -98,8 +100,8 @@ class InFlightRequest:
         self.refused_fields: frozenset[str] = frozenset()  # by any peer
         self.replies: dict[str, str] = {}  # by peer: why it did not get the request; a refusal, or see KEPT
         self.order: Costs | None = None  # once a peer is asked
-        self._pending: tuple[Any, ...] | None = None
-        self._waiter: asyncio.Future[tuple[Any, ...]] | None = None
+        self._pending: Assignment | None = None
+        self._waiter: asyncio.Future[Assignment] | None = None
 
         # its attempts, and the receiver of their answer
         self.attempt = Attempt(first_s=first_s, tokens=tokens, is_answered=is_answered, reason=failure, response=error)
@@ -145,23 +147,31 @@ class InFlightRequest:
         """While a seller of the open market answers: the function that returns the credits for the client's answer."""
         return self.order.cost if self.order else None
 
-    def assign(self, *outcome: Any) -> None:
-        """Assign the request: LOCAL, PEER with its details, FAIL with a reason, or REJECT with a reason and seconds."""
+    def set_assignment(self, assignment: Assignment) -> None:
         waiter = self._waiter
         if waiter is not None and not waiter.done():
-            waiter.set_result(outcome)
+            waiter.set_result(assignment)
         else:
-            self._pending = outcome
+            self._pending = assignment
 
-    async def wait_for_assignment(self) -> tuple[Any, ...]:
+    async def next_assignment(self) -> Assignment:
         if self._pending is not None:
-            outcome, self._pending = self._pending, None
-            return outcome
+            assignment, self._pending = self._pending, None
+            return assignment
         self._waiter = asyncio.get_running_loop().create_future()
         try:
             return await self._waiter
         finally:
             self._waiter = None
+
+    def assign(self, *outcome: Any) -> None:
+        """For programs of earlier releases, whose assignments are tuples; likewise `wait_for_assignment`."""
+        kind, *fields = outcome
+        self.set_assignment({name: record for record, name in _KINDS.items()}[kind](*fields))
+
+    async def wait_for_assignment(self) -> tuple[Any, ...]:
+        assignment = await self.next_assignment()
+        return _KINDS[type(assignment)], *astuple(assignment)
 
 
 restore_former_names(__name__)

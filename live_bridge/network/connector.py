@@ -93,7 +93,7 @@ class NetworkConnector:
         self._cleanup = cleanup
         self._failed = failed
         self._latest_settings = node.settings
-        self._terms = node.runner.scheduler.config.terms
+        self._terms = node.runner.config.terms
         self._data_dir = Path(node.settings.data_dir)
         self._retrier = Retrier(node.status.problems, self._data_dir)
         self._tasks: list[asyncio.Task[None]] = []

@@ -51,7 +51,7 @@ _REJOIN = "restart with --join and a new token from `live_bridge invite`, which 
 
 class Network:
     def __init__(self, node: NodeContext) -> None:
-        settings, terms = node.settings, node.runner.scheduler.config.terms
+        settings, terms = node.settings, node.runner.config.terms
         self._node = node
         self._allows_vouchers = allows_vouchers(terms)
         self._warned_s: dict[str, float] = {}
@@ -331,7 +331,7 @@ class Network:
     def _forget(self, peer: str) -> None:
         node = self._node
         node.directory.forget(peer)
-        if peer in node.runner.scheduler.peers.index:
+        if peer in node.runner.view.members():
             node.runner.dispatch(PeerLeaving(peer))
 
     def _changed(self, former: Roster) -> None:

@@ -10,7 +10,6 @@ import numpy as np
 
 from live_bridge.observability.metrics import CHOICE_RESULTS, CHOICES, NodeMetrics
 from live_bridge.scheduler.policy_runner import PolicyDecision
-from live_bridge.scheduler.state_machine import Scheduler
 from live_bridge.scheduler.view import SchedulerView
 from wwwserve.agents.policies.input_drift import InputDrift, drift_warning
 from wwwserve.agents.policies.policy import ConstantPolicy, LoadedPolicy, OnnxPolicy, RulePolicy
@@ -39,7 +38,7 @@ class PolicyWatch:
         choices = {choice: {result: self._choices[choice, result] for result in CHOICE_RESULTS} for choice in CHOICES}
         return {"policy_choices": choices, "policy_inputs": {"outside": [*self._outliers], "warning": self._warning}}
 
-    def record(self, policy: LoadedPolicy, decision: PolicyDecision, scheduler: Scheduler, now: float) -> None:
+    def record(self, policy: LoadedPolicy, decision: PolicyDecision, view: SchedulerView, now: float) -> None:
         """Take a decision that the scheduler has just put in force."""
         card = getattr(policy.policy, "card", {})
         identity = policy.name, card.get("policy_sha256")
@@ -49,14 +48,14 @@ class PolicyWatch:
             self._choices.clear()
             self._announce(policy.name, {})
         if decision.action is not None:
-            observations = scheduler.seen[0]
+            observations = view.seen()[0]
             if self._drift is None or len(self._drift.values) != len(observations):
                 self._drift = InputDrift(card, *observations.shape)
             self._drift.record(observations, now - self._decided_s)
             self._announce(policy.name, self._drift.outliers(self._drift.is_outside))
-            if not SchedulerView(scheduler).awaits_demand():
-                self._count_choices(policy, [decision.action, *decision.others], scheduler)
-        self._left_on = {engine.index: not engine.node.withdrawn for engine in scheduler.engines}
+            if not view.awaits_demand():
+                self._count_choices(policy, [decision.action, *decision.others], view)
+        self._left_on = {engine.index: not engine.node.withdrawn for engine in view.engines()}
         self._decided_s = now
 
     def _announce(self, policy: str, outliers: dict[str, str]) -> None:
@@ -70,11 +69,11 @@ class PolicyWatch:
         self._outliers = outliers
         self._metrics.inputs_outside(len(outliers))
 
-    def _count_choices(self, policy: LoadedPolicy, actions: Sequence[Sequence[int]], scheduler: Scheduler) -> None:
-        observations, masks = scheduler.seen
+    def _count_choices(self, policy: LoadedPolicy, actions: Sequence[Sequence[int]], view: SchedulerView) -> None:
+        observations, masks = view.seen()
         unmasked = _unmasked_levels(policy, observations, masks)
         can_release = getattr(policy.policy, "observation_version", 2) > 2
-        for row, (engine, action) in enumerate(zip(scheduler.engines, actions, strict=False)):
+        for row, (engine, action) in enumerate(zip(view.engines(), actions, strict=False)):
             node = engine.node
             if node.down or not node.online:
                 continue

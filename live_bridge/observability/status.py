@@ -24,7 +24,7 @@ from live_bridge.scheduler.events import Verdict
 from live_bridge.scheduler.policy_runner import PolicyDecision, PolicyRunner
 from live_bridge.scheduler.runner import SchedulerRunner
 from live_bridge.training_terms import RewardWeights, training_in
-from wwwserve.market import membership, payment
+from wwwserve.market import membership
 from wwwserve.market.action import ACTION_NAMES, OPEN_ACTION_NAMES, TIER_NAMES
 from wwwserve.market.market_config import MICRO
 
@@ -270,12 +270,11 @@ class NodeStatus:
 
     def _credit(self) -> str:
         """Return ok, low, or exhausted: the node cannot pay for a usual request. A node without peers needs no credit."""
-        scheduler, terms = self._runner.scheduler, self._runner.terms
-        node, credit = scheduler.node, self._runner.view.balance().free_micro
-        price = max(payment.reserve_micro(terms, int(node.mean_prompt), int(node.mean_forecast), k) for k in range(len(TIER_NAMES)))
-        if not price or not scheduler.peers.with_status(membership.ALIVE) or (self.is_ledger_away and not self._has_vouchers()):
+        view = self._runner.view
+        credit, price = view.balance().free_micro, view.usual_price_micro()
+        if not price or not view.peers_with_status(membership.ALIVE) or (self.is_ledger_away and not self._has_vouchers()):
             return "ok"
-        line = self._trade().get("line", scheduler.config.terms.initial_credit)
+        line = self._trade().get("line", self._runner.config.terms.initial_credit)
         return "exhausted" if credit < price else "low" if credit < _LOW_CREDIT * line * MICRO else "ok"
 
     def _has_vouchers(self) -> bool:
@@ -307,7 +306,7 @@ class NodeStatus:
     ) -> None:
         """Record the end of an own request of a service tier; `executor` is empty for local or failed ones."""
         self._history.ended(model, tokens, is_failed=outcome in FAILURES)
-        config = self._runner.scheduler.config
+        config = self._runner.config
         late = is_slow or latency_s > config.slo_s[tier]
         if outcome == "success":
             self.faults.requests.clear(model)
@@ -350,15 +349,15 @@ class NodeStatus:
         """Update the ledger's gauges, and return the other values that metrics read at each scrape."""
         if outlook := self._outlook():
             self._metrics.outlook(outlook, self.ledger_copy_age_s())
-        scheduler = self._runner.scheduler
-        peers = {name: len(scheduler.peers.with_status(status)) for status, name in STATUS.items()}
+        view = self._runner.view
+        peers = {name: len(view.peers_with_status(status)) for status, name in STATUS.items()}
         mine = self._runner.view.balance()
-        return GaugeValues(scheduler.own_requests(), scheduler.waiting(), mine.free_micro, mine.stake_micro, peers, self._engines())
+        return GaugeValues(view.own_requests(), view.waiting(), mine.free_micro, mine.stake_micro, peers, self._engines())
 
     @property
     def _controller(self) -> str:
         """Return who decides at present: paper or policy."""
-        return "paper" if self._runner.scheduler.node.paper_rules else "policy"
+        return "paper" if self._runner.view.uses_paper_rules() else "policy"
 
     def totals(self) -> dict[str, int]:
         """Return the requests since the start of the node."""
@@ -369,9 +368,9 @@ class NodeStatus:
             "failed": self._ended_as("failed"),
             "delegated": self._delegated,
             "executed_for_others": self._for_others,
-            "in_flight": self._runner.scheduler.own_requests(),
-            "queued": self._runner.scheduler.waiting(),
-            "set_back": self._runner.scheduler.set_backs(),
+            "in_flight": self._runner.view.own_requests(),
+            "queued": self._runner.view.waiting(),
+            "set_back": self._runner.view.set_backs(),
         }
 
     def _ended_as(self, result: str) -> int:
@@ -385,7 +384,7 @@ class NodeStatus:
                 "attained": self._results["attained", tier],
                 "due": sum(self._results[result, tier] for result in ("attained", "missed", "failed")),
             }
-            for tier, (name, slo_s) in enumerate(zip(TIER_NAMES, self._runner.scheduler.config.slo_s, strict=True))
+            for tier, (name, slo_s) in enumerate(zip(TIER_NAMES, self._runner.config.slo_s, strict=True))
             if slo_s > 0.0
         }
 
@@ -410,22 +409,22 @@ class NodeStatus:
 
     def state(self) -> dict[str, Any]:
         """Return the state for reports: GET /status."""
-        scheduler = self._runner.scheduler
+        view = self._runner.view
         names = ("offers_made", "offers_accepted", "offers_received", "offers_declined", "duels_won", "duels_lost")
         return {
             **self._summary(),
             "now_s": self._runner.clock.now(),
             "totals": self.totals(),
-            "counters": {name: sum(getattr(engine.node, name) for engine in scheduler.engines) for name in names},
+            "counters": {name: sum(getattr(engine.node, name) for engine in view.engines()) for name in names},
             "actions": dict(self.actions),
-            "observation": scheduler.seen[0].tolist(),
+            "observation": view.seen()[0].tolist(),
             "balances": self._balances(0),
             "faults": self.present_faults(),
-            "alive": scheduler.peers.with_status(membership.ALIVE),
+            "alive": view.peers_with_status(membership.ALIVE),
             "works": self._runner.view.open_requests(),
-            "duels": scheduler.duels_open(),
-            "stakes": {owner: self._balances(index)["stake"] for owner, index in scheduler.peers.index.items()},
-            "funded": [owner for owner in scheduler.peers.index if scheduler.peers.is_member(owner)],
+            "duels": view.duels_open(),
+            "stakes": {owner: self._balances(index)["stake"] for owner, index in view.members().items()},
+            "funded": [owner for owner in view.members() if view.is_member(owner)],
             "audits": self._audits(),
             "kept": dict(self._kept),
             "trade": self._trade(),
@@ -453,11 +452,11 @@ class NodeStatus:
 
     async def sample(self) -> None:
         """Add a point to the dashboard's curves, and warn when credit runs out."""
-        scheduler, totals = self._runner.scheduler, self.totals()
+        totals = self.totals()
         row, wealth = self._runner.view.gossip_row(), self._runner.view.balance().total_micro / MICRO
         self._history.sample(row.wait_s, row.usage, wealth, _attainment(totals))
         credit, now = self._credit(), self._runner.clock.now()
-        trade = self._trade() if scheduler.config.terms.payment else {}
+        trade = self._trade() if self._runner.config.terms.payment else {}
         money = Money(trade["output_price"], trade["earned"] + trade["late_fees"] - trade["gpu_cost"]) if trade else None
         self._day.add(Totals(now, self._arrived, self._engines().get("cost", {}).get("running_s", 0.0)), money)
         if credit != "ok" and now - self._warned_s.get(credit, -math.inf) >= _WARN_S:
@@ -466,7 +465,7 @@ class NodeStatus:
             self._history.event(text)
 
     def snapshot(self) -> dict[str, Any]:
-        scheduler = self._runner.scheduler
+        terms = self._runner.config.terms
         totals = self.totals()
         now = self._runner.clock.now()
         trade = self._trade()
@@ -478,20 +477,19 @@ class NodeStatus:
             "uptime_s": now,
             "kept": [[KEPT[reason], count] for reason, count in self._kept.most_common()],
             "day": self._day.series(),
-            "trade": trade if scheduler.config.terms.payment else None,
+            "trade": trade if terms.payment else None,
             "market_setting": self._market_setting,
-            "has_duels": scheduler.config.terms.duel_rate > 0.0,
+            "has_duels": terms.duel_rate > 0.0,
         }
         audits = {peer: {"audits": results} for peer, results in self._audits().items()}
-        nodes = [
-            self._node(index, now) | self._member(peer) | audits.get(peer, {}) for index, peer in enumerate(scheduler.peers.ids)
-        ]
+        members = enumerate(self._runner.view.member_ids())
+        nodes = [self._node(index, now) | self._member(peer) | audits.get(peer, {}) for index, peer in members]
         return self._history.snapshot(me, nodes, totals)
 
     def _node(self, index: int, now: float) -> dict[str, Any]:
         """Return what this node knows of one node of the market."""
-        scheduler = self._runner.scheduler
-        peer, row = scheduler.peers.ids[index], self._runner.view.gossip_row(index)
+        view = self._runner.view
+        peer, row = view.member_ids()[index], view.gossip_row(index)
         peer_record = self._directory.get(peer)
         mine = index == 0
         balances = self._balances(index)
@@ -503,10 +501,10 @@ class NodeStatus:
             "status": "alive" if mine else STATUS[row.status],
             "wait_s": row.wait_s,  # estimated delay before the first prefill
             "usage": row.usage,  # used share of the KV cache
-            "running": sum(one.load.record.running for one in scheduler.engines) if mine else None,
-            "waiting": sum(one.load.record.waiting for one in scheduler.engines) + scheduler.waiting() if mine else None,
+            "running": sum(one.load.record.running for one in view.engines()) if mine else None,
+            "waiting": sum(one.load.record.waiting for one in view.engines()) + view.waiting() if mine else None,
             "accepts": float(any(row.hosts)),  # 1: peers' work of at least one tier
-            "released": bool(row.withdrawn) and (not mine or scheduler.providers.is_provider),  # its only GPU
+            "released": bool(row.withdrawn) and (not mine or view.is_provider()),  # its only GPU
             "credit": balances["credit"],
             "stake": balances["stake"],
             "duels_won": row.duels_won,

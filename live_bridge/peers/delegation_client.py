@@ -120,7 +120,7 @@ class DelegationClient:
         self._stream_usage = engine.stream_usage
         self._audits = audits
         self._engine_client = engine_client
-        self.buyer = Buyer(node.settings.trade, node.runner.scheduler.config.terms, books or Books(), wallet.result)
+        self.buyer = Buyer(node.settings.trade, node.runner.config.terms, books or Books(), wallet.result)
         self.tokenizers = Tokenizers(Path(node.settings.data_dir) / "tokenizers")
         self.refusals = Refusals()
         self._payments = PaymentMonitor(node.runner)
@@ -304,7 +304,7 @@ class DelegationClient:
             job.replies[peer] = NO_ENGINE
         elif 0 < context < min(facts.context_tokens, job.own_context or facts.context_tokens) and not job.only_at:
             job.replies[peer] = TOO_LARGE  # its engine would refuse what the own one may take
-        elif not search.allows(peer) or (peer in search.avoided and not job.only_at and not self._runner.scheduler.is_down):
+        elif not search.allows(peer) or (peer in search.avoided and not job.only_at and not self._runner.view.is_down()):
             job.replies[peer] = "declined"
         else:
             return True
@@ -312,7 +312,7 @@ class DelegationClient:
 
     def may_quote(self, job: InFlightRequest, peer: str) -> bool:
         """After an outage, a seller briefly gets no request for a quote. If only peers can serve, it still gets the last offer."""
-        has_alternative = job.only_at or not self._runner.scheduler.is_down
+        has_alternative = job.only_at or not self._runner.view.is_down()
         return self.may_go_to(job, peer) and not (has_alternative and self.refusals.health.is_avoided(peer, time.monotonic()))
 
     def describe(self, job: InFlightRequest, peer: str, *, is_offer: bool = False) -> dict[str, object]:
@@ -341,7 +341,7 @@ class DelegationClient:
         if job.restricted:
             message["fields"] = sorted(job.restricted)[:MAX_NAMES]
         if self._runner.terms.quote_peers:
-            config, tier, turn = self._runner.scheduler.config, job.facts.tier, job.turn
+            config, tier, turn = self._runner.config, job.facts.tier, job.turn
             details = Details(max(config.slo_s[tier] - self._remaining_s(job), 0.0), config.ttft_s[tier], config.tpot_s[tier])
             if turn and (is_offer or turn.host == peer):
                 details = details._replace(session=turn.session, shared_tokens=turn.shared_tokens if turn.host == peer else 0)
@@ -350,7 +350,7 @@ class DelegationClient:
 
     def _remaining_s(self, job: InFlightRequest) -> float:
         """Return the market seconds until a request's deadline; without one, a peer gets the whole time of the tier."""
-        slo_s = self._runner.scheduler.config.slo_s[job.facts.tier]
+        slo_s = self._runner.config.slo_s[job.facts.tier]
         return slo_s if job.is_patient else job.arrived_s + slo_s - self._runner.clock.now()
 
     def _latest_us(self, job: InFlightRequest, held: Escrow) -> int:

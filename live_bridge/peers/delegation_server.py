@@ -121,12 +121,12 @@ class DelegationServer:
         self._genesis = wallet.ledger.genesis
         self._body_bytes = node.settings.limits.max_body_mb << 20
         peers = node.settings.peers
-        allowed = ["*"] if peers.allowed_fields is None and is_pool(node.runner.scheduler.config.terms) else peers.allowed_fields
+        allowed = ["*"] if peers.allowed_fields is None and is_pool(node.runner.config.terms) else peers.allowed_fields
         self._allowed = {*(allowed or ()), OTHER_ROUTE, *(() if peers.require_max_tokens else (NO_LIMIT,))}
         self._lengths = lru_cache(peers.max_peers)(lambda _origin: _Lengths())
         if node.settings.engine.priority_scheduling:  # the node overwrites this field
             self._allowed.add("priority")
-        self._books = None if is_pool(node.runner.scheduler.config.terms) else self.seller.books
+        self._books = None if is_pool(node.runner.config.terms) else self.seller.books
         self._sales = Sales(node.identity.id, wallet.ledger, self._free_place, cashier)
         self._duels: dict[str, None] = {}
         self._abandoned_s: deque[float] = deque(maxlen=MAX_ABANDONED_STARTS)
@@ -205,9 +205,9 @@ class DelegationServer:
 
     def refusal(self, origin: str, offer: Offer) -> dict[str, object]:
         """Say why this node would not take the work even with a free place, as part of a reply; empty if it would."""
-        scheduler, own, is_only_here = self._runner.scheduler, self._models.own, self.is_only_here(origin, offer)
-        context = self._runner.view.max_context_tokens()
-        if self._status.draining or scheduler.is_down or (offer.model and own and offer.model not in own):
+        view, own, is_only_here = self._runner.view, self._models.own, self.is_only_here(origin, offer)
+        context = view.max_context_tokens()
+        if self._status.draining or view.is_down() or (offer.model and own and offer.model not in own):
             return {"refusal": NO_ENGINE}
         if self._is_cold(offer) and self._abandoned_starts() >= MAX_ABANDONED_STARTS:
             return {"refusal": NO_ENGINE}
@@ -222,11 +222,7 @@ class DelegationServer:
         )
         if not fits or offer.body_bytes + ENVELOPE_BYTES > self._body_bytes:
             return {"refusal": TOO_LARGE}
-        if (
-            is_only_here
-            and offer.has_deadline
-            and scheduler.is_too_slow(offer.tier, *self.size_of(origin, offer), offer.remaining_s)
-        ):
+        if is_only_here and offer.has_deadline and view.is_too_slow(offer.tier, *self.size_of(origin, offer), offer.remaining_s):
             return {"refusal": TOO_SLOW}
         return {}
 
@@ -238,10 +234,7 @@ class DelegationServer:
 
     def _is_cold(self, offer: Offer) -> bool:
         """Return whether the work would start an engine."""
-        providers = self._runner.scheduler.providers
-        if providers.is_plain:
-            return False
-        return all(one.node.power == provider.RELEASED or one.load.is_down for one in providers.able(self.engines_for(offer)))
+        return self._runner.view.needs_start(self.engines_for(offer))
 
     def _abandoned_starts(self) -> int:
         return sum(self._runner.clock.now() - at_s < HOUR_S for at_s in self._abandoned_s)
@@ -267,7 +260,7 @@ class DelegationServer:
 
     def engines_for(self, offer: Offer) -> tuple[int, ...]:
         """Return the own engines that can execute the work; none = all."""
-        if len(self._runner.scheduler.engines) == 1:
+        if self._runner.view.engine_count() == 1:
             return ()
         return self._engine_client.engines.able(offer.model, offer.prompt_tokens + offer.max_tokens)
 

@@ -120,7 +120,7 @@ class Membership:
         self._address = address
         self._most_peers = node.settings.peers.max_peers
         self._ledger = wallet.domain.ledger
-        self.is_pool = is_pool(node.runner.scheduler.config.terms)
+        self.is_pool = is_pool(node.runner.config.terms)
         self._left: set[str] = set()
         self._plain: set[str] = set()  # peers of release 0.1.0
         self._uncalled = 0
@@ -154,8 +154,8 @@ class Membership:
             if self.is_pool:
                 runner.dispatch(BalancesUpdated([[peer, 0, 0, 0, 0]]))
             runner.dispatch(PeerEvicted(peer))
-        self._left &= runner.scheduler.peers.index.keys()
-        self._plain &= runner.scheduler.peers.index.keys()
+        self._left &= runner.view.members().keys()
+        self._plain &= runner.view.members().keys()
         self._call_lost_peer()
         self._failures = {peer: reason for peer, reason in self._failures.items() if self._directory.get(peer)}
         self._one_way = {peer: count for peer, count in self._one_way.items() if self._directory.get(peer)}
@@ -164,13 +164,13 @@ class Membership:
     def _report_problems(self) -> None:
         problems = self._status.problems
         self._rounds += 1
-        if self._rounds * PEERS_PER_CHECK >= self._runner.scheduler.peers_alive:
+        if self._rounds * PEERS_PER_CHECK >= self._runner.view.peers_alive():
             self._rounds = 0
             self._mismatches.check(self._models.contexts(), self._seller.limits if self._seller else self._settings.trade)
         problems.record("clock", self._status.faults.clocks.describe(), check="clock")
         problems.record("unreachable", self._unreachable.describe(), is_warning=True)
         problems.record("other_network", self._other_networks.describe(), is_warning=True)
-        if self._uncalled >= UNCALLED_EXCHANGES and self._runner.scheduler.peers_alive:
+        if self._uncalled >= UNCALLED_EXCHANGES and self._runner.view.peers_alive():
             problems.record("address", self._describe_uncalled())
         else:
             problems.clear("address")
@@ -186,10 +186,10 @@ class Membership:
 
         The chance is such that all live nodes together call each lost one about once a round, as in HashiCorp's Serf.
         """
-        scheduler = self._runner.scheduler
-        dead = scheduler.peers.with_status(membership.DEAD)
+        view = self._runner.view
+        dead = view.peers_with_status(membership.DEAD)
         lost = [peer for peer in dead if peer not in self._left and self._directory.address_of(peer)]
-        drawn = random.randrange(max(len(lost), scheduler.peers_alive + 1))  # noqa: S311 - no secret
+        drawn = random.randrange(max(len(lost), view.peers_alive() + 1))  # noqa: S311 - no secret
         if drawn < len(lost):
             self._spawn(self.exchange(lost[drawn]))
 
@@ -240,7 +240,7 @@ class Membership:
             tuple(round(_within(demand, MOST), 3) for demand in row.demand_tps),  # an average would never reach 0
             self.leaving,
         )
-        if self._runner.scheduler.providers.is_provider:
+        if self._runner.view.is_provider():
             goodput_tps = tuple(_within(goodput, MOST) for goodput in row.goodput_tps)
             is_released = row.withdrawn and not self._runner.view.is_dry_run()
             mine = mine._replace(capacity=Capacity(int(is_released), _within(row.token_cost, MOST), goodput_tps))
@@ -350,9 +350,9 @@ class Membership:
         update = self._directory.merge(payload, runner.clock.now())
         for one in update.rows:
             self._models.note(one.row.models, one.row.id)
-            if one.row.id not in runner.scheduler.peers.index:
+            if one.row.id not in runner.view.members():
                 self._history.event(f"{one.row.name} ({one.row.id[:8]}) has joined")
-        changed, ages = runner.scheduler.peers.split_news([self._as_event(one) for one in update.rows])
+        changed, ages = runner.view.split_news([self._as_event(one) for one in update.rows])
         if changed:
             runner.dispatch(PeersUpdated(changed))
         if ages:
@@ -372,7 +372,7 @@ class Membership:
         """Convert a record to the form of `PeersUpdated`. A peer publishes only the demand for the models that it serves."""
         row = one.row
         posted = [row.id, row.version, one.age_s, *(getattr(row, name) for name in membership.POSTED)]
-        if not self._runner.scheduler.providers.is_provider:
+        if not self._runner.view.is_provider():
             return [*posted, *(row.capacity or ())]
         prices, own = self._directory.prices_of(row.id), self._models.contexts()
         model = OTHER_MODEL if own and row.models and own.keys().isdisjoint(row.models) else OWN_MODEL
@@ -389,13 +389,13 @@ class Membership:
         runner.dispatch(PeerLeaving(runner.me))
         runner.dispatch(GossipRound())
         self._post()
-        await asyncio.gather(*(self.exchange(peer) for peer in runner.scheduler.peers.with_status(membership.ALIVE)))
+        await asyncio.gather(*(self.exchange(peer) for peer in runner.view.peers_with_status(membership.ALIVE)))
 
     # -- restarts
 
     def keep(self, data_dir: Path) -> None:
         """Save the addresses of peers."""
-        rows = [self._directory.get(peer) for peer in self._runner.scheduler.peers.with_status(membership.ALIVE)]
+        rows = [self._directory.get(peer) for peer in self._runner.view.peers_with_status(membership.ALIVE)]
         urls = sorted(row.address for row in rows if row is not None)[:MOST_MET]
         if not urls or urls == self._kept:
             return

@@ -68,7 +68,7 @@ class Messenger:
         response.send(status, self._node.signer.reply(request, status, body), body)
 
     def _parse(self, request: SignedRequest) -> Message:
-        if not self._node.runner.scheduler.peers.is_member(request.sender):
+        if not self._node.runner.view.is_member(request.sender):
             raise ValueError("the sender has no account that this node knows of")
         if len(request.body) > MAX_BYTES:
             raise ValueError(f"a message has at most {MAX_BYTES} bytes, got {len(request.body)}")

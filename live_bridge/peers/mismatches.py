@@ -157,7 +157,7 @@ class MismatchMonitor:
     def __init__(self, node: NodeContext, genesis: Genesis | None) -> None:
         self._node = node
         self._is_invite_only = node.settings.is_invite_only
-        self._ours = shared_settings(node.settings, node.runner.scheduler.config.terms)
+        self._ours = shared_settings(node.settings, node.runner.config.terms)
         self._attachment = _MARK + orjson.dumps(self._ours)
         self._ledger = ledger_settings(genesis) if genesis else {}
         self._theirs: dict[str, tuple[int, Settings]] = {}  # by peer: its incarnation, and the settings that it had then
@@ -187,8 +187,8 @@ class MismatchMonitor:
         """Record the present mismatches, and clear those that have ended."""
         directory = self._node.directory
         self._theirs = {peer: known for peer, known in self._theirs.items() if directory.get(peer)}
-        table = self._node.runner.scheduler.peers
-        present = sorted(table.with_status(membership.ALIVE) + table.with_status(membership.SUSPECT))
+        view = self._node.runner.view
+        present = sorted(view.peers_with_status(membership.ALIVE) + view.peers_with_status(membership.SUSPECT))
         peers = [record for record in map(directory.get, present) if record]
         self._check_terms(peers)
         self._warn("model_names", _similar_names(own_models, peers))

@@ -115,7 +115,7 @@ class QuoteExchange:
         runner, server = self._node.runner, self._server
         if runner.terms.quote_peers == 0:
             server.reply(message, response, 404, {"error": "the market of this node has no quotes"})
-        elif not runner.scheduler.peers.is_member(message.sender):
+        elif not runner.view.is_member(message.sender):
             server.reply(message, response, 200, {"cost": None})
         elif self._peer(message.sender).received.take(1, time.monotonic()):
             server.refuse(message, response, 429, "quote_rate", f"a peer may ask for {_PER_MINUTE} quotes per minute")

@@ -4,6 +4,7 @@ import math
 from collections.abc import Sequence
 from itertools import islice
 
+from live_bridge.execution.assignment import TOO_LATE
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.engines import OwnEngine
 from live_bridge.scheduler.requests import RequestTable, SchedulerConfig
@@ -13,8 +14,6 @@ from wwwserve.market.action import TIERS
 from wwwserve.market.queues import MARKET, NONE, OFFERED, QUEUED, REMOTE, RETURNING, RUNNING, next_uniform
 from wwwserve.market.tables import World
 
-TOO_LATE = "the deadline passed while the request was waiting"
-"""The reason when a request waits until its deadline has passed."""
 NO_PROVIDER = "no peer that serves this model accepts such work now"
 """The reason when a request's model is served by peers only, and none of them can be asked."""
 QUEUE_FULL = "too many requests are waiting"

@@ -5,7 +5,8 @@ from collections.abc import Callable
 from typing import Any, TypeVar, get_args
 
 from live_bridge.clock import Clock
-from live_bridge.execution.job import FAIL, LOCAL, PEER, REJECT, InFlightRequest
+from live_bridge.execution.assignment import Assignment, Failed, Local, Peer, Rejected
+from live_bridge.execution.job import InFlightRequest
 from live_bridge.former_names import restore_former_names
 from live_bridge.observability.metrics import NodeMetrics
 from live_bridge.scheduler import events as on
@@ -30,6 +31,7 @@ class SchedulerRunner:
         """`failed` gets the error of a command; the commands after it still run, since other requests wait for them."""
         self.scheduler = scheduler
         self.view = SchedulerView(scheduler)
+        self.config = scheduler.config
         self.me = scheduler.config.me
         self.clock = clock
         self.jobs: dict[str, InFlightRequest] = {}
@@ -42,10 +44,10 @@ class SchedulerRunner:
         self._handlers: dict[type, Callable[[Any], object]] = {}
         self.register(on.RunLocally, lambda run: self._run_on(run.request, 0))
         self.register(on.RunOnEngine, lambda run: self._run_on(run.request, run.engine))
-        self.register(on.SendWork, lambda work: self._assign(work.request, PEER, work.peer))
-        self.register(on.Fail, lambda fail: self._assign(fail.request, FAIL, fail.reason))
-        self.register(on.Reject, lambda reject: self._assign(reject.request, REJECT, reject.reason, reject.retry_s))
-        self.register(on.CancelDuplicate, lambda cancel: self._assign(cancel.duplicate, FAIL, "no peer takes the duplicate"))
+        self.register(on.SendWork, lambda work: self._assign(work.request, Peer(work.peer)))
+        self.register(on.Fail, lambda fail: self._assign(fail.request, Failed(fail.reason)))
+        self.register(on.Reject, lambda reject: self._assign(reject.request, Rejected(reject.reason, reject.retry_s)))
+        self.register(on.CancelDuplicate, lambda cancel: self._assign(cancel.duplicate, Failed("no peer takes the duplicate")))
         self.register(on.Ignored, lambda ignored: metrics.ignored(ignored.reason))
         self.register(on.Accept, lambda _: None)  # the task that has dispatched the offer answers it
         self.register(on.Decline, lambda _: None)
@@ -106,12 +108,12 @@ class SchedulerRunner:
         job = self.jobs.get(request)
         if job is not None:
             job.engine = engine
-            job.assign(LOCAL)
+            job.set_assignment(Local())
 
-    def _assign(self, request: str, *where: Any) -> None:
+    def _assign(self, request: str, assignment: Assignment) -> None:
         job = self.jobs.get(request)
         if job is not None:
-            job.assign(*where)
+            job.set_assignment(assignment)
 
 
 restore_former_names(__name__)

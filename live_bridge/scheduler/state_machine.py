@@ -8,6 +8,7 @@ autoscaler.py. None uses a clock, socket or file, so that the same events lead t
 
 import numpy as np
 
+from live_bridge.execution.assignment import TOO_LATE
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.autoscaler import Autoscaler
 from live_bridge.scheduler.duels import DUPLICATE_SUFFIX, NAMES, VERDICTS, Duels
@@ -21,7 +22,6 @@ from live_bridge.scheduler.routing import (
     NO_PROVIDER,
     QUEUE_FULL,
     QUEUE_FULL_RETRY_S,
-    TOO_LATE,
     MarketRouter,
     PeerOnlyRouter,
 )

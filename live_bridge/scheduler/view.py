@@ -1,17 +1,22 @@
-"""What the rest of a node may ask about the scheduler's tables. Answers are values or copies: only events change the state."""
+"""What the rest of a node may ask about the scheduler's tables. Only events change the state."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from copy import deepcopy
+from types import MappingProxyType
 from typing import Any, NamedTuple
+
+import numpy as np
 
 from live_bridge.observability.capacity import capacity_report
 from live_bridge.scheduler.engines import OwnEngine
 from live_bridge.scheduler.state_machine import Scheduler
 from live_bridge.scheduler.tables import SELF
-from wwwserve.market import protocol
-from wwwserve.market.action import MASK_SIZE
-from wwwserve.market.membership import Member
+from wwwserve.market import payment, protocol
+from wwwserve.market.action import MASK_SIZE, NO_LIMIT, TIERS
+from wwwserve.market.forecast import forecast_output
+from wwwserve.market.membership import ALIVE, Member
 from wwwserve.market.observation import OBSERVATION_SIZE
+from wwwserve.market.provider import RELEASED
 
 
 class Balance(NamedTuple):
@@ -35,9 +40,73 @@ class SchedulerView:
         account = self._scheduler.world.account[member]
         return Balance(account.credit_micro, account.stake_micro, account.unbonding_micro, account.escrow_micro)
 
+    def balance_of(self, peer: str) -> tuple[int, int, int, int]:
+        return self._scheduler.peers.balances(peer)
+
+    def usual_price_micro(self) -> int:
+        """Return the credit that a purchase of a usual request needs, in the most expensive tier."""
+        node, terms = self._scheduler.node, self._scheduler.world.terms[0]
+        return max(payment.reserve_micro(terms, int(node.mean_prompt), int(node.mean_forecast), tier) for tier in range(TIERS))
+
+    def usual_rates(self, model: str) -> tuple[payment.Rates, int, int]:
+        engines = self._scheduler.engines
+        return next((one for one in engines if model in one.models), engines[0]).usual_rates(max(self._scheduler.config.slo_s))
+
+    def markup(self) -> float:
+        return float(self._scheduler.node.markup)
+
+    # -- peers
+
+    def members(self) -> Mapping[str, int]:
+        """Return the known members by id."""
+        return MappingProxyType(self._scheduler.peers.index)
+
+    def member_ids(self) -> list[str]:
+        return [*self._scheduler.peers.ids]
+
+    def is_member(self, peer: str) -> bool:
+        return self._scheduler.peers.is_member(peer)
+
+    def peers_with_status(self, status: int) -> list[str]:
+        return self._scheduler.peers.with_status(status)
+
+    def peers_alive(self) -> int:
+        """Count the peers that are alive, serve the node's model, and have not released their engine."""
+        return self._scheduler.peers_alive
+
+    def delegates(self) -> bool:
+        """Whether a peer is alive, and the policy would offer it work."""
+        return min(self._scheduler.node.forward_above) < NO_LIMIT and bool(self.peers_with_status(ALIVE))
+
+    def split_news(self, rows: Sequence[list[Any]]) -> tuple[list[list[Any]], str]:
+        return self._scheduler.peers.split_news(rows)
+
     def gossip_row(self, member: int = SELF) -> Member:
         row: Member = self._scheduler.world.row[member]
         return deepcopy(row)
+
+    # -- requests
+
+    def own_requests(self) -> int:
+        return self._scheduler.own_requests()
+
+    def waiting(self) -> int:
+        return self._scheduler.waiting()
+
+    def set_backs(self) -> int:
+        return self._scheduler.set_backs()
+
+    def duels_open(self) -> int:
+        return self._scheduler.duels_open()
+
+    def decoded(self, request: str) -> int:
+        return self._scheduler.decoded(request)
+
+    def forecast_tokens(self, tier: int, max_tokens: int) -> int:
+        return int(forecast_output(self._scheduler.node, tier, max_tokens))
+
+    def is_too_slow(self, tier: int, prompt_tokens: int, forecast_tokens: int, remaining_s: float) -> bool:
+        return self._scheduler.is_too_slow(tier, prompt_tokens, forecast_tokens, remaining_s)
 
     def max_context_tokens(self) -> int:
         return int(self._scheduler.world.net[0].max_prompt)
@@ -53,6 +122,53 @@ class SchedulerView:
         """Estimate how many of a session's shared tokens the engine of an open request has cached."""
         engine = self._scheduler.placement.engine_of(self._scheduler.slots[request])
         return engine.load.cached_tokens(session, shared_tokens)
+
+    # -- engines and policy; no `indices` means all engines
+
+    def engine(self, index: int) -> OwnEngine:
+        """Return an engine's live record, for the parts that follow that engine. They must not change it."""
+        return self._scheduler.engines[index]
+
+    def engines(self) -> Sequence[OwnEngine]:
+        return tuple(self._scheduler.engines)
+
+    def engine_count(self) -> int:
+        return len(self._scheduler.engines)
+
+    def has_one_fixed_engine(self) -> bool:
+        return self._scheduler.own_engines.is_plain
+
+    def is_provider(self) -> bool:
+        return self._scheduler.own_engines.is_provider
+
+    def is_down(self, indices: Sequence[int] = ()) -> bool:
+        """Whether none of them can execute a request, now or after a start."""
+        return all(one.load.is_down for one in self._scheduler.own_engines.able(indices))
+
+    def is_paused(self, indices: Sequence[int]) -> bool:
+        return all(one.is_paused for one in self._scheduler.own_engines.able(indices))
+
+    def may_start(self, indices: Sequence[int]) -> bool:
+        """Whether a request may have to wait for one of them to start."""
+        able = [] if self.has_one_fixed_engine() else self._scheduler.own_engines.able(indices)
+        return any(one.gpu or (one.node.power >= RELEASED and not one.is_paused) for one in able)
+
+    def needs_start(self, indices: Sequence[int]) -> bool:
+        able = self._scheduler.own_engines.able(indices)
+        return not self.has_one_fixed_engine() and all(one.node.power == RELEASED or one.load.is_down for one in able)
+
+    def readiness(self, indices: Sequence[int], now: Callable[[], float]) -> dict[int, int]:
+        return {one.index: one.readiness(now()) for one in self._scheduler.own_engines.able(indices)}
+
+    def controls_admission(self) -> bool:
+        return bool(self._scheduler.node.admission)
+
+    def uses_paper_rules(self) -> bool:
+        return bool(self._scheduler.node.paper_rules)
+
+    def seen(self) -> tuple[np.ndarray, np.ndarray]:
+        """Return the observations and masks that the policy last got."""
+        return self._scheduler.seen
 
     def observation(self, now: float) -> list[float]:
         """Return the first engine's observation. Unlike `Scheduler.observe`, this does not survey the market first."""

@@ -61,7 +61,7 @@ class Accountant:
         self._unsaved: defaultdict[str, float] = defaultdict(float)  # credits by model
         self._unused: set[str] = set()
         self._forecast: OutageForecast | None = None
-        if not is_pool(node.runner.scheduler.config.terms):
+        if not is_pool(node.runner.config.terms):
             node.status.show_outlook(self._outlook)
 
     def _outage_forecast(self) -> OutageForecast | None:
@@ -90,13 +90,13 @@ class Accountant:
     async def save(self) -> None:
         if self._books.add_gpu_costs(self._unsaved):
             self._unsaved.clear()
-        is_member = self._node.runner.scheduler.peers.is_member
+        is_member = self._node.runner.view.is_member
         self._books.record_names((record.id, record.name) for record in self._node.directory.records() if is_member(record.id))
 
     def warn_of_unused_limits(self, own_models: Collection[str]) -> None:
         """Log each limit once when it becomes unused; models come and go."""
         node, no_trade, no_sales = self._node, "", ""
-        if is_pool(node.runner.scheduler.config.terms):
+        if is_pool(node.runner.config.terms):
             no_trade = "work in a pool is free; to keep requests at home, use --policy local_only"
         elif node.settings.is_closed_to_peers:
             no_trade = "this node has no address for peers; set `advertise`"
@@ -117,7 +117,7 @@ class Accountant:
         """Return `trade` of GET /status; money is in credits."""
         posted = self._node.directory.prices_of(self._node.identity.id)
         return asdict(self._books.turnover) | {
-            "payment": self._node.runner.scheduler.config.terms.payment,
+            "payment": self._node.runner.config.terms.payment,
             "spent_today": self._books.spent_today_micro() / MICRO,
             "budget_per_day": self._buyer.limits.budget_per_day,
             "max_owed": self._buyer.limits.max_owed,

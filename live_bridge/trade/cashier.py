@@ -225,7 +225,7 @@ class Cashier:
 
 
 def publish_balances(runner: SchedulerRunner, balances: Mapping[str, Balances]) -> None:
-    known = runner.scheduler.peers.balances
+    known = runner.view.balance_of
     changed: list[list[str | int]] = [[owner, *held] for owner, held in balances.items() if held != known(owner)]
     if changed:
         runner.dispatch(BalancesUpdated(changed))

@@ -37,7 +37,7 @@ class CreditMonitor:
     def __init__(self, node: NodeContext, books: Books) -> None:
         self._node = node
         self._books = books
-        self._line: float = node.runner.scheduler.config.terms.initial_credit
+        self._line: float = node.runner.config.terms.initial_credit
         self._owed: float | None = None  # until the ledger has answered
         self._days_left = math.inf
         self._saved_spending = 0.0

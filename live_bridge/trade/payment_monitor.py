@@ -33,7 +33,7 @@ class PaymentMonitor:
         for request in failed:
             del self._unpaid[request]
         self._needs_ledger = is_ledger_away and (self._needs_ledger or bool(failed) or not has_vouchers)
-        if not self._runner.scheduler.own_engines.is_provider:
+        if not self._runner.view.is_provider():
             return
         if any(failed.values()):
             self._runner.dispatch(PaymentBlocked(WITHOUT_PEERS_S))

@@ -93,7 +93,7 @@ class Seller:
     def _payload(self, buyer: str, offer: Offer, ask: Ask) -> bytes:
         request = offer.id, offer.model, offer.tier, offer.prompt_tokens, offer.max_tokens, int(NO_LIMIT in offer.fields)
         numbers = (float(number).hex() for number in (*ask.rates, ask.expires_s))
-        incarnation = self._runner.scheduler.config.incarnation  # the clock and the redeemed asks end with the process
+        incarnation = self._runner.config.incarnation  # the clock and the redeemed asks end with the process
         return canonical_bytes(
             incarnation, buyer, *request, *numbers, ask.max_micro, ask.cached_tokens, ask.max_prompt, ask.max_output
         )
@@ -118,13 +118,11 @@ class Seller:
 
     def posted_prices(self, models: Collection[str], listed: Mapping[str, dict[str, Any]]) -> PostedPrices | None:
         """Return the prices of a usual request without congestion; None in a market with fixed prices."""
-        scheduler = self._runner.scheduler
         if not self._runner.terms.payment_rule:
             return None
         by_model = []
         for model in models:
-            engine = next((engine for engine in scheduler.engines if model in engine.models), scheduler.engines[0])
-            rates, prompt, output = engine.usual_rates(max(scheduler.config.slo_s))
+            rates, prompt, output = self._runner.view.usual_rates(model)
             rates, _ = self._with_owners_prices(per_token(rates, Usage(prompt, 0, output)), [self.priced_name(model, listed)])
             by_model.append([float(f"{min(rate * MILLION, MAX_NUMBER):.4g}") for rate in (rates.uncached, rates.output)])
-        return PostedPrices(round(scheduler.node.markup, 2), by_model)
+        return PostedPrices(round(self._runner.view.markup(), 2), by_model)

@@ -11,6 +11,7 @@ from live_bridge.clock import Clock
 from live_bridge.config import load_terms, node_settings
 from live_bridge.engine.fleet import EngineManager
 from live_bridge.errors import UserError
+from live_bridge.execution.assignment import Local
 from live_bridge.http.types import ConnectFailed
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.periodic import PeriodicTasks, every
@@ -130,11 +131,11 @@ class VirtualNode:
         pool, assignments, request = self.fleet.pool, asyncio.Queue(), self.runner.next_id()
         if await pool.discover(model) or not pool.lists(model):
             return None
-        job = self.runner.jobs[request] = Mock(assign=lambda kind, *_: assignments.put_nowait(kind), tokens=0, id=request)
+        job = self.runner.jobs[request] = Mock(set_assignment=assignments.put_nowait, tokens=0, id=request)
         job.facts.choices = job.samples = 1
         self.runner.dispatch(on.RequestArrived(request, PATIENT, 100, 10, is_patient=True, engines=pool.able(model)))
         answerer = None
-        if await assignments.get() == "local":
+        if await assignments.get() == Local():
             machine = self.machines[pool.monitors[job.engine].settings.engine.name]
             stops = machine.commands.count("stop")
             with pool.monitors[job.engine].in_use():

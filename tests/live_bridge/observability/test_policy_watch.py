@@ -6,6 +6,7 @@ from live_bridge.observability.metrics import NodeMetrics
 from live_bridge.observability.policy_watch import PolicyWatch
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.policy_runner import ask, load_policy
+from live_bridge.scheduler.view import SchedulerView
 from tests.agents.test_input_drift import policy_with_ranges
 from tests.live_bridge.observability.test_metrics import samples
 from tests.live_bridge.scheduler.test_reserve import Node
@@ -24,7 +25,7 @@ class WatchedNode(Node):
             return
         decision = ask(self.policy.policy, *self.scheduler.seen)
         super().tell(on.PolicyDecided(*decision.action[:3], (), decision.action[3]))
-        self.watch.record(self.policy, decision, self.scheduler, self.now)
+        self.watch.record(self.policy, decision, SchedulerView(self.scheduler), self.now)
 
     def choices_in(self, seconds, **peer):
         before = self.watch.report()["policy_choices"]["power"]

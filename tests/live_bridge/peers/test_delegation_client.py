@@ -160,10 +160,10 @@ class Origin:
         self.settled: list[tuple[int, int]] = []
         self.deadlines: list[int | None] = []
         terms = SimpleNamespace(quote_peers=0, offer_timeout_s=1.0, payment_rule=0, price_per_ktoken_micro=0)
-        scheduler = SimpleNamespace(config=SimpleNamespace(slo_s=(10.0, 0.0, 300.0), terms=TERMS))
+        config = SimpleNamespace(slo_s=(10.0, 0.0, 300.0), terms=TERMS)
         clock = SimpleNamespace(now=lambda: 0.0, to_wall_seconds=lambda span_s: span_s, time_scale=1.0)
         jobs = {self.job.id: self.job}
-        self.runner = Mock(scheduler=scheduler, terms=terms, clock=clock, jobs=jobs, dispatch=self.events.append)
+        self.runner = Mock(config=config, terms=terms, clock=clock, jobs=jobs, dispatch=self.events.append)
         self.runner.view.balance.return_value = SimpleNamespace(free_micro=0, escrow_micro=0)
 
         async def held(*_: Any) -> Any:
