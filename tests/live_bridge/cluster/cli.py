@@ -16,7 +16,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from . import accounts, invariants
-from .cluster import SimulatedCluster
+from .cluster import POLICIES, SimulatedCluster
 from .faults import FAULTS, long_outage
 from .patches import seed_randomness
 from .planted_bugs import BUGS
@@ -31,8 +31,9 @@ def parse_arguments():
     seeds = argparse.ArgumentParser(add_help=False)
     seeds.add_argument("--seeds", type=int, nargs="+", default=[0], metavar="SEED")
     parser = argparse.ArgumentParser(f"python -m {__package__}", description=__doc__, parents=[seeds])
-    parser.add_argument("--nodes", type=int, default=4, choices=range(3, 9))
+    parser.add_argument("--nodes", type=int, choices=range(3, 9), help="default: 3 or 4")
     parser.add_argument("--market", choices=("open", "quotes", "wwwserve"), help="default: wwwserve in every fifth seed, else open")
+    parser.add_argument("--policy", choices=POLICIES, help="default: ppo_router in odd seeds of the open market, else the default")
     parser.add_argument("--escrow-sellers", type=int, help="those that take no vouchers (default: one in every third seed)")
     parser.add_argument("--keeper-away", type=float, metavar="MINUTES", help="end with an outage of the keeper, with few requests")
     parser.add_argument("--minutes", type=float, default=1.0, help="virtual time in which faults begin")
@@ -57,14 +58,17 @@ async def simulate(kernel, seed, args):
     collector = asyncio.create_task(collect_garbage())
     market = args.market or ("wwwserve" if seed % 5 == 4 else "open")
     escrow_sellers = int(seed % 3 == 0) if args.escrow_sellers is None else args.escrow_sellers
-    cluster = SimulatedCluster(kernel, seed, args.nodes, market, escrow_sellers)
+    policy = args.policy or ("ppo_router" if market == "open" and seed % 2 else "default")
+    cluster = SimulatedCluster(kernel, seed, args.nodes or 3 + seed // 2 % 2, market, escrow_sellers, policy)
     await cluster.start()
     await cluster.run(args.minutes, [FAULTS[name] for name in args.faults], args.rate)
     if args.keeper_away:
         await long_outage(cluster, args.keeper_away)
     complete = sum(request.is_complete for request in cluster.requests)
     takeovers = len(cluster.keepers) - 1
-    summary = f"{len(cluster.outages)} outages, {takeovers} takeovers, {complete} of {len(cluster.requests)} requests complete"
+    releases = sum(member.engine.releases for member in cluster.members)
+    summary = f"{len(cluster.outages)} outages, {takeovers} takeovers, {releases} releases"
+    summary += f", {complete} of {len(cluster.requests)} requests complete"
     violations = {check.__name__: [text async for text in check(cluster)] for check in INVARIANTS}
     collector.cancel()
     return f"{summary}, digest {cluster.digest()}", violations

@@ -22,12 +22,19 @@ MODELS = ("alpha", "beta")
 ESCROW_TTL_S = 120
 SETTINGS = {
     **{f"slo_s.{tier}": seconds for tier, seconds in SLO_S.items()},
-    "policy": "constant:4-1-4",  # accepts all work; a trained policy may decline a tier although it has room
     "ledger.escrow_ttl_s": ESCROW_TTL_S,
     "engine.learn_profile": False,  # a fake engine has exactly its profile
     "engine.metrics_interval_s": 2,
 }
+POLICIES = {
+    "default": {},
+    "ppo_router": {"policy": "ppo_router", "capacity.reserve": "fallback"},
+    "constant": {"policy": "constant:4-1-4"},  # accepts all work
+}
+RELEASED_BY_POLICY = {"engine.release": "sleep", "engine.cost_per_hour": 2}
+ON_DEMAND = {"engine.release": "sleep", "engine.release_after_idle_s": 3}
 MEETING_S = 10
+IMPATIENCE_S = 2
 INCIDENT_GAP_S = (15, 45)
 INCIDENT_S = 6
 """The faults of one incident begin within this time."""
@@ -63,12 +70,13 @@ class ClusterLog(logging.FileHandler):
 class SimulatedCluster:
     """Keeps its files in the working directory. Members serve the models in turn, and their users ask for any of them."""
 
-    def __init__(self, kernel, seed, nodes, market, escrow_sellers):
+    def __init__(self, kernel, seed, nodes, market, escrow_sellers, policy):
         self.kernel = kernel
         self.log = ClusterLog(kernel)
         self.requests = []
         self.request_tasks = []
         self.outages = []
+        self.impatient_until_s = 0.0
         self.members = []
         self.prices = {}  # credits per million tokens by member, if the market lets owners set them
         self.escrow_sellers = set()  # the cheapest ones, so that they get work
@@ -81,7 +89,10 @@ class SimulatedCluster:
         rng = self._rng("members")
         for index, rank in enumerate(rng.sample(range(nodes), nodes)):
             is_public = index == 0 or rng.random() < 0.6
-            member = Member(kernel, index, MODELS[index % len(MODELS)], SETTINGS | {"market": market}, is_public=is_public)
+            settings = SETTINGS | POLICIES[policy] | {"market": market}
+            if policy != "constant":
+                settings |= rng.choice([ON_DEMAND, RELEASED_BY_POLICY if market == "open" else {}])
+            member = Member(kernel, index, MODELS[index % len(MODELS)], settings, is_public=is_public)
             if market == "open":
                 price = self.prices[member] = 10 + 400 * rank
                 member.settings["trade.price"] = [{"prompt": price, "output": price}]
@@ -128,7 +139,8 @@ class SimulatedCluster:
                     group.create_task(self._inject(fault, delay_s, random.Random(rng.random())))
                 incident_s += rng.uniform(*INCIDENT_GAP_S)
         users.cancel()
-        await asyncio.gather(*self.request_tasks)
+        while not all(task.done() for task in self.request_tasks):
+            await asyncio.gather(*self.request_tasks)
 
     async def _inject(self, fault, delay_s, rng):
         await asyncio.sleep(delay_s)
@@ -144,15 +156,23 @@ class SimulatedCluster:
                 tokens=rng.randint(10, 150),
                 is_streamed=rng.random() < 0.5,
                 tier=rng.choice(list(SLO_S)),
+                patience_s=IMPATIENCE_S if time.monotonic() < self.impatient_until_s else None,
             )
 
     def send(self, origin, model, **options):
         """Return a task whose result is the ended request. Cancel it to hang up."""
         request = UserRequest(len(self.requests), origin, model, **options)
-        task = asyncio.create_task(request.send(self._client))
+        task = asyncio.create_task(self._ask(request))
         self.requests.append(request)
         self.request_tasks.append(task)
         return task
+
+    async def _ask(self, request):
+        """A client that has timed out asks again, and then waits."""
+        await request.send(self._client)
+        if request.patience_s and request.has_hung_up:
+            self.send(request.origin, request.model, tokens=request.tokens, is_streamed=request.is_streamed, tier=request.tier)
+        return request
 
     @contextmanager
     def outage(self, kind, *parts):

@@ -164,6 +164,16 @@ async def freeze_engine(cluster, rng):
 
 
 @fault
+async def stall_engine(cluster, rng):
+    engine = rng.choice(cluster.members).engine
+    async with engine.lock:
+        engine.is_stalled = True
+        with cluster.outage("stall", engine):
+            await some_time(rng)
+        engine.is_stalled = False
+
+
+@fault
 async def refuse(cluster, rng):
     """An engine that seems healthy answers every request with an error."""
     engine = rng.choice(cluster.members).engine
@@ -184,6 +194,12 @@ async def burst(cluster, rng):
     for _ in range(count):
         cluster.send(origin, model, tokens=rng.randint(100, 300))
         await asyncio.sleep(rng.expovariate(20))
+
+
+@fault
+async def give_up(cluster, rng):
+    LOG.info("FAULT clients time out before an engine wakes, and ask again")
+    cluster.impatient_until_s = time.monotonic() + rng.uniform(30, 90)
 
 
 @fault

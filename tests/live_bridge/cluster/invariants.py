@@ -7,6 +7,7 @@ Those of accounts.py follow.
 import asyncio
 import time
 from collections import Counter
+from contextlib import AsyncExitStack, asynccontextmanager
 
 import orjson
 
@@ -68,16 +69,34 @@ async def every_seller_gets_work_again(cluster):
     """Each buyer must use the favourite seller of a model. That one then pauses its engine, so that the next has its turn.
 
     The favourite is the cheapest. At fixed prices, sellers are drawn by stake, so it is the one with the most.
+    If it sleeps, or its policy wants other work, its rivals pause first.
     """
     stakes = {row["account"]: row["stake_micro"] for row in cluster.keeper.table("ledger", "accounts")}
+    unpaused = [*cluster.members]
     for seller in sorted(cluster.members, key=lambda member: (cluster.prices.get(member, 0), -stakes[member.id])):
         buyers = [member for member in cluster.members if member.model != seller.model]
-        results = await asyncio.gather(*(buys_from(cluster, buyer, seller) for buyer in buyers))
+        rivals = [member for member in unpaused if member.model == seller.model and member is not seller]
+        purchases = asyncio.gather(*(buys_from(cluster, buyer, seller) for buyer in buyers))
+        while rivals and seller.offers_flex and not purchases.done():
+            await asyncio.wait([purchases], timeout=1)
+        async with AsyncExitStack() as stack:
+            for rival in () if purchases.done() else rivals:
+                await stack.enter_async_context(paused(cluster, rival))
+            results = await purchases
+        unpaused.remove(seller)
         for buyer, has_bought in zip(buyers, results, strict=True):
             if not has_bought:
                 yield f"{seller.name} got no work from {buyer.name} in {SHUNNED_S} s"
         cluster.outages.append(Outage("pause", {seller.engine}, time.monotonic()))
         await seller.command("pause", None)
+
+
+@asynccontextmanager
+async def paused(cluster, member):
+    with cluster.outage("pause", member.engine):
+        await member.command("pause", None)
+        yield
+        await member.command("resume", None)
 
 
 async def buys_from(cluster, buyer, seller):

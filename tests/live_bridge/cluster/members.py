@@ -29,6 +29,7 @@ from .processes import Host, Process
 POLL_S = 0.1
 START_S = 120
 STOP_S = 30
+WAKE_S = 4
 
 
 class Engine:
@@ -38,6 +39,8 @@ class Engine:
         self.lock = asyncio.Lock()  # held by the fault that controls the process
         self.process = None
         self.error_status = None  # its answer to all completions, while its health check passes
+        self.is_stalled = False  # it takes completions and never answers them, while its health check passes
+        self.releases = 0
         self._kernel = kernel
         self._host = host
         self._port = port
@@ -48,9 +51,12 @@ class Engine:
         self.process.spawn(self._listen())
 
     async def _listen(self):
-        fake = FakeEngineServer(engine_profile(node_settings(None, {}).engine), Clock(), self._model)
+        fake = FakeEngineServer(engine_profile(node_settings(None, {}).engine), Clock(), self._model, wake_s=WAKE_S)
 
         async def handle(request, response):
+            self.releases += request.path == "/sleep"
+            while self.is_stalled and request.path.endswith("/completions"):
+                await asyncio.sleep(1)
             if self.error_status and request.path.endswith("/completions"):
                 send_error(response, self.error_status, "injected fault", "injected")
             else:
@@ -110,6 +116,11 @@ class Member:
                 await asyncio.sleep(POLL_S)
         self._main.result()
         self.process.kill()
+
+    @property
+    def offers_flex(self):
+        """Whether its engine runs, and its policy wants such work."""
+        return bool(self._node.runner.view.gossip_row().hosts[-1])
 
     async def back_up(self, folder):
         await ledger_cli._backup(argparse.Namespace(where=self.data_dir, to=folder))

@@ -13,7 +13,7 @@ from live_bridge.http.types import JSON
 from .members import Member
 
 LOG = logging.getLogger(__name__)
-SLO_S = {"priority": 35, "flex": 90}
+SLO_S = {"priority": 35, "default": 60, "flex": 90}
 PATIENCE_S = 300
 PROMPT_TOKENS = 64
 MAX_ESTIMATED_PROMPT_TOKENS = 90
@@ -28,6 +28,7 @@ class UserRequest:
     tokens: int
     is_streamed: bool = False
     tier: str = "flex"
+    patience_s: float | None = None  # after which its client gives up
     sent_s: float = math.inf
     ended_s: float = math.inf
     status: int = 0
@@ -72,7 +73,7 @@ class UserRequest:
         url = f"{self.origin.url}/v1/completions"
         self.sent_s = time.monotonic()
         try:
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(self.patience_s or PATIENCE_S) as limit:
                 with await client.request("POST", url, JSON, orjson.dumps(body), first_byte_timeout_s=PATIENCE_S) as reply:
                     self.status = reply.status
                     self.id = (reply.header(b"x-request-id") or b"").decode()
@@ -81,6 +82,7 @@ class UserRequest:
                         self.body += chunk
         except OSError as error:
             self.connection_error = repr(error)
+            self.has_hung_up = bool(self.patience_s) and limit.expired()
         except asyncio.CancelledError:
             self.has_hung_up = True
         self.ended_s = time.monotonic()
