@@ -10,24 +10,13 @@ from typing import Any
 
 import yaml
 
-from benchmarks.outage.network import Answer, Network, running_network
+from benchmarks.outage.network import MARKETS, Answer, Network, running_network
 from live_bridge.config import load_profile
 
 MODEL, OTHER_MODEL = "l4_qwen3_8b", "l4_qwen3_4b"
 SLO_S = 15.0
 FAULTS = ("up", "killed", "frozen", "restarted")
-FIXED_POLICY = "constant:4-3-4"
-"""Accepts all tiers. The default policy of market=wwwserve mostly declines the urgent one, and at times the others."""
-CASES = (
-    ("open", "released", "default"),
-    ("open", "overloaded", "default"),
-    ("open", "peer-only", "default"),
-    ("wwwserve", "released", "default"),
-    ("wwwserve", "released", FIXED_POLICY),
-    ("wwwserve", "overloaded", FIXED_POLICY),
-    ("wwwserve", "peer-only", "default"),
-)
-"""Market, kind of buyer, and the policy of all nodes."""
+CASES = tuple((market, buyer) for market in MARKETS for buyer in ("released", "overloaded", "peer-only"))
 LEAD_S = 2.5
 """Load before a fault, so that it hits running requests."""
 
@@ -76,15 +65,13 @@ async def inject(network: Network, fault: str, seconds: float) -> None:
     await network.until("buyer", "found the ledger again", lambda status: "ledger" not in status["faults"])
 
 
-async def under_faults(folder: Path, market: str, buyer: str, policy: str, seconds: float) -> dict[str, Any]:
+async def under_faults(folder: Path, market: str, buyer: str, seconds: float) -> dict[str, Any]:
     """Return the counts for each of FAULTS, which run in turn on one network."""
     members = {
         "keeper": fake_node(profile=OTHER_MODEL) | {"market": market},
         "seller": fake_node(),
         "buyer": buyer_node(buyer, folder),
     }
-    if policy != "default":
-        members = {name: settings | {"policy": policy} for name, settings in members.items()}
     rate = 3 if buyer == "overloaded" else 1
     fields = {"service_tier": "priority", "max_tokens": 32} if buyer == "overloaded" else {}
     async with running_network(folder, MODEL, members) as network:

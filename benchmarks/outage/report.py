@@ -37,8 +37,8 @@ def tables(result: Found) -> str:
     changes = [[case, *(successes(result["changes"][market][case]) for market in MARKETS)] for case in result["changes"]["open"]]
     host = f"One run of each on {result['host']}, at a load average of {result['load'][2]:.0f}"
     parts = [
-        f"Requests that are complete within {SLO_S:g} s, with outages of {result['outage_s']:g} s:",
-        markdown(["market, buyer, policy", *(f"keeper {fault}" for fault in FAULTS)], faults),
+        f"Requests that are complete within {SLO_S:g} s under the default policies, with outages of {result['outage_s']:g} s:",
+        markdown(["market, buyer", *(f"keeper {fault}" for fault in FAULTS)], faults),
         markdown(["buyer and seller, with the keeper killed", *MARKETS], changes),
         markdown(["cost in the open market, with the keeper up", BASELINE, CURRENT], cost_rows(result)),
         f"{host}. CPU time is the median and range of {ROUNDS} paired periods. `python -m benchmarks.outage`",

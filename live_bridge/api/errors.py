@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from live_bridge.api.auth import retry_after
 from live_bridge.context import NodeContext
-from live_bridge.execution.assignment import Failed, Rejected
+from live_bridge.execution.assignment import EXPECTED_LATE, TOO_LATE, Failed, Rejected
 from live_bridge.execution.attempt import NO_RETRY, REJECTED, UNAVAILABLE
 from live_bridge.execution.fields import WEB_SEARCH
 from live_bridge.execution.job import NO_CREDIT, OTHER_TERMS, RESTRICTED, TOO_LARGE, TOO_SLOW, InFlightRequest
@@ -17,7 +17,7 @@ from live_bridge.ledger.wallet import LEDGER_AWAY
 from live_bridge.peers.delegation_client import SELLER_FAULTS, DelegationClient
 from live_bridge.peers.mismatches import TERMS
 from live_bridge.peers.models import LISTED, ModelCatalog
-from live_bridge.scheduler.routing import EXPECTED_LATE, QUEUE_FULL, TOO_LATE
+from live_bridge.scheduler.routing import QUEUE_FULL
 from live_bridge.trade.sale import MAX_OWED
 from wwwserve.market import membership, payment
 from wwwserve.market.action import TIER_NAMES

@@ -5,6 +5,7 @@ import time
 from collections.abc import Awaitable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from operator import attrgetter
 
 from live_bridge.api.resume import ResumableWriter
 from live_bridge.context import NodeContext
@@ -26,6 +27,8 @@ from wwwserve.market import membership
 
 BUDGET_WAIT_S = 30.0
 """Wall-clock seconds that a request without a deadline waits for open escrows to free the owner's budget."""
+MAX_IDLE_SELLERS, IDLE_WAIT_S = 3, 1.0
+"""Before it rejects a request, a node asks so many of the sellers whose gossip shows a shorter wait (market s) than that."""
 
 
 @dataclass
@@ -50,6 +53,7 @@ class MarketLoop(ScheduledLoop):
         self._market = market
         self._delegation_client = market.delegation_client
         self._pseudonym = pseudonym
+        self._has_asked_sellers = False  # whatever their policies say
         self._is_counted = False  # as demand for the own engines
         self.runner.dispatch(self._arrival(job))
 
@@ -117,7 +121,7 @@ class MarketLoop(ScheduledLoop):
         facts, runner = job.facts, self.runner
         peers = self._peers_to_ask() if job.only_at else []
         event = RequestArrived(job.id, facts.tier, facts.prompt, facts.forecast, peers, self._pseudonym, job.is_patient)
-        event.max_tokens, event.asks_quotes = facts.most, bool(runner.terms.quote_peers)
+        event.max_tokens, event.asks_quotes = facts.most, bool(runner.terms.quote_peers) and not job.is_overflow
         event.engines, event.is_stored = job.engines, job.is_pinned and job.path in PATHS
         event.names_model = bool(facts.model)
         event.is_counted = self._is_counted
@@ -138,6 +142,11 @@ class MarketLoop(ScheduledLoop):
             match after_no_executor(assignment, self._untried(may_wait=may_wait)):
                 case Recourse.NONE:
                     break
+                case Recourse.ASK_IDLE_SELLERS:
+                    assignment = await self._ask_idle_sellers(assignment)
+                    break
+                case Recourse.ASK_ALL_SELLERS:
+                    job.only_at, self._has_asked_sellers = self._sellers(), True
                 case Recourse.ASK_AVOIDED_SELLERS:
                     self._search.is_last_resort = True
                 case Recourse.TRY_OWN_ENGINE:
@@ -154,10 +163,34 @@ class MarketLoop(ScheduledLoop):
         job = self.job
         avoided = self._search.avoided if job.only_at and not self._search.is_last_resort else ()
         return Untried(
+            sellers=not (job.only_at or self._has_asked_sellers) and bool(self._sellers()),
             avoided_sellers=any(peer in job.only_at and peer not in job.replies for peer in avoided),
             freed_budget=may_wait and not job.has_deadline and bool(self._delegation_client.blocked_by_escrows(job)),
-            own_engine=bool(job.only_at and job.own_context) and not self.was_refused,
+            own_engine=bool(job.only_at and (job.own_context or self._has_asked_sellers)) and not self.was_refused,
         )
+
+    def _sellers(self) -> list[str]:
+        """Return the live peers with the request's model, unless the owner forbids purchases."""
+        job = self.job
+        if job.is_pinned or self._market.node.policy_runner.name == "local_only":
+            return []
+        contexts = self._market.models.sellers(job.facts.model)
+        return [peer for peer in self._alive() if (peer in contexts or not job.facts.model) and self._search.allows(peer)]
+
+    async def _ask_idle_sellers(self, rejection: Assignment) -> Assignment:
+        job = self.job
+        records = [record for peer in self._sellers() if (record := self._market.node.directory.get(peer))]
+        idle = [one for one in records if one.wait_s < IDLE_WAIT_S and not (one.capacity and one.capacity.withdrawn)]
+        if not idle:
+            return rejection
+        job.only_at = [record.id for record in sorted(idle, key=attrgetter("usage"))[:MAX_IDLE_SELLERS]]
+        job.is_overflow = True
+        self._resubmit(job)
+        assignment = await self._wait_for_executor()
+        if isinstance(assignment, Peer):
+            return assignment
+        job.only_at, job.is_overflow = (), False
+        return rejection
 
     async def _wait_for_executor(self) -> Assignment:
         """A request that seems invalid waits only briefly for a second opinion."""

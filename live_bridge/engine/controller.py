@@ -199,6 +199,8 @@ class EngineController:
         """Return None while the latest probe is older than the latest action, or a stop is under way."""
         if self.monitor.probed_s < self._acted_s or (self.observed is STOPPING and self._action is not None):
             return None
+        if self.observed is STOPPING and self._action_error and self.monitor.is_silent:  # it may hang, and hold its GPU
+            return None
         is_up = self.monitor.alive if self.observed in (SERVING, SILENT) else self.monitor.serves
         return Finding.UP if is_up and self.driver.may_run else Finding.DOWN
 

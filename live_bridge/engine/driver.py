@@ -55,6 +55,7 @@ class EngineDriver:
             await self._launch()
         elif engine.release == "sleep" and await self._monitor.is_sleeping():
             await self._post("/wake_up")
+            self._monitor.was_asleep = False
         elif engine.start_command:
             self._end_start_command()
             self._start_command = self._spawn("start_command")
@@ -72,6 +73,7 @@ class EngineDriver:
         if engine.release == "sleep" and may_sleep and (has_served or not engine.can_restart):
             if self._monitor.alive and self.may_run:
                 await self._post("/sleep?level=1&mode=wait")  # the default mode aborts the requests of other clients
+                self._monitor.was_asleep = True
                 return
             if self.may_run and await self._monitor.is_sleeping():
                 return

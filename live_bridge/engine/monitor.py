@@ -114,6 +114,10 @@ class EngineMonitor:
         """The result of the latest probe, and when that began."""
         self.is_absent = False
         """Whether that probe found no engine at the address, not even one that is busy or loading."""
+        self.is_silent = False
+        """Whether it got a connection, but no answer. That says nothing about the engine's state."""
+        self.was_asleep = False
+        """By the engine's latest answer."""
         self.answered_s = -math.inf
         """When it last passed a probe or sent a token."""
         self.stores, self.stores_until_s = False, -math.inf
@@ -300,21 +304,24 @@ class EngineMonitor:
     async def poll(self) -> None:
         """Probe once. Errors are counted and kept in `error`; older metrics stay until they are stale."""
         asked_s, serves = self._clock.now(), None
+        is_silent = has_timed_out = False
         try:
             serves = await self._probe(asked_s)
         except ConnectFailed as error:
             self._failed("unreachable", str(error))
             serves = False
+            has_timed_out = isinstance(error.__context__, TimeoutError)
         except OSError as error:
+            is_silent = True
             self._failed("silent", self.error or self._no_answer(error))
         if asked_s < self.probed_s:  # a later probe has ended first
             return
         self.serves, self.probed_s = bool(serves), asked_s
-        self.is_absent = serves is False
+        self.is_absent, self.is_silent = serves is False, is_silent
         if serves:
             self._is_gone = False
             self.heard()
-        elif serves is False:
+        elif serves is False and not has_timed_out:  # one lost packet must not take an engine out of use
             self.gone()
 
     def _log_change(self) -> None:
@@ -382,12 +389,15 @@ class EngineMonitor:
         return self.adapter.load_path is not None or self._note_ok()
 
     async def is_sleeping(self) -> bool:
-        """Return whether vLLM says that it is in sleep mode."""
+        """Return whether vLLM says that it is in sleep mode. Without an answer, its last one holds."""
         try:
-            _, body = await self.ask(f"{self.root}/is_sleeping")
-        except OSError:
-            return False
-        return bool(parse_json_or_none(body) == {"is_sleeping": True})
+            status, body = await self.ask(f"{self.root}/is_sleeping")
+        except OSError as error:
+            self.was_asleep &= not isinstance(error, ConnectFailed)
+        else:
+            if status < 500:
+                self.was_asleep = parse_json_or_none(body) == {"is_sleeping": True}
+        return self.was_asleep
 
     @property
     def _is_idle(self) -> bool:

@@ -16,6 +16,7 @@ from live_bridge.scheduler.runner import SchedulerRunner
 from wwwserve.market import saturation
 from wwwserve.market.autoscaler.demand import NO_DEMAND_TPS
 from wwwserve.market.market_config import OPEN_VERSION
+from wwwserve.market.membership import ALIVE
 from wwwserve.market.observation import FLEET_VERSION
 from wwwserve.market.provider import STARTING
 
@@ -138,7 +139,8 @@ class PeriodicTasks:
                 reporter = self._reporters[monitor.index] = LoadReporter(self._runner, monitor, monitor.settings or self._settings)
             reporter.report()
         is_down = view.is_down()
-        self._engines.rescue(elsewhere=view.delegates() if is_down else any(one.node.power == STARTING for one in view.engines()))
+        may_buy = is_down and self._policy_runner.name != "local_only" and bool(view.peers_with_status(ALIVE))
+        self._engines.rescue(elsewhere=may_buy if is_down else any(one.node.power == STARTING for one in view.engines()))
         self._metrics.engine(not is_down, self._engines.age_s)
 
     def _report_monitors(self) -> None:

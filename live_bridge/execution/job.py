@@ -21,6 +21,8 @@ RESTRICTED, TOO_LARGE, TOO_SLOW = "restricted_field", "too_large", "too_slow"
 """Permanent refusals of a peer: it does not allow a field, cannot hold the request, or would miss the deadline even when idle."""
 NO_ENGINE = "no_engine"
 """A refusal for the time being: the peer has no running engine with the model."""
+ABANDONED_STARTS = "abandoned_starts"
+"""Likewise, where it will not start one, since too many starts were in vain."""
 OTHER_TERMS = "other_terms"
 """A refusal because only one of the two nodes trades in the open market."""
 OWNERS_LIMITS = OVER_BUDGET, ABOVE_MAX_PRICE, ABOVE_MISS_PRICE = "over_budget", "above_max_price", "above_miss_price"
@@ -45,9 +47,9 @@ def _of_latest_attempt(name: str) -> Any:
 class InFlightRequest:
     __slots__ = (
         "__weakref__", "_pending", "_waiter", "answered_s", "answerer", "arrived_s", "attempt", "attempts", "body", "cached_tokens",
-        "duplicate", "engine", "engines", "executor", "facts", "headers", "id", "is_patient", "is_pinned", "keep", "keep_alive",
-        "may_hide_tokens", "only_at", "order", "own_context", "path", "refused_fields", "replies", "restricted", "samples", "sink",
-        "turn",
+        "duplicate", "engine", "engines", "executor", "facts", "headers", "id", "is_overflow", "is_patient", "is_pinned", "keep",
+        "keep_alive", "may_hide_tokens", "only_at", "order", "own_context", "path", "refused_fields", "replies", "restricted",
+        "samples", "sink", "turn",
     )  # fmt: skip
     first_s: float = _of_latest_attempt("first_s")
     tokens: int = _of_latest_attempt("tokens")
@@ -96,6 +98,7 @@ class InFlightRequest:
         self.own_context = 0  # tokens that the own engine holds of its model; 0 = unknown
         self.is_pinned = False  # to the own engines: they store its response, or its route is not shared
         self.only_at: Sequence[str] = ()  # peers that can execute it, if the own engine cannot
+        self.is_overflow = False  # it can, but too late, so those peers take it only if they are nearly idle
         self.restricted: frozenset[str] | None = None  # its fields that a peer must allow; None until one is asked
         self.refused_fields: frozenset[str] = frozenset()  # by any peer
         self.replies: dict[str, str] = {}  # by peer: why it did not get the request; a refusal, or see KEPT

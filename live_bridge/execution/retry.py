@@ -14,7 +14,7 @@ from live_bridge.http.types import JSON
 MAX_REFUSALS = 4
 """After so many replicas, or so many peers, no further one gets a request."""
 MAX_CRASHES = 2
-"""Executors that one request may take down, unless peers.max_retries allows more."""
+"""Executors that one request may take down, whatever peers.max_retries says."""
 MAX_REPEATS = 3
 """How often an engine is asked again that has not run the request."""
 RETRY_SHARE = 0.1
@@ -102,7 +102,7 @@ def next_step(attempts: Sequence[Attempt], request: RequestTraits, candidates: C
         return Step(Action.WAIT)
     if last.failure is Failure.DROPPED and may_repeat:
         return Step(Action.REPEAT)
-    if crashes(attempts) >= max(MAX_CRASHES, budget.max_runs):
+    if crashes(attempts) >= MAX_CRASHES:
         is_unchecked = any(one.may_have_crashed and one.status and one.is_alive is None and not one.peer for one in attempts)
         return _CHECK_FOR_CRASH if is_unchecked else FINISH
     return (_after_peer if last.peer else _after_engine)(attempts, request, candidates, budget)
@@ -118,7 +118,7 @@ def _after_engine(attempts: Sequence[Attempt], request: RequestTraits, candidate
     if candidates.running and may_move and last.is_alive is None and last.status in _AMBIGUOUS:
         return Step(Action.CHECK_HEALTH)  # the work of a lost engine needs no budget
     may_wait = last.is_alive is False and not last.status and repeats(attempts) <= MAX_REPEATS
-    if may_wait and candidates.can_reroute and _runs(attempts) < max(MAX_CRASHES, budget.max_runs):
+    if may_wait and candidates.can_reroute and _runs(attempts) < MAX_CRASHES:
         return Step(Action.REROUTE)  # to a peer, to a released replica, or to this engine after its restart
 
     error = best_error(local)

@@ -17,6 +17,7 @@ from live_bridge.execution.attempt import NO_RETRY, REQUEST_FAULT, SUCCESS, Atte
 from live_bridge.execution.fields import MAX_NAMES, restricted_fields
 from live_bridge.execution.framing import DEADLINE, Deadline, Decoder, Delivery, ErrorFrame, FrameError, Head
 from live_bridge.execution.job import (
+    ABANDONED_STARTS,
     NO_CREDIT,
     NO_ENGINE,
     OTHER_TERMS,
@@ -81,6 +82,7 @@ GRACE_S = 5.0
 """Additional seconds of silence allowed to a peer: if its engine stalls, the peer reports that itself."""
 SELLER_FAULTS = {
     NO_ENGINE: "has no engine in service",
+    ABANDONED_STARTS: "starts no engine for this node for up to an hour, since clients have given up during its latest starts",
     "disk_full": "cannot write to its disk",
     "clock_skew": "rejects the time of this node's clock, or its peers.signature_ttl_s",
 }
@@ -175,6 +177,8 @@ class DelegationClient:
                 is_final = job.replies[peer] == OVER_BUDGET or (job.only_at and job.replies[peer] == LEDGER_AWAY and was_away)
                 answer = "refused" if is_final else "declined"
                 self._spawn(self._withdraw(job_id, peer))
+        if job.is_overflow and answer in {"busy", "declined"}:
+            answer = "refused"
         if is_wanted:
             self._metrics.offer("sent", "declined" if answer in {"busy", "refused"} else answer)
             self._runner.dispatch(OfferAnswered(job_id, peer, answer))
@@ -291,6 +295,8 @@ class DelegationClient:
         if isinstance(fields, list) and (names := {name for name in job.restricted or () if name in fields}):
             job.refused_fields |= names
             job.replies[peer] = RESTRICTED
+        elif reply.get("guard") == ABANDONED_STARTS:
+            job.replies[peer] = ABANDONED_STARTS
         else:
             job.replies[peer] = refusal if refusal in (TOO_LARGE, TOO_SLOW, NO_ENGINE, OTHER_TERMS, MAX_OWED) else otherwise
         return job.replies[peer] != otherwise
@@ -330,6 +336,8 @@ class DelegationClient:
         }
         if not job.has_deadline:
             message["has_deadline"] = False
+        if job.only_at:
+            message["is_overflow" if job.is_overflow else "needs_peer"] = True
         order = self._order(job)
         if self._runner.terms.payment_rule:
             balance = self._runner.view.balance()

@@ -2,7 +2,6 @@
 
 import asyncio
 import math
-from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import lru_cache, partial
@@ -19,7 +18,7 @@ from live_bridge.engine.scheduled_loop import ScheduledLoop
 from live_bridge.execution.attempt import CANCELLED, FAILED_BEFORE_OUTPUT, INTERRUPTED, NO_RETRY, REQUEST_FAULT, SUCCESS
 from live_bridge.execution.fields import MAX_NAMES, NO_LIMIT, OTHER_ROUTE, UNPAID_TOKENS, WEB_SEARCH, restricted_fields
 from live_bridge.execution.framing import DEADLINE, Encoder, is_header
-from live_bridge.execution.job import NO_ENGINE, OTHER_TERMS, RESTRICTED, TOO_LARGE, TOO_SLOW, InFlightRequest
+from live_bridge.execution.job import ABANDONED_STARTS, NO_ENGINE, OTHER_TERMS, RESTRICTED, TOO_LARGE, TOO_SLOW, InFlightRequest
 from live_bridge.execution.request import (
     ALL_USAGE,
     NO_USAGE,
@@ -38,6 +37,7 @@ from live_bridge.former_names import restore_former_names
 from live_bridge.http.server import Response
 from live_bridge.http.types import Headers, Request
 from live_bridge.ledger.wallet import Wallet, verify_duel_result
+from live_bridge.peers.abandoned_starts import AbandonedStarts
 from live_bridge.peers.models import ModelCatalog
 from live_bridge.peers.signing import SignedRequest
 from live_bridge.scheduler.events import Accept, Details, DuelFinished, OfferReceived, Price, RequestFinished, WorkReceived
@@ -50,7 +50,6 @@ from live_bridge.trade.sale import MAX_OWED, Sale, Sales
 from live_bridge.trade.seller import Seller
 from wwwserve.market import provider
 from wwwserve.market.action import TIER_NAMES
-from wwwserve.market.autoscaler.state import HOUR_S
 from wwwserve.market.engine_model import BLOCK_TOKENS
 from wwwserve.market.market_config import MICRO
 
@@ -66,8 +65,6 @@ UPLOAD_BYTES_S = 1e6
 """Both are extended by the upload of the body at this rate, that of a home connection."""
 MOST_DUELS = 10_000
 """Number of recent duel results about this node's work to remember, so that each counts once."""
-MAX_ABANDONED_STARTS = 2
-"""Starts per hour for peers that then hang up. Beyond that no peer starts an engine: a new account would evade its own limit."""
 _FORECAST_NOISE = 1.5
 """By this factor the recent answers of an honest origin may exceed its forecasts."""
 _OVERESTIMATE = 4
@@ -129,7 +126,7 @@ class DelegationServer:
         self._books = None if is_pool(node.runner.config.terms) else self.seller.books
         self._sales = Sales(node.identity.id, wallet.ledger, self._free_place, cashier)
         self._duels: dict[str, None] = {}
-        self._abandoned_s: deque[float] = deque(maxlen=MAX_ABANDONED_STARTS)
+        self._abandoned = AbandonedStarts()
 
     @property
     def ledger(self) -> str:
@@ -209,8 +206,8 @@ class DelegationServer:
         context = view.max_context_tokens()
         if self._status.draining or view.is_down() or (offer.model and own and offer.model not in own):
             return {"refusal": NO_ENGINE}
-        if self._is_cold(offer) and self._abandoned_starts() >= MAX_ABANDONED_STARTS:
-            return {"refusal": NO_ENGINE}
+        if self._is_cold(offer) and self._abandoned.forbids_start(origin, self._runner.clock.now()):
+            return {"refusal": NO_ENGINE, "guard": ABANDONED_STARTS}
         if self._is_at_max_owed():
             return {"refusal": MAX_OWED}
         if fields := self._not_allowed(offer, offer.fields):
@@ -236,9 +233,6 @@ class DelegationServer:
         """Return whether the work would start an engine."""
         return self._runner.view.needs_start(self.engines_for(offer))
 
-    def _abandoned_starts(self) -> int:
-        return sum(self._runner.clock.now() - at_s < HOUR_S for at_s in self._abandoned_s)
-
     def _not_allowed(self, offer: Offer, fields: frozenset[str]) -> list[str]:
         refused = (fields & {NO_LIMIT} if "*" in self._allowed else fields) - self._allowed
         if WEB_SEARCH in refused:
@@ -249,14 +243,21 @@ class DelegationServer:
         return sorted(refused)[:MAX_NAMES]
 
     def is_only_here(self, origin: str, offer: Offer) -> bool:
-        """Return whether the origin lacks the model, or the context for the work: this node takes it whenever it has room."""
-        if offer.model not in self._models.own or self._policy_runner.name == "local_only":
+        """Return whether the origin has no engine for the work: this node takes it whenever it has room."""
+        if self._policy_runner.name == "local_only":
             return False
+        if offer.needs_peer or offer.model not in self._models.own:
+            return offer.needs_peer
         record = self._directory.get(origin)
         context = record.models.get(offer.model) if record else None
         if context is None:
             return True
         return 0 < context < min(offer.prompt_tokens + offer.max_tokens, self._models.context(offer.model))
+
+    def _takes_overflow(self, offer: Offer) -> bool:
+        if not offer.is_overflow or self._policy_runner.name == "local_only":
+            return False
+        return self._runner.view.is_nearly_idle(self.engines_for(offer))
 
     def engines_for(self, offer: Offer) -> tuple[int, ...]:
         """Return the own engines that can execute the work; none = all."""
@@ -280,7 +281,8 @@ class DelegationServer:
         runner = self._runner
         if purpose == "work":
             event = OfferReceived(offer.id, origin, offer.tier, *self.size_of(origin, offer), offer.remaining_s, is_vote=False)
-            event.is_only_here, event.max_tokens = self.is_only_here(origin, offer), offer.max_tokens
+            event.is_only_here = self.is_only_here(origin, offer) or self._takes_overflow(offer)
+            event.max_tokens = offer.max_tokens
             event.engines = self.engines_for(offer)
             event.needs_price = callable(ask)
         else:
@@ -386,7 +388,8 @@ class DelegationServer:
             await self.run(job, sink, message.sender, sale)
         except asyncio.CancelledError:
             if sale.starts_engine and not job.attempt.is_complete:
-                self._abandoned_s.append(self._runner.clock.now())
+                engine = self._engine_client.engines.engine_of(job)
+                self._abandoned.record(engine, message.sender, self._runner.clock.now(), is_invited=self._directory.is_invite_only)
             raise
         finally:
             job.keep_alive = None
@@ -535,7 +538,8 @@ def offer_of(message: SignedRequest) -> Offer | None:
                 return None
             if min(prompt, forecast, most) >= 1 and max(prompt, forecast, most) <= MOST_TOKENS and size >= 0 and -1e9 < left < 1e9:
                 rest = str(more.get("model", "")), details, frozenset(fields), more.get("has_deadline") is not False
-                return Offer(work_id, TIER_NAMES.index(tier), prompt, forecast, float(left), most, size, *rest)
+                needs = more.get("needs_peer") is True, more.get("is_overflow") is True
+                return Offer(work_id, TIER_NAMES.index(tier), prompt, forecast, float(left), most, size, *rest, *needs)
     return None
 
 

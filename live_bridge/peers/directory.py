@@ -201,6 +201,7 @@ class PeerDirectory:
         self._member = member
         self._count = count
         self._admits: Callable[[str], bool] = lambda _: True  # in an invite-only network, its members
+        self.is_invite_only = False
         self._rows: dict[str, _Held] = {}
         self._past: dict[str, int] = {}  # versions of removed records, so that they do not return as new
         self._past_addresses: dict[str, str] = {}  # of these: a partition ends when one of them answers
@@ -216,6 +217,7 @@ class PeerDirectory:
 
     def admit_only(self, is_member: Callable[[str], bool]) -> None:
         self._admits = is_member
+        self.is_invite_only = True
 
     def admits(self, peer: str) -> bool:
         return self._admits(peer)

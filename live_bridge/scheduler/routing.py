@@ -4,7 +4,7 @@ import math
 from collections.abc import Sequence
 from itertools import islice
 
-from live_bridge.execution.assignment import TOO_LATE
+from live_bridge.execution.assignment import EXPECTED_LATE, TOO_LATE
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.engines import OwnEngine
 from live_bridge.scheduler.requests import RequestTable, SchedulerConfig
@@ -18,8 +18,6 @@ NO_PROVIDER = "no peer that serves this model accepts such work now"
 """The reason when a request's model is served by peers only, and none of them can be asked."""
 QUEUE_FULL = "too many requests are waiting"
 """The reason when a request arrives while `max_waiting` others wait."""
-EXPECTED_LATE = "the node is overloaded, and would answer after the deadline"
-"""The reason when a waiting request is forecast to miss its deadline."""
 QUEUE_FULL_RETRY_S = 1.0
 DOWN_PATIENCE_S = 5.0
 """Market seconds that requests wait for an engine that does not answer, or for a peer that can be asked."""

@@ -8,7 +8,7 @@ autoscaler.py. None uses a clock, socket or file, so that the same events lead t
 
 import numpy as np
 
-from live_bridge.execution.assignment import TOO_LATE
+from live_bridge.execution.assignment import EXPECTED_LATE, TOO_LATE
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.autoscaler import Autoscaler
 from live_bridge.scheduler.duels import DUPLICATE_SUFFIX, NAMES, VERDICTS, Duels
@@ -18,7 +18,6 @@ from live_bridge.scheduler.placement import Placement
 from live_bridge.scheduler.requests import SLOTS, RequestTable, SchedulerConfig
 from live_bridge.scheduler.routing import (
     DOWN_PATIENCE_S,
-    EXPECTED_LATE,
     NO_PROVIDER,
     QUEUE_FULL,
     QUEUE_FULL_RETRY_S,

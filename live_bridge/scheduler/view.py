@@ -12,11 +12,11 @@ from live_bridge.scheduler.engines import OwnEngine
 from live_bridge.scheduler.state_machine import Scheduler
 from live_bridge.scheduler.tables import SELF
 from wwwserve.market import payment, protocol
-from wwwserve.market.action import MASK_SIZE, NO_LIMIT, TIERS
+from wwwserve.market.action import MASK_SIZE, TIERS
 from wwwserve.market.forecast import forecast_output
-from wwwserve.market.membership import ALIVE, Member
+from wwwserve.market.membership import Member
 from wwwserve.market.observation import OBSERVATION_SIZE
-from wwwserve.market.provider import RELEASED
+from wwwserve.market.provider import RELEASED, SERVING, has_place
 
 
 class Balance(NamedTuple):
@@ -73,10 +73,6 @@ class SchedulerView:
     def peers_alive(self) -> int:
         """Count the peers that are alive, serve the node's model, and have not released their engine."""
         return self._scheduler.peers_alive
-
-    def delegates(self) -> bool:
-        """Whether a peer is alive, and the policy would offer it work."""
-        return min(self._scheduler.node.forward_above) < NO_LIMIT and bool(self.peers_with_status(ALIVE))
 
     def split_news(self, rows: Sequence[list[Any]]) -> tuple[list[list[Any]], str]:
         return self._scheduler.peers.split_news(rows)
@@ -156,6 +152,11 @@ class SchedulerView:
     def needs_start(self, indices: Sequence[int]) -> bool:
         able = self._scheduler.own_engines.able(indices)
         return not self.has_one_fixed_engine() and all(one.node.power == RELEASED or one.load.is_down for one in able)
+
+    def is_nearly_idle(self, indices: Sequence[int]) -> bool:
+        """Whether one of them serves, and at least half of its places are free."""
+        able = self._scheduler.own_engines.able(indices)
+        return any(one.node.power == SERVING and has_place(one.node, one.load.record, 0.5) for one in able if not one.load.is_down)
 
     def readiness(self, indices: Sequence[int], now: Callable[[], float]) -> dict[int, int]:
         return {one.index: one.readiness(now()) for one in self._scheduler.own_engines.able(indices)}

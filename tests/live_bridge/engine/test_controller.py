@@ -154,6 +154,15 @@ async def test_a_paused_engine_that_comes_back_is_stopped_again_and_pause_report
 
 
 @in_virtual_time
+async def test_a_hanging_engine_whose_stop_fails_does_not_count_as_stopped(tmp_path):
+    machine = Machine("a", stop_timeout_s=20)
+    async with virtual_node(tmp_path, machine) as node:
+        machine.hangs = machine.stop_fails = True
+        with pytest.raises(UserError, match="a may still run"):
+            await node.fleet.pause(None, is_paused=True)
+
+
+@in_virtual_time
 async def test_an_aborted_start_counts_as_a_start(tmp_path):
     async with virtual_node(tmp_path, Machine("a"), **EAGER, miss_worth_s=5) as node:
         await release_all(node)

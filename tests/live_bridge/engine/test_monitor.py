@@ -205,6 +205,18 @@ def test_a_sleeping_engine_is_not_alive_until_somebody_wakes_it() -> None:
     watched(scenario)
 
 
+def test_a_probe_without_an_answer_does_not_wake_a_sleeping_engine():
+    async def scenario(backend, monitor, counts):
+        backend.pages["/is_sleeping"] = 200, b'{"is_sleeping": true}'
+        assert await monitor.is_sleeping()
+        backend.pages, backend.hang = {}, True
+        assert await monitor.is_sleeping()
+        backend.down()
+        assert not await monitor.is_sleeping()
+
+    watched(scenario)
+
+
 def test_an_engine_is_at_work_while_it_has_requests_and_makes_tokens_for_them(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(monitor_module, "STEP_S", 4 * PERIOD_S)
     counted = "\nvllm:generation_tokens_total 7.0\n"

@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from live_bridge.peers.delegation_server import MAX_ABANDONED_STARTS
+from live_bridge.peers.abandoned_starts import MAX_ABANDONED_STARTS
 from tests.live_bridge.engine.test_fleet import RELEASES, node_with, reach, switched
 from tests.live_bridge.real_nodes import NEVER, Engine, calm, running_nodes
 
@@ -75,7 +75,8 @@ async def test_a_peer_that_hangs_up_during_a_start_pays_and_soon_cannot_start_en
                 await nodes.until(is_paid)
                 (tmp_path / "gate").touch()
             await until_state("released")
-            assert (await nodes.ask(model="stub"))[0] == 503 and not engine.asked
+            status, answer, _ = await nodes.ask(model="stub")
+            assert status == 503 and "given up during its latest starts" in answer["error"]["message"] and not engine.asked
 
 
 @pytest.mark.long

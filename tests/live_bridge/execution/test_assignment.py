@@ -1,6 +1,6 @@
 import pytest
 
-from live_bridge.execution.assignment import TOO_LATE, Failed, Recourse, Rejected, Untried, after_no_executor
+from live_bridge.execution.assignment import EXPECTED_LATE, TOO_LATE, Failed, Recourse, Rejected, Untried, after_no_executor
 
 NOBODY = Failed("nobody takes it")
 EVERYTHING = Untried(avoided_sellers=True, freed_budget=True, own_engine=True)
@@ -15,7 +15,11 @@ EVERYTHING = Untried(avoided_sellers=True, freed_budget=True, own_engine=True)
         (NOBODY, Untried(), Recourse.NONE),
         (Failed(TOO_LATE), Untried(avoided_sellers=True), Recourse.NONE),
         (Failed(TOO_LATE), EVERYTHING, Recourse.WAIT_FOR_BUDGET),
-        (Rejected("overloaded", 1.0), EVERYTHING, Recourse.NONE),
+        (NOBODY, Untried(sellers=True), Recourse.ASK_ALL_SELLERS),
+        (Failed(TOO_LATE), Untried(sellers=True), Recourse.NONE),
+        (Rejected(EXPECTED_LATE, 1.0), Untried(sellers=True), Recourse.ASK_IDLE_SELLERS),
+        (Rejected(EXPECTED_LATE, 1.0), EVERYTHING, Recourse.NONE),
+        (Rejected("the queue is full", 1.0), Untried(sellers=True), Recourse.NONE),
     ],
 )
 def test_what_follows_if_nobody_takes_a_request(assignment, untried, recourse):

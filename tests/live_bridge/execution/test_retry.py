@@ -117,7 +117,7 @@ def test_a_request_crashes_at_most_two_of_many_replicas_however_they_fail():
             is_dead = attempts and attempts[-1].executor == engine
             how = chance.choice([Failure.UNREACHABLE, 500] if is_dead else [0, 500, 503, Failure.DROPPED])
             attempts.append(failed(engine, how, is_alive=False))
-            action = next_step(attempts, PLAIN, chance.choice([REPLICA, RELEASED]), RetryBudget()).action
+            action = next_step(attempts, PLAIN, chance.choice([REPLICA, RELEASED]), RetryBudget(6)).action
         assert engine == 1
         assert NO_RETRY in final_response(best_error(attempts), attempts, "/v1/messages", "")[1]
 
