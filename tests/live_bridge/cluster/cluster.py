@@ -76,7 +76,7 @@ class SimulatedCluster:
         self.requests = []
         self.request_tasks = []
         self.outages = []
-        self.impatient_until_s = 0.0
+        self.impatient_spells = 0
         self.members = []
         self.prices = {}  # credits per million tokens by member, if the market lets owners set them
         self.escrow_sellers = set()  # the cheapest ones, so that they get work
@@ -149,14 +149,14 @@ class SimulatedCluster:
     async def _send_requests(self, rate):
         rng = self._rng(f"users {len(self.requests)}")
         while True:
-            await asyncio.sleep(rng.expovariate(rate))
+            await asyncio.sleep(rng.expovariate(rate / 4 if self.impatient_spells else rate))
             self.send(
                 rng.choice(self.members),
                 rng.choice(MODELS),
                 tokens=rng.randint(10, 150),
                 is_streamed=rng.random() < 0.5,
                 tier=rng.choice(list(SLO_S)),
-                patience_s=IMPATIENCE_S if time.monotonic() < self.impatient_until_s else None,
+                patience_s=IMPATIENCE_S if self.impatient_spells else None,
             )
 
     def send(self, origin, model, **options):

@@ -198,8 +198,10 @@ async def burst(cluster, rng):
 
 @fault
 async def give_up(cluster, rng):
-    LOG.info("FAULT clients time out before an engine wakes, and ask again")
-    cluster.impatient_until_s = time.monotonic() + rng.uniform(30, 90)
+    LOG.info("FAULT few clients ask; they time out before an engine wakes, and ask again")
+    cluster.impatient_spells += 1
+    await asyncio.sleep(rng.uniform(60, 120))
+    cluster.impatient_spells -= 1
 
 
 @fault
