@@ -92,7 +92,11 @@ class MarketLoop(ScheduledLoop):
         super().apply(step, candidates)
         if isinstance(self.sink, ResumableWriter):
             self.sink.resume()
-        if step.action is Action.REROUTE:
+        if step.action is Action.REROUTE and last.status and not last.forbids_retry and job.only_at and candidates.peers:
+            self._search.avoided |= {last.peer}  # otherwise it would get the request again while another seller wakes
+            job.replies.pop(last.peer, None)
+            self._resubmit(job)
+        elif step.action is Action.REROUTE:
             self.was_refused |= last.forbids_retry
             is_declined = bool(last.peer) and (last.forbids_retry or not last.was_received)
             self.runner.dispatch(ExecutorFailed(job.id, refused=is_declined, is_outage=True))
