@@ -159,14 +159,17 @@ def test_exact_versions_stand_in_constraints_alone() -> None:
 @pytest.mark.parametrize(
     ("module", "said"),
     [
-        ("orjson", "pip install 'wwwserve[live]'"),
-        ("hydra.errors", "pip install wwwserve"),
+        ("orjson", "pip install 'wwwserve[live] @ git+https://example.org/w@abc'"),
+        ("hydra.errors", "pip install 'wwwserve @ git+https://example.org/w@abc'"),
         ("my_policies", "pip install my-policies"),
     ],
 )
 def test_a_missing_package_is_named_with_the_command_that_installs_it(
-    module: str, said: str, capsys: pytest.CaptureFixture[str]
+    module: str, said: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(
+        packages, "origin", lambda _: {"url": "https://example.org/w", "vcs_info": {"vcs": "git", "commit_id": "abc"}}
+    )
     with pytest.raises(SystemExit, match="2"), packages.explained("live_bridge up"):
         raise ModuleNotFoundError(name=module)
     assert capsys.readouterr().err == f"live_bridge up: needs the package {module}; {said}\n"

@@ -1,12 +1,16 @@
 """Says in one line what a program lacks, and the command that installs it."""
 
+import json
 import os
 import re
+import shlex
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from importlib.metadata import Distribution, distributions
 from pathlib import Path
+from typing import Any
+from urllib.parse import unquote, urlsplit
 
 PYTHON = ((3, 11), (3, 14))
 """Oldest and newest version that the dependencies run with."""
@@ -65,18 +69,39 @@ def version() -> str:
     return next((found.version for found in installed()), "unknown")
 
 
-def install_command(module: str) -> str:
-    """Return the command that installs what `import MODULE` has not found.
+def origin(distribution: Distribution) -> dict[str, Any]:
+    """Return the installer's record of where a distribution came from (PEP 610); empty without one."""
+    try:
+        return dict(json.loads(distribution.read_text("direct_url.json") or "{}"))
+    except (ValueError, TypeError):
+        return {}
 
-    pip takes the requirements of an installed distribution from itself, so the command is the same for a wheel and a checkout.
-    """
+
+def _requirement(distribution: Distribution, extra: str) -> str:
+    """Return pip's arguments for a distribution. No index has this project, so they name its source; by default a clone."""
+    source = origin(distribution)
+    url = source.get("url")
+    if not url:
+        return shlex.quote(f".{extra}") + " in a clone of the repository"
+    if "dir_info" in source:
+        folder = Path(unquote(urlsplit(url).path), source.get("subdirectory", ""))
+        return ("-e " if source["dir_info"].get("editable") else "") + shlex.quote(f"{folder}{extra}")
+    if vcs := source.get("vcs_info"):
+        url = f"{vcs['vcs']}+{url}@{vcs['commit_id']}"
+    if subdirectory := source.get("subdirectory"):
+        url += f"#subdirectory={subdirectory}"
+    return shlex.quote(f"{distribution.name}{extra} @ {url}")
+
+
+def install_command(module: str) -> str:
+    """Return the command that installs what `import MODULE` has not found."""
     top = module.partition(".")[0]
     package = NAMES.get(top, top.replace("_", "-"))
-    ours = installed()
+    ours = sorted(installed(), key=lambda one: not origin(one))  # a checkout's egg-info has none
     for one in ours:
         for requirement in one.requires or ():
             if re.match(rf"{package}(?![\w.-])", requirement, re.IGNORECASE):
                 extra = re.search(r"extra == .([\w-]+)", requirement)
-                return f"pip install '{one.name}[{extra[1]}]'" if extra else f"pip install {one.name}"
+                return "pip install " + _requirement(one, f"[{extra[1]}]" if extra else "")
     checkout = Path(__file__).resolve().parents[1]
     return f"pip install {package}" if ours or not (checkout / "pyproject.toml").is_file() else f"pip install -e {checkout}"

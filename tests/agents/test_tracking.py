@@ -53,7 +53,7 @@ def use(tracker: Tracker, folder: Path) -> None:
 def test_tensorboard_that_is_not_installed_is_refused_with_the_way_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delitem(sys.modules, "torch.utils.tensorboard", raising=False)
     monkeypatch.setitem(sys.modules, "tensorboard", None)
-    with pytest.raises(ConfigError, match="the package tensorboard is not installed; pip install 'wwwserve\\[tensorboard\\]'"):
+    with pytest.raises(ConfigError, match=r"the package tensorboard is not installed; pip install .*\[tensorboard\]"):
         open_tracker(LocalTracking("tensorboard"), tmp_path, RUN)
     assert not list(tmp_path.iterdir())
 
@@ -267,6 +267,12 @@ def test_code_inside_another_project_has_no_commit_of_its_own(tmp_path: Path) ->
     inside = tmp_path / "site-packages"
     inside.mkdir()
     assert source(inside) == Source(None, dirty=False)
+
+
+def test_an_installation_from_git_has_its_commit(tmp_path: Path) -> None:
+    (tmp_path / "wwwserve-1.dist-info").mkdir()
+    (tmp_path / "wwwserve-1.dist-info/direct_url.json").write_text('{"vcs_info": {"commit_id": "abc"}}')
+    assert source(tmp_path / "wwwserve") == Source("abc", dirty=False)
 
 
 def test_without_git_there_is_no_commit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,4 +1,4 @@
-# Jobs on a Ray cluster that is running; pip install 'wwwserve[ray]'
+# Jobs on a Ray cluster that is running; in a clone, pip install -e '.[ray]'
 _target_: hydra_plugins.hydra_ray_launcher.ray_launcher.RayLauncher
 ray:
   init:
