@@ -4,10 +4,8 @@
 name: wwwserve
 
 x-node: &node
-  build:
-    context: ..
-    dockerfile: deploy/Dockerfile
   image: wwwserve-node
+  pull_policy: never # node-a builds it; several builds of one tag would race
   restart: unless-stopped # after a reboot, node-b may start first; it retries until node-a is up
   stop_grace_period: 45s # limits.shutdown_grace_s, plus time to settle payments
   networks: [market]
@@ -15,6 +13,9 @@ x-node: &node
 services:
   node-a: # creates the network and runs its ledger
     <<: *node
+    build:
+      context: ..
+      dockerfile: deploy/Dockerfile
     command:
       - serve
       - --engine=fake

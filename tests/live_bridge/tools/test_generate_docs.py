@@ -148,6 +148,10 @@ def test_nodes_of_the_compose_file_are_started_as_a_node_can_be() -> None:
         )
 
 
+def test_one_service_builds_the_image_of_all_nodes() -> None:
+    assert [name for name, content in services().items() if "build" in content] == ["node-a"]
+
+
 def test_a_joining_node_of_the_compose_file_waits_for_the_one_it_joins() -> None:
     for name, content in services().items():
         if "--join" in content.get("command", []):  # type: ignore[operator]
