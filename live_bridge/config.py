@@ -298,6 +298,7 @@ class ApiSettings:
     resume_streams: bool
     cors_origins: list[str] = field(default_factory=list)
     max_silence_s: Positive | None = 30.0
+    stream_comments: bool = True
 
 
 @dataclass(frozen=True)

@@ -85,6 +85,7 @@ api:
   default_max_tokens: 1024                    # limit that forecasts, prices and API keys assume for a request that states none
   resume_streams: false                       # let another provider finish a streamed answer that breaks off; chats need vLLM or SGLang everywhere
   max_silence_s: 30                           # s (wall clock) within which a silent stream gets a comment, so that proxies keep it; null = never
+  stream_comments: true                       # false = blank lines replace a stream's comments, on which azure-ai-inference fails with `SSE event not supported`
   cors_origins: []                            # websites whose scripts may use the node, such as https://chat.example.org; "*" = all
 peers:
   allowed_networks: [127.0.0.0/8, "::1/128"]  # networks in which addresses of peers may lie

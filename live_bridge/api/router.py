@@ -115,6 +115,7 @@ class Router:
                 text = f"origin: a node without API keys does not serve pages of {origin[:100].decode('latin-1')}; {advice}"
                 send_error(response, 403, text, "foreign_origin")
             else:
+                response.drops_comments = not self._node.settings.api.stream_comments
                 await answer(request, response, user)
         elif len(request.body) > LIMITS.max_body_bytes and path not in (EXECUTE, JUDGE):  # anybody can send these
             send_error(response, 413, f"only a request for an engine may exceed {LIMITS.max_body_bytes} bytes", "body_too_large")

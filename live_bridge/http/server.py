@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import os
+import re
 import socket
 import traceback
 from collections import deque
@@ -44,10 +45,16 @@ _ANTHROPIC_ERRORS = {
 LOG = logging.getLogger(__name__)
 
 
+_COMMENT = re.compile(rb"(?m)^:.*(\n(?!\r?\n))?")
+
+
 class Response:
     """The response to one request. After the client has disconnected all methods do nothing; the handler is being cancelled."""
 
-    __slots__ = ("_chunked", "_fixed", "_http_1_0", "_keep_alive", "_no_body", "connection", "ended", "path", "started")
+    __slots__ = (
+        "_chunked", "_fixed", "_http_1_0", "_keep_alive", "_line_start", "_no_body", "connection", "drops_comments", "ended",
+        "path", "started",
+    )  # fmt: skip
 
     def __init__(
         self, connection: "Connection", method: str, asked: Headers | None = None, *, keep_alive: bool, http_1_0: bool
@@ -61,6 +68,8 @@ class Response:
         self._fixed = fixed_headers(asked or [], connection.server.origins)  # instead of a handler's of the same name
         self.started = False  # the head has been written
         self.ended = False  # complete or aborted
+        self.drops_comments = False  # of server-sent events
+        self._line_start = b""  # the first byte of an unfinished line, if it drops comments
 
     def send(self, status: int, headers: Headers, body: bytes) -> None:
         """Send a complete response, with Content-Length."""
@@ -68,6 +77,8 @@ class Response:
         if self.ended:
             return
         self.ended = True
+        if self.drops_comments:
+            body = self._without_comments(body)
         if status in BODILESS:
             data = head + b"\r\n"
         else:
@@ -96,6 +107,8 @@ class Response:
         """Send a piece of the body without waiting; return whether anything was sent."""
         if not self.started:
             raise RuntimeError("write: the response has not been started")
+        if self.drops_comments:
+            data = self._without_comments(data)
         if not data or self._no_body or self.ended:
             return False
         self.connection.transport.write(b"%x\r\n%b\r\n" % (len(data), data) if self._chunked else data)
@@ -117,9 +130,18 @@ class Response:
             self.ended = True
             self.connection.abort()
 
+    def _without_comments(self, data: bytes) -> bytes:
+        """A comment that is a whole event leaves two blank lines, so it still keeps the connection alive."""
+        sent = self._line_start
+        text = sent + data
+        self._line_start = text.rpartition(b"\n")[2][:1]
+        return _COMMENT.sub(b"", text).removeprefix(sent)
+
     def _head(self, status: int, headers: Headers) -> bytes:
         if self.started:
             raise RuntimeError("send: the response has been started already")
+        if self.drops_comments:
+            self.drops_comments = (header_of(headers, b"content-type") or b"").startswith(b"text/event-stream")
         if self._fixed:
             names = {name for name, _ in self._fixed}
             headers = [*(pair for pair in headers if pair[0] not in names), *self._fixed]

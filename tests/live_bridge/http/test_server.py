@@ -3,6 +3,7 @@
 import asyncio
 import json
 import logging
+import re
 import socket
 import sys
 
@@ -16,6 +17,7 @@ from live_bridge.http.server import HELD_BYTES, fixed_headers
 from live_bridge.http.types import LIMITS
 from tests.live_bridge.engine.virtual_clock import in_virtual_time
 from tests.live_bridge.http.raw_sockets import CHUNKED, GET, HEAD, HOST, echo, front, post, settled, until
+from tests.live_bridge.serving import serving
 
 SHORT = LIMITS._replace(header_timeout_s=0.2, body_timeout_s=0.2, keepalive_timeout_s=0.4, min_body_bytes_s=1000)
 
@@ -699,3 +701,19 @@ async def test_a_connection_ends_when_its_client_acknowledges_nothing():
         await until(lambda: one.server.connections == 1)
         [connection] = one.server._connections
         assert connection.transport.get_extra_info("socket").getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) > 0
+
+
+@pytest.mark.parametrize("size", [1, 7, 100])
+async def test_comments_are_dropped_wherever_a_stream_is_split(size):
+    stream = b': keep-alive\n\nevent: a\n: note\ndata: {"a":1}\n\n: cost-credits 1\n\ndata: [DONE]\n\n'
+
+    async def answer(request, response):
+        response.drops_comments = True
+        response.start(200, [(b"content-type", b"text/event-stream")])
+        for start in range(0, len(stream), size):
+            response.write_now(stream[start : start + size])
+        response.end()
+
+    async with serving(answer) as (client, url):
+        with await client.request("GET", url) as reply:
+            assert re.fullmatch(rb'\n+event: a\ndata: {"a":1}\n\n+data: \[DONE]\n\n', await reply.body(1000))
