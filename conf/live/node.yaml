@@ -46,7 +46,7 @@ engine:
   max_num_batched_tokens: null                # tokens that a step of the engine may compute; null = vLLM's default for the card in the profile's name, or as measured
   launch_model: null                          # model for which the node starts vLLM itself
   launch_args: []                             # further arguments of vLLM, with launch_model or a paced engine
-  python: python                              # Python interpreter that has vLLM, for launch_model or a paced engine
+  python: python                              # Python interpreter that has vLLM, for launch_model or a paced engine; python = that on the PATH, the node's own, or that of `make vllm`
   launch_command: []                          # arguments of any server that the node runs as its child, such as [llama-server, -m, model.gguf]
   start_command: []                           # arguments of a command that starts the engine, such as [docker, start, vllm]; it may stay in the foreground
   stop_command: []                            # and of one that stops it

@@ -8,9 +8,11 @@ import subprocess
 from contextlib import suppress
 from itertools import count
 
+import orjson
+
 from live_bridge.config import NodeSettings
 from live_bridge.engine import log_files
-from live_bridge.engine.monitor import EngineMonitor
+from live_bridge.engine.monitor import ANSWER_BYTES, EngineMonitor
 from live_bridge.engine.process import REPORT_S, EngineProcess, LaunchError, environment_of, launch_args
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
@@ -162,6 +164,18 @@ class EngineDriver:
             raise UserError(f"{error}; check that the engine runs") from None
         if status != 200:
             raise UserError(f"{url} answers {status}; {SLEEP_ADVICE}")
+
+
+async def sleep_frees_nothing(client: HttpClient, root: str) -> bool:
+    """Return whether vLLM on GPUs reports that it lacks --enable-sleep-mode. It then answers /sleep, but keeps its memory."""
+    with suppress(OSError, ValueError, LookupError, TypeError, AttributeError):
+        async with asyncio.timeout(30.0):  # vLLM first lists its packages
+            with await client.request("GET", f"{root}/server_info?config_format=json") as reply:
+                config = orjson.loads(await reply.body(ANSWER_BYTES))["vllm_config"]
+        model = config["model_config"]
+        is_cpu = config.get("device_config", {}).get("device_type") == "cpu"  # that build refuses the flag
+        return not (is_cpu or model["enable_sleep_mode"] or model.get("enable_cumem_allocator"))
+    return False
 
 
 def _kill(command: subprocess.Popen[bytes]) -> None:

@@ -30,6 +30,11 @@ MADE_PYTHON = Path(".venv-vllm/bin/python")
 """Of `make vllm`."""
 MIN_NVCC = (12, 8)
 """FlashInfer 0.7 compiles its sampler with --compress-mode, which old releases of nvcc do not know."""
+KERNELS_ADVICE = (
+    "FlashInfer needs downloaded kernels, or nvcc 12.8 or newer and a C++ compiler; "
+    "run `vllm download-kernels` in vLLM's environment, or set CUDA_HOME to a CUDA toolkit"
+)
+_FINDS_VLLM = "import importlib.util, sys; sys.exit(not importlib.util.find_spec('vllm'))"
 _PACED_MAIN = str(Path(__file__).with_name("paced") / "__main__.py")
 
 
@@ -70,10 +75,22 @@ def _paced_program(python: str) -> list[str]:
     return [_interpreter(python), _PACED_MAIN]
 
 
+def find_python(python: str) -> str:
+    """Resolve the default, `python`, to the first that has vLLM: that on the PATH, the node's own, or that of `make vllm`."""
+    if python == "python":
+        for candidate in (python, sys.executable, str(MADE_PYTHON.absolute())):
+            with suppress(OSError, subprocess.SubprocessError):
+                subprocess.run(
+                    [candidate, "-c", _FINDS_VLLM], stdin=subprocess.DEVNULL, capture_output=True, timeout=5.0, check=True
+                )
+                return candidate
+    return python
+
+
 def _interpreter(python: str) -> str:
-    found = shutil.which(python)
+    found = shutil.which(find_python(python))
     if found is None:
-        raise LaunchError(f"engine.python: {python} does not exist; `make vllm` makes .venv-vllm/bin/python")
+        raise LaunchError(f"engine.python: {python} does not exist; give the absolute path of a Python that has vLLM")
     return found
 
 
@@ -87,14 +104,19 @@ def _address(url: str) -> list[str]:
 def environment_of(args: Sequence[str]) -> dict[str, str]:
     """Return the variables for a command. If it runs in a Python environment, that leads the PATH: vLLM calls its `ninja`."""
     variables = dict(os.environ)
-    toolkit = variables.get("CUDA_HOME") or variables.get("CUDA_PATH")
-    nvcc = shutil.which("nvcc", path=f"{toolkit}/bin" if toolkit else os.pathsep.join([*os.get_exec_path(), "/usr/local/cuda/bin"]))
-    if not (nvcc and _nvcc_release(nvcc) >= MIN_NVCC and (variables.get("CXX") or shutil.which("c++"))):
+    if not can_compile_kernels():
         variables.setdefault("VLLM_USE_FLASHINFER_SAMPLER", "0")  # vLLM would fail to compile it, after loading the model
     for folder in (Path(arg).parent for arg in args):
         if folder.name == "bin" and any(os.access(folder.parent / mark, os.F_OK) for mark in ("pyvenv.cfg", "conda-meta")):
             return variables | {"PATH": os.pathsep.join([str(folder.absolute()), *os.get_exec_path()])}
     return variables
+
+
+def can_compile_kernels() -> bool:
+    """Return whether FlashInfer finds the compilers that it needs."""
+    toolkit = os.environ.get("CUDA_HOME") or os.environ.get("CUDA_PATH")
+    nvcc = shutil.which("nvcc", path=f"{toolkit}/bin" if toolkit else os.pathsep.join([*os.get_exec_path(), "/usr/local/cuda/bin"]))
+    return bool(nvcc and _nvcc_release(nvcc) >= MIN_NVCC and (os.environ.get("CXX") or shutil.which("c++")))
 
 
 @cache
@@ -198,6 +220,8 @@ class EngineProcess:
         output = self.tail()
         if (cause := first_error(self.log)) not in output:
             output += f"\nfirst error: {cause}"
+        if "Ninja build failed" in output or "Could not find nvcc" in output:
+            output += f"\n{KERNELS_ADVICE}"
         return LaunchError(f"{self._named()} ended with status {self.exit_status} before it was ready\n{output}")
 
     def tail(self, lines: int = TAIL_LINES) -> str:

@@ -16,7 +16,7 @@ import yaml
 
 from live_bridge.config import EngineSettings, defaults, load_profile, load_terms
 from live_bridge.engine.adapters import ADAPTERS
-from live_bridge.engine.driver import SLEEP_ADVICE
+from live_bridge.engine.driver import SLEEP_ADVICE, sleep_frees_nothing
 from live_bridge.engine.reserve import save_histories
 from live_bridge.http.client import HttpClient
 from live_bridge.redaction import without_secrets
@@ -295,15 +295,18 @@ def _limits_of_serve(env: dict[str, Any], given: dict[str, str], policies: Seque
 
 
 def can_sleep(url: str) -> bool:
-    """Return whether a server answers with the routes of vLLM's sleep mode."""
+    """Return whether a server has vLLM's sleep mode."""
+    root = url.rstrip("/").removesuffix("/v1")
 
-    async def status() -> int:
-        async with asyncio.timeout(10.0), HttpClient() as client:
-            with await client.request("GET", f"{url.rstrip('/').removesuffix('/v1')}/is_sleeping") as reply:
-                return reply.status
+    async def ask() -> bool:
+        async with HttpClient() as client:
+            async with asyncio.timeout(10.0):
+                with await client.request("GET", f"{root}/is_sleeping") as reply:
+                    has_routes = reply.status == 200
+            return has_routes and not await sleep_frees_nothing(client, root)
 
     try:
-        return asyncio.run(status()) == 200
+        return asyncio.run(ask())
     except (OSError, ValueError):
         return False
 

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from contextlib import chdir, suppress
 from dataclasses import asdict
 from functools import cache, partial
-from itertools import product
+from itertools import pairwise, product
 from pathlib import Path
 from typing import Any
 
@@ -27,12 +27,13 @@ from live_bridge.config import (
 )
 from live_bridge.deployment.loading import load_deployment
 from live_bridge.deployment.version import Version, reserve_version
-from live_bridge.engine.driver import COMMAND_LOGS, SLEEP_ADVICE
+from live_bridge.engine.driver import COMMAND_LOGS, SLEEP_ADVICE, sleep_frees_nothing
 from live_bridge.engine.learner import FILE, learns, saved
 from live_bridge.engine.log_files import last_lines
 from live_bridge.engine.pool import EnginePool
 from live_bridge.engine.process import check_paced
 from live_bridge.engine.state_file import StateFile
+from live_bridge.engine.vllm_args import flags, switch
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.http.types import ConnectFailed, HttpError
@@ -137,6 +138,10 @@ def _check_sharing(host: hardware.Hardware, gpu: hardware.Gpu, engines: list[Eng
         )
 
 
+def _lacks_sleep_flag(engine: EngineSettings, args: list[str]) -> bool:
+    return engine.release == "sleep" and not (switch(args, "enable-sleep-mode") or switch(args, "enable-cumem-allocator"))
+
+
 class Doctor:
     """The checks of one node. Each returns what it has found, or raises an error that says what to do."""
 
@@ -177,6 +182,9 @@ class Doctor:
             logs = map(settings.engine_file, COMMAND_LOGS.values())
             said = next((last_lines(log, 1)[:200] for log in logs if log.name in report["error"]), "")
             raise UserError(report["error"] + (f"; it ends with {said!r}" if said else ""))
+        root = settings.engine.url.rstrip("/").removesuffix("/v1")
+        if settings.engine.release == "sleep" and await sleep_frees_nothing(self._client, root):
+            raise UserError(f"release is sleep, but {root} would free no GPU memory; {SLEEP_ADVICE}")
         if report.get("state") == "paused":
             return "is paused; `live_bridge resume` ends that"
         if report.get("state", "serving") not in ("serving", "down"):
@@ -190,6 +198,10 @@ class Doctor:
         if engine.kind == "paced":
             return f"the node will start paced vLLM {check_paced(engine.python)}"
         if engine.launch_model is None:
+            args = [*map(str, engine.launch_command or engine.start_command)]
+            is_vllm = any(Path(program).name == "vllm" and verb == "serve" for program, verb in pairwise(args))
+            if is_vllm and "--config" not in flags(args) and _lacks_sleep_flag(engine, args) and hardware.nvidia_gpus():
+                raise UserError(f"release is sleep, but its command lacks --enable-sleep-mode; {SLEEP_ADVICE}")
             return "the node will start it"
         host = self._detect(engine.python)
         host.check_build()
@@ -197,7 +209,11 @@ class Doctor:
         placement = host.default_placement(args)
         for gpu in placement.gpus:
             _check_sharing(host, gpu, [one.engine for one in self._settings.per_engine()])
-        host.check_memory(engine.launch_model, args, placement)
+        host.check_launch(engine.launch_model, args, placement)
+        if host.gpus and _lacks_sleep_flag(engine, args):
+            raise UserError(f"release is sleep, but launch_args lacks --enable-sleep-mode; {SLEEP_ADVICE}")
+        if engine.release == "sleep" and os.environ.get("VLLM_SERVER_DEV_MODE", "0") == "0":
+            raise CheckWarning("release is sleep, which needs VLLM_SERVER_DEV_MODE=1 in the node's environment; it is not set here")
         return f"the node will start it, with vLLM {host.version} on {placement.label if host.gpus else host.platform}"
 
     async def aliases(self) -> str:

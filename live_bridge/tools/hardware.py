@@ -1,6 +1,7 @@
 """The devices that an installation of vLLM can use, and the share of them that each engine gets."""
 
 import json
+import math
 import os
 import re
 import shutil
@@ -10,14 +11,14 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from live_bridge.engine.process import environment_of
-from live_bridge.engine.vllm_args import option, option_text
+from live_bridge.engine.process import KERNELS_ADVICE, can_compile_kernels, environment_of, find_python
+from live_bridge.engine.vllm_args import attention_backend, config_args, data_parallel_ranks, flags, option, option_text
 from live_bridge.errors import UserError
 from wwwserve.conf import ConfigError
 from wwwserve.conf.checkpoint import read_checkpoint
 from wwwserve.conf.roofline import MEMORY_UTILIZATION
 
-INSTALL = "`pip install 'wwwserve[vllm]'` installs vLLM for NVIDIA GPUs, and `make vllm` the build for this host"
+INSTALL = "`pip install 'vllm>=0.32,<0.33'` installs vLLM for NVIDIA GPUs, and `make vllm` the build for this host"
 MEMORY_SHARE = 0.9
 """Of a GPU, for all engines that share it."""
 CPU_ENVIRONMENT = {
@@ -32,6 +33,7 @@ CPU_ARGS = ("--enforce-eager", "--dtype", "float32")
 """Not every CPU computes in 16 bits."""
 _DESCRIBE = """
 import json, sysconfig, torch, vllm
+from importlib.util import find_spec
 from vllm.platforms import current_platform as platform
 kind = "rocm" if platform.is_rocm() else platform.device_type
 count = torch.cuda.device_count() if kind != "cpu" and torch.cuda.is_available() else 0
@@ -41,13 +43,20 @@ def describe(index):
         return card.name, f"GPU-{card.uuid}", card.total_memory / 2**30
     except (AttributeError, RuntimeError):
         return torch.cuda.get_device_name(index), "", 0.0
+def capability(index):
+    try:
+        return torch.cuda.get_device_capability(index)
+    except (AttributeError, RuntimeError):
+        return ()
 headers = sysconfig.get_path("include", sysconfig.get_default_scheme().replace("posix_local", "posix_prefix"))
-build = getattr(getattr(torch, "version", None), "cuda", None), headers
-print("\\nhardware:", json.dumps([vllm.__version__, kind, [describe(index) for index in range(count)], *build]))
+must_compile = bool(find_spec("flashinfer") and not find_spec("flashinfer_jit_cache"))
+build = getattr(getattr(torch, "version", None), "cuda", None), headers, must_compile
+cards = [(*describe(index), capability(index)) for index in range(count)]
+print("\\nhardware:", json.dumps([vllm.__version__, kind, cards, *build]))
 """
 _MAY_SHRINK_WEIGHTS = (
-    *("--quantization", "-q", "--cpu-offload", "--offload", "--language-model-only"),
-    *("--revision", "--load-format", "--hf-overrides", "--config"),
+    *("--quantization", "--cpu-offload", "--offload", "--language-model-only"),
+    *("--revision", "--load-format", "--hf-overrides"),
 )
 
 
@@ -59,6 +68,7 @@ class Gpu:
     free_gib: float = 0.0
     uuid: str = ""
     index: str = ""  # in nvidia-smi, which counts by PCI bus, whereas CUDA counts the fastest card first
+    capability: tuple[int, ...] = ()  # CUDA's compute capability; empty = unknown
 
     @property
     def label(self) -> str:
@@ -86,6 +96,7 @@ class Hardware:
     version: str  # of vLLM
     platform: str  # cuda | rocm | cpu, or another device type of vLLM
     gpus: tuple[Gpu, ...]
+    lacks_kernels: bool = False  # FlashInfer is installed, but its kernels are neither downloaded nor can be compiled
 
     def place(self, number: int, count: int, gpus_each: int = 1) -> Placement:
         """Give one of `count` engines its own GPUs, a share of them if there are too few, or a core."""
@@ -120,6 +131,17 @@ class Hardware:
                 f"{self.python}: has vLLM for CPUs, but this host has GPUs; {INSTALL}. To use the CPUs, set CUDA_VISIBLE_DEVICES="
             )
 
+    def check_launch(self, model: str, args: Sequence[str], placement: Placement) -> None:
+        """Refuse a launch that would fail."""
+        config_args(args)
+        self.check_memory(model, args, placement)
+        for gpu in placement.gpus:
+            if self.lacks_kernels and (reason := _why_flashinfer(gpu.capability, args)):
+                dtype = option_text(args, "--kv-cache-dtype")
+                triton_fails = dtype.startswith("nvfp4") or (dtype.startswith("fp8") and gpu.capability < (8, 9))
+                other = "leave out --kv-cache-dtype" if triton_fails else "give vLLM `--attention-backend TRITON_ATTN`"
+                raise UserError(f"{gpu.label}: {reason}, vLLM computes attention with FlashInfer. {KERNELS_ADVICE}, or {other}")
+
     def check_memory(self, model: str, args: Sequence[str], placement: Placement) -> None:
         """Refuse a model whose folder is missing, or for which the GPUs are occupied or too small."""
         if model.startswith(("/", ".")) and not Path(model).exists():
@@ -131,15 +153,27 @@ class Hardware:
                     f"{gpu.label}: vLLM needs {needed_gib:.1f} GiB of GPU memory, but {gpu.free_gib:.1f} are free; "
                     "end the processes that `nvidia-smi` lists, set CUDA_VISIBLE_DEVICES, or lower --gpu-memory-utilization"
                 )
-        if option(args, "--kv-cache-memory-bytes", "--kv-cache-memory"):  # vLLM then does not keep to its share
+        if option(args, "--kv-cache-memory-bytes"):  # vLLM then does not keep to its share
             share = 1.0 / placement.sharers
         room_gib = share * len(placement.gpus) * min((gpu.total_gib for gpu in placement.gpus), default=0.0)
-        may_shrink = any(arg.replace("_", "-").startswith(_MAY_SHRINK_WEIGHTS) for arg in args)
+        may_shrink = any(flag.startswith(_MAY_SHRINK_WEIGHTS) for flag in flags(args))
         if room_gib and not may_shrink and (weights_gib := _weight_bytes(model) / 2**30) > room_gib:
             raise UserError(
                 f"{model}: its weights need {weights_gib:.1f} GiB, but an engine on {placement.label} has {room_gib:.1f}; "
                 "choose a smaller model, or use more GPUs"
             )
+
+
+def _why_flashinfer(capability: tuple[int, ...], args: Sequence[str]) -> str:
+    """Say why vLLM takes FlashInfer; empty if it does not. vLLM's platforms/cuda.py chooses without looking for nvcc."""
+    if backend := attention_backend(args):
+        return f"with the attention backend {backend}" if "FLASHINFER" in backend else ""
+    if not (8, 0) <= capability <= (12, 1):
+        return ""
+    dtype = option_text(args, "--kv-cache-dtype") or "auto"
+    if dtype in ("fp8_e5m2", "nvfp4", "nvfp4_4over6") or (dtype in ("fp8", "fp8_e4m3") and capability[0] != 9):
+        return f"with --kv-cache-dtype {dtype}"
+    return "by default on this card" if capability[0] == 10 and dtype in ("auto", "float16", "bfloat16") else ""
 
 
 def _weight_bytes(model: str) -> float:
@@ -155,6 +189,7 @@ def detect(python: str) -> Hardware:
 
     errors   UserError without vLLM, or with all that this host lacks to run it on GPUs
     """
+    python = find_python(python)
     if shutil.which(python) is None:
         raise UserError(f"{python}: must be a Python that has vLLM, but does not exist; {INSTALL}")
     done = _run(python, "-c", _DESCRIBE)
@@ -162,7 +197,7 @@ def detect(python: str) -> Hardware:
     if not answer:
         reason = done.stderr.strip().rpartition("\n")[2]
         raise UserError(f"{python}: cannot import vLLM ({reason}); {INSTALL}")
-    version, platform, cards, cuda, headers = json.loads(answer.splitlines()[0])
+    version, platform, cards, cuda, headers, must_compile = json.loads(answer.splitlines()[0])
     if platform in ("", "cuda", "rocm"):
         missing = [] if cards else [f"has vLLM {version} for GPUs, but finds none; {_advice_without_gpus(cuda)}"]
         missing += _missing_build_tools(python, Path(headers))
@@ -172,13 +207,14 @@ def detect(python: str) -> Hardware:
     ids = visible.replace(" ", "").split(",") if visible else map(str, range(len(cards)))
     listed = nvidia_gpus()
     gpus = []
-    for key, (name, uuid, total_gib) in zip(ids, cards, strict=False):
+    for key, (name, uuid, total_gib, capability) in zip(ids, cards, strict=False):
         card = listed.get(uuid or key)
         if card and card.name == name:
-            gpus.append(replace(card, id=key, total_gib=total_gib or card.total_gib))
+            gpus.append(replace(card, id=key, total_gib=total_gib or card.total_gib, capability=tuple(capability)))
         else:  # a MIG slice or an AMD card, whose free memory is unknown
-            gpus.append(Gpu(key, name, total_gib, total_gib, uuid))
-    return Hardware(python, version, platform, tuple(gpus))
+            gpus.append(Gpu(key, name, total_gib, total_gib, uuid, capability=tuple(capability)))
+    lacks_kernels = platform == "cuda" and must_compile and not can_compile_kernels()
+    return Hardware(python, version, platform, tuple(gpus), lacks_kernels)
 
 
 def _advice_without_gpus(cuda: str | None) -> str:
@@ -220,10 +256,12 @@ def memory_share(args: Sequence[object]) -> float:
 
 
 def gpus_per_engine(args: Sequence[object]) -> int:
-    count = option(args, "--data-parallel-size-local", "-dpl") or option(args, "--data-parallel-size", "-dp") or 1.0
-    for kind, short in {"tensor": "-tp", "pipeline": "-pp", "prefill-context": "-pcp"}.items():
-        count *= option(args, f"--{kind}-parallel-size", short) or 1.0
-    return max(int(count), 1)
+    """Return how many GPUs of this host an engine takes."""
+    per_rank = math.prod(option(args, f"--{kind}-parallel-size") or 1 for kind in ("tensor", "pipeline", "prefill-context"))
+    hosts = option(args, "--nnodes") or 1
+    if hosts > 1:
+        return max(int(per_rank * (option(args, "--data-parallel-size") or 1) / hosts), 1)
+    return max(int(per_rank * (option(args, "--data-parallel-size-local") or data_parallel_ranks(args))), 1)
 
 
 def select_devices(visible: tuple[Gpu, ...], args: Sequence[str]) -> tuple[Gpu, ...]:

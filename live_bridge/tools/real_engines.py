@@ -102,7 +102,9 @@ async def _restore(server: Server, *, running: bool) -> None:
 
 def check_sleep_mode(url: str) -> None:
     if not can_sleep(url):
-        raise UserError(f"{url}: an elastic market releases this engine by sleep mode, but /is_sleeping fails; {SLEEP_ADVICE}")
+        raise UserError(
+            f"{url}: an elastic market releases this engine by sleep mode, but that is off or does not answer; {SLEEP_ADVICE}"
+        )
 
 
 def prepare(config: ClusterConfig, episode: Episode) -> ClusterConfig:
@@ -129,14 +131,14 @@ def prepare(config: ClusterConfig, episode: Episode) -> ClusterConfig:
     placed = []
     for number, engine in enumerate(engines):
         placement = host.place(number, len(engines), hardware.gpus_per_engine(args))
-        if placement.sharers > 1 and not any(arg.startswith("--kv-cache-memory") for arg in args):
+        if placement.sharers > 1 and not option(args, "--kv-cache-memory-bytes"):
             raise UserError(
                 f"command line: --launch-model has {len(host.gpus)} GPUs for {len(engines)} engines, and engines that load on one "
                 "GPU at once take each other's memory; lower --nodes, add --kv-cache-memory-bytes to node.engine.launch_args, "
                 "or describe them with --engines"
             )
         hardware.select_devices(placement.gpus, args)
-        host.check_memory(config.launch_model, args, placement)
+        host.check_launch(config.launch_model, args, placement)
         share = [] if option(args, "--gpu-memory-utilization") else placement.args
         placed.append({"kind": engine.kind, "url": engine.url, "launch_command": [*placement.prefix, *launch_args(engine), *share]})
     return config._replace(engines=tuple(placed), launch_model=None)

@@ -173,7 +173,7 @@ def report_json(found: Calibration, source: str) -> dict[str, Any]:
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("url", help="of the engine")
     parser.add_argument("--engine", default="vllm", choices=ADAPTERS, help="its kind (default: %(default)s)")
-    parser.add_argument("--max-num-seqs", type=int, help="as passed to the engine (default: measured)")
+    parser.add_argument("--max-num-seqs", type=int, help="as passed to the engine, per rank (default: measured)")
     parser.add_argument(
         "--max-num-batched-tokens", type=int, help="as passed to the engine (default: measured on vLLM, otherwise 2048)"
     )
@@ -234,7 +234,7 @@ async def _run(args: argparse.Namespace) -> tuple[Calibration, str]:
             kv_blocks = (await probe.load()).kv_blocks
         if kv_blocks is None:
             raise ProbeError(f"{args.url}: does not report the size of its KV cache; give --kv-blocks from the engine's log")
-        max_num_seqs = min(args.max_num_seqs or await probe.places(), MOST_PLACES)
+        max_num_seqs = min(args.max_num_seqs * await probe.ranks() if args.max_num_seqs else await probe.places(), MOST_PLACES)
         if args.max_num_seqs and not await run_together(probe, max_num_seqs):
             max_num_seqs = min(max_num_seqs, await probe.places())
         batched_tokens = args.max_num_batched_tokens or await probe.batched_tokens(context)

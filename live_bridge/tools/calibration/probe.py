@@ -125,6 +125,13 @@ class HttpProbe:
             raise ProbeError(f"{self._url}: --engine {self._adapter.kind} reports no load; give --kv-blocks and --max-num-seqs")
         return self._adapter.load(await self._get(path), self._url + path, self.clock.now())
 
+    async def ranks(self) -> int:
+        """Return the number of data-parallel ranks that vLLM's metrics list; 1 for other engines."""
+        try:
+            return len(MetricsPage(await self._get("/metrics"), self._url, "").by_engine("vllm:num_requests_running")) or 1
+        except ProbeError:
+            return 1
+
     async def places(self) -> int:
         """Find the maximum batch size: increase the number of requests until some have to wait.
 

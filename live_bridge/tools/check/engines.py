@@ -13,7 +13,7 @@ from live_bridge.clock import Clock
 from live_bridge.config import load_profile
 from live_bridge.engine.paced.pace import Pace
 from live_bridge.engine.process import EngineProcess, check_paced, command, paced_command
-from live_bridge.engine.vllm_args import flags, option, option_text, with_scheduler_args
+from live_bridge.engine.vllm_args import config_args, data_parallel_ranks, flags, option, option_text, with_scheduler_args
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
 from live_bridge.redaction import without_secrets
@@ -40,9 +40,8 @@ _PARTIAL_GPU = re.compile(r"\b(MIG|GRID|Laptop)\b|-\d+[ABCQ]$")
 _QUANTIZED_AT_LOAD = {"fp8": "fp8", "bitsandbytes": "int4"}
 """By the first word of --quantization. Other methods name the format that the checkpoint has."""
 _NOT_ESTIMATED = (
-    *("--pipeline-parallel", "-pp", "--data-parallel", "-dp", "--prefill-context", "-pcp", "--decode-context", "-dcp"),
-    *("--enable-expert-parallel", "-ep", "--spec", "-sc", "--enforce-eager", "--cpu-offload", "--offload", "--dtype"),
-    *("--no-enable-chunked-prefill", "--hf-overrides", "--revision", "--config"),
+    *("--pipeline-parallel", "--data-parallel", "--prefill-context", "--decode-context", "--enable-expert-parallel", "--spec"),
+    *("--enforce-eager", "--cpu-offload", "--offload", "--dtype", "--no-enable-chunked-prefill", "--hf-overrides", "--revision"),
 )
 """Beginnings of the flags whose effect only a calibration shows."""
 TIMEOUT_S = 3600
@@ -100,7 +99,7 @@ def to_launch(host: Hardware, models: Sequence[str], count: int | None, args: Se
         model = models[number % len(models)]
         placement = host.place(number, count, gpus_each)
         select_devices(placement.gpus, args)
-        host.check_memory(model, args, placement)
+        host.check_launch(model, args, placement)
         url = f"http://127.0.0.1:{port}"
         all_args = [*SERVING_ARGS, *placement.args, *args]
         label = f"{without_secrets(model)} on {placement.label}, vLLM {host.version}"
@@ -122,7 +121,8 @@ def to_launch(host: Hardware, models: Sequence[str], count: int | None, args: Se
 
 
 def described(names: Sequence[str], count: int | None, args: Sequence[str], folder: Path) -> list[Engine]:
-    """Return engines with these profiles in turn, and without a command. Raises ConfigError."""
+    """Return engines with these profiles in turn, and without a command. Raises ConfigError, UserError."""
+    config_args(args)
     all_args = [*SERVING_ARGS, *args]
     context = int(option(all_args, "--max-model-len") or CONTEXT)
     engines = []
@@ -154,7 +154,7 @@ def estimated_profile(engine: Engine) -> EngineProfile:
     places = MAX_BATCH
     if is_description(name):
         profile = load_profile(with_options(name, options | {"max_num_seqs": int(option(args, "--max-num-seqs") or places)}))
-        places = profile.max_num_seqs  # recurrent states may leave fewer than the flag says
+        places = min(places, profile.max_num_seqs * data_parallel_ranks(args))  # recurrent states may leave fewer than the flag
     else:
         profile = load_profile(name)
         if options:
@@ -168,9 +168,9 @@ def _model_options(args: Sequence[str]) -> dict[str, object]:
     gpus = gpus_per_engine(args)
     options = {
         "tp": gpus if gpus > 1 else None,
-        "quantization": _QUANTIZED_AT_LOAD.get(option_text(args, "--quantization", "-q").partition("_")[0]),
+        "quantization": _QUANTIZED_AT_LOAD.get(option_text(args, "--quantization").partition("_")[0]),
         "kv_cache_dtype": option_text(args, "--kv-cache-dtype"),
-        "kv_cache_memory_bytes": int(option(args, "--kv-cache-memory-bytes", "--kv-cache-memory") or 0),
+        "kv_cache_memory_bytes": int(option(args, "--kv-cache-memory-bytes") or 0),
         "gpu_memory_utilization": option(args, "--gpu-memory-utilization"),
     }
     return {key: value for key, value in options.items() if value}

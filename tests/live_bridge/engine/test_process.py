@@ -210,11 +210,25 @@ def test_the_words_of_vllm() -> None:
             "8",
         ),
     ]
-    with pytest.raises(LaunchError, match=r"engine.python: .*pythonx does not exist; `make vllm`"):
+    with pytest.raises(LaunchError, match=r"engine.python: .*pythonx does not exist; give the absolute path"):
         command("/nowhere/pythonx", "m", "http://127.0.0.1:8123", [])
     for url in ("https://127.0.0.1:1", "127.0.0.1:80", "http://127.0.0.1:1/v1"):
         with pytest.raises(LaunchError, match="must be http://HOST:PORT"):
             command(sys.executable, "m", url, [])
+
+
+def test_the_default_python_is_the_first_that_has_vllm(tmp_path, monkeypatch):
+    on_path, own, made = pythons = [tmp_path / folder / "bin/python" for folder in ("system", "own", ".venv-vllm")]
+    for python in pythons:
+        python.parent.mkdir(parents=True)
+        python.touch(0o755)
+        python.write_text("#!/bin/sh\n")
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PATH", str(on_path.parent))
+    monkeypatch.setattr(sys, "executable", str(own))
+    for python in (on_path, own, made):
+        assert command("python", "m", "http://127.0.0.1:8123", [])[0] == str(python)
+        python.write_text("#!/bin/sh\nexit 1\n")
 
 
 @pytest.mark.parametrize(("release", "setting"), [(None, "0"), ("12.4", "0"), ("unknown", "0"), ("13.0", None)])

@@ -1,8 +1,9 @@
 """Engines on stand-in GPUs: what is refused before a launch, where they run, and how they are left."""
 
 import asyncio
+import json
 import re
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,7 @@ from live_bridge.config import node_settings
 from live_bridge.engine.fake.server import FakeEngineServer
 from live_bridge.errors import UserError
 from live_bridge.tools import doctor, hardware, real_engines
+from live_bridge.tools.calibration.probe import HttpProbe
 from live_bridge.tools.compare_simulator import simulate_until_due
 from live_bridge.tools.load_generator import LoadGenerator, Target
 from live_bridge.tools.local_cluster import reserve_ports
@@ -67,6 +69,42 @@ def test_weights_must_fit_an_engines_share_of_a_gpu(tmp_path):
     host.check_memory(str(tmp_path), [], host.place(0, 1))
     with pytest.raises(UserError, match="but an engine on 1/2 of a card"):
         host.check_memory(str(tmp_path), [], host.place(0, 2))
+
+
+@pytest.mark.parametrize(
+    ("capability", "args", "advice"),
+    [
+        ((8, 9), "--kv-cache-dtype fp8", "TRITON_ATTN"),
+        ((8, 0), "--kv_cache_dtype=fp8", "leave out"),
+        ((9, 0), "--kv-cache-dtype fp8", ""),
+        ((9, 0), '-ac {"backend":"flashinfer"}', "download-kernels"),
+        ((10, 0), "", "download-kernels"),
+        ((10, 0), "-ac.backend=TRITON_ATTN", ""),
+    ],
+)
+def test_flashinfer_without_kernels_is_refused(capability, args, advice):
+    host = hardware.Hardware("python", "0", "cuda", (hardware.Gpu("0", "a card", capability=capability),), lacks_kernels=True)
+    with pytest.raises(UserError, match=advice) if advice else nullcontext():
+        host.check_launch("m", args.split(), host.place(0, 1))
+
+
+@pytest.mark.parametrize(("device", "has_flag", "expected"), [("cuda", False, False), ("cuda", True, True), ("cpu", False, True)])
+async def test_sleep_mode_on_gpus_needs_its_flag(device, has_flag, expected):
+    config = {"model_config": {"enable_sleep_mode": has_flag}, "device_config": {"device_type": device}}
+
+    async def answer(request, response):
+        response.send(200, [], json.dumps({"vllm_config": config}).encode())
+
+    async with serving(answer) as (_, url):
+        assert await asyncio.to_thread(real_engines.can_sleep, url) == expected
+
+
+async def test_calibration_counts_data_parallel_ranks():
+    async def answer(request, response):
+        response.send(200, [], b"".join(b'vllm:num_requests_running{engine="%d"} 0\n' % rank for rank in range(2)))
+
+    async with serving(answer) as (client, url):
+        assert await HttpProbe(client, url, "m", Clock(), []).ranks() == 2
 
 
 async def test_doctor_finds_a_cpu_build_on_a_gpu_host(tmp_path, monkeypatch, capsys):
