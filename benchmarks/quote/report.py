@@ -32,7 +32,7 @@ def metrics_of(results: Found, name: str, part: str) -> Metrics:
 
 
 def _lead(own: Metrics, other: Metrics) -> str:
-    return cell(lead({"own": own, "other": other}, "own", "other"), "+,.0f")
+    return cell(lead({"own": own, "other": other}, "own", "other"), "+z,.0f")
 
 
 def headline(results: Found) -> str:
