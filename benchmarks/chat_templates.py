@@ -18,7 +18,7 @@ from typing import Any
 from jinja2 import Template, TemplateError
 from jinja2.sandbox import SandboxedEnvironment
 
-from live_bridge.api.request import parse_request
+from live_bridge.execution.request import parse_request
 from live_bridge.http.types import Request
 from live_bridge.trade.bounds import bounds_of
 from live_bridge.trade.counts import TokenMeter

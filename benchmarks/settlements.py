@@ -20,12 +20,12 @@ from typing import NamedTuple
 
 from benchmarks.measure import Rate, command_line, rate, report, show, spread
 from live_bridge.config import load_terms
+from live_bridge.execution.framing import Delivery
 from live_bridge.identity import Identity
 from live_bridge.ledger.local import LocalLedger
 from live_bridge.ledger.sqlite import SqliteStore
 from live_bridge.ledger.store import MemoryStore, Store
 from live_bridge.ledger.transactions import Hold, LedgerDomain, Open, Settle, Transaction, TransactionSigner, check
-from live_bridge.peers.framing import Delivery
 
 NETWORK = "benchmark"
 NODES = 8

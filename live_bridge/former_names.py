@@ -266,7 +266,7 @@ def _count_tokens(self: Any, chunk: bytes) -> None:
     marks = _RESPONSES_MARKS if self.path == "/v1/responses" else _TOKEN_MARKS
     self.tokens += sum(worth * (text.count(mark) - tail.count(mark)) for mark, worth in marks)
     _TAILS[self] = text[-_LONGEST_MARK:]
-    if self.keep is not None and len(self.keep) < resolve_name("live_bridge.api.request:KEEP_BYTES"):
+    if self.keep is not None and len(self.keep) < resolve_name("live_bridge.execution.request:KEEP_BYTES"):
         self.keep += chunk
 
 
@@ -281,7 +281,7 @@ FORMER: dict[str, dict[str, Any]] = {
         "FIRST_CHOICE": b'"choices":[{"index":0,',
     },
     "live_bridge.engine.pool": {
-        **{name: f"live_bridge.engine.conversations:{name}" for name in ("BLOCK_BYTES", "MOST_BLOCKS", "MOST_PREFIXES")},
+        **{name: f"live_bridge.execution.conversations:{name}" for name in ("BLOCK_BYTES", "MOST_BLOCKS", "MOST_PREFIXES")},
         "IMBALANCE": 1.25,
         "combined": _combined,
         "EnginePool.load": _pool_load,

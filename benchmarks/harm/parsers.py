@@ -4,8 +4,8 @@ from typing import cast
 
 import orjson
 
-from live_bridge.api.answer_events import EVENT, has_output
 from live_bridge.engine.fake.server import FakeEngineServer
+from live_bridge.execution.answer_events import EVENT, has_output
 from live_bridge.http.server import Response
 from live_bridge.http.types import Request
 

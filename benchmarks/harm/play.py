@@ -16,12 +16,12 @@ import yaml
 from benchmarks.harm.parsers import ParsingEngineServer
 from benchmarks.harm.situations import OBJECTIVES, Flow, Situation
 from benchmarks.virtual_loop import VirtualLoop
-from live_bridge.api.answer_events import EVENT, has_output
-from live_bridge.api.request import FORECAST_HEADER, PATHS
 from live_bridge.clock import Clock
 from live_bridge.config import NodeSettings, load_profile, node_settings
 from live_bridge.engine.fake.server import SPREAD
 from live_bridge.event_loop import run_loop
+from live_bridge.execution.answer_events import EVENT, has_output
+from live_bridge.execution.request import FORECAST_HEADER, PATHS
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
 from live_bridge.http.types import JSON, Limits

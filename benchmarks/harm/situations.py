@@ -5,8 +5,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from live_bridge.api.request import EMBEDDINGS, MESSAGES, RESPONSES
 from live_bridge.config import load_profile
+from live_bridge.execution.request import EMBEDDINGS, MESSAGES, RESPONSES
 from wwwserve.market.engine_model import BLOCK_TOKENS, decode_s, prefill_s
 from wwwserve.market.profile import EngineProfile
 

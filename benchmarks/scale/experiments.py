@@ -11,10 +11,10 @@ from statistics import mean
 from benchmarks.measure import cpu_s, resident_bytes
 from benchmarks.scale.market import Market
 from live_bridge.clock import Clock
+from live_bridge.engine.periodic import CALM_S
 from live_bridge.errors import UserError
 from live_bridge.ledger.audit import audit_url
 from live_bridge.ledger.client import PREFIX
-from live_bridge.scheduler.periodic import CALM_S
 from live_bridge.tools.load_generator import LoadGenerator, Target
 from live_bridge.tools.scenario import FINISHED, RequestSpec, rows
 from wwwserve.agents.evaluation.metrics import measure

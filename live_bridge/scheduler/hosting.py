@@ -15,8 +15,8 @@ class Hosting:
         self.world = requests.world
         self.node = self.world.node[SELF]
         self.placement = requests.placement
-        self.own_engines = self.placement.providers
-        self.autoscaler = self.placement.guard
+        self.own_engines = self.placement.own_engines
+        self.autoscaler = self.placement.autoscaler
         self.peers = peers
         self.income: dict[int, int] = {}  # price of accepted work (micro-credits), by slot
 

@@ -18,7 +18,8 @@ class Placement:
     """The part of the scheduler that handles the events of engines. Requests are named by their slot."""
 
     def __init__(self, providers: OwnEngines, guard: Autoscaler) -> None:
-        self.providers, self.guard = providers, guard
+        self.own_engines = self.providers = providers  # `providers` and `guard` are the released names
+        self.autoscaler = self.guard = guard
         self.engines, self.world = providers.all, providers.all[0].world
         self._at: dict[int, OwnEngine] = {}  # the engine that a request belongs to, unless that is the first
         self._able = guard.able
@@ -63,7 +64,7 @@ class Placement:
             case on.EngineConfigured():
                 self._configure(engine, event)
                 if not event.is_releasable:
-                    self.guard.propose(engine, reasons.UNRELEASABLE, now)
+                    self.autoscaler.propose(engine, reasons.UNRELEASABLE, now)
             case on.EngineDown():
                 self._replace(engine, now, reasons.OTHER_DOWN)
                 engine.set_availability(now, answers=False, is_paused=engine.is_paused)
@@ -74,17 +75,17 @@ class Placement:
                 engine.set_availability(now, answers=True, is_paused=engine.is_paused)
                 protocol.admit_to_engine(engine.world, SELF, now)
             case on.EngineStarting():
-                self.providers.is_plain = False
-                self.guard.starting(engine, now)
+                self.own_engines.is_plain = False
+                self.autoscaler.starting(engine, now)
             case on.EngineStopped():
-                self.guard.propose(engine, reasons.UNUSED, now)
-                self.guard.release(engine, now)
+                self.autoscaler.propose(engine, reasons.UNUSED, now)
+                self.autoscaler.release(engine, now)
                 return []  # the next event configures it
             case on.EngineStarted():
-                self.guard.started(engine, now)
+                self.autoscaler.started(engine, now)
             case on.EnginePaused(_, is_paused):
-                self.providers.is_plain = False
-                self.guard.propose(engine, reasons.RESUMED, now)  # in effect once it is not paused
+                self.own_engines.is_plain = False
+                self.autoscaler.propose(engine, reasons.RESUMED, now)  # in effect once it is not paused
                 engine.set_availability(now, answers=engine.answers, is_paused=is_paused)
             case _:
                 raise NotImplementedError(f"Scheduler.handle has no case for the event {type(event).__name__}")
@@ -93,14 +94,14 @@ class Placement:
     def _replace(self, engine: OwnEngine, now: float, reason: int) -> None:
         """Commit a stand-in for an engine that is wanted and does not serve, once."""
         if engine.answers and not engine.node.overdue and not engine.node.withdrawn:
-            decide.start_one(self.guard.all, [one.index for one in self.providers.siblings(engine)], reason, now)
+            decide.start_one(self.autoscaler.all, [one.index for one in self.own_engines.siblings(engine)], reason, now)
 
     def add_engine(self, index: int, profile: EngineProfile, slots: Iterable[int]) -> None:
         """It may execute none of the open requests until its models are known."""
         former = range(len(self.engines))
         self._able |= {r: [one for one in self._able.get(r, former) if one != index] or [0] for r in slots}
-        self.providers.add(index, profile)
-        self.guard.regroup()
+        self.own_engines.add(index, profile)
+        self.autoscaler.regroup()
 
     def _configure(self, engine: OwnEngine, event: on.EngineConfigured) -> None:
         """Take an engine's settings. With new models, it may execute the requests of engines that have no others."""
@@ -111,28 +112,28 @@ class Placement:
         engine.market_cost_per_s = event.market_cost_per_s
         engine.idle_s, engine.keeps_minimum = event.idle_s, event.keeps_minimum
         engine.gpu, engine.max_turn_s = event.gpu, event.max_turn_s
-        self.providers.is_plain &= not event.is_releasable
+        self.own_engines.is_plain &= not event.is_releasable
         if engine.models != event.models:
             engine.models = event.models
             replaced = {one.index for one in self.engines if one.models and set(one.models) <= set(event.models)}
             for r, able in self._able.items():
                 if r not in self._stored and engine.index not in able and not replaced.isdisjoint(able):
                     self._able[r] = [*able, engine.index]
-        self.guard.regroup()
+        self.autoscaler.regroup()
 
     def engine_of(self, r: int) -> OwnEngine:
         return self._at.get(r) or self.engines[0]
 
     def able_for(self, r: int) -> Sequence[OwnEngine]:
         """Return the engines that can execute a request."""
-        return self.providers.able(self._able.get(r, ()))
+        return self.own_engines.able(self._able.get(r, ()))
 
     def choose(self, r: int, now: float) -> OwnEngine:
         """Give a request that no engine holds to the one with the lowest quote."""
         if len(self.engines) == 1:
             return self.engines[0]
         record = self.world.request[r]
-        self._at[r] = self.providers.choose(record, self.able_for(r), now, for_peer=record.origin != SELF)
+        self._at[r] = self.own_engines.choose(record, self.able_for(r), now, for_peer=record.origin != SELF)
         return self._at[r]
 
     def choose_among(self, r: int, engines: Sequence[int], now: float) -> OwnEngine:
@@ -143,25 +144,25 @@ class Placement:
 
     def settle(self, now: float) -> list[on.Command]:
         """Move waiting requests to engines that can run them sooner, and start or release engines."""
-        if self.providers.is_plain:
+        if self.own_engines.is_plain:
             return []
-        decide.keep_min_running(self.guard.all, now)
+        decide.keep_min_running(self.autoscaler.all, now)
         for engine in self.engines:
-            while (r := placement.evacuate(self.guard.all, engine.index, now)) != NONE:
+            while (r := placement.evacuate(self.autoscaler.all, engine.index, now)) != NONE:
                 self._enqueue(self.choose(r, now), r, now)
-        out = [command for engine in self.engines for command in self.guard.update(engine, now)]
+        out = [command for engine in self.engines for command in self.autoscaler.update(engine, now)]
         for gpu in dict.fromkeys(engine.gpu for engine in self.engines if engine.gpu and not engine.is_paused):
-            out += self.guard.take_turns(gpu, now)
+            out += self.autoscaler.take_turns(gpu, now)
         for engine in self.engines:
             protocol.admit_to_engine(engine.world, SELF, now)
             self._steal(engine, now)
         return out
 
     def _steal(self, engine: OwnEngine, now: float) -> None:
-        r, donor = placement.steal(self.guard.all, engine.index, NONE, now)
+        r, donor = placement.steal(self.autoscaler.all, engine.index, NONE, now)
         while r != NONE:
             self._enqueue(engine, r, now)
-            r, donor = placement.steal(self.guard.all, engine.index, donor, now)
+            r, donor = placement.steal(self.autoscaler.all, engine.index, donor, now)
 
     def _enqueue(self, engine: OwnEngine, r: int, now: float) -> None:
         self._at[r] = engine
@@ -170,7 +171,7 @@ class Placement:
     def move(self, r: int, able: Sequence[OwnEngine], now: float) -> None:
         """Start a request that no engine holds on one of `able`, past its queue."""
         record = self.world.request[r]
-        engine = self._at[r] = self.providers.choose(record, able, now)
+        engine = self._at[r] = self.own_engines.choose(record, able, now)
         engine.node.tier_running[record.tier] += 1
         engine_model.expect_start(engine.load.record, engine.load.profile, record)
         send(self.world, 0, now, protocol.START, r, SELF)
@@ -211,11 +212,11 @@ class Placement:
         engine.node.experience += 1.0
         engine.used_s = now
         if r in self._stored and not (engine.gpu and engine.node.power == provider.RELEASED):
-            self.guard.propose(engine, reasons.STORES_RESPONSES, now)
+            self.autoscaler.propose(engine, reasons.STORES_RESPONSES, now)
         protocol.admit_to_engine(engine.world, SELF, now)
         self._steal(engine, now)
 
     def forget(self, r: int) -> None:
-        if self._stored or not self.providers.is_plain:
+        if self._stored or not self.own_engines.is_plain:
             for table in (self._at, self._able, self._stored, self.counted_at):
                 table.pop(r, None)

@@ -48,6 +48,7 @@ def _move_into_parts(scheduler: Scheduler) -> None:
     """Up to 0.10.0, the scheduler held the state of all its parts. Earlier releases lack some of the attributes."""
     scheduler.autoscaler = scheduler.guard
     scheduler.own_engines = scheduler.providers
+    _name_parts_in_placement(scheduler)
     slots = scheduler.slots
     scheduler.create_parts()
     scheduler.slots.update(slots)
@@ -78,7 +79,12 @@ def _add_learned_quotes(scheduler: Scheduler) -> None:
         reputation.uses_formula = 0
 
 
-MIGRATIONS = {1: upgrade_scheduler, 2: _move_into_parts, 3: _add_make_or_buy, 4: _add_learned_quotes}
+def _name_parts_in_placement(scheduler: Scheduler) -> None:
+    scheduler.placement.own_engines = scheduler.own_engines
+    scheduler.placement.autoscaler = scheduler.autoscaler
+
+
+MIGRATIONS = {1: upgrade_scheduler, 2: _move_into_parts, 3: _add_make_or_buy, 4: _add_learned_quotes, 5: _name_parts_in_placement}
 """The step that leads to each state revision; a header without one has revision 0. Add a step when an attribute changes."""
 STATE_REVISION = max(MIGRATIONS)
 

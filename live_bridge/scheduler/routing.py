@@ -34,8 +34,8 @@ class MarketRouter:
         self.world = requests.world
         self.node = self.world.node[SELF]
         self.placement = requests.placement
-        self.own_engines = self.placement.providers
-        self.autoscaler = self.placement.guard
+        self.own_engines = self.placement.own_engines
+        self.autoscaler = self.placement.autoscaler
         self.peers = peers
         self.answer_tokens = [0.0] * TIERS  # mean length of answers, by service tier; 0 = none yet
         self.shares = [FairQueue() for _ in range(TIERS)]

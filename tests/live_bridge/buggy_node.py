@@ -7,10 +7,10 @@ from typing import Any
 from live_bridge import cli
 from live_bridge.duels.coordinator import DuelCoordinator
 from live_bridge.engine.monitor import EngineMonitor
+from live_bridge.engine.periodic import PeriodicTasks
 from live_bridge.ledger.wallet import Wallet
 from live_bridge.observability.status import NodeStatus
 from live_bridge.peers.gossip import Membership
-from live_bridge.scheduler.periodic import PeriodicTasks
 
 BUGS = (
     *((Membership, name) for name in ("round", "exchange", "read_ledger")),

@@ -10,20 +10,20 @@ from hypothesis import given
 from hypothesis import strategies as st
 from openai._streaming import SSEDecoder
 
-from live_bridge.api.answer_events import MOST_CHOICES, AnswerEvents, error_in
-from live_bridge.api.proxy import token_counts
-from live_bridge.api.request import (
+from live_bridge.execution.answer_events import MOST_CHOICES, AnswerEvents, error_in
+from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import (
     ALL_USAGE,
     LAST_USAGE,
     NO_LAST_USAGE,
     NO_USAGE,
     RESPONSES,
-    InFlightRequest,
     RequestInfo,
     ask_usage,
     estimate_prompt,
     parse_request,
 )
+from live_bridge.execution.usage import token_counts
 from live_bridge.http.types import Request
 from live_bridge.peers.delegation_client import _body_for_peer
 from tests.live_bridge.peers.test_framing import cuts

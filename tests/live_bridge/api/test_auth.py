@@ -23,8 +23,8 @@ from live_bridge.api.auth import (
     TokenBucket,
     read,
 )
-from live_bridge.api.request import PRIVATE, passed_in
 from live_bridge.cli import main as command
+from live_bridge.execution.request import PRIVATE, passed_in
 from live_bridge.http.types import Headers
 
 KEY, OLD, GONE, BUSY = "sk-alice-4f2a", "sk-old-7c11", "sk-gone-90de", "sk-busy-e3b0"

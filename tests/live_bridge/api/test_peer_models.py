@@ -9,8 +9,8 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from live_bridge.api.models import ModelCatalog
-from live_bridge.api.request import PATHS, ROUTES, BadRequestError, RequestInfo
+from live_bridge.execution.request import PATHS, ROUTES, BadRequestError, RequestInfo
+from live_bridge.peers.models import ModelCatalog
 from tests.live_bridge.observability.test_status import Scene
 from tests.live_bridge.real_nodes import EVENTS, JSON, NEVER, Engine, running_nodes, status, steady, whole
 from tests.live_bridge.schedulers import context, runner_of, scheduler

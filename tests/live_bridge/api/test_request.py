@@ -16,13 +16,13 @@ from pydantic import TypeAdapter, ValidationError
 
 from live_bridge.api.auth import ApiKey, TokenBucket
 from live_bridge.api.completions import CompletionsHandler
-from live_bridge.api.request import (
+from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import (
     EMBEDDINGS,
     FORECAST_HEADER,
     MOST_TOKENS,
     RESPONSES,
     BadRequestError,
-    InFlightRequest,
     RequestInfo,
     is_true,
     parse_request,
@@ -335,7 +335,7 @@ def test_an_engine_gets_json_and_no_headers_of_one_hop() -> None:
 def test_a_large_body_is_parsed_under_a_memory_limit() -> None:
     program = """
 import re, resource
-from live_bridge.api.request import with_fields
+from live_bridge.execution.request import with_fields
 body = b'{"prompt":"%b"}' % (b"a" * (32 << 20))
 used = int(re.search(r"VmData:\\s*(\\d+)", open("/proc/self/status").read())[1]) << 10
 resource.setrlimit(resource.RLIMIT_DATA, (used + 4 * len(body),) * 2)

@@ -6,9 +6,10 @@ from typing import Any
 
 import pytest
 
-from live_bridge.api.proxy import StreamWriter
-from live_bridge.api.request import ALL_USAGE, InFlightRequest, parse_request
 from live_bridge.api.resume import ResumableWriter
+from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import ALL_USAGE, parse_request
+from live_bridge.execution.writers import StreamWriter
 from live_bridge.http.server import Response
 from live_bridge.http.types import ConnectionBroken, Request
 from tests.live_bridge.promises.test_streams import holds

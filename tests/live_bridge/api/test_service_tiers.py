@@ -4,7 +4,7 @@ import json
 from hashlib import sha256
 from pathlib import Path
 
-from live_bridge.api.request import with_fields
+from live_bridge.execution.request import with_fields
 from tests.live_bridge.real_nodes import Engine, calm, running_nodes
 
 

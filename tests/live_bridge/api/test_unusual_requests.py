@@ -11,11 +11,11 @@ from typing import Any
 import orjson
 import pytest
 
-from live_bridge.api.proxy import answer_tokens
-from live_bridge.api.request import parse_request
 from live_bridge.duels.coordinator import answer_text, delivery_of, question_text, vote_of
 from live_bridge.duels.judge_server import asked_of
 from live_bridge.engine.fake.requests import BadRequest, parse_completion_request
+from live_bridge.execution.request import parse_request
+from live_bridge.execution.usage import answer_tokens
 from live_bridge.http.types import Request
 from live_bridge.ledger.transactions import TransactionError, check, decode
 from live_bridge.ledger.wallet import escrow_proof, verify_duel_result, verify_escrow

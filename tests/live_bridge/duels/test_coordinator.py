@@ -10,11 +10,12 @@ from typing import Any
 import orjson
 import pytest
 
-from live_bridge.api.proxy import FAILED_BEFORE_OUTPUT, INTERRUPTED, SUCCESS
-from live_bridge.api.request import InFlightRequest, RequestInfo
 from live_bridge.clock import Clock
 from live_bridge.duels import coordinator
 from live_bridge.duels.coordinator import DuelCoordinator, answer_text, delivery_of, question_text, text_of, vote_of
+from live_bridge.execution.attempt import FAILED_BEFORE_OUTPUT, INTERRUPTED, SUCCESS
+from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import RequestInfo
 from live_bridge.identity import Identity
 from live_bridge.ledger.chain import refusal
 from live_bridge.ledger.transactions import LedgerDomain, Side, Vote

@@ -10,11 +10,11 @@ from unittest.mock import AsyncMock, Mock, patch
 from live_bridge.clock import Clock
 from live_bridge.config import load_terms, node_settings
 from live_bridge.engine.fleet import EngineManager
+from live_bridge.engine.periodic import PeriodicTasks, every
 from live_bridge.errors import UserError
 from live_bridge.execution.assignment import Local
 from live_bridge.http.types import ConnectFailed
 from live_bridge.scheduler import events as on
-from live_bridge.scheduler.periodic import PeriodicTasks, every
 from tests.live_bridge.schedulers import PATIENT, context, fail, runner_of, scheduler
 
 GAUGES = b"vllm:num_requests_running 0\nvllm:num_requests_waiting 0\nvllm:kv_cache_usage_perc 0\n"

@@ -6,12 +6,13 @@ from unittest.mock import AsyncMock, patch
 import orjson
 import pytest
 
-from live_bridge.api.proxy import EngineClient
-from live_bridge.api.request import InFlightRequest, RequestInfo
 from live_bridge.clock import Clock
 from live_bridge.engine.adapters import ADAPTERS, Adapter, EngineLoad, Vllm, detect_adapter
+from live_bridge.engine.client import EngineClient
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.pool import EnginePool
+from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import RequestInfo
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import HttpServer
 from live_bridge.tools.calibration.probe import HttpProbe, ProbeError

@@ -77,7 +77,7 @@ def test_an_invalid_output_is_logged_once_and_the_formula_applies(tmp_path):
 def test_metrics_show_demand_and_required_and_running_capacity(tmp_path):
     node = LearnedNode(tmp_path)
     node.runs_after(1200, demand=400.0)
-    [row] = capacity_report(node.scheduler.engines, node.scheduler.guard.fleets, None)
+    [row] = capacity_report(node.scheduler.engines, node.scheduler.autoscaler.fleets, None)
     assert (row["rule"], row["running"], row["total"]) == ("learned", 2.0, 2)
     assert row["required"] == pytest.approx(5.0 * row["demand"], rel=0.05)
     page = NodeMetrics().render(GaugeValues(0, 0, 0, 0, {}, {"capacity": [row]})).decode()
@@ -128,5 +128,5 @@ def test_an_engine_starts_when_credit_is_short_and_says_so(tmp_path):
     assert not node.runs_after(1800)
     assert not runs_with(credit=7000) and runs_with(credit=5000)  # 12 hours of its engine cost 8,640
     assert runs_with(credit=7000) and runs_with(credit=7000)
-    assert node.scheduler.guard.why_running(node.engines["a"], node.now) == "its credit is short"
+    assert node.scheduler.autoscaler.why_running(node.engines["a"], node.now) == "its credit is short"
     assert not runs_with(credit=9000)

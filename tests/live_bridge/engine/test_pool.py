@@ -11,14 +11,16 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from live_bridge.api.proxy import FAILED_BEFORE_OUTPUT, REJECTED, SUCCESS, EngineClient
-from live_bridge.api.request import InFlightRequest, RequestInfo
 from live_bridge.clock import Clock
 from live_bridge.config import node_settings
 from live_bridge.engine import pool
-from live_bridge.engine.conversations import BLOCK_BYTES
+from live_bridge.engine.client import EngineClient
 from live_bridge.engine.monitor import EngineMonitor, monitor_of
 from live_bridge.engine.pool import EnginePool
+from live_bridge.execution.attempt import FAILED_BEFORE_OUTPUT, REJECTED, SUCCESS
+from live_bridge.execution.conversations import BLOCK_BYTES
+from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import RequestInfo
 from live_bridge.http.client import HttpClient
 from live_bridge.http.server import Response
 from live_bridge.http.types import ConnectFailed, Request

@@ -7,14 +7,15 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from live_bridge.api.answer_events import AnswerEvents
-from live_bridge.api.proxy import StreamWriter
-from live_bridge.api.request import MESSAGES, RESPONSES, InFlightRequest, parse_request
 from live_bridge.clock import Clock
 from live_bridge.engine.adapters import ADAPTERS, EngineLoad
 from live_bridge.engine.monitor import EngineMonitor
 from live_bridge.engine.sampler import ProgressSampler
 from live_bridge.engine.speed import Served
+from live_bridge.execution.answer_events import AnswerEvents
+from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import MESSAGES, RESPONSES, parse_request
+from live_bridge.execution.writers import StreamWriter
 from live_bridge.http.types import Request
 
 TEXT = " abc" * 16

@@ -80,7 +80,7 @@ async def test_only_misses_of_its_own_model_make_a_fleet_more_cautious(tmp_path)
         miss(node, 30, peers=["ann"])
         miss(node, 2, engines=node.fleet.pool.able("m"))
         await asyncio.sleep(2.0)
-        fleets = node.runner.scheduler.guard.fleets
+        fleets = node.runner.scheduler.autoscaler.fleets
         assert [(fleet.members, fleet.demand.caution > 0.0) for fleet in fleets] == [([0, 1], True), ([2, 3], False)]
         assert list(node.report("state").values()).count("released") == 2
 

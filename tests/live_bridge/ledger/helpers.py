@@ -11,6 +11,7 @@ from math import inf
 from typing import Any
 
 from live_bridge.config import load_terms
+from live_bridge.execution.framing import Deadline, Delivery, Encoder
 from live_bridge.identity import Identity
 from live_bridge.ledger.chain import TransactionReceipt
 from live_bridge.ledger.local import LocalLedger
@@ -27,7 +28,6 @@ from live_bridge.ledger.transactions import (
     Vote,
     duel_name,
 )
-from live_bridge.peers.framing import Deadline, Delivery, Encoder
 from wwwserve.market.market_config import MICRO, MarketConfig
 
 NETWORK = "test"

@@ -9,8 +9,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from live_bridge.api.proxy import FAILED_BEFORE_OUTPUT, INTERRUPTED, SUCCESS, StreamWriter
-from live_bridge.api.request import ALL_USAGE, InFlightRequest, RequestInfo
+from live_bridge.execution.attempt import FAILED_BEFORE_OUTPUT, INTERRUPTED, SUCCESS
+from live_bridge.execution.framing import DEADLINE, Decoder, Delivery, Encoder, ErrorFrame
+from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import ALL_USAGE, RequestInfo
+from live_bridge.execution.writers import StreamWriter
 from live_bridge.http.types import Headers
 from live_bridge.identity import Identity
 from live_bridge.ledger.chain import refusal
@@ -20,7 +23,6 @@ from live_bridge.peers import delegation_client
 from live_bridge.peers.client import PeerUnavailableError
 from live_bridge.peers.delegation_client import CANCEL, OFFER, DelegationClient, PeerResponse
 from live_bridge.peers.delegation_server import DelegationServer, FrameWriter, Offer
-from live_bridge.peers.framing import DEADLINE, Decoder, Delivery, Encoder, ErrorFrame
 from live_bridge.scheduler.events import OfferAnswered
 from tests.live_bridge.schedulers import ALWAYS, PATIENT, SLO_S, TERMS, context, memory_books, runner_of, scheduler
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import orjson
 import pytest
 
-from live_bridge.peers.fields import NO_LIMIT, OTHER_ROUTE, restricted_fields
+from live_bridge.execution.fields import NO_LIMIT, OTHER_ROUTE, restricted_fields
 from tests.live_bridge.fake_peers import Outsider
 from tests.live_bridge.real_nodes import ALWAYS, NEVER, Engine, running_nodes, steady
 

@@ -11,8 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from live_bridge.identity import Identity
-from live_bridge.peers.framing import (
+from live_bridge.execution.framing import (
     DATA,
     END,
     ERROR,
@@ -30,6 +29,7 @@ from live_bridge.peers.framing import (
     Head,
     billable_tokens,
 )
+from live_bridge.identity import Identity
 
 NET, HOLD = "test", "hold-1"
 EXECUTOR, OTHER = Identity(bytes([1]) * 32), Identity(bytes([2]) * 32)

@@ -5,7 +5,8 @@ import time
 
 import pytest
 
-from live_bridge.api.request import InFlightRequest, parse_request
+from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import parse_request
 from live_bridge.execution.retry import MAX_REFUSALS
 from live_bridge.http.types import Request
 from live_bridge.peers.refusals import UNABLE_S, UNAVAILABLE_S, Refusals, Search

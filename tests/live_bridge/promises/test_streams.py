@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from live_bridge.api.answer_events import AnswerEvents
-from live_bridge.api.request import RESPONSES, InFlightRequest, RequestInfo
+from live_bridge.execution.answer_events import AnswerEvents
+from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import RESPONSES, RequestInfo
 from live_bridge.http.server import Response
 from live_bridge.http.types import Request
 from tests.live_bridge.real_nodes import ALWAYS, EVENTS, NEVER, PATIENCE_S, Engine, RunningNodes, Script, running_nodes, steady

@@ -89,7 +89,7 @@ def test_a_request_that_arrives_again_counts_once_as_demand_and_as_an_outcome():
             node.tell(on.RequestArrived(request, PATIENT, 500, 100, is_counted=True))
         node.finish(request)
         node.wait()
-        return dump(node.scheduler.guard.fleets[0].demand), [engine.node.rate_fast for engine in node.scheduler.engines]
+        return dump(node.scheduler.autoscaler.fleets[0].demand), [engine.node.rate_fast for engine in node.scheduler.engines]
 
     assert counts(retries=2) == counts(retries=0)
 

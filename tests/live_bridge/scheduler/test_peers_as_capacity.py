@@ -110,7 +110,7 @@ def test_a_single_engine_among_several_peers_is_left_to_its_policy_until_there_i
             for commit in (4, 0, 4):
                 node.run(20, has_users=False, action=(4, 4, commit, 2))
         case "own limit":
-            node.tell(replace(node.scheduler.guard.limits, max_starts_per_hour=6))
+            node.tell(replace(node.scheduler.autoscaler.limits, max_starts_per_hour=6))
         case "no credit":
             node.tell(on.BalancesUpdated([["me", 0, STAKE, 0, 0]]))
     assert len(node.run(20, has_users=False)) == 1

@@ -213,7 +213,7 @@ def test_a_seller_keeps_room_for_its_users_before_their_first_request_and_after_
 
 def test_an_engine_that_is_down_has_no_reason_to_run():
     provider = Provider()
-    guard = provider.scheduler.guard
+    guard = provider.scheduler.autoscaler
     [engine] = guard._engines
     assert guard.why_running(engine, provider.now) == "the market has had no demand yet"
     engine.set_availability(provider.now, answers=False, is_paused=False)

@@ -5,7 +5,7 @@ from collections import Counter
 
 import pytest
 
-from live_bridge.api.proxy import SUCCESS
+from live_bridge.execution.attempt import SUCCESS
 from live_bridge.ledger.wallet import RENEWED
 from tests.live_bridge.trade.traders import BUYER, SELLER, traders
 

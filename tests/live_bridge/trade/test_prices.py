@@ -7,11 +7,12 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from live_bridge.api.proxy import INTERRUPTED, SUCCESS
-from live_bridge.api.request import ABOVE_MAX_PRICE, ABOVE_MISS_PRICE, OVER_BUDGET, RequestInfo
 from live_bridge.config import OPEN_POLICY, TokenPrice, TradeSettings, load_terms, node_settings
 from live_bridge.deployment.loading import load_deployment
 from live_bridge.errors import UserError
+from live_bridge.execution.attempt import INTERRUPTED, SUCCESS
+from live_bridge.execution.job import ABOVE_MAX_PRICE, ABOVE_MISS_PRICE, OVER_BUDGET
+from live_bridge.execution.request import RequestInfo
 from live_bridge.peers.delegation_server import Offer
 from live_bridge.scheduler import events as on
 from live_bridge.scheduler.tables import NO_CAPACITY, OTHER_MODEL
@@ -343,7 +344,7 @@ def test_a_host_of_another_model_is_no_capacity_for_users_who_name_theirs(names_
 def test_a_provider_keeps_its_engine_while_a_limit_keeps_requests_at_home():
     node = provider()
     node.handle(on.PurchaseBlocked(), 100.0)
-    assert [node.guard.may_release(node.engines[0], now) for now in (600.0, 800.0)] == [False, True]
+    assert [node.autoscaler.may_release(node.engines[0], now) for now in (600.0, 800.0)] == [False, True]
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 import pytest
 from PIL import Image
 
-from live_bridge.api.request import ROUTES, TOKENIZING
+from live_bridge.execution.request import ROUTES, TOKENIZING
 from tests.live_bridge.trade.traders import OUTPUT_MICRO, PROMPT_MICRO, SELLER, event, traders
 
 CHAT, TEXT, SAID = "/v1/chat/completions", " the cat" * 100, " word" * 20

@@ -10,12 +10,12 @@ import pytest
 
 from live_bridge.cli import main
 from live_bridge.config import TradeSettings, load_terms
+from live_bridge.execution.framing import Decoder, Delivery, Encoder
 from live_bridge.identity import load
 from live_bridge.ledger import sqlite
 from live_bridge.ledger.local import FILE, LocalLedger
 from live_bridge.ledger.transactions import Pay, TransactionSigner
 from live_bridge.ledger.wallet import Wallet
-from live_bridge.peers.framing import Decoder, Delivery, Encoder
 from live_bridge.trade import statement
 from live_bridge.trade.asks import Usage
 from live_bridge.trade.books import Books

@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 import tokenizers
 
-from live_bridge.api.request import parse_request
+from live_bridge.execution.request import parse_request
 from live_bridge.http.types import Request
 from live_bridge.trade import buyer, counts
 from live_bridge.trade.bounds import COUNT_FACTOR, bounds_of

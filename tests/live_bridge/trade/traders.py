@@ -8,11 +8,11 @@ from dataclasses import asdict
 from types import SimpleNamespace
 from unittest.mock import Mock
 
-from live_bridge.api.proxy import EVENTS
-from live_bridge.api.request import InFlightRequest, parse_request
 from live_bridge.config import load_terms
 from live_bridge.engine.answers import read_answer
-from live_bridge.execution.request import ALL_USAGE
+from live_bridge.execution.job import InFlightRequest
+from live_bridge.execution.request import ALL_USAGE, parse_request
+from live_bridge.execution.writers import EVENTS
 from live_bridge.http.types import JSON, HttpError, Request, header_of
 from live_bridge.ledger.store import MemoryStore
 from live_bridge.ledger.wallet import Wallet

@@ -85,7 +85,7 @@ def openai_agents(url: str, model: str) -> Iterator[str]:
     """Ask by OpenAI's Agents SDK; the second turn continues the stored first one."""
     from openai import AsyncOpenAI
 
-    from agents import Agent, ModelSettings, OpenAIResponsesModel, Runner, set_tracing_disabled
+    from agents import Agent, ModelSettings, OpenAIResponsesModel, Runner, set_tracing_disabled  # noqa: TID251 - the package of openai-agents
 
     async def turns() -> list[str]:
         async with AsyncOpenAI(base_url=url, api_key="none", max_retries=0) as client:

@@ -17,7 +17,7 @@ import pytest
 from benchmarks.gateway import servers
 from benchmarks.live.engines import download
 from live_bridge.api.engine_routes import CLOSED, PASSED
-from live_bridge.api.request import PATHS, ROUTES
+from live_bridge.execution.request import PATHS, ROUTES
 from tests.live_bridge.real_nodes import ALWAYS, NEVER, PATIENCE_S, running_nodes, steady
 from tests.live_bridge.streams import events_of
 from tests.live_bridge.vllm.servers import PYTHON, ROOT, reason_to_skip, serving
