@@ -19,11 +19,13 @@ from wwwserve.cli import COMMANDS
 from wwwserve.envs.config_files import terms
 from wwwserve.envs.demand.trace_formats import FORMATS
 from wwwserve.envs.generate_docs import page as environment_page
+from wwwserve.games import GAMES
 from wwwserve.market.market_config import MarketConfig
 
 DOCS = Path(__file__).parent
 PAPER_TERMS = ("paper_", "central_", "dispatch_interval_s", "escrow", "duellists_judge", "min_judges")
 """Prefixes of the terms that only the paper's experiments change."""
+FIRST_POLICIES = ("ppo_router", "ppo_provider_v4", "ppo_fleet_v2")
 COMMAND_GUIDES = {
     "train": "training.md",
     "evaluate": "metrics.md#protocol",
@@ -90,10 +92,29 @@ def terms_table() -> str:
     return table(("term", "value", "unit"), rows)
 
 
+def games_table() -> str:
+    rows = []
+    for game in sorted(GAMES, key=lambda game: game.is_older):
+        title = f"[older](legacy.md#markets): {game.title}" if game.is_older else f"**{game.title}**"
+        names = "`, `".join(game.ids), game.market, game.scenario, game.score, game.policy
+        rows.append((title, *(f"`{name}`" for name in names)))
+    return table(("game", "environment", "`market=`", "`env=`", "score", "default policy"), rows)
+
+
+def policies_table(*, first: bool) -> str:
+    purposes = [(name, purpose, game.title) for game in GAMES for name, purpose in game.policies.items()]
+    purposes += [(name, f"older: {purpose}", game.title) for game in GAMES for name, purpose in game.older_policies.items()]
+    rows = {name: (f"[`{name}`]({name}/card.yaml)", purpose, title) for name, purpose, title in purposes}
+    names = FIRST_POLICIES if first else [name for name in rows if name not in FIRST_POLICIES]
+    return table(("policy", "use it for", "game"), [rows[name] for name in names])
+
+
 TABLES: dict[str, Mapping[str, Callable[[], str]]] = {
     "commands.md": {program: partial(commands_table, program) for program in ("wwwserve", "live_bridge")},
     "scenario_reference.md": {"keys": scenario_tables, "terms": terms_table},
     "scenarios.md": {"formats": formats_table},
+    "games.md": {"games": games_table},
+    "../policies_trained/README.md": {"first": partial(policies_table, first=True), "others": partial(policies_table, first=False)},
     "metrics.md": {"metrics": metrics_table},
     "node_reference.md": NODE_TABLES,
 }

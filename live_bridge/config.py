@@ -16,14 +16,16 @@ from live_bridge.deployment.user_code import import_user_code
 from live_bridge.engine.adapters import ADAPTERS
 from live_bridge.engine.vllm_args import with_scheduler_args
 from live_bridge.training_terms import DEFAULT_RATE, training_of
-from wwwserve.agents.policies.registry import CLASS, TARGET_POLICY, sets_prices, split_quote
+from wwwserve.agents.policies.registry import CLASS, sets_prices, split_quote
 from wwwserve.agents.policies.registry import OPEN_POLICY as OPEN_POLICY  # noqa: PLC0414 - programs import these from here
 from wwwserve.agents.policies.registry import PROVIDER_POLICY as PROVIDER_POLICY  # noqa: PLC0414
+from wwwserve.agents.policies.registry import TARGET_POLICY as TARGET_POLICY  # noqa: PLC0414
 from wwwserve.conf import COMMAND_LINE, FOLDER, ConfigError, Layers, flatten, load_checked, read_yaml, validate
 from wwwserve.conf import parse_value as parse_value  # noqa: PLC0414 - programs import it from here
 from wwwserve.conf.files import source_of
 from wwwserve.conf.market_choice import MarketChoice, choose_market, kind_of_market
 from wwwserve.conf.validation import warn_once
+from wwwserve.games import DISPATCH, ELASTIC, FLEET, OPEN
 from wwwserve.market.action import PRICE_LEVELS, TIER_NAMES
 from wwwserve.market.admission import admission_mode
 from wwwserve.market.autoscaler.demand import TARGET_ATTAINMENT
@@ -49,10 +51,10 @@ _COMMANDS = ("launch_command", "start_command", "stop_command")
 _CANNOT_STOP = "the node cannot stop the engine; set start_command and stop_command, or launch_command and `release: stop`"
 OF_ALL_ENGINES = ("replicas", "connect_timeout_s", "first_byte_timeout_s", "idle_timeout_s", "priority_scheduling", "stream_usage")
 """Settings under `engine` that an entry of `engines` cannot change."""
-ELASTIC_POLICY, ELASTIC_INTERVAL_S = "ppo_fleet", 20.0
-"""The default policy in place of TARGET_POLICY with `capacity.miss_worth_s`; the decision interval of both."""
-OPEN_POLICY_WITHOUT_TARGET = "ppo_provider_v2"
-"""The default policy in place of OPEN_POLICY, which relies on the limits of a target."""
+ELASTIC_POLICY = FLEET.policy_without_target
+OPEN_POLICY_WITHOUT_TARGET = OPEN.policy_without_target
+ELASTIC_INTERVAL_S = 20.0
+"""The decision interval of a node that can release an engine."""
 if TYPE_CHECKING:  # these types follow tables, which a type checker cannot read
     EngineKind = str
     Tier = str
@@ -244,7 +246,7 @@ class CapacitySettings:
     @property
     def default_policy(self) -> str:
         """The policy of a node that can release an engine."""
-        return PROVIDER_POLICY if self.miss_cost else ELASTIC_POLICY if self.miss_worth_s else TARGET_POLICY
+        return ELASTIC.policy if self.miss_cost else FLEET.policy_without_target if self.miss_worth_s else FLEET.policy
 
 
 class DerivedCapacity(CapacitySettings):
@@ -654,11 +656,11 @@ def _stored_market(folder: Path, default: str) -> str | None:
 def _default_policy(settings: NodeSettings, terms: MarketConfig) -> str:
     """Return the policy of the first row that applies, or else that of conf/live/node.yaml."""
     rows = (
-        (terms.payment and settings.capacity.miss_cost and terms.markups != PRICE_LEVELS, PROVIDER_POLICY),  # it sets no prices
-        (terms.payment and settings.capacity.miss_cost and settings.capacity.target, OPEN_POLICY),
-        (terms.payment and settings.capacity.miss_cost, OPEN_POLICY_WITHOUT_TARGET),
+        (terms.payment and settings.capacity.miss_cost and terms.markups != PRICE_LEVELS, ELASTIC.policy),  # it sets no prices
+        (terms.payment and settings.capacity.miss_cost and settings.capacity.target, OPEN.policy),
+        (terms.payment and settings.capacity.miss_cost, OPEN.policy_without_target),
         (settings.may_release, settings.capacity.default_policy),
-        (not terms.quote_peers, "policies_trained/ppo_wwwserve"),
+        (not terms.quote_peers, f"policies_trained/{DISPATCH.policy}"),
     )
     return next((policy for applies, policy in rows if applies), settings.policy)
 

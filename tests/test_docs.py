@@ -31,7 +31,8 @@ from wwwserve.conf.compose import configure, configure_each
 ROOT = Path(__file__).parents[1]
 DOCS = ROOT / "docs"
 STUDIES = sorted(ROOT.glob("benchmarks/**/README.md"))
-PAGES = {path.relative_to(ROOT).as_posix(): path for path in [*ROOT.glob("*.md"), *sorted(DOCS.rglob("*.md")), *STUDIES]}
+GUIDES = [*ROOT.glob("*.md"), ROOT / FOLDER / "README.md"]
+PAGES = {path.relative_to(ROOT).as_posix(): path for path in [*GUIDES, *sorted(DOCS.rglob("*.md")), *STUDIES]}
 RUN = {"python": ["python"], "bash": ["bash", "-euo", "pipefail"], "sh": ["bash", "-euo", "pipefail"]}
 FENCE = re.compile(r"^(?:<!--\s*(?P<note>[^>]*?)\s*-->\n)?```[ ]?(?P<language>\w*)\n(?P<text>.*?)^```$", re.MULTILINE | re.DOTALL)
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
@@ -221,4 +222,4 @@ def test_every_scenario_and_option_is_named() -> None:
 
 def test_generated_content_is_up_to_date() -> None:
     for path, text in generate.pages().items():
-        assert path.read_text(encoding="utf-8") == text, f"docs/{path.name} is stale; run `make docs`"
+        assert path.read_text(encoding="utf-8") == text, f"{path.resolve()} is stale; run `make docs`"

@@ -9,6 +9,8 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
+from wwwserve.games import GAMES
+
 if TYPE_CHECKING:
     from wwwserve import fleet_v0, market_v0, market_v1, market_v2, market_v3, market_v4
     from wwwserve.agents.evaluation.evaluate import evaluate
@@ -48,13 +50,7 @@ _MODULES = {
 }
 _HOMES = {name: module for module, names in _MODULES.items() for name in names}
 __all__ = list(_HOMES)
-MARKETS: dict[str, dict[str, Any]] = {
-    "v0": {"market": "wwwserve", "fixed_tables": True},
-    "v1": {"market": "quotes"},
-    "v2": {"market": "elastic", "mask": "info"},
-    "v3": {"market": "elastic", "mask": "info", "front_door": True},
-    "v4": {"market": "open", "mask": "info"},
-}
+MARKETS: dict[str, dict[str, Any]] = {game.version: {"market": game.market, **game.arguments} for game in reversed(GAMES)}
 """The arguments that make each version of the environment. The newest is always the market of competing providers."""
 
 
@@ -83,10 +79,10 @@ try:
 except ModuleNotFoundError:  # a node needs none
     pass
 else:
-    pettingzoo.register("parallel", "wwwserve/fleet-v0", "wwwserve.envs.env:parallel_env", kwargs=MARKETS["v3"])
-    pettingzoo.register("aec", "wwwserve/fleet-v0", "wwwserve.envs.env:env", kwargs=MARKETS["v3"])
-    for _version, _arguments in MARKETS.items():
-        pettingzoo.register("parallel", f"wwwserve/market-{_version}", "wwwserve.envs.env:parallel_env", kwargs=_arguments)
-        pettingzoo.register("aec", f"wwwserve/market-{_version}", "wwwserve.envs.env:env", kwargs=_arguments)
-        if (_name := f"wwwserve/provider-{_version}") not in gymnasium.registry:
+    for _game in reversed(GAMES):
+        _arguments = MARKETS[_game.version]
+        for _name in _game.ids:
+            pettingzoo.register("parallel", f"wwwserve/{_name}", "wwwserve.envs.env:parallel_env", kwargs=_arguments)
+            pettingzoo.register("aec", f"wwwserve/{_name}", "wwwserve.envs.env:env", kwargs=_arguments)
+        if (_name := f"wwwserve/provider-{_game.version}") not in gymnasium.registry:
             gymnasium.register(_name, "wwwserve.agents.training.provider_env:ProviderEnv", kwargs=_arguments)

@@ -17,31 +17,15 @@ from wwwserve.agents.policies.policy import load_trained
 from wwwserve.agents.policies.registry import CARD_FILE, FOLDER, PolicyError, read_card, trained
 from wwwserve.conf import ConfigError, validate
 from wwwserve.conf.files import scenario_for
+from wwwserve.games import GAMES
 
 if TYPE_CHECKING:
     from wwwserve.envs.config_files import Simulation
 
 METRIC = "slo_attainment"
-PURPOSES = {
-    "ppo_provider_v4": "a node that trades, under its owner's limits",
-    "ppo_provider_v3": "such a node, with a learned markup",
-    "ppo_provider_v2": "a node that trades without a target attainment",
-    "ppo_provider": "a market of providers that compete and set prices",
-    "ppo_router": "the default scenario, with a learned quote",
-    "ppo_fleet_v2": "one operator's fleet, whose engines can be released",
-    "ppo_general": "engines that always run",
-    "ppo_wwwserve": "the dispatch game, market=wwwserve",
-}
+PURPOSES = {name: purpose for game in GAMES for name, purpose in game.policies.items()}
 """The shipped policies that are current."""
-LEGACY = (
-    "ppo_selfish",
-    "ppo_elastic",
-    "ppo_fleet",
-    "ppo_wwwserve-2",
-    "best_response",
-    "ppo_paper-2",
-    "ppo_paper-3",
-)
+LEGACY = tuple(name for game in GAMES for name in game.older_policies)
 """The other shipped policies, which docs/legacy.md describes."""
 
 

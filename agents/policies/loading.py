@@ -42,7 +42,7 @@ _RULE_CLASSES: dict[str, Callable[[], Any]] = {"floor_only": FloorOnly, HINDSIGH
 def load(name_or_path: str | Path, *, seed: int = 0) -> LoadedPolicy:
     """Find a policy by name or folder.
 
-    name_or_path  a built-in policy (`KINDS` in registry.py), constant:ACCEPT-FORWARD-COMMIT (levels 0..4), the name of a folder in
+    name_or_path  a built-in policy (`rules` in games.py), constant:ACCEPT-FORWARD-COMMIT (levels 0..4), the name of a folder in
                   policies_trained, or the path of a folder; behind these two, levels that are held fixed: ppo_wwwserve:x-x-4;
                   or package.module:Class, a class with the methods of Policy that is made without arguments;
                   package.module:function, a quote function, alone or behind a policy: specialist+package.module:function

@@ -16,6 +16,8 @@ import yaml
 from wwwserve.conf import ConfigError
 from wwwserve.conf.files import parse_yaml
 from wwwserve.conf.validation import warn_once
+from wwwserve.games import DISPATCH, ELASTIC, FLEET, GAMES, OPEN
+from wwwserve.games import TUNED_OPEN_RULES as TUNED_OPEN_RULES  # noqa: PLC0414 - programs import it from here
 from wwwserve.market.action import (
     ACCEPT_LEVELS,
     ACTION_VERSION,
@@ -38,39 +40,30 @@ CLASS = re.compile(r"[A-Za-z_][\w.]*:[A-Za-z_]\w*")
 _WITH_QUOTE = re.compile(rf"(.+)\+({CLASS.pattern})")
 """A policy with a user's quote function: specialist+package.module:function."""
 Controller = Literal["policy", "paper"]
-KINDS: dict[str, tuple[Controller, Dispatch]] = {
-    "local_only": ("policy", "market"),
-    "paper": ("paper", "market"),
-    **{name: ("policy", name) for name in DISPATCHES if name not in {"market", "packing", "front_door"}},
-    **dict.fromkeys(("random", "specialist", "time_only"), ("policy", "market")),
+_DISPATCH_OF: dict[str, Dispatch] = {
+    **{name: name for name in DISPATCHES},
+    **dict.fromkeys(FLEET.rules, "front_door"),
+    **dict.fromkeys(("hpa", "knative"), "least_requests"),
+    "idle_timeout": "packing",
 }
-"""Built-in policies, without a folder."""
-ELASTIC_KINDS: dict[str, tuple[Controller, Dispatch]] = {
-    "tuned_autoscaler": ("policy", "market"),
-    "merit_order": ("policy", "market"),
-    "hpa": ("policy", "least_requests"),
-    "knative": ("policy", "least_requests"),
-    "idle_timeout": ("policy", "packing"),
-    "always_on": ("policy", "market"),
-}
-"""Built-in policies of the elastic market."""
-FLEET_KINDS: dict[str, tuple[Controller, Dispatch]] = dict.fromkeys(("target_rule", "floor_only"), ("policy", "front_door"))
-"""Built-in policies of a node with a target for attainment."""
-OPEN_KINDS: dict[str, tuple[Controller, Dispatch]] = {"pricing_rule": ("policy", "market")}
-"""Built-in policies that set prices."""
-TUNED_OPEN_RULES = ("pricing_autoscaler", "tuned_pricing_rule")
-"""The best central rule and the best that a node can run, tuned with their prices for the default scenario."""
+"""Under all other policies, the providers place requests themselves."""
 STRANGER_NAMES = ("undercutter", "cartel", "retaliator", "free_rider")
 """Built-in rules of held-out populations; they set prices, too."""
 HINDSIGHT = "hindsight"
-_BUILT_IN = KINDS | ELASTIC_KINDS | FLEET_KINDS | OPEN_KINDS
-_BUILT_IN |= dict.fromkeys((*TUNED_OPEN_RULES, *STRANGER_NAMES, HINDSIGHT), OPEN_KINDS["pricing_rule"])
-OPEN_POLICY, PROVIDER_POLICY = "ppo_provider_v4", "ppo_selfish"
-"""The default policy of a provider under a target in the open market, and of one that sets no prices."""
+_BUILT_IN: dict[str, tuple[Controller, Dispatch]] = {
+    name: ("paper" if name == "paper" else "policy", _DISPATCH_OF.get(name, "market"))
+    for names in (*(game.rules for game in reversed(GAMES)), TUNED_OPEN_RULES, STRANGER_NAMES, [HINDSIGHT])
+    for name in names
+}
+KINDS = {name: _BUILT_IN[name] for name in DISPATCH.rules}
+ELASTIC_KINDS = {name: _BUILT_IN[name] for name in ELASTIC.rules}
+FLEET_KINDS = {name: _BUILT_IN[name] for name in FLEET.rules}
+OPEN_KINDS = {name: _BUILT_IN[name] for name in OPEN.rules}
+OPEN_POLICY = OPEN.policy
+PROVIDER_POLICY = ELASTIC.policy
+TARGET_POLICY = FLEET.policy
 THIS_POLICY = "this policy"
 """How the advice on a card names the card's own policy."""
-TARGET_POLICY = "ppo_fleet_v2"
-"""The default of a node that can release an engine."""
 TARGET = re.compile(
     r"(target_rule|tuned_autoscaler|pricing_autoscaler|merit_order|pricing_rule|tuned_pricing_rule|hpa|knative|idle_timeout)"
     r"(?::(?=.*[1-9])(\d*\.?\d+))?"
@@ -223,7 +216,7 @@ def sets_prices(name: str) -> bool:
     if named.folder:
         return bool(read_card(named.folder)["observation"]["version"] == OPEN_VERSION)
     rule = split_quote(name)[0].partition(":")[0]
-    return rule in {*OPEN_KINDS, *TUNED_OPEN_RULES, *STRANGER_NAMES} or len(named.levels or ()) > len(ACTION_LEVELS)
+    return rule in {*OPEN.rules, *TUNED_OPEN_RULES, *STRANGER_NAMES} or len(named.levels or ()) > len(ACTION_LEVELS)
 
 
 def action_levels(observation_version: int, markups: Sequence[float] = PRICE_LEVELS) -> dict[str, Any]:

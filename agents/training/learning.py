@@ -31,11 +31,12 @@ from wwwserve.agents.training.settings import Learner
 from wwwserve.agents.training.tracker import Tracker, wandb_run
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.mixture import TrainingBatch, markets_of
+from wwwserve.games import DISPATCH, ELASTIC
 from wwwserve.market.observation import AT
 from wwwserve.market.quote_function import QuoteFunction
 
-CURVE_BASELINES = ("tuned_autoscaler", "hpa", "always_on")
-FREE_GPU_BASELINES = ("specialist", "paper", "local_only")
+CURVE_BASELINES = ELASTIC.curve_baselines
+FREE_GPU_BASELINES = DISPATCH.curve_baselines
 
 
 def learn(
@@ -56,7 +57,7 @@ def learn(
     if run.curve_seeds:
         interval_s = run.training_env.decision_interval_s
         compared = recipe.baselines()
-        baselines = list(CURVE_BASELINES if run.market.elastic else FREE_GPU_BASELINES)
+        baselines = list(run.game.curve_baselines)
         baselines = compared[:2] if run.env.front_door or run.env.buyers else baselines
         baselines = baselines[:1] if run.env.recorded else baselines
         baselines += [name for name in TUNED_OPEN_RULES[:1] if name in compared]

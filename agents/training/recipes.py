@@ -8,16 +8,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
-from wwwserve.agents.policies.registry import (
-    ELASTIC_KINDS,
-    FLEET_KINDS,
-    KINDS,
-    OPEN_KINDS,
-    TUNED_OPEN_RULES,
-    check_markups,
-    folder_of,
-    read_card,
-)
+from wwwserve.agents.policies.registry import check_markups, folder_of, read_card
 from wwwserve.agents.reserve.checks import check_drawn_markets, check_training
 from wwwserve.agents.training.resume import AUTO
 from wwwserve.agents.training.run_settings import RunSettings
@@ -26,6 +17,7 @@ from wwwserve.agents.training.tracker import Tracker
 from wwwserve.conf.unused import Unused
 from wwwserve.conf.validation import warn_once
 from wwwserve.envs.config_files import Simulation, scenario
+from wwwserve.games import FLEET, OPEN
 from wwwserve.market.market_config import MarketConfig
 from wwwserve.market.quote_weights import WEIGHT_NAMES
 
@@ -34,12 +26,8 @@ if TYPE_CHECKING:
     from wwwserve.agents.training.drawn_markets import DrawnBatch
     from wwwserve.envs.mixture import TrainingBatch
 
-ELASTIC_BASELINES = ("least_requests", "constant:4-1-4", "paper", "random")
-"""What a run in an elastic market is compared with beside the autoscalers; the constant is the best in the default scenario."""
 RECORDED_BASELINES = ["tuned_autoscaler", "hpa", "always_on", "constant:4-1-4"]
 """Fewer, since each episode lasts a day."""
-FLEET_BASELINES = ("tuned_autoscaler", "always_on", "random")
-"""Behind a front door with a target, beside its own rules. A load balancer would replace the front door, and its reward."""
 _QUOTE_WINDOW_S = 2400.0
 _NO_DRAWN_MARKETS = "does not work beside drawn_markets; remove it, or set drawn_markets=null"
 _NO_FINE_TUNING = "does not work with preset=finetune, which adapts a trading node's policy; remove one"
@@ -68,18 +56,15 @@ class Recipe:
     def baselines(self) -> list[str]:
         run = self.run
         if run.env.front_door and run.env.front_door.target:
-            return [*FLEET_KINDS, *FLEET_BASELINES]
+            return list(FLEET.baselines)
         if run.env.buyers:  # they choose for themselves, so no load balancer has a say
             count = len(run.market.markups)
             levels = sorted({round(quarter * (count - 1) / 4) for quarter in range(5)})
-            return [*OPEN_KINDS, *(f"constant:4-1-4-{level}" for level in levels), "random"]
+            return [*OPEN.rules, *(f"constant:4-1-4-{level}" for level in levels), "random"]
+        if run.env.recorded and run.market.elastic:
+            return [*(OPEN.rules if run.game is OPEN else ()), *RECORDED_BASELINES]
         for_sessions = ("cache_aware", "sticky")  # without sessions both equal least_requests
-        names = [*ELASTIC_KINDS, *ELASTIC_BASELINES, "cache_aware"] if run.market.elastic else KINDS
-        names = RECORDED_BASELINES if run.env.recorded and run.market.elastic else names
-        names = [*OPEN_KINDS, *names] if run.market.payment else names
-        if run.market.payment and not run.env.recorded:  # recorded days are slow to play
-            names = [*names, *TUNED_OPEN_RULES]
-        return [name for name in names if run.env.has_sessions or name not in for_sessions]
+        return [name for name in run.game.baselines if run.env.has_sessions or name not in for_sessions]
 
 
 class BaselineRecipe(Recipe):

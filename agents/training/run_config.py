@@ -2,14 +2,12 @@
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from wwwserve.agents.evaluation.episodes import check_tables
 from wwwserve.agents.evaluation.metrics import BUYER_METRICS, METRICS, RELATIVE
-from wwwserve.agents.training.recipes import ELASTIC_BASELINES as ELASTIC_BASELINES  # noqa: PLC0414 - programs import it from here
-from wwwserve.agents.training.recipes import FLEET_BASELINES as FLEET_BASELINES  # noqa: PLC0414 - likewise
 from wwwserve.agents.training.recipes import PolicyRecipe, recipe_of, refuse_conflicts
 from wwwserve.agents.training.resume import resume_path, run_folder_of, with_stored_settings
 from wwwserve.agents.training.run_settings import RunSettings
@@ -22,12 +20,16 @@ from wwwserve.conf.validation import names_its_file, warn_once
 from wwwserve.envs.config_files import scenario
 from wwwserve.envs.demand import lengths
 from wwwserve.envs.selection import Selection
+from wwwserve.games import DISPATCH, ELASTIC, FLEET
 from wwwserve.market.observation import FLEET_VERSION, SIZE_BY_VERSION
 from wwwserve.market.quote_function import QuoteFunction
 
 if TYPE_CHECKING:
     from wwwserve.agents.training.loop import Trained
     from wwwserve.envs.mixture import TrainingBatch
+
+ELASTIC_BASELINES = tuple(name for name in ELASTIC.other_baselines if name != "cache_aware")
+FLEET_BASELINES = FLEET.other_baselines
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -172,7 +174,7 @@ def announce_test_days(run: RunConfig) -> None:
 
 def announce_market(run: RunConfig, overrides: Sequence[str], *, is_resumed: bool) -> None:
     """Say which market the command line of `train` or `tune` has selected, and why."""
-    stored = kind_of_market(asdict(run.market)) if is_resumed else None
+    stored = run.game.market if is_resumed else None
     warn_once(str(market_of("config", overrides, has_fleet=run.env.front_door is not None, stored=stored)))
 
 
@@ -184,7 +186,7 @@ def keep_shipped_policy(run: RunConfig) -> RunConfig:
     if run.name or not run.output or Path(run.output, run.title).resolve() != shipped or not shipped.is_dir():
         return run
     trained_in = read_yaml(shipped / registry.CARD_FILE).get("config", {}).get("market", {})
-    market = kind_of_market(asdict(run.market))
+    market = run.game.market
     if market == kind_of_market(trained_in):
         return run
     name = f"{run.title}_{market}"
@@ -195,12 +197,11 @@ def keep_shipped_policy(run: RunConfig) -> RunConfig:
 def check_fits(run: RunConfig) -> None:
     """Refuse, before it trains, a run that has no demand or does not fit in memory."""
     from wwwserve.agents.evaluation.episodes import check_size
-    from wwwserve.agents.policies.registry import KINDS
     from wwwserve.envs import memory
     from wwwserve.envs.sim import tables
     from wwwserve.market.observation import OBSERVATION_SIZE
 
-    check_size(run, "eval_seeds", run.eval_seeds, 1 + len(KINDS))
+    check_size(run, "eval_seeds", run.eval_seeds, 1 + len(DISPATCH.baselines))
     if isinstance(run.agents, Learner):
         rollout = 3 * 4 * OBSERVATION_SIZE * run.agents.rollout * run.env.population  # float32, copied twice for minibatches
         network = tables.network_bytes(run.env, run.market, run.profiles, record=False)

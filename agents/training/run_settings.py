@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Annotated
 
 from wwwserve.agents.training.settings import Agents, DrawnMarkets, FineTuning, Learner, QuoteSearch, Tracking
 from wwwserve.envs.config_files import Simulation
+from wwwserve.games import Game, game_of
 from wwwserve.market.market_config import MarketConfig, Range
 from wwwserve.market.quote_function import QuoteFunction
 from wwwserve.reserve_model import LEARNED
@@ -36,9 +37,13 @@ class RunSettings(Simulation):
         return getattr(self.agents, "independent", False)
 
     @property
+    def game(self) -> Game:
+        return game_of(vars(self.market))
+
+    @property
     def scored_metric(self) -> str:
-        """The metric that sweeps optimise. Where GPUs cost money, attainment alone would favour never releasing one."""
-        return self.sweep_metric or ("welfare" if self.market.elastic else "slo_attainment")
+        """The metric that sweeps optimise."""
+        return self.sweep_metric or self.game.score
 
     @property
     def title(self) -> str:

@@ -291,6 +291,7 @@ from wwwserve.envs.scenario import FrontDoor, RewardFunction, Scenario
 from wwwserve.envs.selection import Names, Selection
 from wwwserve.envs.spaces import FlatLevels, Levels, flat_levels, flat_masks, is_online, observation_box, with_training_terms
 from wwwserve.envs.unused_settings import unused_settings
+from wwwserve.games import FLEET, game_of
 from wwwserve.market.action import LEVELS, head_sizes, mask_index
 from wwwserve.market.market_config import MarketConfig
 
@@ -356,7 +357,7 @@ class MarketView:
         if max_cycles is not None and max_cycles < 1:
             raise ValueError(f"wwwserve/market: max_cycles must be >= 1 or None, got {max_cycles}")
         terms = market if isinstance(market, MarketConfig) else config_files.terms(str(market))
-        scenario = "fleets" if front_door and scenario == "wwwserve" else scenario
+        scenario = FLEET.scenario if front_door and scenario == "wwwserve" else scenario
         chosen = (
             scenario if isinstance(scenario, Scenario) else config_files.scenario(scenario_for(str(scenario), terms.elastic == 1))
         )
@@ -377,8 +378,8 @@ class MarketView:
         shows_buyers = bool(render_mode and chosen.buyers)
         self.batch = BatchedMarket(chosen, terms, profiles, networks=1, autoreset=False, record=shows_buyers, compiled=None)
         if terms.quote_peers > 0:
-            version = 4 if terms.payment else 1 + terms.elastic
-            self.metadata = self.metadata | {"name": f"wwwserve_market_v{3 if chosen.front_door else version}"}
+            game = FLEET if chosen.front_door else game_of(vars(terms))
+            self.metadata = self.metadata | {"name": f"wwwserve_market_{game.version}"}
         self.render_mode = render_mode
         self.max_cycles: float = math.inf if max_cycles is None else max_cycles
         self._flat, self._dict, self._strict = actions == "flat", mask == "observation", invalid_action == "raise"

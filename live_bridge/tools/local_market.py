@@ -17,7 +17,6 @@ from rich.table import Table
 from rich.text import Text
 
 from live_bridge.clock import Clock
-from live_bridge.config import OPEN_POLICY, PROVIDER_POLICY
 from live_bridge.engine.paced.pace import lag_warning
 from live_bridge.event_loop import run_loop
 from live_bridge.former_names import restore_former_names
@@ -35,11 +34,12 @@ from wwwserve.conf import ConfigError
 from wwwserve.conf.market_choice import choose_market
 from wwwserve.conf.validation import warn_once
 from wwwserve.former_names import grown_from
+from wwwserve.games import ELASTIC, OPEN, QUOTES
 from wwwserve.market.action import TIER_NAMES
 
-GENERAL_POLICY = "ppo_general"
+GENERAL_POLICY = QUOTES.policy
 """The default policy where options choose a scenario, a market or real engines."""
-POLICY_BY_MARKET = {"open": OPEN_POLICY, "elastic": PROVIDER_POLICY}
+POLICY_BY_MARKET = {game.market: game.policy for game in (OPEN, ELASTIC)}
 LOOK_S = 2.0
 """Wall-clock time between two tables."""
 GPU_STYLES = {"serving": "green", "released": "dim", "down": "bold red"}
@@ -66,7 +66,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--policy",
         metavar="NAME",
         help="a name or a folder, whose card sets the market and the scenario "
-        f"(default: {OPEN_POLICY}; {GENERAL_POLICY} with --scenario, real engines or market=NAME)",
+        f"(default: {OPEN.policy}; {GENERAL_POLICY} with --scenario, real engines or market=NAME)",
     )
     parser.add_argument(
         "--data-dir", type=Path, metavar="FOLDER", help="keeps configs, logs and ledger (default: a temporary folder)"

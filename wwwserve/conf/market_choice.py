@@ -4,6 +4,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Literal
 
+from wwwserve.games import game_of
+
 DEFAULT_MARKETS = {
     "train": "open",
     "tune": "open",
@@ -81,8 +83,4 @@ def _needs_fixed_prices(command: str, key: str, value: str) -> bool:
 
 def kind_of_market(terms: Mapping[str, Any]) -> str:
     """Name the shipped market that is closest to these terms."""
-    if terms.get("payment"):
-        return "open"
-    if terms.get("elastic"):
-        return "elastic"
-    return "quotes" if terms.get("quote_peers") else "wwwserve"
+    return game_of(terms).market

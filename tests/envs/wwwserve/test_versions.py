@@ -12,6 +12,7 @@ import pytest
 
 import wwwserve
 from wwwserve.conf import read_yaml
+from wwwserve.games import GAMES, Game
 
 PINNED = [  # id, changes to the terms `wwwserve`, returns of seeds 0 and 1 under random actions
     ("wwwserve/market-v0", {}, [3388, 2184]),
@@ -289,6 +290,13 @@ def test_every_id_is_pinned() -> None:
     assert {name for name in pettingzoo.parallel_registry if name.startswith("wwwserve/")} == hashed
     for registry in (pettingzoo.parallel_registry, pettingzoo.aec_registry):
         assert registry["wwwserve/fleet-v0"].kwargs == registry["wwwserve/market-v3"].kwargs
+
+
+@pytest.mark.parametrize("game", GAMES, ids=lambda game: game.title)
+def test_an_id_makes_the_game_that_its_record_describes(game: Game) -> None:
+    made = pettingzoo.make("parallel", f"wwwserve/{game.ids[0]}")
+    assert made.metadata["name"] == f"wwwserve_market_{game.version}"
+    assert made.batch.scenario.providers == wwwserve.scenario(game.scenario).providers
 
 
 def test_the_newest_id_is_the_market_of_competing_providers() -> None:

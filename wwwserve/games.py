@@ -1,0 +1,133 @@
+"""The games, each described once. Environment ids, baselines, default policies and the tables of the manual come from here.
+
+`import wwwserve` and nodes read this module, so it imports only the standard library.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+
+@dataclass(frozen=True, kw_only=True)
+class Game:
+    title: str
+    ids: tuple[str, ...]  # for PettingZoo, after `wwwserve/`; the last is market-VERSION
+    is_older: bool = False
+    market: str  # in conf/market
+    scenario: str  # the default one, in conf/env
+    arguments: Mapping[str, Any]  # of the environment, beside `market`
+    score: str  # the metric that sweeps optimise
+    rules: tuple[str, ...]  # built-in policies that were written for this game
+    other_baselines: tuple[str, ...] = ()
+    curve_baselines: tuple[str, ...] = ()  # on a learning curve; that of a fleet shows its first two baselines
+    policy: str  # a node's default
+    policy_without_target: str = ""  # its default without a target attainment, if that differs
+    policies: Mapping[str, str]  # the purposes of shipped policies, by name
+    older_policies: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def version(self) -> str:
+        return self.ids[-1].removeprefix("market-")
+
+    @property
+    def baselines(self) -> tuple[str, ...]:
+        """What a training run is compared with."""
+        return self.rules + self.other_baselines
+
+
+TUNED_OPEN_RULES = ("pricing_autoscaler", "tuned_pricing_rule")
+"""The best central rule and the best that a node can run, tuned with their prices for the default scenario."""
+DISPATCH = Game(
+    title="dispatch game",
+    ids=("market-v0",),
+    market="wwwserve",
+    scenario="wwwserve",
+    arguments={"fixed_tables": True},
+    score="slo_attainment",
+    rules=(
+        *("local_only", "paper", "paper_central", "central", "omniscient", "round_robin", "least_requests", "power_of_two"),
+        *("tier_pools", "cache_aware", "sticky", "random", "specialist", "time_only"),
+    ),
+    curve_baselines=("specialist", "paper", "local_only"),
+    policy="ppo_wwwserve",
+    policies={"ppo_wwwserve": "the dispatch game, market=wwwserve"},
+    older_policies={
+        "ppo_wwwserve-2": "a second training run in the dispatch game",
+        "best_response": "one provider among peers that play ppo_wwwserve",
+        "ppo_paper-2": "the paper's scenario paper-2",
+        "ppo_paper-3": "the paper's scenario paper-3",
+    },
+)
+QUOTES = replace(
+    DISPATCH,
+    title="quotes, with free GPUs",
+    ids=("market-v1",),
+    is_older=True,
+    market="quotes",
+    arguments={},
+    policy="ppo_general",
+    policies={"ppo_general": "engines that always run"},
+    older_policies={},
+)
+ELASTIC = Game(
+    title="fixed prices",
+    ids=("market-v2",),
+    is_older=True,
+    market="elastic",
+    scenario="waves",
+    arguments={"mask": "info"},
+    score="welfare",  # attainment alone would favour never releasing a GPU
+    rules=("tuned_autoscaler", "merit_order", "hpa", "knative", "idle_timeout", "always_on"),
+    other_baselines=("least_requests", "constant:4-1-4", "paper", "random", "cache_aware"),  # with the best constant
+    curve_baselines=("tuned_autoscaler", "hpa", "always_on"),
+    policy="ppo_selfish",
+    policies={},
+    older_policies={
+        "ppo_selfish": "a provider that competes at fixed prices",
+        "ppo_elastic": "providers that cooperate at fixed prices",
+        "ppo_fleet": "a node with capacity.miss_worth_s in place of a target",
+    },
+)
+FLEET = Game(
+    title="fleet",
+    ids=("fleet-v0", "market-v3"),
+    market="elastic",
+    scenario="fleets",
+    arguments={"mask": "info", "front_door": True},
+    score="welfare",
+    rules=("target_rule", "floor_only"),
+    other_baselines=("tuned_autoscaler", "always_on", "random"),  # a load balancer would replace the front door, and its reward
+    policy="ppo_fleet_v2",
+    policy_without_target="ppo_fleet",
+    policies={"ppo_fleet_v2": "one operator's fleet, whose engines can be released"},
+)
+OPEN = Game(
+    title="open market",
+    ids=("market-v4",),
+    market="open",
+    scenario="waves",
+    arguments={"mask": "info"},
+    score="welfare",
+    rules=("pricing_rule",),
+    other_baselines=ELASTIC.baselines + TUNED_OPEN_RULES,
+    curve_baselines=ELASTIC.curve_baselines,
+    policy="ppo_provider_v4",
+    policy_without_target="ppo_provider_v2",
+    policies={
+        "ppo_provider_v4": "a node that trades, under its owner's limits",
+        "ppo_provider_v3": "a node that trades, with a learned markup",
+        "ppo_provider_v2": "a node that trades without a target attainment",
+        "ppo_provider": "a market of providers that compete and set prices",
+        "ppo_router": "the default scenario, with a learned quote",
+    },
+)
+GAMES = (OPEN, FLEET, ELASTIC, QUOTES, DISPATCH)
+
+
+def game_of(terms: Mapping[str, Any]) -> Game:
+    """Return the game that is closest to the terms of a market. A scenario's `front_door` makes a fleet, so never FLEET."""
+    if terms.get("payment"):
+        return OPEN
+    if terms.get("elastic"):
+        return ELASTIC
+    return QUOTES if terms.get("quote_peers") else DISPATCH
