@@ -17,8 +17,10 @@ from urllib.parse import urlsplit
 from live_bridge.config import EngineSettings, engine_profile
 from live_bridge.engine.log_files import first_error, last_lines, open_log
 from live_bridge.engine.paced.pace import Pace
+from live_bridge.engine.vllm_args import option_text
 from live_bridge.errors import UserError
 from live_bridge.http.client import HttpClient
+from wwwserve.conf.validation import warn_once
 
 LOOK_S = 0.5
 REPORT_S = 5.0
@@ -50,12 +52,12 @@ def command(python: str, model: str, url: str, words: Sequence[str]) -> list[str
     """
     found = _interpreter(python)
     is_recent = any(Path(found).parent.parent.glob(f"lib*/python*/*-packages/{SERVER_MODULE.replace('.', '/')}.py"))
-    return [found, "-m", SERVER_MODULE if is_recent else FORMER_SERVER_MODULE, "--model", model, *_address(url), *words]
+    return [found, "-m", SERVER_MODULE if is_recent else FORMER_SERVER_MODULE, "--model", model, *_address(url, words), *words]
 
 
 def paced_command(python: str, pace: Pace, url: str, args: Sequence[str]) -> list[str]:
     """Return the command that serves paced vLLM at `url`; errors as in `command`."""
-    return [*_paced_program(python), pace.to_json(), *_address(url), *args]
+    return [*_paced_program(python), pace.to_json(), *_address(url, args), *args]
 
 
 def check_paced(python: str) -> str:
@@ -94,11 +96,18 @@ def _interpreter(python: str) -> str:
     return found
 
 
-def _address(url: str) -> list[str]:
+def _address(url: str, args: Sequence[str]) -> list[str]:
+    """Return vLLM's arguments for `url`, and warn if the owner's `args` override them."""
     parts = urlsplit(url)
     if parts.scheme != "http" or not parts.hostname or parts.path not in {"", "/"}:
         raise LaunchError(f"engine.url: must be http://HOST:PORT of this machine to launch an engine there, got {url}")
-    return ["--host", parts.hostname, "--port", str(parts.port or 80)]
+    host = parts.hostname
+    port = str(parts.port or 80)
+    for flag, value in (("--host", host), ("--port", port)):
+        given = option_text(args, flag)
+        if given and given != value:
+            warn_once(f"vLLM's arguments: {flag} {given} overrides {url}, at which the node calls it; change engine.url instead")
+    return ["--host", host, "--port", port]
 
 
 def environment_of(args: Sequence[str]) -> dict[str, str]:

@@ -11,6 +11,7 @@ from live_bridge.config import load_profile, node_settings
 from live_bridge.engine.paced.pace import Chunk, Pace, StepClock, lag_warning, step_s
 from live_bridge.engine.process import LaunchError, check_paced, launch_args
 from wwwserve.conf import ConfigError
+from wwwserve.conf.validation import warn_once
 
 PROFILE = load_profile("l40s_qwen3_4b")
 BATCH = [Chunk(1, 999, is_decode=True), Chunk(2000, 500, is_decode=False)]
@@ -43,6 +44,14 @@ def test_the_settings_reach_the_engine() -> None:
     engine = node_settings(None, {f"engine.{key}": value for key, value in given.items()}).engine
     pace = Pace.from_json(launch_args(engine)[2])
     assert (pace.profile.max_num_seqs, pace.slowdown, pace.noise) == (7, 1.3, 0.1)
+
+
+@pytest.mark.parametrize("engine", [{"engine.kind": "paced"}, {"engine.launch_model": "m"}])
+@pytest.mark.parametrize(("args", "warns"), [(["--port", 8001], True), (["--host=0.0.0.0"], True), (["--port=8000"], False)])
+def test_arguments_that_override_the_url_warn(engine, args, warns, caplog) -> None:
+    warn_once.cache_clear()
+    launch_args(node_settings(None, {**engine, "engine.python": sys.executable, "engine.launch_args": args}).engine)
+    assert ("engine.url" in caplog.text) == warns
 
 
 @pytest.mark.parametrize("given", [{"engine.kind": "paced", "engine.launch_model": "m"}, {"engine.paced_slowdown": 1.3}])
