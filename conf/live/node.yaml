@@ -6,8 +6,8 @@ listen: 127.0.0.1:9000                        # HOST:PORT; port 0 = any free por
 advertise: null                               # URL at which peers reach this node; null = http://LISTEN, or no peers if that is all addresses
 join: []                                      # an invite token, or URLs of nodes of the network to join, of which one must answer; empty = create a network
 network: wwwserve                             # name of the network; messages of other networks are rejected
-market: quotes                                # rules of the market: a name in conf/market, or a YAML file; open for a new invite-only network; a data_dir of release 0.2.0 keeps wwwserve
-policy: ppo_general                           # name or folder of a policy, or module:quote; ppo_fleet_v2 if an engine can be released (ppo_fleet with capacity.miss_worth_s, ppo_selfish with capacity.miss_cost); ppo_provider_v4 in market=open (ppo_provider_v2 without a target); ppo_wwwserve in a market without quotes
+market: quotes                                # rules of the market: a name in conf/market, or a YAML file; open for a new invite-only network
+policy: ppo_general                           # name or folder of a policy, or module:quote; the default is ppo_provider_v4 in market=open, ppo_fleet_v2 for other nodes that can release an engine, and ppo_wwwserve without quotes
 slo_s:                                        # latency targets by service tier
   priority: 35                                # s from arrival to the last token; null = this tier is not offered
   default: null                               # s from arrival to the last token; null = this tier is not offered
@@ -63,7 +63,7 @@ engine:
 capacity:
   target_attainment: null                     # share of requests that meet their objectives, for which the node runs the cheapest engines; null = 0.99
   miss_worth_s: null                          # s of an average engine's time that one missed objective is worth, instead of a target and its floor
-  miss_cost: null                             # of a missed objective, in the currency of cost_per_hour: the node is a provider of an elastic market; if you set it, there is no default target; null = as in the training of a selfish policy, if it and the node have an elastic market; miss_price at the network's rate in market=open
+  miss_cost: null                             # what you would pay to avoid one miss, such as 0.005 dollars: the node weighs misses against cost_per_hour, and has no default target; null = as the market or the policy's training implies
   markup: null                                # share by which such a provider raises the cost that it publishes, so that equal engines have an order; null = random, up to 0.2
   headroom: null                              # goodput that runs under a target, over the recent peak or a market's forecast; raise it against sudden steps; null = 1.2, and 1.1 for a market
   reserve: null                               # what sizes the market's reserve on a provider: formula, learned, fallback (the policy decides, and the reserve returns after misses), or the folder of a trained one; a headroom that you set stays a lower bound; null = learned, or formula if you set headroom
