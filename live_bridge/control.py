@@ -49,7 +49,11 @@ async def serve(data_dir: Path, execute: Callable[[object], Awaitable[str]]) -> 
 
     server = HttpServer(handle)
     port = await server.listen("127.0.0.1", 0)
-    write_private(data_dir / CONTROL, f"{port} {key}")
+    try:
+        write_private(data_dir / CONTROL, f"{port} {key}")
+    except OSError:
+        server.close()
+        raise
     return server
 
 

@@ -1,6 +1,7 @@
 """Builds the parts of a node that depend on its settings: engine, ledger, HTTP, keys, certificates."""
 
 import asyncio
+import errno
 import logging
 import os
 import ssl
@@ -64,17 +65,18 @@ class RequestClasses(NamedTuple):
 def prepare_data_dir(settings: NodeSettings, data_dir: Path) -> None:
     """Create the node's data folder and set up logging.
 
-    errors   UserError when the folder or the log file cannot be written, or the folder has files of an earlier version
+    errors   UserError when a new folder or the log file cannot be used, or the folder has files of an earlier version
     """
     try:
         json_logs.configure(settings.log.level, Path(settings.log.file) if settings.log.file else None)
     except OSError as error:
-        raise UserError(f"log.file: {settings.log.file}: cannot be written: {error.strerror}; name another file") from None
+        text = f"log.file: {settings.log.file}: cannot be written: {error.strerror}"
+        if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EROFS):
+            raise UserError(f"{text}; name another file") from None
+        json_logs.configure(settings.log.level, None)
+        LOG.warning("%s; this run logs to standard error", text)
     try:
         data_dir.mkdir(parents=True, exist_ok=True)
-        probe = data_dir / ".writable"
-        probe.touch()
-        probe.unlink()
         if not (data_dir / "node.key").exists():
             (data_dir / QUOTES_MARK).touch()
     except OSError as error:
@@ -178,6 +180,7 @@ async def ledger_of(
             return LedgerHandle(await start_ledger(private, identity, time.time, count), "", None)
         if url is not None:
             ledger = await LedgerClient.connect(client, url, network=settings.network, patience_s=LEDGER_PATIENCE_S)
+            ledger.is_witness = lambda: True
             return LedgerHandle(ledger, url, None)
         local = await open_ledger(replace(settings, data_dir=str(data_dir)), time.time, count)
         return LedgerHandle(local, "", LedgerApi(local, count))
@@ -200,24 +203,17 @@ def ledger_error(error: StoreError | ChainError) -> UserError:
 
 
 def next_incarnation(data_dir: Path, unix_s: float = 0.0) -> int:
-    """Increase and return the number of the node's start: peers prefer messages of the latest start.
+    """Return the number of this start, which `Storage` writes: peers prefer messages of the latest start.
 
     unix_s   the number follows this clock, so that a node that is restored from any copy outranks its earlier runs
     """
     path = data_dir / INCARNATION_FILE
-    text = path.read_text(encoding="ascii", errors="replace").strip() if path.exists() else "0"
-    if not text.isdecimal():
-        raise UserError(
-            f"{path}: must hold the number of this node's starts, found {text[:20]!r}; write a number greater than any before"
-        )
-    incarnation = max(int(text) + 1, int(unix_s - _EPOCH_S) if unix_s - _EPOCH_S < 2e9 else 0)
-    part = path.with_suffix(".next")
-    with part.open("w", encoding="ascii") as file:
-        file.write(f"{incarnation}\n")
-        file.flush()
-        os.fsync(file.fileno())  # sync to disk: a number lost in a power failure would be used again
-    part.replace(path)
-    return incarnation
+    try:
+        last = int(path.read_bytes()) if path.exists() else 0
+    except (OSError, ValueError):
+        LOG.warning("%s: is damaged, so the clock alone numbers this start", path)
+        last = 0
+    return max(last + 1, int(unix_s - _EPOCH_S) if unix_s - _EPOCH_S < 2e9 else 0)
 
 
 async def close_server(server: HttpServer | None) -> None:

@@ -50,6 +50,7 @@ from live_bridge.scheduler.replay import header
 from live_bridge.scheduler.runner import SchedulerRunner
 from live_bridge.scheduler.state_machine import Scheduler, SchedulerConfig
 from live_bridge.scheduler.user_quote import register
+from live_bridge.storage import Storage
 from live_bridge.trade.accountant import SAVE_S, Accountant
 from live_bridge.trade.books import Books
 from live_bridge.trade.rate_follower import RateFollower
@@ -147,7 +148,9 @@ class Node:
             server = HttpServer(self.router.handle, factory.limits_of(settings), self.metrics.http_error, settings.api.cors_origins)
             try:
                 self.address = await self._listen(server, server_tls)
-                self._cleanup.push_async_callback(factory.close_server, await control.serve(self._data_dir, self._execute))
+                buyer, incarnation = self.delegation_client.buyer, self.runner.config.incarnation
+                self._storage = Storage(self._data_dir, incarnation, buyer, self.node_status.problems, self._serve_commands)
+                await self._storage.open()
                 await self.fleet.until_one_is_launched()
                 self.engine_process = self.fleet.engines[0].driver.process
                 await self.connector.start(self._local_parts())
@@ -156,6 +159,9 @@ class Node:
                 await factory.close_server(server)
                 await self.connector.stop()
                 await cancel_all(self._tasks)
+
+    async def _serve_commands(self) -> None:
+        self._cleanup.push_async_callback(factory.close_server, await control.serve(self._data_dir, self._execute))
 
     def _start_scheduler(self) -> None:
         """Build the state machine, its policy and its event log."""
@@ -275,9 +281,8 @@ class Node:
         if network:
             self._peer_client = network.peer_client
         audits = ModelAudits(node, self.engine_client, self.models) if self.settings.audits.share else None
-        self._books = Books(self._data_dir)
+        self._books = Books.detached()
         self._cleanup.callback(self._books.close)
-        self._books.check()
         self.delegation_client = self._classes.delegation_client(
             node, self._peer_client, self.connector.future_wallet, audits, self._books, self.engine_client
         )
@@ -319,6 +324,7 @@ class Node:
             models=self.models,
             delegation_client=self.delegation_client,
             books=self._books,
+            storage_is_open=self._storage.is_open,
             accountant=self._accountant,
             rate=self._rate,
             background=self._tasks,
@@ -352,6 +358,7 @@ class Node:
             (self.settings.tick_s, self.node_status.sample),
             (self.gossip_s, self.connector.gossip),
             (PAGE_S * self.clock.time_scale, self._publish_status),
+            (PAGE_S * self.clock.time_scale, self._storage.open),
             (MODELS_S * self.clock.time_scale, self._read_models),
             (MODELS_S * self.clock.time_scale, self._warn_of_unused_limits),
             (DAY_S * self.clock.time_scale, self._prune_logs),
@@ -523,7 +530,7 @@ class Node:
     async def _prune_logs(self) -> None:
         """Delete event logs that are older than the settings allow."""
         days = self.settings.event_log.retention_days
-        if days is None:
+        if days is None or self.node_status.faults.clocks.describe():  # a clock that is ahead would delete them all
             return
         try:
             gone = self.event_log.prune(time.time() - days * DAY_S)

@@ -110,7 +110,10 @@ class LedgerApi:
         return {"vouchers": await self._ledger.store.vouchers(asked.get("account", [""])[-1], asked.get("since", [""])[-1])}
 
     async def _accounts(self, request: Request) -> dict[str, Any]:
-        since = parse_qs(request.query).get("since", [""])[-1]
+        asked = parse_qs(request.query)
+        if "clock" in asked:
+            self._ledger.clock.witness(_number(asked, "clock", 0, LARGEST))
+        since = asked.get("since", [""])[-1]
         view, cursor = await self._changes.since(since) if since else (await self._ledger.view(), "")
         payload = view_payload(self._ledger.domain, view.head, view.at_us, view.accounts)
         accounts = {name: list(row) for name, row in view.accounts.items()}

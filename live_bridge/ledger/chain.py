@@ -154,9 +154,12 @@ class Genesis(NamedTuple):
         """Return the credits minted for each new account. Only a change of its line adds or removes any."""
         return self.initial_credit_micro + self.initial_stake_micro
 
+    def unix_s(self, at_us: int) -> float:
+        return self.founded_us / MICROSECONDS + at_us / self.speed_micro
+
     def day(self, at_us: int) -> str:
         """Return the date in UTC of a time on the ledger's clock."""
-        return time.strftime("%Y-%m-%d", time.gmtime(self.founded_us / MICROSECONDS + at_us / self.speed_micro))
+        return time.strftime("%Y-%m-%d", time.gmtime(self.unix_s(at_us)))
 
     def at_us(self, unix_s: float) -> int:
         """Return the market microseconds since the genesis, never below 0."""

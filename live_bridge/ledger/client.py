@@ -28,6 +28,7 @@ from live_bridge.ledger.chain import (
 )
 from live_bridge.ledger.local import View
 from live_bridge.ledger.rate import SignedRate
+from live_bridge.ledger.steady_clock import SteadyClock
 from live_bridge.ledger.store import StoreError
 from live_bridge.ledger.transactions import Transaction, TransactionError, decode_voucher, encode, transaction_id, validate
 from live_bridge.ledger.vouchers import PresentedVoucher
@@ -57,6 +58,9 @@ class LedgerClient:
         """Called with each reading of the accounts."""
         self.accept_restart: Callable[[bool], bool] = lambda _is_shorter: False
         """Called when the ledger has restarted, perhaps from a backup; returns whether to forget what it has shown before."""
+        self.is_witness: Callable[[], bool] = lambda: False
+        """Whether to report this host's time to the ledger. Neither the keeper nor a command, which may run beside it, does."""
+        self._own_clock = SteadyClock(time.time)
         self._client = client
         self._url = url.rstrip("/")
         self._patience_s = patience_s
@@ -140,8 +144,11 @@ class LedgerClient:
         self._height, self._cursor, self._accounts, self._receipts, self._clock = 0, "0", {}, {}, None
 
     async def _read_changes(self) -> None:
+        query = f"since={quote(self._cursor)}"
+        if self.is_witness() and not self._own_clock.has_stepped:  # the ledger may share the host, and so the step
+            query += f"&clock={max(int(time.time()), 0)}"
         try:
-            value = await read_json(self._client, "GET", f"{self._url}{PREFIX}accounts?since={quote(self._cursor)}", b"")
+            value = await read_json(self._client, "GET", f"{self._url}{PREFIX}accounts?{query}", b"")
             view = read_view(value, self.genesis, self._cursor)
         except (HttpError, ChainError) as error:
             raise StoreError(f"{self._url}: {error}") from error
@@ -160,6 +167,7 @@ class LedgerClient:
         self._height = view.head.place
         self._cursor = cursor
         self.on_head(view.head)
+        self._own_clock.witness(self.genesis.unix_s(view.at_us))
         self._accounts |= view.accounts
         if self._clock is None or view.at_us > self._clock[0]:  # a repeated answer must not stop the clock
             self._clock = view.at_us, time.monotonic()

@@ -6,7 +6,7 @@ from datetime import timedelta
 from pathlib import Path
 
 from live_bridge.identity import Identity
-from live_bridge.ledger.chain import MICROSECONDS, ChainEntry, Genesis
+from live_bridge.ledger.chain import ChainEntry, Genesis
 from live_bridge.ledger.local import FILE, KEY
 
 SECOND_FILE = "ledger-copy.sqlite"
@@ -32,7 +32,7 @@ def synced_at(path: Path, genesis: Genesis, head: ChainEntry) -> float:
     """Return that time, or else the time of the copy's last entry."""
     with suppress(OSError, ValueError):
         return int(sync_file(path).read_text(encoding="ascii"))
-    return genesis.founded_us / MICROSECONDS + head.at_us / genesis.speed_micro
+    return genesis.unix_s(head.at_us)
 
 
 def describe_age(path: Path, genesis: Genesis, head: ChainEntry) -> str:

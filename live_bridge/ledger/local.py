@@ -30,6 +30,7 @@ from live_bridge.ledger.chain import (
 )  # fmt: skip
 from live_bridge.ledger.rate import SignedRate, rate_of_ledger
 from live_bridge.ledger.rules import LedgerRules
+from live_bridge.ledger.steady_clock import AGREEMENT_S, SteadyClock
 from live_bridge.ledger.store import AccountRow, MemoryStore, Store, StoreError, balances, record_of
 from live_bridge.ledger.transactions import LedgerDomain, Transaction, TransactionError, VerifiedTransaction, check
 from live_bridge.training_terms import DEFAULT_RATE
@@ -129,6 +130,7 @@ class LocalLedger:
         self.rate = SignedRate.sign(identity, DEFAULT_RATE)
         self._book = LedgerRules(genesis)
         self._unix_s = unix_s
+        self.clock = SteadyClock(unix_s)
         self._count = count
         self._write_error = ""
         self._write_failed_s = -math.inf
@@ -176,6 +178,13 @@ class LocalLedger:
         """Why the latest transactions could not be stored; empty if they were."""
         return self._write_error if time.monotonic() - self._write_failed_s < _WRITE_ERROR_S else ""
 
+    async def guard_clock(self) -> None:
+        """Take the time from `clock`. If the system time is far from the last entry, first let other nodes confirm it."""
+        self._unix_s = self.clock
+        head, accounts, _ = await self.store.holdings(0)
+        if abs(self.clock() - self.genesis.unix_s(head.at_us)) > AGREEMENT_S:
+            self.clock.doubt(self.genesis.unix_s(head.at_us), has_witnesses=len(accounts) > 1)
+
     def now_us(self) -> int:
         return self.genesis.at_us(self._unix_s())
 
@@ -187,6 +196,7 @@ class LocalLedger:
 
         errors   StoreError: the result is unknown; send the transactions again
         """
+        await self.clock.until_trusted()
         if any(task.done() for task in self._tasks[:2]):
             raise StoreError("ledger: is closed")
         done: asyncio.Future[list[TransactionReceipt]] = asyncio.get_running_loop().create_future()
@@ -199,6 +209,7 @@ class LocalLedger:
 
     async def tick(self) -> None:
         """Refund expired holds."""
+        await self.clock.until_trusted()
         await self.store.write((), self.now_us, self._book.apply)
 
     async def accounts(self) -> dict[str, Balances]:
@@ -209,6 +220,7 @@ class LocalLedger:
 
     async def view(self) -> View:
         """Read all accounts and the head of the journal."""
+        await self.clock.until_trusted()
         at_us = self.now_us()
         holdings = await self.store.holdings(at_us)
         if holdings.due:
@@ -364,7 +376,8 @@ async def open_ledger(settings: NodeSettings, unix_s: Callable[[], float], count
     ledger = await start_ledger(settings, identity, unix_s, count, creates=not (had_one and is_kept))
     try:
         ledger.rate = rate_of_ledger(settings, identity, is_new=not (had_one and is_kept))
-    except UserError:
+        await ledger.guard_clock()
+    except (UserError, StoreError):
         await ledger.close()
         raise
     if is_kept and not had_one:

@@ -455,6 +455,24 @@ def _connect(path: Path, cleanup: ExitStack) -> sqlite3.Connection:
     return db
 
 
+def is_damaged(path: Path) -> bool:
+    """Read a whole database through a new connection, since an open one has cached its pages.
+
+    errors   StoreError if that says nothing about the file, as on a full disk
+    """
+    if not path.exists() or not path.stat().st_size:
+        return True
+    try:
+        with closing(sqlite3.connect(path, timeout=0.1)) as db:
+            return db.execute("PRAGMA integrity_check(1)").fetchall() != [("ok",)]
+    except sqlite3.OperationalError as error:
+        raise StoreError(
+            f"{path}: cannot be used: {error}; check its disk, and close any other program that has it open"
+        ) from error
+    except (sqlite3.DatabaseError, UnicodeDecodeError):
+        return True
+
+
 def _create_file(path: Path, content: bytes) -> None:
     """Create a file whole or not at all. If another store has created it meanwhile, that one stays."""
     path.parent.mkdir(exist_ok=True)

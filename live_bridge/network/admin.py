@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import time
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
@@ -49,7 +48,7 @@ class Admin:
                 return self._list()
             case ["invite", float(valid_s)]:
                 self._require_keeper()
-                return self._mesh.invites.issue(self._mesh.roster, time.time(), valid_s).encode()
+                return self._mesh.invites.issue(self._mesh.roster, self._mesh.unix_s(), valid_s).encode()
             case ["remove", str(name), *forced]:
                 return await self._review_removed(name, is_forced=any(forced)) or await self._remove(self._other_member(name))
             case ["collect"]:

@@ -21,6 +21,7 @@ from live_bridge.engine.fleet import EngineManager
 from live_bridge.engine.periodic import Round, cancel_all, start_rounds
 from live_bridge.errors import UnreachableError, UserError
 from live_bridge.http.client import HttpClient
+from live_bridge.identity import IdentityError
 from live_bridge.ledger.chain import MICROSECONDS, ChainError
 from live_bridge.ledger.client import LedgerClient
 from live_bridge.ledger.credit import CreditLines
@@ -75,6 +76,7 @@ class LocalParts:
     models: ModelCatalog
     delegation_client: DelegationClient
     books: Books
+    storage_is_open: asyncio.Event
     accountant: Accountant
     rate: RateFollower
     background: Collection[asyncio.Future[object]]  # the running tasks of `NodeContext.spawn`
@@ -162,7 +164,10 @@ class NetworkConnector:
                 peers = await self._find_peers()
             if self.network is None:
                 await self._clones.check()
-            return await self._connect_ledger(peers[0]["ledger"] if peers else None)
+            try:
+                return await self._connect_ledger(peers[0]["ledger"] if peers else None)
+            except (IdentityError, OSError) as error:
+                raise (error if isinstance(error, UserError) else UserError(f"ledger: {error}")) from None
 
         async def meet_peers() -> None:
             try:
@@ -170,6 +175,9 @@ class NetworkConnector:
             finally:
                 peers.clear()
 
+        if not self._parts.storage_is_open.is_set():
+            self._retrier.start_is_over.set()
+            await self._parts.storage_is_open.wait()
         self._absent = [] if self.network else load_known_peers(self._data_dir)
         self._clones = UrlCloneCheck(self._node, self._parts.client, self._address_policy)
         try:

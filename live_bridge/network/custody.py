@@ -63,6 +63,7 @@ class Custody:
                     self.copy = Replica(self._data_dir, self.genesis, self._pages, self._warn)
                     with suppress(OSError):  # each update tries again, and warns
                         await self.copy.open()
+                    self._wake.set()  # it is checked even if the keeper is down
                 self._follower = mesh.spawn(self._follow())
             elif mesh.roster.successor == mesh.me:
                 self._wake.set()
@@ -83,6 +84,7 @@ class Custody:
         copy = self.copy
         if copy is None:
             return False
+        problems = self._node.status.problems
         try:
             if with_key:
                 await copy.replace_own_ledger()
@@ -91,17 +93,23 @@ class Custody:
                 await self._fetch_key()
         except HttpError:
             self._warn("the copy of the ledger is not being updated: the keeper does not answer")
+            if copy.synced_s is None:
+                problems.record("copy", "the copy of the ledger is empty until the keeper answers", check="ledger")
         except OSError as error:
-            self._warn(f"the copy of the ledger cannot be stored: {error}; free its disk, or move a damaged file away and restart")
+            problems.record("copy", f"the copy of the ledger cannot be stored: {error}; check its disk", check="disk")
         except (AuditFailure, KeyError, TypeError, ValueError) as error:
-            self._warn(f"the copy of the ledger has stopped: {error}; check the keeper with `live_bridge ledger audit`")
+            advice = "check it and the keeper's ledger with `live_bridge ledger audit`"
+            problems.record("copy", f"the copy of the ledger has stopped: {error}; {advice}", check="ledger")
         else:
+            problems.clear("copy")
             return True
         return False
 
     async def take_over(self) -> str:
         """Become the keeper, once the copy has opened as the ledger; return where it continues."""
         async with self._lock:
+            if self.copy and await self.copy.is_damaged():
+                raise UserError("the copy of the ledger is damaged; stop this node, and put in that from a backup of any member")
             ledger = self.ledger or await self._open()
             head = await ledger.store.head()
             self._mesh.amend(successor="")
@@ -136,6 +144,8 @@ class Custody:
             self.ledger = await open_ledger(settings, time.time, self._node.metrics.refused)
         except (StoreError, ChainError) as error:
             raise ledger_error(error) from None
+        self._mesh.unix_s = self.ledger.clock
+        self._node.status.problems.clear("copy")
         sync_file(self._data_dir / FILE).unlink(missing_ok=True)
         self.api = LedgerApi(self.ledger, self._node.metrics.refused, self.approvals.refusal)
         if not roster.genesis:

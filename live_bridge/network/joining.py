@@ -185,7 +185,7 @@ def _check(settings: NodeSettings, folder: Path) -> None:
         rule = "ledger.url: must be null" if settings.ledger.url else "ledger.storage: must not be memory"
         raise UserError(f"{rule} in an invite-only network, whose keeper stores the ledger; leave the setting out")
     nearest = next(path for path in (folder, *folder.absolute().parents) if os.access(path, os.F_OK))
-    if not nearest.is_dir() or not os.access(nearest, os.W_OK | os.X_OK):
+    if not nearest.is_dir() or not (os.access(nearest, os.W_OK | os.X_OK) or os.access(folder / NETWORK_FILE, os.R_OK)):
         raise UserError(f"data_dir: {folder}: cannot be written; name another folder")
 
 

@@ -72,6 +72,7 @@ class Mesh:
         self.clones = CloneGuard(identity)
         self._is_stopping = False
         self.invites = Invites(self._data_dir)
+        self.unix_s: Callable[[], float] = time.time  # for invites; the ledger's clock, once there is one
         self.releases = MemberReleases(self._data_dir, self.me)
         self._versions: dict[str, str] = {}
         self._relay = Relay(settings.members.relay_mbps * 1e6 / 8)
@@ -265,7 +266,7 @@ class Mesh:
             if len(members) > MAX_MEMBERS:
                 raise UserError(f"the network is full at {MAX_MEMBERS} members; `live_bridge members remove` makes room")
             if peer not in self.roster.members or self.invites.user_of(secret) != peer:  # else it repeats an unfinished join
-                with self.invites.redeeming(secret, peer, time.time()):
+                with self.invites.redeeming(secret, peer, self.unix_s()):
                     self.amend(members=members)
         if peer not in self.roster.members:
             raise UserError(f"node {peer[:8]} was removed from the network, or never joined it; join with a new invite")

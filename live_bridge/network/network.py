@@ -113,6 +113,7 @@ class Network:
         ledger = LedgerClient(self._client, KEEPER, self._custody.genesis, factory.LEDGER_PATIENCE_S)
         ledger.on_head = self._custody.note_head
         ledger.accept_restart = self._accept_restart
+        ledger.is_witness = lambda: self._mesh.roster.keeper != self._mesh.me
         return factory.LedgerHandle(ledger, "", None)
 
     async def _listen(self) -> None:
@@ -142,7 +143,8 @@ class Network:
             try:
                 await self._read_copy()
             except OSError as error:
-                self._warn(f"the copy of the ledger cannot be read, so trade waits for the keeper: {error}")
+                text = f"the copy of the ledger cannot be read, so trade waits for the keeper: {error}"
+                self._node.status.problems.record("copy", text, check="disk")
             for step in (self._mesh.keep_relays, self._greet):
                 with suppress(TimeoutError):
                     await asyncio.wait_for(step(), _PROBE_S)

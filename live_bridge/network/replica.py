@@ -1,6 +1,7 @@
 """A member's copy of the ledger. Each entry is verified as in an audit before it is stored, so the copy can replace the ledger."""
 
 import asyncio
+import math
 import sqlite3
 import time
 from collections.abc import Callable, Sequence
@@ -8,15 +9,21 @@ from contextlib import suppress
 from pathlib import Path
 from tempfile import mkdtemp
 
+from live_bridge.http.types import HttpError
 from live_bridge.ledger.audit import PAGE, AuditFailure, Pages, verify_transaction
 from live_bridge.ledger.chain import ChainEntry, Genesis, TransactionReceipt, genesis_entry
 from live_bridge.ledger.copies import copy_path, sync_file, synced_at
 from live_bridge.ledger.local import FILE, KEY
 from live_bridge.ledger.rate import OWN_FILE
 from live_bridge.ledger.rules import LedgerRules
-from live_bridge.ledger.sqlite import SqliteStore, archive_of
+from live_bridge.ledger.sqlite import SqliteStore, archive_of, is_damaged
 from live_bridge.ledger.store import OPEN, Batch, StoreError
 from live_bridge.ledger.transactions import VerifiedTransaction
+
+_CHECK_S, _CHECK_SHARE = 5.0, 0.002
+"""Minimum wall-clock seconds between two checks of the whole file, and the share of time that they may take."""
+_REPLACE_S = 3600.0
+"""Minimum wall-clock seconds between two replacements of a damaged copy, since the disk may be at fault."""
 
 
 class DivergedError(Exception):
@@ -32,7 +39,7 @@ class Replica:
         self._path = copy_path(data_dir, genesis)
         self._lock = asyncio.Lock()
         self._store: SqliteStore | None = None
-        self._may_replace = True  # once only, since the disk may be at fault
+        self._replaced_s = self._next_check_s = -math.inf
         self.head: ChainEntry | None = None
         self.synced_s: float | None = None
         """Unix time at which it last matched the ledger; None while it is empty."""
@@ -52,10 +59,13 @@ class Replica:
             self.head = await self._store.head()
         except StoreError as error:
             await self.close()
-            if isinstance(error.__cause__, sqlite3.OperationalError) or not self._may_replace:  # such as a full disk
+            if isinstance(error.__cause__, sqlite3.OperationalError):  # such as a full disk
                 raise
-            self._may_replace = False
-            await self._start_over(str(error).partition(";")[0])
+            await self._replace_damaged(str(error).partition(";")[0])
+            return
+        if not self.head.place and self._path.name == FILE and (self._data_dir / KEY).exists():  # a takeover would open it
+            await self.close()
+            await self._replace_damaged(f"{self._path}: has lost its entries")
             return
         if not is_same_ledger:
             await self._start_over(f"{self._path}: belongs to another ledger")
@@ -71,6 +81,8 @@ class Replica:
         async with self._lock:
             if self._store is None:
                 await self.open()
+            if time.monotonic() >= self._next_check_s:
+                await self._repair()
             if head is None or head != self.head:
                 try:
                     await catch_up(self.store, self._genesis, self._pages)
@@ -81,6 +93,25 @@ class Replica:
             self.synced_s = time.time()
             with suppress(OSError), sync_file(self._path).open("r+", encoding="ascii") as file:  # in place: it is never empty
                 file.write(str(int(self.synced_s)))
+
+    async def is_damaged(self) -> bool:
+        return await asyncio.to_thread(is_damaged, self._path)
+
+    async def _repair(self) -> None:
+        started_s = time.monotonic()
+        if await self.is_damaged():
+            try:
+                await self._pages(0, 1)
+            except HttpError:  # what is left of it may be all that there is
+                raise StoreError(f"{self._path}: is damaged, and is replaced once the keeper answers") from None
+            await self._replace_damaged(f"{self._path}: is damaged")
+        self._next_check_s = started_s + max(_CHECK_S, (time.monotonic() - started_s) / _CHECK_SHARE)
+
+    async def _replace_damaged(self, reason: str) -> None:
+        if time.monotonic() < self._replaced_s + _REPLACE_S:
+            raise StoreError(f"{reason}, for the second time within an hour")
+        self._replaced_s = time.monotonic()
+        await self._start_over(reason)
 
     async def replace_own_ledger(self) -> None:
         """Move the copy to where a takeover opens it, if the folder's earlier ledger is there."""

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from live_bridge.errors import SettingsError, UnreachableError, UserError
+from live_bridge.ledger.local import KEY
 from live_bridge.observability.faults import NetworkProblems
 from live_bridge.observability.status import NodeStatus
 from live_bridge.peers.clones import CloneError
@@ -26,14 +27,18 @@ class Retrier:
     def __init__(self, problems: NetworkProblems, data_dir: Path) -> None:
         self._problems = problems
         self._has_met_peers = any((data_dir / name).exists() for name in (MET_FILE, "peer_models.json"))
+        self._own_files = (f"{data_dir}/", KEY) if (data_dir / "event_log.jsonl").exists() else ()  # a failed start leaves no log
         self.start_is_over = asyncio.Event()
         """Once it is set, the node does not wait for its network, and no error ends it."""
 
     def is_mistake(self, error: UserError) -> bool:
-        """Return whether an error ends the start. If a node has worked with peers before, the cause may lie with them."""
+        """Return whether an error ends the start. If a node has worked with peers before, the cause may lie with them.
+
+        If it has served before, one of its files that cannot be used is no mistake either.
+        """
         if self.start_is_over.is_set() or isinstance(error, UnreachableError):
             return False
-        return isinstance(error, SettingsError) or not self._has_met_peers
+        return isinstance(error, SettingsError) or not (self._has_met_peers or any(name in str(error) for name in self._own_files))
 
     async def run(self, step: Callable[[], Awaitable[T]]) -> T:
         """Repeat a step until it succeeds, and show its latest error until then."""

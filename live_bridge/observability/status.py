@@ -291,7 +291,9 @@ class NodeStatus:
 
     def present_faults(self) -> dict[str, str]:
         faults = self.faults.report(is_ledger_away=self.is_ledger_away and not self.alone_reason, has_vouchers=self._has_vouchers())
-        faults |= self.problems.faults_by_check()
+        for check, text in self.problems.faults_by_check().items():
+            fault = faults.get(check, "")
+            faults[check] = text if fault in text else f"{fault}; {text}"
         return faults | ({"credit": self.lack_of_credit()} if self._credit() == "exhausted" else {})
 
     def arrived(self) -> None:

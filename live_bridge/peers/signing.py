@@ -8,6 +8,7 @@ import hashlib
 import os
 from base64 import b64decode, b64encode
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -48,6 +49,7 @@ REASONS = {
 """Reasons for rejecting a message -> HTTP status and text. A `duplicate` gets the stored reply, if there is one."""
 PREFIX, SUFFIX = "messages-", ".seen"
 """Names of the files of received messages."""
+_MIN_SKIP_S = 120.0
 
 
 class Reply(NamedTuple):
@@ -84,6 +86,7 @@ class _Generation:
         self.entries: dict[bytes, Entry] = {}
         self.of_sender: dict[bytes, int] = {}
         self.reply_bytes = 0
+        self.skipped = (0.0, 0.0)  # unix s; see ReplayCache
         self.path: Path | None = None
         self.file = -1
 
@@ -103,8 +106,8 @@ class ReplayCache:
     There are two generations, each as long as the lifetime of a message. The older one is dropped as a whole, without sorting or
     compaction.
 
-    Setting the clock back does not make old messages valid: until it has caught up, messages count as expired. If the former time
-    was wrong, delete the files.
+    Setting the clock back does not make old messages valid: until it has caught up, messages count as expired. The exception is the
+    latest period that the clock has skipped. No message from it was accepted, so a corrected clock can continue there.
     """
 
     def __init__(self, folder: Path | None, bounds: ReplayBounds, unix_s: float) -> None:
@@ -116,25 +119,37 @@ class ReplayCache:
         self._bounds = bounds
         self._old = _Generation(0.0)
         self._new = _Generation(unix_s)
-        if folder is None:
-            return
-        folder.mkdir(parents=True, exist_ok=True)
-        paths = sorted(folder.glob(f"{PREFIX}*{SUFFIX}"))
+        self._new.skipped = 0.0, unix_s
+        self._expiry_s = 0.0  # no message so far lasts longer
+        if folder is not None:
+            with suppress(OSError):  # each message tries to open its file again
+                self._load(folder)
+
+    def _load(self, folder: Path) -> None:
+        paths = sorted(folder.glob(f"{PREFIX}{'[0-9]' * 15}{SUFFIX}"))
         # without a message there is nothing to protect: a start that has failed for a wrong clock must not leave its time behind
         latest = paths[-2:] if any(path.stat().st_size for path in paths) else []
-        for path in paths[: len(paths) - len(latest)]:
-            path.unlink()
         kept = [_read(path) for path in latest]
         if kept:
             self._new = kept.pop()
+            self._expiry_s = self._new.start_s + 2 * self._bounds.span_s
         if kept:
             self._old = kept.pop()
+        for path in paths[: len(paths) - len(latest)]:
+            path.unlink()
         self._open(self._new)
 
     @property
     def floor_s(self) -> float:
         """Return the latest time (unix s) seen so far: setting the clock back must not make old messages valid."""
         return self._new.start_s
+
+    def now_s(self, unix_s: float) -> float:
+        """Return the time by which messages expire."""
+        return max(unix_s, self._new.skipped[0] if self._is_skipped(unix_s) else self.floor_s)
+
+    def _is_skipped(self, unix_s: float) -> bool:
+        return unix_s + self._bounds.span_s < self._new.skipped[1]
 
     def __len__(self) -> int:
         return len(self._old.entries) + len(self._new.entries)
@@ -148,12 +163,16 @@ class ReplayCache:
 
         errors   OSError when it cannot be written: the message must then have no effect, either
         """
-        if unix_s >= self._new.start_s + self._bounds.span_s:
+        if self._is_skipped(unix_s):
+            self._rewind(unix_s)
+        elif unix_s >= self._new.start_s + self._bounds.span_s:
             self._turn(unix_s)
         new = self._new
         if len(new.entries) >= self._bounds.messages or new.of_sender.get(sender, 0) >= self._bounds.of_one_sender:
             return False
-        self._write(new, orjson.dumps([sender.hex(), key.hex(), digest.hex()]))
+        comment = b"" if new.entries else b"# %f %f\n" % new.skipped  # earlier releases skip what is not JSON
+        self._write(new, comment + orjson.dumps([sender.hex(), key.hex(), digest.hex()]))
+        self._expiry_s = max(self._expiry_s, unix_s + self._bounds.span_s)
         new.add(sender, key, digest)
         return True
 
@@ -181,18 +200,29 @@ class ReplayCache:
         if self._old.path is not None:
             self._old.path.unlink(missing_ok=True)
         self._old, self._new = self._new, _Generation(unix_s)
-        if self._folder is not None:
-            self._open(self._new)
+        self._new.skipped = (self._expiry_s, unix_s) if unix_s > self._expiry_s + _MIN_SKIP_S else self._old.skipped
+
+    def _rewind(self, unix_s: float) -> None:
+        self.close()
+        for generation in (self._old, self._new):
+            if generation.path is not None:
+                generation.path.unlink(missing_ok=True)
+        self._old = _Generation(0.0)
+        self._new = _Generation(unix_s)
+        self._expiry_s = unix_s
 
     def _open(self, generation: _Generation) -> None:
         assert self._folder is not None
+        self._folder.mkdir(parents=True, exist_ok=True)
         if generation.path is None:
             generation.path = self._folder / f"{PREFIX}{int(generation.start_s * 1000):015d}{SUFFIX}"
         generation.file = os.open(generation.path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
 
     def _write(self, generation: _Generation, line: bytes) -> None:
-        if generation.file < 0:
+        if self._folder is None:
             return
+        if generation.file < 0:
+            self._open(generation)
         line = b"\n" + line  # a leading line break ends a line that a crash or a full disk has left incomplete
         if os.write(generation.file, line) != len(line):
             raise OSError(f"{generation.path}: the disk is full")
@@ -203,20 +233,16 @@ def _read(path: Path) -> _Generation:
     generation = _Generation(int(path.name[len(PREFIX) : -len(SUFFIX)]) / 1000)
     generation.path = path
     for line in path.read_bytes().splitlines():
-        try:
-            fields = orjson.loads(line)
-        except orjson.JSONDecodeError:
-            continue
-        if len(fields) == 3:
-            sender, key, digest = (bytes.fromhex(field) for field in fields)
-            generation.add(sender, key, digest)
-        else:
-            entry = generation.entries.get(bytes.fromhex(fields[0]))
-            if entry is None:
-                continue
-            headers = [(name.encode("latin-1"), value.encode("latin-1")) for name, value in fields[2]]
-            entry.reply = Reply(fields[1], headers, b64decode(fields[3]))
-            generation.reply_bytes += len(entry.reply.body)
+        with suppress(ValueError, TypeError, LookupError, AttributeError):
+            if line.startswith(b"# "):
+                first_s, last_s = map(float, line.split()[1:])
+                generation.skipped = first_s, min(last_s, generation.start_s)
+            elif len(fields := orjson.loads(line)) == 3:
+                generation.add(*map(bytes.fromhex, fields))
+            else:
+                headers = [(name.encode("latin-1"), value.encode("latin-1")) for name, value in fields[2]]
+                reply = generation.entries[bytes.fromhex(fields[0])].reply = Reply(fields[1], headers, b64decode(fields[3]))
+                generation.reply_bytes += len(reply.body)
     return generation
 
 
@@ -284,7 +310,7 @@ class MessageSigner:
         stamp = _stamp(request.headers)
         if isinstance(stamp, str):
             return self._refuse(stamp)
-        now_s = max(unix_s, self._replays.floor_s)
+        now_s = self._replays.now_s(unix_s)
         reason = self._stale(stamp, request.path, request.query, now_s)
         if reason:
             return self._refuse(reason)

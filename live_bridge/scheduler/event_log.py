@@ -206,7 +206,10 @@ def _refuse_lost_numbers(value: Any, line: Any) -> None:
 
 def _locked(path: Path) -> int:
     lock = path.with_suffix(".lock")
-    handle = os.open(lock, os.O_RDWR | os.O_CREAT, 0o600)
+    try:
+        handle = os.open(lock, os.O_RDWR | os.O_CREAT, 0o600)
+    except OSError:  # a read-only or full disk
+        handle = os.open(lock if os.access(lock, os.R_OK) else path.parent, os.O_RDONLY)
     try:
         try:
             fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -88,7 +88,9 @@ class Accountant:
                 self._books.turnover.gpu_cost += cost
 
     async def save(self) -> None:
-        if self._books.add_gpu_costs(self._unsaved):
+        cashier = self._buyer.cashier  # the ledger's clock is the steadier one
+        is_day_unknown = cashier and cashier.is_ledger_away and self._node.status.faults.clocks.describe()
+        if not is_day_unknown and self._books.add_gpu_costs(self._unsaved, cashier.day() if cashier else ""):
             self._unsaved.clear()
         is_member = self._node.runner.view.is_member
         self._books.record_names((record.id, record.name) for record in self._node.directory.records() if is_member(record.id))

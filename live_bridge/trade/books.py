@@ -7,12 +7,14 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, NamedTuple
+from tempfile import mkdtemp
+from typing import Any, NamedTuple, Self
 
 import orjson
 
 from live_bridge.errors import UserError
 from live_bridge.execution.framing import Deadline, Delivery
+from live_bridge.ledger.sqlite import is_damaged
 from live_bridge.ledger.transactions import Settle
 from live_bridge.ledger.vouchers import Series, Voucher
 from live_bridge.trade.asks import Usage
@@ -20,6 +22,7 @@ from live_bridge.trade.tabs import Tab
 from wwwserve.market.market_config import MICRO
 
 FILE = "books.sqlite"
+DAMAGED_PREFIX = "books-damaged-"
 _LOG = logging.getLogger(__name__)
 _TABLES = """
 PRAGMA journal_mode = WAL;
@@ -67,6 +70,11 @@ INSERT INTO tab_trades VALUES (?, ?, ?, ?, ?, 1, ?, ?, ?, ?, ?) ON CONFLICT (led
 requests = requests + 1, micro = micro + excluded.micro, unverified = unverified + excluded.unverified,
 prompt = prompt + excluded.prompt, cached = cached + excluded.cached, output = output + excluded.output
 """
+_CLOSE_SPENDING = """
+INSERT INTO spending SELECT day, ? - held_micro FROM unsettled WHERE hold_id = ?
+ON CONFLICT (day) DO UPDATE SET micro = micro + excluded.micro
+"""
+_MAX_UNWRITTEN = 100_000
 _Statement = tuple[str, tuple[object, ...]]
 
 
@@ -136,7 +144,8 @@ class Books:
         """Without a folder, the books last as long as the process."""
         self._path = data_dir / FILE if data_dir else ":memory:"
         self._unix_s = unix_s
-        self._is_failing = False
+        self.is_failing = False
+        self._unwritten: list[_Statement] = []
         self.turnover = Turnover()
         self.reserved_micro = 0
         """For running purchases by voucher. They end with the process, so this is not stored."""
@@ -147,6 +156,26 @@ class Books:
             self._db.executescript(_TABLES)
         except (OSError, sqlite3.Error) as error:
             raise self._unusable(error) from None
+
+    @classmethod
+    def detached(cls) -> Self:
+        """Return empty books that store nothing until `attach`."""
+        books = cls()
+        books._db.execute("PRAGMA query_only = ON")
+        books.is_failing = True
+        return books
+
+    def attach(self, data_dir: Path) -> None:
+        """Continue with a folder's books, or raise OSError. Damaged ones move to a folder within it, and new ones begin."""
+        if (data_dir / FILE).exists() and is_damaged(data_dir / FILE):
+            folder = Path(mkdtemp(prefix=DAMAGED_PREFIX, dir=data_dir))
+            for path in sorted(data_dir.glob(f"{FILE}*"), reverse=True):  # no new file may begin beside the old log
+                path.rename(folder / path.name)
+        stored = Books(data_dir)
+        self._db.close()
+        self._db = stored._db
+        self._path = stored._path
+        self.is_failing = False
 
     def _unusable(self, reason: object) -> BooksError:
         way_out = "restore it, or delete it, which loses the models and GPU costs of statements"
@@ -160,27 +189,25 @@ class Books:
         except sqlite3.Error as error:
             raise self._unusable(error) from None
 
-    def check(self) -> None:
-        """Find a damaged page before a request does."""
-        if self._read("PRAGMA quick_check(1)") != [("ok",)]:
-            raise self._unusable("the file is damaged")
-
     def close(self) -> None:
         self._db.close()
 
-    def _write(self, *statements: _Statement) -> bool:
-        """Execute statements in one transaction; return whether they are stored."""
+    def _write(self, *statements: _Statement, keep: bool = False) -> bool:
+        """Execute statements in one transaction; return whether they are stored. With `keep`, later writes repeat failed ones."""
         try:
             with self._db:
-                for sql, values in statements:
+                for sql, values in (*self._unwritten, *statements):
                     self._db.execute(sql, values)
         except sqlite3.Error as error:
-            if not self._is_failing:
+            if not self.is_failing:
                 _LOG.warning("%s: cannot be written: %s; a node with a budget buys nothing until it can", self._path, error)
-            self._is_failing = True
+            self.is_failing = True
+            if keep and isinstance(error, sqlite3.OperationalError) and len(self._unwritten) < _MAX_UNWRITTEN:
+                self._unwritten += statements
         else:
-            self._is_failing = False
-        return not self._is_failing
+            self.is_failing = False
+            self._unwritten.clear()
+        return not self.is_failing
 
     @property
     def today(self) -> str:
@@ -205,20 +232,19 @@ class Books:
     def open_purchase(self, escrow: OpenEscrow) -> bool:
         """Count a whole escrow as spent until it is settled; return whether that is stored."""
         spending = _ADD_SPENDING, (escrow.day, escrow.held_micro)
-        return self._write(("INSERT INTO unsettled VALUES (?, ?, ?, ?, ?)", escrow), spending)
+        return self._write(("INSERT INTO unsettled VALUES (?, ?, ?, ?, ?)", escrow), spending, keep=True)
 
     def record_debt(self, hold_id: str, model: str, usage: Usage, owed_micro: int, *, is_verified: bool = True) -> None:
         debt = "UPDATE unsettled SET owed_micro = ? WHERE hold_id = ?", (owed_micro, hold_id)
         marks = [] if is_verified else [("INSERT OR IGNORE INTO unverified VALUES (?)", (hold_id,))]
-        self._write((_ADD_TRADE, (hold_id, model, *usage)), debt, *marks)
+        self._write((_ADD_TRADE, (hold_id, model, *usage)), debt, *marks, keep=True)
 
     def is_unverified(self, hold_id: str) -> bool:
         return bool(self._read("SELECT 1 FROM unverified WHERE hold_id = ?", (hold_id,)))
 
     def close_purchase(self, hold_id: str, paid_micro: int) -> None:
         """Return the rest of an escrow to the budget of its day."""
-        for day, held_micro in self._read("SELECT day, held_micro FROM unsettled WHERE hold_id = ?", (hold_id,)):
-            self._write(("DELETE FROM unsettled WHERE hold_id = ?", (hold_id,)), (_ADD_SPENDING, (day, paid_micro - held_micro)))
+        self._write((_CLOSE_SPENDING, (paid_micro, hold_id)), ("DELETE FROM unsettled WHERE hold_id = ?", (hold_id,)), keep=True)
         if paid_micro:
             self.turnover.purchases += 1
             self.turnover.spent += paid_micro / MICRO
@@ -229,7 +255,7 @@ class Books:
     def save_settlement(self, journal: str, payee: str, terms: Settle, sequence: int = 0, place: int = 0) -> None:
         """An escrow's settlement is pending, then confirmed by a receipt with its `place`, and then verified in the journal."""
         row = terms.hold_id, journal, payee, orjson.dumps(terms), self.today, "confirmed" if place else "pending", sequence, place
-        self._write(("REPLACE INTO settlements VALUES (?, ?, ?, ?, ?, ?, ?, ?)", row))
+        self._write(("REPLACE INTO settlements VALUES (?, ?, ?, ?, ?, ?, ?, ?)", row), keep=True)
 
     def settlement(self, hold_id: str) -> Settle | None:
         rows = self._read("SELECT terms FROM settlements WHERE hold_id = ?", (hold_id,))
@@ -256,12 +282,12 @@ class Books:
         self._write(("DELETE FROM settlements WHERE state = 'verified' AND day < ?", (first_day,)))
 
     def record_sale(self, hold_id: str, model: str, usage: Usage, billed_micro: int) -> None:
-        self._write((_ADD_TRADE, (hold_id, model, *usage)))
+        self._write((_ADD_TRADE, (hold_id, model, *usage)), keep=True)
         if billed_micro:
             self.turnover.sales += 1
             self.turnover.earned += billed_micro / MICRO
 
-    def save_tab(self, ledger: str, tab: Tab, *more: _Statement, spent_micro: int = 0) -> bool:
+    def save_tab(self, ledger: str, tab: Tab, *more: _Statement, spent_micro: int = 0, keep: bool = True) -> bool:
         """Store a tab, and count spending against the budget of its day; return whether that has worked."""
         row = (
             ledger,
@@ -273,7 +299,7 @@ class Books:
             tab.uncleared_micro,
         )
         spending = [(_ADD_SPENDING, (tab.series.day, spent_micro))] if spent_micro else []
-        return self._write(("REPLACE INTO tabs VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)", row), *spending, *more)
+        return self._write(("REPLACE INTO tabs VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)", row), *spending, *more, keep=keep)
 
     def record_trade(self, ledger: str, tab: Tab, trade: Trade, *, is_sale: bool) -> None:
         """Store a trade by voucher, together with its tab. The seller names the tab's day, so the budget uses this node's own."""
@@ -305,7 +331,7 @@ class Books:
 
     def record_free_trade(self, model: str, peer: str, usage: Usage, *, is_sale: bool) -> None:
         """Count a request at price 0, of which the ledger has no payment."""
-        self._write((_ADD_FREE_TRADE, (self.today, model, peer, is_sale, *usage)))
+        self._write((_ADD_FREE_TRADE, (self.today, model, peer, is_sale, *usage)), keep=True)
 
     def free_trades(self) -> list[tuple[str, str, str, bool, int, int, int, int]]:
         """Return day, model, peer, whether this node sold, requests, and their Usage."""
@@ -316,8 +342,8 @@ class Books:
         rows = self._read("SELECT model, prompt, cached, output FROM trades WHERE hold_id = ?", (hold_id,))
         return next(((model, Usage(*usage)) for model, *usage in rows), None)
 
-    def add_gpu_costs(self, credits_by_model: dict[str, float]) -> bool:
-        return self._write(*((_ADD_GPU_COST, (self.today, *item)) for item in credits_by_model.items()))
+    def add_gpu_costs(self, credits_by_model: dict[str, float], day: str = "") -> bool:
+        return self._write(*((_ADD_GPU_COST, (day or self.today, *item)) for item in credits_by_model.items()))
 
     def gpu_costs(self) -> list[tuple[str, str, float]]:
         """Return day, model and credits."""

@@ -5,6 +5,7 @@ import logging
 from collections.abc import Callable
 from dataclasses import replace
 from functools import cached_property
+from pathlib import Path
 
 from live_bridge.config import TradeSettings, is_pool
 from live_bridge.execution.framing import Deadline, Delivery
@@ -39,6 +40,11 @@ class Buyer:
         self._wallet = wallet
         self._left_over = books.unsettled()  # by an earlier run
         self.cashier: Cashier | None = None  # in an invite-only network
+
+    def open_books(self, data_dir: Path) -> None:
+        """See Books.attach. No purchase may have begun."""
+        self.books.attach(data_dir)
+        self._left_over = self.books.unsettled()
 
     @cached_property
     def settler(self) -> Settler:
@@ -83,7 +89,10 @@ class Buyer:
 
     def can_afford(self, amount_micro: int) -> bool:
         budget = self.limits.budget_per_day
-        return budget is None or not amount_micro or self.books.spent_today_micro() + amount_micro <= round(budget * MICRO)
+        fits = budget is None or not amount_micro or self.books.spent_today_micro() + amount_micro <= round(budget * MICRO)
+        if self.cashier and not fits:
+            self.cashier.refused_s[""] = self.cashier.now()
+        return fits
 
     def _budget_left_micro(self) -> float:
         """Return what today's payments have left of the budget, whatever open escrows hold."""
@@ -140,6 +149,7 @@ class Buyer:
         if not self.can_afford(amount_micro):
             return OVER_BUDGET
         if not self.books.open_purchase(escrow) and self.limits.budget_per_day is not None:
+            self.close_escrow(escrow.hold_id, 0)
             return "books_unwritable"
         held = None
         is_sent = not wallet.is_stalled

@@ -1,8 +1,10 @@
 """Keeps a member's tabs in its books, and shows the scheduler its balance as if all vouchers were cleared."""
 
+import math
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 
 from live_bridge.context import NodeContext
 from live_bridge.ledger.chain import NOTHING, Balances
@@ -34,7 +36,10 @@ class Cashier:
         self.is_enabled = is_enabled
         self.limits = node.settings.trade
         self.lines = CreditLines(ledger.genesis)
-        self.tabs = Tabs(node.identity, ledger.genesis.domain, books.tabs(self._ledger_id, self.day(-KEPT_DAYS)))
+        load = partial(books.tabs, self._ledger_id)
+        self.tabs = Tabs(node.identity, ledger.genesis.domain, load(self.day(-KEPT_DAYS)), load)
+        self.refused_s: dict[str, float] = {}
+        """When a purchase by voucher last met a limit, unless one has succeeded since: by seller, or "" for an own limit."""
         self.balances: dict[str, Balances] = {}
         """As last read from the ledger."""
         self.on_debt: Callable[[Tab], None] = lambda _: None
@@ -55,6 +60,10 @@ class Cashier:
     @property
     def is_ledger_away(self) -> bool:
         return self._node.status.is_ledger_away or self._node.status.faults.is_ledger_stalled
+
+    @property
+    def can_store_vouchers(self) -> bool:
+        return not self._books.is_failing
 
     def adopt(self, voucher: Voucher) -> None:
         """See Tabs.adopt. A lost debt counts against the budget again."""
@@ -113,15 +122,21 @@ class Cashier:
         except TransactionError as error:
             self._node.metrics.refused(error.code)
             return None
-        return tab if self._books.save_tab(self._ledger_id, tab) else None
+        return tab if self._books.save_tab(self._ledger_id, tab, keep=False) else None
 
     def reserve(self, amount_micro: int) -> bool:
         """Set credit aside for a purchase; return whether there was enough."""
         if self.own_balances().credit_micro < amount_micro:
+            self.refused_s[""] = self.now()
             return False
+        self.refused_s.pop("", None)
         self._books.reserved_micro += amount_micro
         self.publish()
         return True
+
+    def budget_left_micro(self) -> float:
+        budget = self.limits.budget_per_day
+        return math.inf if budget is None else budget * MICRO - self._books.spent_today_micro() + self._books.held_today_micro()
 
     def release(self, amount_micro: int) -> None:
         self._books.reserved_micro -= amount_micro
@@ -150,7 +165,7 @@ class Cashier:
         if max_micro > self.room_micro(buyer):
             return None
         tab = self.tabs.tab(Series(buyer, self._me, self.day(), WORK))
-        if not self._books.save_tab(self._ledger_id, tab):
+        if not self._books.save_tab(self._ledger_id, tab, keep=False):
             return None
         self.tabs.running_micro[buyer] += max_micro
         return tab

@@ -1,6 +1,7 @@
 """Reports what is uncleared, and estimates how long a node can trade without the ledger. Times are market seconds."""
 
 import math
+import time
 from collections import Counter, defaultdict, deque
 from typing import NamedTuple
 
@@ -12,6 +13,7 @@ from wwwserve.market.market_config import MICRO
 
 _SAMPLE_S = 5.0
 _WINDOW_S = 600.0
+_DAY_S = 86_400.0
 Pair = tuple[str, str]
 """A buyer and its seller."""
 
@@ -67,6 +69,8 @@ class OutageForecast:
         receivable = sum(tab.uncleared_micro for tab in tabs if tab.series.payee == self._me) / MICRO
         if not self._cashier.is_enabled() or self._me not in self._cashier.balances:
             return TradeOutlook(payable, receivable)
+        if not self._cashier.can_store_vouchers:
+            return TradeOutlook(payable, receivable, has_vouchers=True)
         debts_micro: Counter[Pair] = Counter()
         for tab in tabs:
             if tab.series.purpose == WORK:
@@ -81,22 +85,28 @@ class OutageForecast:
         )
 
     def _buying_left_s(self, debts_micro: Counter[Pair], net_spending: float) -> float:
-        """Sellers do not announce their limits, so this assumes the default."""
+        """Sellers do not announce their limits, so this assumes the default. Only a refusal shows any other."""
         cashier = self._cashier
+        if any(cashier.now() < at_s + _WINDOW_S for at_s in cashier.refused_s.values()):
+            return 0.0
         limit_micro = min(LINE_SHARE * cashier.lines.line_micro(self._me), cashier.balances[self._me].credit_micro)
         own = cashier.own_balances()
         left_s = _seconds_left(own.credit_micro + own.escrow_micro, net_spending)  # most of what is set aside comes back
-        for (buyer, seller), rate in self._rates.items():
+        spending = sum(rate for (buyer, _), rate in self._rates.items() if buyer == self._me)
+        budget_s = _seconds_left(cashier.budget_left_micro(), spending)
+        if budget_s < _DAY_S:  # otherwise a new budget comes first
+            left_s = min(left_s, budget_s)
+        for (buyer, seller), rate in (dict.fromkeys(debts_micro, 0.0) | self._rates).items():
             if buyer == self._me:
                 left_s = min(left_s, _seconds_left(limit_micro - debts_micro[buyer, seller], rate))
         return left_s
 
     def _selling_left_s(self, debts_micro: Counter[Pair], net_earning: float, owed: float) -> float:
         limits = self._cashier.limits
-        if limits.max_uncleared == 0:
+        if limits.max_uncleared == 0 or self._cashier.tabs.has_reached_unsigned_limit(self._cashier.limit_micro, time.monotonic()):
             return 0.0
         left_s = math.inf if limits.max_owed is None else _seconds_left((limits.max_owed - owed) * MICRO, net_earning)
-        for (buyer, seller), rate in self._rates.items():
+        for (buyer, seller), rate in (dict.fromkeys(debts_micro, 0.0) | self._rates).items():
             if seller == self._me:
                 left_s = min(left_s, _seconds_left(self._cashier.limit_micro(buyer) - debts_micro[buyer, seller], rate))
         return left_s

@@ -86,10 +86,12 @@ async def secure_payment(
     """Set credit aside, without the ledger if the seller has offered a tab. Return the reason if that is impossible."""
     cashier = buyer.cashier
     if cashier and (tab := cashier.open_tab(seller, tab_terms)):
+        cashier.refused_s.pop(seller, None)
         if not buyer.can_afford(amount_micro):
             return OVER_BUDGET
         return VoucherPayment(buyer, cashier, tab, amount_micro, allowed_s) if cashier.reserve(amount_micro) else NO_CREDIT
     if cashier and buyer.has_vouchers:
+        cashier.refused_s[seller] = cashier.now()
         if cashier.is_ledger_away:
             return TAB_FULL if tab_terms == TAB_FULL else LEDGER_AWAY
         if cashier.own_balances().credit_micro < amount_micro:  # the ledger does not know the uncleared debts

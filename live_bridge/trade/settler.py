@@ -115,7 +115,9 @@ class Settler:
         if new:
             lost = await self._missing(signed_by, new)
             books.mark_settlements(verified=new.keys() - lost, lost=lost)
-            books.prune_settlements(KEPT_DAYS)
+            ledger = self._wallet.ledger
+            if books.today <= ledger.genesis.day(ledger.now_us()):  # otherwise this host's clock is ahead
+                books.prune_settlements(KEPT_DAYS)
 
     async def _missing(self, signed_by: SignedBy, sequences: dict[str, int]) -> set[str]:
         """Return the escrows whose transaction is not in the journal."""

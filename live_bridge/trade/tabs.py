@@ -5,7 +5,7 @@ This module does no I/O. Times are wall-clock seconds on any monotonic clock.
 
 import math
 from collections import Counter, defaultdict
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 
 from live_bridge.identity import Identity
@@ -61,7 +61,15 @@ class Tab:
 class Tabs:
     """All tabs of one member."""
 
-    def __init__(self, identity: Identity, domain: LedgerDomain, stored: Iterable[Tab] = ()) -> None:
+    def __init__(
+        self,
+        identity: Identity,
+        domain: LedgerDomain,
+        stored: Iterable[Tab] = (),
+        load: Callable[[str], Iterable[Tab]] = lambda _: (),
+    ) -> None:
+        """`load` returns the stored tabs from a day on: under a wrong clock, current ones seem too old to keep in memory."""
+        self._load = load
         self._identity = identity
         self._domain = domain
         self.all = {tab.series: tab for tab in stored}
@@ -72,10 +80,11 @@ class Tabs:
         self._prepaid_micro: defaultdict[str, float] = defaultdict(float)  # by buyer: signed for work that still runs here
         self._allowances: defaultdict[tuple[str, str], Allowance] = defaultdict(Allowance)
 
+    def _find(self, series: Series) -> Tab:
+        return self.all.get(series) or next((tab for tab in self._load(series.day) if tab.series == series), Tab(series))
+
     def tab(self, series: Series) -> Tab:
-        if series not in self.all:
-            self.all[series] = Tab(series)
-        return self.all[series]
+        return self.all.setdefault(series, self._find(series))
 
     def owe(self, tab: Tab, amount_micro: int, now_s: float) -> None:
         """Add one request to what this node owes."""
@@ -98,7 +107,7 @@ class Tabs:
         series = voucher.series
         if (series.payer == self._identity.id) == (series.payee == self._identity.id):
             raise TransactionError("not_a_party", "voucher: must be between this node and another")
-        increase_micro = voucher.total_micro - (self.all[series].total_micro if series in self.all else 0)
+        increase_micro = voucher.total_micro - self._find(series).total_micro
         if increase_micro <= 0:
             return 0
         check_voucher(voucher, self._domain)
@@ -134,6 +143,10 @@ class Tabs:
     def unsigned_micro(self, buyer: str, limit_micro: int, now_s: float) -> float:
         unsigned_micro, since_s = self._unsigned.get(buyer, (0.0, now_s))
         return max(unsigned_micro - UNSIGNED_SHARE * limit_micro * (now_s - since_s) / HOUR_S, 0.0)
+
+    def has_reached_unsigned_limit(self, limit_micro: Callable[[str], int], now_s: float) -> bool:
+        """Return whether any buyer has."""
+        return any(self.unsigned_micro(one, limit_micro(one), now_s) > UNSIGNED_SHARE * limit_micro(one) for one in self._unsigned)
 
     def awaits_voucher(self, buyer: str, now_s: float) -> bool:
         """Return whether a buyer has work that runs or has just ended, so that it may have more room soon."""

@@ -246,8 +246,6 @@ MISTAKES: dict[str, tuple[Mistake, str]] = {
     "former_files": (damaged("lives", b"3"), r"data_dir: .* is from an earlier version, .*: mv \S+/lives \S+/incarnation\n"),
     "key_garbage": (damaged("node.key", b"garbage\n"), r"node\.key: must hold 64 hexadecimal characters, found 7"),
     "key_of_all": (damaged("node.key", b"00" * 32, 0o644), r"node\.key: a key must be readable by its owner alone, .*chmod 600"),
-    "incarnation_garbage": (damaged("incarnation", b"\xff\xfe"), r"incarnation: must hold the number of this node's starts"),
-    "incarnation_empty": (damaged("incarnation", b""), r"incarnation: must hold the number of this node's starts, found ''"),
     "ledger_garbage": (damaged("ledger.sqlite", b"garbage" * 100), r"ledger: .*ledger\.sqlite: cannot be used as a ledger"),
     "ledger_key_garbage": (damaged("ledger.key", b"?"), r"ledger\.key: must hold 64 hexadecimal characters"),
 }

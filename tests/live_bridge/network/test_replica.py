@@ -88,3 +88,21 @@ async def test_a_folder_keeps_its_earlier_ledger_until_it_is_the_successor(tmp_p
         assert copy_path(tmp_path, ledger.genesis) == tmp_path / FILE
     [aside] = tmp_path.glob("ledger-diverged-*")
     assert {name: (aside / name).read_bytes() for name in earlier} == earlier
+
+
+@pytest.mark.parametrize("kept_bytes", [0, 4096, 8192])
+@pytest.mark.parametrize("is_running", [False, True])
+async def test_a_successor_replaces_a_damaged_copy_and_gives_up_the_key_meanwhile(tmp_path, monkeypatch, kept_bytes, is_running):
+    monkeypatch.setattr("live_bridge.network.replica._CHECK_S", 0)
+    monkeypatch.setattr("live_bridge.network.replica._CHECK_SHARE", 1e9)
+    async with copied(tmp_path) as (ledger, copy, _):
+        (tmp_path / KEY).write_text(ledger.identity.seed.hex())
+        await copy.close()
+        if is_running:
+            await copy.open()
+        path = tmp_path / FILE
+        path.write_bytes(path.read_bytes()[:kept_bytes].ljust(kept_bytes and path.stat().st_size, b"\0"))
+        await copy.update(await ledger.store.head())
+        assert await copy.store.state() == await ledger.store.state()
+        assert not await copy.is_damaged()
+        assert [key.parent.name.startswith("ledger-diverged-") for key in tmp_path.rglob(KEY)] == [True]

@@ -114,7 +114,7 @@ async def test_malformed_settings_give_a_short_printable_message(ann, value):
 
 async def test_a_longer_signature_ttl_is_named_with_both_values():
     sender, receiver = (
-        MessageSigner(Identity(bytes([ttl_s]) * 32), "test", ttl_s, Mock(floor_s=0.0), Mock()) for ttl_s in (200, 30)
+        MessageSigner(Identity(bytes([ttl_s]) * 32), "test", ttl_s, Mock(now_s=float), Mock()) for ttl_s in (200, 30)
     )
 
     async def handle(request, response):

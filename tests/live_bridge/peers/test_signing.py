@@ -541,3 +541,23 @@ def test_a_stored_reply_takes_little_more_memory_than_its_length():
     held_bytes, _ = tracemalloc.get_traced_memory()
     tracemalloc.stop()
     assert cache.find(b"7").reply.body == b'{"number":7}' and held_bytes < 1000 * 1000
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_clock_that_was_ahead_on_both_sides_continues_in_the_time_that_it_has_skipped(tmp_path: Path, restarts: bool) -> None:
+    bob, first = Node(BOB, tmp_path), recorded(ALICE, BOB)
+    bob.answer(first)
+    for unix_s in range(int(NOW) + 86_400, int(NOW) + 86_900, 100):
+        assert bob.answer(recorded(ALICE, BOB, unix_s=unix_s), unix_s)[0] == 200
+    bob = Node(BOB, tmp_path) if restarts else bob
+    assert bob.answer(first, NOW)[0] == 401
+    later = recorded(ALICE, BOB, unix_s=NOW + 500)
+    assert bob.answer(later, NOW + 500)[0] == 200
+    bob = Node(BOB, tmp_path)
+    assert bob.answer(later, NOW + 500)[0] == 200 and not bob.effects
+
+
+def test_damaged_files_stop_no_start(tmp_path: Path) -> None:
+    (tmp_path / "messages-x.seen").write_text("1")
+    (tmp_path / f"messages-{0:015}.seen").write_text('7\n["x","y","z"]\n[]\n# x\n')
+    assert Node(BOB, tmp_path).answer(recorded(ALICE, BOB))[0] == 200

@@ -105,10 +105,8 @@ def test_damaged_books_are_named(tmp_path):
     Books(tmp_path).close()
     path = tmp_path / "books.sqlite"
     path.write_bytes(path.read_bytes()[:4096].ljust(path.stat().st_size, b"\0"))
-    with closing(Books(tmp_path)) as books:
-        for read in books.check, books.names:
-            with pytest.raises(UserError, match=r"books\.sqlite"):
-                read()
+    with closing(Books(tmp_path)) as books, pytest.raises(UserError, match=r"books\.sqlite"):
+        books.names()
 
 
 async def test_a_month_is_settled_while_the_next_one_trades(tmp_path, capsys):

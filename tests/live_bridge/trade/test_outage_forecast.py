@@ -1,6 +1,8 @@
 """What is uncleared, and how long trade lasts without the ledger."""
 
 import math
+import time
+from dataclasses import replace
 
 import pytest
 
@@ -52,3 +54,29 @@ async def test_a_pair_that_stops_trading_counts_as_idle_only_while_the_ledger_is
         pair.wall.s += 3600
         forecast.update_rates()
         assert math.isfinite(forecast.outlook(0).buying_left_s) == is_away
+
+
+async def test_both_sides_show_the_limit_of_unsigned_work():
+    async with traders(has_vouchers=True) as pair:
+        buyer, seller = pair.cashiers[BUYER], pair.cashiers[SELLER]
+        limit_micro = seller.limit_micro(BUYER.id)
+        seller.tabs.bill(seller.grant(BUYER.id, 0), limit_micro // 5, limit_micro, time.monotonic())
+        await buy(pair)
+        assert OutageForecast(BUYER.id, buyer).outlook(0).buying_left_s == 0
+        assert OutageForecast(SELLER.id, seller).outlook(0).selling_left_s == 0
+
+
+async def test_buying_lasts_until_the_end_of_the_budget():
+    async with traders(has_vouchers=True) as pair:
+        forecast = await after_one_purchase_in_ten_seconds(pair, BUYER)
+        cashier = pair.cashiers[BUYER]
+        cashier.limits = replace(cashier.limits, budget_per_day=3 * PRICE)
+        assert forecast.outlook(0).buying_left_s == pytest.approx(20)
+
+
+async def test_a_tab_that_a_wrong_clock_has_dropped_from_memory_is_not_booked_twice():
+    async with traders(has_vouchers=True) as pair:
+        await buy(pair)
+        cashier = pair.cashiers[BUYER]
+        _, tab = cashier.tabs.all.popitem()
+        assert cashier.tabs.adopt(cashier.tabs.signed(tab), 0.0) == 0

@@ -1,0 +1,69 @@
+"""Keeps a wrong system time out of the journal, whose time never runs back. Other nodes report their clocks as witnesses."""
+
+import asyncio
+import math
+import time
+from collections.abc import Callable
+
+from live_bridge.ledger.store import StoreError
+
+STEP_S = 60.0
+"""A smaller change of the system time is followed at once."""
+AGREEMENT_S = 600.0
+"""Two clocks that differ by less confirm each other."""
+WITNESS_S = 6.0
+"""Time in which every running node reads the accounts."""
+PATIENCE_S = 3600.0
+"""After so long, the system time counts without a witness."""
+
+
+class SteadyClock:
+    """Unix time that ignores a step of the system time until a witness confirms it. It never takes a witness's own time."""
+
+    def __init__(self, unix_s: Callable[[], float]) -> None:
+        self._unix_s = unix_s
+        self._started_s = self._trusted_s = time.monotonic()
+        self._offset_s = unix_s() - self._started_s
+        self._doubted_until_s = -math.inf
+        self._last_entry_s = math.nan  # while no witness has confirmed a doubted start
+        self._contradiction = ""
+
+    def __call__(self) -> float:
+        now_s = time.monotonic()
+        offset_s = self._unix_s() - now_s
+        is_correction = abs(now_s + offset_s - self._last_entry_s) < abs(now_s + self._offset_s - self._last_entry_s)
+        if abs(offset_s - self._offset_s) < STEP_S or is_correction or now_s > self._trusted_s + PATIENCE_S:
+            self._offset_s = offset_s
+            self._trusted_s = now_s
+        return now_s + self._offset_s
+
+    @property
+    def has_stepped(self) -> bool:
+        return abs(self() - self._unix_s()) >= STEP_S
+
+    def doubt(self, last_entry_s: float, *, has_witnesses: bool) -> None:
+        """After a start, a wrong clock looks like a long downtime. Wait for a witness, and follow steps towards the last entry."""
+        self._last_entry_s = last_entry_s
+        if has_witnesses:
+            self._doubted_until_s = time.monotonic() + WITNESS_S
+
+    def witness(self, unix_s: float) -> None:
+        now_s = time.monotonic()
+        lead_s = self._unix_s() - unix_s
+        steady_lead_s = self() - unix_s
+        if min(abs(lead_s), abs(steady_lead_s)) < AGREEMENT_S:
+            self._trusted_s = now_s
+            self._doubted_until_s = -math.inf
+            self._last_entry_s = math.nan
+            if abs(lead_s) < abs(steady_lead_s):
+                self._offset_s = self._unix_s() - now_s
+        elif now_s < min(self._doubted_until_s, self._started_s + PATIENCE_S):
+            self._contradiction = f"the ledger waits, since its clock differs by {lead_s:+.0f} s from a node's; synchronise by NTP"
+            self._doubted_until_s = now_s + WITNESS_S
+
+    async def until_trusted(self) -> None:
+        """Raise StoreError while the only witnesses contradict this clock."""
+        while time.monotonic() < self._doubted_until_s:
+            if self._contradiction:
+                raise StoreError(self._contradiction)
+            await asyncio.sleep(0.05)

@@ -1,0 +1,38 @@
+from contextlib import closing
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from live_bridge.factory import INCARNATION_FILE, next_incarnation
+from live_bridge.observability.faults import NetworkProblems
+from live_bridge.storage import Storage
+from live_bridge.trade.books import FILE, Books, OpenEscrow
+
+
+@pytest.mark.parametrize("content", [b"", b"garbage" * 100])
+async def test_damaged_books_are_kept_and_named_once_the_folder_can_be_written(tmp_path, content):
+    (tmp_path / FILE).write_bytes(content)
+    (tmp_path / INCARNATION_FILE).write_bytes(content)
+    (obstacle := tmp_path / f"{INCARNATION_FILE}.next").mkdir()
+    problems = NetworkProblems(Mock())
+    with closing(Books.detached()) as books:
+        storage = Storage(tmp_path, next_incarnation(tmp_path), Mock(open_books=books.attach), problems, AsyncMock())
+        await storage.open()
+        assert "disk" in problems.faults_by_check()
+        assert not storage.is_open.is_set() and not books.add_gpu_costs({"m": 1.0})
+        obstacle.rmdir()
+        await storage.open()
+        assert storage.is_open.is_set() and books.add_gpu_costs({"m": 1.0})
+    [kept] = tmp_path.glob(f"*/{FILE}")
+    assert kept.read_bytes() == content and str(kept.parent) in problems.text_of("books")
+    assert not problems.faults_by_check() and next_incarnation(tmp_path) == 2
+
+
+def test_books_catch_up_on_what_they_could_not_write():
+    with closing(Books()) as books:
+        books._db.execute("PRAGMA query_only = ON")
+        assert not books.open_purchase(OpenEscrow("hold", "seller", books.today, 9))
+        books.close_purchase("hold", 4)
+        books._db.execute("PRAGMA query_only = OFF")
+        assert books.add_gpu_costs({})
+        assert books.spent_today_micro() == 4 and not books.unsettled()
