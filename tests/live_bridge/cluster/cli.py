@@ -15,7 +15,7 @@ from contextlib import redirect_stdout
 from datetime import UTC, datetime
 from pathlib import Path
 
-from . import accounts, invariants
+from . import accidents, accounts, invariants  # noqa: F401 - importing the first registers its faults
 from .cluster import POLICIES, SimulatedCluster
 from .faults import FAULTS, long_outage
 from .patches import seed_randomness

@@ -2,12 +2,15 @@
 
 import asyncio
 import fcntl
+import logging
 import os
 import random
 import socket
 import sqlite3
 import time
 from functools import lru_cache
+
+from .processes import full_disk
 
 
 def patch_standard_library(kernel):
@@ -24,6 +27,7 @@ def patch_standard_library(kernel):
     time.time_ns = lambda: round(kernel.unix_time() * 1e9)
     socket.socketpair = kernel.network.socketpair
     sqlite3.connect = connect
+    logging.FileHandler.emit = full_disk(False)(logging.FileHandler.emit)  # the shared log is on no host's disk
     os.fsync = lambda _: None  # no host loses power
     fcntl.flock = lambda *_: None  # a killed node would keep its locks
 

@@ -4,7 +4,9 @@ import asyncio
 import heapq
 import itertools
 import math
+import resource
 import selectors
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from operator import attrgetter
 
@@ -19,6 +21,19 @@ THREAD_S = 0.002
 class Host:
     name: str
     clock_offset_s: float = 0.0
+    clock_error_s: float = 0.0  # on top of that, until it is corrected
+    is_disk_full: bool = False
+
+
+@contextmanager
+def full_disk(is_full):
+    """Make every write of this interpreter to a file fail, also within SQLite, or else succeed."""
+    limits = resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (0 if is_full else limits[1], limits[1]))
+    try:
+        yield
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, limits)
 
 
 class Kernel:
@@ -39,7 +54,7 @@ class Kernel:
         return self.now_s
 
     def unix_time(self):
-        offset_s = self.current.host.clock_offset_s if self.current else 0.0
+        offset_s = self.current.host.clock_offset_s + self.current.host.clock_error_s if self.current else 0.0
         return self.epoch_s + offset_s + self.monotonic()
 
     def call_later(self, delay_s, callback):
@@ -58,7 +73,8 @@ class Kernel:
                 assert process.due_s < math.inf, "all processes wait forever"
                 self.now_s = max(self.now_s, process.due_s)
                 self.current = process
-                process.run_forever()  # until its selector finds nothing to do
+                with full_disk(True) if process.host.is_disk_full else nullcontext():
+                    process.run_forever()  # until its selector finds nothing to do
         return task.result()
 
 
@@ -117,8 +133,8 @@ class Process(asyncio.SelectorEventLoop):
         """As SIGKILL: no further line runs, and unwritten buffers are lost."""
         self.freeze()
         self.kernel.killed.append((self, asyncio.all_tasks(self)))
-        for resource in list(self.resources):
-            resource.close()
+        for handle in list(self.resources):
+            handle.close()
 
     # -- the parts of an event loop that need an operating system
 
