@@ -8,7 +8,6 @@ from typing import Any
 from live_bridge.tools.behaviour import EntryDifference
 from live_bridge.tools.check.planning import reserve_alone_note
 from live_bridge.tools.check.power import CONTROL_LEVEL, LEVEL, interval_text
-from live_bridge.tools.check.report import IS_DUE_TO_POLICY, IS_PREDICTED
 from live_bridge.tools.check.sizing import Design
 from live_bridge.tools.check.summary import METRICS, WORLDS, Summary
 from wwwserve.agents.benchmark.reports import markdown
@@ -59,13 +58,13 @@ def check_tables(results: Mapping[str, Any]) -> str:
         [" / ".join(map(summary.label, WORLDS)), *(heading for heading, _ in METRICS.values())],
         [[f"`{summary.name(role)}`", *(both_worlds(role, metric) for metric in METRICS)] for role in summary.roles],
     )
-    decisions = markdown(["decided by", "starts", "releases"], [row[:3] for row in summary.decision_table()[1:]])
+    deciders = [row[:3] for row in summary.decision_table()[1:] if any(map(int, row[1:3]))]
+    decisions = markdown(["decided by", "starts", "releases"], deciders)
     engines = summary.calibration["errors"]
     errors = ", ".join(f"{name.replace('_', ' ')} {max(abs(one[name]) for one in engines):.1%}" for name in engines[0])
-    answers = {summary.question: summary.headline, IS_DUE_TO_POLICY: summary.attribution, IS_PREDICTED: summary.prediction}
     command = shlex.join(arg for arg in shlex.split(summary.command) if not arg.startswith(LOCAL_FLAGS))
-    parts = [f"`{command}`", "\n".join(f"- **{question}** {answer}" for question, answer in answers.items()), means, decisions]
-    notes = [f"Planned: {summary.design}.", f"The calibrations' largest held-out errors: {errors}."]
+    parts = [f"`{command}`", means, decisions]
+    notes = [f"The calibrations' largest held-out errors: {errors}."]
     if summary.reserve_alone and summary.design:
         notes.append(reserve_alone_note(summary.reserve_alone, summary.design, summary.name("baseline")))
     if summary.behaviour:
