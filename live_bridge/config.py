@@ -598,10 +598,19 @@ def merged_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSett
         raise ConfigError(f"{file or COMMAND_LINE}: {single[0]} must be left out, since `engines` lists the engines; add it there")
     folder = Path(settings.data_dir)
     if os.access(folder / NETWORK_FILE, os.F_OK):
-        agreed = read_yaml(folder / NETWORK_FILE)
-        if unset := {key: agreed.get(key) for key in ("network", "time_scale") if key not in chosen}:
+        agreed = _agreed_settings(folder / NETWORK_FILE)
+        if unset := {key: value for key, value in agreed.items() if key not in chosen}:
             return merged_settings(file, {**unset, **overrides})
     return settings
+
+
+def _agreed_settings(path: Path) -> dict[str, Any]:
+    try:
+        agreed = read_yaml(path)
+        return {key: agreed[key] for key in ("network", "time_scale")}
+    except (ConfigError, KeyError):
+        warn_once(f"{path}: is damaged; `live_bridge serve` writes it again from the list of members")
+        return {}
 
 
 def node_settings(file: Path | None, overrides: Mapping[str, Any]) -> NodeSettings:

@@ -20,7 +20,8 @@ def open_log(path: Path) -> IO[bytes]:
     file = os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600), "ab", buffering=0)
     with suppress(OSError):  # not every file system has modes
         os.fchmod(file.fileno(), 0o600)
-    file.write(time.strftime("--- %Y-%m-%d %H:%M:%S ---\n").encode())
+    with suppress(OSError):  # a full disk must not keep an engine from starting
+        file.write(time.strftime("--- %Y-%m-%d %H:%M:%S ---\n").encode())
     return file
 
 

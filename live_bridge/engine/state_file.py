@@ -1,6 +1,7 @@
 """What a node remembers of its engines across restarts: whether each is paused, its models, and how long it takes to start."""
 
 import hashlib
+import logging
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
@@ -9,9 +10,9 @@ import orjson
 
 from live_bridge.config import EngineSettings
 from live_bridge.engine.controller import EngineController
-from live_bridge.errors import UserError
 from live_bridge.private_files import write_private
 
+LOG = logging.getLogger(__name__)
 STATE_FILE = "engines.json"
 _MODEL_KEYS = "id", "object", "owned_by", "max_model_len"
 """What does not change: vLLM lists each model with the time of its answer."""
@@ -21,14 +22,14 @@ class StateFile:
     """Entries are keyed by URL. The node is the only writer, since it holds the lock of its data folder."""
 
     def __init__(self, data_dir: Path) -> None:
-        """A damaged file is a UserError: the node would start an engine that its owner has paused."""
         self._path = data_dir / STATE_FILE
         try:
             entries = orjson.loads(self._path.read_bytes()) if self._path.exists() else {}
         except (OSError, orjson.JSONDecodeError):
             entries = None
         if not isinstance(entries, dict) or not all(isinstance(entry, dict) for entry in entries.values()):
-            raise UserError(f"{self._path}: must be the JSON that a node has written; delete it, which resumes all paused engines")
+            LOG.warning("%s: is damaged, so no engine counts as paused; run `live_bridge pause` again if one was", self._path)
+            entries = {}
         self._entries: dict[str, dict[str, Any]] = entries
 
     def entry(self, engine: EngineSettings) -> dict[str, Any]:

@@ -56,6 +56,7 @@ class ModelCatalog:
         """The engine's entries of GET /v1/models by name; empty while they are unknown."""
         self._announced: dict[str, int] = {}  # the latest hour since 1970 in which a peer announced each model
         self._known_sellers: dict[str, list[str]] = {}  # by model: ids of the peers that have announced it
+        self._saved_h = 0
         self._saved: dict[str, object] = {}
         self._announcers: dict[str, str] = {}  # by model: the name of a peer that had it at the latest request
 
@@ -83,7 +84,11 @@ class ModelCatalog:
 
     def save(self, data_dir: Path) -> None:
         """Forget what no peer has announced for long, and keep the rest for the next start."""
-        since = time.time() // 3600 - _REMEMBERED_H
+        now = int(time.time() // 3600)
+        if self._saved_h and abs(now - self._saved_h) > 1:  # the clock has jumped, and no such time has passed
+            self._announced = dict.fromkeys(self._announced, now)
+        self._saved_h = now
+        since = now - _REMEMBERED_H
         self._announced = {name: hour for name, hour in self._announced.items() if hour >= since}
         self._announcers = {name: peer for name, peer in self._announcers.items() if name in self._announced}
         self._known_sellers = {name: ids for name, ids in self._known_sellers.items() if name in self._announced}

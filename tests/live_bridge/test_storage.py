@@ -3,6 +3,8 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from live_bridge.config import NETWORK_FILE, merged_settings
+from live_bridge.engine.state_file import STATE_FILE, StateFile
 from live_bridge.factory import INCARNATION_FILE, next_incarnation
 from live_bridge.observability.faults import NetworkProblems
 from live_bridge.storage import Storage
@@ -36,3 +38,10 @@ def test_books_catch_up_on_what_they_could_not_write():
         books._db.execute("PRAGMA query_only = OFF")
         assert books.add_gpu_costs({})
         assert books.spent_today_micro() == 4 and not books.unsettled()
+
+
+@pytest.mark.parametrize("content", [b"", b"\0{garbage"])
+def test_damaged_settings_and_engine_states_stop_no_start(tmp_path, content):
+    for name in NETWORK_FILE, STATE_FILE:
+        (tmp_path / name).write_bytes(content)
+    assert StateFile(tmp_path).entry(merged_settings(None, {"data_dir": str(tmp_path)}).engine) == {}
